@@ -2,21 +2,21 @@
 
 use std::path::PathBuf;
 
-use cairn_cli_admin::check::{Explain, Scrub};
-use cairn_cli_admin::cluster::{Clock, Member, Quota};
-use cairn_cli_admin::declare::{Apply, Export};
-use cairn_cli_admin::fault::Fault;
+use cairn_cli_admin::check::{ExplainCommand, ScrubCommand};
+use cairn_cli_admin::cluster::{ClockCommand, MemberCommand, QuotaArgs};
+use cairn_cli_admin::declare::{ApplyArgs, ExportArgs};
+use cairn_cli_admin::fault::FaultCommand;
 use cairn_cli_admin::gc::GcCommand;
-use cairn_cli_admin::grants::{Grant, Grants, Revoke};
-use cairn_cli_admin::identities::{Group, Key, Policy, User};
-use cairn_cli_admin::redundancy::Confirmation;
-use cairn_cli_admin::replication::Replication;
-use cairn_cli_admin::storage_rules::Bucket;
-use cairn_cli_admin::trace::Trace;
-use cairn_cli_admin::upgrade::Upgrade;
-use cairn_cli_common::endpoint::{ConnectOptions, Endpoint};
-use cairn_cli_tools::bench::Bench;
-use cairn_cli_tools::import::Import;
+use cairn_cli_admin::grants::{GrantArgs, ListGrantsArgs, RevokeArgs};
+use cairn_cli_admin::identities::{IamGroupCommand, KeyCommand, PolicyCommand, UserCommand};
+use cairn_cli_admin::redundancy::ConfigChangeFlags;
+use cairn_cli_admin::replication::ReplicationSubcommand;
+use cairn_cli_admin::storage_rules::BucketCommand;
+use cairn_cli_admin::trace::TraceArgs;
+use cairn_cli_admin::upgrade::UpgradeCommand;
+use cairn_cli_common::endpoint::{AdminEndpoint, ConnectOptions};
+use cairn_cli_tools::bench::BenchArgs;
+use cairn_cli_tools::import::ImportArgs;
 use clap::{Args, Parser, Subcommand};
 
 use crate::options::{SettingArgs, section};
@@ -25,13 +25,13 @@ use crate::options::{SettingArgs, section};
 /// before acknowledging it.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version, arg_required_else_help = true)]
-pub struct Arguments {
+pub struct CliArgs {
     #[command(subcommand)]
-    pub command: Command,
+    pub command: CliCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum CliCommand {
     /// Run a storage node and an S3 gateway in one process.
     ///
     /// Set the root user's keys in `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY`.
@@ -39,28 +39,28 @@ pub enum Command {
     /// `MINIO_ROOT_USER` and `MINIO_ROOT_PASSWORD` work too.
     ///
     /// Without them, a new cluster generates keys, prints them once and saves them in `DIR/root-credentials`.
-    Server(Server),
+    Server(ServerArgs),
     /// Run a storage node of a cluster, without an S3 endpoint.
     ///
     /// Set the cluster secret in `CAIRN_CLUSTER_SECRET`.
     ///
     /// Set the root user's keys in `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY`.
-    Storage(Storage),
+    Storage(StorageNodeArgs),
     /// Run a stateless S3 gateway in front of a cluster.
     ///
     /// Requires `--join`, and the cluster secret in `CAIRN_CLUSTER_SECRET`.
-    Gateway(Gateway),
+    Gateway(GatewayArgs),
     #[command(flatten)]
-    Client(Box<cairn_cli_client::Command>),
+    Client(Box<cairn_cli_client::ClientCommand>),
     /// Print the version, and the highest cluster level that this binary supports.
     Version,
     /// Create or update the buckets, users, groups, keys and policies that a TOML file declares.
-    Apply(Box<Apply>),
+    Apply(Box<ApplyArgs>),
     /// Print the buckets, users, groups, keys and policies in the format of `apply`, without secrets.
-    Export(Box<Export>),
+    Export(Box<ExportArgs>),
     /// Make S3 requests fail or stall, on a server started with `--allow-faults`.
     #[command(subcommand)]
-    Fault(Fault),
+    Fault(FaultCommand),
     /// Print a shell completion script.
     Completions { shell: clap_complete::Shell },
     /// Write the man pages of all commands to a directory.
@@ -70,60 +70,60 @@ pub enum Command {
     },
     /// Manage users.
     #[command(subcommand)]
-    User(User),
+    User(UserCommand),
     /// Manage user groups.
     #[command(subcommand)]
-    Group(Group),
+    Group(IamGroupCommand),
     /// Manage policies for users and groups.
     #[command(subcommand)]
-    Policy(Policy),
+    Policy(PolicyCommand),
     /// Manage access keys, and rotate the master key.
     #[command(subcommand)]
-    Key(Key),
+    Key(KeyCommand),
     /// Grant a user read or write access to objects.
     ///
     /// You must own the bucket or have permission to change its policy.
-    Grant(Grant),
+    Grant(GrantArgs),
     /// Revoke a grant.
-    Revoke(Revoke),
+    Revoke(RevokeArgs),
     /// List the grants on your buckets, or on one bucket.
-    Grants(Grants),
+    Grants(ListGrantsArgs),
     /// Import buckets from another S3 store, such as MinIO, while it stays online.
-    Import(Box<Import>),
+    Import(Box<ImportArgs>),
     #[command(flatten)]
-    History(Box<cairn_cli_admin::history::Command>),
+    History(Box<cairn_cli_admin::history::TimeTravelCommand>),
     /// Back up the whole cluster while it serves, or list, verify and prune backups.
-    Backup(Box<cairn_cli_backup::Backup>),
+    Backup(Box<cairn_cli_backup::BackupArgs>),
     /// Form a new cluster from a backup, or restore a bucket or damaged objects into a running one.
-    Restore(Box<cairn_cli_restore::Restore>),
+    Restore(Box<cairn_cli_restore::RestoreArgs>),
     /// Show the cluster's health: nodes, disks, metadata groups and work in progress.
     Status {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// List, drain and remove nodes.
     #[command(subcommand)]
-    Node(Member),
+    Node(MemberCommand),
     /// List, drain and remove disks.
     #[command(subcommand)]
-    Disk(Member),
+    Disk(MemberCommand),
     /// Show a gateway's requests as they end, with where their time went and why they were refused.
     ///
     /// A line has the time, request id, address, user, status, operation, path and duration. Then follow the waits, the
     /// longest first: for the client, for memory, for the commit or a lookup of metadata, and for chunks.
     ///
     /// Each gateway has its own trace. The caller needs the right `admin:ServerTrace`.
-    Trace(Trace),
+    Trace(TraceArgs),
     /// Show where an object is stored and whether each copy or shard is intact, or explain an access decision.
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Explain {
         #[command(subcommand)]
-        what: Option<Explain>,
+        what: Option<ExplainCommand>,
         /// Object to inspect.
         #[arg(value_name = "s3://BUCKET/KEY", required = true)]
         object: Option<String>,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Check that metadata and chunks are consistent with each other.
     ///
@@ -141,23 +141,23 @@ pub enum Command {
         #[arg(long)]
         repair: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Start or monitor a scrub, which verifies every copy (automatically every four weeks).
     #[command(subcommand)]
-    Scrub(Scrub),
+    Scrub(ScrubCommand),
     /// Run or monitor garbage collection, which reclaims the space of deleted data.
     #[command(subcommand)]
     Gc(GcCommand),
     /// Verify and mend replicated buckets, and manage a second site.
     #[command(subcommand)]
-    Replication(Replication),
+    Replication(ReplicationSubcommand),
     /// Check and finish a rolling upgrade.
     #[command(subcommand)]
-    Upgrade(Upgrade),
+    Upgrade(UpgradeCommand),
     /// Show or change cluster settings, or check a server's configuration.
     #[command(subcommand)]
-    Config(Config),
+    Config(ConfigCommand),
     /// Show or set the quota of a bucket or user, and show its usage.
     ///
     /// A body counts once, however many versions of its key share it, so a tag change, rename or restore adds nothing.
@@ -169,15 +169,15 @@ pub enum Command {
     ///
     /// If setting a user's quota fails, or runs twice at once, run it again: metadata groups may be left with different
     /// quotas.
-    Quota(Quota),
+    Quota(QuotaArgs),
     /// Undelete a bucket, or set how it deduplicates and compresses new objects.
     #[command(subcommand)]
-    Bucket(Bucket),
+    Bucket(BucketCommand),
     /// Benchmark Cairn or any other S3 endpoint.
-    Bench(Bench),
+    Bench(BenchArgs),
     /// Show or reset the clock that each metadata group uses for expiry.
     #[command(subcommand)]
-    Clock(Clock),
+    Clock(ClockCommand),
     /// Query a health endpoint and exit with 0 if it is healthy, for container health checks.
     Health {
         /// Health endpoint to query [default: http://127.0.0.1:9000/_cairn/health/ready; in the image, its server's]
@@ -196,14 +196,14 @@ pub enum Command {
     ///
     /// A running node does this by itself if the index is missing or damaged. Only its rebuild of a missing index
     /// resumes. For a large hard disk, first raise the setting `out-after`, or its chunks are copied elsewhere.
-    RebuildIndex(RebuildIndex),
+    RebuildIndex(RebuildIndexArgs),
     /// Move the metadata and chunk indexes of disks to another device. The node must be stopped.
     ///
     /// An interrupted move loses nothing; repeat the command to finish it.
     ///
     /// Run it as the user who runs Cairn. If the device only has a new mount point, the command records that. To move
     /// the metadata back, give the disk's own directory as --to.
-    MoveMetadata(MoveMetadata),
+    MoveMetadata(MoveMetadataArgs),
     /// Recover a cluster from one surviving node after a majority is permanently lost.
     ///
     /// Also salvages metadata that does not open. Shows what will be lost and asks for confirmation.
@@ -211,11 +211,11 @@ pub enum Command {
     /// Each group continues from the most complete log of its surviving voters; a group whose best log is on another
     /// node is skipped. If half of the voters survive, no acknowledged metadata is lost. Groups other than 0 write
     /// every minute, so a last write well before the failure means that the voter had fallen behind.
-    Recover(Recover),
+    Recover(RecoverArgs),
 }
 
 #[derive(Debug, Args)]
-pub struct Server {
+pub struct ServerArgs {
     /// Data directories, one per disk. One directory stores one copy of the data; three store a copy each.
     ///
     /// `data{1...4}` stands for `data1` to `data4`. Without a directory, `MINIO_VOLUMES` supplies them.
@@ -243,7 +243,7 @@ pub struct Server {
 }
 
 #[derive(Debug, Args)]
-pub struct Storage {
+pub struct StorageNodeArgs {
     /// Data directories, one per disk. One directory stores one copy of the data; three store a copy each.
     ///
     /// `data{1...4}` stands for `data1` to `data4`.
@@ -259,7 +259,7 @@ pub struct Storage {
 }
 
 #[derive(Debug, Args)]
-pub struct Gateway {
+pub struct GatewayArgs {
     /// TOML file of settings; each key is a flag's name with `_` for `-`
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -269,14 +269,14 @@ pub struct Gateway {
 }
 
 #[derive(Debug, Args)]
-pub struct RebuildIndex {
+pub struct RebuildIndexArgs {
     /// Data directory of the disk.
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
 }
 
 #[derive(Debug, Args)]
-pub struct MoveMetadata {
+pub struct MoveMetadataArgs {
     /// Data directories of the disks.
     #[arg(required = true, value_name = "DIR")]
     pub directories: Vec<PathBuf>,
@@ -295,7 +295,7 @@ pub struct MoveMetadata {
 }
 
 #[derive(Debug, Args)]
-pub struct Recover {
+pub struct RecoverArgs {
     /// All surviving data directories of the node. The node must be stopped.
     #[arg(required = true, value_name = "DIR")]
     pub directories: Vec<PathBuf>,
@@ -312,16 +312,16 @@ pub struct Recover {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Config {
+pub enum ConfigCommand {
     /// Validate a server's settings and the keys and certificates they refer to, without starting it.
-    Check(Box<Gateway>),
+    Check(Box<GatewayArgs>),
     /// Show the cluster-wide settings; with `server`, show the settings of a server.
     #[command(args_conflicts_with_subcommands = true)]
     Show {
         #[command(subcommand)]
-        of: Option<ConfigRole>,
+        of: Option<ConfigShowCommand>,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Change a cluster-wide setting.
     ///
@@ -347,20 +347,20 @@ pub enum Config {
         /// duration such as 12h; `history-window` may also be off. `minio-defaults` and `own-buckets` are on or off.
         value: String,
         #[command(flatten)]
-        confirmation: Confirmation,
+        confirmation: ConfigChangeFlags,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ConfigRole {
+pub enum ConfigShowCommand {
     /// Show the value and source of each setting for these flags, variables and file. Secrets are hidden.
     Server {
         /// Print JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        server: Box<Gateway>,
+        server: Box<GatewayArgs>,
     },
 }

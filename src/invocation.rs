@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 
 /// The variable that lists a server's data directories, separated by spaces, if its command names none.
-pub const VOLUMES: &str = "MINIO_VOLUMES";
+pub const VOLUMES_VARIABLE: &str = "MINIO_VOLUMES";
 
-const MC_REFUSAL: &str = "\
+const MC_UNSUPPORTED_MESSAGE: &str = "\
 this is Cairn, which supports `mc ready local` and no other mc command. Create buckets with CAIRN_BUCKETS, and users \
 and policies with CAIRN_APPLY, or run MinIO's mc in another container";
 
@@ -22,17 +22,17 @@ pub fn is_minio() -> bool {
 ///
 /// # Errors
 /// It is a command of `minio` or `mc` that has no equivalent.
-pub fn translate(words: Vec<OsString>) -> Result<Vec<OsString>> {
+pub fn translate_minio_syntax(words: Vec<OsString>) -> Result<Vec<OsString>> {
     if let [_, program, arguments @ ..] = &words[..]
         && program == "mc"
     {
         let significant =
             arguments.iter().filter(|word| !matches!(word.to_str(), Some("--insecure" | "--quiet" | "-q")));
-        ensure!(significant.eq(["ready", "local"]), MC_REFUSAL);
+        ensure!(significant.eq(["ready", "local"]), MC_UNSUPPORTED_MESSAGE);
         // `mc ready` waits, and scripts rely on that.
         return Ok(["cairn", "health", "--wait", "1m"].map(OsString::from).into());
     }
-    let words = without_compat(words);
+    let words = remove_compat_flags(words);
     let Some(arguments) = minio_arguments(&words) else { return Ok(words) };
     let mut arguments = arguments.to_vec();
     // MinIO accepts its switches before the command too.
@@ -49,7 +49,7 @@ pub fn translate(words: Vec<OsString>) -> Result<Vec<OsString>> {
 
 /// Removes `--compat` and `--no-compat` from a `server` command. They select whether MinIO's ETags must be S3's, as
 /// Cairn's are anyway.
-fn without_compat(mut words: Vec<OsString>) -> Vec<OsString> {
+fn remove_compat_flags(mut words: Vec<OsString>) -> Vec<OsString> {
     let command = words.iter().skip(1).find(|word| *word != "minio" && !word.as_encoded_bytes().starts_with(b"-"));
     if command.is_some_and(|command| command == "server") {
         let operands = words.split_off(words.iter().position(|word| word == "--").unwrap_or(words.len()));
@@ -67,9 +67,9 @@ fn minio_arguments(words: &[OsString]) -> Option<&[OsString]> {
     (repeated > 0 || Path::new(program).ends_with("minio")).then(|| &arguments[repeated..])
 }
 
-/// Returns the directories in [`VOLUMES`].
-pub fn volumes() -> Vec<PathBuf> {
-    let text = std::env::var(VOLUMES).unwrap_or_default();
+/// Returns the directories in [`VOLUMES_VARIABLE`].
+pub fn minio_volumes() -> Vec<PathBuf> {
+    let text = std::env::var(VOLUMES_VARIABLE).unwrap_or_default();
     // `docker run --env-file` keeps the quotes that MinIO's sample file puts around the value.
     text.trim().trim_matches('"').split_whitespace().map(PathBuf::from).collect()
 }
@@ -78,7 +78,7 @@ pub fn volumes() -> Vec<PathBuf> {
 mod tests {
     use super::*;
 
-    fn words(line: &str) -> Vec<OsString> {
+    fn split_words(line: &str) -> Vec<OsString> {
         line.split(' ').map(OsString::from).collect()
     }
 
@@ -94,14 +94,14 @@ mod tests {
             ("cairn import minio URL", "cairn import minio URL"),
             ("cairn mc --insecure ready local", "cairn health --wait 1m"),
         ] {
-            assert_eq!(translate(words(line)).unwrap(), words(expected));
+            assert_eq!(translate_minio_syntax(split_words(line)).unwrap(), split_words(expected));
         }
     }
 
     #[test]
     fn commands_without_an_equivalent_are_refused() {
         for line in ["minio gateway nas /data", "cairn mc", "cairn mc ready other", "cairn mc mb local/photos"] {
-            assert!(translate(words(line)).is_err(), "{line}");
+            assert!(translate_minio_syntax(split_words(line)).is_err(), "{line}");
         }
     }
 }

@@ -115,17 +115,17 @@ pub fn start(format: LogFormat) -> Result<()> {
     log_output::start().context("failed to start the log")?;
     std::panic::set_hook(Box::new(report_panic));
     // openraft logs every step of every election. Cairn logs the parts that an operator needs itself.
-    start_with(format, "info,openraft=error");
+    install_subscriber(format, "info,openraft=error");
     Ok(())
 }
 
 /// Starts logging for a command that runs a node only briefly. By default, it logs `warn` and above. Its lines are not
 /// queued, so that they stay in order with its prompts.
 pub fn start_for_warnings() {
-    start_with(LogFormat::Human, "warn,openraft=error");
+    install_subscriber(LogFormat::Human, "warn,openraft=error");
 }
 
-fn start_with(format: LogFormat, default: &str) {
+fn install_subscriber(format: LogFormat, default: &str) {
     let directives = std::env::var(EnvFilter::DEFAULT_ENV).ok();
     let configured = directives.and_then(|directives| EnvFilter::try_new(with_current_targets(&directives)).ok());
     let filter = configured.unwrap_or_else(|| EnvFilter::new(default));
@@ -141,9 +141,9 @@ fn start_with(format: LogFormat, default: &str) {
 }
 
 /// Prints a server's message on standard output, after the lines logged so far. Waits only briefly for a blocked stream.
-pub async fn announce(message: String) {
+pub async fn print_after_log(message: String) {
     flush().await;
-    log_output::to_stdout((message + "\n").as_bytes());
+    log_output::write_to_stdout((message + "\n").as_bytes());
     flush().await;
 }
 

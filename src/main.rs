@@ -24,7 +24,7 @@ use cairn_cli_admin::{check, cluster, declare, fault, grants, history, identitie
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{errln, outln, shutdown};
 use cairn_cli_tools::{bench, import};
-use cairn_storage::types::Level;
+use cairn_storage::types::ClusterLevel;
 use futures::TryFutureExt;
 use futures::future::LocalBoxFuture;
 // mimalloc replaces `malloc`, for Rust and RocksDB alike. Compared with the C library's, it cuts the CPU cost of a small
@@ -33,9 +33,9 @@ use mimalloc as _;
 use rustix::fs::Mode;
 use tokio::runtime::Runtime;
 
-use crate::arguments::{Arguments, Command, Server};
+use crate::arguments::{CliArgs, CliCommand, ServerArgs};
 use crate::commands::{backup_command, config, disks, manual};
-use crate::options::{LogFormat, Role, SettingArgs, Settings, fallback};
+use crate::options::{LogFormat, ProcessKind, ProcessSettings, SettingArgs, fallback};
 use crate::secrets::credentials;
 use crate::startup::{descriptors, serve};
 
@@ -47,7 +47,7 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const TASKS_PER_POLL: u32 = 7;
 
 fn main() {
-    image::own_server::find();
+    image::own_server::discover();
     cairn_cli_common::alias::PROFILE_READER.get_or_init(|| cairn_cli_client::profile_keys);
     let status = run(help::parse_arguments()).unwrap_or_else(|error| {
         errln!("cairn: {}", format_error_chain(&error));
@@ -57,14 +57,14 @@ fn main() {
 }
 
 /// Runs the command and returns its exit status.
-fn run(arguments: Arguments) -> Result<u8> {
-    image::privileges::drop_for(&arguments.command)?;
+fn run(arguments: CliArgs) -> Result<u8> {
+    image::privileges::drop_root_and_reexec(&arguments.command)?;
     descriptors::raise_limit();
     // Some dependencies enable a second crypto provider, and rustls then does not pick a default.
     drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
     // Files are private to their owner, because the databases hold users' secrets. Downloads and man pages follow the
     // user's umask.
-    if !matches!(arguments.command, Command::Client(_) | Command::Completions { .. } | Command::Man { .. }) {
+    if !matches!(arguments.command, CliCommand::Client(_) | CliCommand::Completions { .. } | CliCommand::Man { .. }) {
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -72,122 +72,136 @@ fn run(arguments: Arguments) -> Result<u8> {
         .max_blocking_threads(cairn_storage::max_blocking_threads(disk_count(&arguments.command)))
         .enable_all()
         .build()?;
-    let ended = command(&runtime, arguments.command);
+    let result = run_command(&runtime, arguments.command);
     // A thread that is blocked on a disk must not keep the process alive.
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
-    ended
+    result
 }
 
 /// Returns the number of disks that the command serves. The command itself reports an invalid pattern.
-fn disk_count(command: &Command) -> usize {
+fn disk_count(command: &CliCommand) -> usize {
     let patterns = match command {
-        Command::Server(server) => &server.directories,
-        Command::Storage(node) => &node.directories,
-        Command::Restore(restore) => &restore.directories,
+        CliCommand::Server(server) => &server.directories,
+        CliCommand::Storage(node) => &node.directories,
+        CliCommand::Restore(restore) => &restore.directories,
         _ => return 0,
     };
-    directories::expand(patterns).map_or(0, |directories| directories.len())
+    directories::expand_ranges(patterns).map_or(0, |directories| directories.len())
 }
 
-fn command(runtime: &Runtime, command: Command) -> Result<u8> {
+fn run_command(runtime: &Runtime, command: CliCommand) -> Result<u8> {
     let work = match command {
-        Command::Server(server) if server.ephemeral => erase(ephemeral_server(server)),
-        Command::Server(server) => {
-            let directories = directories::expand(&server.directories)?;
-            erase(serve::server(directories, start_server(server, Role::Server)?, false))
+        CliCommand::Server(server) if server.ephemeral => box_command(run_ephemeral_server(server)),
+        CliCommand::Server(server) => {
+            let directories = directories::expand_ranges(&server.directories)?;
+            box_command(serve::run_server(directories, load_server_settings(server, ProcessKind::Server)?, false))
         }
-        Command::Storage(node) => {
-            let directories = directories::expand(&node.directories)?;
-            erase(serve::storage(directories, start(node.settings, node.config, Role::Storage, &[])?))
+        CliCommand::Storage(node) => {
+            let directories = directories::expand_ranges(&node.directories)?;
+            box_command(serve::run_storage_node(
+                directories,
+                load_settings_and_log(node.settings, node.config, ProcessKind::Storage, &[])?,
+            ))
         }
-        Command::Gateway(gateway) => {
-            erase(serve::gateway(start(gateway.settings, gateway.config, Role::Gateway, &[])?))
-        }
-        Command::Version => {
-            outln!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), Level::NEWEST);
+        CliCommand::Gateway(gateway) => box_command(serve::run_gateway(load_settings_and_log(
+            gateway.settings,
+            gateway.config,
+            ProcessKind::Gateway,
+            &[],
+        )?)),
+        CliCommand::Version => {
+            outln!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), ClusterLevel::NEWEST);
             return Ok(0);
         }
-        Command::Apply(arguments) => erase(declare::apply(*arguments)),
-        Command::Export(arguments) => erase(declare::export(*arguments)),
-        Command::Fault(command) => erase(fault::run(command)),
+        CliCommand::Apply(arguments) => box_command(declare::run_apply(*arguments)),
+        CliCommand::Export(arguments) => box_command(declare::run_export(*arguments)),
+        CliCommand::Fault(command) => box_command(fault::run(command)),
         // Exit immediately, because a thread may be blocked on standard input.
-        Command::Client(command) => shutdown::exit(cairn_cli_client::run(runtime, *command)),
-        Command::Completions { shell } => shutdown::exit(manual::completions(shell)),
-        Command::Man { directory } => shutdown::exit(manual::man_pages(&directory)),
-        Command::Status { endpoint } => erase(async move { cluster::status(&endpoint).await }),
-        Command::Node(member) => erase(cluster::member("nodes", member)),
-        Command::Disk(member) => erase(cluster::member("disks", member)),
-        Command::Explain { what: Some(args), .. } => erase(async move { check::explain_access(&args).await }),
-        Command::Explain { what: None, object, endpoint } => {
-            erase(async move { check::explain(&object.unwrap_or_default(), &endpoint).await })
+        CliCommand::Client(command) => shutdown::exit(cairn_cli_client::run(runtime, *command)),
+        CliCommand::Completions { shell } => shutdown::exit(manual::print_completions(shell)),
+        CliCommand::Man { directory } => shutdown::exit(manual::write_man_pages(&directory)),
+        CliCommand::Status { endpoint } => box_command(async move { cluster::show_status(&endpoint).await }),
+        CliCommand::Node(member) => box_command(cluster::run_member_command("nodes", member)),
+        CliCommand::Disk(member) => box_command(cluster::run_member_command("disks", member)),
+        CliCommand::Explain { what: Some(args), .. } => box_command(async move { check::explain_access(&args).await }),
+        CliCommand::Explain { what: None, object, endpoint } => {
+            box_command(async move { check::explain_object(&object.unwrap_or_default(), &endpoint).await })
         }
-        Command::Fsck { verify, repair, endpoint } => {
-            Box::pin(async move { Ok(check::fsck(verify, repair, &endpoint).await) })
+        CliCommand::Fsck { verify, repair, endpoint } => {
+            Box::pin(async move { Ok(check::run_fsck(verify, repair, &endpoint).await) })
         }
-        Command::Trace(command) => erase(trace::run(command)),
-        Command::Scrub(scrub) => erase(check::scrub(scrub)),
-        Command::Gc(command) => erase(command.run()),
-        Command::Replication(command) => erase(cairn_cli_admin::replication::replication(command)),
-        Command::Upgrade(command) => erase(upgrade::run(command)),
-        Command::Config(config) => erase(config::run(config)),
-        Command::Bench(args) => erase(bench::run(args)),
-        Command::Quota(quota) => erase(cluster::quota(quota)),
-        Command::Bucket(bucket) => erase(storage_rules::run(bucket)),
-        Command::Clock(clock) => erase(cluster::clock(clock)),
-        Command::Health { url, alias, wait, connection } => {
-            erase(image::health::run(url, alias, wait.into(), connection))
+        CliCommand::Trace(command) => box_command(trace::run(command)),
+        CliCommand::Scrub(scrub) => box_command(check::run_scrub(scrub)),
+        CliCommand::Gc(command) => box_command(command.run()),
+        CliCommand::Replication(command) => box_command(cairn_cli_admin::replication::run(command)),
+        CliCommand::Upgrade(command) => box_command(upgrade::run(command)),
+        CliCommand::Config(config) => box_command(config::run(config)),
+        CliCommand::Bench(args) => box_command(bench::run(args)),
+        CliCommand::Quota(quota) => box_command(cluster::run_quota(quota)),
+        CliCommand::Bucket(bucket) => box_command(storage_rules::run(bucket)),
+        CliCommand::Clock(clock) => box_command(cluster::run_clock(clock)),
+        CliCommand::Health { url, alias, wait, connection } => {
+            box_command(image::health::run(url, alias, wait.into(), connection))
         }
-        Command::User(user) => erase(identities::user(user)),
-        Command::Group(group) => erase(identities::group(group)),
-        Command::Policy(policy) => erase(identities::policy(policy)),
-        Command::Key(key) => erase(identities::key(key)),
-        Command::Grant(grant) => erase(grants::grant(grant)),
-        Command::Revoke(revoke) => erase(grants::revoke(revoke)),
-        Command::Grants(grants) => erase(grants::list(grants)),
-        Command::Import(args) => erase(import::run(*args)),
-        Command::History(command) => erase(history::run(*command)),
-        Command::Backup(arguments) => erase(backup_command::run(*arguments)),
-        Command::Restore(arguments) => erase(disks::restore(*arguments)),
-        Command::RebuildIndex(rebuild) => return disks::rebuild_index(&rebuild.directory).map(|()| 0),
-        Command::MoveMetadata(arguments) => return disks::move_metadata(&arguments).map(|()| 0),
-        Command::Recover(recover) => {
-            erase(disks::recover(directories::expand(&recover.directories)?, recover.yes, recover.accept_data_loss))
-        }
+        CliCommand::User(user) => box_command(identities::run_user_command(user)),
+        CliCommand::Group(group) => box_command(identities::run_group_command(group)),
+        CliCommand::Policy(policy) => box_command(identities::run_policy_command(policy)),
+        CliCommand::Key(key) => box_command(identities::run_key_command(key)),
+        CliCommand::Grant(grant) => box_command(grants::run_grant(grant)),
+        CliCommand::Revoke(revoke) => box_command(grants::run_revoke(revoke)),
+        CliCommand::Grants(grants) => box_command(grants::list(grants)),
+        CliCommand::Import(args) => box_command(import::run(*args)),
+        CliCommand::History(command) => box_command(history::run(*command)),
+        CliCommand::Backup(arguments) => box_command(backup_command::run(*arguments)),
+        CliCommand::Restore(arguments) => box_command(disks::run_restore(*arguments)),
+        CliCommand::RebuildIndex(rebuild) => return disks::rebuild_index(&rebuild.directory).map(|()| 0),
+        CliCommand::MoveMetadata(arguments) => return disks::move_metadata(&arguments).map(|()| 0),
+        CliCommand::Recover(recover) => box_command(disks::recover(
+            directories::expand_ranges(&recover.directories)?,
+            recover.yes,
+            recover.accept_data_loss,
+        )),
     };
     runtime.block_on(work)
 }
 
 /// Gives every command's future one type, because `block_on` is compiled again for each type that it polls.
-fn erase(work: impl Future<Output = Result<()>> + 'static) -> LocalBoxFuture<'static, Result<u8>> {
+fn box_command(work: impl Future<Output = Result<()>> + 'static) -> LocalBoxFuture<'static, Result<u8>> {
     Box::pin(work.map_ok(|()| 0))
 }
 
-/// Loads the settings of a server process and starts its log. `handled` names `MINIO_*` variables not to warn about.
-fn start(arguments: SettingArgs, file: Option<PathBuf>, role: Role, handled: &[&str]) -> Result<Settings> {
+/// Loads the settings of a server process and starts its log. `handled_variables` names `MINIO_*` variables not to warn about.
+fn load_settings_and_log(
+    arguments: SettingArgs,
+    file: Option<PathBuf>,
+    role: ProcessKind,
+    handled_variables: &[&str],
+) -> Result<ProcessSettings> {
     let (settings, fallbacks) = arguments.load(file.as_deref(), role)?;
     logging::start(settings.log_format)?;
-    fallback::log(&fallbacks, credentials::ignored_minio_variables(), handled);
+    fallback::log_minio_variables(&fallbacks, credentials::ignored_minio_variables(), handled_variables);
     Ok(settings)
 }
 
 /// Like [`start`], with the flags and variables that only `cairn server` has.
-fn start_server(mut server: Server, role: Role) -> Result<Settings> {
+fn load_server_settings(mut server: ServerArgs, role: ProcessKind) -> Result<ProcessSettings> {
     if server.json {
         server.settings.log_format = Some(LogFormat::Json);
     }
-    let mut handled = if image::is_active() { credentials::DEPRECATED.to_vec() } else { Vec::new() };
-    if server.directories == invocation::volumes() {
-        handled.push(invocation::VOLUMES);
+    let mut handled_variables =
+        if image::runs_in_image() { credentials::DEPRECATED_MINIO_VARIABLES.to_vec() } else { Vec::new() };
+    if server.directories == invocation::minio_volumes() {
+        handled_variables.push(invocation::VOLUMES_VARIABLE);
     }
-    let mut settings = start(server.settings, server.config, role, &handled)?;
+    let mut settings = load_settings_and_log(server.settings, server.config, role, &handled_variables)?;
     settings.startup.quiet = server.quiet || server.json;
     settings.compatibility.invoked_as_minio = invocation::is_minio();
     Ok(settings)
 }
 
 /// Runs a server in a temporary directory, and removes the directory when the server stops or fails to start.
-async fn ephemeral_server(server: Server) -> Result<()> {
-    let settings = start_server(server, Role::EphemeralServer)?;
+async fn run_ephemeral_server(server: ServerArgs) -> Result<()> {
+    let settings = load_server_settings(server, ProcessKind::EphemeralServer)?;
     ensure!(
         settings.join.is_empty(),
         "--ephemeral cannot be combined with join: the cluster would lose a disk at exit"
@@ -198,6 +212,6 @@ async fn ephemeral_server(server: Server) -> Result<()> {
     );
     let directory = tempfile::Builder::new().prefix("cairn-").tempdir();
     let directory = directory.context("--ephemeral: cannot create a temporary directory; set TMPDIR")?;
-    let served = Box::pin(serve::server(vec![directory.path().to_owned()], settings, true)).await;
-    served.and(directory.close().context("--ephemeral: failed to remove the temporary directory"))
+    let result = Box::pin(serve::run_server(vec![directory.path().to_owned()], settings, true)).await;
+    result.and(directory.close().context("--ephemeral: failed to remove the temporary directory"))
 }

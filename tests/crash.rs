@@ -3,51 +3,51 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_storage_testing::scaled;
+use cairn_storage_testing::default_or_full;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::harness::{S3, Server, body};
+use crate::harness::{TestS3Client, TestServer, seeded_body};
 
 /// The values that a key may hold: the last acknowledged write, or a later write whose outcome is unknown.
 #[derive(Debug, Clone, Default)]
-pub struct Known {
-    acknowledged: Option<Written>,
-    unknown: Option<Option<Written>>,
+pub struct PossibleValues {
+    acknowledged: Option<WrittenObject>,
+    unknown: Option<Option<WrittenObject>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
+pub struct WrittenObject {
     seed: u64,
     length: usize,
 }
 
-pub type Journal = BTreeMap<String, Known>;
+pub type WriteJournal = BTreeMap<String, PossibleValues>;
 
 pub const WRITERS: u64 = 4;
 const KEYS_PER_WRITER: u64 = 40;
 
 /// Returns the number of rounds, which `CAIRN_CRASH_ROUNDS` overrides.
-fn rounds() -> u64 {
-    std::env::var("CAIRN_CRASH_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(scaled(5, 50))
+fn round_count() -> u64 {
+    std::env::var("CAIRN_CRASH_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(default_or_full(5, 50))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_any_moment_nothing_acknowledged_is_lost() {
-    let mut random = StdRng::seed_from_u64(7);
-    let mut server = Server::start(3, &["--gc-grace", "20s", "--chunk-size", "1MiB"]).await;
+    let mut rng = StdRng::seed_from_u64(7);
+    let mut server = TestServer::start(3, &["--gc-grace", "20s", "--chunk-size", "1MiB"]).await;
     server.s3().create_bucket("crash").await;
-    let mut journals: Vec<Journal> = vec![Journal::new(); WRITERS as usize];
+    let mut journals: Vec<WriteJournal> = vec![WriteJournal::new(); WRITERS as usize];
 
-    for round in 0..rounds() {
+    for round in 0..round_count() {
         let writers: Vec<_> = journals
             .into_iter()
             .enumerate()
             .map(|(writer, journal)| {
-                tokio::spawn(write_until_cut_off(server.s3(), round * WRITERS + writer as u64, writer as u64, journal))
+                tokio::spawn(write_until_failure(server.s3(), round * WRITERS + writer as u64, writer as u64, journal))
             })
             .collect();
-        tokio::time::sleep(Duration::from_millis(random.random_range(20..700))).await;
+        tokio::time::sleep(Duration::from_millis(rng.random_range(20..700))).await;
         server.kill();
         journals = Vec::new();
         for writer in writers {
@@ -55,38 +55,38 @@ async fn killed_at_any_moment_nothing_acknowledged_is_lost() {
         }
         server.restart().await;
         for journal in &mut journals {
-            verify(&server.s3(), journal, round).await;
+            verify_journal(&server.s3(), journal, round).await;
         }
-        verify_list(&server.s3(), &journals, round).await;
+        verify_listing(&server.s3(), &journals, round).await;
     }
 }
 
-pub async fn write_until_cut_off(s3: S3, seed: u64, writer: u64, mut journal: Journal) -> Journal {
-    let mut random = StdRng::seed_from_u64(seed);
+pub async fn write_until_failure(s3: TestS3Client, seed: u64, writer: u64, mut journal: WriteJournal) -> WriteJournal {
+    let mut rng = StdRng::seed_from_u64(seed);
     loop {
-        let key = format!("w{writer}/{:03}", random.random_range(0..KEYS_PER_WRITER));
-        let known = journal.entry(key.clone()).or_default();
-        let written = (random.random_range(0..10) > 0).then(|| Written {
-            seed: random.random(),
-            length: match random.random_range(0..20) {
-                0 => random.random_range(1 << 20..4 << 20),
-                1..5 => random.random_range(16 << 10..300 << 10),
-                _ => random.random_range(0..16 << 10),
+        let key = format!("w{writer}/{:03}", rng.random_range(0..KEYS_PER_WRITER));
+        let possible = journal.entry(key.clone()).or_default();
+        let written = (rng.random_range(0..10) > 0).then(|| WrittenObject {
+            seed: rng.random(),
+            length: match rng.random_range(0..20) {
+                0 => rng.random_range(1 << 20..4 << 20),
+                1..5 => rng.random_range(16 << 10..300 << 10),
+                _ => rng.random_range(0..16 << 10),
             },
         });
-        let answered = match written {
-            Some(Written { seed, length }) => s3.try_put("crash", &key, body(seed, length)).await,
+        let result = match written {
+            Some(WrittenObject { seed, length }) => s3.try_put("crash", &key, seeded_body(seed, length)).await,
             None => s3.try_delete("crash", &key).await,
         };
-        match answered {
-            Ok(status) if status.is_success() => known.acknowledged = written,
+        match result {
+            Ok(status) if status.is_success() => possible.acknowledged = written,
             Ok(status) if status.is_server_error() => {
-                known.unknown = Some(written);
+                possible.unknown = Some(written);
                 return journal;
             }
             Ok(status) => panic!("{key}: {status}"),
             Err(_) => {
-                known.unknown = Some(written);
+                possible.unknown = Some(written);
                 return journal;
             }
         }
@@ -94,28 +94,28 @@ pub async fn write_until_cut_off(s3: S3, seed: u64, writer: u64, mut journal: Jo
 }
 
 /// Checks every key in the journal, and treats the value it finds as acknowledged from then on.
-pub async fn verify(s3: &S3, journal: &mut Journal, round: u64) {
-    for (key, known) in journal.iter_mut() {
-        let found = s3.get("crash", key).await;
-        let holds = |written: &Option<Written>| match (written, &found) {
+pub async fn verify_journal(s3: &TestS3Client, journal: &mut WriteJournal, round: u64) {
+    for (key, possible) in journal.iter_mut() {
+        let stored = s3.get("crash", key).await;
+        let is_stored = |written: &Option<WrittenObject>| match (written, &stored) {
             (None, None) => true,
-            (Some(written), Some(bytes)) => *bytes == body(written.seed, written.length),
+            (Some(written), Some(bytes)) => *bytes == seeded_body(written.seed, written.length),
             _ => false,
         };
-        if !holds(&known.acknowledged) {
-            let unknown = known.unknown.filter(|unknown| holds(unknown));
+        if !is_stored(&possible.acknowledged) {
+            let unknown = possible.unknown.filter(|unknown| is_stored(unknown));
             let Some(written) = unknown else {
-                panic!("round {round}: {key} holds {:?} bytes, known is {known:?}", found.map(|bytes| bytes.len()));
+                panic!("round {round}: {key} holds {:?} bytes, known is {possible:?}", stored.map(|bytes| bytes.len()));
             };
-            known.acknowledged = written;
+            possible.acknowledged = written;
         }
-        known.unknown = None;
+        possible.unknown = None;
     }
 }
 
-pub async fn verify_list(s3: &S3, journals: &[Journal], round: u64) {
+pub async fn verify_listing(s3: &TestS3Client, journals: &[WriteJournal], round: u64) {
     let expected: Vec<&String> =
-        journals.iter().flatten().filter(|(_, known)| known.acknowledged.is_some()).map(|(key, _)| key).collect();
+        journals.iter().flatten().filter(|(_, possible)| possible.acknowledged.is_some()).map(|(key, _)| key).collect();
     let listed = s3.list("crash").await;
     assert_eq!(listed.iter().collect::<Vec<_>>(), expected, "round {round}: the list");
 }

@@ -5,18 +5,18 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::harness::{Server, body, eventually};
+use crate::harness::{TestServer, eventually, seeded_body};
 
 const UPLOADS: usize = 200;
 const DECLARED_BYTES: u64 = 1 << 30;
-const BOUND_BYTES: u64 = 1 << 30;
+const MAX_RESIDENT_BYTES: u64 = 1 << 30;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_two_hundred_uploads_of_a_gibibyte_at_once_stay_under_a_gibibyte() {
-    let server = Server::start(3, &["--gc-grace", "5s", "--memory", "1GiB"]).await;
+    let server = TestServer::start(3, &["--gc-grace", "5s", "--memory", "1GiB"]).await;
     let s3 = server.s3();
     s3.create_bucket("many").await;
-    let block = body(5, 1 << 20);
+    let block = seeded_body(5, 1 << 20);
     let uploads: Vec<_> = (0..UPLOADS)
         .map(|number| {
             let head = s3.unsigned_payload_head("PUT", &format!("/many/{number}"), DECLARED_BYTES);
@@ -39,11 +39,11 @@ async fn in_full_two_hundred_uploads_of_a_gibibyte_at_once_stay_under_a_gibibyte
     for upload in &uploads {
         upload.abort();
     }
-    assert!(peak < BOUND_BYTES, "{} MiB were resident", peak >> 20);
+    assert!(peak < MAX_RESIDENT_BYTES, "{} MiB were resident", peak >> 20);
 
     // The aborted uploads are not visible, and the server still works.
     eventually("the pool is free again", Duration::from_secs(30), || async {
-        s3.try_put("many", "after", body(1, 1 << 20)).await.is_ok_and(|status| status.is_success())
+        s3.try_put("many", "after", seeded_body(1, 1 << 20)).await.is_ok_and(|status| status.is_success())
     })
     .await;
     assert_eq!(s3.list("many").await, ["after"]);
@@ -54,10 +54,10 @@ const OBJECT_BYTES: usize = 64 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn five_hundred_stalled_readers_stay_under_a_gibibyte_and_block_no_other_reader() {
-    let server = Server::start(3, &[]).await;
+    let server = TestServer::start(3, &[]).await;
     let s3 = server.s3();
     s3.create_bucket("slow").await;
-    let block = body(7, OBJECT_BYTES);
+    let block = seeded_body(7, OBJECT_BYTES);
     s3.put("slow", "large", block.clone()).await;
 
     let mut readers = Vec::new();
@@ -71,24 +71,24 @@ async fn five_hundred_stalled_readers_stay_under_a_gibibyte_and_block_no_other_r
         assert_eq!(&first, b"HTTP/1.1 200");
         readers.push(stream);
     }
-    let others = async {
+    let other_clients = async {
         for number in 0..4 {
             assert_eq!(s3.get("slow", "large").await.as_deref(), Some(&block[..]));
-            s3.put("slow", &format!("other{number}"), body(number, 20 << 20)).await;
+            s3.put("slow", &format!("other{number}"), seeded_body(number, 20 << 20)).await;
             assert_eq!(s3.list("slow").await.len() as u64, number + 2);
         }
     };
     let mut peak = 0;
-    let watched = async {
+    let watch_memory = async {
         loop {
             peak = peak.max(server.resident_bytes());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     tokio::select! {
-        done = tokio::time::timeout(Duration::from_secs(100), others) => done.expect("others are served"),
-        () = watched => {}
+        result = tokio::time::timeout(Duration::from_secs(100), other_clients) => result.expect("others are served"),
+        () = watch_memory => {}
     }
-    assert!(peak > 0 && peak < BOUND_BYTES, "{} MiB were resident", peak >> 20);
+    assert!(peak > 0 && peak < MAX_RESIDENT_BYTES, "{} MiB were resident", peak >> 20);
     drop(readers);
 }

@@ -6,72 +6,72 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::harness::{Server, body, cairn, eventually, free_port, responds_ok};
+use crate::harness::{TestServer, cairn_command, eventually, free_port, responds_ok, seeded_body};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_process_on_the_same_directories_is_refused_by_name() {
-    let server = Server::start(1, &[]).await;
-    let second = cairn()
+async fn a_second_process_on_the_same_directories_fails_and_names_the_directory() {
+    let server = TestServer::start(1, &[]).await;
+    let second = cairn_command()
         .arg("server")
         .arg(&server.disks()[0])
         .args(["--listen", &format!("127.0.0.1:{}", free_port()), "--rpc", &format!("127.0.0.1:{}", free_port())])
         .output()
         .expect("it runs");
     assert!(!second.status.success());
-    let said = String::from_utf8_lossy(&second.stderr);
-    assert!(said.contains("in use"), "{said}");
-    assert!(said.contains(&*server.disks()[0].to_string_lossy()), "{said}");
+    let stderr = String::from_utf8_lossy(&second.stderr);
+    assert!(stderr.contains("in use"), "{stderr}");
+    assert!(stderr.contains(&*server.disks()[0].to_string_lossy()), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_of_somebody_else_is_refused_and_left_as_it_is() {
+async fn a_directory_with_foreign_files_is_refused_and_left_unchanged() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     fs::write(directory.path().join("precious"), "data").expect("a file");
-    let refused = cairn()
+    let output = cairn_command()
         .arg("server")
         .arg(directory.path())
         .args(["--listen", &format!("127.0.0.1:{}", free_port()), "--rpc", &format!("127.0.0.1:{}", free_port())])
         .output()
         .expect("it runs");
-    assert!(!refused.status.success());
-    let left: Vec<_> =
+    assert!(!output.status.success());
+    let entries: Vec<_> =
         fs::read_dir(directory.path()).expect("a list").map(|entry| entry.expect("an entry").file_name()).collect();
-    assert_eq!(left, ["precious"]);
+    assert_eq!(entries, ["precious"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_that_is_taken_is_named() {
+async fn the_error_for_a_port_in_use_names_the_address() {
     let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let taken = socket.local_addr().expect("its address").to_string();
-    let free = format!("127.0.0.1:{}", free_port());
-    for (listen, rpc) in [(&taken, &free), (&free, &taken)] {
+    let taken_address = socket.local_addr().expect("its address").to_string();
+    let free_address = format!("127.0.0.1:{}", free_port());
+    for (listen, rpc) in [(&taken_address, &free_address), (&free_address, &taken_address)] {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let refused = cairn()
+        let output = cairn_command()
             .arg("server")
             .arg(directory.path().join("disk"))
             .args(["--listen", listen, "--rpc", rpc])
             .output()
             .expect("it runs");
-        assert!(!refused.status.success());
-        let said = String::from_utf8_lossy(&refused.stderr);
-        assert!(said.contains(&taken) && said.matches("in use").count() == 1, "{said}");
+        assert!(!output.status.success());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stderr.contains(&taken_address) && stderr.matches("in use").count() == 1, "{stderr}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sigterm_finishes_requests_in_flight_and_exits_cleanly() {
-    let mut server = Server::start(3, &[]).await;
+    let mut server = TestServer::start(3, &[]).await;
     let s3 = server.s3();
     s3.create_bucket("end").await;
     // Larger than the socket buffers, so the server is still sending when the response's head has arrived.
-    let content = body(1, 24 << 20);
+    let content = seeded_body(1, 24 << 20);
     s3.put("end", "key", content.clone()).await;
     let in_flight = s3.send("GET", "/end/key", "", Vec::new()).await.expect("a response");
     server.send_signal(Signal::TERM);
     eventually("the shutdown begins", Duration::from_secs(60), async || server.log_tail().contains("shutting down"))
         .await;
     assert!(in_flight.bytes().await.expect("the whole body") == content);
-    let status = server.ended().await;
+    let status = server.wait_for_exit().await;
     assert!(status.success(), "{status}");
     server.restart().await;
     assert!(s3.get("end", "key").await == Some(content));
@@ -83,7 +83,7 @@ async fn secrets_are_generated_once_kept_private_and_printed_once() {
     let disk = directory.path().join("disk");
     let start = || {
         let port = free_port();
-        let mut command = cairn();
+        let mut command = cairn_command();
         command
             .env_remove("CAIRN_ROOT_ACCESS_KEY")
             .env_remove("CAIRN_ROOT_SECRET_KEY")
@@ -119,18 +119,18 @@ async fn secrets_are_generated_once_kept_private_and_printed_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_two_directories_serves_alone_only_after_recover() {
-    let mut server = Server::start(2, &[]).await;
+    let mut server = TestServer::start(2, &[]).await;
     let s3 = server.s3();
     s3.create_bucket("two").await;
-    s3.put("two", "key", body(1, 100_000)).await;
+    s3.put("two", "key", seeded_body(1, 100_000)).await;
     server.kill();
     fs::remove_dir_all(&server.disks()[1]).expect("the disk is lost");
 
-    let recovered = cairn().args(["recover", "--yes"]).arg(&server.disks()[0]).output().expect("it runs");
+    let recovered = cairn_command().args(["recover", "--yes"]).arg(&server.disks()[0]).output().expect("it runs");
     assert!(recovered.status.success(), "{}", String::from_utf8_lossy(&recovered.stderr));
-    server.leave_out_last_disk();
+    server.omit_last_disk();
     server.restart().await;
-    assert_eq!(s3.get("two", "key").await, Some(body(1, 100_000)));
-    s3.put("two", "after", body(2, 100_000)).await;
+    assert_eq!(s3.get("two", "key").await, Some(seeded_body(1, 100_000)));
+    s3.put("two", "after", seeded_body(2, 100_000)).await;
     assert_eq!(s3.list("two").await, ["after", "key"]);
 }

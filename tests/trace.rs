@@ -8,22 +8,22 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::harness::{Server, body, cairn};
-use crate::powercut::mount::Mounted;
-use crate::powercut::spindle::Timing;
-use crate::powercut::volume::Volume;
+use crate::harness::{TestServer, cairn_command, seeded_body};
+use crate::powercut::mount::MountedVolume;
+use crate::powercut::spindle::DiskTiming;
+use crate::powercut::volume::MemoryVolume;
 
 const FSYNC_TIME: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Trace {
+struct TraceProcess {
     _child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Trace {
-    async fn start(server: &Server, arguments: &[&str]) -> Self {
-        let mut command = Command::from(cairn());
+impl TraceProcess {
+    async fn start(server: &TestServer, arguments: &[&str]) -> Self {
+        let mut command = Command::from(cairn_command());
         command.args(["trace", "--bucket", "traced", "--endpoint", &server.url()]).args(arguments);
         let mut child =
             command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().expect("it starts");
@@ -33,34 +33,35 @@ impl Trace {
         Self { lines: BufReader::new(child.stdout.take().expect("a pipe")).lines(), _child: child }
     }
 
-    async fn line(&mut self) -> String {
+    async fn next_line(&mut self) -> String {
         timeout(TIMEOUT, self.lines.next_line()).await.expect("in time").expect("text").expect("a line")
     }
 
-    async fn request(&mut self) -> Value {
-        serde_json::from_str::<Value>(&self.line().await).expect("JSON")["request"].take()
+    async fn next_request(&mut self) -> Value {
+        serde_json::from_str::<Value>(&self.next_line().await).expect("JSON")["request"].take()
     }
 }
 
 /// Starts a server whose first disk is slow to fsync its chunks.
-async fn with_a_slow_disk(disks: usize) -> Option<(Server, Mounted)> {
-    let server = Server::start(disks, &["--metadata-groups", "1"]).await;
-    let Some(volume) = Mounted::mount(Volume::default(), &server.disks()[0].join("chunks/segments")) else {
+async fn start_with_slow_disk(disks: usize) -> Option<(TestServer, MountedVolume)> {
+    let server = TestServer::start(disks, &["--metadata-groups", "1"]).await;
+    let Some(volume) = MountedVolume::mount(MemoryVolume::default(), &server.disks()[0].join("chunks/segments")) else {
         eprintln!("skipped: file systems cannot be mounted here");
         return None;
     };
     server.s3().create_bucket("traced").await;
-    volume.set_timing(Timing::SlowFsync(FSYNC_TIME));
+    volume.set_timing(DiskTiming::SlowFsync(FSYNC_TIME));
     Some((server, volume))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_slow_one_of_three_disks_is_named_although_uploads_do_not_wait_for_it() {
-    let Some((server, _volume)) = with_a_slow_disk(3).await else { return };
-    let (mut json, mut text) = (Trace::start(&server, &["--json"]).await, Trace::start(&server, &[]).await);
+    let Some((server, _volume)) = start_with_slow_disk(3).await else { return };
+    let (mut json, mut text) =
+        (TraceProcess::start(&server, &["--json"]).await, TraceProcess::start(&server, &[]).await);
     for key in 0..3 {
-        server.s3().put("traced", &key.to_string(), body(key, 100_000)).await;
-        let (request, line) = (json.request().await, text.line().await);
+        server.s3().put("traced", &key.to_string(), seeded_body(key, 100_000)).await;
+        let (request, line) = (json.next_request().await, text.next_line().await);
         assert_eq!(request["slowest_disk"]["disk"], server.disk_id(0), "{request}");
         assert!(line.contains(&format!("slowest disk {} on node ", server.disk_id(0))), "{line}");
     }
@@ -68,10 +69,10 @@ async fn the_slow_one_of_three_disks_is_named_although_uploads_do_not_wait_for_i
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_waits_for_its_disk_blames_the_chunks() {
-    let Some((server, _volume)) = with_a_slow_disk(1).await else { return };
-    let mut trace = Trace::start(&server, &["--json"]).await;
-    server.s3().put("traced", "key", body(1, 100_000)).await;
-    let request = trace.request().await;
+    let Some((server, _volume)) = start_with_slow_disk(1).await else { return };
+    let mut trace = TraceProcess::start(&server, &["--json"]).await;
+    server.s3().put("traced", "key", seeded_body(1, 100_000)).await;
+    let request = trace.next_request().await;
     for time in [&request["phases"]["chunks_us"], &request["slowest_disk"]["duration_us"]] {
         assert!(time.as_u64().map(Duration::from_micros) >= Some(FSYNC_TIME), "{request}");
     }

@@ -3,7 +3,7 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::harness::Server;
+use crate::harness::TestServer;
 
 /// Generates the object contents that the fixtures were filled with.
 fn fixture_contents(number: u32, length: usize) -> Vec<u8> {
@@ -18,19 +18,19 @@ async fn a_directory_of_release_0_1_0_opens() {
     let unpacked = std::process::Command::new("tar").arg("-xzf").arg(fixture).arg("-C").arg(directory.path()).status();
     assert!(unpacked.expect("tar runs").success());
     let disk = directory.path().join("disk");
-    let mut server = Server::start_on(directory, vec![disk], &["--chunk-size", "64KiB"]).await;
+    let mut server = TestServer::start_on(directory, vec![disk], &["--chunk-size", "64KiB"]).await;
     // The second start reads what this release has written.
     for _ in 0..2 {
         let s3 = server.s3();
         assert_eq!(s3.list("kept").await, ["chunks", "empty", "parts", "small/ü +"]);
         let parts = [vec![b'p'; 5 << 20], vec![b'p'; 1000]].concat();
-        let whole = [
+        let expected_objects = [
             ("empty", Vec::new()),
             ("small%2F%C3%BC%20%2B", fixture_contents(1, 1000)),
             ("chunks", fixture_contents(2, 70_000)),
             ("parts", parts),
         ];
-        for (key, bytes) in whole {
+        for (key, bytes) in expected_objects {
             assert!(s3.get("kept", key).await == Some(bytes), "{key}");
         }
         let uploads = s3.send("GET", "/kept", "uploads=", Vec::new()).await.expect("a response");

@@ -8,37 +8,41 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::{confirm::confirm, outln};
-use cairn_cli_restore::{NewNode, OperatorKeys, Restore};
-use cairn_storage::node::{MetadataMove, MoveKind, Plan, Recovering, Salvage, Salvaging};
+use cairn_cli_restore::{NewNodeSettings, OperatorKeys, RestoreArgs};
+use cairn_storage::node::{
+    MetadataMove, MetadataMoveKind, PlannedRecovery, PlannedSalvage, RecoveryPlan, SalvageReport,
+};
 use cairn_storage::types::{UnixMillis, now_ms};
 
-use crate::arguments::MoveMetadata;
+use crate::arguments::MoveMetadataArgs;
 use crate::secrets::{credentials, kms, master_key};
 use crate::{directories, logging};
 
 /// Runs `cairn restore`. A new cluster takes its secrets from the environment, as a server does.
 ///
 /// # Errors
-/// See [`cairn_cli_restore::new_cluster`] and [`cairn_cli_restore::into_running_cluster`].
-pub async fn restore(arguments: Restore) -> Result<()> {
-    let master_keys =
-        master_key::Source { file: arguments.master_key_file.clone(), command: arguments.master_key_command.clone() };
+/// See [`cairn_cli_restore::restore_new_cluster`] and [`cairn_cli_restore::restore_online`].
+pub async fn run_restore(arguments: RestoreArgs) -> Result<()> {
+    let master_keys = master_key::MasterKeySource {
+        file: arguments.master_key_file.clone(),
+        command: arguments.master_key_command.clone(),
+    };
     if arguments.objects.is_requested() {
-        let kms = kms::Source { key_file: arguments.objects.kms_key_file.clone(), ..kms::Source::default() };
+        let kms = kms::KmsSettings { key_file: arguments.objects.kms_key_file.clone(), ..kms::KmsSettings::default() };
         let keys = OperatorKeys { master: master_keys.load().await?, kms: kms.load()? };
-        return cairn_cli_restore::objects(&arguments, keys).await;
+        return cairn_cli_restore::restore_objects(&arguments, keys).await;
     }
     if arguments.directories.is_empty() {
-        return cairn_cli_restore::into_running_cluster(&arguments).await;
+        return cairn_cli_restore::restore_online(&arguments).await;
     }
     logging::start_for_warnings();
-    let node = NewNode {
-        directories: directories::expand(&arguments.directories)?,
+    let node = NewNodeSettings {
+        directories: directories::expand_ranges(&arguments.directories)?,
         master_keys: master_keys.load().await?,
         secret: credentials::cluster_secret()?,
-        has_root_keys: credentials::root()?.is_some(),
+        has_root_keys: credentials::root_keys_from_env()?.is_some(),
     };
-    cairn_cli_restore::new_cluster(&arguments, node).await
+    cairn_cli_restore::restore_new_cluster(&arguments, node).await
 }
 
 /// Rebuilds a disk's chunk index from its segments.
@@ -65,10 +69,10 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
 ///
 /// # Errors
 /// See [`MetadataMove::plan`] and [`MetadataMove::run`].
-pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
-    let directories = directories::expand(&arguments.directories)?;
+pub fn move_metadata(arguments: &MoveMetadataArgs) -> Result<()> {
+    let directories = directories::expand_ranges(&arguments.directories)?;
     for directory in &directories {
-        let identity = directory.join(cairn_storage::cluster::identity::FILE);
+        let identity = directory.join(cairn_storage::cluster::identity::IDENTITY_FILE);
         ensure!(
             !identity.metadata().is_ok_and(|file| file.uid() != rustix::process::geteuid().as_raw()),
             "{} belongs to another user, who could not read the moved files; run this command as that user",
@@ -76,18 +80,18 @@ pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
         );
     }
     let moves = MetadataMove::plan(&directories, &arguments.to, arguments.lost)?;
-    for planned in &moves {
-        let directory = planned.directory().display();
-        match planned.kind() {
-            MoveKind::Copy { bytes } => outln!("{directory}: {} to move", ByteSize(*bytes)),
-            MoveKind::Adopt if planned.is_relink() => {
+    for planned_move in &moves {
+        let directory = planned_move.directory().display();
+        match planned_move.kind() {
+            MetadataMoveKind::Copy { bytes } => outln!("{directory}: {} to move", ByteSize(*bytes)),
+            MetadataMoveKind::Adopt if planned_move.is_relink() => {
                 outln!("{directory}: found the metadata directory of its lost link")
             }
-            MoveKind::Adopt => outln!("{directory}: nothing to copy"),
-            MoveKind::Replace { why } => outln!("{directory}: {why}"),
+            MetadataMoveKind::Adopt => outln!("{directory}: nothing to copy"),
+            MetadataMoveKind::Replace { why: reason } => outln!("{directory}: {reason}"),
         }
     }
-    if moves.iter().any(|planned| matches!(planned.kind(), MoveKind::Replace { .. })) {
+    if moves.iter().any(|planned_move| matches!(planned_move.kind(), MetadataMoveKind::Replace { .. })) {
         outln!(
             "These metadata directories will never be used again. The disks keep their chunks, rebuild their indexes, and\n\
              get their metadata from the other voters. A group that is left without a majority needs `cairn recover`."
@@ -100,10 +104,11 @@ pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
         );
         confirm_or_abort(arguments.yes)?;
     }
-    for planned in moves {
-        let directory = planned.directory().display().to_string();
-        let path =
-            planned.run().with_context(|| format!("the move of {directory} is unfinished, and can be repeated"))?;
+    for planned_move in moves {
+        let directory = planned_move.directory().display().to_string();
+        let path = planned_move
+            .run()
+            .with_context(|| format!("the move of {directory} is unfinished, and can be repeated"))?;
         outln!("{directory}: its metadata directory is {}", path.display());
     }
     outln!("Done. Start the node, and run `cairn status`.");
@@ -117,11 +122,11 @@ pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
 /// A directory is in use or is not a Cairn data directory, the user declines, or recovery is unnecessary or unsafe.
 pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bool) -> Result<()> {
     logging::start_for_warnings();
-    if let Some(salvaging) = Salvaging::plan(directories.clone()).await? {
-        salvaging.what().for_each(explain_salvage);
+    if let Some(salvage_plan) = PlannedSalvage::plan(directories.clone()).await? {
+        salvage_plan.reports().for_each(print_salvage_plan);
         confirm_or_abort(yes)?;
-        for kept in salvaging.adopt()? {
-            outln!("The damaged metadata is kept in {}.", kept.display());
+        for kept_path in salvage_plan.replace_originals()? {
+            outln!("The damaged metadata is kept in {}.", kept_path.display());
         }
         outln!(
             "Done. Start the node with these directories, and run `cairn fsck --verify`. If `cairn status` then reports a\n\
@@ -129,21 +134,21 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bo
         );
         return Ok(());
     }
-    let mut recovering = Recovering::plan_with_secret(directories, credentials::cluster_secret()?).await?;
+    let mut recovery = PlannedRecovery::plan_with_secret(directories, credentials::cluster_secret()?).await?;
     if accepts_data_loss {
-        recovering.accept_data_loss();
+        recovery.accept_data_loss();
     }
-    explain(recovering.what());
-    for group in recovering.groups_behind_collection() {
+    print_recovery_plan(recovery.changes());
+    for group in recovery.groups_behind_collection() {
         outln!(
             "Objects of group {group} that were deleted or overwritten after its last write may come back unreadable."
         );
     }
-    if let Err(error) = recovering.check_data_loss().map_err(Into::into).and_then(|()| confirm_or_abort(yes)) {
-        recovering.close().await;
+    if let Err(error) = recovery.check_data_loss().map_err(Into::into).and_then(|()| confirm_or_abort(yes)) {
+        recovery.close().await;
         return Err(error);
     }
-    recovering.go().await?;
+    recovery.execute().await?;
     outln!(
         "Done. Start the node with these directories; empty directories and new nodes can then join it. Once it is up,\n\
          run `cairn fsck` to find the chunks that have no copy left and the objects that they belong to."
@@ -151,7 +156,7 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bo
     Ok(())
 }
 
-fn explain_salvage(salvage: &Salvage) {
+fn print_salvage_plan(salvage: &SalvageReport) {
     outln!("{} can be salvaged. The damage: {}", salvage.directory.display(), salvage.damage);
     for (file, offset) in &salvage.corrected {
         outln!("  Its checksum corrects the byte at offset {offset} of {}.", file.display());
@@ -162,19 +167,20 @@ fn explain_salvage(salvage: &Salvage) {
             "  The last {lost} records cannot be read; a write takes about eight. What remains: {}.\n  \
              Later uploads are lost, and later deletes and changes are undone.\n  \
              An object that comes back is unreadable if its space was already freed; `cairn fsck` names those.",
-            age(salvage.last_write_ms, now_ms())
+            describe_last_write(salvage.last_write_ms, now_ms())
         ),
     }
 }
 
-fn explain(plan: &Plan) {
+fn print_recovery_plan(plan: &RecoveryPlan) {
     outln!("These metadata groups have lost a majority of their voters; each will continue with a single voter:");
-    let mut may_lack = false;
-    for alone in &plan.alone {
-        may_lack |= alone.voters > 2 && !plan.survivors.get(&alone.group).is_some_and(|survivor| survivor.is_complete);
-        outln!("  group {} on disk {}, of {} voters", alone.group, alone.disk, alone.voters);
-        if let Some(survivor) = plan.survivors.get(&alone.group) {
-            outln!("    {}: {}", survivor.path.display(), age(survivor.last_write_ms, now_ms()));
+    let mut may_lose_writes = false;
+    for sole_voter in &plan.alone {
+        may_lose_writes |= sole_voter.voters > 2
+            && !plan.survivors.get(&sole_voter.group).is_some_and(|survivor| survivor.is_complete);
+        outln!("  group {} on disk {}, of {} voters", sole_voter.group, sole_voter.disk, sole_voter.voters);
+        if let Some(survivor) = plan.survivors.get(&sole_voter.group) {
+            outln!("    {}: {}", survivor.path.display(), describe_last_write(survivor.last_write_ms, now_ms()));
         }
     }
     outln!(
@@ -196,8 +202,8 @@ fn explain(plan: &Plan) {
             node.address
         );
     }
-    let leaves_out = !(plan.lost_nodes.is_empty() && plan.lost_disks.is_empty() && plan.left_out.is_empty());
-    outln!("{}", if leaves_out { "Permanently removed from the cluster:" } else { "All nodes and disks stay." });
+    let removes_members = !(plan.lost_nodes.is_empty() && plan.lost_disks.is_empty() && plan.left_out.is_empty());
+    outln!("{}", if removes_members { "Permanently removed from the cluster:" } else { "All nodes and disks stay." });
     for (disk, node) in &plan.lost_disks {
         outln!("  disk {disk}, which is down on the node at {}", node.address);
     }
@@ -208,7 +214,7 @@ fn explain(plan: &Plan) {
         outln!("  disk {}, last at {}", sibling.disk, sibling.path.display());
     }
     outln!("What this loses:");
-    if may_lack {
+    if may_lose_writes {
         outln!(
             "  - in groups that lost most of their voters, acknowledged writes that only the lost voters had received:\n    \
              usually those made just before the failure;"
@@ -218,7 +224,7 @@ fn explain(plan: &Plan) {
             "  - no metadata: half of each group's voters survive, and the chosen one has every acknowledged write;"
         );
     }
-    if leaves_out {
+    if removes_members {
         outln!(
             "  - chunks that have no copy and too few shards without the removed nodes and disks.\n\
              Never start the removed nodes or disks with their old data again: they would act as the same cluster."
@@ -226,7 +232,7 @@ fn explain(plan: &Plan) {
     }
 }
 
-fn age(last_write_ms: Option<UnixMillis>, now_ms: UnixMillis) -> String {
+fn describe_last_write(last_write_ms: Option<UnixMillis>, now_ms: UnixMillis) -> String {
     // RFC 3339 ends with the year 9999.
     let Some(seconds) = last_write_ms.map(|ms| ms / 1000).filter(|seconds| *seconds < 253_402_300_800) else {
         return "the time of its last write is unknown".to_owned();

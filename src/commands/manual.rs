@@ -3,25 +3,25 @@
 use std::path::Path;
 
 use anyhow::Context;
-use cairn_cli_client::Output;
+use cairn_cli_client::ClientOutput;
 use clap_complete::Shell;
 
 use crate::help;
 
 /// Prints the completion script for `shell`, and returns the exit status.
-pub fn completions(shell: Shell) -> u8 {
+pub fn print_completions(shell: Shell) -> u8 {
     // Buffer the script, because the generator panics on write errors.
-    let (out, mut script) = (Output::default(), Vec::new());
-    clap_complete::generate(shell, &mut help::command(), "cairn", &mut script);
-    out.bytes(&script);
-    out.end(Ok(()))
+    let (out, mut script) = (ClientOutput::default(), Vec::new());
+    clap_complete::generate(shell, &mut help::build_command(), "cairn", &mut script);
+    out.write_bytes(&script);
+    out.finish(Ok(()))
 }
 
 /// Writes the man pages of all commands to `directory`, and returns the exit status.
-pub fn man_pages(directory: &Path) -> u8 {
-    Output::default().end(
+pub fn write_man_pages(directory: &Path) -> u8 {
+    ClientOutput::default().finish(
         std::fs::create_dir_all(directory)
-            .and_then(|()| clap_mangen::generate_to(help::command(), directory))
+            .and_then(|()| clap_mangen::generate_to(help::build_command(), directory))
             .with_context(|| format!("cannot write to {}", directory.display())),
     )
 }

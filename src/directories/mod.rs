@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail, ensure};
 
 /// Maximum number of directories that one argument may expand to.
-const MAX_EXPANDED: usize = 1_024;
+const MAX_EXPANDED_DIRECTORIES: usize = 1_024;
 
 /// Returns the directories that `arguments` name. An argument that names an existing directory is taken literally.
 ///
 /// # Errors
 /// An argument is a URL, or has a malformed range.
-pub fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
+pub fn expand_ranges(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut directories = Vec::new();
     for argument in arguments {
         match argument.to_str().filter(|_| !argument.is_dir()) {
@@ -24,7 +24,7 @@ pub fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
                  --join node1:9100,node2:9100,node3:9100 --bootstrap-expect 3"
             ),
             Some(text) => {
-                let expanded = ranges(text).with_context(|| format!("invalid data directory {text}"))?;
+                let expanded = expand_argument(text).with_context(|| format!("invalid data directory {text}"))?;
                 directories.extend(expanded.into_iter().map(PathBuf::from));
             }
             None => directories.push(argument.clone()),
@@ -35,12 +35,12 @@ pub fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>> {
 
 /// Expands every `{FIRST...LAST}` in `text`. A bound with a leading zero pads the numbers to its width. Braces without
 /// two dots between them are ordinary characters.
-fn ranges(text: &str) -> Result<Vec<String>> {
+fn expand_argument(text: &str) -> Result<Vec<String>> {
     let mut names = vec![String::new()];
-    for piece in text.split_inclusive('}') {
-        let braces = piece.strip_suffix('}').and_then(|piece| piece.rsplit_once('{'));
+    for segment in text.split_inclusive('}') {
+        let braces = segment.strip_suffix('}').and_then(|segment| segment.rsplit_once('{'));
         let Some((prefix, range)) = braces.filter(|(_, range)| range.contains("..")) else {
-            names.iter_mut().for_each(|name| name.push_str(piece));
+            names.iter_mut().for_each(|name| name.push_str(segment));
             continue;
         };
         let number = |text: &str| text.parse::<u32>().ok().filter(|_| !text.starts_with('+'));
@@ -50,9 +50,12 @@ fn ranges(text: &str) -> Result<Vec<String>> {
         };
         ensure!(first <= last, "the range {{{range}}} must ascend");
         let count = names.len() as u64 * (u64::from(last - first) + 1);
-        ensure!(count <= MAX_EXPANDED as u64, "it expands to more than {MAX_EXPANDED} directories");
+        ensure!(
+            count <= MAX_EXPANDED_DIRECTORIES as u64,
+            "it expands to more than {MAX_EXPANDED_DIRECTORIES} directories"
+        );
         let padded = [from, to].into_iter().filter(|bound| bound.len() > 1 && bound.starts_with('0'));
-        let width = padded.map(str::len).max().unwrap_or(0).min(MAX_EXPANDED);
+        let width = padded.map(str::len).max().unwrap_or(0).min(MAX_EXPANDED_DIRECTORIES);
         names =
             names.iter().flat_map(|name| (first..=last).map(move |n| format!("{name}{prefix}{n:0width$}"))).collect();
     }
@@ -72,7 +75,7 @@ mod tests {
             ("{1...2}/{a}/{5...6}", "1/{a}/5 1/{a}/6 2/{a}/5 2/{a}/6"),
             ("../plain}{", "../plain}{"),
         ] {
-            assert_eq!(ranges(text).unwrap().join(" "), expanded);
+            assert_eq!(expand_argument(text).unwrap().join(" "), expanded);
         }
     }
 
@@ -80,7 +83,7 @@ mod tests {
     fn malformed_and_huge_ranges_are_refused() {
         for text in ["d{1..4}", "d{4...1}", "d{a...d}", "d{1....4}", "d{...}", "d{0...4294967295}", "{1...99}{1...99}"]
         {
-            assert!(ranges(text).is_err(), "{text}");
+            assert!(expand_argument(text).is_err(), "{text}");
         }
     }
 }

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use cairn_cli_admin::declare::Declared;
-use cairn_storage::cluster::identity::{self, Found};
+use cairn_cli_admin::declare::DeclaredState;
+use cairn_storage::cluster::identity::{self, DirectoryContents};
 
 /// Timeout for all directories together.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A directory with more empty subdirectories than this is not treated as a list of buckets.
-pub const MAX_BUCKETS: usize = 1_000;
+pub const MAX_BUCKET_DIRECTORIES: usize = 1_000;
 
 /// The contents of a data directory.
-pub enum Contents {
+pub enum DataDirContents {
     /// The directory is missing, or has only placeholders and these empty subdirectories with valid bucket names.
     Unused { buckets: Vec<String> },
     /// A disk whose first start was interrupted.
@@ -22,11 +22,11 @@ pub enum Contents {
 }
 
 /// Runs `work` on all directories concurrently. The result is `None` for a directory that timed out.
-pub fn each<T: Send + 'static>(
+pub fn map_with_timeout<T: Send + 'static>(
     directories: &[PathBuf],
     work: impl Fn(&Path) -> T + Clone + Send + 'static,
 ) -> Vec<Option<T>> {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + INSPECT_TIMEOUT;
     let start = |path: PathBuf| {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let work = work.clone();
@@ -42,12 +42,14 @@ pub fn each<T: Send + 'static>(
 }
 
 /// Classifies a directory without changing it.
-pub fn contents(path: &Path) -> Contents {
-    match identity::inspect(path) {
-        Ok(Found::Missing | Found::Empty) => Contents::Unused { buckets: Vec::new() },
-        Ok(Found::Disk(identity)) if !identity.formed => Contents::Unformed,
-        Ok(_) => Contents::Other,
-        Err(_) => bucket_directories(path).map_or(Contents::Other, |buckets| Contents::Unused { buckets }),
+pub fn classify_directory(path: &Path) -> DataDirContents {
+    match identity::inspect_directory(path) {
+        Ok(DirectoryContents::Missing | DirectoryContents::Empty) => DataDirContents::Unused { buckets: Vec::new() },
+        Ok(DirectoryContents::Disk(identity)) if !identity.formed => DataDirContents::Unformed,
+        Ok(_) => DataDirContents::Other,
+        Err(_) => {
+            bucket_directories(path).map_or(DataDirContents::Other, |buckets| DataDirContents::Unused { buckets })
+        }
     }
 }
 
@@ -57,11 +59,11 @@ fn bucket_directories(path: &Path) -> Option<Vec<String>> {
     for entry in path.read_dir().ok()? {
         let entry = entry.ok()?;
         let name = entry.file_name().into_string().ok()?;
-        if name != identity::FILE && identity::is_harmless(&name) {
+        if name != identity::IDENTITY_FILE && identity::is_ignorable_entry(&name) {
             continue;
         }
         let is_empty = entry.file_type().ok()?.is_dir() && entry.path().read_dir().ok()?.next().is_none();
-        if !is_empty || Declared::default().add_bucket(&name).is_err() || buckets.len() == MAX_BUCKETS {
+        if !is_empty || DeclaredState::default().add_bucket(&name).is_err() || buckets.len() == MAX_BUCKET_DIRECTORIES {
             return None;
         }
         buckets.push(name);

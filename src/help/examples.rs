@@ -111,7 +111,7 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
 ];
 
 /// Returns the formatted examples of the command at `path`, such as `cairn user add`.
-pub(super) fn of(path: &str) -> Vec<String> {
+pub(super) fn for_command(path: &str) -> Vec<String> {
     let runs_command =
         |line: &str| line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
     let examples = EXAMPLES.iter().filter(|(_, line)| runs_command(line));

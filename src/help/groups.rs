@@ -2,10 +2,10 @@
 
 use clap::Command;
 
-use super::section;
+use super::format_section;
 
 /// Headings and their commands, in display order. `test_cli_coverage.py` recognizes a heading by its last word.
-pub(super) const GROUPS: &[(&str, &[&str])] = &[
+pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Server commands", &["server", "storage", "gateway"]),
     ("Bucket and object commands", &["ls", "tree", "find", "stat", "du", "mb", "rb", "bucket", "rm", "undo", "share"]),
     ("Transfer commands", &["cp", "mv", "put", "get", "cat", "sync", "mirror", "diff", "import"]),
@@ -21,7 +21,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
 ];
 
 /// Returns clap's default help template, with the commands of `root` listed by group.
-pub(super) fn template(root: &Command) -> String {
+pub(super) fn help_template(root: &Command) -> String {
     // Clap adds its `help` command only when it parses.
     let help = Command::new("help").about("Print this message or the help of the given subcommand(s)");
     let commands: Vec<_> = root.get_subcommands().chain([&help]).filter(|command| !command.is_hide_set()).collect();
@@ -32,10 +32,10 @@ pub(super) fn template(root: &Command) -> String {
         let about = commands.iter().find(|command| command.get_name() == name)?.get_about()?;
         Some(format!("  {literal}{name:<width$}{literal:#}  {about}"))
     };
-    let groups = GROUPS.iter().filter_map(|(heading, names)| {
+    let groups = COMMAND_GROUPS.iter().filter_map(|(heading, names)| {
         let rows: Vec<_> = names.iter().copied().filter_map(&row).collect();
-        section(styles, heading, &rows)
+        format_section(styles, heading, &rows)
     });
-    let sections: Vec<_> = groups.chain(section(styles, "Options", &["{options}".to_owned()])).collect();
+    let sections: Vec<_> = groups.chain(format_section(styles, "Options", &["{options}".to_owned()])).collect();
     format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}", sections.join("\n\n"))
 }

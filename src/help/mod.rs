@@ -8,60 +8,62 @@ use clap::builder::Styles;
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory, FromArgMatches};
 
-use crate::arguments::Arguments;
+use crate::arguments::CliArgs;
 use crate::invocation;
 
 /// Environment variables with the secrets that a process needs to start, as (variable, description, commands that read
 /// it). They have no flag, so clap omits them.
-const VARIABLES: &[(&str, &str, &[&str])] = &[
+const SECRET_VARIABLE_HELP: &[(&str, &str, &[&str])] = &[
     ("CAIRN_ROOT_ACCESS_KEY", "Access key of the root user, 3 to 128 characters", &["server", "storage"]),
     ("CAIRN_ROOT_SECRET_KEY", "Secret key of the root user, 8 to 128 characters", &["server", "storage"]),
     ("CAIRN_CLUSTER_SECRET", "Secret shared by all nodes and gateways of a cluster", &["server", "storage", "gateway"]),
 ];
 
 /// Returns the definition of the command line with its complete help.
-pub fn command() -> Command {
-    let command = Arguments::command().mut_subcommands(|command| with_sections(command, "cairn"));
-    let template = groups::template(&command);
+pub fn build_command() -> Command {
+    let command = CliArgs::command().mut_subcommands(|command| with_help_sections(command, "cairn"));
+    let template = groups::help_template(&command);
     command.help_template(template)
 }
 
 /// Parses the arguments of this process. Exits after printing the help, the version or a usage error.
-pub fn parse_arguments() -> Arguments {
-    let mut command = command();
-    let mut words = invocation::translate(std::env::args_os().collect())
+pub fn parse_arguments() -> CliArgs {
+    let mut command = build_command();
+    let mut words = invocation::translate_minio_syntax(std::env::args_os().collect())
         .unwrap_or_else(|error| clap::Error::raw(ErrorKind::InvalidSubcommand, format!("{error}\n")).exit());
     let is_server = words.get(1).is_some_and(|word| word == "server");
     let matches = match command.try_get_matches_from_mut(&words) {
         Err(error) if is_server && error.kind() == ErrorKind::MissingRequiredArgument => {
-            words.splice(2..2, invocation::volumes().into_iter().map(Into::into));
+            words.splice(2..2, invocation::minio_volumes().into_iter().map(Into::into));
             command.try_get_matches_from_mut(&words)
         }
         parsed => parsed,
     };
     let matches = matches.unwrap_or_else(|error| error.exit());
-    Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
+    CliArgs::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
 }
 
 /// Appends variables and examples to the help of `command` and its subcommands. `parent` is a path such as `cairn key`.
-fn with_sections(command: Command, parent: &str) -> Command {
+fn with_help_sections(command: Command, parent: &str) -> Command {
     let path = format!("{parent} {}", command.get_name());
-    let command = command.mut_subcommands(|command| with_sections(command, &path));
+    let command = command.mut_subcommands(|command| with_help_sections(command, &path));
     let styles = command.get_styles();
-    let sections =
-        [section(styles, "Environment", &variables(&path)), section(styles, "Examples", &examples::of(&path))];
+    let sections = [
+        format_section(styles, "Environment", &variable_help_lines(&path)),
+        format_section(styles, "Examples", &examples::for_command(&path)),
+    ];
     let sections: Vec<_> = sections.into_iter().flatten().collect();
     if sections.is_empty() { command } else { command.after_help(sections.join("\n\n")) }
 }
 
-fn variables(path: &str) -> Vec<String> {
+fn variable_help_lines(path: &str) -> Vec<String> {
     let role = path.trim_start_matches("cairn ");
-    let used = VARIABLES.iter().filter(|(_, _, roles)| roles.contains(&role));
-    used.map(|(name, description, _)| format!("  {name:<21}  {description}")).collect()
+    let role_variables = SECRET_VARIABLE_HELP.iter().filter(|(_, _, roles)| roles.contains(&role));
+    role_variables.map(|(name, description, _)| format!("  {name:<21}  {description}")).collect()
 }
 
 /// Formats `lines` under a heading in clap's style, unless there are none.
-fn section(styles: &Styles, heading: &str, lines: &[String]) -> Option<String> {
+fn format_section(styles: &Styles, heading: &str, lines: &[String]) -> Option<String> {
     let style = styles.get_header();
     (!lines.is_empty()).then(|| format!("{style}{heading}:{style:#}\n{}", lines.join("\n")))
 }

@@ -4,4 +4,4 @@ pub mod health;
 pub mod own_server;
 pub mod privileges;
 
-pub use cairn_cli_common::image::is_active;
+pub use cairn_cli_common::image::runs_in_image;

@@ -16,15 +16,15 @@ use cairn_storage::text_file;
 use rustix::fs::{Access, FileType};
 use rustix::process::{getegid, geteuid};
 
-use crate::arguments::Command;
-use crate::directories::survey::{self, Contents};
+use crate::arguments::CliCommand;
+use crate::directories::survey::{self, DataDirContents};
 use crate::options::SettingArgs;
 
 /// The user id and group id of the image's unprivileged user.
-const IMAGE_ID: u32 = 10_001;
+const IMAGE_USER_ID: u32 = 10_001;
 
 /// The bit of `CAP_NET_BIND_SERVICE`, which hardened services often add back. It gives no access to files.
-const NET_BIND_SERVICE: u64 = 1 << 10;
+const CAP_NET_BIND_SERVICE: u64 = 1 << 10;
 
 /// Replaces this process with the same command, run by the owner of its data or else by the image's user. Returns
 /// successfully only if the process is not the image's initial user, if root owns the data, or if the container
@@ -32,18 +32,19 @@ const NET_BIND_SERVICE: u64 = 1 << 10;
 ///
 /// # Errors
 /// The container must change its user, but is not allowed to.
-pub fn drop_for(command: &Command) -> Result<()> {
-    if !(super::is_active() && geteuid().is_root() && getegid().as_raw() == IMAGE_ID) {
+pub fn drop_root_and_reexec(command: &CliCommand) -> Result<()> {
+    if !(super::runs_in_image() && geteuid().is_root() && getegid().as_raw() == IMAGE_USER_ID) {
         return Ok(());
     }
-    let (directories, metadata_directories) = directories_of(command);
-    let directories = &crate::directories::expand(directories)?;
-    let identities = survey::each(directories, |path| path.join(identity::FILE).symlink_metadata().ok());
-    let is_new = identities.iter().all(|found| matches!(found, Some(None)));
-    let existing = identities.into_iter().flatten().flatten().find(Metadata::is_file);
+    let (directories, metadata_directories) = command_directories(command);
+    let directories = &crate::directories::expand_ranges(directories)?;
+    let identities =
+        survey::map_with_timeout(directories, |path| path.join(identity::IDENTITY_FILE).symlink_metadata().ok());
+    let is_new = identities.iter().all(|result| matches!(result, Some(None)));
+    let existing_identity = identities.into_iter().flatten().flatten().find(Metadata::is_file);
     // The files of the image's user may have inherited another group from their directory.
-    let foreign = existing.as_ref().filter(|file| file.uid() != IMAGE_ID);
-    let (user, group) = foreign.map_or((IMAGE_ID, IMAGE_ID), |file| (file.uid(), file.gid()));
+    let foreign_identity = existing_identity.as_ref().filter(|file| file.uid() != IMAGE_USER_ID);
+    let (user, group) = foreign_identity.map_or((IMAGE_USER_ID, IMAGE_USER_ID), |file| (file.uid(), file.gid()));
     if user == 0 {
         errln!("cairn: running as root, because root owns the existing data");
         return Ok(());
@@ -55,13 +56,14 @@ pub fn drop_for(command: &Command) -> Result<()> {
         command
     };
     if !setpriv().arg("/bin/true").output().context("failed to run setpriv")?.status.success() {
-        let are_writable = survey::each(directories, is_writable).iter().all(|found| *found == Some(true));
+        let are_writable =
+            survey::map_with_timeout(directories, is_writable).iter().all(|result| *result == Some(true));
         ensure!(
             is_new && are_writable && has_dropped_capabilities(),
             "cannot switch to user {user} without the capabilities SETUID and SETGID; start the container with \
              `--user {user}:{group}`"
         );
-        if !directories.is_empty() || matches!(command, Command::Server(_) | Command::Gateway(_)) {
+        if !directories.is_empty() || matches!(command, CliCommand::Server(_) | CliCommand::Gateway(_)) {
             errln!(
                 "cairn: running as user 0 without capabilities, because the container cannot switch users; to avoid \
                  that, create it and its volumes with `--user {user}:{group}`"
@@ -69,19 +71,21 @@ pub fn drop_for(command: &Command) -> Result<()> {
         }
         return Ok(());
     }
-    let mut results = survey::each(directories, move |path| prepare(path, is_new, user, group));
-    results.extend(survey::each(&metadata_directories, move |path| prepare(path, false, user, group)));
+    let mut results = survey::map_with_timeout(directories, move |path| prepare_data_dir(path, is_new, user, group));
+    results.extend(survey::map_with_timeout(&metadata_directories, move |path| {
+        prepare_data_dir(path, false, user, group)
+    }));
     for (path, result) in directories.iter().chain(&metadata_directories).zip(results) {
         // The directory may be writable anyway, as on NFS. The command reports it if not.
         if let Some(Err(error)) = result {
             errln!("cairn: failed to prepare {} for user {user}: {error}", path.display());
         }
     }
-    if let Command::Backup(backup) = command
+    if let CliCommand::Backup(backup) = command
         && let Some(destination) = backup.destination()
     {
         // The backup reports a destination that it cannot write to.
-        drop(prepare_volume(Path::new(destination), user, group));
+        drop(prepare_backup_volume(Path::new(destination), user, group));
     }
     // The engine gives its pipes to the initial user, and `--audit-file /dev/stdout` reopens one.
     for stream in [std::io::stdin().as_fd(), std::io::stdout().as_fd(), std::io::stderr().as_fd()] {
@@ -100,7 +104,7 @@ pub fn drop_for(command: &Command) -> Result<()> {
 fn has_dropped_capabilities() -> bool {
     let Ok(status) = text_file::read(Path::new("/proc/self/status")) else { return false };
     let permitted = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapPrm:")?.trim(), 16).ok());
-    permitted.is_some_and(|bits| bits & !NET_BIND_SERVICE == 0)
+    permitted.is_some_and(|bits| bits & !CAP_NET_BIND_SERVICE == 0)
 }
 
 /// Returns whether this process can write to the directory `path`, or create it.
@@ -110,26 +114,26 @@ fn is_writable(path: &Path) -> bool {
 }
 
 /// Returns the data directories of `command`, with ranges unexpanded, and its metadata directories.
-fn directories_of(command: &Command) -> (&[PathBuf], Vec<PathBuf>) {
+fn command_directories(command: &CliCommand) -> (&[PathBuf], Vec<PathBuf>) {
     let metadata = |settings: &SettingArgs, file: Option<&Path>| {
         // A pipe can be read only once. The command itself reports an invalid file.
         let from_file = || SettingArgs::from_file(file.filter(|file| file.is_file())?).ok()?.metadata_dir;
         settings.metadata_dir.clone().or_else(from_file).unwrap_or_default()
     };
     match command {
-        Command::Server(server) => (&server.directories, metadata(&server.settings, server.config.as_deref())),
-        Command::Storage(node) => (&node.directories, metadata(&node.settings, node.config.as_deref())),
-        Command::MoveMetadata(arguments) => (&arguments.directories, vec![arguments.to.clone()]),
-        Command::Recover(recover) => (&recover.directories, Vec::new()),
-        Command::Restore(restore) => (&restore.directories, Vec::new()),
-        Command::RebuildIndex(rebuild) => (std::slice::from_ref(&rebuild.directory), Vec::new()),
+        CliCommand::Server(server) => (&server.directories, metadata(&server.settings, server.config.as_deref())),
+        CliCommand::Storage(node) => (&node.directories, metadata(&node.settings, node.config.as_deref())),
+        CliCommand::MoveMetadata(arguments) => (&arguments.directories, vec![arguments.to.clone()]),
+        CliCommand::Recover(recover) => (&recover.directories, Vec::new()),
+        CliCommand::Restore(restore) => (&restore.directories, Vec::new()),
+        CliCommand::RebuildIndex(rebuild) => (std::slice::from_ref(&rebuild.directory), Vec::new()),
         _ => (&[], Vec::new()),
     }
 }
 
 /// Makes a directory without data writable for `user`. A missing directory is created only for a new node, because
 /// otherwise it is a disk that was not mounted.
-fn prepare(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<()> {
+fn prepare_data_dir(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<()> {
     if is_new {
         // New parents belong to the user too, who may keep a log or another disk in them.
         let is_missing = |path: &&Path| path.file_name().is_some() && matches!(path.try_exists(), Ok(false));
@@ -137,7 +141,7 @@ fn prepare(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<
         std::fs::create_dir_all(path)?;
         missing.into_iter().try_for_each(|created| lchown(created, Some(user), Some(group)))?;
     }
-    let Contents::Unused { buckets } = survey::contents(path) else { return Ok(()) };
+    let DataDirContents::Unused { buckets } = survey::classify_directory(path) else { return Ok(()) };
     let is_open_to_all = path.metadata()?.mode() & 0o007 == 0o007;
     if !is_open_to_all {
         lchown(path, Some(user), Some(group))?;
@@ -147,7 +151,7 @@ fn prepare(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<
 
 /// Gives `user` the empty volume that is, or will contain, `destination`. The container's own file system stays
 /// unwritable, because a backup there would disappear with the container.
-fn prepare_volume(destination: &Path, user: u32, group: u32) -> std::io::Result<()> {
+fn prepare_backup_volume(destination: &Path, user: u32, group: u32) -> std::io::Result<()> {
     let Some(path) = destination.ancestors().find(|path| path.exists()) else { return Ok(()) };
     let metadata = path.symlink_metadata()?;
     let is_mounted = metadata.is_dir() && metadata.dev() != path.join("..").metadata()?.dev();

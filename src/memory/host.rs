@@ -4,7 +4,7 @@ use std::path::Path;
 
 use cairn_storage::text_file;
 
-use super::plan::DefaultBudget;
+use super::plan::DefaultMemoryBudget;
 
 /// The largest default budget by which caches are sized without a cgroup limit, where other processes probably share
 /// the machine.
@@ -12,51 +12,51 @@ const MAX_CACHE_BASIS: usize = 4 << 30;
 /// The default budget if `/proc` is not mounted.
 const FALLBACK_BUDGET: usize = 2 << 30;
 
-pub struct Host {
+pub struct HostMemory {
     ram: Option<usize>,
     /// The cgroup's limit, if it is below the RAM. Version 1 reports no limit as a huge number.
-    limit: Option<usize>,
+    cgroup_limit: Option<usize>,
 }
 
-impl Host {
+impl HostMemory {
     pub fn detect() -> Self {
-        Self::from_files(&read)
+        Self::from_files(&read_file)
     }
 
     fn from_files(read: &dyn Fn(&Path) -> Option<String>) -> Self {
-        let ram = read(Path::new("/proc/meminfo")).and_then(|text| size_field(&text, "MemTotal:"));
-        Self { ram, limit: cgroup_limit(read).filter(|limit| *limit < ram.unwrap_or(1 << 60)) }
+        let ram = read(Path::new("/proc/meminfo")).and_then(|text| parse_kb_field(&text, "MemTotal:"));
+        Self { ram, cgroup_limit: read_cgroup_limit(read).filter(|limit| *limit < ram.unwrap_or(1 << 60)) }
     }
 
-    pub fn available(&self) -> Option<usize> {
-        self.limit.or(self.ram)
+    pub fn available_bytes(&self) -> Option<usize> {
+        self.cgroup_limit.or(self.ram)
     }
 
     /// Leaves memory for the page cache and socket buffers, which a cgroup is charged for too.
-    pub fn default_budget(&self) -> DefaultBudget {
-        match (self.limit, self.ram) {
-            (Some(limit), _) => DefaultBudget::uniform(limit / 4 * 3),
-            (None, Some(ram)) => DefaultBudget { total: ram / 2, cache_basis: (ram / 2).min(MAX_CACHE_BASIS) },
-            (None, None) => DefaultBudget::uniform(FALLBACK_BUDGET),
+    pub fn default_budget(&self) -> DefaultMemoryBudget {
+        match (self.cgroup_limit, self.ram) {
+            (Some(limit), _) => DefaultMemoryBudget::uniform(limit / 4 * 3),
+            (None, Some(ram)) => DefaultMemoryBudget { total: ram / 2, cache_basis: (ram / 2).min(MAX_CACHE_BASIS) },
+            (None, None) => DefaultMemoryBudget::uniform(FALLBACK_BUDGET),
         }
     }
 }
 
-pub fn resident() -> Option<usize> {
-    size_field(&read(Path::new("/proc/self/status"))?, "VmRSS:")
+pub fn resident_bytes() -> Option<usize> {
+    parse_kb_field(&read_file(Path::new("/proc/self/status"))?, "VmRSS:")
 }
 
-fn read(path: &Path) -> Option<String> {
+fn read_file(path: &Path) -> Option<String> {
     text_file::read(path).ok().map(|text| text.to_string())
 }
 
 /// Parses a line such as `MemTotal: 1024 kB`.
-fn size_field(text: &str, name: &str) -> Option<usize> {
+fn parse_kb_field(text: &str, name: &str) -> Option<usize> {
     text.split_once(name)?.1.split_whitespace().next()?.parse::<usize>().ok()?.checked_mul(1024)
 }
 
 /// Returns the lowest limit of the process's cgroup and its visible ancestors; see cgroups(7) and proc_pid_mountinfo(5).
-fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
+fn read_cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
     let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
     let limit_in = |mount: &str| {
         let (location, file_system) = mount.split_once(" - ")?;
@@ -80,14 +80,14 @@ fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage::memory::Part;
+    use cairn_storage::memory::MemoryPart;
 
-    use super::super::{MemorySettings, Process};
+    use super::super::{MemorySettings, ProcessRoles};
     use super::*;
 
-    const V2: &str = "30 20 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw";
+    const CGROUP_V2_MOUNT: &str = "30 20 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw";
 
-    fn budget(groups: &str, mounts: &str, limits: &[(&str, &str)]) -> usize {
+    fn default_budget_total(groups: &str, mounts: &str, limits: &[(&str, &str)]) -> usize {
         let proc = [
             ("/proc/meminfo", "MemTotal:  1000 kB\n"),
             ("/proc/self/cgroup", groups),
@@ -95,23 +95,37 @@ mod tests {
         ];
         let files = [&proc, limits].concat();
         let read = |path: &Path| files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned());
-        Host::from_files(&read).default_budget().total
+        HostMemory::from_files(&read).default_budget().total
     }
 
     #[test]
     fn the_lowest_limit_of_a_cgroup_and_its_ancestors_applies() {
-        assert_eq!(budget("0::/", V2, &[("/cg/memory.max", "400\n")]), 300);
-        assert_eq!(budget("0::/a/b", V2, &[("/cg/a/b/memory.max", "max"), ("/cg/a/memory.max", "800")]), 600);
-        assert_eq!(budget("0::/a", V2, &[("/cg/a/memory.max", "800"), ("/cg/a/memory.high", "400")]), 300);
+        assert_eq!(default_budget_total("0::/", CGROUP_V2_MOUNT, &[("/cg/memory.max", "400\n")]), 300);
+        assert_eq!(
+            default_budget_total(
+                "0::/a/b",
+                CGROUP_V2_MOUNT,
+                &[("/cg/a/b/memory.max", "max"), ("/cg/a/memory.max", "800")]
+            ),
+            600
+        );
+        assert_eq!(
+            default_budget_total(
+                "0::/a",
+                CGROUP_V2_MOUNT,
+                &[("/cg/a/memory.max", "800"), ("/cg/a/memory.high", "400")]
+            ),
+            300
+        );
     }
 
     #[test]
     fn a_version_1_limit_is_found_on_the_host_and_in_a_container() {
         for (root, file) in [("/", "/v1/docker/x/memory.limit_in_bytes"), ("/docker/x", "/v1/memory.limit_in_bytes")] {
-            let mounts = format!("{V2}\n40 36 0:36 {root} /v1 rw - cgroup cgroup rw,memory");
+            let mounts = format!("{CGROUP_V2_MOUNT}\n40 36 0:36 {root} /v1 rw - cgroup cgroup rw,memory");
             let groups = "5:cpu:/other\n4:memory:/docker/x\n0::/";
-            assert_eq!(budget(groups, &mounts, &[(file, "400")]), 300);
-            assert_eq!(budget(groups, &mounts, &[(file, "9223372036854771712")]), 512_000);
+            assert_eq!(default_budget_total(groups, &mounts, &[(file, "400")]), 300);
+            assert_eq!(default_budget_total(groups, &mounts, &[(file, "9223372036854771712")]), 512_000);
         }
     }
 
@@ -119,21 +133,21 @@ mod tests {
     fn a_large_machine_gives_more_to_transfers_and_no_more_to_caches() {
         for (serves_s3, disks) in [(true, 3), (true, 0), (false, 12)] {
             let plan = |ram_gib: usize, total| {
-                let default = Host { ram: Some(ram_gib << 30), limit: None }.default_budget();
+                let default = HostMemory { ram: Some(ram_gib << 30), cgroup_limit: None }.default_budget();
                 MemorySettings { total, ..MemorySettings::default() }
-                    .plan(Process { serves_s3, disks }, default)
+                    .plan_budget(ProcessRoles { serves_s3, disks }, default)
                     .unwrap()
             };
             let (small, large, explicit) = (plan(8, None), plan(64, None), plan(64, Some(32 << 30)));
             assert_eq!(large.total, explicit.total);
-            for part in Part::ALL {
+            for part in MemoryPart::ALL {
                 match part {
-                    Part::Uploads | Part::Responses | Part::PeerChunks => {
+                    MemoryPart::Uploads | MemoryPart::Responses | MemoryPart::PeerChunks => {
                         assert!(large.limit(part) >= 8 * small.limit(part), "{part:?}");
                         // Otherwise, raising `--memory` above the default could shrink the part.
                         assert_eq!(large.limit(part), explicit.limit(part), "{part:?}");
                     }
-                    Part::Connections => assert_eq!(large.limit(part) > small.limit(part), serves_s3),
+                    MemoryPart::Connections => assert_eq!(large.limit(part) > small.limit(part), serves_s3),
                     _ => assert_eq!(large.limit(part), small.limit(part), "{part:?}"),
                 }
             }
@@ -142,7 +156,7 @@ mod tests {
 
     #[test]
     fn missing_or_malformed_files_leave_a_default() {
-        assert_eq!(budget("nonsense", " - cgroup2", &[]), 512_000);
-        assert_eq!(Host::from_files(&|_| None).default_budget().total, FALLBACK_BUDGET);
+        assert_eq!(default_budget_total("nonsense", " - cgroup2", &[]), 512_000);
+        assert_eq!(HostMemory::from_files(&|_| None).default_budget().total, FALLBACK_BUDGET);
     }
 }

@@ -25,28 +25,28 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_storage::memory::{self, Part};
+use cairn_storage::memory::{self, MemoryPart};
 use cairn_storage::supervisor::tasks;
 use metrics::gauge;
 
-use self::host::Host;
-pub use self::plan::{DefaultBudget, MemorySettings, Process, background_write_limit};
+use self::host::HostMemory;
+pub use self::plan::{DefaultMemoryBudget, MemorySettings, ProcessRoles, background_write_limit};
 
 const MAX_DEFAULT_CONNECTIONS: usize = 16_384;
 
 /// Intervals between samples of the resident size, below and above half of the budget.
-const SLOW_INTERVAL: Duration = Duration::from_millis(500);
-const FAST_INTERVAL: Duration = Duration::from_millis(25);
+const SLOW_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Installs the budget. Must run after the metrics recorder is installed, and before any pool is created.
 ///
 /// # Errors
 /// `--memory` is too small for this process.
-pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
-    let host = Host::detect();
-    let budget = settings.plan(process, host.default_budget())?;
+pub fn install_budget(settings: &MemorySettings, process: ProcessRoles) -> Result<()> {
+    let host = HostMemory::detect();
+    let budget = settings.plan_budget(process, host.default_budget())?;
     let (total, size) = (budget.total, ByteSize(budget.total as u64));
-    match host.available().filter(|available| *available < total) {
+    match host.available_bytes().filter(|available| *available < total) {
         Some(available) => tracing::warn!(
             budget = %size, available = %ByteSize(available as u64),
             "the memory budget exceeds the available memory, so the process may be killed under load; \
@@ -55,36 +55,36 @@ pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
         None => tracing::debug!(budget = %size, "set the memory budget"),
     }
     gauge!("cairn_memory_budget_bytes").set(total as f64);
-    for part in Part::ALL {
+    for part in MemoryPart::ALL {
         gauge!("cairn_memory_limit_bytes", "part" => part.name()).set(budget.limit(part) as f64);
     }
     ensure!(budget.install(), "the memory budget is already set");
-    memory::set_disks(process.disks);
+    memory::set_disk_count(process.disks);
     if settings.body_pool.is_none() {
-        memory::allow_lending();
+        memory::allow_lending_to_uploads();
     }
-    tasks::MEMORY_MONITOR.spawn(total, watch);
+    tasks::MEMORY_MONITOR.spawn(total, monitor_usage);
     Ok(())
 }
 
 /// Returns the maximum number of S3 connections under the installed budget.
 pub fn max_connections(settings: &MemorySettings) -> usize {
-    let affordable = memory::limit(Part::Connections) / plan::PER_CONNECTION;
+    let affordable = memory::limit(MemoryPart::Connections) / plan::BYTES_PER_CONNECTION;
     settings.connections.unwrap_or(affordable.min(MAX_DEFAULT_CONNECTIONS))
 }
 
-async fn watch(total: usize) {
-    let used = Part::ALL.map(|part| gauge!("cairn_memory_used_bytes", "part" => part.name()));
+async fn monitor_usage(total: usize) {
+    let used_gauges = MemoryPart::ALL.map(|part| gauge!("cairn_memory_used_bytes", "part" => part.name()));
     loop {
-        let usage = memory::usage();
-        used.iter().zip(usage).for_each(|(gauge, bytes)| gauge.set(bytes as f64));
-        memory::lend(usage[Part::Uploads as usize]);
-        let resident = host::resident();
+        let usage = memory::usage_by_part();
+        used_gauges.iter().zip(usage).for_each(|(gauge, bytes)| gauge.set(bytes as f64));
+        memory::shrink_caches_for_uploads(usage[MemoryPart::Uploads as usize]);
+        let resident = host::resident_bytes();
         if let Some(resident) = resident {
             gauge!("cairn_memory_resident_bytes").set(resident as f64);
             gauge!("cairn_memory_unaccounted_bytes").set(resident.saturating_sub(usage.iter().sum()) as f64);
-            gauge!("cairn_memory_pressure").set(memory::adjust(resident));
+            gauge!("cairn_memory_pressure").set(memory::update_pressure(resident));
         }
-        tokio::time::sleep(if resident > Some(total / 2) { FAST_INTERVAL } else { SLOW_INTERVAL }).await;
+        tokio::time::sleep(if resident > Some(total / 2) { FAST_SAMPLE_INTERVAL } else { SLOW_SAMPLE_INTERVAL }).await;
     }
 }

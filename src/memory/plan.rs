@@ -1,36 +1,36 @@
 //! Divides a memory budget into its parts. Pure; sizes are in bytes.
 
 use anyhow::{Result, ensure};
-use cairn_storage::memory::{Budget, Part};
+use cairn_storage::memory::{MemoryPart, ProcessMemoryBudget};
 
 const MIB: usize = 1 << 20;
 /// Set aside for the program's code and the runtime.
-const PER_PROCESS: usize = 64 * MIB;
+const PROCESS_OVERHEAD_BYTES: usize = 64 * MIB;
 /// Set aside for a disk's threads, open tables and compactions.
-const PER_DISK: usize = 4 * MIB;
+const DISK_OVERHEAD_BYTES: usize = 4 * MIB;
 /// With less than this for each disk, RocksDB flushes continuously.
 const MIN_WRITE_BUFFERS_PER_DISK: usize = 4 * MIB;
 const MAX_WRITE_BUFFERS: usize = 128 * MIB;
 /// The memory of a connection whose buffers have their smallest size.
-pub(super) const PER_CONNECTION: usize = 32 << 10;
+pub(super) const BYTES_PER_CONNECTION: usize = 32 << 10;
 
 /// The roles of a process.
 #[derive(Debug, Clone, Copy)]
-pub struct Process {
+pub struct ProcessRoles {
     pub serves_s3: bool,
     pub disks: usize,
 }
 
 /// The budget of a process without `--memory`.
 #[derive(Debug, Clone, Copy)]
-pub struct DefaultBudget {
+pub struct DefaultMemoryBudget {
     pub total: usize,
     /// All parts but those of transfers are sized as for this budget, which is at most `total`. A transfer returns its
     /// memory when it ends, while a cache stays full.
     pub cache_basis: usize,
 }
 
-impl DefaultBudget {
+impl DefaultMemoryBudget {
     pub const fn uniform(total: usize) -> Self {
         Self { total, cache_basis: total }
     }
@@ -53,18 +53,20 @@ impl MemorySettings {
     ///
     /// # Errors
     /// `--memory` is below the minimum, which the message gives.
-    pub fn plan(&self, process: Process, default: DefaultBudget) -> Result<Budget> {
+    pub fn plan_budget(&self, process: ProcessRoles, default: DefaultMemoryBudget) -> Result<ProcessMemoryBudget> {
         let Some(total) = self.total else {
             let [transfer_share, cache_share] =
                 [default.total, default.cache_basis].map(|total| Self::default().largest_share(process, total));
             let budget = self.budget_by_part(process, |part| match part {
-                Part::Uploads | Part::Responses | Part::PeerChunks | Part::Connections => transfer_share,
+                MemoryPart::Uploads | MemoryPart::Responses | MemoryPart::PeerChunks | MemoryPart::Connections => {
+                    transfer_share
+                }
                 _ => cache_share,
             });
-            return Ok(Budget { total: budget.total.max(default.total), ..budget });
+            return Ok(ProcessMemoryBudget { total: budget.total.max(default.total), ..budget });
         };
-        let minimum = self.budget(process, 0).total;
-        let has_overrides = minimum > Self::default().budget(process, 0).total;
+        let minimum = self.budget_for_share(process, 0).total;
+        let has_overrides = minimum > Self::default().budget_for_share(process, 0).total;
         ensure!(
             total >= minimum,
             "memory is {}; it must be at least {}MiB for this process{}",
@@ -76,30 +78,33 @@ impl MemorySettings {
                 ""
             }
         );
-        Ok(Budget { total, ..self.budget(process, self.largest_share(process, total)) })
+        Ok(ProcessMemoryBudget { total, ..self.budget_for_share(process, self.largest_share(process, total)) })
     }
 
     /// Finds by bisection the largest share whose budget fits into `total`, or 0.
-    fn largest_share(&self, process: Process, total: usize) -> usize {
+    fn largest_share(&self, process: ProcessRoles, total: usize) -> usize {
         (0..40).rev().fold(0, |share, bit| {
             let larger = share | (1 << bit);
-            if self.budget(process, larger).total <= total { larger } else { share }
+            if self.budget_for_share(process, larger).total <= total { larger } else { share }
         })
     }
 
-    fn budget(&self, process: Process, share: usize) -> Budget {
+    fn budget_for_share(&self, process: ProcessRoles, share: usize) -> ProcessMemoryBudget {
         self.budget_by_part(process, |_| share)
     }
 
-    fn budget_by_part(&self, process: Process, share: impl Fn(Part) -> usize) -> Budget {
-        let parts = Part::ALL.map(|part| self.limit(part, process, share(part)));
+    fn budget_by_part(&self, process: ProcessRoles, share: impl Fn(MemoryPart) -> usize) -> ProcessMemoryBudget {
+        let parts = MemoryPart::ALL.map(|part| self.part_limit(part, process, share(part)));
         let sum = parts.into_iter().fold(0, usize::saturating_add);
         // A third more covers the allocator's rounding, and freed memory that it has not returned yet.
-        Budget { total: sum.saturating_add(sum / 3 + PER_PROCESS + PER_DISK * process.disks), parts }
+        ProcessMemoryBudget {
+            total: sum.saturating_add(sum / 3 + PROCESS_OVERHEAD_BYTES + DISK_OVERHEAD_BYTES * process.disks),
+            parts,
+        }
     }
 
     /// Gives a part a number of shares, within the range in which more memory helps it. The caches have no upper bound.
-    fn limit(&self, part: Part, Process { serves_s3, disks }: Process, share: usize) -> usize {
+    fn part_limit(&self, part: MemoryPart, ProcessRoles { serves_s3, disks }: ProcessRoles, share: usize) -> usize {
         let shares = |count: usize, min_mib: usize, max_mib: usize| (count * share).clamp(min_mib * MIB, max_mib * MIB);
         // Beyond 256 MiB, memory for bodies helps only with many clients, so it grows more slowly.
         let bodies = |count, min_mib| shares(count, min_mib, 256).max(shares(6, 0, 4096));
@@ -107,23 +112,35 @@ impl MemorySettings {
         let cache = self.cache.unwrap_or((28 * share).max(min_write_buffers + 8 * MIB));
         let write_buffers = (cache / 2).min(MAX_WRITE_BUFFERS).max(min_write_buffers);
         match part {
-            Part::Uploads | Part::Responses | Part::Connections | Part::ChunkCache | Part::ReadCache if !serves_s3 => 0,
-            Part::BlockCache | Part::WriteBuffers | Part::RaftLog | Part::PeerChunks if disks == 0 => 0,
-            Part::Uploads => self.body_pool.map_or(bodies(22, 16), |pool| pool / 2),
-            Part::Responses => self.body_pool.map_or(bodies(12, 16), |pool| pool / 2),
+            MemoryPart::Uploads
+            | MemoryPart::Responses
+            | MemoryPart::Connections
+            | MemoryPart::ChunkCache
+            | MemoryPart::ReadCache
+                if !serves_s3 =>
+            {
+                0
+            }
+            MemoryPart::BlockCache | MemoryPart::WriteBuffers | MemoryPart::RaftLog | MemoryPart::PeerChunks
+                if disks == 0 =>
+            {
+                0
+            }
+            MemoryPart::Uploads => self.body_pool.map_or(bodies(22, 16), |pool| pool / 2),
+            MemoryPart::Responses => self.body_pool.map_or(bodies(12, 16), |pool| pool / 2),
             // Small budgets give connections a larger share, so that 384 MiB admits a thousand from one address.
-            Part::Connections => shares(14, 20, 1024)
+            MemoryPart::Connections => shares(14, 20, 1024)
                 .max(shares(20, 0, 40))
-                .max(self.connections.unwrap_or(0).saturating_mul(PER_CONNECTION)),
-            Part::ChunkCache => self.recent_chunks.unwrap_or(if disks == 0 { 28 * share } else { 0 }),
-            Part::ReadCache => self.read_cache,
-            Part::BlockCache => cache.saturating_sub(write_buffers).max(4 * MIB),
-            Part::WriteBuffers => write_buffers,
-            Part::RaftLog => shares(5, 4, 256),
+                .max(self.connections.unwrap_or(0).saturating_mul(BYTES_PER_CONNECTION)),
+            MemoryPart::ChunkCache => self.recent_chunks.unwrap_or(if disks == 0 { 28 * share } else { 0 }),
+            MemoryPart::ReadCache => self.read_cache,
+            MemoryPart::BlockCache => cache.saturating_sub(write_buffers).max(4 * MIB),
+            MemoryPart::WriteBuffers => write_buffers,
+            MemoryPart::RaftLog => shares(5, 4, 256),
             // The minimum holds two chunks of the largest size.
-            Part::PeerChunks => bodies(if serves_s3 { 12 } else { 22 }, 18),
-            Part::IdleBuffers => shares(8, 4, 256),
-            Part::Queues => shares(4, 4, 256),
+            MemoryPart::PeerChunks => bodies(if serves_s3 { 12 } else { 22 }, 18),
+            MemoryPart::IdleBuffers => shares(8, 4, 256),
+            MemoryPart::Queues => shares(4, 4, 256),
         }
     }
 }
@@ -142,42 +159,45 @@ mod tests {
 
     use super::*;
 
-    const SERVER: Process = Process { serves_s3: true, disks: 3 };
+    const SERVER: ProcessRoles = ProcessRoles { serves_s3: true, disks: 3 };
 
-    fn explicit(mib: usize) -> MemorySettings {
+    fn with_explicit_total(mib: usize) -> MemorySettings {
         MemorySettings { total: Some(mib * MIB), ..MemorySettings::default() }
     }
 
     #[test]
     fn an_override_shrinks_the_other_parts_of_an_explicit_budget() {
-        let plain = explicit(1024).plan(SERVER, DefaultBudget::uniform(0)).unwrap();
-        let budget = MemorySettings { cache: Some(512 * MIB), ..explicit(1024) }
-            .plan(SERVER, DefaultBudget::uniform(0))
+        let plain = with_explicit_total(1024).plan_budget(SERVER, DefaultMemoryBudget::uniform(0)).unwrap();
+        let budget = MemorySettings { cache: Some(512 * MIB), ..with_explicit_total(1024) }
+            .plan_budget(SERVER, DefaultMemoryBudget::uniform(0))
             .unwrap();
-        assert_eq!(budget.limit(Part::BlockCache) + budget.limit(Part::WriteBuffers), 512 * MIB);
-        assert!(budget.total == plain.total && budget.limit(Part::Uploads) < plain.limit(Part::Uploads));
+        assert_eq!(budget.limit(MemoryPart::BlockCache) + budget.limit(MemoryPart::WriteBuffers), 512 * MIB);
+        assert!(budget.total == plain.total && budget.limit(MemoryPart::Uploads) < plain.limit(MemoryPart::Uploads));
     }
 
     #[test]
     fn a_default_budget_grows_to_the_minimum_and_by_overrides() {
         assert!(
-            MemorySettings::default().plan(SERVER, DefaultBudget::uniform(MIB)).unwrap().limit(Part::Uploads)
+            MemorySettings::default()
+                .plan_budget(SERVER, DefaultMemoryBudget::uniform(MIB))
+                .unwrap()
+                .limit(MemoryPart::Uploads)
                 >= 16 * MIB
         );
         for pool in [4096 * MIB, usize::MAX] {
             let settings = MemorySettings { body_pool: Some(pool), ..MemorySettings::default() };
-            let budget = settings.plan(SERVER, DefaultBudget::uniform(256 * MIB)).unwrap();
-            assert!(budget.total >= pool && budget.limit(Part::Uploads) == pool / 2);
+            let budget = settings.plan_budget(SERVER, DefaultMemoryBudget::uniform(256 * MIB)).unwrap();
+            assert!(budget.total >= pool && budget.limit(MemoryPart::Uploads) == pool / 2);
         }
     }
 
     #[test]
     fn background_writes_fit_a_small_budget_and_stop_growing_in_a_large_one() {
         let limit_mib = |settings: MemorySettings| {
-            let budget = settings.plan(SERVER, DefaultBudget::uniform(4096 * MIB)).unwrap();
-            background_write_limit(budget.limit(Part::Uploads)) / MIB
+            let budget = settings.plan_budget(SERVER, DefaultMemoryBudget::uniform(4096 * MIB)).unwrap();
+            background_write_limit(budget.limit(MemoryPart::Uploads)) / MIB
         };
-        assert_eq!([256, 4096, 256 << 10].map(explicit).map(limit_mib), [8, 64, 64]);
+        assert_eq!([256, 4096, 256 << 10].map(with_explicit_total).map(limit_mib), [8, 64, 64]);
         assert_eq!(limit_mib(MemorySettings { body_pool: Some(8192 * MIB), ..MemorySettings::default() }), 64);
     }
 
@@ -186,9 +206,9 @@ mod tests {
         fn the_parts_fit_and_only_a_gateway_without_disks_caches_chunks(
             mib in prop_oneof![384..2048usize, 384..1_000_000usize], disks in 0..16usize, serves_s3: bool,
         ) {
-            let budget = explicit(mib).plan(Process { serves_s3: serves_s3 || disks == 0, disks }, DefaultBudget::uniform(0)).unwrap();
+            let budget = with_explicit_total(mib).plan_budget(ProcessRoles { serves_s3: serves_s3 || disks == 0, disks }, DefaultMemoryBudget::uniform(0)).unwrap();
             prop_assert!((mib * MIB / 3..mib * MIB / 4 * 3).contains(&budget.parts.iter().sum::<usize>()));
-            prop_assert_eq!(budget.limit(Part::ChunkCache) > 0, disks == 0);
+            prop_assert_eq!(budget.limit(MemoryPart::ChunkCache) > 0, disks == 0);
         }
     }
 }

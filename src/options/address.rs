@@ -8,9 +8,9 @@ use socket2::{Domain, Socket, Type};
 /// An address to listen on. `:PORT` means all interfaces, of both families if the host has them. A host name is
 /// resolved once, preferring IPv4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Address(pub SocketAddr);
+pub struct ListenAddress(pub SocketAddr);
 
-impl FromStr for Address {
+impl FromStr for ListenAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -30,17 +30,17 @@ impl FromStr for Address {
                 return Err(format!("{host} is not an IP address"));
             }
             _ => {
-                let found =
+                let candidates =
                     (host, port).to_socket_addrs().map_err(|error| format!("cannot resolve {host}: {error}"))?;
-                found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{host} has no IP address"))?
+                candidates.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{host} has no IP address"))?
             }
         };
         Ok(Self(address))
     }
 }
 
-impl From<Address> for SocketAddr {
-    fn from(address: Address) -> Self {
+impl From<ListenAddress> for SocketAddr {
+    fn from(address: ListenAddress) -> Self {
         address.0
     }
 }
@@ -48,13 +48,13 @@ impl From<Address> for SocketAddr {
 /// The address of the internal port. Here `:PORT` means IPv4 only, because the family decides which address the node
 /// advertises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InternalAddress(pub SocketAddr);
+pub struct RpcListenAddress(pub SocketAddr);
 
-impl FromStr for InternalAddress {
+impl FromStr for RpcListenAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let Address(address) = text.parse()?;
+        let ListenAddress(address) = text.parse()?;
         Ok(Self(if text.starts_with(':') { (Ipv4Addr::UNSPECIFIED, address.port()).into() } else { address }))
     }
 }
@@ -89,14 +89,14 @@ mod tests {
             ("10.0.0.1:80", "10.0.0.1:80"),
             ("[::]:80", "[::]:80"),
         ] {
-            assert_eq!(text.parse::<Address>().unwrap().0.to_string(), address);
+            assert_eq!(text.parse::<ListenAddress>().unwrap().0.to_string(), address);
         }
     }
 
     #[test]
     fn the_internal_port_uses_ipv6_only_on_request() {
         for (text, address) in [(":9001", "0.0.0.0:9001"), ("[::]:9001", "[::]:9001")] {
-            assert_eq!(text.parse::<InternalAddress>().unwrap().0.to_string(), address);
+            assert_eq!(text.parse::<RpcListenAddress>().unwrap().0.to_string(), address);
         }
     }
 
@@ -104,7 +104,7 @@ mod tests {
     fn malformed_addresses_are_refused() {
         for text in ["", "9000", ":", ":65536", ":http", "localhost", "::1:9000", "http://localhost:9000", "10.0.1:80"]
         {
-            assert!(text.parse::<Address>().is_err(), "{text}");
+            assert!(text.parse::<ListenAddress>().is_err(), "{text}");
         }
     }
 }

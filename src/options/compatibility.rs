@@ -4,7 +4,7 @@ use cairn_gateway::server::HeaderCase;
 use clap::Args;
 use serde::Deserialize;
 
-use super::{Switch, section};
+use super::{OnOff, section};
 
 // Not a doc comment, because clap would use it as the command's description.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
@@ -14,7 +14,7 @@ pub struct CompatibilityArgs {
     ///
     /// Read only when the cluster is formed. Change it later with `cairn config set minio-defaults`.
     #[arg(long, env = "CAIRN_MINIO_DEFAULTS", value_name = "on|off", help_heading = section::S3)]
-    pub minio_defaults: Option<Switch>,
+    pub minio_defaults: Option<OnOff>,
 
     /// Origins whose pages may use buckets without CORS rules [default: all under minio-defaults, otherwise none]
     ///
@@ -46,7 +46,7 @@ pub enum HeaderCaseArg {
 
 /// The effective compatibility settings.
 #[derive(Debug, Clone)]
-pub struct Compatibility {
+pub struct CompatibilitySettings {
     minio_defaults: Option<bool>,
     /// Whether the program was started under the name `minio`.
     pub invoked_as_minio: bool,
@@ -60,25 +60,25 @@ impl CompatibilityArgs {
         Self {
             minio_defaults: self.minio_defaults.or(other.minio_defaults),
             header_case: self.header_case.or(other.header_case),
-            cors_allow_origin: if self.has_origins() { self.cors_allow_origin } else { other.cors_allow_origin },
+            cors_allow_origin: if self.has_cors_origins() { self.cors_allow_origin } else { other.cors_allow_origin },
         }
     }
 
     /// A compose file sets a variable to the empty string when it has nothing to substitute. That must not hide a list
     /// from another source. An empty list in the configuration file does count, and allows no origin.
-    pub(super) fn has_origins(&self) -> bool {
+    pub(super) fn has_cors_origins(&self) -> bool {
         self.cors_allow_origin.as_deref().is_some_and(|origins| origins != [""])
     }
 
-    pub(super) fn resolve(self) -> Compatibility {
+    pub(super) fn resolve(self) -> CompatibilitySettings {
         // Browsers send an origin in lower case and without a path.
         let origins = self.cors_allow_origin.iter().flatten();
         let origins = origins.map(|origin| origin.trim().trim_end_matches('/').to_ascii_lowercase());
         let origins = origins.filter(|origin| !matches!(origin.as_str(), "" | "off" | "false"));
-        Compatibility {
-            minio_defaults: self.minio_defaults.map(|switch| switch == Switch::On),
+        CompatibilitySettings {
+            minio_defaults: self.minio_defaults.map(|switch| switch == OnOff::On),
             invoked_as_minio: false,
-            cors_origins: self.has_origins().then(|| origins.collect()),
+            cors_origins: self.has_cors_origins().then(|| origins.collect()),
             header_case: match self.header_case {
                 None | Some(HeaderCaseArg::Aws) => HeaderCase::Aws,
                 Some(HeaderCaseArg::Lower) => HeaderCase::Lower,
@@ -87,7 +87,7 @@ impl CompatibilityArgs {
     }
 }
 
-impl Compatibility {
+impl CompatibilitySettings {
     /// Returns the value of `minio-defaults` for a cluster that this process forms.
     pub fn initial_minio_defaults(&self) -> bool {
         self.minio_defaults.unwrap_or(self.invoked_as_minio)
@@ -102,11 +102,11 @@ impl Compatibility {
                  ignore canned ACLs; change it with `cairn config set minio-defaults off`"
             );
         }
-        if self.minio_defaults.is_some_and(|given| given != minio_defaults) {
+        if self.minio_defaults.is_some_and(|configured| configured != minio_defaults) {
             tracing::warn!("ignoring --minio-defaults: the cluster has a different value; see `cairn config`");
         }
         // Not an error, because MinIO starts with any value in its variable.
-        for origin in self.cors_origins.iter().flatten().filter(|origin| !can_match(origin)) {
+        for origin in self.cors_origins.iter().flatten().filter(|origin| !is_usable_origin_pattern(origin)) {
             tracing::warn!(
                 origin,
                 "an entry of --cors-allow-origin matches no origin; write SCHEME://HOST[:PORT] with at most one *"
@@ -115,7 +115,7 @@ impl Compatibility {
     }
 }
 
-fn can_match(pattern: &str) -> bool {
+fn is_usable_origin_pattern(pattern: &str) -> bool {
     let (wildcards, host) = (pattern.matches('*').count(), pattern.split_once("://").map(|(_, host)| host));
     let is_complete = host.is_some() || wildcards == 1 || pattern == "null";
     is_complete && wildcards <= 1 && !host.unwrap_or(pattern).contains(['/', '?', '"', '\'', ' '])

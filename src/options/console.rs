@@ -9,15 +9,15 @@ use clap::Args;
 use serde::Deserialize;
 
 use super::read::text;
-use super::{Address, section};
+use super::{ListenAddress, section};
 
 /// Where the console is served.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ConsolePort {
     Off,
     #[default]
-    OfS3,
-    Own(SocketAddr),
+    SharedWithS3,
+    Dedicated(SocketAddr),
 }
 
 impl FromStr for ConsolePort {
@@ -25,10 +25,10 @@ impl FromStr for ConsolePort {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
-            "on" | "true" => Ok(Self::OfS3),
+            "on" | "true" => Ok(Self::SharedWithS3),
             "off" | "false" => Ok(Self::Off),
             _ if !text.contains(':') => Err("console must be on, off, or an address such as 127.0.0.1:9090".to_owned()),
-            _ => text.parse().map(|Address(address)| Self::Own(address)),
+            _ => text.parse().map(|ListenAddress(address)| Self::Dedicated(address)),
         }
     }
 }
@@ -51,7 +51,7 @@ pub struct ConsoleArgs {
     /// This is MinIO's spelling. It moves the default of `--rpc` to a free loopback port.
     #[arg(long, env = "CAIRN_CONSOLE_ADDRESS", value_name = "ADDR", help_heading = section::CONSOLE)]
     #[serde(deserialize_with = "text")]
-    pub console_address: Option<Address>,
+    pub console_address: Option<ListenAddress>,
 
     /// S3 endpoint for shared links, as `https://HOST[:PORT]` [default: the console's host and the S3 port]
     #[arg(long, env = "CAIRN_CONSOLE_S3_URL", value_name = "URL", help_heading = section::CONSOLE)]
@@ -86,20 +86,20 @@ impl ConsoleArgs {
 
     /// Returns whether either setting gives the console an address of its own.
     pub(super) fn has_address(&self) -> bool {
-        self.console_address.is_some() || matches!(self.console, Some(ConsolePort::Own(_)))
+        self.console_address.is_some() || matches!(self.console, Some(ConsolePort::Dedicated(_)))
     }
 
-    pub(super) fn port(&self) -> Result<ConsolePort> {
+    pub(super) fn resolve_port(&self) -> Result<ConsolePort> {
         Ok(match (self.console.unwrap_or_default(), self.console_address) {
-            (ConsolePort::Own(own), Some(Address(other))) if own != other => {
-                bail!("console is {own} and console_address is {other}: set only one of them")
+            (ConsolePort::Dedicated(dedicated), Some(ListenAddress(other))) if dedicated != other => {
+                bail!("console is {dedicated} and console_address is {other}: set only one of them")
             }
-            (ConsolePort::OfS3, Some(Address(address))) => ConsolePort::Own(address),
+            (ConsolePort::SharedWithS3, Some(ListenAddress(address))) => ConsolePort::Dedicated(address),
             (port, _) => port,
         })
     }
 
-    pub(super) fn options(self) -> Result<ConsoleOptions> {
+    pub(super) fn into_options(self) -> Result<ConsoleOptions> {
         let default = ConsoleOptions::default();
         let session = self.console_session.map_or(default.session, Into::into);
         ensure!(
@@ -109,7 +109,7 @@ impl ConsoleArgs {
         );
         let secret = std::env::var("CAIRN_OIDC_CLIENT_SECRET").ok().filter(|secret| !secret.is_empty());
         Ok(ConsoleOptions {
-            s3_url: self.console_s3_url.as_deref().map(origin).transpose()?,
+            s3_url: self.console_s3_url.as_deref().map(parse_origin).transpose()?,
             session,
             oidc_scopes: self.oidc_scope.unwrap_or(default.oidc_scopes),
             oidc_secret: secret.map(Into::into),
@@ -119,7 +119,7 @@ impl ConsoleArgs {
 
 /// Normalizes a URL to its origin as a browser would (lower case, no default port). Shared links sign the host, so it
 /// must match what the browser sends.
-fn origin(text: &str) -> Result<String> {
+fn parse_origin(text: &str) -> Result<String> {
     let url = reqwest::Url::parse(text).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
     let origin = url.as_ref().map(|url| url.origin().ascii_serialization()).unwrap_or_default();
     let is_bare = url.is_some_and(|url| url.as_str() == format!("{origin}/"));

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::secret_file;
-use cairn_gateway::events::{Certificates, Events, Target};
+use cairn_gateway::events::{EventTarget, EventTargets, OutboundCertificates};
 use cairn_storage::text_file;
 
 /// The settings that define event targets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Source {
+pub struct EventTargetSettings {
     /// Webhook targets, each as `NAME=URL`.
     pub webhooks: Vec<String>,
     pub brokers: Vec<String>,
@@ -21,36 +21,36 @@ pub struct Source {
     pub identity: Option<PathBuf>,
 }
 
-impl Source {
+impl EventTargetSettings {
     /// Reads the tokens and certificates, and builds the event targets.
     ///
     /// # Errors
     /// A target is invalid or duplicated, a token matches no target, a file cannot be read, or other users can read the
     /// token file.
-    pub fn load(&self) -> Result<Events> {
-        let named = self.webhooks.iter().chain(&self.brokers).filter_map(|target| target.split_once('='));
-        let names: Vec<&str> = named.map(|(name, _)| name).collect();
+    pub fn load(&self) -> Result<EventTargets> {
+        let named_targets = self.webhooks.iter().chain(&self.brokers).filter_map(|target| target.split_once('='));
+        let names: Vec<&str> = named_targets.map(|(name, _)| name).collect();
         let given = std::env::var("CAIRN_EVENT_TOKENS").unwrap_or_default();
-        let mut tokens = tokens(&text_file::decode(given.as_bytes())?, &names).context("CAIRN_EVENT_TOKENS")?;
+        let mut tokens = parse_tokens(&text_file::decode(given.as_bytes())?, &names).context("CAIRN_EVENT_TOKENS")?;
         if let Some(path) = &self.token_file {
             let text = secret_file::read(path).context("event_token_file")?;
-            tokens.extend(self::tokens(&text, &names).context("event_token_file")?);
+            tokens.extend(self::parse_tokens(&text, &names).context("event_token_file")?);
         }
-        let trusted = self.ca.as_deref().map(text_file::read_pem).transpose().context("event_ca")?;
+        let ca_pem = self.ca.as_deref().map(text_file::read_pem).transpose().context("event_ca")?;
         let identity = self.identity.as_deref().map(secret_file::read_pem).transpose().context("event_identity")?;
-        let tls = Certificates {
-            trusted: trusted.as_ref().map(|pem| pem.as_bytes()),
+        let tls = OutboundCertificates {
+            trusted: ca_pem.as_ref().map(|pem| pem.as_bytes()),
             identity: identity.as_deref().map(str::as_bytes),
         };
-        let mut targets: Vec<Target> = Vec::new();
+        let mut targets: Vec<EventTarget> = Vec::new();
         for (setting, given) in [("event_webhook", &self.webhooks), ("event_broker", &self.brokers)] {
             for (number, target) in (1..).zip(given) {
                 // Report the position, not the text: any part of it may belong to a URL with a secret.
                 let Some((name, url)) = target.split_once('=') else { bail!("{setting} {number} is not NAME=URL") };
-                let token = tokens.iter().find(|(own, _)| own == name).map(|(_, token)| token.as_str());
+                let token = tokens.iter().find(|(other_name, _)| other_name == name).map(|(_, token)| token.as_str());
                 let target = match setting {
-                    "event_webhook" => Target::webhook(name, url, token, tls.trusted),
-                    _ => Target::broker(name, url, token, tls),
+                    "event_webhook" => EventTarget::webhook(name, url, token, tls.trusted),
+                    _ => EventTarget::broker(name, url, token, tls),
                 };
                 let target = target.with_context(|| format!("{setting} {number}"))?;
                 let is_new = targets.iter().all(|other| other.name() != target.name());
@@ -58,19 +58,19 @@ impl Source {
                 targets.push(target);
             }
         }
-        Ok(Events::new(targets))
+        Ok(EventTargets::new(targets))
     }
 }
 
 /// Parses the tokens of the targets in `names`. Errors give only a line number, because the line may hold a token.
-fn tokens(text: &str, names: &[&str]) -> Result<Vec<(String, String)>> {
+fn parse_tokens(text: &str, names: &[&str]) -> Result<Vec<(String, String)>> {
     let mut tokens = Vec::new();
-    for (number, line) in text_file::entries(text) {
+    for (number, line) in text_file::content_lines(text) {
         let (name, token) = line.split_once('=').with_context(|| format!("line {number} is not NAME=TOKEN"))?;
         let name = name.trim();
         // As in MinIO, a webhook and a broker may share a name. Reject a token for such a name, because neither target
         // may receive the other's secret.
-        let count = names.iter().filter(|own| **own == name).count();
+        let count = names.iter().filter(|other_name| **other_name == name).count();
         ensure!(count == 1, "the name on line {number} matches {count} targets; it must match exactly one");
         tokens.push((name.to_owned(), token.trim().to_owned()));
     }
@@ -83,13 +83,13 @@ mod tests {
 
     use super::*;
 
-    fn load(webhooks: &[&str], tokens: &str) -> Result<Events> {
+    fn load(webhooks: &[&str], tokens: &str) -> Result<EventTargets> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("tokens");
         std::fs::write(&path, tokens).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
         let webhooks = webhooks.iter().map(|webhook| (*webhook).to_owned()).collect();
-        Source { webhooks, token_file: Some(path), ..Source::default() }.load()
+        EventTargetSettings { webhooks, token_file: Some(path), ..EventTargetSettings::default() }.load()
     }
 
     #[test]

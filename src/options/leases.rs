@@ -5,8 +5,8 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde::Deserialize;
 
-use super::read::{bytes, text};
-use super::{Switch, section};
+use super::read::{size_or_default, text};
+use super::{OnOff, section};
 
 /// Unresolved lease and read cache settings.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
@@ -17,7 +17,7 @@ pub struct LeaseArgs {
     /// Leases rely on the rates of clocks. With `off`, each read costs a round trip to a majority. Set `off` on
     /// every node if a hypervisor may stop a machine's clocks and resume them at the same value; reads could be stale.
     #[arg(long, env = "CAIRN_LEASES", value_name = "SWITCH", help_heading = section::STORAGE)]
-    leases: Option<Switch>,
+    leases: Option<OnOff>,
 
     /// How long a Raft candidate waits for votes, 600ms to 10s [default: 600ms]
     ///
@@ -38,7 +38,7 @@ pub struct LeaseArgs {
 
 /// Effective lease and read cache settings.
 #[derive(Debug, Clone, Copy)]
-pub struct Reads {
+pub struct LeaseSettings {
     pub leases: bool,
     pub election_timeout_ms: u64,
     /// Size of the read cache in bytes; 0 disables the cache.
@@ -55,16 +55,16 @@ impl LeaseArgs {
         }
     }
 
-    pub(super) fn resolve(self) -> Result<Reads> {
+    pub(super) fn resolve(self) -> Result<LeaseSettings> {
         let timeout_ms = self.election_timeout.map_or(600, |timeout| timeout.as_millis());
         ensure!(
             (600..=10_000).contains(&timeout_ms),
             "--election-timeout must be from 600ms to 10s, not {timeout_ms}ms"
         );
-        Ok(Reads {
-            leases: self.leases != Some(Switch::Off),
+        Ok(LeaseSettings {
+            leases: self.leases != Some(OnOff::Off),
             election_timeout_ms: timeout_ms as u64,
-            cache_bytes: bytes(self.read_cache, 0)?,
+            cache_bytes: size_or_default(self.read_cache, 0)?,
         })
     }
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_gateway::gateway::Bounds;
-use cairn_gateway::server::Limits;
+use cairn_gateway::gateway::RequestBounds;
+use cairn_gateway::server::ServerLimits;
 use clap::Args;
 use serde::Deserialize;
 
-use super::read::{bytes, text};
+use super::read::{size_or_default, text};
 use super::section;
 
 /// Longer than the two minutes for which Caddy keeps a connection, so that a proxy never reuses one that is closing.
@@ -86,9 +86,9 @@ pub struct LimitArgs {
 #[derive(Debug, Clone, Copy)]
 pub struct RequestLimits {
     /// The HTTP server's default limits, overridden by the configured header and body limits.
-    pub server: Limits,
+    pub server: ServerLimits,
     pub idle_timeout: Duration,
-    pub bounds: Bounds,
+    pub bounds: RequestBounds,
 }
 
 impl LimitArgs {
@@ -113,39 +113,55 @@ impl LimitArgs {
     /// # Errors
     /// A limit is out of its range; the message names it.
     pub(super) fn resolve(self) -> Result<RequestLimits> {
-        let (server, most) = (Limits::default(), Bounds::default());
-        let bounds = Bounds {
-            url_len: within("max_url_length", bytes(self.max_url_length, most.url_len)?, 1 << 10, most.url_len)?,
-            document_len: within(
-                "max_xml_size",
-                bytes(self.max_xml_size, most.document_len)?,
+        let (server, defaults) = (ServerLimits::default(), RequestBounds::default());
+        let bounds = RequestBounds {
+            url_len: check_range(
+                "max_url_length",
+                size_or_default(self.max_url_length, defaults.url_len)?,
                 1 << 10,
-                most.document_len,
+                defaults.url_len,
             )?,
-            xml_depth: within("max_xml_depth", self.max_xml_depth.unwrap_or(most.xml_depth), 4, most.xml_depth)?,
-            parts: within("max_parts", self.max_parts.unwrap_or(most.parts), 1, most.parts)?,
-            open_uploads_per_user: self.open_uploads_per_user.unwrap_or(most.open_uploads_per_user),
-            body_timeout: timeout("body_timeout", self.body_timeout, most.body_timeout)?,
+            document_len: check_range(
+                "max_xml_size",
+                size_or_default(self.max_xml_size, defaults.document_len)?,
+                1 << 10,
+                defaults.document_len,
+            )?,
+            xml_depth: check_range(
+                "max_xml_depth",
+                self.max_xml_depth.unwrap_or(defaults.xml_depth),
+                4,
+                defaults.xml_depth,
+            )?,
+            parts: check_range("max_parts", self.max_parts.unwrap_or(defaults.parts), 1, defaults.parts)?,
+            open_uploads_per_user: self.open_uploads_per_user.unwrap_or(defaults.open_uploads_per_user),
+            body_timeout: resolve_timeout("body_timeout", self.body_timeout, defaults.body_timeout)?,
         };
-        let server = Limits {
-            headers: within("max_headers", self.max_headers.unwrap_or(server.headers), 16, 10_000)?,
-            head_bytes: within("max_header_size", bytes(self.max_header_size, server.head_bytes)?, 4 << 10, 1 << 20)?,
-            head_timeout: timeout("header_timeout", self.header_timeout, server.head_timeout)?,
+        let server = ServerLimits {
+            headers: check_range("max_headers", self.max_headers.unwrap_or(server.headers), 16, 10_000)?,
+            head_bytes: check_range(
+                "max_header_size",
+                size_or_default(self.max_header_size, server.head_bytes)?,
+                4 << 10,
+                1 << 20,
+            )?,
+            head_timeout: resolve_timeout("header_timeout", self.header_timeout, server.head_timeout)?,
             read_window: bounds.body_timeout,
             ..server
         };
-        let idle_timeout = timeout("idle_timeout", self.idle_timeout.or(self.header_timeout), DEFAULT_IDLE_TIMEOUT)?;
+        let idle_timeout =
+            resolve_timeout("idle_timeout", self.idle_timeout.or(self.header_timeout), DEFAULT_IDLE_TIMEOUT)?;
         Ok(RequestLimits { server, idle_timeout, bounds })
     }
 }
 
-fn within(name: &str, value: usize, least: usize, most: usize) -> Result<usize> {
-    ensure!((least..=most).contains(&value), "{name} is {value}; it must be from {least} to {most}");
+fn check_range(name: &str, value: usize, min: usize, max: usize) -> Result<usize> {
+    ensure!((min..=max).contains(&value), "{name} is {value}; it must be from {min} to {max}");
     Ok(value)
 }
 
-fn timeout(name: &str, given: Option<humantime::Duration>, default: Duration) -> Result<Duration> {
-    let time = given.map_or(default, Into::into);
+fn resolve_timeout(name: &str, configured: Option<humantime::Duration>, default: Duration) -> Result<Duration> {
+    let time = configured.map_or(default, Into::into);
     ensure!(
         (1..=3_600).contains(&time.as_secs()),
         "{name} must be from 1s to 1h, not {}",

@@ -26,15 +26,15 @@ mod startup;
 use std::path::PathBuf;
 
 use bytesize::ByteSize;
-use cairn_storage::types::Form;
+use cairn_storage::types::StorageForm;
 use clap::Args;
 use serde::Deserialize;
 
 pub use self::address::local_address;
-use self::address::{Address, InternalAddress};
+use self::address::{ListenAddress, RpcListenAddress};
 pub use self::console::ConsolePort;
 use self::read::text;
-pub use self::settings::{LogFormat, Role, Settings, Switch, TlsCertificates};
+pub use self::settings::{LogFormat, OnOff, ProcessKind, ProcessSettings, TlsCertificates};
 
 /// Settings from one source (flags and environment, or the file). `None` defers to the next source.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
@@ -54,7 +54,7 @@ pub struct SettingArgs {
     /// Serve Prometheus metrics at `/metrics` on this address, without authentication
     #[arg(long, env = "CAIRN_METRICS", value_name = "ADDR")]
     #[serde(deserialize_with = "text")]
-    pub metrics: Option<Address>,
+    pub metrics: Option<ListenAddress>,
 
     /// Length of a day for lifecycle rules and inventories, at least 1s [default: 24h]
     ///
@@ -68,7 +68,7 @@ pub struct SettingArgs {
     /// Also spelled `--address`. `:9000` listens on all IPv4 and IPv6 addresses, and port 0 picks a free port.
     #[arg(long, alias = "address", env = "CAIRN_LISTEN", value_name = "ADDR", help_heading = section::S3)]
     #[serde(deserialize_with = "text")]
-    pub listen: Option<Address>,
+    pub listen: Option<ListenAddress>,
 
     /// Domains for virtual-hosted-style requests to `BUCKET.NAME` [default: localhost]
     #[arg(long, env = "CAIRN_DOMAIN", value_name = "NAME,...", value_delimiter = ',', help_heading = section::S3)]
@@ -94,7 +94,7 @@ pub struct SettingArgs {
 
     /// Accept Signature Version 2 as well as Version 4 [default: on]
     #[arg(long, env = "CAIRN_SIGV2", value_name = "on|off", help_heading = section::S3)]
-    pub sigv2: Option<Switch>,
+    pub sigv2: Option<OnOff>,
 
     /// Proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted [default: none]
     ///
@@ -164,7 +164,7 @@ pub struct SettingArgs {
 
     #[command(flatten)]
     #[serde(flatten)]
-    pub https: https::Https,
+    pub https: https::HttpsArgs,
 
     /// Internal addresses (`HOST:PORT`) of the cluster's nodes, or `mdns` to discover them on the LAN
     ///
@@ -176,7 +176,7 @@ pub struct SettingArgs {
 
     /// Encrypt requests to nodes [default: on]
     #[arg(long, env = "CAIRN_RPC_TLS", value_name = "SWITCH", help_heading = section::NETWORK)]
-    pub rpc_tls: Option<Switch>,
+    pub rpc_tls: Option<OnOff>,
 
     /// HTTP version of requests to nodes [default: 2]
     ///
@@ -185,7 +185,7 @@ pub struct SettingArgs {
     /// Restart all nodes together to change to or from version 3, which uses the same port number on UDP and has no
     /// fallback to TCP. Other changes can be made one process at a time.
     #[arg(long, env = "CAIRN_RPC_HTTP", value_name = "VERSION", help_heading = section::NETWORK)]
-    pub rpc_http: Option<rpc::HttpVersion>,
+    pub rpc_http: Option<rpc::RpcHttpVersion>,
 
     /// CA certificates (PEM) of nodes and gateways [default: derived from the cluster secret]
     ///
@@ -211,7 +211,7 @@ pub struct SettingArgs {
     /// It also does so with `--ready-file` and S3 on port 0, or if another of its addresses has port 9001.
     #[arg(long, env = "CAIRN_RPC", value_name = "ADDR", help_heading = section::CLUSTER)]
     #[serde(deserialize_with = "text")]
-    pub rpc: Option<InternalAddress>,
+    pub rpc: Option<RpcListenAddress>,
 
     /// Address at which other nodes and gateways reach this node [default: the address of --rpc]
     ///
@@ -253,7 +253,7 @@ pub struct SettingArgs {
     /// Each shard of a chunk needs its own disk. Read only when the cluster is formed. Change it later with `cairn config set redundancy`.
     #[arg(long, env = "CAIRN_REDUNDANCY", value_name = "SCHEME", help_heading = section::CLUSTER)]
     #[serde(deserialize_with = "text")]
-    pub redundancy: Option<Form>,
+    pub redundancy: Option<StorageForm>,
 
     /// Rack of this node; copies of a chunk go to different racks where possible [default: default]
     #[arg(long, env = "CAIRN_RACK", value_name = "NAME", help_heading = section::CLUSTER)]
@@ -388,7 +388,7 @@ pub struct SettingArgs {
     ///
     /// Use the same value on all gateways.
     #[arg(long, env = "CAIRN_ENCRYPT", value_name = "SWITCH", help_heading = section::ENCRYPTION)]
-    pub encrypt: Option<Switch>,
+    pub encrypt: Option<OnOff>,
 
     /// File (mode 0600) of SSE-KMS keys, one `NAME:KEY` per line
     ///
@@ -414,7 +414,7 @@ pub struct SettingArgs {
 
     #[command(flatten)]
     #[serde(flatten)]
-    pub services: services::Services,
+    pub services: services::BrokerAndKesArgs,
 
     /// Webhooks that receive bucket events
     ///
@@ -511,7 +511,7 @@ pub struct SettingArgs {
     ///
     /// A login fails if the server does not support it.
     #[arg(long, env = "CAIRN_LDAP_STARTTLS", value_name = "on|off", help_heading = section::LDAP)]
-    pub ldap_starttls: Option<Switch>,
+    pub ldap_starttls: Option<OnOff>,
 
     /// DN of the account that looks up users [default: anonymous bind]
     ///

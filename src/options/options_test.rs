@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use cairn_gateway::acl::Ownership;
-use cairn_gateway::policy::Network;
-use cairn_gateway::server::tls::Files;
+use cairn_gateway::acl::ObjectOwnership;
+use cairn_gateway::policy::IpNetwork;
+use cairn_gateway::server::tls::TlsPemFiles;
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn flags_override_the_file_and_the_file_overrides_defaults() {
 fn only_a_server_gives_up_the_default_internal_port_and_it_stays_on_loopback() {
     let internal = |file: &str, role| {
         let (settings, _) = toml::from_str::<SettingArgs>(file).unwrap().load(None, role).unwrap();
-        settings.rpc.to_string()
+        settings.rpc_address.to_string()
     };
     for file in [
         "console_address = ':9003'",
@@ -30,32 +30,33 @@ fn only_a_server_gives_up_the_default_internal_port_and_it_stays_on_loopback() {
         "metrics = ':9001'",
         "listen = ':0'\nready_file = 'r'",
     ] {
-        assert_eq!(internal(file, Role::Server), "127.0.0.1:0", "{file}");
-        assert_eq!(internal(file, Role::Storage), "127.0.0.1:9001", "{file}");
-        assert_eq!(internal(&format!("{file}\nrpc = 'localhost:7'"), Role::Server), "127.0.0.1:7", "{file}");
+        assert_eq!(internal(file, ProcessKind::Server), "127.0.0.1:0", "{file}");
+        assert_eq!(internal(file, ProcessKind::Storage), "127.0.0.1:9001", "{file}");
+        assert_eq!(internal(&format!("{file}\nrpc = 'localhost:7'"), ProcessKind::Server), "127.0.0.1:7", "{file}");
     }
     for file in ["", "listen = ':9000'", "listen = ':0'", "console = ':9090'"] {
-        assert_eq!(internal(file, Role::Server), "127.0.0.1:9001", "{file}");
-        assert_eq!(internal(file, Role::EphemeralServer), "127.0.0.1:0", "{file}");
+        assert_eq!(internal(file, ProcessKind::Server), "127.0.0.1:9001", "{file}");
+        assert_eq!(internal(file, ProcessKind::EphemeralServer), "127.0.0.1:0", "{file}");
     }
 }
 
 #[test]
 fn a_configured_region_is_enforced_and_sigv2_can_be_disabled() {
     let none = SettingArgs::default().resolve().unwrap();
-    assert_eq!((none.region.as_str(), none.any_region, none.sigv2), ("us-east-1", true, true));
+    assert_eq!((none.region.as_str(), none.accepts_any_region, none.sigv2), ("us-east-1", true, true));
     let given: SettingArgs = toml::from_str("region = 'us-east-1'\nsigv2 = 'off'").unwrap();
     let given = given.resolve().unwrap();
-    assert_eq!((given.any_region, given.sigv2), (false, false));
+    assert_eq!((given.accepts_any_region, given.sigv2), (false, false));
     assert!(toml::from_str::<SettingArgs>("sigv2 = 'perhaps'").is_err());
 }
 
 #[test]
 fn the_object_ownership_of_new_buckets_is_one_of_three() {
-    let of = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve().map(|all| all.object_ownership);
-    assert_eq!(of("").unwrap(), Ownership::BucketOwnerEnforced);
-    assert_eq!(of("object_ownership = 'ObjectWriter'").unwrap(), Ownership::ObjectWriter);
-    assert!(of("object_ownership = 'Mine'").is_err());
+    let resolve_ownership =
+        |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve().map(|all| all.object_ownership);
+    assert_eq!(resolve_ownership("").unwrap(), ObjectOwnership::BucketOwnerEnforced);
+    assert_eq!(resolve_ownership("object_ownership = 'ObjectWriter'").unwrap(), ObjectOwnership::ObjectWriter);
+    assert!(resolve_ownership("object_ownership = 'Mine'").is_err());
 }
 
 #[test]
@@ -83,32 +84,33 @@ fn trusted_proxies_are_addresses_and_networks_with_commas_or_one_by_one() {
         given(&["--trusted-proxy", "10.0.0.0/8", "--trusted-proxy", "2001:db8::1"]),
     ] {
         let trusted = given.resolve().unwrap().trusted_proxies;
-        assert_eq!(trusted, ["10.0.0.0/8", "2001:db8::1/128"].map(|text| Network::parse(text).unwrap()));
+        assert_eq!(trusted, ["10.0.0.0/8", "2001:db8::1/128"].map(|text| IpNetwork::parse(text).unwrap()));
     }
     assert!(given(&[]).resolve().unwrap().trusted_proxies.is_empty());
-    for wrong in ["", "proxy.example.com", "10.0.0.0/33", "10.0.0.1,", "10.0.0.1:80", "10.0.0.*"] {
-        let error = given(&["--trusted-proxy", wrong]).resolve().unwrap_err();
-        assert!(error.to_string().contains("trusted_proxy"), "{wrong}: {error}");
+    for invalid in ["", "proxy.example.com", "10.0.0.0/33", "10.0.0.1,", "10.0.0.1:80", "10.0.0.*"] {
+        let error = given(&["--trusted-proxy", invalid]).resolve().unwrap_err();
+        assert!(error.to_string().contains("trusted_proxy"), "{invalid}: {error}");
     }
 }
 
 #[test]
 fn certificates_and_keys_go_in_pairs_and_not_with_a_self_signed_one() {
     let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve();
-    let files = |name: &str| Files { certificate: format!("{name}.crt").into(), key: format!("{name}.key").into() };
+    let files =
+        |name: &str| TlsPemFiles { certificate: format!("{name}.crt").into(), key: format!("{name}.key").into() };
     assert_eq!(resolved("").unwrap().tls, TlsCertificates::None);
     assert_eq!(resolved("tls_self_signed = false").unwrap().tls, TlsCertificates::None);
     assert_eq!(resolved("tls_self_signed = true").unwrap().tls, TlsCertificates::SelfSigned);
     let both = "tls_certificate = ['a.crt', 'b.crt']\ntls_key = ['a.key', 'b.key']\n";
     assert_eq!(resolved(both).unwrap().tls, TlsCertificates::Files(vec![files("a"), files("b")]));
-    for wrong in [
+    for invalid in [
         "tls_certificate = ['a.crt']",
         "tls_key = ['a.key']",
         "tls_certificate = ['a.crt', 'b.crt']\ntls_key = ['a.key']",
         &format!("{both}tls_self_signed = true"),
     ] {
-        let error = resolved(wrong).unwrap_err().to_string();
-        assert!(error.contains("tls_certificate"), "{wrong}: {error}");
+        let error = resolved(invalid).unwrap_err().to_string();
+        assert!(error.contains("tls_certificate"), "{invalid}: {error}");
     }
 }
 
@@ -119,7 +121,7 @@ fn limits_come_from_the_file_too_and_have_ranges() {
     let given =
         resolved("max_parts = 7\nmax_header_size = '8KiB'\nmax_xml_size = '8MiB'\nbody_timeout = '5m'").unwrap();
     assert_eq!((given.bounds.parts, given.server.head_bytes, given.server.read_window.as_secs()), (7, 8 << 10, 300));
-    for (name, wrong) in [
+    for (name, invalid) in [
         ("max_parts", "10001"),
         ("max_headers", "0"),
         ("max_header_size", "'1GiB'"),
@@ -130,7 +132,7 @@ fn limits_come_from_the_file_too_and_have_ranges() {
         ("idle_timeout", "'2h'"),
         ("body_timeout", "'100years'"),
     ] {
-        assert!(resolved(&format!("{name} = {wrong}")).unwrap_err().to_string().contains(name), "{name}");
+        assert!(resolved(&format!("{name} = {invalid}")).unwrap_err().to_string().contains(name), "{name}");
     }
 }
 
@@ -155,8 +157,11 @@ fn an_oidc_issuer_requires_client_ids() {
     let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve().map(|all| all.oidc);
     assert_eq!(resolved("").unwrap(), None);
     let given = resolved("oidc_issuer = 'https://id.example.com/a/'\noidc_client_id = ['s3', 'cli']").unwrap().unwrap();
-    assert_eq!((given.name(), given.claim.as_str(), given.client_ids.len()), ("id.example.com/a", "policy", 2));
-    for wrong in [
+    assert_eq!(
+        (given.provider_name(), given.claim.as_str(), given.client_ids.len()),
+        ("id.example.com/a", "policy", 2)
+    );
+    for invalid in [
         "oidc_issuer = 'https://id.example.com'",
         "oidc_client_id = ['s3']",
         "oidc_claim = 'policy'",
@@ -165,7 +170,7 @@ fn an_oidc_issuer_requires_client_ids() {
         "oidc_issuer = 'https://id.example.com'\noidc_client_id = ['']",
         "oidc_issuer = 'https://id.example.com'\noidc_client_id = ['s3']\noidc_claim = ''",
     ] {
-        assert!(resolved(wrong).unwrap_err().to_string().contains("oidc_"), "{wrong}");
+        assert!(resolved(invalid).unwrap_err().to_string().contains("oidc_"), "{invalid}");
     }
 }
 

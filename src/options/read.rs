@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytesize::ByteSize;
-use cairn_gateway::acl::Ownership;
-use cairn_gateway::policy::Network;
-use cairn_gateway::server::tls::Files;
-use cairn_gateway::sts::{Directory, Oidc};
-use cairn_storage::meta::lifecycle::COLDER_CLASSES;
+use cairn_gateway::acl::ObjectOwnership;
+use cairn_gateway::policy::IpNetwork;
+use cairn_gateway::server::tls::TlsPemFiles;
+use cairn_gateway::sts::{LdapDirectory, OidcSettings};
+use cairn_storage::meta::lifecycle::TRANSITION_CLASSES;
 use serde::{Deserialize, Deserializer};
 
-use super::{Settings, TlsCertificates};
+use super::{ProcessSettings, TlsCertificates};
 
-impl Settings {
+impl ProcessSettings {
     /// Checks the ranges of the settings, and that they do not contradict each other.
     ///
     /// # Errors
@@ -41,17 +41,17 @@ impl Settings {
         ensure!(self.repair_rate > 0, "repair_rate must be greater than 0");
         ensure!(self.audit.max_file_len >= 64 << 10, "audit_max_size must be at least 64KiB");
         ensure!(self.memory.connections != Some(0), "connections must be greater than 0");
-        let both = self.website_domains.iter().find(|name| self.domains.contains(name));
+        let shared_domain = self.website_domains.iter().find(|name| self.domains.contains(name));
         ensure!(
-            both.is_none(),
+            shared_domain.is_none(),
             "website_domain: {} is also an S3 domain; remove it from one of the two settings",
-            both.map_or("", String::as_str)
+            shared_domain.map_or("", String::as_str)
         );
         for class in &self.storage_classes {
             ensure!(
-                COLDER_CLASSES.contains(&class.as_str()),
+                TRANSITION_CLASSES.contains(&class.as_str()),
                 "storage_class: {class} is not one of {}",
-                COLDER_CLASSES.join(", ")
+                TRANSITION_CLASSES.join(", ")
             );
         }
         ensure!(!self.region.is_empty(), "region must not be empty");
@@ -60,61 +60,65 @@ impl Settings {
     }
 }
 
-pub(super) fn bytes(given: Option<ByteSize>, default: usize) -> Result<usize> {
-    given.map_or(Ok(default), |size| {
+pub(super) fn size_or_default(configured: Option<ByteSize>, default: usize) -> Result<usize> {
+    configured.map_or(Ok(default), |size| {
         usize::try_from(size.as_u64())
             .with_context(|| format!("a size is too large for this machine: {size}; the limit is {} bytes", usize::MAX))
     })
 }
 
 /// Strips whitespace and trailing dots from domain names, because hosts are matched without them.
-pub(super) fn domains(given: Vec<String>) -> Vec<String> {
-    given.iter().map(|domain| domain.trim().trim_end_matches('.').to_owned()).collect()
+pub(super) fn normalize_domains(configured: Vec<String>) -> Vec<String> {
+    configured.iter().map(|domain| domain.trim().trim_end_matches('.').to_owned()).collect()
 }
 
-pub(super) fn certificates(
+pub(super) fn resolve_certificates(
     certificates: Option<Vec<PathBuf>>,
     keys: Option<Vec<PathBuf>>,
     self_signed: bool,
 ) -> Result<TlsCertificates> {
     let (certificates, keys) = (certificates.unwrap_or_default(), keys.unwrap_or_default());
-    let (of, count) = (certificates.len(), keys.len());
-    ensure!(of == count, "tls_certificate and tls_key must be set in pairs: found {of} certificates and {count} keys");
+    let (certificate_count, key_count) = (certificates.len(), keys.len());
+    ensure!(
+        certificate_count == key_count,
+        "tls_certificate and tls_key must be set in pairs: found {certificate_count} certificates and {key_count} keys"
+    );
     match (certificates.is_empty(), self_signed) {
         (true, false) => Ok(TlsCertificates::None),
         (true, true) => Ok(TlsCertificates::SelfSigned),
         (false, true) => bail!("tls_certificate and tls_self_signed are mutually exclusive: set only one"),
         (false, false) => {
             let pairs = certificates.into_iter().zip(keys);
-            Ok(TlsCertificates::Files(pairs.map(|(certificate, key)| Files { certificate, key }).collect()))
+            Ok(TlsCertificates::Files(pairs.map(|(certificate, key)| TlsPemFiles { certificate, key }).collect()))
         }
     }
 }
 
-pub(super) fn networks(setting: &str, given: &[String]) -> Result<Vec<Network>> {
+pub(super) fn parse_networks(setting: &str, configured: &[String]) -> Result<Vec<IpNetwork>> {
     let network = |text: &String| {
-        Network::parse(text.trim()).with_context(|| format!("{setting}: {text:?} is not an IP address or CIDR network"))
+        IpNetwork::parse(text.trim())
+            .with_context(|| format!("{setting}: {text:?} is not an IP address or CIDR network"))
     };
-    given.iter().map(network).collect()
+    configured.iter().map(network).collect()
 }
 
-pub(super) fn object_ownership(given: Option<&str>) -> Result<Ownership> {
-    let named = |name: &str| {
-        let [one, two, three] = Ownership::NAMES.map(|(name, _)| name);
+pub(super) fn parse_object_ownership(configured: Option<&str>) -> Result<ObjectOwnership> {
+    let parse_name = |name: &str| {
+        let [one, two, three] = ObjectOwnership::NAMES.map(|(name, _)| name);
         let problem = || format!("object_ownership: unknown value {name:?}; expected {one}, {two} or {three}");
-        Ownership::named(name).with_context(problem)
+        ObjectOwnership::from_name(name).with_context(problem)
     };
-    given.map_or(Ok(Ownership::default()), named)
+    configured.map_or(Ok(ObjectOwnership::default()), parse_name)
 }
 
 type OptionalText = Option<String>;
 
 /// Builds the LDAP configuration from the connection, user search and group search settings.
-pub(super) fn directory(
+pub(super) fn resolve_ldap(
     (url, starttls, bind_dn): (OptionalText, bool, OptionalText),
     (user_base, user_filter): (OptionalText, OptionalText),
     (group_base, group_filter): (OptionalText, OptionalText),
-) -> Result<Option<Directory>> {
+) -> Result<Option<LdapDirectory>> {
     let Some(url) = url else {
         let others = [bind_dn, user_base, user_filter, group_base, group_filter];
         ensure!(!starttls && others.iter().all(Option::is_none), "the other ldap_* settings require ldap_url");
@@ -127,8 +131,8 @@ pub(super) fn directory(
     let user_filter = user_filter.unwrap_or_else(|| "(uid=%s)".to_owned());
     ensure!(user_filter.contains("%s"), "ldap_user_filter must contain %s, the placeholder for the user name");
     let group_filter = group_filter.unwrap_or_else(|| "(member=%d)".to_owned());
-    let is_of_person = ["%d", "%s"].iter().any(|mark| group_filter.contains(mark));
-    ensure!(is_of_person, "ldap_group_filter must contain %d (the user's DN) or %s (the user name)");
+    let names_user = ["%d", "%s"].iter().any(|placeholder| group_filter.contains(placeholder));
+    ensure!(names_user, "ldap_group_filter must contain %d (the user's DN) or %s (the user name)");
     let password = std::env::var("CAIRN_LDAP_BIND_PASSWORD").ok().filter(|password| !password.is_empty());
     let lookup = match (bind_dn, password) {
         (None, _) => None,
@@ -136,15 +140,15 @@ pub(super) fn directory(
         (Some(_), None) => bail!("the password of ldap_bind_dn must be in CAIRN_LDAP_BIND_PASSWORD"),
     };
     let group_base = group_base.unwrap_or_else(|| user_base.clone());
-    let directory = Directory { url, lookup, user_base, user_filter, group_base, group_filter };
+    let directory = LdapDirectory { url, lookup, user_base, user_filter, group_base, group_filter };
     Ok(Some(if starttls { directory.with_starttls() } else { directory }))
 }
 
-pub(super) fn oidc(
+pub(super) fn resolve_oidc(
     issuer: Option<String>,
     client_ids: Option<Vec<String>>,
     claim: Option<String>,
-) -> Result<Option<Oidc>> {
+) -> Result<Option<OidcSettings>> {
     let Some(issuer) = issuer else {
         ensure!(client_ids.is_none() && claim.is_none(), "oidc_client_id and oidc_claim require oidc_issuer");
         return Ok(None);
@@ -155,11 +159,11 @@ pub(super) fn oidc(
         "oidc_issuer: {issuer:?} is not an issuer URL; use the tokens' `iss` claim, such as https://id.example.com"
     );
     let client_ids = client_ids.unwrap_or_default();
-    let is_named = !client_ids.is_empty() && client_ids.iter().all(|id| !id.is_empty());
-    ensure!(is_named, "oidc_client_id must list the client IDs whose ID tokens are accepted");
+    let has_client_ids = !client_ids.is_empty() && client_ids.iter().all(|id| !id.is_empty());
+    ensure!(has_client_ids, "oidc_client_id must list the client IDs whose ID tokens are accepted");
     let claim = claim.unwrap_or_else(|| "policy".to_owned());
     ensure!(!claim.is_empty(), "oidc_claim must not be empty");
-    Ok(Some(Oidc { issuer, client_ids, claim }))
+    Ok(Some(OidcSettings { issuer, client_ids, claim }))
 }
 
 /// Deserializes a TOML string with the same syntax as the flag, such as `"8MiB"` or `"24h"`.

@@ -6,22 +6,22 @@ use std::time::Duration;
 use cairn_storage::types::ClusterSettings;
 use clap::{Arg, Args, Command, FromArgMatches};
 
-use super::{SettingArgs, Settings, section};
-use crate::arguments::Gateway;
-use crate::commands::config::{SECRETS, documented_default};
+use super::{ProcessSettings, SettingArgs, section};
+use crate::arguments::GatewayArgs;
+use crate::commands::config::{SECRET_VARIABLES, documented_default};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/configuration.md");
-const REGENERATE: &str = "CAIRN_WRITE_DOCS=1 make test-rust TEST=configuration_reference";
+const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/configuration.md");
+const REGENERATE_COMMAND: &str = "CAIRN_WRITE_DOCS=1 make test-rust TEST=configuration_reference";
 
 /// Separates the hand-written head of the page from the generated rest.
-const MARKER: &str = "<!-- The rest of this page is generated from the help texts in src/options. -->\n";
+const GENERATED_MARKER: &str = "<!-- The rest of this page is generated from the help texts in src/options. -->\n";
 
 /// The section of settings that have no help heading.
-const GENERAL: &str = "General (server, storage, gateway)";
+const GENERAL_HEADING: &str = "General (server, storage, gateway)";
 
 /// The pages that explain a section's settings.
 const SEE_ALSO: &[(&str, &str)] = &[
-    (GENERAL, "[Run a cluster](../guide/cluster.md) and [Runbooks](../guide/runbooks.md)"),
+    (GENERAL_HEADING, "[Run a cluster](../guide/cluster.md) and [Runbooks](../guide/runbooks.md)"),
     (section::S3, "[Buckets](../guide/buckets.md) and [Access](../guide/access.md)"),
     (section::STARTUP, "[Declared state](declared-state.md) and [The test server](test-server.md)"),
     (section::TLS, "[Encryption](../guide/encryption.md)"),
@@ -41,8 +41,8 @@ const SEE_ALSO: &[(&str, &str)] = &[
 ];
 
 /// The settings, and `--config`.
-fn definitions() -> Command {
-    Gateway::augment_args(Command::new("cairn"))
+fn setting_definitions() -> Command {
+    GatewayArgs::augment_args(Command::new("cairn"))
 }
 
 /// Returns the setting's TOML key, if the file parser knows one by its name.
@@ -53,7 +53,7 @@ fn toml_key(setting: &Arg) -> Option<&str> {
     (!error.message().contains("unknown field")).then_some(key)
 }
 
-fn flag(setting: &Arg) -> String {
+fn flag_usage(setting: &Arg) -> String {
     let (name, value) = (setting.get_long().unwrap(), &setting.get_value_names().unwrap()[0]);
     if setting.get_num_args().is_some_and(|count| count.min_values() == 0) {
         format!("--{name}[={value}]")
@@ -76,14 +76,14 @@ fn description(setting: &Arg) -> String {
     }
     let mut sentences: Vec<_> = help.split("\n\n").map(|text| format!("{}.", text.trim_end_matches('.'))).collect();
     let values: Vec<_> = setting.get_possible_values().iter().map(|value| format!("`{}`", value.get_name())).collect();
-    if !values.is_empty() && !flag(setting).contains(['|', '[']) {
+    if !values.is_empty() && !flag_usage(setting).contains(['|', '[']) {
         sentences.insert(1, format!("Values: {}.", values.join(", ")));
     }
     sentences.join(" ")
 }
 
-fn row(setting: &Arg) -> String {
-    let flag = flag(setting);
+fn table_row(setting: &Arg) -> String {
+    let flag = flag_usage(setting);
     let names = [Some(flag.as_str()), setting.get_env().and_then(|name| name.to_str()), toml_key(setting)];
     let names: Vec<_> = names.into_iter().flatten().map(|name| format!("`{name}`")).collect();
     let default = documented_default(setting).unwrap_or_else(|| "none".to_owned());
@@ -102,21 +102,21 @@ fn section_head(heading: &str) -> String {
 }
 
 /// One table per heading, in the order of `--help`.
-fn reference() -> String {
-    let definitions = definitions();
+fn render_reference() -> String {
+    let definitions = setting_definitions();
     let mut sections: Vec<(&str, String)> = Vec::new();
     for setting in definitions.get_arguments() {
-        let heading = setting.get_help_heading().unwrap_or(GENERAL);
+        let heading = setting.get_help_heading().unwrap_or(GENERAL_HEADING);
         match sections.iter_mut().find(|(known, _)| *known == heading) {
-            Some((_, table)) => table.push_str(&row(setting)),
-            None => sections.push((heading, section_head(heading) + &row(setting))),
+            Some((_, table)) => table.push_str(&table_row(setting)),
+            None => sections.push((heading, section_head(heading) + &table_row(setting))),
         }
     }
     sections.into_iter().map(|(_, table)| table).collect()
 }
 
 /// Resolves these flags alone, ignoring the settings' environment variables.
-fn resolve(flags: &[&str]) -> Settings {
+fn resolve_flags(flags: &[&str]) -> ProcessSettings {
     let command = SettingArgs::augment_args(Command::new("cairn")).no_binary_name(true);
     let matches = command.mut_args(|setting| setting.env(None::<&str>)).try_get_matches_from(flags).unwrap();
     SettingArgs::from_arg_matches(&matches).unwrap().resolve().unwrap()
@@ -126,12 +126,16 @@ fn resolve(flags: &[&str]) -> Settings {
 fn check_head(head: &str) {
     let words = head.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let mut variables: BTreeSet<_> = words.filter(|word| word.starts_with("CAIRN_")).collect();
-    for variable in definitions().get_arguments().filter_map(Arg::get_env) {
+    for variable in setting_definitions().get_arguments().filter_map(Arg::get_env) {
         variables.remove(variable.to_str().unwrap());
     }
     variables.remove("CAIRN_WRITE_DOCS");
-    assert!(variables.remove(super::fallback::DEFAULT_LISTEN));
-    assert_eq!(variables, BTreeSet::from(SECRETS), "the variables without a flag in docs/reference/configuration.md");
+    assert!(variables.remove(super::fallback::DEFAULT_LISTEN_VARIABLE));
+    assert_eq!(
+        variables,
+        BTreeSet::from(SECRET_VARIABLES),
+        "the variables without a flag in docs/reference/configuration.md"
+    );
 
     let (example, _) = head.split_once("```toml\n").unwrap().1.split_once("```").unwrap();
     toml::from_str::<SettingArgs>(example).unwrap().resolve().unwrap();
@@ -139,19 +143,23 @@ fn check_head(head: &str) {
 
 #[test]
 fn the_configuration_reference_is_current() {
-    let page = std::fs::read_to_string(PAGE).unwrap();
-    let (head, written) = page.split_once(MARKER).expect("docs/reference/configuration.md has the marker line");
+    let page = std::fs::read_to_string(PAGE_PATH).unwrap();
+    let (head, written) =
+        page.split_once(GENERATED_MARKER).expect("docs/reference/configuration.md has the marker line");
     if std::env::var_os("CAIRN_WRITE_DOCS").is_some() {
-        std::fs::write(PAGE, format!("{head}{MARKER}{}", reference())).unwrap();
+        std::fs::write(PAGE_PATH, format!("{head}{GENERATED_MARKER}{}", render_reference())).unwrap();
     } else {
-        assert!(written == reference(), "docs/reference/configuration.md is out of date; run `{REGENERATE}`");
+        assert!(
+            written == render_reference(),
+            "docs/reference/configuration.md is out of date; run `{REGENERATE_COMMAND}`"
+        );
     }
     check_head(head);
 }
 
 #[test]
 fn every_setting_in_the_configuration_reference_has_a_matching_flag_variable_and_key() {
-    for setting in definitions().get_arguments() {
+    for setting in setting_definitions().get_arguments() {
         let name = setting.get_id().as_str();
         assert_eq!(setting.get_long(), Some(name.replace('_', "-").as_str()));
         let plural = if name == "bucket" { "S" } else { "" };
@@ -174,7 +182,7 @@ fn passing_a_default_from_the_configuration_reference_changes_nothing() {
         "--idle-timeout=3m",
     ];
     let effective = |flag: &[&str]| {
-        let mut settings = resolve(&[&enabled[..], flag].concat());
+        let mut settings = resolve_flags(&[&enabled[..], flag].concat());
         // The cluster supplies these defaults.
         let cluster = ClusterSettings::default();
         settings.gc_grace.get_or_insert(Duration::from_millis(cluster.gc_grace_ms()));
@@ -184,10 +192,10 @@ fn passing_a_default_from_the_configuration_reference_changes_nothing() {
         settings.redundancy.get_or_insert(layout.redundancy);
         // The node supplies this one, and lowers it on small disks.
         settings.reserve.get_or_insert(cairn_storage::node::NodeOptions::default().reserve_bytes);
-        // `Settings` has no `PartialEq`, and the `Debug` output of the last two omits fields.
-        (format!("{settings:?}"), settings.directory, settings.console_options)
+        // `ProcessSettings` has no `PartialEq`, and the `Debug` output of the last two omits fields.
+        (format!("{settings:?}"), settings.ldap, settings.console_options)
     };
-    for setting in definitions().get_arguments() {
+    for setting in setting_definitions().get_arguments() {
         if let Some(default) = documented_default(setting).filter(|default| is_literal(default)) {
             let flag = format!("--{}={default}", setting.get_long().unwrap());
             assert!(effective(&[flag.as_str()]) == effective(&[]), "{flag} is documented as the default, but is not");

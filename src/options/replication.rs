@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::endpoint::{ConnectOptions, client, parse};
+use cairn_cli_common::endpoint::{ConnectOptions, build_http_client, parse_url};
 use cairn_cli_common::secret_file;
-use cairn_gateway::replication::{Link, Store};
+use cairn_gateway::replication::{RemoteStore, TargetLink};
 use cairn_storage::text_file;
 use clap::Args;
 use serde::Deserialize;
@@ -65,7 +65,7 @@ pub struct ReplicationArgs {
 }
 
 /// A target's name, its access key and secret key, and its session token.
-type Keys = (String, (String, String), Option<String>);
+type TargetCredentials = (String, (String, String), Option<String>);
 
 impl ReplicationArgs {
     pub(super) fn or(self, other: Self) -> Self {
@@ -82,7 +82,7 @@ impl ReplicationArgs {
     /// # Errors
     /// A target is invalid, is named twice, or lacks keys or buckets; a key or a bucket matches no target; a file cannot
     /// be read; or other users can read the key file.
-    pub fn load(&self) -> Result<Vec<Link>> {
+    pub fn load_targets(&self) -> Result<Vec<TargetLink>> {
         let mut targets: Vec<(&str, &str)> = Vec::new();
         // Errors give a position, not the text: any part of it may be a secret in the wrong place.
         for (number, target) in (1..).zip(self.replication_target.iter().flatten()) {
@@ -94,35 +94,36 @@ impl ReplicationArgs {
             targets.push((name, url));
         }
         let names: Vec<&str> = targets.iter().map(|(name, _)| *name).collect();
-        let (keys, allowed) = (self.keys(&names)?, self.allowed(&names)?);
-        let link = |(name, url): (&str, &str)| {
-            let Some((_, keys, token)) = keys.iter().find(|(own, ..)| own == name) else {
+        let (keys, allowed) = (self.load_keys(&names)?, self.parse_allowed_buckets(&names)?);
+        let build_link = |(name, url): (&str, &str)| {
+            let Some((_, keys, token)) = keys.iter().find(|(target_name, ..)| target_name == name) else {
                 bail!("it has no keys: add `{name}=ACCESS_KEY:SECRET_KEY` to {KEYS_VARIABLE} or replication_key_file");
             };
-            let store = self.store(url, keys.clone())?.with_session_token(token.clone());
-            let buckets = allowed.iter().filter(|(own, _)| *own == name).map(|(_, bucket)| (*bucket).to_owned());
+            let store = self.build_store(url, keys.clone())?.with_session_token(token.clone());
+            let buckets =
+                allowed.iter().filter(|(target_name, _)| *target_name == name).map(|(_, bucket)| (*bucket).to_owned());
             let buckets: Vec<String> = buckets.collect();
             ensure!(!buckets.is_empty(), "no bucket may use it: add `{name}=BUCKET` to replication_allow");
-            Ok(Link::new(name.to_owned(), buckets, store))
+            Ok(TargetLink::new(name.to_owned(), buckets, store))
         };
         targets
             .into_iter()
-            .map(|target| link(target).with_context(|| format!("replication target {}", target.0)))
+            .map(|target| build_link(target).with_context(|| format!("replication target {}", target.0)))
             .collect()
     }
 
-    fn keys(&self, names: &[&str]) -> Result<Vec<Keys>> {
-        let (mut keys, given) = (Vec::new(), std::env::var(KEYS_VARIABLE).unwrap_or_default());
-        read_keys(&text_file::decode(given.as_bytes())?, names, &mut keys).context(KEYS_VARIABLE)?;
+    fn load_keys(&self, names: &[&str]) -> Result<Vec<TargetCredentials>> {
+        let (mut keys, variable_text) = (Vec::new(), std::env::var(KEYS_VARIABLE).unwrap_or_default());
+        read_keys(&text_file::decode(variable_text.as_bytes())?, names, &mut keys).context(KEYS_VARIABLE)?;
         if let Some(path) = &self.replication_key_file {
-            let read = secret_file::read(path).and_then(|text| read_keys(&text, names, &mut keys));
-            read.context("replication_key_file")?;
+            let result = secret_file::read(path).and_then(|text| read_keys(&text, names, &mut keys));
+            result.context("replication_key_file")?;
         }
         Ok(keys)
     }
 
     /// Returns the pairs of target and bucket pattern.
-    fn allowed(&self, names: &[&str]) -> Result<Vec<(&str, &str)>> {
+    fn parse_allowed_buckets(&self, names: &[&str]) -> Result<Vec<(&str, &str)>> {
         let mut allowed = Vec::new();
         for (number, pair) in (1..).zip(self.replication_allow.iter().flatten()) {
             let Some((name, bucket)) = pair.split_once('=').filter(|(_, bucket)| is_bucket_pattern(bucket)) else {
@@ -134,8 +135,10 @@ impl ReplicationArgs {
         Ok(allowed)
     }
 
-    fn store(&self, url: &str, keys: (String, String)) -> Result<Store> {
-        let Ok(mut base) = parse(url) else { bail!("its URL does not begin with http:// or https://, or is invalid") };
+    fn build_store(&self, url: &str, keys: (String, String)) -> Result<RemoteStore> {
+        let Ok(mut base) = parse_url(url) else {
+            bail!("its URL does not begin with http:// or https://, or is invalid")
+        };
         ensure!(
             base.username().is_empty() && base.password().is_none(),
             "its URL must not include keys: put them in {KEYS_VARIABLE} or replication_key_file"
@@ -147,7 +150,7 @@ impl ReplicationArgs {
         let region = region.to_owned();
         base.set_query(None);
         let options = ConnectOptions { ca: self.replication_ca.clone(), ..ConnectOptions::default() };
-        Ok(Store::with_client(client(&base, &options).context("replication_ca")?, base, keys, region))
+        Ok(RemoteStore::with_client(build_http_client(&base, &options).context("replication_ca")?, base, keys, region))
     }
 }
 
@@ -163,12 +166,12 @@ fn is_bucket_pattern(pattern: &str) -> bool {
 }
 
 /// Adds the keys in `text` to `keys`. Errors give only a line number, because the line may hold a secret.
-fn read_keys(text: &str, names: &[&str], keys: &mut Vec<Keys>) -> Result<()> {
-    for (number, line) in text_file::entries(text) {
+fn read_keys(text: &str, names: &[&str], keys: &mut Vec<TargetCredentials>) -> Result<()> {
+    for (number, line) in text_file::content_lines(text) {
         if let Some((name, token)) = line.split_once('=')
             && let Some(name) = name.trim().strip_suffix(".session_token")
         {
-            let Some((.., slot @ None)) = keys.iter_mut().find(|(own, ..)| own == name) else {
+            let Some((.., slot @ None)) = keys.iter_mut().find(|(target_name, ..)| target_name == name) else {
                 bail!("the session token on line {number} must follow its target's keys, once");
             };
             *slot = Some(token.to_owned());
@@ -180,7 +183,10 @@ fn read_keys(text: &str, names: &[&str], keys: &mut Vec<Keys>) -> Result<()> {
             bail!("line {number} is not NAME=ACCESS_KEY:SECRET_KEY");
         };
         ensure!(names.contains(&name), "the name on line {number} is not in replication_target");
-        ensure!(keys.iter().all(|(own, ..)| own != name), "the target on line {number} already has keys");
+        ensure!(
+            keys.iter().all(|(target_name, ..)| target_name != name),
+            "the target on line {number} already has keys"
+        );
         keys.push((name.to_owned(), (access.to_owned(), secret.to_owned()), None));
     }
     Ok(())
@@ -195,7 +201,7 @@ mod tests {
     const TARGET: &str = "far=http://127.0.0.1:1";
     const KEYS: &str = "far=access:s3cret";
 
-    fn load(targets: &[&str], allowed: &[&str], keys: &str) -> Result<Vec<Link>> {
+    fn load(targets: &[&str], allowed: &[&str], keys: &str) -> Result<Vec<TargetLink>> {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("keys");
         std::fs::write(&path, keys).unwrap();
@@ -208,13 +214,13 @@ mod tests {
             replication_key_file: Some(path),
             replication_ca: None,
         }
-        .load()
+        .load_targets()
     }
 
     #[test]
     fn a_target_gets_its_keys_and_buckets() {
         let links = load(&[&format!("{TARGET}/?region=eu-west-1")], &["far=photos", "far=logs-*"], KEYS).unwrap();
-        let targets = cairn_gateway::replication::targets(&links);
+        let targets = cairn_gateway::replication::targets_from_links(&links);
         assert_eq!(targets.all()[0].endpoint, "http://127.0.0.1:1");
         assert_eq!(targets.all()[0].buckets, ["photos", "logs-*"]);
     }

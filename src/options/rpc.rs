@@ -2,13 +2,13 @@
 
 use anyhow::{Result, bail};
 use cairn_storage::cluster::CertificateFiles;
-use cairn_storage::wire::Protocol;
+use cairn_storage::wire::RpcProtocol;
 use serde::Deserialize;
 
-use super::{SettingArgs, Switch};
+use super::{OnOff, SettingArgs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Deserialize)]
-pub enum HttpVersion {
+pub enum RpcHttpVersion {
     #[value(name = "1.1")]
     #[serde(rename = "1.1")]
     One,
@@ -22,27 +22,27 @@ pub enum HttpVersion {
 
 /// Protocol and certificates for this process's requests to nodes.
 #[derive(Debug, Clone)]
-pub struct Calls {
-    pub protocol: Protocol,
+pub struct RpcSettings {
+    pub protocol: RpcProtocol,
     pub certificates: Option<CertificateFiles>,
 }
 
 impl SettingArgs {
-    pub(super) fn calls(&self) -> Result<Calls> {
+    pub(super) fn resolve_rpc(&self) -> Result<RpcSettings> {
         let protocol = match (self.rpc_tls, self.rpc_http) {
-            (Some(Switch::Off), None | Some(HttpVersion::One)) => Protocol::Plain,
-            (Some(Switch::Off), _) => bail!("rpc_http must be 1.1 when rpc_tls is off"),
-            (_, Some(HttpVersion::One)) => Protocol::Http1,
-            (_, None | Some(HttpVersion::Two)) => Protocol::Http2,
-            (_, Some(HttpVersion::Three)) => Protocol::Http3,
+            (Some(OnOff::Off), None | Some(RpcHttpVersion::One)) => RpcProtocol::Plain,
+            (Some(OnOff::Off), _) => bail!("rpc_http must be 1.1 when rpc_tls is off"),
+            (_, Some(RpcHttpVersion::One)) => RpcProtocol::Http1,
+            (_, None | Some(RpcHttpVersion::Two)) => RpcProtocol::Http2,
+            (_, Some(RpcHttpVersion::Three)) => RpcProtocol::Http3,
         };
         let certificates = match (self.rpc_ca.clone(), self.rpc_certificate.clone(), self.rpc_key.clone()) {
             (None, None, None) => None,
-            _ if protocol == Protocol::Plain => bail!("rpc_ca, rpc_certificate and rpc_key need rpc_tls to be on"),
+            _ if protocol == RpcProtocol::Plain => bail!("rpc_ca, rpc_certificate and rpc_key need rpc_tls to be on"),
             (Some(ca), Some(certificate), Some(key)) => Some(CertificateFiles { ca, certificate, key }),
             _ => bail!("rpc_ca, rpc_certificate and rpc_key must be given together"),
         };
-        Ok(Calls { protocol, certificates })
+        Ok(RpcSettings { protocol, certificates })
     }
 }
 
@@ -52,16 +52,16 @@ mod tests {
 
     #[test]
     fn settings_of_the_internal_network_that_contradict_each_other_are_refused() {
-        let of = |text: &str| SettingArgs::default().or(toml::from_str(text).unwrap()).calls();
-        assert_eq!(of("").unwrap().protocol, Protocol::Http2);
-        assert_eq!(of("rpc_http = '1.1'").unwrap().protocol, Protocol::Http1);
-        assert_eq!(of("rpc_http = '3'").unwrap().protocol, Protocol::Http3);
-        assert_eq!(of("rpc_tls = 'off'").unwrap().protocol, Protocol::Plain);
+        let resolve = |text: &str| SettingArgs::default().or(toml::from_str(text).unwrap()).resolve_rpc();
+        assert_eq!(resolve("").unwrap().protocol, RpcProtocol::Http2);
+        assert_eq!(resolve("rpc_http = '1.1'").unwrap().protocol, RpcProtocol::Http1);
+        assert_eq!(resolve("rpc_http = '3'").unwrap().protocol, RpcProtocol::Http3);
+        assert_eq!(resolve("rpc_tls = 'off'").unwrap().protocol, RpcProtocol::Plain);
         let files = "rpc_ca = 'a'\nrpc_certificate = 'b'\nrpc_key = 'c'";
         let expected = CertificateFiles { ca: "a".into(), certificate: "b".into(), key: "c".into() };
-        assert_eq!(of(files).unwrap().certificates, Some(expected));
+        assert_eq!(resolve(files).unwrap().certificates, Some(expected));
         for bad in ["rpc_tls = 'off'\nrpc_http = '2'", "rpc_ca = 'a'", &format!("rpc_tls = 'off'\n{files}")] {
-            assert!(of(bad).is_err(), "{bad}");
+            assert!(resolve(bad).is_err(), "{bad}");
         }
     }
 }

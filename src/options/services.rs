@@ -10,7 +10,7 @@ use super::section;
 // Unresolved broker and KES settings. Not a doc comment, because clap would use it as the command's description.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
-pub struct Services {
+pub struct BrokerAndKesArgs {
     /// KES server that holds more SSE-KMS keys: `https://HOST:7373`
     ///
     /// Requires `--kes-identity`. Cannot be combined with `--vault-url`.
@@ -47,7 +47,7 @@ pub struct Services {
     pub event_identity: Option<PathBuf>,
 }
 
-impl Services {
+impl BrokerAndKesArgs {
     pub(super) fn or(self, other: Self) -> Self {
         Self {
             event_broker: self.event_broker.or(other.event_broker),

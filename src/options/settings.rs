@@ -5,29 +5,32 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cairn_gateway::acl::Ownership;
-use cairn_gateway::audit::Destinations;
-use cairn_gateway::policy::Network;
-use cairn_gateway::server::tls::{AcmeSettings, Files, TlsOptions};
-use cairn_gateway::sts::{Directory, Oidc};
+use cairn_gateway::acl::ObjectOwnership;
+use cairn_gateway::audit::AuditDestinations;
+use cairn_gateway::policy::IpNetwork;
+use cairn_gateway::server::tls::{AcmeSettings, TlsOptions, TlsPemFiles};
+use cairn_gateway::sts::{LdapDirectory, OidcSettings};
 use cairn_storage::text_file;
-use cairn_storage::types::Form;
+use cairn_storage::types::StorageForm;
 use serde::Deserialize;
 
-use super::read::{bytes, certificates, directory, domains, networks, object_ownership, oidc};
+use super::read::{
+    normalize_domains, parse_networks, parse_object_ownership, resolve_certificates, resolve_ldap, resolve_oidc,
+    size_or_default,
+};
 use super::{ConsolePort, SettingArgs, events, fallback};
 use crate::memory::MemorySettings;
-use crate::secrets::master_key::Source;
+use crate::secrets::master_key::MasterKeySource;
 
 /// The default port for requests between nodes.
-const INTERNAL_PORT: u16 = 9001;
+const DEFAULT_RPC_PORT: u16 = 9001;
 
 /// Free space to keep in the temporary directory of an ephemeral server, in bytes. Such directories are often small.
-const EPHEMERAL_RESERVE: u64 = 64 << 20;
+const EPHEMERAL_RESERVE_BYTES: u64 = 64 << 20;
 
 /// The kind of process that settings are for. A few defaults depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum ProcessKind {
     Server,
     EphemeralServer,
     Storage,
@@ -45,7 +48,7 @@ pub enum LogFormat {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Switch {
+pub enum OnOff {
     // YAML, in Helm's values or a Compose file, turns an unquoted `on` or `off` into `true` or `false`.
     #[value(alias = "true")]
     On,
@@ -57,7 +60,7 @@ pub enum Switch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TlsCertificates {
     None,
-    Files(Vec<Files>),
+    Files(Vec<TlsPemFiles>),
     SelfSigned,
     /// A certificate obtained by ACME. `ca` holds the CA certificates for verifying the ACME server.
     Acme {
@@ -68,16 +71,16 @@ pub enum TlsCertificates {
 
 /// The effective, validated settings of a process.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct ProcessSettings {
     pub listen: SocketAddr,
-    pub rpc: SocketAddr,
-    pub calls: super::rpc::Calls,
+    pub rpc_address: SocketAddr,
+    pub rpc_settings: super::rpc::RpcSettings,
     pub advertise: Option<String>,
     pub join: Vec<String>,
     pub tls: TlsCertificates,
     pub tls_options: TlsOptions,
     pub connections_per_address: Option<usize>,
-    pub trusted_proxies: Vec<Network>,
+    pub trusted_proxies: Vec<IpNetwork>,
     /// Minimum bytes per second that a client must send or receive; 0 disables the check.
     pub min_rate: u64,
     /// Maximum requests per second per access key; 0 is unlimited.
@@ -87,9 +90,9 @@ pub struct Settings {
     /// Maximum size of an object, in bytes.
     pub max_object_size: u64,
     pub limits: super::limits::RequestLimits,
-    pub reads: super::leases::Reads,
-    pub audit: Destinations,
-    pub events: events::Source,
+    pub lease_settings: super::leases::LeaseSettings,
+    pub audit: AuditDestinations,
+    pub events: events::EventTargetSettings,
     pub replication: super::replication::ReplicationArgs,
     pub metrics: Option<SocketAddr>,
     pub mdns: bool,
@@ -98,7 +101,7 @@ pub struct Settings {
     /// How many simultaneous failures to survive. If `None`, the cluster's value applies.
     pub failures: Option<u8>,
     /// How chunks are stored. If `None`, the cluster's value applies.
-    pub redundancy: Option<Form>,
+    pub redundancy: Option<StorageForm>,
     /// How long a disk may be unreachable before its data is rebuilt elsewhere. If `None`, the cluster's value applies.
     pub out_after: Option<Duration>,
     pub rack: String,
@@ -107,12 +110,12 @@ pub struct Settings {
     pub storage_classes: Vec<String>,
     pub region: String,
     /// Whether signatures for any region are accepted, which is the case if no region was configured.
-    pub any_region: bool,
+    pub accepts_any_region: bool,
     pub sigv2: bool,
-    pub object_ownership: Ownership,
-    pub oidc: Option<Oidc>,
-    pub oidc_networks: Vec<Network>,
-    pub directory: Option<Directory>,
+    pub object_ownership: ObjectOwnership,
+    pub oidc: Option<OidcSettings>,
+    pub oidc_networks: Vec<IpNetwork>,
+    pub ldap: Option<LdapDirectory>,
     /// Maximum size of a chunk, in bytes.
     pub chunk_size: usize,
     pub memory: MemorySettings,
@@ -124,16 +127,16 @@ pub struct Settings {
     pub lifecycle_day: Duration,
     /// Time within which the space of deleted data is reclaimed. If `None`, the cluster's value applies.
     pub gc_grace: Option<Duration>,
-    pub master_keys: Source,
+    pub master_keys: MasterKeySource,
     /// Source of the SSE-KMS keys.
-    pub kms: crate::secrets::kms::Source,
+    pub kms: crate::secrets::kms::KmsSettings,
     pub console: ConsolePort,
     pub console_options: cairn_gateway::gateway::ConsoleOptions,
     pub encrypt: bool,
-    pub access_log_every: Duration,
+    pub access_log_interval: Duration,
     pub log_format: LogFormat,
-    pub compatibility: super::compatibility::Compatibility,
-    pub startup: super::startup::Startup,
+    pub compatibility: super::compatibility::CompatibilitySettings,
+    pub startup: super::startup::StartupSettings,
 }
 
 impl SettingArgs {
@@ -235,29 +238,36 @@ impl SettingArgs {
     ///
     /// # Errors
     /// The file or a variable is invalid, or a setting is out of range.
-    pub fn load(self, file: Option<&Path>, role: Role) -> Result<(Settings, Vec<fallback::Fallback>)> {
+    pub fn load(
+        self,
+        file: Option<&Path>,
+        role: ProcessKind,
+    ) -> Result<(ProcessSettings, Vec<fallback::FallbackVariable>)> {
         let merged = match file {
             Some(path) => self.or(Self::from_file(path)?),
             None => self,
         };
-        let fallbacks = fallback::read(|setting| merged.has(setting))?;
-        let merged = fallbacks.iter().fold(merged, |merged, fallback| merged.or(fallback.parsed.clone()));
-        Ok((merged.with_defaults_of(role).resolve()?, fallbacks))
+        let fallbacks = fallback::read_variables(|setting| merged.is_set(setting))?;
+        let merged = fallbacks.iter().fold(merged, |merged, fallback| merged.or(fallback.args.clone()));
+        Ok((merged.with_defaults_for(role).resolve()?, fallbacks))
     }
 
-    fn with_defaults_of(mut self, role: Role) -> Self {
-        let console = if let Some(ConsolePort::Own(address)) = self.console.console { Some(address) } else { None };
-        let others = [self.listen, self.metrics, self.https.acme_http].map(|address| address.map(SocketAddr::from));
-        let is_taken = others.into_iter().chain([console]).flatten().any(|address| address.port() == INTERNAL_PORT);
+    fn with_defaults_for(mut self, role: ProcessKind) -> Self {
+        let console =
+            if let Some(ConsolePort::Dedicated(address)) = self.console.console { Some(address) } else { None };
+        let other_listeners =
+            [self.listen, self.metrics, self.https.acme_http].map(|address| address.map(SocketAddr::from));
+        let is_taken =
+            other_listeners.into_iter().chain([console]).flatten().any(|address| address.port() == DEFAULT_RPC_PORT);
         // MinIO's users put a console on port 9001, possibly that of another server on the same host.
-        let yields = is_taken
+        let avoids_default_port = is_taken
             || self.console.console_address.is_some()
             || (self.startup.ready_file.is_some() && self.listen.is_some_and(|address| address.0.port() == 0));
-        if role == Role::EphemeralServer || (role == Role::Server && yields) {
-            self.rpc.get_or_insert(super::InternalAddress(SocketAddr::from(([127, 0, 0, 1], 0))));
+        if role == ProcessKind::EphemeralServer || (role == ProcessKind::Server && avoids_default_port) {
+            self.rpc.get_or_insert(super::RpcListenAddress(SocketAddr::from(([127, 0, 0, 1], 0))));
         }
-        if role == Role::EphemeralServer {
-            self.reserve.get_or_insert(bytesize::ByteSize(EPHEMERAL_RESERVE));
+        if role == ProcessKind::EphemeralServer {
+            self.reserve.get_or_insert(bytesize::ByteSize(EPHEMERAL_RESERVE_BYTES));
         }
         self
     }
@@ -266,35 +276,35 @@ impl SettingArgs {
     ///
     /// # Errors
     /// A setting is out of range.
-    pub fn resolve(self) -> Result<Settings> {
-        let calls = self.calls()?;
-        let tls = certificates(self.tls_certificate, self.tls_key, self.tls_self_signed.unwrap_or(false))?;
+    pub fn resolve(self) -> Result<ProcessSettings> {
+        let rpc_settings = self.resolve_rpc()?;
+        let tls = resolve_certificates(self.tls_certificate, self.tls_key, self.tls_self_signed.unwrap_or(false))?;
         let (tls, tls_options) = self.https.resolve(tls)?;
-        let reads = self.reads.resolve()?;
-        let optional_bytes = |size: Option<_>| size.map(|size| bytes(Some(size), 0)).transpose();
-        let settings = Settings {
+        let lease_settings = self.reads.resolve()?;
+        let optional_bytes = |size: Option<_>| size.map(|size| size_or_default(Some(size), 0)).transpose();
+        let settings = ProcessSettings {
             listen: self.listen.map_or(SocketAddr::from(([127, 0, 0, 1], 9000)), Into::into),
-            rpc: self.rpc.map_or(SocketAddr::from(([127, 0, 0, 1], INTERNAL_PORT)), |rpc| rpc.0),
-            calls,
+            rpc_address: self.rpc.map_or(SocketAddr::from(([127, 0, 0, 1], DEFAULT_RPC_PORT)), |rpc| rpc.0),
+            rpc_settings,
             advertise: self.advertise,
             join: self.join.unwrap_or_default(),
             tls,
             tls_options,
             connections_per_address: self.connections_per_address,
-            trusted_proxies: networks("trusted_proxy", &self.trusted_proxy.unwrap_or_default())?,
+            trusted_proxies: parse_networks("trusted_proxy", &self.trusted_proxy.unwrap_or_default())?,
             min_rate: self.min_rate.map_or(4 << 10, |size| size.as_u64()),
             requests_per_key: self.requests_per_key.unwrap_or(0),
             open_uploads: self.open_uploads.unwrap_or(100_000),
             max_object_size: self.max_object_size.map_or(5 << 40, |size| size.as_u64()),
             limits: self.limits.resolve()?,
-            reads,
-            audit: Destinations {
+            lease_settings,
+            audit: AuditDestinations {
                 file: self.audit_file,
                 max_file_len: self.audit_max_size.map_or(100 << 20, |size| size.as_u64()),
                 webhook: self.audit_webhook,
                 syslog: self.audit_syslog,
             },
-            events: events::Source {
+            events: events::EventTargetSettings {
                 webhooks: self.event_webhook.unwrap_or_default(),
                 token_file: self.event_token_file,
                 ca: self.event_ca,
@@ -310,27 +320,27 @@ impl SettingArgs {
             redundancy: self.redundancy,
             out_after: self.out_after.map(Into::into),
             rack: self.rack.unwrap_or_else(|| "default".to_owned()),
-            domains: domains(self.domain.unwrap_or_else(|| vec!["localhost".to_owned()])),
-            website_domains: domains(self.website_domain.unwrap_or_default()),
+            domains: normalize_domains(self.domain.unwrap_or_else(|| vec!["localhost".to_owned()])),
+            website_domains: normalize_domains(self.website_domain.unwrap_or_default()),
             storage_classes: self.storage_class.unwrap_or_default(),
-            any_region: self.region.is_none(),
+            accepts_any_region: self.region.is_none(),
             region: self.region.unwrap_or_else(|| "us-east-1".to_owned()),
-            sigv2: self.sigv2 != Some(Switch::Off),
-            object_ownership: object_ownership(self.object_ownership.as_deref())?,
-            oidc: oidc(self.oidc_issuer, self.oidc_client_id, self.oidc_claim)?,
-            oidc_networks: networks("oidc_network", &self.oidc_network.unwrap_or_default())?,
-            directory: directory(
-                (self.ldap_url, self.ldap_starttls == Some(Switch::On), self.ldap_bind_dn),
+            sigv2: self.sigv2 != Some(OnOff::Off),
+            object_ownership: parse_object_ownership(self.object_ownership.as_deref())?,
+            oidc: resolve_oidc(self.oidc_issuer, self.oidc_client_id, self.oidc_claim)?,
+            oidc_networks: parse_networks("oidc_network", &self.oidc_network.unwrap_or_default())?,
+            ldap: resolve_ldap(
+                (self.ldap_url, self.ldap_starttls == Some(OnOff::On), self.ldap_bind_dn),
                 (self.ldap_user_base, self.ldap_user_filter),
                 (self.ldap_group_base, self.ldap_group_filter),
             )?,
-            chunk_size: bytes(self.chunk_size, 8 << 20)?,
+            chunk_size: size_or_default(self.chunk_size, 8 << 20)?,
             memory: MemorySettings {
                 total: optional_bytes(self.memory)?,
                 body_pool: optional_bytes(self.body_pool)?,
                 recent_chunks: optional_bytes(self.recent_chunks)?,
                 cache: optional_bytes(self.cache)?,
-                read_cache: reads.cache_bytes,
+                read_cache: lease_settings.cache_bytes,
                 connections: self.connections,
             },
             metadata_directories: self.metadata_dir.unwrap_or_default(),
@@ -338,8 +348,8 @@ impl SettingArgs {
             repair_rate: self.repair_rate.map_or(u64::MAX, |size| size.as_u64()),
             lifecycle_day: self.lifecycle_day.map_or(Duration::from_secs(86_400), Into::into),
             gc_grace: self.gc_grace.map(Into::into),
-            master_keys: Source { file: self.master_key_file, command: self.master_key_command },
-            kms: crate::secrets::kms::Source {
+            master_keys: MasterKeySource { file: self.master_key_file, command: self.master_key_command },
+            kms: crate::secrets::kms::KmsSettings {
                 key_file: self.kms_key_file,
                 vault_url: self.vault_url,
                 vault_token_file: self.vault_token_file,
@@ -348,10 +358,10 @@ impl SettingArgs {
                 kes_identity: self.services.kes_identity,
                 kes_ca: self.services.kes_ca,
             },
-            console: self.console.port()?,
-            console_options: self.console.options()?,
-            encrypt: self.encrypt == Some(Switch::On),
-            access_log_every: self.access_log_every.map_or(Duration::from_secs(300), Into::into),
+            console: self.console.resolve_port()?,
+            console_options: self.console.into_options()?,
+            encrypt: self.encrypt == Some(OnOff::On),
+            access_log_interval: self.access_log_every.map_or(Duration::from_secs(300), Into::into),
             log_format: self.log_format.unwrap_or_default(),
             compatibility: self.compatibility.resolve(),
             startup: self.startup.resolve(),

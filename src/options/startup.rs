@@ -51,7 +51,7 @@ pub struct StartupArgs {
 
 /// The effective startup settings.
 #[derive(Debug, Clone)]
-pub struct Startup {
+pub struct StartupSettings {
     pub buckets: Vec<String>,
     pub apply: Option<PathBuf>,
     pub ready_file: Option<PathBuf>,
@@ -70,10 +70,10 @@ impl StartupArgs {
         }
     }
 
-    pub(super) fn resolve(self) -> Startup {
+    pub(super) fn resolve(self) -> StartupSettings {
         // A compose file sets a variable to the empty string when it has nothing to substitute.
         let names = self.bucket.iter().flatten().map(|name| name.trim()).filter(|name| !name.is_empty());
-        Startup {
+        StartupSettings {
             buckets: names.map(str::to_owned).collect(),
             apply: self.apply,
             ready_file: self.ready_file,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use cairn_cli_common::confirm;
 
 /// Where and how clients reach a process.
-pub struct Endpoints {
+pub struct BannerEndpoints {
     pub s3: String,
     /// The console's URL, if it is enabled.
     pub console: Option<String>,
@@ -17,7 +17,7 @@ pub struct Endpoints {
 }
 
 /// Where the reader of the banner finds root's secret key.
-pub enum SecretKey<'a> {
+pub enum SecretKeyLocation<'a> {
     /// This start generated the key, so the banner shows it.
     Generated(&'a str),
     /// In this environment variable.
@@ -32,12 +32,14 @@ pub enum SecretKey<'a> {
 
 /// Renders the endpoint, the access key, and commands for aws, rclone and curl that work in any directory. The secret
 /// key is printed only if it was just generated; otherwise the commands read it from where it is kept.
-pub fn render(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &SecretKey<'_>) -> String {
-    let Endpoints { s3: endpoint, region, certificate, .. } = endpoints;
+pub fn render(endpoints: &BannerEndpoints, access_key: Option<&str>, secret_key: &SecretKeyLocation<'_>) -> String {
+    let BannerEndpoints { s3: endpoint, region, certificate, .. } = endpoints;
     // Use per-tool flags, because rclone fails to start if the aws CLI's CA variable is set.
-    let option =
-        |option: &str| certificate.as_deref().map_or(String::new(), |file| format!("{option} {} ", path(file)));
-    let (aws, rclone, curl, cairn) = (option("--ca-bundle"), option("--ca-cert"), option("--cacert"), option("--ca"));
+    let ca_flag = |ca_flag: &str| {
+        certificate.as_deref().map_or(String::new(), |file| format!("{ca_flag} {} ", quote_absolute_path(file)))
+    };
+    let (aws, rclone, curl, cairn) =
+        (ca_flag("--ca-bundle"), ca_flag("--ca-cert"), ca_flag("--cacert"), ca_flag("--ca"));
     let mut lines = vec!["Cairn is ready.\n".to_owned()];
     lines.push(format!(
         "  Endpoint    {endpoint}{}",
@@ -53,25 +55,25 @@ pub fn render(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &Secr
         lines.push(format!("  Access key  {access_key}"));
     }
     let (note, secret) = match secret_key {
-        SecretKey::Generated(secret) => (
+        SecretKeyLocation::Generated(secret) => (
             format!("Secret key  {secret}    (shown only once; saved in root-credentials in the first directory)"),
-            quoted(secret),
+            single_quote(secret),
         ),
-        SecretKey::Variable(name) => (format!("The secret key is in {name}."), format!("\"${{{name}:?}}\"")),
-        SecretKey::File(file) => {
-            (format!("The secret key is in {}.", file.display()), format!("\"$(cat {})\"", path(file)))
+        SecretKeyLocation::Variable(name) => (format!("The secret key is in {name}."), format!("\"${{{name}:?}}\"")),
+        SecretKeyLocation::File(file) => {
+            (format!("The secret key is in {}.", file.display()), format!("\"$(cat {})\"", quote_absolute_path(file)))
         }
-        SecretKey::Saved(file) => (
+        SecretKeyLocation::Saved(file) => (
             format!("The secret key is in {}.", file.display()),
-            format!("\"$(sed -n 's/^CAIRN_ROOT_SECRET_KEY=//p' {})\"", path(file)),
+            format!("\"$(sed -n 's/^CAIRN_ROOT_SECRET_KEY=//p' {})\"", quote_absolute_path(file)),
         ),
-        SecretKey::Unknown => (
+        SecretKeyLocation::Unknown => (
             "The root user's keys are on the node that formed the cluster.".to_owned(),
             "\"${CAIRN_ROOT_SECRET_KEY:?}\"".to_owned(),
         ),
     };
-    let access_key = access_key.map_or_else(|| "\"${CAIRN_ROOT_ACCESS_KEY:?}\"".to_owned(), confirm::quoted);
-    let program = own_command();
+    let access_key = access_key.map_or_else(|| "\"${CAIRN_ROOT_ACCESS_KEY:?}\"".to_owned(), confirm::shell_quote);
+    let program = program_command();
     lines.push(format!(
         "  {note}
 
@@ -92,20 +94,20 @@ Paste into a shell:
 }
 
 /// Returns the shell word that runs this program: its name if that is on the `PATH`, and otherwise its path.
-fn own_command() -> String {
+fn program_command() -> String {
     let search_path = std::env::var_os("PATH").unwrap_or_default();
     let is_installed = std::env::split_paths(&search_path).any(|directory| directory.join("cairn").is_file());
     match std::env::current_exe() {
-        Ok(binary) if !is_installed => path(&binary),
+        Ok(binary) if !is_installed => quote_absolute_path(&binary),
         _ => "cairn".to_owned(),
     }
 }
 
 /// Quotes `file` for a shell, as an absolute path, because the commands may be pasted into another directory.
-fn path(file: &Path) -> String {
-    quoted(&std::path::absolute(file).as_deref().unwrap_or(file).to_string_lossy())
+fn quote_absolute_path(file: &Path) -> String {
+    single_quote(&std::path::absolute(file).as_deref().unwrap_or(file).to_string_lossy())
 }
 
-fn quoted(text: &str) -> String {
+fn single_quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

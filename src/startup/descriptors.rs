@@ -1,12 +1,12 @@
 //! Raises the open file limit, and installs the descriptor budget of a server process.
 
 use anyhow::{Result, ensure};
-use cairn_storage::descriptors::Budget;
+use cairn_storage::descriptors::DescriptorLimits;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use crate::memory::Process;
+use crate::memory::ProcessRoles;
 
-const REMEDY: &str = "raise `ulimit -n`, or LimitNOFILE of a systemd service, to 65536 or more";
+const RAISE_LIMIT_ADVICE: &str = "raise `ulimit -n`, or LimitNOFILE of a systemd service, to 65536 or more";
 
 /// Raises the open file limit to its maximum. Each connection, segment and index table uses a file descriptor.
 pub fn raise_limit() {
@@ -16,24 +16,29 @@ pub fn raise_limit() {
     let _ = setrlimit(Resource::Nofile, limit);
 }
 
-/// Installs the budget, and warns if it lowers a limit. `wanted_connections` is the limit that the settings give the S3
+/// Installs the budget, and warns if it lowers a limit. `max_connections` is the limit that the settings give the S3
 /// port. Must run before any port or disk is opened.
 ///
 /// # Errors
 /// A budget is already installed.
-pub fn install(Process { serves_s3, disks }: Process, wanted_connections: usize) -> Result<()> {
+pub fn install_budget(ProcessRoles { serves_s3, disks }: ProcessRoles, max_connections: usize) -> Result<()> {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
-    let (budget, unlimited) = (Budget::plan(limit, disks, serves_s3), Budget::plan(usize::MAX, disks, serves_s3));
+    let (budget, unlimited) =
+        (DescriptorLimits::divide(limit, disks, serves_s3), DescriptorLimits::divide(usize::MAX, disks, serves_s3));
     if !budget.covers_disks {
-        tracing::warn!(limit, disks, "the open file limit is too low for this many disks; {REMEDY}");
+        tracing::warn!(limit, disks, "the open file limit is too low for this many disks; {RAISE_LIMIT_ADVICE}");
     }
-    if serves_s3 && budget.client_connections < wanted_connections {
+    if serves_s3 && budget.client_connections < max_connections {
         let connections = budget.client_connections;
-        tracing::warn!(limit, connections, "the open file limit lowers --connections; {REMEDY}");
+        tracing::warn!(limit, connections, "the open file limit lowers --connections; {RAISE_LIMIT_ADVICE}");
     }
     if budget.internal_connections < unlimited.internal_connections {
         let connections = budget.internal_connections;
-        tracing::warn!(limit, connections, "the open file limit lowers the number of internal connections; {REMEDY}");
+        tracing::warn!(
+            limit,
+            connections,
+            "the open file limit lowers the number of internal connections; {RAISE_LIMIT_ADVICE}"
+        );
     }
     ensure!(budget.install(), "the descriptor budget is already set");
     Ok(())

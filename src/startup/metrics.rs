@@ -14,7 +14,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tower::limit::GlobalConcurrencyLimitLayer;
 
 /// Interval at which recorded samples are folded into their histograms, so that they do not pile up between scrapes.
-const UPKEEP: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of scrapes served concurrently.
 const MAX_CONCURRENT_SCRAPES: usize = 4;
 
@@ -26,15 +26,15 @@ const DURATION_BUCKETS: &[f64] =
 ///
 /// # Errors
 /// A recorder is already installed.
-pub fn record() -> Result<PrometheusHandle> {
+pub fn install_recorder() -> Result<PrometheusHandle> {
     let handle = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), DURATION_BUCKETS)?
         .install_recorder()?;
-    describe();
+    register_help_texts();
     tasks::METRICS_UPKEEP.spawn(handle.clone(), |upkeep| async move {
         loop {
             publish_dropped_lines();
-            tokio::time::sleep(UPKEEP).await;
+            tokio::time::sleep(UPKEEP_INTERVAL).await;
             upkeep.run_upkeep();
         }
     });
@@ -47,7 +47,7 @@ fn publish_dropped_lines() {
 }
 
 /// Registers the help text of each metric in `metrics.txt`.
-fn describe() {
+fn register_help_texts() {
     for line in include_str!("metrics.txt").lines().filter(|line| !line.starts_with('#')) {
         let mut fields = line.splitn(3, ' ');
         let (Some(kind), Some(series), Some(help)) = (fields.next(), fields.next(), fields.next()) else { continue };
@@ -75,7 +75,8 @@ pub async fn serve(address: Option<SocketAddr>, handle: PrometheusHandle) -> Res
         publish_dropped_lines();
         let handle = handle.clone();
         async move {
-            let text = tokio::task::spawn_blocking(move || scrape::render(handle.render())).await.unwrap_or_default();
+            let text =
+                tokio::task::spawn_blocking(move || scrape::render_metrics(handle.render())).await.unwrap_or_default();
             ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
         }
     };

@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use axum::body::{Body, Bytes};
-use cairn_cli_admin::declare::{Client, Converged, Declared, MAX_RESPONSE_LEN, STARTUP_ADDRESS, Transport, converge};
+use cairn_cli_admin::declare::{
+    ConvergeOutcome, DeclaredState, MAX_RESPONSE_LEN, RetryingClient, STARTUP_ADDRESS, StoreTransport, converge,
+};
 use cairn_gateway::gateway::Gateway;
-use cairn_gateway::middleware::Service;
-use cairn_gateway::origin::Peer;
-use cairn_gateway::server::Hooks;
+use cairn_gateway::middleware::GatewayService;
+use cairn_gateway::origin::RemotePeer;
+use cairn_gateway::server::ServerHooks;
 use cairn_storage::cluster::RootCredentials;
-use cairn_storage::cluster::identity::{self, Found};
+use cairn_storage::cluster::identity::{self, DirectoryContents};
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 
@@ -22,7 +24,7 @@ use http::{HeaderValue, Request, Response};
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The validated state to create at startup.
-pub struct Provisioning(Declared);
+pub struct Provisioning(DeclaredState);
 
 impl Provisioning {
     /// Reads and validates the declared state without changing anything. Returns `None` if there is none.
@@ -30,7 +32,7 @@ impl Provisioning {
         if file.is_none() && buckets.is_empty() {
             return Ok(None);
         }
-        let mut declared = file.map(Declared::load).transpose().context("--apply")?.unwrap_or_default();
+        let mut declared = file.map(DeclaredState::load).transpose().context("--apply")?.unwrap_or_default();
         for name in buckets {
             declared.add_bucket(name).context("--bucket (CAIRN_BUCKETS)")?;
         }
@@ -41,7 +43,7 @@ impl Provisioning {
     /// Fails if a server without `--join` would create a cluster in `directories` that the state conflicts with.
     pub async fn check_first_start(&self, directories: &[PathBuf], root: Option<&RootCredentials>) -> Result<()> {
         match self.0.check_new_cluster(root.map(|root| root.access_key.as_str())) {
-            Err(conflict) if are_new(directories.to_vec()).await => Err(conflict.context("--apply")),
+            Err(conflict) if are_all_new(directories.to_vec()).await => Err(conflict.context("--apply")),
             _ => Ok(()),
         }
     }
@@ -52,14 +54,15 @@ impl Provisioning {
             "--apply and --bucket need the root user's keys, which this process does not know: \
              set CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY",
         )?;
-        let hooks = Hooks::default();
-        let transport = InProcess(Service::new(gateway.clone(), hooks));
+        let hooks = ServerHooks::default();
+        let transport = InProcessTransport(GatewayService::new(gateway.clone(), hooks));
         let keys = (root.access_key.as_str(), root.secret_key.as_str());
-        let client = Client::at_startup(Box::new(transport), keys, &gateway.settings().region)?;
+        let client = RetryingClient::for_startup(Box::new(transport), keys, &gateway.settings().region)?;
         let changes = converge(&client, &self.0, |change| {
             tracing::info!(setting = change.setting, change = change.description, "applied a declared change");
         });
-        let Converged { changes, warnings } = Box::pin(changes).await.context("failed to apply the declared state")?;
+        let ConvergeOutcome { changes, warnings } =
+            Box::pin(changes).await.context("failed to apply the declared state")?;
         for problem in &warnings {
             tracing::warn!(problem, "a declaration does not have its full effect");
         }
@@ -71,19 +74,22 @@ impl Provisioning {
 }
 
 /// Returns whether every directory is known to be missing or empty. The node reports an unusable one when it starts.
-async fn are_new(directories: Vec<PathBuf>) -> bool {
-    let inspect =
-        move || directories.iter().all(|path| matches!(identity::inspect(path), Ok(Found::Missing | Found::Empty)));
+async fn are_all_new(directories: Vec<PathBuf>) -> bool {
+    let inspect = move || {
+        directories.iter().all(|path| {
+            matches!(identity::inspect_directory(path), Ok(DirectoryContents::Missing | DirectoryContents::Empty))
+        })
+    };
     matches!(tokio::time::timeout(INSPECT_TIMEOUT, tokio::task::spawn_blocking(inspect)).await, Ok(Ok(true)))
 }
 
-struct InProcess(Service);
+struct InProcessTransport(GatewayService);
 
-impl Transport for InProcess {
+impl StoreTransport for InProcessTransport {
     fn send(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Bytes>>> {
         // The request crosses no network, so it counts as secure for `aws:SecureTransport`. The header says the same
         // in case the loopback address is a trusted proxy.
-        request.extensions_mut().insert(Peer { address: STARTUP_ADDRESS, secure: true });
+        request.extensions_mut().insert(RemotePeer { address: STARTUP_ADDRESS, secure: true });
         request.headers_mut().insert("x-forwarded-proto", HeaderValue::from_static("https"));
         Box::pin(async move {
             let (head, body) = self.0.handle_boxed(request.map(Body::from)).await.response.into_parts();

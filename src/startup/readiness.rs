@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cairn_gateway::gateway::Gateway;
 use cairn_storage::client::Client;
-use cairn_storage::cluster::diagnosis::Problem;
+use cairn_storage::cluster::diagnosis::ClusterProblem;
 use cairn_storage::meta::queries;
 use cairn_storage::node::Node;
 use cairn_storage::types::ROOT_GROUP;
@@ -21,7 +21,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// mean that it was formed by accident. This machine's clock must be set. Error rates never count, or a load balancer
 /// would drop all gateways at once.
 pub async fn can_serve(client: &Client) -> bool {
-    if !matches!(client.read(ROOT_GROUP, queries::Map {}).await, Ok(Some(_))) || client.clock_problem().await.is_some()
+    if !matches!(client.read(ROOT_GROUP, queries::Map {}).await, Ok(Some(_)))
+        || client.detect_unset_clock().await.is_some()
     {
         return false;
     }
@@ -30,7 +31,7 @@ pub async fn can_serve(client: &Client) -> bool {
     if !futures::future::join_all(queries).await.iter().all(Result::is_ok) {
         return false;
     }
-    map.nodes.len() > 1 || client.reports().await.iter().all(|report| report.conflict.is_none())
+    map.nodes.len() > 1 || client.node_reports().await.iter().all(|report| report.conflict.is_none())
 }
 
 /// Waits until the node is ready, and periodically logs why it is not.
@@ -38,7 +39,7 @@ pub async fn wait_for_node(node: &Node) {
     let mut report_at = Instant::now() + FIRST_REPORT_DELAY;
     while !node.is_ready() {
         if Instant::now() >= report_at {
-            node.problems().await.iter().for_each(log);
+            node.problems().await.iter().for_each(log_not_ready);
             report_at = Instant::now() + REPORT_INTERVAL;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -57,12 +58,12 @@ pub async fn wait_for_cluster(client: &Client) {
 /// gateway.
 pub async fn wait_for_master_key(gateway: &Gateway) {
     let Some(problem) = gateway.master_key_problem() else { return };
-    crate::logging::announce(format!("Cairn is not ready. {problem}")).await;
+    crate::logging::print_after_log(format!("Cairn is not ready. {problem}")).await;
     while gateway.master_key_problem().is_some() {
         tokio::time::sleep(FIRST_REPORT_DELAY).await;
     }
 }
 
-fn log(problem: &Problem) {
+fn log_not_ready(problem: &ClusterProblem) {
     tracing::error!(cause = problem.cause, action = problem.action, "the node is not ready");
 }

@@ -9,42 +9,51 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use cairn_cli_common::log_output;
-use cairn_cli_common::shutdown::Shutdown;
+use cairn_cli_common::shutdown::ShutdownSignal;
 use cairn_storage::client::{Client, remote};
-use cairn_storage::cluster::Credentials;
+use cairn_storage::cluster::ClusterCredentials;
 use cairn_storage::supervisor::tasks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::options::Settings;
+use crate::options::ProcessSettings;
 
-const RESTART_FAILED: &str = "failed to restart the gateway after it left the wrong cluster; start it again";
+const RESTART_FAILED_MESSAGE: &str = "failed to restart the gateway after it left the wrong cluster; start it again";
 
 /// Tracks whether the gateway must leave its cluster.
 #[derive(Default)]
-pub struct Rejoin(CancellationToken);
+pub struct WrongClusterWatch(CancellationToken);
 
-impl Rejoin {
+impl WrongClusterWatch {
     /// Starts comparing the cluster of `client` with those at the other `--join` addresses.
-    pub fn watch(&self, client: Client, settings: &Settings, credentials: Arc<Credentials>) {
-        let due = self.0.clone();
-        let (state, protocol) = ((client, settings.join.clone(), credentials, due), settings.calls.protocol);
-        tasks::SEED_COMPARISON.spawn(state, move |(client, seeds, credentials, due)| async move {
-            let Some(problem) = remote::seeds::watch(client, seeds, credentials, protocol).await else { return };
+    pub fn start_comparing_seeds(
+        &self,
+        client: Client,
+        settings: &ProcessSettings,
+        credentials: Arc<ClusterCredentials>,
+    ) {
+        let restart_token = self.0.clone();
+        let (state, protocol) =
+            ((client, settings.join.clone(), credentials, restart_token), settings.rpc_settings.protocol);
+        tasks::SEED_COMPARISON.spawn(state, move |(client, seeds, credentials, restart_token)| async move {
+            let Some(problem) = remote::seeds::watch_for_mistaken_cluster(client, seeds, credentials, protocol).await
+            else {
+                return;
+            };
             tracing::error!(cause = problem.cause, action = problem.action, "restarting to leave the wrong cluster");
-            due.cancel();
+            restart_token.cancel();
         });
     }
 
     /// Resolves when the gateway must leave its cluster, or shutdown is requested.
-    pub fn or_shutdown(&self, shutdown: Shutdown) -> BoxFuture<'static, ()> {
-        let due = self.0.clone();
-        async move { shutdown.unless(due.cancelled()).await.unwrap_or(()) }.boxed()
+    pub fn restart_or_shutdown(&self, shutdown: ShutdownSignal) -> BoxFuture<'static, ()> {
+        let restart_token = self.0.clone();
+        async move { shutdown.run_until_requested(restart_token.cancelled()).await.unwrap_or(()) }.boxed()
     }
 
     /// Runs the last steps of startup, and abandons them if the gateway must leave its cluster.
-    pub async fn interrupting(&self, startup: impl Future<Output = Result<()>>) -> Result<()> {
+    pub async fn run_unless_restarting(&self, startup: impl Future<Output = Result<()>>) -> Result<()> {
         self.0.run_until_cancelled(startup).await.unwrap_or(Ok(()))
     }
 
@@ -52,13 +61,13 @@ impl Rejoin {
     ///
     /// # Errors
     /// The binary cannot be executed.
-    pub fn restart_if_due(&self, shutdown: &Shutdown) -> Result<()> {
-        if !self.0.is_cancelled() || shutdown.clone().requested().now_or_never().is_some() {
+    pub fn restart_if_due(&self, shutdown: &ShutdownSignal) -> Result<()> {
+        if !self.0.is_cancelled() || shutdown.clone().wait_until_requested().now_or_never().is_some() {
             return Ok(());
         }
-        let mut command = Command::new(std::env::current_exe().context(RESTART_FAILED)?);
+        let mut command = Command::new(std::env::current_exe().context(RESTART_FAILED_MESSAGE)?);
         let mut arguments = std::env::args_os();
         log_output::flush();
-        Err(command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec()).context(RESTART_FAILED)
+        Err(command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec()).context(RESTART_FAILED_MESSAGE)
     }
 }

@@ -8,8 +8,8 @@ macro_rules! targets {
         $(pub use $krate::fuzz::$name;)*
 
         /// All fuzz targets of the storage crates.
-        pub const TARGETS: &[inputs::Target] = &[$(
-            inputs::Target { name: stringify!($name), run: $name, seeds: $krate::fuzz::$seeds, words: &[] },
+        pub const TARGETS: &[inputs::FuzzTarget] = &[$(
+            inputs::FuzzTarget { name: stringify!($name), run: $name, seeds: $krate::fuzz::$seeds, words: &[] },
         )*];
     };
 }

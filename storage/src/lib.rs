@@ -10,59 +10,89 @@ mod exit_test;
 #[doc(hidden)]
 pub mod fuzz;
 
-pub use cairn_storage_api::seal;
 pub use cairn_storage_base::runtime::max_blocking_threads;
-pub use cairn_storage_base::{
-    buffer, descriptors, durable, memory, placement, reload, scrape, supervisor, text_file, timer,
-};
-pub use cairn_storage_net::server;
 
 /// The chunk store of one disk.
 pub mod chunk {
-    pub use cairn_storage_base::layout::{BLOCK, header_len};
+    pub use cairn_storage_base::layout::{CHECKSUM_BLOCK_LEN, record_header_len};
     pub use cairn_storage_chunk::*;
+
+    pub use crate::deprecated::chunk::*;
 }
 
 /// The cluster client: metadata groups and disks, local or remote.
 pub mod client {
     pub use cairn_storage_api::client::{
-        Client, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError, blocks, place_in_page,
+        Client, ClusterDisks, DiskError, DiskService, MetaService, RepairService, ServiceError, blocks,
+        chunk_page_offset,
     };
-    pub use cairn_storage_net::{mdns, remote};
+
+    pub use crate::deprecated::client::*;
 
     /// `cairn upgrade`: surveys the levels of all nodes, and raises the cluster to the newest level.
     pub mod upgrade {
         pub use cairn_storage_api::client::upgrade::{
-            NodeSurvey, OLD_GATEWAY_WINDOW, Survey, UpgradeError, finish, survey,
+            LevelSurvey, NodeLevelSurvey, OLD_GATEWAY_WINDOW, UpgradeError, finish_upgrade, survey_levels,
         };
+
+        pub use crate::deprecated::client::upgrade::*;
+    }
+
+    /// Node discovery on the LAN over mDNS (RFC 6762 and 6763).
+    pub mod mdns {
+        pub use cairn_storage_net::mdns::*;
+
+        pub use crate::deprecated::client::mdns::*;
+    }
+
+    /// The cluster client.
+    pub mod remote {
+        pub use cairn_storage_net::remote::*;
+
+        pub use crate::deprecated::client::remote::*;
+
+        /// Compares the nodes at the `--join` addresses (seeds), which need not all belong to one cluster.
+        pub mod seeds {
+            pub use cairn_storage_net::remote::seeds::*;
+
+            pub use crate::deprecated::client::remote::seeds::*;
+        }
     }
 }
 
 /// A node's identities, secrets and peers, and the planning of cluster map changes.
 pub mod cluster {
-    pub use cairn_storage_api::cluster::{RootCredentials, Secret, StartError, controller, diagnosis, secret};
+    pub use cairn_storage_api::cluster::{ClusterSecret, RootCredentials, StartError};
     pub use cairn_storage_net::cluster::{
-        Ballot, CertificateFiles, Claim, Credentials, Directory, Founder, Founding, Identity, Sibling, ballot, claim,
-        survey,
+        CertificateFiles, ClaimedDirectories, ClusterCredentials, DiskIdentity, FirstStartMode, FormationBallot,
+        FoundingVoter, LockedDirectory, SiblingDisk, claim_directories, find_cluster_id,
     };
+
+    pub use crate::deprecated::cluster::*;
 
     /// The data directories of a node: inspects and locks them, and assigns identities to new ones.
     pub mod directory {
         pub use cairn_storage_net::cluster::directory::{
-            Absent, Claim, Directory, Founding, LOCK_FILE, claim, rejoin, survey,
+            AbsentDirectory, ClaimedDirectories, FirstStartMode, LOCK_FILE, LockedDirectory, claim_directories,
+            find_cluster_id, rejoin_directory,
         };
+
+        pub use crate::deprecated::cluster::directory::*;
     }
 
     /// The identity file `cairn.json`: records a directory's cluster, node and disk, and the node's other disks.
     pub mod identity {
         pub use cairn_storage_net::cluster::identity::{
-            FILE, FORMAT, Found, Founder, Identity, Sibling, inspect, is_harmless, read,
+            DirectoryContents, DiskIdentity, FoundingVoter, IDENTITY_FILE, IDENTITY_FORMAT_VERSION, SiblingDisk,
+            inspect_directory, is_ignorable_entry, read,
         };
+
+        pub use crate::deprecated::cluster::identity::*;
     }
 
     /// Tracks the other nodes: where each disk is, when each node last responded, and what it reported.
     pub mod peers {
-        pub use cairn_storage_api::cluster::report::OLD_COPY;
+        pub use cairn_storage_api::cluster::report::STALE_COPY_MESSAGE;
         pub use cairn_storage_net::cluster::peers::*;
 
         pub use crate::deprecated::cluster::peers::*;
@@ -70,7 +100,7 @@ pub mod cluster {
 
     /// The record of a `cairn recover` run, saved in a data directory until the cluster map reflects it.
     pub mod recovery {
-        pub use cairn_storage_net::cluster::recovery::{Recovery, SoleVoter};
+        pub use cairn_storage_net::cluster::recovery::{RecoveryRecord, SoleVoter};
 
         pub use crate::deprecated::cluster::recovery::*;
     }
@@ -78,18 +108,50 @@ pub mod cluster {
     /// Diagnostic details that a node reports for `cairn status`: paths, and the reasons why something is down.
     pub mod report {
         pub use cairn_storage_api::cluster::report::{
-            ALL_PATH, AddressConflict, DiskReport, NodeReport, PATH, Unreachable,
+            ALL_REPORTS_PATH, AddressConflict, DiskReport, NODE_REPORT_PATH, NodeReport, UnreachablePeer,
         };
+
+        pub use crate::deprecated::cluster::report::*;
+    }
+
+    /// Elects the node that forms the cluster among identically started nodes.
+    pub mod ballot {
+        pub use cairn_storage_net::cluster::ballot::*;
+
+        pub use crate::deprecated::cluster::ballot::*;
+    }
+
+    /// Plans the next cluster map.
+    pub mod controller {
+        pub use cairn_storage_api::cluster::controller::*;
+
+        pub use crate::deprecated::cluster::controller::*;
+    }
+
+    /// Turns the state of a cluster into a list of problems, each with its cause and the operator's next step.
+    pub mod diagnosis {
+        pub use cairn_storage_api::cluster::diagnosis::*;
+
+        pub use crate::deprecated::cluster::diagnosis::*;
+    }
+
+    /// The cluster secret and the root credentials.
+    pub mod secret {
+        pub use cairn_storage_api::cluster::secret::*;
+
+        pub use crate::deprecated::cluster::secret::*;
     }
 }
 
 /// The metadata state machine, with its commands, queries and records.
 pub mod meta {
     pub use cairn_storage_api::meta::{
-        Answer, Batch, Command, Envelope, Outcome, Query, Rejection, RootCommand, Scope, TypedCommand, TypedQuery,
-        commands, notification, queries, query,
+        CacheScope, Command, CommandBatch, CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection,
+        RootCommand, TypedCommand, TypedQuery,
     };
     pub use cairn_storage_meta::*;
+
+    pub use crate::deprecated::meta::*;
 
     /// Commands that change a group's state, and their outcomes.
     pub mod command {
@@ -111,6 +173,48 @@ pub mod meta {
 
         pub use crate::deprecated::meta::record::*;
     }
+
+    /// The metadata in a backup.
+    pub mod archive {
+        pub use cairn_storage_meta::archive::*;
+
+        pub use crate::deprecated::meta::archive::*;
+    }
+
+    /// The commands that return data, each with the type of its response.
+    pub mod commands {
+        pub use cairn_storage_api::meta::commands::*;
+
+        pub use crate::deprecated::meta::commands::*;
+    }
+
+    /// Bucket notification rules.
+    pub mod notification {
+        pub use cairn_storage_api::meta::notification::*;
+
+        pub use crate::deprecated::meta::notification::*;
+    }
+
+    /// Each query with the type of its response.
+    pub mod queries {
+        pub use cairn_storage_api::meta::queries::*;
+
+        pub use crate::deprecated::meta::queries::*;
+    }
+
+    /// Read-only queries to a Raft group, and their results.
+    pub mod query {
+        pub use cairn_storage_api::meta::query::*;
+
+        pub use crate::deprecated::meta::query::*;
+    }
+
+    /// Seeded synthetic load that resembles a gateway's, for tests and benchmarks of a store or a whole group.
+    pub mod synthetic {
+        pub use cairn_storage_meta::synthetic::*;
+
+        pub use crate::deprecated::meta::synthetic::*;
+    }
 }
 
 /// A running storage node, and the offline operations on its data directories.
@@ -122,7 +226,9 @@ pub mod node {
 
 /// Fair scheduling of small and large jobs.
 pub mod queue {
-    pub use cairn_storage_base::queue::{Permits, Size};
+    pub use cairn_storage_base::queue::{FairSemaphore, SizeClass};
+
+    pub use crate::deprecated::queue::*;
 }
 
 /// Raft consensus for the metadata groups.
@@ -131,10 +237,11 @@ pub mod raft {
     pub use cairn_storage_base::database_error::DatabaseErrorKind;
 
     pub use cairn_storage_raft::{
-        AloneError, Applied, ChangeError, DiskDb, DiskDbOptions, Ended, FormatError, Hole, OpenError, Origin, Patch,
-        PreparedRepair, Reclaimed, RemoteTransport, ReplicaRecord, ReplicaStatus, ReplicaView, Replicas, Settings,
-        SnapshotFrames, SpaceLevel, StartError, StateMachineStore, Stores, TransportError, Urgency, WriterStatistics,
-        is_marked_damaged, knowledge, make_only_voter, rebuild,
+        AppliedResults, DiskDb, DiskDbOpenError, DiskDbOptions, FormatError, LocalReplicas, MembershipChangeError,
+        OfflineReplicaView, PreparedMetadataRepair, RaftSettings, RaftTransport, RaftTransportError, ReclaimProgress,
+        ReclaimUrgency, RepairPatch, ReplicaOrigin, ReplicaRecord, ReplicaStartError, ReplicaStatus, SnapshotFrames,
+        SoleVoterError, SpaceLevel, StateMachineFactory, StateMachineStore, StoppedLocalReplica, UnreadableRange,
+        WriterStatistics, is_marked_damaged, make_only_voter, read_replica_view, rebuild_damaged_families,
     };
 
     pub use crate::deprecated::raft::*;
@@ -143,8 +250,11 @@ pub mod raft {
 /// Repair, scrub and garbage collection.
 pub mod repair {
     pub use cairn_storage_repair::{
-        Pace, RepairOptions, Scrub, WalkProgress, World, fetch_grace, scrub_disk, start, walk_disk,
+        DiskScrubber, MaintenanceNode, RepairLimiter, RepairOptions, ScanProgress, fetch_grace, run_disk_scans,
+        scrub_disk, start_maintenance,
     };
+
+    pub use crate::deprecated::repair::*;
 }
 
 /// Identifiers and the cluster map.
@@ -158,9 +268,11 @@ pub mod types {
 pub mod wire {
     pub use cairn_storage_api::status::*;
     pub use cairn_storage_net::wire::{
-        AuthError, Context, Hello, Lead, Pieces, Place, Protocol, Signer, Stale, Verifier, View, context, decode,
-        decode_version, encode, path, pieces, protocol, quic,
+        DiskLocation, FullHeartbeat, LeaderClaim, MultiBufferBody, RoutingView, RpcAuthError, RpcContext, RpcProtocol,
+        RpcSigner, RpcVerifier, StaleContextError, decode, decode_with_version, encode,
     };
+
+    pub use crate::deprecated::wire::*;
 
     /// Authentication of internal requests with the cluster secret: HMAC-SHA256 over method, path and query, time, nonce,
     /// context, the receiver's challenge and the hash of the body.
@@ -178,15 +290,154 @@ pub mod wire {
     /// The internal messages and errors, and their encoding.
     pub mod message {
         pub use cairn_storage_api::status::{
-            DiskNews, EndedNews, Listed, MAX_WHY_LEN, NodeNews, Overview, RefusedNode, Requested, ScrubStatus, Stat,
-            WalkStatus,
+            ChunkCopyStat, ClusterOverview, DiskHeartbeatState, ListedChunk, MAX_REASON_LEN, NodeHeartbeatState,
+            RefusedNode, ScanRequestState, ScanStatus, ScrubStatus, StoppedReplicaReport,
         };
         pub use cairn_storage_net::wire::message::*;
+
+        pub use crate::deprecated::wire::message::*;
     }
 
     /// Mutual TLS 1.3 between the nodes and the gateways of a cluster, and the cluster's own certificate authority.
     pub mod tls {
-        pub use cairn_storage_api::tls::{RECORD_LEN, provider};
+        pub use cairn_storage_api::tls::{MAX_TLS_RECORD_LEN, crypto_provider};
         pub use cairn_storage_net::wire::tls::*;
+
+        pub use crate::deprecated::wire::tls::*;
     }
+
+    /// The signed context of every internal request.
+    pub mod context {
+        pub use cairn_storage_net::wire::context::*;
+
+        pub use crate::deprecated::wire::context::*;
+    }
+
+    /// The paths of the internal HTTP API, routed by `server`.
+    pub mod path {
+        pub use cairn_storage_net::wire::path::*;
+
+        pub use crate::deprecated::wire::path::*;
+    }
+
+    /// An HTTP body of known length that consists of several buffers, so that chunks are sent without being copied
+    /// into one.
+    pub mod pieces {
+        pub use cairn_storage_net::wire::pieces::*;
+
+        pub use crate::deprecated::wire::pieces::*;
+    }
+
+    /// The HTTP versions used between processes, and the connection limits that both ends rely on.
+    pub mod protocol {
+        pub use cairn_storage_net::wire::protocol::*;
+
+        pub use crate::deprecated::wire::protocol::*;
+    }
+
+    /// Code shared by the HTTP/3 (RFC 9114) client and server.
+    pub mod quic {
+        pub use cairn_storage_net::wire::quic::*;
+
+        pub use crate::deprecated::wire::quic::*;
+    }
+}
+
+/// A pool of reusable buffers for large chunks.
+pub mod buffer {
+    pub use cairn_storage_base::buffer::*;
+
+    pub use crate::deprecated::buffer::*;
+}
+
+/// Divides the process's file descriptors between storage and connections, and recognizes their exhaustion.
+pub mod descriptors {
+    pub use cairn_storage_base::descriptors::*;
+
+    pub use crate::deprecated::descriptors::*;
+}
+
+/// Crash-safe file operations.
+pub mod durable {
+    pub use cairn_storage_base::durable::*;
+
+    pub use crate::deprecated::durable::*;
+}
+
+/// The memory budget of the process.
+pub mod memory {
+    pub use cairn_storage_base::memory::*;
+
+    pub use crate::deprecated::memory::*;
+}
+
+/// Chunk placement.
+pub mod placement {
+    pub use cairn_storage_base::placement::*;
+
+    pub use crate::deprecated::placement::*;
+}
+
+/// Passes an operator's request to reload, SIGHUP, to the tasks that poll files.
+pub mod reload {
+    pub use cairn_storage_base::reload::*;
+
+    pub use crate::deprecated::reload::*;
+}
+
+/// Metrics whose subject can go away, such as a replica, the leadership of a group or a disk.
+pub mod scrape {
+    pub use cairn_storage_base::scrape::*;
+
+    pub use crate::deprecated::scrape::*;
+}
+
+/// Encryption of secrets that are stored on disks or given to clients, under the cluster's master keys.
+pub mod seal {
+    pub use cairn_storage_api::seal::*;
+
+    pub use crate::deprecated::seal::*;
+
+    /// Encrypts one message to a receiver's ephemeral key, so that a proxy or a capture of plain HTTP does not
+    /// reveal it.
+    pub mod transport {
+        pub use cairn_storage_api::seal::transport::*;
+
+        pub use crate::deprecated::seal::transport::*;
+    }
+}
+
+/// The internal HTTP server of a node.
+pub mod server {
+    pub use cairn_storage_net::server::*;
+
+    pub use crate::deprecated::server::*;
+}
+
+/// The supervisor of a process's long-lived tasks and threads.
+pub mod supervisor {
+    pub use cairn_storage_base::supervisor::*;
+
+    pub use crate::deprecated::supervisor::*;
+
+    /// Makes supervised tasks panic or stall, for tests.
+    pub mod faults {
+        pub use cairn_storage_base::supervisor::faults::*;
+
+        pub use crate::deprecated::supervisor::faults::*;
+    }
+}
+
+/// The one reader for text files.
+pub mod text_file {
+    pub use cairn_storage_base::text_file::*;
+
+    pub use crate::deprecated::text_file::*;
+}
+
+/// Timer coalescing.
+pub mod timer {
+    pub use cairn_storage_base::timer::*;
+
+    pub use crate::deprecated::timer::*;
 }

@@ -20,9 +20,11 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::routing::{any, get};
 use axum::{Router, serve};
-use cairn_storage::cluster::Secret;
+use cairn_storage::cluster::ClusterSecret;
 use cairn_storage::types::now_ms;
-use cairn_storage::wire::tls::{Authority, MEMBER_NAME, READ_LEN, Tls, WRITE_LEN};
+use cairn_storage::wire::tls::{
+    ClusterCa, ClusterTlsConfig, MEMBER_DNS_NAME, TLS_READ_BUFFER_LEN, TLS_WRITE_BUFFER_LEN,
+};
 use futures::{StreamExt, stream};
 use http::{StatusCode, header};
 use rand::RngCore;
@@ -36,31 +38,33 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const HTTP1: &[u8] = b"http/1.1";
 /// The size of the proxy's buffers, and of the pieces of a download, in bytes.
-const PIECE: usize = 256 << 10;
+const BUFFER_LEN: usize = 256 << 10;
 /// The number of pieces that downloads are taken from: as many bytes as the benchmark's objects, so that they are no
 /// more likely to be in the processor's cache.
-const PIECES: usize = 512;
+const BUFFER_COUNT: usize = 512;
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let secret = std::env::var("CAIRN_CLUSTER_SECRET").context("CAIRN_CLUSTER_SECRET is not set")?;
-    let tls = Authority::new(&Secret::new(&secret)?)?.issue(now_ms())?;
+    let tls = ClusterCa::new(&ClusterSecret::new(&secret)?)?.issue_certificate(now_ms())?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments[..] {
-        [role, listen] if role == "origin" => run_origin(bind(listen).await?, &tls).await,
-        [role, listen, origin] if role == "proxy" => run_proxy(bind(listen).await?, origin.parse()?, &tls).await,
+        [role, listen] if role == "origin" => run_origin(bind_loopback(listen).await?, &tls).await,
+        [role, listen, origin] if role == "proxy" => {
+            run_proxy(bind_loopback(listen).await?, origin.parse()?, &tls).await
+        }
         _ => bail!("usage: floor origin LISTEN | floor proxy LISTEN ORIGIN"),
     }
 }
 
-async fn bind(address: &str) -> Result<TcpListener> {
+async fn bind_loopback(address: &str) -> Result<TcpListener> {
     let address: SocketAddr = address.parse()?;
     ensure!(address.ip().is_loopback(), "the floor authenticates nobody, so it listens only on loopback");
     TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
 }
 
-async fn run_proxy(listener: TcpListener, origin: SocketAddr, tls: &Tls) -> Result<()> {
-    let connector = TlsConnector::from(tls.client(HTTP1));
+async fn run_proxy(listener: TcpListener, origin: SocketAddr, tls: &ClusterTlsConfig) -> Result<()> {
+    let connector = TlsConnector::from(tls.client_config(HTTP1));
     loop {
         let (client, _) = listener.accept().await?;
         // A failure closes the client's connection, which the client reports.
@@ -70,50 +74,53 @@ async fn run_proxy(listener: TcpListener, origin: SocketAddr, tls: &Tls) -> Resu
 
 async fn relay(mut client: TcpStream, origin: SocketAddr, connector: TlsConnector) -> Result<()> {
     client.set_nodelay(true)?;
-    let stream = buffered(TcpStream::connect(origin).await?)?;
-    let mut origin = connector.connect(MEMBER_NAME.try_into()?, stream).await?;
-    origin.get_mut().1.set_buffer_limit(Some(WRITE_LEN));
-    copy_bidirectional_with_sizes(&mut client, &mut origin, PIECE, PIECE).await?;
+    let stream = into_buffered(TcpStream::connect(origin).await?)?;
+    let mut origin = connector.connect(MEMBER_DNS_NAME.try_into()?, stream).await?;
+    origin.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BUFFER_LEN));
+    copy_bidirectional_with_sizes(&mut client, &mut origin, BUFFER_LEN, BUFFER_LEN).await?;
     Ok(())
 }
 
-fn buffered(stream: TcpStream) -> io::Result<BufReader<TcpStream>> {
+fn into_buffered(stream: TcpStream) -> io::Result<BufReader<TcpStream>> {
     stream.set_nodelay(true)?;
-    Ok(BufReader::with_capacity(READ_LEN, stream))
+    Ok(BufReader::with_capacity(TLS_READ_BUFFER_LEN, stream))
 }
 
-struct Objects {
-    noise: Bytes,
+struct OriginState {
+    random_bytes: Bytes,
     /// The length of the last upload, in bytes.
-    len: AtomicUsize,
+    last_upload_len: AtomicUsize,
 }
 
-async fn run_origin(listener: TcpListener, tls: &Tls) -> Result<()> {
-    let mut noise = vec![0; PIECES * PIECE];
-    rand::rng().fill_bytes(&mut noise);
+async fn run_origin(listener: TcpListener, tls: &ClusterTlsConfig) -> Result<()> {
+    let mut random_bytes = vec![0; BUFFER_COUNT * BUFFER_LEN];
+    rand::rng().fill_bytes(&mut random_bytes);
     let router = Router::new()
         .route("/{bucket}/{*key}", get(download).put(upload))
         .fallback(any("<ListBucketResult></ListBucketResult>"))
-        .with_state(Arc::new(Objects { noise: noise.into(), len: AtomicUsize::new(0) }));
-    Ok(serve(TlsListener(listener, TlsAcceptor::from(tls.server(&[HTTP1]))), router).await?)
+        .with_state(Arc::new(OriginState { random_bytes: random_bytes.into(), last_upload_len: AtomicUsize::new(0) }));
+    Ok(serve(TlsListener(listener, TlsAcceptor::from(tls.server_config(&[HTTP1]))), router).await?)
 }
 
-async fn upload(State(objects): State<Arc<Objects>>, body: Body) -> Result<(), StatusCode> {
-    let (mut pieces, mut len) = (body.into_data_stream(), 0);
-    while let Some(piece) = pieces.next().await {
-        len += piece.map_err(|_| StatusCode::BAD_REQUEST)?.len();
+async fn upload(State(state): State<Arc<OriginState>>, body: Body) -> Result<(), StatusCode> {
+    let (mut frames, mut len) = (body.into_data_stream(), 0);
+    while let Some(frame) = frames.next().await {
+        len += frame.map_err(|_| StatusCode::BAD_REQUEST)?.len();
     }
-    objects.len.store(len, Relaxed);
+    state.last_upload_len.store(len, Relaxed);
     Ok(())
 }
 
-async fn download(State(objects): State<Arc<Objects>>) -> impl IntoResponse {
-    let len = objects.len.load(Relaxed);
-    let piece = move |at: usize| {
-        let start = rand::random_range(0..PIECES) * PIECE;
-        Ok::<_, Infallible>(objects.noise.slice(start..start + PIECE.min(len - at)))
+async fn download(State(state): State<Arc<OriginState>>) -> impl IntoResponse {
+    let len = state.last_upload_len.load(Relaxed);
+    let frame = move |offset: usize| {
+        let start = rand::random_range(0..BUFFER_COUNT) * BUFFER_LEN;
+        Ok::<_, Infallible>(state.random_bytes.slice(start..start + BUFFER_LEN.min(len - offset)))
     };
-    ([(header::CONTENT_LENGTH, len.to_string())], Body::from_stream(stream::iter((0..len).step_by(PIECE).map(piece))))
+    (
+        [(header::CONTENT_LENGTH, len.to_string())],
+        Body::from_stream(stream::iter((0..len).step_by(BUFFER_LEN).map(frame))),
+    )
 }
 
 struct TlsListener(TcpListener, TlsAcceptor);
@@ -125,9 +132,9 @@ impl serve::Listener for TlsListener {
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         loop {
             let (stream, peer) = serve::Listener::accept(&mut self.0).await;
-            match async { self.1.accept(buffered(stream)?).await }.await {
+            match async { self.1.accept(into_buffered(stream)?).await }.await {
                 Ok(mut stream) => {
-                    stream.get_mut().1.set_buffer_limit(Some(WRITE_LEN));
+                    stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BUFFER_LEN));
                     return (stream, peer);
                 }
                 Err(error) => eprintln!("floor: the TLS handshake with {peer} failed: {error}"),

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 /// An operation on a key. Values are unique within a history; 0 means that the key is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Action {
+pub enum KeyAction {
     Read,
     Write(u64),
     /// Writes only if the key is absent.
@@ -19,49 +19,49 @@ pub enum Action {
 
 /// The outcome of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Outcome {
+pub enum KeyActionOutcome {
     /// A read returned this value.
-    Saw(u64),
+    Observed(u64),
     /// A listing contained the key.
-    SawSome,
-    Done,
+    Listed,
+    Succeeded,
     /// The condition did not hold.
-    Refused,
+    ConditionFailed,
     /// The operation may take effect at any time after its call, or never.
     Unknown,
 }
 
 /// One request. Times are relative to the start of the history.
 #[derive(Debug, Clone, Copy)]
-pub struct Event {
-    pub action: Action,
-    pub outcome: Outcome,
-    pub called: Duration,
-    pub returned: Duration,
+pub struct KeyEvent {
+    pub action: KeyAction,
+    pub outcome: KeyActionOutcome,
+    pub called_at: Duration,
+    pub returned_at: Duration,
 }
 
 /// The events of each key; cheap to clone.
 #[derive(Clone)]
-pub struct History {
-    began: Instant,
-    keys: Arc<Vec<Mutex<Vec<Event>>>>,
+pub struct OperationHistory {
+    started: Instant,
+    keys: Arc<Vec<Mutex<Vec<KeyEvent>>>>,
 }
 
-impl History {
+impl OperationHistory {
     pub fn new(keys: usize) -> Self {
-        Self { began: Instant::now(), keys: Arc::new((0..keys).map(|_| Mutex::default()).collect()) }
+        Self { started: Instant::now(), keys: Arc::new((0..keys).map(|_| Mutex::default()).collect()) }
     }
 
-    pub fn now(&self) -> Duration {
-        self.began.elapsed()
+    pub fn elapsed(&self) -> Duration {
+        self.started.elapsed()
     }
 
-    pub fn note(&self, key: usize, event: Event) {
+    pub fn record(&self, key: usize, event: KeyEvent) {
         self.keys[key].lock().push(event);
     }
 
     /// The events of each key so far.
-    pub fn keys(&self) -> Vec<Vec<Event>> {
+    pub fn events_by_key(&self) -> Vec<Vec<KeyEvent>> {
         self.keys.iter().map(|events| events.lock().clone()).collect()
     }
 }

@@ -2,41 +2,41 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Cluster, log};
-use crate::harness::{body, cairn, eventually, free_port};
+use super::{TestCluster, open_log_file};
+use crate::harness::{cairn_command, eventually, free_port, seeded_body};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_copies_and_voters_grow_to_three_as_nodes_join() {
-    let mut cluster = Cluster::first(&[]).await;
+    let mut cluster = TestCluster::start_single_node(&[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("grows").await;
     for number in 0..8 {
-        s3.put("grows", &format!("key{number}"), body(number, 300_000)).await;
+        s3.put("grows", &format!("key{number}"), seeded_body(number, 300_000)).await;
     }
     cluster.add_node().await;
     cluster.add_node().await;
-    let took = cluster.wait_until_healthy(Duration::from_secs(60)).await;
-    println!("three copies and three voters {took:?} after the third node was started");
-    let chunks = cluster.chunks().await;
+    let elapsed = cluster.wait_until_healthy(Duration::from_secs(60)).await;
+    println!("three copies and three voters {elapsed:?} after the third node was started");
+    let chunks = cluster.chunk_counts().await;
     assert!(chunks.len() == 3 && chunks.iter().all(|count| *count == chunks[0] && *count > 0), "{chunks:?}");
     // The first node is not needed any more.
     cluster.kill(0);
     cluster.restart_gateway().await;
     for number in 0..8 {
-        assert_eq!(cluster.s3().get("grows", &format!("key{number}")).await, Some(body(number, 300_000)));
+        assert_eq!(cluster.s3().get("grows", &format!("key{number}")).await, Some(seeded_body(number, 300_000)));
     }
 }
 
 /// The objects are stored in the Raft log, so the leader has to send appends of the largest size.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_missed_megabytes_of_small_objects_catches_up() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("missed").await;
     cluster.kill(2);
     let write = async |number: u64| {
         eventually("a write is acknowledged", Duration::from_secs(60), async || {
-            let put = s3.try_put("missed", &format!("key{number}"), body(number, 15_000)).await;
+            let put = s3.try_put("missed", &format!("key{number}"), seeded_body(number, 15_000)).await;
             put.is_ok_and(|status| status.is_success())
         })
         .await;
@@ -49,18 +49,20 @@ async fn a_node_that_missed_megabytes_of_small_objects_catches_up() {
     // From here on, a majority includes the restarted node.
     cluster.kill(0);
     write(400).await;
-    assert_eq!(s3.get("missed", "key399").await, Some(body(399, 15_000)));
+    assert_eq!(s3.get("missed", "key399").await, Some(seeded_body(399, 15_000)));
 }
 
 /// Starts three nodes, of which the last has missed 6 MB of log entries and has a link of 250 KiB/s.
-async fn start_with_a_slow_voter() -> Cluster {
-    let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
+async fn start_with_a_slow_voter() -> TestCluster {
+    let mut cluster = TestCluster::start(3, &["--metadata-groups", "1"]).await;
     let s3 = cluster.s3();
     s3.create_bucket("missed").await;
     cluster.terminate(2).await;
     for number in 0..400 {
         eventually("a write is acknowledged", Duration::from_secs(60), async || {
-            s3.try_put("missed", &format!("key{number}"), body(number, 15_000)).await.is_ok_and(|it| it.is_success())
+            s3.try_put("missed", &format!("key{number}"), seeded_body(number, 15_000))
+                .await
+                .is_ok_and(|status| status.is_success())
         })
         .await;
     }
@@ -75,7 +77,7 @@ async fn in_full_a_voter_behind_a_slow_link_catches_up_and_completes_a_majority(
     cluster.terminate(1).await;
     let s3 = cluster.s3();
     eventually("the slow voter acknowledges a write", Duration::from_secs(120), async || {
-        s3.try_put("missed", "new", body(0, 10)).await.is_ok_and(|it| it.is_success())
+        s3.try_put("missed", "new", seeded_body(0, 10)).await.is_ok_and(|status| status.is_success())
     })
     .await;
 }
@@ -92,28 +94,28 @@ async fn in_full_a_voter_behind_a_slow_link_is_reported_until_it_has_caught_up()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_are_started_alike_form_one_cluster() {
+async fn nodes_started_with_the_same_flags_form_one_cluster() {
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
     let join: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    form_with_same_flags(&ports, &join.join(",")).await;
+    assert_nodes_form_one_cluster(&ports, &join.join(",")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_on_one_lan_find_each_other() {
-    form_with_same_flags(&[free_port(), free_port(), free_port()], "mdns").await;
+    assert_nodes_form_one_cluster(&[free_port(), free_port(), free_port()], "mdns").await;
 }
 
-async fn form_with_same_flags(ports: &[u16], join: &str) {
+async fn assert_nodes_form_one_cluster(ports: &[u16], join: &str) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut children: Vec<_> = ports
         .iter()
         .map(|port| {
-            let child = cairn()
+            let child = cairn_command()
                 .arg("storage")
                 .arg(directory.path().join(port.to_string()))
                 .args(["--rpc", &format!("127.0.0.1:{port}"), "--join", join, "--bootstrap-expect", "3"])
                 .stdout(std::process::Stdio::null())
-                .stderr(log(&directory.path().join(format!("{port}.log"))))
+                .stderr(open_log_file(&directory.path().join(format!("{port}.log"))))
                 .spawn();
             child.expect("it starts")
         })
@@ -136,66 +138,73 @@ async fn form_with_same_flags(ports: &[u16], join: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_the_wrong_secret_or_from_another_cluster_is_rejected() {
-    let cluster = Cluster::first(&[]).await;
+    let cluster = TestCluster::start_single_node(&[]).await;
     // Bypass the proxy and connect to the node's TLS port directly.
     let join = format!("127.0.0.1:{}", cluster.nodes[0].rpc_port);
     let directory = tempfile::tempdir().expect("a temporary directory");
     let rpc = format!("127.0.0.1:{}", free_port());
-    let stranger = cairn()
+    let wrong_secret_run = cairn_command()
         .env("CAIRN_CLUSTER_SECRET", "some other secret of another cluster")
         .arg("storage")
         .arg(directory.path().join("disk"))
         .args(["--rpc", &rpc, "--join", &join])
         .output()
         .expect("it runs");
-    let said = String::from_utf8_lossy(&stranger.stderr);
-    assert!(!stranger.status.success() && said.contains("secret"), "{said}");
+    let stderr = String::from_utf8_lossy(&wrong_secret_run.stderr);
+    assert!(!wrong_secret_run.status.success() && stderr.contains("secret"), "{stderr}");
     assert!(!directory.path().join("disk/cairn.json").exists());
 
-    let moved = directory.path().join("of another cluster");
-    let mut own = cairn().arg("storage").arg(&moved).args(["--rpc", &rpc]).spawn().expect("it starts");
-    eventually("it has formed", Duration::from_secs(60), || async { moved.join("cluster-map").exists() }).await;
-    let _ = (own.kill(), own.wait());
-    let refused = cairn().arg("storage").arg(&moved).args(["--rpc", &rpc, "--join", &join]).output().expect("it runs");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("cluster"), "{said}");
+    let foreign_directory = directory.path().join("of another cluster");
+    let mut foreign_node =
+        cairn_command().arg("storage").arg(&foreign_directory).args(["--rpc", &rpc]).spawn().expect("it starts");
+    eventually("it has formed", Duration::from_secs(60), || async { foreign_directory.join("cluster-map").exists() })
+        .await;
+    let _ = (foreign_node.kill(), foreign_node.wait());
+    let foreign_run = cairn_command()
+        .arg("storage")
+        .arg(&foreign_directory)
+        .args(["--rpc", &rpc, "--join", &join])
+        .output()
+        .expect("it runs");
+    let stderr = String::from_utf8_lossy(&foreign_run.stderr);
+    assert!(!foreign_run.status.success() && stderr.contains("cluster"), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_nodes_come_back_in_any_order_and_at_other_addresses() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("moves").await;
-    s3.put("moves", "key", body(1, 500_000)).await;
+    s3.put("moves", "key", seeded_body(1, 500_000)).await;
     for node in 0..3 {
         cluster.kill(node);
     }
     for node in [2, 0, 1] {
-        cluster.move_node(node).await;
+        cluster.assign_new_port(node).await;
         cluster.restart(node);
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
     cluster.restart_gateway().await;
     cluster.wait_until_healthy(Duration::from_secs(40)).await;
-    assert_eq!(cluster.s3().get("moves", "key").await, Some(body(1, 500_000)));
-    cluster.s3().put("moves", "other", body(2, 500_000)).await;
+    assert_eq!(cluster.s3().get("moves", "key").await, Some(seeded_body(1, 500_000)));
+    cluster.s3().put("moves", "other", seeded_body(2, 500_000)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_disk_that_moves_to_another_node_is_found_there() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = TestCluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("moves").await;
-    s3.put("moves", "key", body(1, 500_000)).await;
-    let begun = Instant::now();
+    s3.put("moves", "key", seeded_body(1, 500_000)).await;
+    let started = Instant::now();
     // Simulate moving the disk into another machine that has no disk of its own yet.
     cluster.kill(2);
-    let elsewhere = cluster.nodes[2].directory.with_extension("elsewhere");
-    cairn_storage::durable::rename(&cluster.nodes[2].directory, &elsewhere).expect("the disk is moved");
-    cluster.nodes[2].directory = elsewhere;
-    cluster.move_node(2).await;
+    let new_directory = cluster.nodes[2].directory.with_extension("elsewhere");
+    cairn_storage::durable::rename(&cluster.nodes[2].directory, &new_directory).expect("the disk is moved");
+    cluster.nodes[2].directory = new_directory;
+    cluster.assign_new_port(2).await;
     cluster.restart(2);
     cluster.wait_until_healthy(Duration::from_secs(40)).await;
-    println!("found after {:?}", begun.elapsed());
-    assert_eq!(s3.get("moves", "key").await, Some(body(1, 500_000)));
+    println!("found after {:?}", started.elapsed());
+    assert_eq!(s3.get("moves", "key").await, Some(seeded_body(1, 500_000)));
 }

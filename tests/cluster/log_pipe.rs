@@ -17,7 +17,7 @@ pub struct LogPipe {
 }
 
 impl LogPipe {
-    pub fn to(mut file: File) -> Self {
+    pub fn to_file(mut file: File) -> Self {
         let (input, mut output) = UnixStream::pair().expect("a socket pair");
         let is_paused = Arc::new(AtomicBool::new(false));
         let must_wait = is_paused.clone();
@@ -33,19 +33,19 @@ impl LogPipe {
         Self { input, is_paused, reader: reader.thread().clone() }
     }
 
-    pub fn input(&self) -> Stdio {
+    pub fn to_stdio(&self) -> Stdio {
         OwnedFd::from(self.input.try_clone().expect("a second handle")).into()
     }
 
     /// Stops reading, and fills the socket. Further writes block if `blocks`, and otherwise fail as on a full volume.
-    pub fn fill(&self, blocks: bool) {
+    pub fn pause_and_fill(&self, blocks: bool) {
         self.is_paused.store(true, Ordering::SeqCst);
         self.input.set_nonblocking(true).expect("the mode is set");
         while (&self.input).write(&[b' '; 4096]).is_ok() {}
         self.input.set_nonblocking(!blocks).expect("the mode is set");
     }
 
-    pub fn drain(&self) {
+    pub fn resume_reading(&self) {
         self.is_paused.store(false, Ordering::SeqCst);
         self.input.set_nonblocking(false).expect("the mode is set");
         self.reader.unpark();

@@ -7,58 +7,58 @@ use std::path::Path;
 
 use rand::rngs::StdRng;
 
-use super::Cluster;
-use crate::powercut::mount::Mounted;
-use crate::powercut::volume::{PAGE, ROOT, Volume};
+use super::TestCluster;
+use crate::powercut::mount::MountedVolume;
+use crate::powercut::volume::{MemoryVolume, PAGE_LEN, ROOT_INODE};
 
-const PIECE: u64 = 1 << 20;
+const COPY_BUFFER_LEN: u64 = 1 << 20;
 
 /// The volumes of all nodes, each mounted over its node's directory.
-pub struct Power(Vec<Mounted>);
+pub struct PowerCutVolumes(Vec<MountedVolume>);
 
-impl Power {
+impl PowerCutVolumes {
     /// Moves the disks of all nodes, which must be stopped, onto volumes. Returns `None` if mounting is not permitted.
-    pub fn install(cluster: &Cluster) -> Option<Self> {
+    pub fn install(cluster: &TestCluster) -> Option<Self> {
         let mounted = cluster.nodes.iter().map(|node| {
-            let mut volume = Volume::default();
-            load(&mut volume, ROOT, &node.directory);
-            Mounted::mount(volume, &node.directory)
+            let mut volume = MemoryVolume::default();
+            copy_into_volume(&mut volume, ROOT_INODE, &node.directory);
+            MountedVolume::mount(volume, &node.directory)
         });
         mounted.collect::<Option<_>>().map(Self)
     }
 
     /// Cuts and restores the power of these nodes. They are running at the cut, and are left stopped.
-    pub fn cut(&mut self, cluster: &mut Cluster, nodes: &[usize], random: &mut StdRng) {
-        let left: Vec<Volume> = nodes.iter().map(|node| self.0[*node].cut(random)).collect();
-        for (node, left) in nodes.iter().zip(left) {
+    pub fn cut_power(&mut self, cluster: &mut TestCluster, nodes: &[usize], rng: &mut StdRng) {
+        let surviving: Vec<MemoryVolume> = nodes.iter().map(|node| self.0[*node].cut_power(rng)).collect();
+        for (node, surviving) in nodes.iter().zip(surviving) {
             cluster.kill(*node);
-            self.0[*node].mount_instead(left);
+            self.0[*node].replace_volume(surviving);
         }
     }
 
     /// Moves the disks back. The nodes must be stopped.
-    pub fn take(self, cluster: &Cluster) {
+    pub fn uninstall(self, cluster: &TestCluster) {
         for (node, mounted) in cluster.nodes.iter().zip(self.0) {
             let volume = mounted.unmount();
             for disk in node.disks() {
                 fs::remove_dir_all(&disk).expect("the old disk is removed");
             }
-            store(&volume, ROOT, &node.directory);
+            copy_out_of_volume(&volume, ROOT_INODE, &node.directory);
         }
     }
 }
 
 /// Whether volumes can be mounted here.
-pub fn is_possible() -> bool {
+pub fn can_mount_volumes() -> bool {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    Mounted::mount(Volume::default(), directory.path()).is_some_and(|mounted| {
+    MountedVolume::mount(MemoryVolume::default(), directory.path()).is_some_and(|mounted| {
         mounted.unmount();
         true
     })
 }
 
 /// Copies the tree under `from` into the volume, preserving holes, and syncs all of it.
-fn load(volume: &mut Volume, inode: u64, from: &Path) {
+fn copy_into_volume(volume: &mut MemoryVolume, inode: u64, from: &Path) {
     for entry in fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
         let (name, metadata) = (entry.file_name(), entry.metadata().expect("its metadata"));
@@ -66,35 +66,37 @@ fn load(volume: &mut Volume, inode: u64, from: &Path) {
             continue;
         }
         let mode = u16::try_from(metadata.permissions().mode() & 0o7777).expect("twelve bits");
-        let inner = volume.create(inode, &name, mode, metadata.is_dir()).expect("it is created");
+        let child_inode = volume.create(inode, &name, mode, metadata.is_dir()).expect("it is created");
         if metadata.is_dir() {
-            load(volume, inner, &entry.path());
+            copy_into_volume(volume, child_inode, &entry.path());
             continue;
         }
         let file = File::open(entry.path()).expect("a file");
-        for at in pieces(metadata.len()) {
+        for at in copy_ranges(metadata.len()) {
             let mut bytes = vec![0; usize::try_from(at.end - at.start).expect("a piece")];
             file.read_exact_at(&mut bytes, at.start).expect("it is read");
-            written_pages(&bytes, at.start, |page, at| volume.write(inner, at, page).expect("it is written"));
+            for_each_nonzero_page(&bytes, at.start, |page, at| {
+                volume.write(child_inode, at, page).expect("it is written")
+            });
         }
-        volume.truncate(inner, metadata.len()).expect("it has its length");
-        volume.sync_file(inner).expect("it is synced");
+        volume.truncate(child_inode, metadata.len()).expect("it has its length");
+        volume.sync_file(child_inode).expect("it is synced");
     }
     volume.sync_directory(inode).expect("it is synced");
 }
 
 /// Copies a directory out of the volume, preserving holes.
-fn store(volume: &Volume, inode: u64, to: &Path) {
-    for (name, inner) in volume.entries(inode).expect("a directory") {
-        let (to, attributes) = (to.join(name), volume.attributes(inner).expect("its metadata"));
+fn copy_out_of_volume(volume: &MemoryVolume, inode: u64, to: &Path) {
+    for (name, child_inode) in volume.entries(inode).expect("a directory") {
+        let (to, attributes) = (to.join(name), volume.attributes(child_inode).expect("its metadata"));
         if attributes.is_directory {
             fs::create_dir(&to).expect("it is created");
-            store(volume, inner, &to);
+            copy_out_of_volume(volume, child_inode, &to);
         } else {
             let file = File::create_new(&to).expect("it is created");
-            for at in pieces(attributes.len) {
-                let bytes = volume.read(inner, at.start, at.end - at.start).expect("it is read");
-                written_pages(&bytes, at.start, |page, at| file.write_all_at(page, at).expect("it is written"));
+            for at in copy_ranges(attributes.len) {
+                let bytes = volume.read(child_inode, at.start, at.end - at.start).expect("it is read");
+                for_each_nonzero_page(&bytes, at.start, |page, at| file.write_all_at(page, at).expect("it is written"));
             }
             file.set_len(attributes.len).expect("it has its length");
         }
@@ -103,15 +105,15 @@ fn store(volume: &Volume, inode: u64, to: &Path) {
 }
 
 /// Splits a file's length into ranges that fit in memory.
-fn pieces(len: u64) -> impl Iterator<Item = Range<u64>> {
-    (0..len).step_by(PIECE as usize).map(move |start| start..len.min(start + PIECE))
+fn copy_ranges(len: u64) -> impl Iterator<Item = Range<u64>> {
+    (0..len).step_by(COPY_BUFFER_LEN as usize).map(move |start| start..len.min(start + COPY_BUFFER_LEN))
 }
 
-/// Calls `with` for each non-zero page of `bytes`, which were read at offset `start`, and the page's offset.
-fn written_pages(bytes: &[u8], start: u64, mut with: impl FnMut(&[u8], u64)) {
-    for (page, at) in bytes.chunks(PAGE as usize).zip((start..).step_by(PAGE as usize)) {
+/// Calls `visit` for each non-zero page of `bytes`, which were read at offset `start`, and the page's offset.
+fn for_each_nonzero_page(bytes: &[u8], start: u64, mut visit: impl FnMut(&[u8], u64)) {
+    for (page, at) in bytes.chunks(PAGE_LEN as usize).zip((start..).step_by(PAGE_LEN as usize)) {
         if page.iter().any(|byte| *byte != 0) {
-            with(page, at);
+            visit(page, at);
         }
     }
 }

@@ -14,11 +14,13 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
-use super::Cluster;
-use crate::harness::{ROOT_ACCESS_KEY, ROOT_SECRET_KEY, S3, body, eventually, free_port, segments};
-use crate::powercut::mount::Mounted;
-use crate::powercut::spindle::{BYTES_PER_SECOND, Timing};
-use crate::powercut::volume::Volume;
+use super::TestCluster;
+use crate::harness::{
+    ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestS3Client, eventually, free_port, seeded_body, segment_files,
+};
+use crate::powercut::mount::MountedVolume;
+use crate::powercut::spindle::{BYTES_PER_SECOND, DiskTiming};
+use crate::powercut::volume::MemoryVolume;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const BUCKET: &str = "repair";
@@ -27,20 +29,20 @@ const CHUNK_LEN: u64 = 8 << 20;
 const PIECE_LEN: usize = 256 << 10;
 
 /// Three servers. The first disk of the first one is the one that is emptied.
-struct Rig {
-    cluster: Cluster,
-    servers: Vec<S3>,
+struct RepairCluster {
+    cluster: TestCluster,
+    servers: Vec<TestS3Client>,
     disks: Vec<PathBuf>,
     /// How many pieces are needed to read a chunk.
     data_pieces: usize,
-    requests: Cell<u64>,
+    request_count: Cell<u64>,
 }
 
-impl Rig {
+impl RepairCluster {
     async fn start(has_shards: bool) -> Self {
         let redundancy = if has_shards { "4+2" } else { "copies" };
         // An `--rpc-` setting leaves out the test's proxies.
-        let mut cluster = Cluster::empty(&[
+        let mut cluster = TestCluster::without_nodes(&[
             "--metadata-groups",
             "1",
             "--redundancy",
@@ -61,7 +63,7 @@ impl Rig {
                 disks.push(second.clone());
             }
             cluster.add_node_in(directory, &arguments).await;
-            servers.push(S3::new(format!("http://{address}"), ROOT_ACCESS_KEY, ROOT_SECRET_KEY));
+            servers.push(TestS3Client::new(format!("http://{address}"), ROOT_ACCESS_KEY, ROOT_SECRET_KEY));
             if node == 0 {
                 cluster.restart_gateway().await;
             }
@@ -69,12 +71,12 @@ impl Rig {
         cluster.wait_until_healthy(TIMEOUT).await;
         cluster.restart_gateway().await;
         servers[1].create_bucket(BUCKET).await;
-        Self { cluster, servers, disks, data_pieces: if has_shards { 4 } else { 1 }, requests: Cell::new(0) }
+        Self { cluster, servers, disks, data_pieces: if has_shards { 4 } else { 1 }, request_count: Cell::new(0) }
     }
 
-    async fn store(&self, chunks: u64) {
+    async fn put_objects(&self, chunks: u64) {
         for key in 0..chunks {
-            self.servers[1].put(BUCKET, &key.to_string(), body(key, CHUNK_LEN as usize)).await;
+            self.servers[1].put(BUCKET, &key.to_string(), seeded_body(key, CHUNK_LEN as usize)).await;
         }
         self.cluster.wait_until_healthy(TIMEOUT).await;
     }
@@ -82,7 +84,7 @@ impl Rig {
     /// Stops the first server, and deletes the chunks of its first disk.
     async fn empty_first_disk(&mut self) {
         self.cluster.terminate(0).await;
-        for segment in segments(&self.disks[0]) {
+        for segment in segment_files(&self.disks[0]) {
             std::fs::remove_file(segment).expect("the segment is removed");
         }
         let identity = std::fs::read(self.disks[0].join("cairn.json")).expect("an identity");
@@ -94,7 +96,7 @@ impl Rig {
     }
 
     /// Returns the sum of a server's samples of a metric, or 0 if it has none or is starting.
-    async fn metric(&self, server: usize, sample: &str) -> f64 {
+    async fn sum_metric(&self, server: usize, sample: &str) -> f64 {
         let Ok(response) = self.servers[server].send("GET", "/_cairn/metrics", "", Vec::new()).await else {
             return 0.0;
         };
@@ -102,10 +104,10 @@ impl Rig {
         text.lines().filter_map(|line| line.strip_prefix(sample)?.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
 
-    /// Waits until the first server has rebuilt `bytes`, but at most for `limit`. Returns the time and the exact amount.
-    async fn until_rebuilt(&self, bytes: f64, limit: Duration) -> (Instant, f64) {
-        let rebuilt = async || self.metric(0, "cairn_moved_bytes_total").await;
-        let deadline = Instant::now() + limit;
+    /// Waits until the first server has rebuilt `bytes`, but at most for `time_limit`. Returns the time and the exact amount.
+    async fn wait_until_rebuilt(&self, bytes: f64, time_limit: Duration) -> (Instant, f64) {
+        let rebuilt = async || self.sum_metric(0, "cairn_moved_bytes_total").await;
+        let deadline = Instant::now() + time_limit;
         while rebuilt().await < bytes && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -114,23 +116,23 @@ impl Rig {
 
     /// Puts an object and gets it, and returns both latencies. Reading old objects would have the repair queue rebuild
     /// all of so small a disk.
-    async fn put_and_get(&self) -> [Duration; 2] {
-        let number = self.requests.replace(self.requests.get() + 1);
+    async fn time_put_and_get(&self) -> [Duration; 2] {
+        let number = self.request_count.replace(self.request_count.get() + 1);
         let (s3, key) = (&self.servers[number as usize % 3], format!("new{number}"));
-        let (bytes, started) = (body(u64::MAX - number, self.data_pieces * PIECE_LEN), Instant::now());
+        let (bytes, started) = (seeded_body(u64::MAX - number, self.data_pieces * PIECE_LEN), Instant::now());
         s3.put(BUCKET, &key, bytes).await;
-        let stored = Instant::now();
+        let stored_at = Instant::now();
         assert_eq!(s3.get(BUCKET, &key).await.map(|bytes| bytes.len()), Some(self.data_pieces * PIECE_LEN));
-        [stored - started, stored.elapsed()]
+        [stored_at - started, stored_at.elapsed()]
     }
 
     /// Runs `clients` for as long as `work` takes. Returns its result and their sorted latencies.
-    async fn beside_clients<T>(&self, clients: usize, work: impl Future<Output = T>) -> (T, Vec<Duration>) {
+    async fn run_with_clients<T>(&self, clients: usize, work: impl Future<Output = T>) -> (T, Vec<Duration>) {
         let is_done = Cell::new(false);
         let client = async |_| {
             let mut latencies = Vec::new();
             while !is_done.get() {
-                latencies.extend(self.put_and_get().await);
+                latencies.extend(self.time_put_and_get().await);
             }
             latencies
         };
@@ -143,60 +145,71 @@ impl Rig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_full_the_disks_of_other_nodes_tell_repair_from_clients() {
-    const SAMPLE: &str = r#"cairn_background_disk_operations_total{priority="repair"}"#;
-    let mut rig = Rig::start(false).await;
-    rig.store(3).await;
-    let on_sources = async |rig: &Rig| rig.metric(1, SAMPLE).await + rig.metric(2, SAMPLE).await;
-    let before = on_sources(&rig).await;
-    rig.put_and_get().await;
-    assert!(on_sources(&rig).await <= before);
-    rig.empty_first_disk().await;
+async fn in_full_the_disks_of_other_nodes_distinguish_repair_from_client_reads() {
+    const REPAIR_OPERATIONS_METRIC: &str = r#"cairn_background_disk_operations_total{priority="repair"}"#;
+    let mut setup = RepairCluster::start(false).await;
+    setup.put_objects(3).await;
+    let source_operations = async |setup: &RepairCluster| {
+        setup.sum_metric(1, REPAIR_OPERATIONS_METRIC).await + setup.sum_metric(2, REPAIR_OPERATIONS_METRIC).await
+    };
+    let before = source_operations(&setup).await;
+    setup.time_put_and_get().await;
+    assert!(source_operations(&setup).await <= before);
+    setup.empty_first_disk().await;
     // The node's saved map may be outdated, and only a leader can supply the current one.
-    eventually("the root group has a leader", TIMEOUT, async || rig.cluster.run(&["user", "list"]).await.0 == 0).await;
-    rig.cluster.restart(0);
-    eventually("the sources count each read", TIMEOUT, async || on_sources(&rig).await >= before + 3.0).await;
-    rig.cluster.wait_until_healthy(TIMEOUT).await;
+    eventually("the root group has a leader", TIMEOUT, async || setup.cluster.run_cli(&["user", "list"]).await.0 == 0)
+        .await;
+    setup.cluster.restart(0);
+    eventually("the sources count each read", TIMEOUT, async || source_operations(&setup).await >= before + 3.0).await;
+    setup.cluster.wait_until_healthy(TIMEOUT).await;
 }
 
-async fn measure(has_shards: bool, clients: usize, slowdown: u32) {
+async fn measure_repair(has_shards: bool, clients: usize, slowdown: u32) {
     let chunks = if has_shards { 192 } else { 64 };
-    let mut rig = Rig::start(has_shards).await;
-    let directories: Vec<_> = rig.disks.iter().map(|disk| disk.join("chunks/segments")).collect();
-    let mount = |volume, at: &PathBuf| Mounted::mount(volume, at).expect("file systems can be mounted");
-    let mut volumes: Vec<_> = directories.iter().map(|at| mount(Volume::default(), at)).collect();
-    rig.store(chunks).await;
-    let total = (chunks * CHUNK_LEN / rig.data_pieces as u64) as f64;
+    let mut setup = RepairCluster::start(has_shards).await;
+    let directories: Vec<_> = setup.disks.iter().map(|disk| disk.join("chunks/segments")).collect();
+    let mount = |volume, at: &PathBuf| MountedVolume::mount(volume, at).expect("file systems can be mounted");
+    let mut volumes: Vec<_> = directories.iter().map(|at| mount(MemoryVolume::default(), at)).collect();
+    setup.put_objects(chunks).await;
+    let total = (chunks * CHUNK_LEN / setup.data_pieces as u64) as f64;
     // Restart with empty caches.
-    rig.empty_first_disk().await;
-    rig.cluster.terminate(1).await;
-    rig.cluster.terminate(2).await;
+    setup.empty_first_disk().await;
+    setup.cluster.terminate(1).await;
+    setup.cluster.terminate(2).await;
     volumes = volumes.into_iter().zip(&directories).map(|(volume, at)| mount(volume.unmount(), at)).collect();
-    volumes.iter().for_each(|volume| volume.set_timing(Timing::SlowedHardDisk(slowdown)));
-    rig.cluster.restart(1);
-    rig.cluster.restart(2);
-    rig.cluster.restart_gateway().await;
-    rig.cluster.restart(0);
-    let (started, _) = rig.until_rebuilt(1.0, TIMEOUT).await;
-    let limit = Duration::from_secs(12) * slowdown;
-    let rebuild =
-        async { (rig.until_rebuilt(0.15 * total, limit / 4).await, rig.until_rebuilt(0.95 * total, limit).await) };
-    let ((from, to), during) = rig.beside_clients(clients, rebuild).await;
+    volumes.iter().for_each(|volume| volume.set_timing(DiskTiming::SlowedHardDisk(slowdown)));
+    setup.cluster.restart(1);
+    setup.cluster.restart(2);
+    setup.cluster.restart_gateway().await;
+    setup.cluster.restart(0);
+    let (started, _) = setup.wait_until_rebuilt(1.0, TIMEOUT).await;
+    let time_limit = Duration::from_secs(12) * slowdown;
+    let rebuild = async {
+        (
+            setup.wait_until_rebuilt(0.15 * total, time_limit / 4).await,
+            setup.wait_until_rebuilt(0.95 * total, time_limit).await,
+        )
+    };
+    let ((from, to), during) = setup.run_with_clients(clients, rebuild).await;
     let rate = (to.1 - from.1) / ((to.0 - from.0) / slowdown).as_secs_f64();
     println!(
         "shards {has_shards}, {clients} clients: {:.0} MB/s, {:.0}% of sequential",
         rate / 1e6,
         100.0 * rate / BYTES_PER_SECOND
     );
-    println!("  disks: {:?} in {:?}", volumes.iter().map(Mounted::work).collect::<Vec<_>>(), to.0 - started);
-    rig.cluster.wait_until_healthy(TIMEOUT).await;
+    println!(
+        "  disks: {:?} in {:?}",
+        volumes.iter().map(MountedVolume::disk_activity).collect::<Vec<_>>(),
+        to.0 - started
+    );
+    setup.cluster.wait_until_healthy(TIMEOUT).await;
     if clients == 0 {
         return;
     }
-    let ((), after) = rig.beside_clients(clients, tokio::time::sleep(to.0 - started)).await;
-    for (when, latencies) in [("during repair", during), ("without repair", after)] {
+    let ((), after) = setup.run_with_clients(clients, tokio::time::sleep(to.0 - started)).await;
+    for (phase, latencies) in [("during repair", during), ("without repair", after)] {
         let at = |percent: usize| (latencies[(latencies.len() - 1) * percent / 100] / slowdown).as_millis();
-        println!("  {when}: {} requests, p50 {} ms, p99 {} ms", latencies.len(), at(50), at(99));
+        println!("  {phase}: {} requests, p50 {} ms, p99 {} ms", latencies.len(), at(50), at(99));
     }
 }
 
@@ -206,6 +219,6 @@ async fn repair_speed() {
     let slowdown = std::env::var("CAIRN_SLOWDOWN").map_or(1, |factor| factor.parse().expect("a whole number"));
     let cases = std::env::var("CAIRN_CASES").unwrap_or("copies:0 copies:2 copies:16 4+2:0 4+2:2 4+2:16".to_owned());
     for (form, clients) in cases.split(' ').map(|case| case.split_once(':').expect("FORM:CLIENTS")) {
-        measure(form != "copies", clients.parse().expect("a number of clients"), slowdown).await;
+        measure_repair(form != "copies", clients.parse().expect("a number of clients"), slowdown).await;
     }
 }

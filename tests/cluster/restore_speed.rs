@@ -13,43 +13,43 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt, stream};
 use tempfile::TempDir;
 
-use crate::harness::{Server, body, cairn, segments};
-use crate::powercut::mount::Mounted;
-use crate::powercut::spindle::Timing;
-use crate::powercut::volume::Volume;
+use crate::harness::{TestServer, cairn_command, seeded_body, segment_files};
+use crate::powercut::mount::MountedVolume;
+use crate::powercut::spindle::DiskTiming;
+use crate::powercut::volume::MemoryVolume;
 
 const DISKS: usize = 12;
 const BUCKET: &str = "restored";
 
 /// A repository with one backup, and its key.
-struct Backup(TempDir);
+struct TestBackup(TempDir);
 
-impl Backup {
-    async fn of(bodies: impl Iterator<Item = Vec<u8>>) -> Self {
+impl TestBackup {
+    async fn from_objects(bodies: impl Iterator<Item = Vec<u8>>) -> Self {
         let backup = Self(tempfile::tempdir().expect("a temporary directory"));
         let key = backup.0.path().join("key");
         fs::write(&key, "the key of this test's backup, which is long enough").expect("a key file");
         fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).expect("a private file");
-        let server = Server::start(1, &["--metadata-groups", "1"]).await;
+        let server = TestServer::start(1, &["--metadata-groups", "1"]).await;
         let s3 = &server.s3();
         s3.create_bucket(BUCKET).await;
         let put = |(key, bytes): (usize, Vec<u8>)| async move {
             s3.put(BUCKET, &key.to_string(), bytes).await;
         };
         stream::iter(bodies.enumerate()).for_each_concurrent(8, put).await;
-        run(backup.command("backup").args(["--endpoint", &server.url()]), || {}).await;
+        run_while_sampling(backup.command("backup").args(["--endpoint", &server.url()]), || {}).await;
         backup
     }
 
     fn command(&self, name: &str) -> Command {
-        let mut command = cairn();
+        let mut command = cairn_command();
         command.arg(name).arg(self.0.path().join("repository")).arg("--key-file").arg(self.0.path().join("key"));
         command
     }
 }
 
 /// Runs a command to its successful end, and calls `sample` every few milliseconds meanwhile.
-async fn run(command: &mut Command, mut sample: impl FnMut()) {
+async fn run_while_sampling(command: &mut Command, mut sample: impl FnMut()) {
     let mut child = command.stdout(Stdio::null()).spawn().expect("the command starts");
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     while child.try_wait().expect("a child").is_none() {
@@ -59,12 +59,12 @@ async fn run(command: &mut Command, mut sample: impl FnMut()) {
     assert!(child.wait().expect("it ended").success());
 }
 
-fn disks_in(parent: &Path) -> Vec<PathBuf> {
+fn disk_paths_in(parent: &Path) -> Vec<PathBuf> {
     (0..DISKS).map(|number| parent.join(format!("disk{number}"))).collect()
 }
 
-fn mount_all(paths: impl Iterator<Item = PathBuf>) -> Option<Vec<Mounted>> {
-    let volumes: Option<_> = paths.map(|path| Mounted::mount(Volume::default(), &path)).collect();
+fn mount_all(paths: impl Iterator<Item = PathBuf>) -> Option<Vec<MountedVolume>> {
+    let volumes: Option<_> = paths.map(|path| MountedVolume::mount(MemoryVolume::default(), &path)).collect();
     if volumes.is_none() {
         eprintln!("skipped: file systems cannot be mounted here");
     }
@@ -72,8 +72,8 @@ fn mount_all(paths: impl Iterator<Item = PathBuf>) -> Option<Vec<Mounted>> {
 }
 
 /// Returns a chunk whose hash is in one of 32 narrow ranges, so that many chunks share a row, as in a large cluster.
-fn crowded_chunk(seed: u64) -> Vec<u8> {
-    let (mut bytes, mut hasher) = (body(seed, 16 << 10), blake3::Hasher::new());
+fn chunk_in_narrow_hash_range(seed: u64) -> Vec<u8> {
+    let (mut bytes, mut hasher) = (seeded_body(seed, 16 << 10), blake3::Hasher::new());
     hasher.update(&bytes);
     let is_in_range = |suffix: &[u8; 4]| {
         let [first, second, ..] = *hasher.clone().update(suffix).finalize().as_bytes();
@@ -86,33 +86,33 @@ fn crowded_chunk(seed: u64) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_restore_keeps_all_disks_busy() {
     /// Disks are counted in windows of this many seeks, so that the machine's speed does not matter.
-    const WINDOW: u32 = 4 * DISKS as u32;
+    const WINDOW_SEEKS: u32 = 4 * DISKS as u32;
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let disks = disks_in(directory.path());
+    let disks = disk_paths_in(directory.path());
     let Some(volumes) = mount_all(disks.iter().cloned()) else { return };
-    let backup = Backup::of((0..1500).map(crowded_chunk)).await;
+    let backup = TestBackup::from_objects((0..1500).map(chunk_in_narrow_hash_range)).await;
 
     let (mut is_storing, mut before, mut busy) = (false, vec![0; DISKS], Vec::new());
     let sample = || {
         if !is_storing {
-            is_storing = disks.iter().any(|disk| !segments(disk).is_empty());
-            volumes.iter().filter(|_| is_storing).for_each(|volume| volume.set_timing(Timing::HardDisk));
+            is_storing = disks.iter().any(|disk| !segment_files(disk).is_empty());
+            volumes.iter().filter(|_| is_storing).for_each(|volume| volume.set_timing(DiskTiming::HardDisk));
             return;
         }
-        let seeks: Vec<u32> = volumes.iter().map(|volume| volume.work().seeks).collect();
-        if seeks.iter().sum::<u32>() >= before.iter().sum::<u32>() + WINDOW {
+        let seeks: Vec<u32> = volumes.iter().map(|volume| volume.disk_activity().seeks).collect();
+        if seeks.iter().sum::<u32>() >= before.iter().sum::<u32>() + WINDOW_SEEKS {
             busy.push(seeks.iter().zip(&before).filter(|(now, before)| now > before).count());
             before = seeks;
         }
     };
-    run(backup.command("restore").args(&disks), sample).await;
+    run_while_sampling(backup.command("restore").args(&disks), sample).await;
     busy.sort_unstable();
     println!("busy disks in each window: {busy:?}");
     assert!(busy.len() >= 10 && busy[busy.len() / 2] >= DISKS - 2);
 }
 
 /// Returns the CPU seconds of this process's children that have ended.
-fn cpu_of_children() -> f64 {
+fn child_cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/self/stat").expect("the process's statistics");
     let fields = stat.rsplit(") ").next().expect("fields").split(' ');
     fields.skip(13).take(2).map(|ticks| ticks.parse::<f64>().expect("a number") / 100.0).sum()
@@ -127,20 +127,27 @@ async fn restore_rate_on_hard_disks() {
     const CHUNKS: u64 = 64;
     const LEN: usize = 8 << 20;
     let bytes = CHUNKS as f64 * LEN as f64;
-    let backup = Backup::of((0..CHUNKS).map(|seed| body(seed, LEN))).await;
+    let backup = TestBackup::from_objects((0..CHUNKS).map(|seed| seeded_body(seed, LEN))).await;
     for (redundancy, overhead, workers) in [("4+2", 1.5, "12"), ("4+2", 1.5, "6"), ("copies", 3.0, "12")] {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let disks = disks_in(directory.path());
-        run(backup.command("restore").args(&disks).args(["--metadata-only", "--redundancy", redundancy]), || {}).await;
-        let mut server = Server::start_on(directory, disks, &[]).await;
+        let disks = disk_paths_in(directory.path());
+        run_while_sampling(
+            backup.command("restore").args(&disks).args(["--metadata-only", "--redundancy", redundancy]),
+            || {},
+        )
+        .await;
+        let mut server = TestServer::start_on(directory, disks, &[]).await;
         let Some(volumes) = mount_all(server.disks().iter().map(|disk| disk.join("chunks/segments"))) else { return };
-        volumes.iter().for_each(|volume| volume.set_timing(Timing::SlowedHardDisk(SLOWDOWN)));
-        let busy = || volumes.iter().map(|volume| volume.work().busy).sum::<Duration>();
+        volumes.iter().for_each(|volume| volume.set_timing(DiskTiming::SlowedHardDisk(SLOWDOWN)));
+        let busy = || volumes.iter().map(|volume| volume.disk_activity().busy).sum::<Duration>();
 
-        let (cpu_before, mut begun) = (cpu_of_children(), None);
+        let (cpu_before, mut started) = (child_cpu_seconds(), None);
         let flags = ["--chunks", "--workers", workers, "--endpoint", &server.url()];
-        run(backup.command("restore").args(flags), || begun = begun.or((!busy().is_zero()).then(Instant::now))).await;
-        let (seconds, cpu_between) = (begun.expect("the disks worked").elapsed().as_secs_f64(), cpu_of_children());
+        run_while_sampling(backup.command("restore").args(flags), || {
+            started = started.or((!busy().is_zero()).then(Instant::now))
+        })
+        .await;
+        let (seconds, cpu_between) = (started.expect("the disks worked").elapsed().as_secs_f64(), child_cpu_seconds());
         server.kill();
         let gibibytes = bytes / f64::from(1 << 30);
         println!(
@@ -149,7 +156,7 @@ async fn restore_rate_on_hard_disks() {
             bytes * overhead * f64::from(SLOWDOWN) / DISKS as f64 / seconds / 1e6,
             busy().as_secs_f64() / seconds,
             (cpu_between - cpu_before) / gibibytes,
-            (cpu_of_children() - cpu_between) / gibibytes,
+            (child_cpu_seconds() - cpu_between) / gibibytes,
         );
     }
 }

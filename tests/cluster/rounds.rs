@@ -18,30 +18,30 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
-use super::post_fault::{Ledger, check_disks};
-use super::power::{self, Power};
-use super::shape::Shape;
-use super::snapshots::{self, Snapshots};
-use super::versions::Versions;
-use super::workload::{KEYS, Workload, chunked_lengths};
-use super::{Cluster, clock, databases, old_disk, segments};
-use crate::full::take_space;
-use crate::harness::{LoopDisk, S3, body, eventually, flip_any_byte};
-use crate::hung::Frozen;
+use super::post_fault::{ObjectLedger, wait_for_only_live_data};
+use super::power::{self, PowerCutVolumes};
+use super::shape::ClusterShape;
+use super::snapshots::{self, SnapshotWorkload};
+use super::versions::VersionsWorkload;
+use super::workload::{KEYS, KeyWorkload, chunked_lengths};
+use super::{TestCluster, clock, databases, old_disk, segments};
+use crate::full::fill_free_space;
+use crate::harness::{LoopDisk, TestS3Client, eventually, flip_random_byte, seeded_body};
+use crate::hung::FrozenFileSystem;
 
 const ARGUMENTS: &[&str] = &["--gc-grace", "2s", "--reserve", "64MiB", "--lifecycle-day", "2s"];
-const SETTINGS: [&[&str]; 4] =
+const RESTART_SETTINGS: [&[&str]; 4] =
     [&[], &["--cache", "32MiB"], &["--log-format", "json", "--repair-rate", "8MiB"], &["--body-pool", "128MiB"]];
 /// Space left free on each disk for small objects to fill: the reserve plus a little more.
-const LEFT_TO_FILL: u64 = (64 + 30) << 20;
-const SMALL: usize = 10 << 10;
+const FREE_BYTES_TO_FILL: u64 = (64 + 30) << 20;
+const SMALL_OBJECT_LEN: usize = 10 << 10;
 /// A timeout that is long enough even on a heavily loaded machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// The maximum tolerated clock skew. A clock that is ahead by no more than this advances a group's time for good.
 const MAX_SKEW_SECONDS: i64 = 6 * 60;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fault {
+enum RoundFault {
     Kill,
     KillTwo,
     Pause,
@@ -70,84 +70,94 @@ enum Fault {
     LateMount,
 }
 
-const ALL: [Fault; 20] = [
-    Fault::Kill,
-    Fault::KillTwo,
-    Fault::Pause,
-    Fault::LongPause,
-    Fault::PartialPartition,
-    Fault::OneWayPartition,
-    Fault::Isolation,
-    Fault::SlowNetwork,
-    Fault::Rot,
-    Fault::FlippedBits,
-    Fault::DeletedSegment,
-    Fault::FlippedDatabaseBits,
-    Fault::DeletedDatabaseFile,
-    Fault::Clock,
-    Fault::OlderCopy,
-    Fault::HungDisk,
-    Fault::FullDisks,
-    Fault::RollingRestart,
-    Fault::PowerCut,
-    Fault::LateMount,
+const ALL_FAULTS: [RoundFault; 20] = [
+    RoundFault::Kill,
+    RoundFault::KillTwo,
+    RoundFault::Pause,
+    RoundFault::LongPause,
+    RoundFault::PartialPartition,
+    RoundFault::OneWayPartition,
+    RoundFault::Isolation,
+    RoundFault::SlowNetwork,
+    RoundFault::Rot,
+    RoundFault::FlippedBits,
+    RoundFault::DeletedSegment,
+    RoundFault::FlippedDatabaseBits,
+    RoundFault::DeletedDatabaseFile,
+    RoundFault::Clock,
+    RoundFault::OlderCopy,
+    RoundFault::HungDisk,
+    RoundFault::FullDisks,
+    RoundFault::RollingRestart,
+    RoundFault::PowerCut,
+    RoundFault::LateMount,
 ];
 /// The faults of a short run, applied once each. The full suite applies all kinds.
-const SHORT: [Fault; 2] = [Fault::PartialPartition, Fault::Clock];
+const SHORT_RUN_FAULTS: [RoundFault; 2] = [RoundFault::PartialPartition, RoundFault::Clock];
 /// The faults that the full suite applies to an erasure-coded cluster.
-const SHORT_CODED: [Fault; 3] = [Fault::Kill, Fault::FlippedBits, Fault::DeletedSegment];
+const CODED_RUN_FAULTS: [RoundFault; 3] = [RoundFault::Kill, RoundFault::FlippedBits, RoundFault::DeletedSegment];
 
-fn setting(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
 /// A cluster of three nodes, each on its own file system if mounting is permitted.
-struct Testbed {
-    cluster: Cluster,
-    shape: Shape,
-    power: Option<Power>,
+struct FaultTestbed {
+    cluster: TestCluster,
+    shape: ClusterShape,
+    power: Option<PowerCutVolumes>,
     disks: Vec<LoopDisk>,
-    random: StdRng,
-    has_clocks: bool,
-    is_long: bool,
+    rng: StdRng,
+    can_fake_clock: bool,
+    is_long_run: bool,
     /// A group's time may be ahead until this instant.
-    late_until: Instant,
+    clock_settles_at: Instant,
     _directory: TempDir,
 }
 
-impl Testbed {
-    async fn new(shape: Shape, seed: u64, is_long: bool) -> Self {
+impl FaultTestbed {
+    async fn new(shape: ClusterShape, seed: u64, is_long_run: bool) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let disks: Option<Vec<_>> =
             (0..3).map(|node| LoopDisk::mount(&directory, &format!("node{node}"), 768)).collect();
         let disks = disks.unwrap_or_default();
         let directories: Vec<PathBuf> = (0..3).map(|node| directory.path().join(format!("node{node}"))).collect();
-        let mut cluster = shape.start(directories, ARGUMENTS).await;
-        cluster.name_nodes();
-        let has_clocks = clock::install(&mut cluster.nodes[0]);
-        if has_clocks {
+        let mut cluster = shape.start_cluster(directories, ARGUMENTS).await;
+        cluster.register_node_ids();
+        let can_fake_clock = clock::install(&mut cluster.nodes[0]);
+        if can_fake_clock {
             cluster.terminate(0).await;
             cluster.restart(0);
             cluster.wait_until_healthy(WAIT_TIMEOUT).await;
         }
-        let random = StdRng::seed_from_u64(seed);
-        let late_until = Instant::now();
-        Self { cluster, shape, power: None, disks, random, has_clocks, is_long, late_until, _directory: directory }
+        let rng = StdRng::seed_from_u64(seed);
+        let clock_settles_at = Instant::now();
+        Self {
+            cluster,
+            shape,
+            power: None,
+            disks,
+            rng,
+            can_fake_clock,
+            is_long_run,
+            clock_settles_at,
+            _directory: directory,
+        }
     }
 
     /// Returns the fault kinds that this machine supports, and reports the others as skipped.
-    fn able(&self, kinds: &[Fault]) -> Vec<Fault> {
-        let has_power = power::is_possible();
-        let (able, unable) = kinds.iter().copied().partition::<Vec<Fault>, _>(|fault| match fault {
-            Fault::Clock => self.has_clocks,
-            Fault::HungDisk | Fault::FullDisks => !self.disks.is_empty(),
-            Fault::PowerCut => has_power,
+    fn supported_faults(&self, kinds: &[RoundFault]) -> Vec<RoundFault> {
+        let has_power = power::can_mount_volumes();
+        let (supported, unsupported) = kinds.iter().copied().partition::<Vec<RoundFault>, _>(|fault| match fault {
+            RoundFault::Clock => self.can_fake_clock,
+            RoundFault::HungDisk | RoundFault::FullDisks => !self.disks.is_empty(),
+            RoundFault::PowerCut => has_power,
             _ => true,
         });
-        for fault in unable {
+        for fault in unsupported {
             eprintln!("skipped: the fault {fault:?}, which needs libfaketime or the right to mount file systems");
         }
-        able
+        supported
     }
 
     async fn stop_all(&mut self) {
@@ -164,16 +174,16 @@ impl Testbed {
     }
 
     /// Does the setup that a fault needs before clients start.
-    async fn prepare(&mut self, fault: Fault) {
-        if fault == Fault::Clock && self.is_long {
+    async fn prepare_for(&mut self, fault: RoundFault) {
+        if fault == RoundFault::Clock && self.is_long_run {
             // Restart the node: its cached `Date` header may still show a time from an earlier clock fault.
             self.cluster.terminate(0).await;
             self.cluster.restart(0);
             self.cluster.wait_until_healthy(WAIT_TIMEOUT).await;
         }
-        if fault == Fault::PowerCut {
+        if fault == RoundFault::PowerCut {
             self.stop_all().await;
-            self.power = Some(Power::install(&self.cluster).expect("it could be mounted before"));
+            self.power = Some(PowerCutVolumes::install(&self.cluster).expect("it could be mounted before"));
             self.start_all().await;
         }
     }
@@ -182,94 +192,104 @@ impl Testbed {
     async fn clean_up(&mut self) {
         if self.power.is_some() {
             self.stop_all().await;
-            self.power.take().expect("it is there").take(&self.cluster);
+            self.power.take().expect("it is there").uninstall(&self.cluster);
             self.start_all().await;
         }
     }
 
-    async fn apply(&mut self, fault: Fault) {
-        let node = self.random.random_range(0..3);
-        let other = (node + self.random.random_range(1..3)) % 3;
-        let most = if self.is_long { 6000 } else { 3000 };
-        let long = Duration::from_millis(self.random.random_range(500..most));
-        println!("  {fault:?} of node {node} (and {other}) for {long:?}");
+    async fn inject(&mut self, fault: RoundFault) {
+        let node = self.rng.random_range(0..3);
+        let other = (node + self.rng.random_range(1..3)) % 3;
+        let max_ms = if self.is_long_run { 6000 } else { 3000 };
+        let duration = Duration::from_millis(self.rng.random_range(500..max_ms));
+        println!("  {fault:?} of node {node} (and {other}) for {duration:?}");
         let cluster = &mut self.cluster;
         match fault {
-            Fault::Kill => {
+            RoundFault::Kill => {
                 cluster.kill(node);
-                tokio::time::sleep(long).await;
+                tokio::time::sleep(duration).await;
                 cluster.restart(node);
             }
-            Fault::KillTwo => {
+            RoundFault::KillTwo => {
                 cluster.kill(node);
                 cluster.kill(other);
-                tokio::time::sleep(long / 4).await;
+                tokio::time::sleep(duration / 4).await;
                 cluster.restart(other);
-                tokio::time::sleep(long / 4).await;
+                tokio::time::sleep(duration / 4).await;
                 cluster.restart(node);
             }
-            Fault::Pause | Fault::LongPause => {
-                let long = match (fault, self.is_long) {
-                    (Fault::Pause, _) => long,
+            RoundFault::Pause | RoundFault::LongPause => {
+                let duration = match (fault, self.is_long_run) {
+                    (RoundFault::Pause, _) => duration,
                     (_, false) => Duration::from_secs(8),
-                    (_, true) => Duration::from_secs(self.random.random_range(60..150)),
+                    (_, true) => Duration::from_secs(self.rng.random_range(60..150)),
                 };
-                println!("  it is paused for {long:?}");
-                cluster.freeze(node);
-                tokio::time::sleep(long).await;
-                cluster.thaw(node);
+                println!("  it is paused for {duration:?}");
+                cluster.pause(node);
+                tokio::time::sleep(duration).await;
+                cluster.resume(node);
             }
-            Fault::PartialPartition | Fault::OneWayPartition | Fault::Isolation | Fault::SlowNetwork => {
+            RoundFault::PartialPartition
+            | RoundFault::OneWayPartition
+            | RoundFault::Isolation
+            | RoundFault::SlowNetwork => {
                 match fault {
-                    Fault::PartialPartition => cluster.network.cut(node, other),
-                    Fault::OneWayPartition => cluster.network.cut_one_way(node, other),
-                    Fault::Isolation => (1..3).for_each(|by| cluster.network.cut(node, (node + by) % 3)),
-                    _ => cluster.network.slow_down(node, Duration::from_millis(self.random.random_range(20..300))),
+                    RoundFault::PartialPartition => cluster.network.cut_link(node, other),
+                    RoundFault::OneWayPartition => cluster.network.cut_one_way(node, other),
+                    RoundFault::Isolation => {
+                        (1..3).for_each(|offset| cluster.network.cut_link(node, (node + offset) % 3))
+                    }
+                    _ => cluster.network.delay_traffic(node, Duration::from_millis(self.rng.random_range(20..300))),
                 }
-                tokio::time::sleep(long).await;
+                tokio::time::sleep(duration).await;
                 cluster.network.heal();
             }
-            Fault::Rot => {
-                for _ in 0..self.random.random_range(1..20) {
-                    flip_any_byte(&cluster.nodes[node].any_disk(&mut self.random), &mut self.random);
+            RoundFault::Rot => {
+                for _ in 0..self.rng.random_range(1..20) {
+                    flip_random_byte(&cluster.nodes[node].random_disk(&mut self.rng), &mut self.rng);
                 }
                 // Repair before the next fault: the damage of several nodes together may exceed the redundancy.
                 eventually("every copy is intact", WAIT_TIMEOUT, || async {
-                    cluster.run(&["fsck", "--verify", "--repair"]).await.0 == 0
+                    cluster.run_cli(&["fsck", "--verify", "--repair"]).await.0 == 0
                 })
                 .await;
             }
-            Fault::FlippedBits => {
-                segments::flip_bits(cluster, self.shape, FILLED, &mut self.random, WAIT_TIMEOUT).await
+            RoundFault::FlippedBits => {
+                segments::flip_bits_and_await_repair(cluster, self.shape, FILL_BUCKET, &mut self.rng, WAIT_TIMEOUT)
+                    .await
             }
-            Fault::FlippedDatabaseBits => databases::damage(cluster, node, false, &mut self.random).await,
-            Fault::DeletedDatabaseFile => databases::damage(cluster, node, true, &mut self.random).await,
-            Fault::DeletedSegment => segments::delete_one(cluster, node, &mut self.random),
-            Fault::Clock => self.skew_clock(long).await,
-            Fault::OlderCopy => self.restore_stale_disk(node).await,
-            Fault::LateMount => super::faults::mount_late(cluster, node, long, WAIT_TIMEOUT).await,
-            Fault::HungDisk => {
-                let frozen = Frozen::freeze(&self.disks[node]);
-                tokio::time::sleep(long * 2).await;
+            RoundFault::FlippedDatabaseBits => {
+                databases::damage_database_files(cluster, node, false, &mut self.rng).await
+            }
+            RoundFault::DeletedDatabaseFile => {
+                databases::damage_database_files(cluster, node, true, &mut self.rng).await
+            }
+            RoundFault::DeletedSegment => segments::delete_random_segment(cluster, node, &mut self.rng),
+            RoundFault::Clock => self.skew_clock(duration).await,
+            RoundFault::OlderCopy => self.restore_stale_disk(node).await,
+            RoundFault::LateMount => super::faults::simulate_late_mount(cluster, node, duration, WAIT_TIMEOUT).await,
+            RoundFault::HungDisk => {
+                let frozen = FrozenFileSystem::freeze(&self.disks[node]);
+                tokio::time::sleep(duration * 2).await;
                 drop(frozen);
             }
-            Fault::FullDisks => self.fill_all().await,
-            Fault::RollingRestart => {
+            RoundFault::FullDisks => self.fill_all_disks().await,
+            RoundFault::RollingRestart => {
                 for node in 0..3 {
                     cluster.terminate(node).await;
-                    let given = *SETTINGS.choose(&mut self.random).expect("one of them");
-                    let own = self.shape.arguments(&cluster.nodes[node].directory);
+                    let settings = *RESTART_SETTINGS.choose(&mut self.rng).expect("one of them");
+                    let shape_arguments = self.shape.node_arguments(&cluster.nodes[node].directory);
                     cluster.nodes[node].arguments =
-                        [ARGUMENTS, given].concat().into_iter().map(str::to_owned).chain(own).collect();
+                        [ARGUMENTS, settings].concat().into_iter().map(str::to_owned).chain(shape_arguments).collect();
                     cluster.restart(node);
                     cluster.wait_until_all_up(WAIT_TIMEOUT).await;
                 }
             }
-            Fault::PowerCut => {
-                tokio::time::sleep(long).await;
-                let nodes = if self.random.random() { vec![node] } else { vec![0, 1, 2] };
+            RoundFault::PowerCut => {
+                tokio::time::sleep(duration).await;
+                let nodes = if self.rng.random() { vec![node] } else { vec![0, 1, 2] };
                 println!("  the power of {nodes:?} is cut");
-                self.power.as_mut().expect("it was prepared").cut(cluster, &nodes, &mut self.random);
+                self.power.as_mut().expect("it was prepared").cut_power(cluster, &nodes, &mut self.rng);
                 for node in nodes {
                     cluster.restart(node);
                 }
@@ -278,25 +298,25 @@ impl Testbed {
     }
 
     /// Sets a node's clock ahead, then behind, then back to the correct time.
-    async fn skew_clock(&mut self, long: Duration) {
+    async fn skew_clock(&mut self, duration: Duration) {
         // Offsets below and above the tolerated skew. Those below take real time to wear off, so only long runs have
         // them.
-        let ahead: &[i64] = if self.is_long { &[40, 200, 3600, 90_000] } else { &[3600] };
-        let ahead = *ahead.choose(&mut self.random).expect("one of them");
+        let ahead: &[i64] = if self.is_long_run { &[40, 200, 3600, 90_000] } else { &[3600] };
+        let ahead = *ahead.choose(&mut self.rng).expect("one of them");
         for seconds in [ahead, -ahead, 0] {
             println!("  the clock is set by {seconds} s");
-            clock::set(&self.cluster.nodes[0], seconds).await;
+            clock::set_offset(&self.cluster.nodes[0], seconds).await;
             if ahead > MAX_SKEW_SECONDS {
                 let up = self.shape.disks_per_node() * if seconds == 0 { 3 } else { 2 };
                 eventually("the other nodes notice its clock", WAIT_TIMEOUT, async || {
-                    self.cluster.disks_up().await == up
+                    self.cluster.count_disks_up().await == up
                 })
                 .await;
             }
-            tokio::time::sleep(long / 2).await;
+            tokio::time::sleep(duration / 2).await;
         }
         if ahead <= MAX_SKEW_SECONDS {
-            self.late_until = Instant::now() + Duration::from_secs(ahead.unsigned_abs());
+            self.clock_settles_at = Instant::now() + Duration::from_secs(ahead.unsigned_abs());
         }
     }
 
@@ -305,11 +325,12 @@ impl Testbed {
         let cluster = &mut self.cluster;
         let (disks, directory) = (cluster.nodes[node].disks(), cluster.nodes[node].directory.clone());
         let image = |number: usize| directory.with_extension(format!("image{number}"));
-        let old = old_disk::node_id(&disks[0]);
+        let old_node = old_disk::read_node_id(&disks[0]);
         cluster.kill(node);
-        disks.iter().enumerate().for_each(|(number, disk)| old_disk::copy(disk, &image(number)));
+        disks.iter().enumerate().for_each(|(number, disk)| old_disk::copy_directory(disk, &image(number)));
         // The copy becomes stale only once the other nodes have seen a newer incarnation.
-        eventually("the disk is marked down", WAIT_TIMEOUT, async || cluster.disks_up().await == 2 * disks.len()).await;
+        eventually("the disk is marked down", WAIT_TIMEOUT, async || cluster.count_disks_up().await == 2 * disks.len())
+            .await;
         cluster.restart(node);
         cluster.wait_until_all_up(WAIT_TIMEOUT).await;
         // Heartbeats report a disk's progress to the other nodes every second.
@@ -317,12 +338,14 @@ impl Testbed {
         cluster.kill(node);
         for (number, disk) in disks.iter().enumerate() {
             fs::remove_dir_all(disk).expect("the disk is wiped");
-            old_disk::copy(&image(number), disk);
+            old_disk::copy_directory(&image(number), disk);
             fs::remove_dir_all(image(number)).expect("the image is removed");
         }
         cluster.restart(node);
-        eventually("it is refused", WAIT_TIMEOUT, async || old_disk::refused(cluster).await.contains("older copy"))
-            .await;
+        eventually("it is refused", WAIT_TIMEOUT, async || {
+            old_disk::refusal_reason(cluster).await.contains("older copy")
+        })
+        .await;
         cluster.kill(node);
         for disk in &disks {
             fs::remove_dir_all(disk).expect("the disk is wiped");
@@ -330,27 +353,27 @@ impl Testbed {
         }
         cluster.restart(node);
         eventually("the node is removed", WAIT_TIMEOUT, async || {
-            cluster.command(&["node", "remove", &old, "--force"]).await.is_ok()
+            cluster.try_cli(&["node", "remove", &old_node, "--force"]).await.is_ok()
         })
         .await;
         cluster.wait_until_all_up(WAIT_TIMEOUT).await;
-        cluster.name_nodes();
+        cluster.register_node_ids();
     }
 
     /// Fills most of every disk with unrelated files, and the rest with small objects.
-    async fn fill_all(&mut self) {
+    async fn fill_all_disks(&mut self) {
         let s3 = self.cluster.s3();
         for disk in &self.disks {
-            take_space(&disk.path.join("stranger"), LEFT_TO_FILL);
+            fill_free_space(&disk.path.join("stranger"), FREE_BYTES_TO_FILL);
         }
-        let stored = fill(&s3).await;
+        let stored = put_until_full(&s3).await;
         println!("  {stored} small objects until the disks were full");
         assert!(stored > 100, "more objects should have fit");
         // Deletes must still work.
         eventually("all of it is deleted", WAIT_TIMEOUT, async || {
-            let Ok(keys) = s3.try_list(FILLED).await else { return false };
+            let Ok(keys) = s3.try_list(FILL_BUCKET).await else { return false };
             for keys in keys.chunks(16) {
-                join_all(keys.iter().map(|key| s3.try_delete(FILLED, key))).await;
+                join_all(keys.iter().map(|key| s3.try_delete(FILL_BUCKET, key))).await;
             }
             keys.is_empty()
         })
@@ -359,21 +382,21 @@ impl Testbed {
             fs::remove_file(disk.path.join("stranger")).expect("the file is removed");
         }
         eventually("space is available again", WAIT_TIMEOUT, async || {
-            s3.try_put(FILLED, "room", body(0, 1000)).await.is_ok_and(|status| status.is_success())
+            s3.try_put(FILL_BUCKET, "room", seeded_body(0, 1000)).await.is_ok_and(|status| status.is_success())
         })
         .await;
     }
 }
 
 /// The bucket of the small objects.
-const FILLED: &str = "filled";
+const FILL_BUCKET: &str = "filled";
 /// A little less than the time for which a write to full disks waits for garbage collection.
-const SPACE_WAIT: Duration = Duration::from_secs(45);
+const MIN_SPACE_WAIT: Duration = Duration::from_secs(45);
 
 /// Writes small objects concurrently until every writer is refused for lack of space. Returns how many were stored.
 ///
 /// While the other clients keep creating garbage, the refusal is `SlowDown` after a wait, instead of `StorageFull`.
-async fn fill(s3: &S3) -> usize {
+async fn put_until_full(s3: &TestS3Client) -> usize {
     let writers = (0..16).map(|writer| {
         let s3 = s3.clone();
         tokio::spawn(async move {
@@ -381,15 +404,15 @@ async fn fill(s3: &S3) -> usize {
             loop {
                 assert!(Instant::now() < deadline, "no write was accepted or rejected after {stored} objects");
                 assert!(stored < 10_000, "more than fits was taken: {stored}");
-                let path = format!("/{FILLED}/{writer}/{stored}");
-                let sent = Instant::now();
-                if let Ok(answer) = s3.send("PUT", &path, "", body(stored, SMALL)).await {
-                    if answer.status().is_success() {
+                let path = format!("/{FILL_BUCKET}/{writer}/{stored}");
+                let sent_at = Instant::now();
+                if let Ok(response) = s3.send("PUT", &path, "", seeded_body(stored, SMALL_OBJECT_LEN)).await {
+                    if response.status().is_success() {
                         (stored, deadline) = (stored + 1, Instant::now() + WAIT_TIMEOUT);
                         continue;
                     }
-                    let text = answer.text().await.unwrap_or_default();
-                    let has_waited = text.contains("<Code>SlowDown</Code>") && sent.elapsed() >= SPACE_WAIT;
+                    let text = response.text().await.unwrap_or_default();
+                    let has_waited = text.contains("<Code>SlowDown</Code>") && sent_at.elapsed() >= MIN_SPACE_WAIT;
                     if has_waited || text.contains("<Code>StorageFull</Code>") {
                         return stored;
                     }
@@ -405,75 +428,77 @@ async fn fill(s3: &S3) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_each_fault_nothing_is_lost_stale_or_left_behind() {
-    let long_run = setting("CAIRN_FAULT_ROUNDS");
-    let seed = setting("CAIRN_FAULT_SEED").unwrap_or(11);
-    let mut kinds = if long_run.is_some() || std::env::var_os("CAIRN_FAULT_KINDS").is_some() {
-        ALL.to_vec()
+    let round_count = env_number("CAIRN_FAULT_ROUNDS");
+    let seed = env_number("CAIRN_FAULT_SEED").unwrap_or(11);
+    let mut kinds = if round_count.is_some() || std::env::var_os("CAIRN_FAULT_KINDS").is_some() {
+        ALL_FAULTS.to_vec()
     } else {
-        SHORT.to_vec()
+        SHORT_RUN_FAULTS.to_vec()
     };
     // `CAIRN_FAULT_KINDS` restricts the run to the named kinds.
-    if let Ok(named) = std::env::var("CAIRN_FAULT_KINDS") {
-        kinds.retain(|fault| named.split(',').any(|kind| kind == format!("{fault:?}")));
+    if let Ok(kind_names) = std::env::var("CAIRN_FAULT_KINDS") {
+        kinds.retain(|fault| kind_names.split(',').any(|kind| kind == format!("{fault:?}")));
     }
-    run(Shape::from_environment(), &kinds, seed, long_run).await;
+    run_rounds(ClusterShape::from_environment(), &kinds, seed, round_count).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_shards_survive_faults_under_load() {
-    run(Shape::Coded, &SHORT_CODED, 11, None).await;
+    run_rounds(ClusterShape::Coded, &CODED_RUN_FAULTS, 11, None).await;
 }
 
-/// Runs `long_run` rounds with faults of these `kinds`, or else one short round of each kind.
-async fn run(shape: Shape, kinds: &[Fault], seed: u64, long_run: Option<u64>) {
+/// Runs `round_count` rounds with faults of these `kinds`, or else one short round of each kind.
+async fn run_rounds(shape: ClusterShape, kinds: &[RoundFault], seed: u64, round_count: Option<u64>) {
     println!("seed {seed}, {shape:?}");
-    let mut testbed = Testbed::new(shape, seed, long_run.is_some()).await;
-    let able = testbed.able(kinds);
+    let mut testbed = FaultTestbed::new(shape, seed, round_count.is_some()).await;
+    let supported = testbed.supported_faults(kinds);
     let s3 = testbed.cluster.s3();
     s3.create_bucket(super::workload::BUCKET).await;
-    s3.create_bucket(FILLED).await;
+    s3.create_bucket(FILL_BUCKET).await;
     snapshots::create_bucket(&s3).await;
-    Versions::create_bucket(&s3).await;
-    let mut ledger = Ledger::new(s3.clone(), shape).await;
-    let (mut values, mut deck, mut done) = ([0; KEYS], Vec::new(), BTreeMap::<Fault, (u32, Duration)>::new());
-    let (mut requests, began) = (0, Instant::now());
-    for round in 0..long_run.unwrap_or(able.len() as u64) {
+    VersionsWorkload::create_bucket(&s3).await;
+    let mut ledger = ObjectLedger::new(s3.clone(), shape).await;
+    let (mut values, mut deck, mut fault_stats) =
+        ([0; KEYS], Vec::new(), BTreeMap::<RoundFault, (u32, Duration)>::new());
+    let (mut requests, started) = (0, Instant::now());
+    for round in 0..round_count.unwrap_or(supported.len() as u64) {
         // Each kind comes once before any comes again.
         if deck.is_empty() {
-            deck.clone_from(&able);
-            deck.shuffle(&mut testbed.random);
+            deck.clone_from(&supported);
+            deck.shuffle(&mut testbed.rng);
         }
         let Some(fault) = deck.pop() else { break };
         println!("round {round}, seed {seed}: {fault:?}");
-        let began = Instant::now();
-        testbed.prepare(fault).await;
-        let workload = Workload::resume_on(shape, s3.clone(), seed ^ (round << 20), values);
-        let versions = Versions::start(s3.clone(), seed ^ (round << 20));
-        let snapshots = Snapshots::start(s3.clone(), seed ^ (round << 20));
-        ledger.write(round).await;
-        testbed.apply(fault).await;
-        tokio::time::sleep(Duration::from_millis(testbed.random.random_range(0..1000))).await;
+        let started = Instant::now();
+        testbed.prepare_for(fault).await;
+        let workload = KeyWorkload::resume_for_shape(shape, s3.clone(), seed ^ (round << 20), values);
+        let versions = VersionsWorkload::start(s3.clone(), seed ^ (round << 20));
+        let snapshots = SnapshotWorkload::start(s3.clone(), seed ^ (round << 20));
+        ledger.write_round(round).await;
+        testbed.inject(fault).await;
+        tokio::time::sleep(Duration::from_millis(testbed.rng.random_range(0..1000))).await;
         testbed.cluster.wait_until_all_up(WAIT_TIMEOUT).await;
-        let answered = workload.done();
-        let of_versions;
-        (values, of_versions, ()) = tokio::join!(workload.end(), versions.end(), snapshots.end());
-        let answered = answered + of_versions;
-        println!("  {answered} requests, the check after {:?}", began.elapsed());
+        let responses = workload.completed_requests();
+        let version_responses;
+        (values, version_responses, ()) =
+            tokio::join!(workload.verify_final_values(), versions.stop_and_verify(), snapshots.stop_and_verify());
+        let responses = responses + version_responses;
+        println!("  {responses} requests, the check after {:?}", started.elapsed());
         testbed.cluster.wait_until_healthy(WAIT_TIMEOUT).await;
-        ledger.check(testbed.late_until).await;
-        let lengths = [ledger.lengths(), chunked_lengths(&values)].concat();
-        check_disks(&testbed.cluster, shape, &lengths, testbed.late_until).await;
-        if shape == Shape::Coded {
+        ledger.verify_objects(testbed.clock_settles_at).await;
+        let lengths = [ledger.object_lengths(), chunked_lengths(&values)].concat();
+        wait_for_only_live_data(&testbed.cluster, shape, &lengths, testbed.clock_settles_at).await;
+        if shape == ClusterShape::Coded {
             ledger.assert_coded(&testbed.cluster).await;
         }
         testbed.clean_up().await;
-        println!("  {:?} in all", began.elapsed());
-        let (times, took) = done.entry(fault).or_default();
-        (*times, *took, requests) = (*times + 1, *took + began.elapsed(), requests + answered);
+        println!("  {:?} in all", started.elapsed());
+        let (times, total_time) = fault_stats.entry(fault).or_default();
+        (*times, *total_time, requests) = (*times + 1, *total_time + started.elapsed(), requests + responses);
     }
     assert!(requests > 0, "clients were answered");
-    for (fault, (times, took)) in &done {
-        println!("{fault:?}: {times} times, {:?} each", *took / *times);
+    for (fault, (times, total_time)) in &fault_stats {
+        println!("{fault:?}: {times} times, {:?} each", *total_time / *times);
     }
-    println!("seed {seed}: {requests} requests, {:?}", began.elapsed());
+    println!("seed {seed}: {requests} requests, {:?}", started.elapsed());
 }

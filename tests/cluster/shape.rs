@@ -8,25 +8,25 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use super::{CHUNK, COPIES, Cluster, Node, log};
-use crate::harness::{cairn, eventually};
+use super::{CHUNK_LEN, COPIES, NodeProcess, TestCluster, open_log_file};
+use crate::harness::{cairn_command, eventually};
 
-/// The scheme of [`Shape::Coded`], and its numbers of data shards and of all shards.
+/// The scheme of [`ClusterShape::Coded`], and its numbers of data shards and of all shards.
 pub const SCHEME: &str = "4+2";
 pub const DATA_SHARDS: usize = 4;
-pub const SHARDS: usize = 6;
-/// The chunk size of [`Shape::Coded`]: the shortest that is coded. Each shard is as long as a chunk of other clusters.
-pub const CODED_CHUNK: usize = DATA_SHARDS * CHUNK;
+pub const TOTAL_SHARDS: usize = 6;
+/// The chunk size of [`ClusterShape::Coded`]: the shortest that is coded. Each shard is as long as a chunk of other clusters.
+pub const CODED_CHUNK_LEN: usize = DATA_SHARDS * CHUNK_LEN;
 const SECOND_DISK: &str = "second";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub enum ClusterShape {
     Copies,
     Coded,
 }
 
-impl Shape {
+impl ClusterShape {
     /// Returns the shape that `CAIRN_FAULT_REDUNDANCY` selects.
     pub fn from_environment() -> Self {
         match std::env::var("CAIRN_FAULT_REDUNDANCY").as_deref() {
@@ -41,17 +41,17 @@ impl Shape {
     }
 
     pub fn chunk_len(self) -> usize {
-        if self == Self::Coded { CODED_CHUNK } else { CHUNK }
+        if self == Self::Coded { CODED_CHUNK_LEN } else { CHUNK_LEN }
     }
 
     /// Returns how many copies and shards an object of `len` bytes has, if it is not inline.
-    pub fn pieces(self, len: usize) -> usize {
+    pub fn piece_count(self, len: usize) -> usize {
         let (full, short) = (len / self.chunk_len(), usize::from(!len.is_multiple_of(self.chunk_len())));
-        full * if self == Self::Coded { SHARDS } else { COPIES } + short * COPIES
+        full * if self == Self::Coded { TOTAL_SHARDS } else { COPIES } + short * COPIES
     }
 
     /// Returns the additional arguments of the node in `directory`.
-    pub fn arguments(self, directory: &Path) -> Vec<String> {
+    pub fn node_arguments(self, directory: &Path) -> Vec<String> {
         match self {
             Self::Copies => Vec::new(),
             Self::Coded => {
@@ -61,20 +61,20 @@ impl Shape {
     }
 
     /// Starts a node in each directory and a gateway, and waits until the cluster is healthy and has this shape.
-    pub async fn start(self, directories: Vec<PathBuf>, arguments: &[&str]) -> Cluster {
+    pub async fn start_cluster(self, directories: Vec<PathBuf>, arguments: &[&str]) -> TestCluster {
         if self == Self::Copies {
-            return Cluster::start_in(directories, arguments).await;
+            return TestCluster::start_in(directories, arguments).await;
         }
-        let mut cluster = Cluster::empty(arguments);
+        let mut cluster = TestCluster::without_nodes(arguments);
         for directory in directories {
-            let own = self.arguments(&directory);
-            cluster.add_node_in(directory, &own.iter().map(String::as_str).collect::<Vec<_>>()).await;
+            let node_arguments = self.node_arguments(&directory);
+            cluster.add_node_in(directory, &node_arguments.iter().map(String::as_str).collect::<Vec<_>>()).await;
         }
-        let gateway = cairn()
+        let gateway = cairn_command()
             .args(["gateway", "--listen", &format!("127.0.0.1:{}", cluster.s3_port)])
-            .args(["--join", &cluster.addresses().join(","), "--chunk-size", &CODED_CHUNK.to_string()])
+            .args(["--join", &cluster.addresses().join(","), "--chunk-size", &CODED_CHUNK_LEN.to_string()])
             .stdout(Stdio::null())
-            .stderr(log(&cluster.directory.path().join("gateway.log")))
+            .stderr(open_log_file(&cluster.directory.path().join("gateway.log")))
             .spawn();
         cluster.gateway = Some(gateway.expect("the gateway starts"));
         cluster.wait_until_ready(START_TIMEOUT).await;
@@ -87,7 +87,7 @@ impl Shape {
     }
 }
 
-impl Node {
+impl NodeProcess {
     /// Returns the node's data directories.
     pub fn disks(&self) -> Vec<PathBuf> {
         let second = self.directory.join(SECOND_DISK);
@@ -96,10 +96,10 @@ impl Node {
     }
 
     /// Returns one of the node's data directories. Draws no random number if there is only one.
-    pub fn any_disk(&self, random: &mut StdRng) -> PathBuf {
+    pub fn random_disk(&self, rng: &mut StdRng) -> PathBuf {
         match self.disks().as_slice() {
             [only] => only.clone(),
-            disks => disks.choose(random).expect("a node has a disk").clone(),
+            disks => disks.choose(rng).expect("a node has a disk").clone(),
         }
     }
 }

@@ -17,9 +17,9 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::workload::{self, attempt, new_value};
-use crate::harness::s3::elements;
-use crate::harness::{S3, body};
+use super::workload::{self, new_value, send_once};
+use crate::harness::s3::xml_elements;
+use crate::harness::{TestS3Client, seeded_body};
 
 const BUCKET: &str = "snapshotted";
 const MAX_KEYS: usize = 5;
@@ -27,56 +27,64 @@ const MAX_KEYS: usize = 5;
 const MAX_SNAPSHOTS: usize = 4;
 
 /// How long a request is repeated. Longer than any fault.
-const TIME_LIMIT: Duration = Duration::from_secs(400);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(400);
 
-const RULES: &str = r#"{"rules": [{"dedup": "content", "average_chunk": 262144, "compression": "zstd"}]}"#;
+const STORAGE_RULES: &str = r#"{"rules": [{"dedup": "content", "average_chunk": 262144, "compression": "zstd"}]}"#;
 /// The length of the content that large objects have in common. Some of its chunks are long enough to be coded.
 const COMMON_LEN: usize = 1 << 20;
 
 /// Creates the bucket with its storage rules.
-pub async fn create_bucket(s3: &S3) {
+pub async fn create_bucket(s3: &TestS3Client) {
     s3.create_bucket(BUCKET).await;
-    let client = Client { s3: s3.clone(), live: Contents::new(), snapshots: VecDeque::new() };
-    client.send("PUT", &format!("/_cairn/admin/v1/storage-rules/{BUCKET}"), &[], RULES.into(), StatusCode::OK).await;
+    let client = SnapshotClient { s3: s3.clone(), live: ValuesByKey::new(), snapshots: VecDeque::new() };
+    client
+        .send_with_retries(
+            "PUT",
+            &format!("/_cairn/admin/v1/storage-rules/{BUCKET}"),
+            &[],
+            STORAGE_RULES.into(),
+            StatusCode::OK,
+        )
+        .await;
 }
 
 /// Returns the object with this value. One in four ends in the common content, which shrinks by a quarter.
-fn bytes(value: u64) -> Vec<u8> {
-    let mut bytes = workload::bytes(value);
+fn body_for_value(value: u64) -> Vec<u8> {
+    let mut bytes = workload::body_for_value(value);
     if value.is_multiple_of(4) {
-        bytes.extend(body(value / 4 % 3, COMMON_LEN).into_iter().map(|byte| byte % 64));
+        bytes.extend(seeded_body(value / 4 % 3, COMMON_LEN).into_iter().map(|byte| byte % 64));
     }
     bytes
 }
 
 /// The value of each key.
-type Contents = BTreeMap<String, u64>;
+type ValuesByKey = BTreeMap<String, u64>;
 
-pub struct Snapshots {
+pub struct SnapshotWorkload {
     stop: Arc<AtomicBool>,
-    client: JoinHandle<Client>,
+    client: JoinHandle<SnapshotClient>,
 }
 
-struct Client {
-    s3: S3,
-    live: Contents,
-    snapshots: VecDeque<(String, Contents)>,
+struct SnapshotClient {
+    s3: TestS3Client,
+    live: ValuesByKey,
+    snapshots: VecDeque<(String, ValuesByKey)>,
 }
 
-impl Snapshots {
+impl SnapshotWorkload {
     /// Starts the client, whose names are derived from `seed`.
-    pub fn start(s3: S3, seed: u64) -> Self {
+    pub fn start(s3: TestS3Client, seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let client = tokio::spawn(async move {
-            let mut client = Client { s3, live: Contents::new(), snapshots: VecDeque::new() };
-            let mut random = StdRng::seed_from_u64(seed);
+            let mut client = SnapshotClient { s3, live: ValuesByKey::new(), snapshots: VecDeque::new() };
+            let mut rng = StdRng::seed_from_u64(seed);
             for step in 0.. {
-                client.step(&format!("{seed:x}-{step}"), &mut random).await;
+                client.change_and_snapshot(&format!("{seed:x}-{step}"), &mut rng).await;
                 if stopped.load(Ordering::Relaxed) {
                     break;
                 }
-                tokio::time::sleep(Duration::from_millis(random.random_range(0..400))).await;
+                tokio::time::sleep(Duration::from_millis(rng.random_range(0..400))).await;
             }
             client
         });
@@ -84,62 +92,69 @@ impl Snapshots {
     }
 
     /// Stops the client, checks every snapshot and a restore of the oldest, and deletes all snapshots and objects.
-    pub async fn end(self) {
+    pub async fn stop_and_verify(self) {
         self.stop.store(true, Ordering::Relaxed);
         let client = self.client.await.expect("the snapshot client does not panic");
-        client.check(BUCKET, &client.live).await;
+        client.assert_bucket_contents(BUCKET, &client.live).await;
         let (oldest, restored) = client.snapshots.front().expect("each step takes a snapshot");
         client.restore(oldest).await;
-        client.check(BUCKET, restored).await;
+        client.assert_bucket_contents(BUCKET, restored).await;
         for key in restored.keys() {
             client.delete(&format!("/{BUCKET}/{key}")).await;
         }
         for (name, contents) in &client.snapshots {
-            client.check_and_delete(name, contents).await;
+            client.verify_and_delete_snapshot(name, contents).await;
         }
     }
 }
 
-impl Client {
+impl SnapshotClient {
     /// Creates, overwrites or deletes an object, and takes a snapshot. `name` is new.
-    async fn step(&mut self, name: &str, random: &mut StdRng) {
-        let existing = self.live.keys().choose(random).cloned();
-        match existing.filter(|_| self.live.len() >= MAX_KEYS || random.random_bool(0.6)) {
-            Some(key) if random.random_bool(0.3) => {
+    async fn change_and_snapshot(&mut self, name: &str, rng: &mut StdRng) {
+        let existing = self.live.keys().choose(rng).cloned();
+        match existing.filter(|_| self.live.len() >= MAX_KEYS || rng.random_bool(0.6)) {
+            Some(key) if rng.random_bool(0.3) => {
                 self.delete(&format!("/{BUCKET}/{key}")).await;
                 self.live.remove(&key);
             }
-            key => self.put(key.unwrap_or_else(|| name.to_owned())).await,
+            key => self.put_new_value(key.unwrap_or_else(|| name.to_owned())).await,
         }
         let path = format!("/_cairn/history/{BUCKET}/snapshots");
         // A conflict means that an earlier attempt succeeded.
-        self.send("POST", &path, &[], json!({ "name": name }).to_string().into(), StatusCode::CONFLICT).await;
+        self.send_with_retries("POST", &path, &[], json!({ "name": name }).to_string().into(), StatusCode::CONFLICT)
+            .await;
         self.snapshots.push_back((name.to_owned(), self.live.clone()));
         if self.snapshots.len() > MAX_SNAPSHOTS {
-            let at = random.random_range(0..self.snapshots.len());
-            let (name, contents) = self.snapshots.remove(at).expect("a snapshot");
-            self.check_and_delete(&name, &contents).await;
+            let index = rng.random_range(0..self.snapshots.len());
+            let (name, contents) = self.snapshots.remove(index).expect("a snapshot");
+            self.verify_and_delete_snapshot(&name, &contents).await;
         }
     }
 
-    async fn put(&mut self, key: String) {
+    async fn put_new_value(&mut self, key: String) {
         let value = new_value();
-        let old = self.live.get(&key).map(|old| format!("\"{}\"", hex::encode(Md5::digest(bytes(*old)))));
+        let old = self.live.get(&key).map(|old| format!("\"{}\"", hex::encode(Md5::digest(body_for_value(*old)))));
         let condition = old.as_deref().map_or(("if-none-match", "*"), |etag| ("if-match", etag));
-        self.send("PUT", &format!("/{BUCKET}/{key}"), &[condition], bytes(value), StatusCode::PRECONDITION_FAILED)
-            .await;
+        self.send_with_retries(
+            "PUT",
+            &format!("/{BUCKET}/{key}"),
+            &[condition],
+            body_for_value(value),
+            StatusCode::PRECONDITION_FAILED,
+        )
+        .await;
         self.live.insert(key, value);
     }
 
     async fn delete(&self, path: &str) {
-        self.send("DELETE", path, &[], Vec::new(), StatusCode::NOT_FOUND).await;
+        self.send_with_retries("DELETE", path, &[], Vec::new(), StatusCode::NOT_FOUND).await;
     }
 
     async fn restore(&self, name: &str) {
         let mut request = json!({ "to": name, "no_undo": true });
         loop {
             let path = format!("/_cairn/history/{BUCKET}/restore");
-            let response = self.send("POST", &path, &[], request.to_string().into(), StatusCode::OK).await;
+            let response = self.send_with_retries("POST", &path, &[], request.to_string().into(), StatusCode::OK).await;
             let response: Value = serde_json::from_slice(&response).expect("JSON");
             assert_eq!(response["failures"], json!([]), "{response}");
             if response["cursor"].is_null() {
@@ -149,40 +164,41 @@ impl Client {
         }
     }
 
-    /// Repeats a request until it gets a response, which must be a success or the status of a `repeated` request.
-    async fn send(
+    /// Repeats a request until it gets a response, which must be a success or the status of a `retry_status` request.
+    async fn send_with_retries(
         &self,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: Vec<u8>,
-        repeated: StatusCode,
+        retry_status: StatusCode,
     ) -> Vec<u8> {
-        let deadline = Instant::now() + TIME_LIMIT;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         let (status, _, body) = loop {
-            match attempt(&self.s3, method, path, "", headers, body.clone()).await {
+            match send_once(&self.s3, method, path, "", headers, body.clone()).await {
                 Ok(response) => break response,
-                Err(why) => assert!(Instant::now() < deadline, "no response before the deadline: {why}"),
+                Err(error) => assert!(Instant::now() < deadline, "no response before the deadline: {error}"),
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         };
         let text = String::from_utf8_lossy(&body);
-        assert!(status.is_success() || status == repeated, "{method} {path} returned {status}: {text}");
+        assert!(status.is_success() || status == retry_status, "{method} {path} returned {status}: {text}");
         body
     }
 
-    async fn check_and_delete(&self, name: &str, contents: &Contents) {
-        self.check(&format!("{BUCKET}_at_{name}"), contents).await;
+    async fn verify_and_delete_snapshot(&self, name: &str, contents: &ValuesByKey) {
+        self.assert_bucket_contents(&format!("{BUCKET}_at_{name}"), contents).await;
         self.delete(&format!("/_cairn/history/{BUCKET}/snapshots/{name}")).await;
     }
 
-    async fn check(&self, bucket: &str, expected: &Contents) {
-        let listing = self.send("GET", &format!("/{bucket}"), &[], Vec::new(), StatusCode::OK).await;
+    async fn assert_bucket_contents(&self, bucket: &str, expected: &ValuesByKey) {
+        let listing = self.send_with_retries("GET", &format!("/{bucket}"), &[], Vec::new(), StatusCode::OK).await;
         let listing = String::from_utf8_lossy(&listing);
-        assert!(elements(&listing, "Key").eq(expected.keys()), "{bucket} should have {expected:?}: {listing}");
+        assert!(xml_elements(&listing, "Key").eq(expected.keys()), "{bucket} should have {expected:?}: {listing}");
         for (key, value) in expected {
-            let found = self.send("GET", &format!("/{bucket}/{key}"), &[], Vec::new(), StatusCode::OK).await;
-            assert!(found == bytes(*value), "{bucket}/{key} does not have the value {value}");
+            let stored =
+                self.send_with_retries("GET", &format!("/{bucket}/{key}"), &[], Vec::new(), StatusCode::OK).await;
+            assert!(stored == body_for_value(*value), "{bucket}/{key} does not have the value {value}");
         }
     }
 }

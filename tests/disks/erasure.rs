@@ -7,37 +7,38 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use crate::harness::{Server, body, segments};
+use crate::harness::{TestServer, seeded_body, segment_files};
 
 const CHUNK_LEN: usize = 2 << 20;
 /// Whole chunks, an odd length, and less than one chunk. Every chunk is long enough for shards.
-const LENS: [usize; 3] = [3 * CHUNK_LEN, 2 * CHUNK_LEN + 700_001, 1_234_567];
-const SHARDS: u64 = 6 * (3 + 3 + 1);
-const DEADLINE: Duration = Duration::from_secs(90);
+const OBJECT_LENS: [usize; 3] = [3 * CHUNK_LEN, 2 * CHUNK_LEN + 700_001, 1_234_567];
+const TOTAL_SHARDS: u64 = 6 * (3 + 3 + 1);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Starts a server and stores the objects.
-async fn filled() -> Server {
-    let server = Server::start(6, &["--redundancy", "4+2", "--chunk-size", "2MiB"]).await;
-    server.wait_until_healthy_with(0, DEADLINE).await;
+async fn start_with_objects() -> TestServer {
+    let server = TestServer::start(6, &["--redundancy", "4+2", "--chunk-size", "2MiB"]).await;
+    server.wait_for_healthy_pieces(0, WAIT_TIMEOUT).await;
     let s3 = server.s3();
     s3.create_bucket("coded").await;
-    for (seed, len) in (0..).zip(LENS) {
-        s3.put("coded", &format!("key{seed}"), body(seed, len)).await;
+    for (seed, len) in (0..).zip(OBJECT_LENS) {
+        s3.put("coded", &format!("key{seed}"), seeded_body(seed, len)).await;
     }
-    server.wait_until_healthy_with(SHARDS, DEADLINE).await;
+    server.wait_for_healthy_pieces(TOTAL_SHARDS, WAIT_TIMEOUT).await;
     server
 }
 
 /// Reads every object whole, and in ranges that cross each boundary between shards and between chunks.
-async fn read_all(server: &Server) {
+async fn assert_all_readable(server: &TestServer) {
     let s3 = server.s3();
-    for (seed, len) in (0..).zip(LENS) {
-        let (key, bytes) = (format!("key{seed}"), body(seed, len));
+    for (seed, len) in (0..).zip(OBJECT_LENS) {
+        let (key, bytes) = (format!("key{seed}"), seeded_body(seed, len));
         assert!(s3.get("coded", &key).await.is_some_and(|read| read == bytes), "{key}");
         let boundaries = (CHUNK_LEN / 4..len).step_by(CHUNK_LEN / 4).map(|at| (at - 70_001, (at + 4_099).min(len - 1)));
         for (first, last) in boundaries.chain([(0, 0), (len - 1, len - 1), (len / 3, len - 2)]) {
             let (path, range) = (format!("/coded/{key}"), format!("bytes={first}-{last}"));
-            let response = s3.send_with("GET", &path, "", &[("range", &range)], Vec::new()).await.expect("a response");
+            let response =
+                s3.send_with_headers("GET", &path, "", &[("range", &range)], Vec::new()).await.expect("a response");
             assert_eq!(response.status(), StatusCode::PARTIAL_CONTENT, "{key} {range}");
             assert!(response.bytes().await.expect("a body") == bytes[first..=last], "{key} {range}");
         }
@@ -51,30 +52,30 @@ fn copy_directory(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
 }
 
-fn delete_chunks(server: &Server, places: [usize; 2]) {
-    for place in places {
-        fs::remove_dir_all(server.disks()[place].join("chunks")).expect("the chunks are deleted");
+fn delete_chunks(server: &TestServer, disk_indexes: [usize; 2]) {
+    for disk_index in disk_indexes {
+        fs::remove_dir_all(server.disks()[disk_index].join("chunks")).expect("the chunks are deleted");
     }
 }
 
 /// Starts the stopped server with repair almost stopped, so that the reads must decode, and stops it again.
-async fn read_degraded(server: &mut Server) {
+async fn assert_degraded_reads_work(server: &mut TestServer) {
     server.environment = vec![("CAIRN_REPAIR_RATE".to_owned(), PathBuf::from("1KiB"))];
     server.restart().await;
-    read_all(server).await;
-    assert!(server.metric("cairn_chunk_chunks", "").await < SHARDS as f64, "the reads were not degraded");
+    assert_all_readable(server).await;
+    assert!(server.sum_metric("cairn_chunk_chunks", "").await < TOTAL_SHARDS as f64, "the reads were not degraded");
     server.kill();
     server.environment.clear();
 }
 
 /// For each pair of directories, starts from the same stopped cluster, deletes their chunks, reads, and heals.
-async fn lose_pairs(pairs: &[[usize; 2]]) {
-    let mut server = filled().await;
+async fn check_loss_of_pairs(pairs: &[[usize; 2]]) {
+    let mut server = start_with_objects().await;
     assert!(server.terminate().await.success());
     let disks = server.disks().to_vec();
-    let files = disks.iter().flat_map(|disk| segments(disk));
-    let stored: u64 = files.map(|file| fs::metadata(file).expect("a segment").len()).sum();
-    let ratio = stored as f64 / LENS.iter().sum::<usize>() as f64;
+    let files = disks.iter().flat_map(|disk| segment_files(disk));
+    let stored_bytes: u64 = files.map(|file| fs::metadata(file).expect("a segment").len()).sum();
+    let ratio = stored_bytes as f64 / OBJECT_LENS.iter().sum::<usize>() as f64;
     assert!((1.5..1.6).contains(&ratio), "the objects take {ratio:.2} times their size");
     for disk in &disks {
         copy_directory(disk, &disk.with_extension("saved"));
@@ -85,45 +86,45 @@ async fn lose_pairs(pairs: &[[usize; 2]]) {
             copy_directory(&disk.with_extension("saved"), disk);
         }
         delete_chunks(&server, *pair);
-        read_degraded(&mut server).await;
+        assert_degraded_reads_work(&mut server).await;
         server.restart().await;
-        server.wait_until_healthy_with(SHARDS, DEADLINE).await;
+        server.wait_for_healthy_pieces(TOTAL_SHARDS, WAIT_TIMEOUT).await;
         server.kill();
     }
     // The rebuilt shards must carry the data when two other directories lose theirs.
     let last = pairs.last().expect("a pair");
-    let others: Vec<usize> = (0..6).filter(|place| !last.contains(place)).collect();
+    let others: Vec<usize> = (0..6).filter(|disk_index| !last.contains(disk_index)).collect();
     delete_chunks(&server, [others[0], others[1]]);
-    read_degraded(&mut server).await;
+    assert_degraded_reads_work(&mut server).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_full_objects_outlast_the_chunks_of_two_directories_which_are_then_refilled() {
-    lose_pairs(&[[1, 4]]).await;
+async fn in_full_objects_survive_losing_the_chunks_of_two_directories_which_are_then_refilled() {
+    check_loss_of_pairs(&[[1, 4]]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_full_objects_outlast_the_chunks_of_each_pair_of_directories() {
+async fn in_full_objects_survive_losing_the_chunks_of_any_two_directories() {
     let pairs: Vec<_> = (0..6).flat_map(|first| (first + 1..6).map(move |second| [first, second])).collect();
-    lose_pairs(&pairs).await;
+    check_loss_of_pairs(&pairs).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_lost_disks_are_rebuilt_on_their_replacements() {
-    let mut server = filled().await;
+    let mut server = start_with_objects().await;
     server.kill();
     delete_chunks(&server, [0, 1]);
     // Metadata survives the loss of only one disk at a time, so the disks are replaced one after the other. The second
     // has no shards meanwhile, except those that it fetches itself.
-    for place in [0, 1] {
-        let disk = server.disks()[place].clone();
+    for disk_index in [0, 1] {
+        let disk = server.disks()[disk_index].clone();
         fs::remove_dir_all(&disk).expect("the directory is deleted");
         fs::create_dir(&disk).expect("an empty directory");
         server.restart().await;
-        read_all(&server).await;
-        server.wait_until_healthy_with(SHARDS, DEADLINE).await;
+        assert_all_readable(&server).await;
+        server.wait_for_healthy_pieces(TOTAL_SHARDS, WAIT_TIMEOUT).await;
         server.kill();
     }
     delete_chunks(&server, [2, 3]);
-    read_degraded(&mut server).await;
+    assert_degraded_reads_work(&mut server).await;
 }

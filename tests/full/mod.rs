@@ -15,19 +15,19 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use http::StatusCode;
 
-use crate::harness::{S3, Server, SmallDisk, body, eventually};
+use crate::harness::{TestS3Client, TestServer, TmpfsDisk, eventually, seeded_body};
 
 const ARGUMENTS: &[&str] = &["--gc-grace", "2s", "--reserve", "64MiB"];
 /// Small enough to be stored inline in the metadata.
-const SMALL: usize = 10 << 10;
+const SMALL_OBJECT_LEN: usize = 10 << 10;
 const WRITERS: u64 = 16;
 /// Timeout for space to be reclaimed after deletes.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Mounts `count` file systems, or returns `None` if mounting is not permitted.
-fn mount(directory: &Path, count: usize, mebibytes: u32) -> Option<Vec<SmallDisk>> {
+fn mount_small_disks(directory: &Path, count: usize, mebibytes: u32) -> Option<Vec<TmpfsDisk>> {
     let disks: Option<_> =
-        (1..=count).map(|number| SmallDisk::mount(directory.join(format!("disk{number}")), mebibytes)).collect();
+        (1..=count).map(|number| TmpfsDisk::mount(directory.join(format!("disk{number}")), mebibytes)).collect();
     if disks.is_none() {
         eprintln!("skipped: a tmpfs cannot be mounted here");
     }
@@ -35,7 +35,7 @@ fn mount(directory: &Path, count: usize, mebibytes: u32) -> Option<Vec<SmallDisk
 }
 
 /// Writes small objects, numbered from `first`, until every writer gets `StorageFull`. Returns the stored keys.
-async fn fill(s3: &S3, bucket: &str, first: u64) -> Vec<String> {
+async fn put_until_full(s3: &TestS3Client, bucket: &str, first: u64) -> Vec<String> {
     let next = Arc::new(AtomicU64::new(first));
     let writers = (0..WRITERS).map(|_| {
         let (s3, bucket, next) = (s3.clone(), bucket.to_owned(), next.clone());
@@ -45,10 +45,11 @@ async fn fill(s3: &S3, bucket: &str, first: u64) -> Vec<String> {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 assert!(number < 100_000, "more data was accepted than fits");
                 let path = format!("/{bucket}/{number:06}");
-                let answer = s3.send("PUT", &path, "", body(number, SMALL)).await.expect("a response");
-                if !answer.status().is_success() {
-                    assert_eq!(answer.status(), StatusCode::SERVICE_UNAVAILABLE);
-                    let text = answer.text().await.expect("a body");
+                let response =
+                    s3.send("PUT", &path, "", seeded_body(number, SMALL_OBJECT_LEN)).await.expect("a response");
+                if !response.status().is_success() {
+                    assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
+                    let text = response.text().await.expect("a body");
                     assert!(text.contains("<Code>StorageFull</Code>"), "{text}");
                     return stored;
                 }
@@ -62,38 +63,38 @@ async fn fill(s3: &S3, bucket: &str, first: u64) -> Vec<String> {
     stored
 }
 
-async fn assert_whole(s3: &S3, bucket: &str, keys: &[String]) {
+async fn assert_sample_readable(s3: &TestS3Client, bucket: &str, keys: &[String]) {
     for key in keys.iter().step_by(keys.len().div_ceil(50).max(1)) {
         let number = key.parse().expect("a number");
-        assert_eq!(s3.get(bucket, key).await, Some(body(number, SMALL)), "{key}");
+        assert_eq!(s3.get(bucket, key).await, Some(seeded_body(number, SMALL_OBJECT_LEN)), "{key}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_small_objects_are_rejected_before_the_disks_are_full_and_space_is_reclaimed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let Some(disks) = mount(directory.path(), 3, 256) else { return };
+    let Some(disks) = mount_small_disks(directory.path(), 3, 256) else { return };
     let paths = disks.iter().map(|disk| disk.0.clone()).collect();
-    let mut server = Server::start_on(directory, paths, ARGUMENTS).await;
+    let mut server = TestServer::start_on(directory, paths, ARGUMENTS).await;
     let s3 = server.s3();
     s3.create_bucket("full").await;
-    let mut stored = fill(&s3, "full", 0).await;
+    let mut stored = put_until_full(&s3, "full", 0).await;
     assert!(stored.len() > 3_000, "too few objects fit: {}", stored.len());
-    assert_eq!(server.metric("cairn_disk_up", "").await, 3.0);
+    assert_eq!(server.sum_metric("cairn_disk_up", "").await, 3.0);
 
     // Other requests that need space are rejected too, and the rest work. RocksDB compaction may free some space.
     let mut fills = 0;
     for (method, path, query) in [("POST", "/full/upload", "uploads="), ("PUT", "/other", "")] {
         loop {
-            let answer = s3.send(method, &format!("{path}{fills}"), query, Vec::new()).await.expect("a response");
-            if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
+            let response = s3.send(method, &format!("{path}{fills}"), query, Vec::new()).await.expect("a response");
+            if response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 break;
             }
             fills += 1;
-            assert!(answer.status().is_success() && fills < 8, "{path}: {}", answer.status());
-            let more = fill(&s3, "full", 30_000 + 8_000 * fills).await;
-            assert!(stored.len() < 30_000 && more.len() < 8_000 - WRITERS as usize, "key ranges must not overlap");
-            stored.extend(more);
+            assert!(response.status().is_success() && fills < 8, "{path}: {}", response.status());
+            let new_keys = put_until_full(&s3, "full", 30_000 + 8_000 * fills).await;
+            assert!(stored.len() < 30_000 && new_keys.len() < 8_000 - WRITERS as usize, "key ranges must not overlap");
+            stored.extend(new_keys);
         }
     }
     assert_eq!(s3.list("full").await, stored);
@@ -101,59 +102,59 @@ async fn in_full_small_objects_are_rejected_before_the_disks_are_full_and_space_
     server.kill();
     server.restart().await;
     let s3 = server.s3();
-    assert_eq!(server.metric("cairn_disk_up", "").await, 3.0);
+    assert_eq!(server.sum_metric("cairn_disk_up", "").await, 3.0);
     assert_eq!(s3.list("full").await, stored);
-    assert_whole(&s3, "full", &stored).await;
+    assert_sample_readable(&s3, "full", &stored).await;
 
     // Space freed by deletes can be reused, round after round.
     for round in 0..2 {
-        let kept = stored.split_off(stored.len() - stored.len() / 4);
+        let remaining = stored.split_off(stored.len() - stored.len() / 4);
         for keys in stored.chunks(WRITERS as usize) {
             join_all(keys.iter().map(|key| s3.delete("full", key))).await;
         }
-        assert_whole(&s3, "full", &kept).await;
+        assert_sample_readable(&s3, "full", &remaining).await;
         // Compaction frees space gradually, so one successful write does not mean that the next will succeed.
         let bucket = format!("round{round}");
         eventually("a bucket can be made", RECLAIM_TIMEOUT, || async {
-            let answer = s3.send("PUT", &format!("/{bucket}"), "", Vec::new()).await;
-            answer.is_ok_and(|answer| answer.status().is_success())
+            let response = s3.send("PUT", &format!("/{bucket}"), "", Vec::new()).await;
+            response.is_ok_and(|response| response.status().is_success())
         })
         .await;
-        let mut again = BTreeSet::new();
+        let mut rewritten = BTreeSet::new();
         let deadline = Instant::now() + RECLAIM_TIMEOUT;
-        while again.len() <= 1_000 {
-            assert!(Instant::now() < deadline, "too little reclaimed space was reused: {}", again.len());
-            again.extend(fill(&s3, &bucket, again.len() as u64).await);
+        while rewritten.len() <= 1_000 {
+            assert!(Instant::now() < deadline, "too little reclaimed space was reused: {}", rewritten.len());
+            rewritten.extend(put_until_full(&s3, &bucket, rewritten.len() as u64).await);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        let again: Vec<_> = again.into_iter().collect();
-        for keys in again.chunks(WRITERS as usize) {
+        let rewritten: Vec<_> = rewritten.into_iter().collect();
+        for keys in rewritten.chunks(WRITERS as usize) {
             join_all(keys.iter().map(|key| s3.delete(&bucket, key))).await;
         }
-        stored = kept;
+        stored = remaining;
     }
-    assert_eq!(server.metric("cairn_disk_up", "").await, 3.0);
-    assert_whole(&s3, "full", &stored).await;
+    assert_eq!(server.sum_metric("cairn_disk_up", "").await, 3.0);
+    assert_sample_readable(&s3, "full", &stored).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches_up() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let Some(mut disks) = mount(directory.path(), 1, 256) else { return };
+    let Some(mut disks) = mount_small_disks(directory.path(), 1, 256) else { return };
     let small = disks.remove(0);
     let paths = vec![small.0.clone(), directory.path().join("disk2"), directory.path().join("disk3")];
-    let mut server = Server::start_on(directory, paths, ARGUMENTS).await;
+    let mut server = TestServer::start_on(directory, paths, ARGUMENTS).await;
     let s3 = server.s3();
     s3.create_bucket("full").await;
-    let stranger = small.0.join("stranger");
-    fill_file_system(&stranger);
+    let filler = small.0.join("stranger");
+    fill_file_system(&filler);
     // The other disks keep accepting writes, more than the full disk could hold.
     let mut stored = Vec::new();
     for batch in 0..60u64 {
         let numbers: Vec<u64> = (batch * 100..(batch + 1) * 100).collect();
         let puts = numbers.iter().map(async |number| {
             let key = format!("{number:06}");
-            s3.try_put("full", &key, body(*number, SMALL)).await
+            s3.try_put("full", &key, seeded_body(*number, SMALL_OBJECT_LEN)).await
         });
         for (number, status) in numbers.iter().zip(join_all(puts).await) {
             match status.expect("a response") {
@@ -164,37 +165,37 @@ async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches
         }
     }
     assert!(stored.len() > 5_000, "the others go on: {}", stored.len());
-    assert_eq!(server.metric("cairn_disk_up", "").await, 3.0, "the full disk is there");
+    assert_eq!(server.sum_metric("cairn_disk_up", "").await, 3.0, "the full disk is there");
     // After a kill, the full disk can be reopened using the space that its ballast reserved.
     fill_file_system(&small.0.join("stranger2"));
     server.kill();
     fill_file_system(&small.0.join("stranger3"));
     server.restart().await;
     let s3 = server.s3();
-    assert_whole(&s3, "full", &stored).await;
+    assert_sample_readable(&s3, "full", &stored).await;
 
     for name in ["stranger", "stranger2", "stranger3"] {
         let _ = fs::remove_file(small.0.join(name));
     }
     eventually("the disk has caught up", Duration::from_secs(180), || async {
-        server.metric("cairn_disk_up", "").await == 3.0 && replicas_are_in_sync(&server).await
+        server.sum_metric("cairn_disk_up", "").await == 3.0 && replicas_are_in_sync(&server).await
     })
     .await;
-    assert_whole(&s3, "full", &stored).await;
+    assert_sample_readable(&s3, "full", &stored).await;
 }
 
 /// Takes all currently free space in one step. Space that the disk later frees from its ballast stays available to it.
 fn fill_file_system(path: &Path) {
-    take_space(path, 0);
+    fill_free_space(path, 0);
 }
 
-/// Allocates a file that takes all free space except `left` bytes.
-pub fn take_space(path: &Path, left: u64) {
+/// Allocates a file that takes all free space except `spare_bytes` bytes.
+pub fn fill_free_space(path: &Path, spare_bytes: u64) {
     let file = File::create(path).expect("a file");
     let available = || {
         let space = rustix::fs::fstatvfs(&file).expect("its file system");
-        let own = file.metadata().expect("its size").blocks() * 512;
-        (space.f_bavail * space.f_frsize + own).saturating_sub(left)
+        let file_bytes = file.metadata().expect("its size").blocks() * 512;
+        (space.f_bavail * space.f_frsize + file_bytes).saturating_sub(spare_bytes)
     };
     let mut free = available();
     while free > 0
@@ -207,8 +208,8 @@ pub fn take_space(path: &Path, left: u64) {
 }
 
 /// Returns whether all three replicas of each group have the same applied index.
-pub async fn replicas_are_in_sync(server: &Server) -> bool {
-    let text = server.metrics().await;
+pub async fn replicas_are_in_sync(server: &TestServer) -> bool {
+    let text = server.scrape_metrics().await;
     let applied = |group: &str| -> Vec<String> {
         let lines = text.lines().filter(|line| line.starts_with("cairn_raft_applied_index{") && line.contains(group));
         lines.filter_map(|line| Some(line.rsplit(' ').next()?.to_owned())).collect()

@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use cairn_storage::client::remote::plain;
+use cairn_storage::client::remote::probe_client_builder;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 pub use ports::free_port;
-pub use s3::S3;
+pub use s3::TestS3Client;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 pub const ROOT_ACCESS_KEY: &str = "ROOTROOTROOTROOTROOT";
@@ -26,7 +26,7 @@ pub const ROOT_SECRET_KEY: &str = "a-secret-of-the-tests-that-is-long-enough";
 const CLUSTER_SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 /// A `cairn server` over some directories. Killed when it is dropped.
-pub struct Server {
+pub struct TestServer {
     directory: TempDir,
     disks: Vec<PathBuf>,
     arguments: Vec<String>,
@@ -38,16 +38,16 @@ pub struct Server {
 }
 
 /// Returns an HTTP client for local servers.
-pub fn http() -> reqwest::Client {
-    plain().build().expect("a client")
+pub fn http_client() -> reqwest::Client {
+    probe_client_builder().build().expect("a client")
 }
 
 /// Returns whether a GET of the URL succeeds.
 pub async fn responds_ok(url: &str) -> bool {
-    http().get(url).send().await.is_ok_and(|answer| answer.status().is_success())
+    http_client().get(url).send().await.is_ok_and(|response| response.status().is_success())
 }
 
-impl Server {
+impl TestServer {
     /// Starts a server over `disks` new directories and waits until it is ready.
     pub async fn start(disks: usize, arguments: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -87,7 +87,7 @@ impl Server {
 
     /// The command line of this server, not started.
     pub fn command(&self) -> Command {
-        let mut command = cairn();
+        let mut command = cairn_command();
         command
             .arg("server")
             .args(&self.disks)
@@ -101,18 +101,18 @@ impl Server {
     /// Starts the process, and waits until it is ready or has ended.
     pub async fn try_restart(&mut self) -> Result<(), ExitStatus> {
         self.spawn();
-        self.ready_or_ended(START_TIMEOUT).await
+        self.wait_for_ready_or_exit(START_TIMEOUT).await
     }
 
-    pub async fn wait_until_ready(&mut self, within: Duration) {
-        if let Err(status) = self.ready_or_ended(within).await {
+    pub async fn wait_until_ready(&mut self, timeout: Duration) {
+        if let Err(status) = self.wait_for_ready_or_exit(timeout).await {
             panic!("the server ended with {status}:\n{}", self.log_tail());
         }
     }
 
-    async fn ready_or_ended(&mut self, within: Duration) -> Result<(), ExitStatus> {
+    async fn wait_for_ready_or_exit(&mut self, timeout: Duration) -> Result<(), ExitStatus> {
         let url = format!("{}/_cairn/health/ready", self.url());
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().expect("a child")) {
                 self.child = None;
@@ -121,7 +121,7 @@ impl Server {
             if responds_ok(&url).await {
                 return Ok(());
             }
-            assert!(Instant::now() < deadline, "not ready within {within:?}:\n{}", self.log_tail());
+            assert!(Instant::now() < deadline, "not ready within {timeout:?}:\n{}", self.log_tail());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -136,7 +136,7 @@ impl Server {
     /// Sends SIGTERM and waits for the server to exit.
     pub async fn terminate(&mut self) -> ExitStatus {
         self.send_signal(Signal::TERM);
-        self.ended().await
+        self.wait_for_exit().await
     }
 
     pub fn send_signal(&self, signal: Signal) {
@@ -144,15 +144,15 @@ impl Server {
     }
 
     /// Waits until the process has ended.
-    pub async fn ended(&mut self) -> ExitStatus {
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the server runs");
         tokio::task::spawn_blocking(move || child.wait().expect("it ended"))
             .await
             .expect("the wait task does not panic")
     }
 
-    pub fn s3(&self) -> S3 {
-        S3::new(self.url(), ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
+    pub fn s3(&self) -> TestS3Client {
+        TestS3Client::new(self.url(), ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
     }
 
     pub fn url(&self) -> String {
@@ -164,7 +164,7 @@ impl Server {
     }
 
     /// Omits the last directory from the next start.
-    pub fn leave_out_last_disk(&mut self) {
+    pub fn omit_last_disk(&mut self) {
         self.disks.pop();
     }
 
@@ -182,7 +182,7 @@ impl Server {
     }
 
     /// Counts the process's threads whose names start with `prefix`.
-    pub fn threads_named(&self, prefix: &str) -> usize {
+    pub fn count_threads_named(&self, prefix: &str) -> usize {
         let id = self.child.as_ref().expect("the server runs").id();
         let threads = fs::read_dir(format!("/proc/{id}/task")).expect("the process is there").flatten();
         let names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
@@ -190,14 +190,14 @@ impl Server {
     }
 
     /// All metrics, in Prometheus' text format.
-    pub async fn metrics(&self) -> String {
-        let answer = self.s3().send("GET", "/_cairn/metrics", "", Vec::new()).await.expect("a metrics response");
-        answer.text().await.expect("text")
+    pub async fn scrape_metrics(&self) -> String {
+        let response = self.s3().send("GET", "/_cairn/metrics", "", Vec::new()).await.expect("a metrics response");
+        response.text().await.expect("text")
     }
 
     /// Sums a metric over all series whose line contains `label`. Returns 0 if there are none.
-    pub async fn metric(&self, name: &str, label: &str) -> f64 {
-        self.metrics()
+    pub async fn sum_metric(&self, name: &str, label: &str) -> f64 {
+        self.scrape_metrics()
             .await
             .lines()
             .filter(|line| line.split(['{', ' ']).next() == Some(name) && line.contains(label))
@@ -219,7 +219,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for TestServer {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
@@ -239,12 +239,12 @@ impl Drop for Server {
 
 /// Returns a command for the binary under test, with the test credentials and no inherited `CAIRN_*` variables.
 /// `CAIRN_BINARY` selects a different binary from the one that Cargo built with these tests.
-pub fn cairn() -> Command {
-    cairn_at(std::env::var_os("CAIRN_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_cairn").into()))
+pub fn cairn_command() -> Command {
+    cairn_command_for(std::env::var_os("CAIRN_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_cairn").into()))
 }
 
 /// Like `cairn`, for another binary such as an older release.
-pub fn cairn_at(binary: impl AsRef<std::ffi::OsStr>) -> Command {
+pub fn cairn_command_for(binary: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("CAIRN_")) {
         command.env_remove(name);
@@ -264,17 +264,21 @@ fn pid(child: &Child) -> Pid {
     Pid::from_child(child)
 }
 
-/// Polls `done` until it returns true. Panics with the description `what` after `within`.
-pub async fn eventually<F: Future<Output = bool>>(what: &str, within: Duration, mut done: impl FnMut() -> F) {
-    let deadline = Instant::now() + within;
-    while !done().await {
-        assert!(Instant::now() < deadline, "{what}: not within {within:?}");
+/// Polls `condition` until it returns true. Panics with the description `description` after `timeout`.
+pub async fn eventually<F: Future<Output = bool>>(
+    description: &str,
+    timeout: Duration,
+    mut condition: impl FnMut() -> F,
+) {
+    let deadline = Instant::now() + timeout;
+    while !condition().await {
+        assert!(Instant::now() < deadline, "{description}: not within {timeout:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 /// Returns pseudo-random bytes derived from `seed`, with no repeated block.
-pub fn body(seed: u64, length: usize) -> Vec<u8> {
+pub fn seeded_body(seed: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     let mut hasher = blake3::Hasher::new();
     hasher.update(&seed.to_le_bytes());
@@ -283,7 +287,7 @@ pub fn body(seed: u64, length: usize) -> Vec<u8> {
 }
 
 /// The segment files of a disk.
-pub fn segments(disk: &Path) -> Vec<PathBuf> {
+pub fn segment_files(disk: &Path) -> Vec<PathBuf> {
     walkdir::WalkDir::new(disk.join("chunks"))
         .into_iter()
         .filter_map(Result::ok)
@@ -295,22 +299,22 @@ pub fn segments(disk: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the ranges of a file that are not holes. After a long run, most of a segment is holes.
-pub fn extents(file: &fs::File) -> Vec<std::ops::Range<u64>> {
+pub fn data_extents(file: &fs::File) -> Vec<std::ops::Range<u64>> {
     use rustix::fs::{SeekFrom, seek};
-    let from = |at: u64| {
-        let start = seek(file, SeekFrom::Data(at)).ok()?;
+    let extent_from = |offset: u64| {
+        let start = seek(file, SeekFrom::Data(offset)).ok()?;
         Some(start..seek(file, SeekFrom::Hole(start)).ok()?)
     };
-    std::iter::successors(from(0), |last| from(last.end)).collect()
+    std::iter::successors(extent_from(0), |last| extent_from(last.end)).collect()
 }
 
 /// Flips the first byte of `needle` in one of the disk's segments. Returns whether it was found.
 pub fn flip_byte(disk: &Path, needle: &[u8]) -> bool {
-    for path in segments(disk) {
+    for path in segment_files(disk) {
         let bytes = fs::read(&path).expect("a segment can be read");
-        if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle) {
+        if let Some(offset) = bytes.windows(needle.len()).position(|window| window == needle) {
             let file = File::options().write(true).open(&path).expect("a segment can be written");
-            file.write_all_at(&[!bytes[at]], at as u64).expect("a byte is written");
+            file.write_all_at(&[!bytes[offset]], offset as u64).expect("a byte is written");
             return true;
         }
     }
@@ -318,31 +322,31 @@ pub fn flip_byte(disk: &Path, needle: &[u8]) -> bool {
 }
 
 /// Flips a random byte in the written part of one of the disk's segments. Does nothing if there are none.
-pub fn flip_any_byte(disk: &Path, random: &mut StdRng) {
-    let mut segments = segments(disk);
+pub fn flip_random_byte(disk: &Path, rng: &mut StdRng) {
+    let mut segments = segment_files(disk);
     segments.sort();
-    let Some(path) = segments.get(random.random_range(0..segments.len().max(1))) else { return };
+    let Some(path) = segments.get(rng.random_range(0..segments.len().max(1))) else { return };
     let bytes = fs::read(path).expect("a segment can be read");
-    let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
-    let at = random.random_range(0..=written);
+    let last_written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+    let offset = rng.random_range(0..=last_written);
     let file = File::options().write(true).open(path).expect("a segment can be written");
-    file.write_all_at(&[!bytes[at]], at as u64).expect("a byte is written");
+    file.write_all_at(&[!bytes[offset]], offset as u64).expect("a byte is written");
 }
 
 /// A small dedicated file system that a test can fill. Unmounted on drop.
-pub struct SmallDisk(pub PathBuf);
+pub struct TmpfsDisk(pub PathBuf);
 
-impl SmallDisk {
+impl TmpfsDisk {
     /// Mounts a tmpfs, or returns `None` if that is not permitted.
-    pub fn mount(at: PathBuf, mebibytes: u32) -> Option<Self> {
-        fs::create_dir_all(&at).expect("a mount point");
+    pub fn mount(mount_point: PathBuf, mebibytes: u32) -> Option<Self> {
+        fs::create_dir_all(&mount_point).expect("a mount point");
         let size = format!("size={mebibytes}m");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&at).status();
-        mounted.is_ok_and(|status| status.success()).then_some(Self(at))
+        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&mount_point).status();
+        mounted.is_ok_and(|status| status.success()).then_some(Self(mount_point))
     }
 }
 
-impl Drop for SmallDisk {
+impl Drop for TmpfsDisk {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
@@ -365,9 +369,9 @@ impl LoopDisk {
         File::create(&image).and_then(|file| file.set_len(mebibytes << 20)).expect("an image");
         let path = directory.path().join(name);
         fs::create_dir_all(&path).expect("a mount point");
-        let works = |command: &mut Command| command.status().is_ok_and(|status| status.success());
-        let is_mounted = works(Command::new(format!("mkfs.{file_system}")).arg("-q").arg(&image))
-            && works(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&path));
+        let succeeds = |command: &mut Command| command.status().is_ok_and(|status| status.success());
+        let is_mounted = succeeds(Command::new(format!("mkfs.{file_system}")).arg("-q").arg(&image))
+            && succeeds(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&path));
         is_mounted.then_some(Self { path })
     }
 }

@@ -1,54 +1,59 @@
 //! A minimal S3 client for writing, reading and listing. Any unexpected response fails the test.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use cairn_gateway::auth::Rules;
-use cairn_gateway::auth::sign::{Credentials, UNSIGNED_PAYLOAD, Unsigned, payload_hash, sign_headers};
+use cairn_gateway::auth::SignatureRules;
+use cairn_gateway::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, payload_hash, sign_headers};
 use cairn_storage::types::now_ms;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use md5::{Digest, Md5};
 
 #[derive(Clone)]
-pub struct S3 {
+pub struct TestS3Client {
     url: String,
     access_key: String,
     secret_key: String,
     http: reqwest::Client,
     /// How far the server's clock is ahead, in milliseconds.
-    pub ahead_ms: u64,
+    pub clock_offset_ms: u64,
 }
 
-impl S3 {
+impl TestS3Client {
     pub fn new(url: String, access_key: &str, secret_key: &str) -> Self {
         Self {
             url,
             access_key: access_key.to_owned(),
             secret_key: secret_key.to_owned(),
-            http: super::http(),
-            ahead_ms: 0,
+            http: super::http_client(),
+            clock_offset_ms: 0,
         }
     }
 
     /// The signed headers of a request.
-    fn headers(
+    fn signed_headers(
         &self,
         method: &str,
         path: &str,
         query: &str,
-        further: &[(&str, &str)],
+        extra_headers: &[(&str, &str)],
         payload_hash: &str,
     ) -> HeaderMap {
         let host = self.url.trim_start_matches("http://");
         let mut headers = HeaderMap::new();
         headers.insert("host", host.parse().expect("a host"));
-        for (name, value) in further {
+        for (name, value) in extra_headers {
             headers.insert(name.parse::<HeaderName>().expect("a name"), value.parse().expect("a value"));
         }
         let method: Method = method.parse().expect("a method");
-        let request = Unsigned { method: &method, raw_path: path, raw_query: query, headers: &headers };
-        let credentials = Credentials { access_key: &self.access_key, secret_key: &self.secret_key };
-        let signed =
-            sign_headers(&request, payload_hash, credentials, &Rules::s3("us-east-1"), now_ms() + self.ahead_ms);
-        headers.extend(signed.expect("the keys fit into a header"));
+        let request = RequestToSign { method: &method, raw_path: path, raw_query: query, headers: &headers };
+        let credentials = SigningCredentials { access_key: &self.access_key, secret_key: &self.secret_key };
+        let signature_headers = sign_headers(
+            &request,
+            payload_hash,
+            credentials,
+            &SignatureRules::for_s3("us-east-1"),
+            now_ms() + self.clock_offset_ms,
+        );
+        headers.extend(signature_headers.expect("the keys fit into a header"));
         headers
     }
 
@@ -60,19 +65,19 @@ impl S3 {
         query: &str,
         body: Vec<u8>,
     ) -> reqwest::Result<reqwest::Response> {
-        self.send_with(method, path, query, &[], body).await
+        self.send_with_headers(method, path, query, &[], body).await
     }
 
     /// Like `send`, with extra headers.
-    pub async fn send_with(
+    pub async fn send_with_headers(
         &self,
         method: &str,
         path: &str,
         query: &str,
-        further: &[(&str, &str)],
+        extra_headers: &[(&str, &str)],
         body: Vec<u8>,
     ) -> reqwest::Result<reqwest::Response> {
-        let headers = self.headers(method, path, query, further, &payload_hash(&body));
+        let headers = self.signed_headers(method, path, query, extra_headers, &payload_hash(&body));
         let separator = if query.is_empty() { "" } else { "?" };
         let url = format!("{}{path}{separator}{query}", self.url);
         let request = self.http.request(method.parse().expect("a method"), url).headers(headers);
@@ -83,23 +88,23 @@ impl S3 {
     /// The head of an HTTP/1.1 request whose body is not signed, for a test that writes to the socket itself.
     pub fn unsigned_payload_head(&self, method: &str, path: &str, length: u64) -> String {
         let mut head = format!("{method} {path} HTTP/1.1\r\ncontent-length: {length}\r\n");
-        for (name, value) in &self.headers(method, path, "", &[], UNSIGNED_PAYLOAD) {
+        for (name, value) in &self.signed_headers(method, path, "", &[], UNSIGNED_PAYLOAD) {
             head.push_str(&format!("{name}: {}\r\n", value.to_str().expect("text")));
         }
         head + "\r\n"
     }
 
     pub async fn create_bucket(&self, bucket: &str) {
-        let answer = self.send("PUT", &format!("/{bucket}"), "", Vec::new()).await.expect("a response");
-        assert!(answer.status().is_success(), "{}", answer.text().await.unwrap_or_default());
+        let response = self.send("PUT", &format!("/{bucket}"), "", Vec::new()).await.expect("a response");
+        assert!(response.status().is_success(), "{}", response.text().await.unwrap_or_default());
     }
 
     /// Puts the document of one of the bucket's subresources.
-    pub async fn configure(&self, bucket: &str, subresource: &str, xml: &str) {
+    pub async fn put_bucket_subresource(&self, bucket: &str, subresource: &str, xml: &str) {
         let (path, digest) = (format!("/{bucket}"), content_md5(xml.as_bytes()));
-        let answer = self.send_with("PUT", &path, subresource, &[("content-md5", &digest)], xml.into()).await;
-        let answer = answer.expect("a response");
-        assert!(answer.status().is_success(), "{}", answer.text().await.unwrap_or_default());
+        let response = self.send_with_headers("PUT", &path, subresource, &[("content-md5", &digest)], xml.into()).await;
+        let response = response.expect("a response");
+        assert!(response.status().is_success(), "{}", response.text().await.unwrap_or_default());
     }
 
     pub async fn try_put(&self, bucket: &str, key: &str, bytes: Vec<u8>) -> reqwest::Result<StatusCode> {
@@ -107,8 +112,8 @@ impl S3 {
     }
 
     pub async fn put(&self, bucket: &str, key: &str, bytes: Vec<u8>) {
-        let answer = self.send("PUT", &format!("/{bucket}/{key}"), "", bytes).await.expect("a response");
-        assert!(answer.status().is_success(), "{}", answer.text().await.unwrap_or_default());
+        let response = self.send("PUT", &format!("/{bucket}/{key}"), "", bytes).await.expect("a response");
+        assert!(response.status().is_success(), "{}", response.text().await.unwrap_or_default());
     }
 
     pub async fn try_delete(&self, bucket: &str, key: &str) -> reqwest::Result<StatusCode> {
@@ -127,10 +132,10 @@ impl S3 {
 
     /// Like `get`, but returns an error instead of panicking.
     pub async fn try_get(&self, bucket: &str, key: &str) -> Result<Option<Vec<u8>>, String> {
-        let why = |error: reqwest::Error| error.to_string();
-        let answer = self.send("GET", &format!("/{bucket}/{key}"), "", Vec::new()).await.map_err(why)?;
-        let status = answer.status();
-        let bytes = answer.bytes().await.map_err(why)?;
+        let describe = |error: reqwest::Error| error.to_string();
+        let response = self.send("GET", &format!("/{bucket}/{key}"), "", Vec::new()).await.map_err(describe)?;
+        let status = response.status();
+        let bytes = response.bytes().await.map_err(describe)?;
         match status {
             StatusCode::OK => Ok(Some(bytes.into())),
             StatusCode::NOT_FOUND => Ok(None),
@@ -145,18 +150,18 @@ impl S3 {
 
     /// Like `list`, but returns an error instead of panicking.
     pub async fn try_list(&self, bucket: &str) -> Result<Vec<String>, String> {
-        let why = |error: reqwest::Error| error.to_string();
+        let describe = |error: reqwest::Error| error.to_string();
         let mut keys = Vec::new();
         let mut query = "list-type=2".to_owned();
         loop {
-            let answer = self.send("GET", &format!("/{bucket}"), &query, Vec::new()).await.map_err(why)?;
-            let status = answer.status();
-            let text = answer.text().await.map_err(why)?;
+            let response = self.send("GET", &format!("/{bucket}"), &query, Vec::new()).await.map_err(describe)?;
+            let status = response.status();
+            let text = response.text().await.map_err(describe)?;
             if status != StatusCode::OK {
                 return Err(format!("listing {bucket} returned {status}: {text}"));
             }
-            keys.extend(elements(&text, "Key").map(str::to_owned));
-            let Some(token) = elements(&text, "NextContinuationToken").next() else { return Ok(keys) };
+            keys.extend(xml_elements(&text, "Key").map(str::to_owned));
+            let Some(token) = xml_elements(&text, "NextContinuationToken").next() else { return Ok(keys) };
             query = format!("continuation-token={}&list-type=2", token.replace('=', "%3D").replace('+', "%2B"));
         }
     }
@@ -168,7 +173,7 @@ pub fn content_md5(body: &[u8]) -> String {
 }
 
 /// Returns the text of each element called `name`. Sufficient for keys that contain no markup.
-pub fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
+pub fn xml_elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut rest = xml;
     std::iter::from_fn(move || {

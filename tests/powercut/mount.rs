@@ -1,4 +1,4 @@
-//! Mounts a [`Volume`] through FUSE. The kernel's cache is write-through, so every write that a process sees complete
+//! Mounts a [`MemoryVolume`] through FUSE. The kernel's cache is write-through, so every write that a process sees complete
 //! has reached the volume.
 
 use std::ffi::OsStr;
@@ -16,125 +16,125 @@ use fuser::{
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 
-use super::spindle::{Access, Spindle, Timing, Work};
-use super::volume::{Attributes, FsError, PAGE, Volume};
+use super::spindle::{DiskAccess, DiskTiming, HardDiskActivity, SpindleModel};
+use super::volume::{FsError, InodeAttributes, MemoryVolume, PAGE_LEN};
 
 /// How long the kernel caches attributes and entries. Nothing else changes the volume.
 const TTL: Duration = Duration::from_secs(60);
 /// The reported file system size in pages: 16 GiB.
-const PAGES: u64 = 4 << 20;
+const CAPACITY_PAGES: u64 = 4 << 20;
 
 /// How often a hung read checks whether it may continue.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A volume that is mounted. Unmounted when it is dropped.
-pub struct Mounted {
-    volume: Arc<Mutex<Volume>>,
+pub struct MountedVolume {
+    volume: Arc<Mutex<MemoryVolume>>,
     reads_hang: Arc<AtomicBool>,
-    spindle: Arc<Mutex<Option<Spindle>>>,
+    spindle: Arc<Mutex<Option<SpindleModel>>>,
     session: Option<BackgroundSession>,
-    at: PathBuf,
+    mount_point: PathBuf,
 }
 
-impl Mounted {
+impl MountedVolume {
     /// Mounts the volume, or returns `None` if mounting is not permitted.
-    pub fn mount(volume: Volume, at: &Path) -> Option<Self> {
-        std::fs::create_dir_all(at).expect("a mount point");
+    pub fn mount(volume: MemoryVolume, mount_point: &Path) -> Option<Self> {
+        std::fs::create_dir_all(mount_point).expect("a mount point");
         let volume = Arc::new(Mutex::new(volume));
         let mut config = Config::default();
         config.mount_options = vec![MountOption::FSName("powercut".to_owned()), MountOption::NoAtime];
         let reads_hang = Arc::new(AtomicBool::new(false));
         let spindle = Arc::new(Mutex::new(None));
-        let disk = Disk { volume: volume.clone(), reads_hang: reads_hang.clone(), spindle: spindle.clone() };
-        let session = fuser::spawn_mount(disk, at, &config);
+        let disk = FuseVolume { volume: volume.clone(), reads_hang: reads_hang.clone(), spindle: spindle.clone() };
+        let session = fuser::spawn_mount(disk, mount_point, &config);
         let session = session.inspect_err(|error| eprintln!("nothing can be mounted: {error}")).ok()?;
-        Some(Self { volume, reads_hang, spindle, session: Some(session), at: at.to_owned() })
+        Some(Self { volume, reads_hang, spindle, session: Some(session), mount_point: mount_point.to_owned() })
     }
 
     /// Cuts the power: every later call fails. Returns the state that survives on the disk.
-    pub fn cut(&self, random: &mut StdRng) -> Volume {
-        self.volume.lock().cut(random)
+    pub fn cut_power(&self, rng: &mut StdRng) -> MemoryVolume {
+        self.volume.lock().cut_power(rng)
     }
 
     /// Delays reads and fsyncs from now on.
-    pub fn set_timing(&self, timing: Timing) {
-        *self.spindle.lock() = Some(Spindle::new(timing));
+    pub fn set_timing(&self, timing: DiskTiming) {
+        *self.spindle.lock() = Some(SpindleModel::new(timing));
     }
 
-    /// Returns the work done since [`Mounted::set_timing`].
-    pub fn work(&self) -> Work {
+    /// Returns the work done since [`MountedVolume::set_timing`].
+    pub fn disk_activity(&self) -> HardDiskActivity {
         self.spindle.lock().as_ref().expect("a timing is set").work
     }
 
     /// Blocks all reads until the returned guard is dropped. Other operations are unaffected.
-    pub fn hang_reads(&self) -> HungReads {
+    pub fn hang_reads(&self) -> HungReadsGuard {
         self.reads_hang.store(true, Ordering::Relaxed);
-        HungReads(self.reads_hang.clone())
+        HungReadsGuard(self.reads_hang.clone())
     }
 
     /// Unmounts the volume, which must not be in use, and returns its current state.
-    pub fn unmount(mut self) -> Volume {
-        end(self.session.take().expect("it is mounted"));
+    pub fn unmount(mut self) -> MemoryVolume {
+        unmount_session(self.session.take().expect("it is mounted"));
         self.volume.lock().clone()
     }
 
     /// Replaces the mounted volume. The mount point must not be in use.
-    pub fn mount_instead(&mut self, volume: Volume) {
-        end(self.session.take().expect("it is mounted"));
-        *self = Self::mount(volume, &self.at).expect("it could be mounted before");
+    pub fn replace_volume(&mut self, volume: MemoryVolume) {
+        unmount_session(self.session.take().expect("it is mounted"));
+        *self = Self::mount(volume, &self.mount_point).expect("it could be mounted before");
     }
 }
 
 /// Unmounts. It is not an error if the kernel closed the connection while the session was reading its last request.
-fn end(session: BackgroundSession) {
+fn unmount_session(session: BackgroundSession) {
     match session.umount_and_join() {
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => {}
-        ended => ended.expect("it is unmounted"),
+        result => result.expect("it is unmounted"),
     }
 }
 
-impl Drop for Mounted {
+impl Drop for MountedVolume {
     fn drop(&mut self) {
         if self.session.is_some() {
-            let _ = std::process::Command::new("umount").arg("--lazy").arg(&self.at).status();
+            let _ = std::process::Command::new("umount").arg("--lazy").arg(&self.mount_point).status();
         }
     }
 }
 
 /// Guard that keeps a volume's reads hanging until it is dropped.
-pub struct HungReads(Arc<AtomicBool>);
+pub struct HungReadsGuard(Arc<AtomicBool>);
 
-impl Drop for HungReads {
+impl Drop for HungReadsGuard {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }
 }
 
-struct Disk {
-    volume: Arc<Mutex<Volume>>,
+struct FuseVolume {
+    volume: Arc<Mutex<MemoryVolume>>,
     reads_hang: Arc<AtomicBool>,
-    spindle: Arc<Mutex<Option<Spindle>>>,
+    spindle: Arc<Mutex<Option<SpindleModel>>>,
 }
 
 impl From<FsError> for Errno {
-    fn from(refusal: FsError) -> Self {
-        match refusal {
-            FsError::NotThere => Self::ENOENT,
+    fn from(error: FsError) -> Self {
+        match error {
+            FsError::NotFound => Self::ENOENT,
             FsError::Exists => Self::EEXIST,
             FsError::NotADirectory => Self::ENOTDIR,
             FsError::IsADirectory => Self::EISDIR,
             FsError::NotEmpty => Self::ENOTEMPTY,
-            FsError::Cut => Self::EIO,
+            FsError::PowerCut => Self::EIO,
         }
     }
 }
 
-fn attr(inode: u64, attributes: &Attributes) -> FileAttr {
+fn to_file_attr(inode: u64, attributes: &InodeAttributes) -> FileAttr {
     let time = SystemTime::UNIX_EPOCH;
     FileAttr {
         ino: INodeNo(inode),
         size: attributes.len,
-        blocks: attributes.pages * (PAGE / 512),
+        blocks: attributes.pages * (PAGE_LEN / 512),
         atime: time,
         mtime: time,
         ctime: time,
@@ -150,33 +150,33 @@ fn attr(inode: u64, attributes: &Attributes) -> FileAttr {
     }
 }
 
-fn permissions(mode: u32) -> u16 {
+fn permission_bits(mode: u32) -> u16 {
     u16::try_from(mode & 0o7777).unwrap_or(0o600)
 }
 
-impl Disk {
+impl FuseVolume {
     /// Calls `reply` after the time that `access` takes.
-    fn after(&self, access: Access, reply: impl FnOnce() + Send + 'static) {
+    fn reply_after(&self, access: DiskAccess, reply: impl FnOnce() + Send + 'static) {
         match &mut *self.spindle.lock() {
             Some(spindle) => spindle.serve(access, Box::new(reply)),
             None => reply(),
         }
     }
 
-    fn entry(&self, inode: Result<u64, FsError>) -> Result<FileAttr, FsError> {
+    fn file_attr(&self, inode: Result<u64, FsError>) -> Result<FileAttr, FsError> {
         let inode = inode?;
-        Ok(attr(inode, &self.volume.lock().attributes(inode)?))
+        Ok(to_file_attr(inode, &self.volume.lock().attributes(inode)?))
     }
 }
 
-fn send_result(reply: ReplyEmpty, done: Result<(), FsError>) {
-    match done {
+fn send_result(reply: ReplyEmpty, result: Result<(), FsError>) {
+    match result {
         Ok(()) => reply.ok(),
-        Err(refusal) => reply.error(refusal.into()),
+        Err(error) => reply.error(error.into()),
     }
 }
 
-impl Filesystem for Disk {
+impl Filesystem for FuseVolume {
     /// Has the kernel submit all parts of a direct read together, as it does for a block device.
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         config.add_capabilities(InitFlags::FUSE_ASYNC_DIO).expect("asynchronous direct I/O");
@@ -185,17 +185,17 @@ impl Filesystem for Disk {
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let found = self.volume.lock().lookup(parent.0, name);
-        match self.entry(found) {
+        let inode = self.volume.lock().lookup(parent.0, name);
+        match self.file_attr(inode) {
             Ok(attr) => reply.entry(&TTL, &attr, Generation(0)),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         }
     }
 
     fn getattr(&self, _: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match self.entry(Ok(inode.0)) {
+        match self.file_attr(Ok(inode.0)) {
             Ok(attr) => reply.attr(&TTL, &attr),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         }
     }
 
@@ -220,7 +220,7 @@ impl Filesystem for Disk {
         let change = || {
             let mut volume = self.volume.lock();
             if let Some(mode) = mode {
-                volume.set_mode(inode.0, permissions(mode))?;
+                volume.set_mode(inode.0, permission_bits(mode))?;
             }
             if let Some(size) = size {
                 volume.truncate(inode.0, size)?;
@@ -228,25 +228,25 @@ impl Filesystem for Disk {
             Ok(inode.0)
         };
         let changed = change();
-        match self.entry(changed) {
+        match self.file_attr(changed) {
             Ok(attr) => reply.attr(&TTL, &attr),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         }
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        let made = self.volume.lock().create(parent.0, name, permissions(mode & !umask), true);
-        match self.entry(made) {
+        let created = self.volume.lock().create(parent.0, name, permission_bits(mode & !umask), true);
+        match self.file_attr(created) {
             Ok(attr) => reply.entry(&TTL, &attr, Generation(0)),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         }
     }
 
     fn create(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: i32, reply: ReplyCreate) {
-        let made = self.volume.lock().create(parent.0, name, permissions(mode & !umask), false);
-        match self.entry(made) {
+        let created = self.volume.lock().create(parent.0, name, permission_bits(mode & !umask), false);
+        match self.file_attr(created) {
             Ok(attr) => reply.created(&TTL, &attr, Generation(0), FileHandle(0), FopenFlags::empty()),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         }
     }
 
@@ -279,7 +279,7 @@ impl Filesystem for Disk {
         let flags = if self.spindle.lock().is_some() { FopenFlags::FOPEN_KEEP_CACHE } else { FopenFlags::empty() };
         match self.volume.lock().attributes(inode.0) {
             Ok(_) => reply.opened(FileHandle(0), flags),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         }
     }
 
@@ -295,12 +295,12 @@ impl Filesystem for Disk {
         reply: ReplyData,
     ) {
         let (volume, reads_hang) = (self.volume.clone(), self.reads_hang.clone());
-        let answer = move || match volume.lock().read(inode.0, offset, size.into()) {
+        let respond = move || match volume.lock().read(inode.0, offset, size.into()) {
             Ok(bytes) => reply.data(&bytes),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         };
         if !reads_hang.load(Ordering::Relaxed) {
-            return self.after(Access::Read { inode: inode.0, offset, len: size.into() }, answer);
+            return self.reply_after(DiskAccess::Read { inode: inode.0, offset, len: size.into() }, respond);
         }
         // Wait on another thread, so that other requests are still served.
         std::thread::spawn(move || {
@@ -308,7 +308,7 @@ impl Filesystem for Disk {
                 #[expect(clippy::disallowed_methods, reason = "this thread is no worker of the runtime")]
                 std::thread::sleep(POLL_INTERVAL);
             }
-            answer();
+            respond();
         });
     }
 
@@ -325,11 +325,11 @@ impl Filesystem for Disk {
         reply: ReplyWrite,
     ) {
         if let Some(spindle) = &mut *self.spindle.lock() {
-            spindle.write(inode.0, data.len() as u64);
+            spindle.record_write(inode.0, data.len() as u64);
         }
         match self.volume.lock().write(inode.0, offset, data) {
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(0)),
-            Err(refusal) => reply.error(refusal.into()),
+            Err(error) => reply.error(error.into()),
         }
     }
 
@@ -339,25 +339,29 @@ impl Filesystem for Disk {
 
     fn fsync(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let volume = self.volume.clone();
-        self.after(Access::Fsync { inode: inode.0 }, move || send_result(reply, volume.lock().sync_file(inode.0)));
+        self.reply_after(DiskAccess::Fsync { inode: inode.0 }, move || {
+            send_result(reply, volume.lock().sync_file(inode.0))
+        });
     }
 
     fn fsyncdir(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         let volume = self.volume.clone();
-        self.after(Access::Fsync { inode: inode.0 }, move || send_result(reply, volume.lock().sync_directory(inode.0)));
+        self.reply_after(DiskAccess::Fsync { inode: inode.0 }, move || {
+            send_result(reply, volume.lock().sync_directory(inode.0))
+        });
     }
 
     fn readdir(&self, _: &Request, inode: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
         let volume = self.volume.lock();
         let entries = match volume.entries(inode.0) {
             Ok(entries) => entries,
-            Err(refusal) => return reply.error(refusal.into()),
+            Err(error) => return reply.error(error.into()),
         };
         let skip = usize::try_from(offset).unwrap_or(usize::MAX);
-        for (place, (name, inode)) in entries.into_iter().enumerate().skip(skip) {
+        for (index, (name, inode)) in entries.into_iter().enumerate().skip(skip) {
             let is_directory = volume.attributes(inode).is_ok_and(|attributes| attributes.is_directory);
             let kind = if is_directory { FileType::Directory } else { FileType::RegularFile };
-            if reply.add(INodeNo(inode), place as u64 + 1, kind, name) {
+            if reply.add(INodeNo(inode), index as u64 + 1, kind, name) {
                 break;
             }
         }
@@ -365,7 +369,7 @@ impl Filesystem for Disk {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        reply.statfs(PAGES, PAGES, PAGES, 1 << 20, 1 << 20, 4096, 255, 4096);
+        reply.statfs(CAPACITY_PAGES, CAPACITY_PAGES, CAPACITY_PAGES, 1 << 20, 1 << 20, 4096, 255, 4096);
     }
 
     fn fallocate(
@@ -385,7 +389,7 @@ impl Filesystem for Disk {
         match mode {
             0 => send_result(reply, volume.allocate(inode.0, end)),
             KEEP_SIZE => send_result(reply, volume.attributes(inode.0).map(drop)),
-            _ if mode == KEEP_SIZE | PUNCH_HOLE => send_result(reply, volume.punch(inode.0, offset..end)),
+            _ if mode == KEEP_SIZE | PUNCH_HOLE => send_result(reply, volume.punch_hole(inode.0, offset..end)),
             _ => reply.error(Errno::EOPNOTSUPP),
         }
     }

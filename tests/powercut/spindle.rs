@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 pub const BYTES_PER_SECOND: f64 = 150e6;
 /// The distance in bytes within which the drive's track buffer saves the seek.
-const TRACK: u64 = 1 << 20;
+const TRACK_LEN: u64 = 1 << 20;
 
-type Reply = Box<dyn FnOnce() + Send>;
+type ReplyCallback = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy)]
-pub enum Timing {
+pub enum DiskTiming {
     /// Seeks take 8 ms.
     HardDisk,
     /// A hard disk on which everything takes this many times as long, so that a few cores can keep many busy.
@@ -24,32 +24,32 @@ pub enum Timing {
     SlowFsync(Duration),
 }
 
-pub enum Access {
+pub enum DiskAccess {
     Read { inode: u64, offset: u64, len: u64 },
     Fsync { inode: u64 },
 }
 
 /// The work that a modelled hard disk has done.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Work {
+pub struct HardDiskActivity {
     pub seeks: u32,
     pub busy: Duration,
 }
 
-pub struct Spindle {
-    timing: Timing,
+pub struct SpindleModel {
+    timing: DiskTiming,
     /// The inode and offset at which the last read ended.
     head: Option<(u64, u64)>,
     /// The inodes that were written since their last fsync.
     dirty: HashSet<u64>,
     idle_at: Instant,
-    replies: Sender<(Instant, Reply)>,
-    pub work: Work,
+    replies: Sender<(Instant, ReplyCallback)>,
+    pub work: HardDiskActivity,
 }
 
-impl Spindle {
-    pub fn new(timing: Timing) -> Self {
-        let (replies, queue) = channel::<(Instant, Reply)>();
+impl SpindleModel {
+    pub fn new(timing: DiskTiming) -> Self {
+        let (replies, queue) = channel::<(Instant, ReplyCallback)>();
         std::thread::spawn(move || {
             for (due, reply) in queue {
                 #[expect(clippy::disallowed_methods, reason = "this thread is no worker of the runtime")]
@@ -57,46 +57,53 @@ impl Spindle {
                 reply();
             }
         });
-        Self { timing, head: None, dirty: HashSet::new(), idle_at: Instant::now(), replies, work: Work::default() }
+        Self {
+            timing,
+            head: None,
+            dirty: HashSet::new(),
+            idle_at: Instant::now(),
+            replies,
+            work: HardDiskActivity::default(),
+        }
     }
 
-    pub fn write(&mut self, inode: u64, len: u64) {
+    pub fn record_write(&mut self, inode: u64, len: u64) {
         self.dirty.insert(inode);
-        if !matches!(self.timing, Timing::SlowFsync(_)) {
-            self.idle_at = self.idle_at.max(Instant::now()) + self.spend(0, len);
+        if !matches!(self.timing, DiskTiming::SlowFsync(_)) {
+            self.idle_at = self.idle_at.max(Instant::now()) + self.charge_work(0, len);
         }
     }
 
     /// Calls `reply` once the disk has served `access`.
-    pub fn serve(&mut self, access: Access, reply: Reply) {
+    pub fn serve(&mut self, access: DiskAccess, reply: ReplyCallback) {
         self.idle_at = match (self.timing, access) {
-            (Timing::HardDisk | Timing::SlowedHardDisk(_), access) => {
+            (DiskTiming::HardDisk | DiskTiming::SlowedHardDisk(_), access) => {
                 self.idle_at.max(Instant::now()) + self.move_head(access)
             }
-            (Timing::SlowFsync(delay), Access::Fsync { .. }) => Instant::now() + delay,
-            (Timing::SlowFsync(_), Access::Read { .. }) => return reply(),
+            (DiskTiming::SlowFsync(delay), DiskAccess::Fsync { .. }) => Instant::now() + delay,
+            (DiskTiming::SlowFsync(_), DiskAccess::Read { .. }) => return reply(),
         };
         self.replies.send((self.idle_at, reply)).expect("the thread runs");
     }
 
-    fn move_head(&mut self, access: Access) -> Duration {
+    fn move_head(&mut self, access: DiskAccess) -> Duration {
         let (seeks, bytes) = match access {
-            Access::Read { inode, offset, len } => {
+            DiskAccess::Read { inode, offset, len } => {
                 let previous = self.head.replace((inode, offset + len));
-                (u32::from(previous.is_none_or(|(file, end)| file != inode || end.abs_diff(offset) > TRACK)), len)
+                (u32::from(previous.is_none_or(|(file, end)| file != inode || end.abs_diff(offset) > TRACK_LEN)), len)
             }
-            Access::Fsync { inode } => {
+            DiskAccess::Fsync { inode } => {
                 self.head = None;
                 (1 + u32::from(self.dirty.remove(&inode)), 0)
             }
         };
-        self.spend(seeks, bytes)
+        self.charge_work(seeks, bytes)
     }
 
-    fn spend(&mut self, seeks: u32, bytes: u64) -> Duration {
+    fn charge_work(&mut self, seeks: u32, bytes: u64) -> Duration {
         let time = Duration::from_millis(8) * seeks + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND);
-        let time = if let Timing::SlowedHardDisk(factor) = self.timing { time * factor } else { time };
-        self.work = Work { seeks: self.work.seeks + seeks, busy: self.work.busy + time };
+        let time = if let DiskTiming::SlowedHardDisk(factor) = self.timing { time * factor } else { time };
+        self.work = HardDiskActivity { seeks: self.work.seeks + seeks, busy: self.work.busy + time };
         time
     }
 }

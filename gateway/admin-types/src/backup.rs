@@ -5,12 +5,13 @@ use cairn_storage_base::types::StorageRule;
 use crate::status::ReplicationQueue;
 
 bodies! {
-    pub struct Backups {
+    #[cfg_attr(test, schemars(rename = "Backups"))]
+    pub struct BackupsResponse {
         pub running: bool,
-        pub last_completed: Option<Completed>,
+        pub last_completed: Option<ReportedCompletedBackup>,
         /// The newest backup, if it is partial. From cluster level 5.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub last_partial: Option<Partial>,
+        pub last_partial: Option<ReportedPartialBackup>,
         /// The `destination` of each repository that holds backups of this cluster. From cluster level 5.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub destinations: Vec<String>,
@@ -20,7 +21,8 @@ bodies! {
     }
 
     /// One page of the chunks that a group's metadata refers to.
-    pub struct ChunkPage {
+    #[cfg_attr(test, schemars(rename = "ChunkPage"))]
+    pub struct RestoreCheckPage {
         /// The number of chunks that are complete on their assigned disks.
         pub complete: u64,
         /// The number of chunks that are readable, but have a piece on a disk that does not respond.
@@ -34,24 +36,28 @@ bodies! {
     }
 
     /// A backup without some chunks, which the cluster had lost.
-    pub struct Partial {
+    #[cfg_attr(test, schemars(rename = "Partial"))]
+    pub struct ReportedPartialBackup {
         pub name: String,
         pub time: String,
         pub lost_chunks: u64,
     }
 
-    pub struct Completed {
+    #[cfg_attr(test, schemars(rename = "Completed"))]
+    pub struct ReportedCompletedBackup {
         pub name: String,
         pub time: String,
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct NewSession {
+    #[cfg_attr(test, schemars(rename = "NewSession"))]
+    pub struct BeginBackupRequest {
         /// An X25519 public key in base64.
         pub public_key: String,
     }
 
-    pub struct Session {
+    #[cfg_attr(test, schemars(rename = "Session"))]
+    pub struct BeginBackupResponse {
         pub id: String,
         pub cluster: String,
         pub level: u32,
@@ -63,31 +69,35 @@ bodies! {
         #[serde(default)]
         pub new_buckets_need_policy: bool,
         pub time_ms: u64,
-        pub groups: Vec<Export>,
+        pub groups: Vec<GroupExportSource>,
         pub lease_ms: u64,
-        pub keys: SealedKey,
+        pub keys: SealedPortableKey,
     }
 
-    pub struct Export {
+    #[cfg_attr(test, schemars(rename = "Export"))]
+    pub struct GroupExportSource {
         pub group: u32,
         /// Identifies the replica that serves the group's frames.
         pub source: String,
     }
 
     /// The cluster's portable key, sealed to the caller's key. Both fields are in base64.
-    pub struct SealedKey {
+    #[cfg_attr(test, schemars(rename = "SealedKey"))]
+    pub struct SealedPortableKey {
         pub public_key: String,
         pub sealed: String,
     }
 
-    pub struct Replication {
-        pub targets: Vec<Target>,
+    #[cfg_attr(test, schemars(rename = "Replication"))]
+    pub struct ReplicationReport {
+        pub targets: Vec<ReplicationTargetReport>,
         pub buckets: Vec<ReplicationQueue>,
         /// False if a group did not respond, whose buckets are then missing.
         pub complete: bool,
     }
 
-    pub struct Target {
+    #[cfg_attr(test, schemars(rename = "Target"))]
+    pub struct ReplicationTargetReport {
         pub name: String,
         pub endpoint: String,
         /// The buckets that may use the target: names, or prefixes that end with `*`.

@@ -7,15 +7,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// A request whose response is an `R`. Nothing in it is percent-encoded yet.
-pub struct Call<R> {
-    pub request: Request,
+pub struct AdminCall<R> {
+    pub request: AdminRequestParts,
     response: PhantomData<fn() -> R>,
 }
 
-/// The parts of a [`Call`] that are sent. The body may hold a secret.
+/// The parts of a [`AdminCall`] that are sent. The body may hold a secret.
 #[derive(Clone)]
-pub struct Request {
-    pub route: &'static Route,
+pub struct AdminRequestParts {
+    pub route: &'static AdminRouteSpec,
     /// The path below `/_cairn/`.
     pub segments: Vec<String>,
     pub query: BTreeMap<&'static str, String>,
@@ -24,7 +24,7 @@ pub struct Request {
 
 /// A row of the table of routes.
 #[derive(Debug)]
-pub struct Route {
+pub struct AdminRouteSpec {
     pub method: &'static str,
     /// The path below `/_cairn/`, with its parameters in braces.
     pub path: &'static str,
@@ -35,7 +35,7 @@ pub struct Route {
     pub action: &'static str,
 }
 
-impl Route {
+impl AdminRouteSpec {
     /// Returns the route's paths: one for each value of a parameter that has a fixed set of values.
     pub fn paths(&self) -> Vec<String> {
         let choices =
@@ -47,8 +47,8 @@ impl Route {
     }
 }
 
-impl Request {
-    pub(crate) fn new(route: &'static Route, parameters: &[&str], body: Vec<u8>) -> Self {
+impl AdminRequestParts {
+    pub(crate) fn new(route: &'static AdminRouteSpec, parameters: &[&str], body: Vec<u8>) -> Self {
         let mut parameters = parameters.iter().copied();
         let fill = |segment: &'static str| if segment.starts_with('{') { parameters.next() } else { Some(segment) };
         let segments = route.path.split('/').filter_map(fill).map(str::to_owned).collect();
@@ -56,28 +56,28 @@ impl Request {
     }
 }
 
-impl<R> From<Request> for Call<R> {
-    fn from(request: Request) -> Self {
+impl<R> From<AdminRequestParts> for AdminCall<R> {
+    fn from(request: AdminRequestParts) -> Self {
         Self { request, response: PhantomData }
     }
 }
 
-impl<R> Call<R> {
+impl<R> AdminCall<R> {
     /// Sets a query parameter.
-    pub fn with(self, name: &'static str, value: impl ToString) -> Self {
-        self.with_some(name, Some(value))
+    pub fn with_query(self, name: &'static str, value: impl ToString) -> Self {
+        self.with_optional_query(name, Some(value))
     }
 
     /// Sets a query parameter if there is a value.
-    pub fn with_some(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
+    pub fn with_optional_query(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
         debug_assert!(self.request.route.query.contains(&name), "{name} is not a parameter of this route");
         self.request.query.extend(value.map(|value| (name, value.to_string())));
         self
     }
 
     /// Sets a query parameter that has no value, if `is_set`.
-    pub fn flag(self, name: &'static str, is_set: bool) -> Self {
-        self.with_some(name, is_set.then_some(""))
+    pub fn with_flag(self, name: &'static str, is_set: bool) -> Self {
+        self.with_optional_query(name, is_set.then_some(""))
     }
 }
 
@@ -85,31 +85,31 @@ impl<R> Call<R> {
 ///
 /// # Errors
 /// The body is not JSON, or a field is missing or has another type.
-pub fn decode<R: DeserializeOwned>(body: &[u8]) -> serde_json::Result<R> {
+pub fn decode_body<R: DeserializeOwned>(body: &[u8]) -> serde_json::Result<R> {
     serde_json::from_slice(if body.is_empty() { b"null" } else { body })
 }
 
 /// Encodes a body, with its fields sorted by name. The types of this crate have only strings as keys, so this cannot
 /// fail for them.
-pub fn encode(body: &impl Serialize) -> String {
+pub fn encode_body(body: &impl Serialize) -> String {
     serde_json::to_value(body).unwrap_or_default().to_string()
 }
 
 /// A body that is sent as it is: a policy document, a chunk, a frame of metadata or a step of a restore.
-pub struct Raw(pub Vec<u8>);
+pub struct RawBody(pub Vec<u8>);
 
 /// The body of a request.
-pub trait Payload {
+pub trait AdminPayload {
     fn to_bytes(&self) -> Vec<u8>;
 }
 
-impl<T: Serialize> Payload for T {
+impl<T: Serialize> AdminPayload for T {
     fn to_bytes(&self) -> Vec<u8> {
-        encode(self).into_bytes()
+        encode_body(self).into_bytes()
     }
 }
 
-impl Payload for Raw {
+impl AdminPayload for RawBody {
     fn to_bytes(&self) -> Vec<u8> {
         self.0.clone()
     }
@@ -117,10 +117,12 @@ impl Payload for Raw {
 
 bodies! {
     /// A response without fields.
-    pub struct Empty {}
+    #[cfg_attr(test, schemars(rename = "Empty"))]
+    pub struct EmptyResponse {}
 
     /// The body of every error response.
-    pub struct Error {
+    #[cfg_attr(test, schemars(rename = "Error"))]
+    pub struct AdminErrorBody {
         /// An S3 error code.
         pub code: String,
         pub message: String,
@@ -135,7 +137,9 @@ bodies! {
 #[test]
 fn a_status_without_its_groups_is_an_error() {
     let status = |rest| {
-        decode::<crate::status::Status>(format!(r#"{{"health":"healthy","nodes":[],"disks":[]{rest}}}"#).as_bytes())
+        decode_body::<crate::status::HealthReport>(
+            format!(r#"{{"health":"healthy","nodes":[],"disks":[]{rest}}}"#).as_bytes(),
+        )
     };
     assert!(
         status(r#","groups":[{"group":1}]"#).is_ok() && status(r#","groups":[{}]"#).is_err() && status("").is_err()

@@ -34,12 +34,14 @@ keywords! {
 
 keywords! {
     /// The state of the last requested scan or sweep.
-    Run { Never = "never", Waiting = "waiting", Running = "running", Done = "done", Failed = "failed" }
+    #[cfg_attr(test, schemars(rename = "Run"))]
+    RunState { Never = "never", Waiting = "waiting", Running = "running", Done = "done", Failed = "failed" }
 }
 
 bodies! {
     /// The current version of an object, and a page of its chunks.
-    pub struct Placement {
+    #[cfg_attr(test, schemars(rename = "Placement"))]
+    pub struct ObjectPlacement {
         pub bucket: String,
         pub key: String,
         pub group: u32,
@@ -48,14 +50,15 @@ bodies! {
         pub modified: String,
         /// Whether the bytes are stored with the metadata.
         pub inline: bool,
-        pub chunks: Vec<Chunk>,
+        pub chunks: Vec<ChunkPlacement>,
         /// The offset of the next page.
         pub next: Option<u64>,
         pub nodes: Vec<NodeLoss>,
     }
 
     #[derive(Default)]
-    pub struct Chunk {
+    #[cfg_attr(test, schemars(rename = "Chunk"))]
+    pub struct ChunkPlacement {
         pub offset: u64,
         pub length: u64,
         /// After compression or encryption, and before redundancy.
@@ -68,10 +71,11 @@ bodies! {
         /// How many more pieces may be lost; null if the chunk is unreadable.
         pub spare: Option<u64>,
         /// Includes shards.
-        pub copies: Vec<Piece>,
+        pub copies: Vec<PiecePlacement>,
     }
 
-    pub struct Piece {
+    #[cfg_attr(test, schemars(rename = "Piece"))]
+    pub struct PiecePlacement {
         pub disk: String,
         pub node: Option<u64>,
         /// Whether the cluster map assigns the piece to this disk.
@@ -94,8 +98,9 @@ bodies! {
 
     /// A page of a check. Each kind of check has only the counts that it measures.
     #[derive(Default)]
-    pub struct Check {
-        pub findings: Vec<Finding>,
+    #[cfg_attr(test, schemars(rename = "Check"))]
+    pub struct FsckPage {
+        pub findings: Vec<FsckFinding>,
         /// The `after` of the next page.
         pub next: Option<String>,
         /// The progress, from 0 to 1.
@@ -121,7 +126,8 @@ bodies! {
         pub damaged: Option<Vec<String>>,
     }
 
-    pub struct Finding {
+    #[cfg_attr(test, schemars(rename = "Finding"))]
+    pub struct FsckFinding {
         pub problem: FindingKind,
         /// The chunk's id or, for metadata, what is wrong.
         pub chunk: String,
@@ -131,7 +137,8 @@ bodies! {
     }
 
     #[derive(Default)]
-    pub struct Affected {
+    #[cfg_attr(test, schemars(rename = "Affected"))]
+    pub struct AffectedObjects {
         pub checked: u64,
         /// Each is `s3://BUCKET/KEY`, possibly with `?versionId=ID`, `?uploadId=ID&partNumber=N` or `?history`.
         pub objects: Vec<String>,
@@ -148,7 +155,8 @@ bodies! {
         pub version: Option<String>,
     }
 
-    pub struct Garbage {
+    #[cfg_attr(test, schemars(rename = "Garbage"))]
+    pub struct GarbageReport {
         /// Whether a nearly full disk has shortened the grace time.
         pub pressure: bool,
         /// The time within which deleted data is freed: the sum of the next two, and the time between scans.
@@ -170,7 +178,7 @@ bodies! {
         pub disk: String,
         pub node: u64,
         pub reached: bool,
-        pub run: Option<Run>,
+        pub run: Option<RunState>,
         pub finished: Option<String>,
         pub checked: Option<u64>,
         pub chunks: Option<u64>,
@@ -179,7 +187,8 @@ bodies! {
         pub freed_bytes: Option<u64>,
     }
 
-    pub struct Collected {
+    #[cfg_attr(test, schemars(rename = "Collected"))]
+    pub struct GcStepResponse {
         /// The references to deleted data that were removed.
         pub taken: u64,
         /// Whether to repeat the request.
@@ -209,7 +218,7 @@ bodies! {
     pub struct DiskSweep {
         pub disk: String,
         /// Null if the disk was not reached.
-        pub sweep: Option<Run>,
+        pub sweep: Option<RunState>,
     }
 
     pub struct DeletedSize {
@@ -219,12 +228,14 @@ bodies! {
         pub partial: bool,
     }
 
-    pub struct Scrubs {
-        pub disks: Vec<Scrub>,
+    #[cfg_attr(test, schemars(rename = "Scrubs"))]
+    pub struct ScrubReport {
+        pub disks: Vec<DiskScrubReport>,
     }
 
     /// The fields after `reached` are null if the disk was not reached.
-    pub struct Scrub {
+    #[cfg_attr(test, schemars(rename = "Scrub"))]
+    pub struct DiskScrubReport {
         pub disk: String,
         pub node: u64,
         pub reached: bool,
@@ -237,14 +248,14 @@ bodies! {
     }
 }
 
-impl Chunk {
+impl ChunkPlacement {
     /// The erasure coding scheme, unless the chunk is stored as copies.
     pub fn scheme(&self) -> Option<&str> {
         self.form.as_deref().filter(|form| *form != "copies")
     }
 }
 
-impl Finding {
+impl FsckFinding {
     /// A finding about one disk.
     pub fn on_disk(problem: FindingKind, chunk: impl ToString, disk: impl ToString) -> Self {
         Self { problem, chunk: chunk.to_string(), form: None, disks: vec![disk.to_string()] }

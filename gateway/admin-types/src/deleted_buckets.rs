@@ -1,6 +1,6 @@
 //! Deleted buckets that their history window still keeps.
 
-use crate::history::Usage;
+use crate::history::HistoryUsageReport;
 
 bodies! {
     /// A page may be empty although `next` is set.
@@ -20,11 +20,12 @@ bodies! {
         pub expires: String,
         /// The second before the deletes that emptied the bucket; null if they were not within its window.
         pub emptied: Option<String>,
-        pub usage: Usage,
+        pub usage: HistoryUsageReport,
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct Undelete {
+    #[cfg_attr(test, schemars(rename = "Undelete"))]
+    pub struct UndeleteRequest {
         pub id: u64,
         /// A new name for the bucket.
         pub name: Option<String>,
@@ -33,7 +34,8 @@ bodies! {
     }
 
     /// The bucket exists again, and is empty until `snapshot` is restored.
-    pub struct Undeleted {
+    #[cfg_attr(test, schemars(rename = "Undeleted"))]
+    pub struct UndeleteResponse {
         pub bucket: String,
         /// The snapshot of the bucket before it was emptied.
         pub snapshot: Option<String>,
@@ -42,13 +44,15 @@ bodies! {
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct PurgeDeleted {
+    #[cfg_attr(test, schemars(rename = "PurgeDeleted"))]
+    pub struct PurgeDeletedRequest {
         pub id: u64,
     }
 
     /// The deleted buckets of the whole cluster, and the size of the past versions that they hold.
     #[derive(Copy, Default, Eq)]
-    pub struct DeletedTotals {
+    #[cfg_attr(test, schemars(rename = "DeletedTotals"))]
+    pub struct DeletedBucketTotals {
         pub buckets: u64,
         pub bytes: u64,
     }

@@ -4,7 +4,8 @@ bodies! {
     /// A rule for S3 requests. An absent filter matches every request.
     #[derive(Default)]
     #[serde(default, deny_unknown_fields)]
-    pub struct RuleSpec {
+    #[cfg_attr(test, schemars(rename = "RuleSpec"))]
+    pub struct FaultRuleSpec {
         /// Names of S3 operations.
         pub operations: Vec<String>,
         pub bucket: Option<String>,
@@ -24,18 +25,21 @@ bodies! {
     }
 
     /// A rule with its id and the number of requests that it has affected.
-    pub struct RuleStatus {
+    #[cfg_attr(test, schemars(rename = "RuleStatus"))]
+    pub struct FaultRuleStatus {
         pub id: u64,
         #[serde(flatten)]
-        pub spec: RuleSpec,
+        pub spec: FaultRuleSpec,
         pub hits: u64,
     }
 
-    pub struct Rules {
-        pub rules: Vec<RuleStatus>,
+    #[cfg_attr(test, schemars(rename = "Rules"))]
+    pub struct FaultRuleList {
+        pub rules: Vec<FaultRuleStatus>,
     }
 
-    pub struct Removed {
+    #[cfg_attr(test, schemars(rename = "Removed"))]
+    pub struct RemovedFaults {
         pub removed: u64,
     }
 }

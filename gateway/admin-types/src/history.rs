@@ -11,12 +11,14 @@ keywords! {
 }
 
 keywords! {
-    Action { Restore = "restore", Delete = "delete" }
+    #[cfg_attr(test, schemars(rename = "Action"))]
+    RestoreAction { Restore = "restore", Delete = "delete" }
 }
 
 bodies! {
     /// A caller who may change the settings but not list snapshots gets an empty list of snapshots.
-    pub struct Overview {
+    #[cfg_attr(test, schemars(rename = "Overview"))]
+    pub struct HistoryOverview {
         pub bucket: String,
         /// 0 is off, and null follows `default_window_ms`.
         pub window_ms: Option<u64>,
@@ -26,18 +28,20 @@ bodies! {
         /// The server's time.
         pub now: String,
         /// Oldest first.
-        pub snapshots: Vec<Snapshot>,
-        pub schedules: Vec<Schedule>,
-        pub usage: Usage,
+        pub snapshots: Vec<SnapshotSummary>,
+        pub schedules: Vec<ScheduleSummary>,
+        pub usage: HistoryUsageReport,
     }
 
     /// The past versions that history holds.
-    pub struct Usage {
+    #[cfg_attr(test, schemars(rename = "Usage"))]
+    pub struct HistoryUsageReport {
         pub objects: u64,
         pub bytes: u64,
     }
 
-    pub struct Snapshot {
+    #[cfg_attr(test, schemars(rename = "Snapshot"))]
+    pub struct SnapshotSummary {
         pub name: String,
         pub time: String,
         pub kind: SnapshotKind,
@@ -47,7 +51,8 @@ bodies! {
         pub bucket: String,
     }
 
-    pub struct Schedule {
+    #[cfg_attr(test, schemars(rename = "Schedule"))]
+    pub struct ScheduleSummary {
         pub name: String,
         pub every_ms: u64,
         pub keep: u32,
@@ -75,20 +80,23 @@ bodies! {
     }
 
     /// A page may be empty although `next` is set.
-    pub struct Diff {
-        pub changes: Vec<Difference>,
+    #[cfg_attr(test, schemars(rename = "Diff"))]
+    pub struct DiffPage {
+        pub changes: Vec<KeyDifference>,
         pub next: Option<String>,
     }
 
-    pub struct Difference {
+    #[cfg_attr(test, schemars(rename = "Difference"))]
+    pub struct KeyDifference {
         pub key: String,
         pub change: ChangeKind,
-        pub from: Option<Object>,
-        pub to: Option<Object>,
+        pub from: Option<ObjectSummary>,
+        pub to: Option<ObjectSummary>,
     }
 
     /// The writes and deletes in a part of the history window. Without a window, there are no bins.
-    pub struct Activity {
+    #[cfg_attr(test, schemars(rename = "Activity"))]
+    pub struct ActivityReport {
         /// The start of the first bin, in Unix milliseconds.
         pub from_ms: u64,
         /// The end of the last bin, which may be shorter than the others.
@@ -122,13 +130,13 @@ bodies! {
         pub key: String,
         /// The newest point that has the object.
         pub point: String,
-        pub object: Object,
+        pub object: ObjectSummary,
         /// The second of the deletion, if that is within the history window.
         pub deleted: Option<String>,
     }
 
     pub struct KeyStates {
-        pub current: Option<Object>,
+        pub current: Option<ObjectSummary>,
         /// The newest state in history that differs from the current one.
         pub previous: Option<PastState>,
     }
@@ -137,19 +145,21 @@ bodies! {
         /// The newest point that shows this state.
         pub point: String,
         /// Null if the key was absent.
-        pub object: Option<Object>,
+        pub object: Option<ObjectSummary>,
         /// The second in which the state ended, if that is within the history window.
         pub ended: Option<String>,
     }
 
-    pub struct Object {
+    #[cfg_attr(test, schemars(rename = "Object"))]
+    pub struct ObjectSummary {
         pub size: u64,
         pub etag: String,
         pub modified: String,
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct Restore {
+    #[cfg_attr(test, schemars(rename = "Restore"))]
+    pub struct HistoryRestoreRequest {
         /// `now`, the name of a snapshot, or a time such as `20261227T101500Z`.
         pub to: String,
         #[serde(default)]
@@ -168,8 +178,8 @@ bodies! {
     }
 
     pub struct RestoreStep {
-        pub changes: Vec<Restored>,
-        pub failures: Vec<Failure>,
+        pub changes: Vec<RestoredKey>,
+        pub failures: Vec<KeyFailure>,
         /// The snapshot of the state before the restore. If it repeats an unfinished one, before the first attempt.
         pub undo: Option<String>,
         /// The snapshot of the state before this attempt, if it is not the first.
@@ -181,14 +191,16 @@ bodies! {
         pub cursor: Option<String>,
     }
 
-    pub struct Restored {
+    #[cfg_attr(test, schemars(rename = "Restored"))]
+    pub struct RestoredKey {
         pub key: String,
-        pub action: Action,
+        pub action: RestoreAction,
         pub size: u64,
     }
 
     /// A key that a restore or a fork could not copy.
-    pub struct Failure {
+    #[cfg_attr(test, schemars(rename = "Failure"))]
+    pub struct KeyFailure {
         pub key: String,
         pub code: String,
         pub message: String,
@@ -198,16 +210,18 @@ bodies! {
         pub bucket: String,
         pub copied: u64,
         pub bytes: u64,
-        pub failures: Vec<Failure>,
+        pub failures: Vec<KeyFailure>,
         pub done: bool,
     }
 
-    pub struct AbortStep {
+    #[cfg_attr(test, schemars(rename = "AbortStep"))]
+    pub struct AbortForkStep {
         pub done: bool,
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct Purge {
+    #[cfg_attr(test, schemars(rename = "Purge"))]
+    pub struct PurgeKeyRequest {
         pub key: String,
     }
 

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 keywords! {
     /// `write` also allows reading and deleting.
-    Right { Read = "read", Write = "write" }
+    #[cfg_attr(test, schemars(rename = "Right"))]
+    GrantRight { Read = "read", Write = "write" }
 }
 
 /// A secret key, which debug output omits.
 #[derive(Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
-pub struct Secret(pub String);
+#[cfg_attr(test, schemars(rename = "Secret"))]
+pub struct SecretKeyText(pub String);
 
-impl std::fmt::Debug for Secret {
+impl std::fmt::Debug for SecretKeyText {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("Secret")
     }
@@ -42,14 +44,16 @@ bodies! {
 
     pub struct KeyPair {
         pub access_key: String,
-        pub secret_key: Secret,
+        pub secret_key: SecretKeyText,
     }
 
-    pub struct Users {
-        pub users: Vec<User>,
+    #[cfg_attr(test, schemars(rename = "Users"))]
+    pub struct UserList {
+        pub users: Vec<UserSummary>,
     }
 
-    pub struct User {
+    #[cfg_attr(test, schemars(rename = "User"))]
+    pub struct UserSummary {
         pub user_id: String,
         pub name: String,
         pub display_name: String,
@@ -60,7 +64,8 @@ bodies! {
     }
 
     /// The fields that users and groups share.
-    pub struct Permissions {
+    #[cfg_attr(test, schemars(rename = "Permissions"))]
+    pub struct IdentityPermissions {
         pub path: String,
         pub disabled: bool,
         /// The names of the attached policies.
@@ -71,30 +76,33 @@ bodies! {
 
     pub struct UserDetails {
         #[serde(flatten)]
-        pub user: User,
+        pub user: UserSummary,
         #[serde(flatten)]
-        pub permissions: Permissions,
+        pub permissions: IdentityPermissions,
         pub groups: Vec<String>,
         /// The additional keys.
-        pub keys: Vec<Key>,
+        pub keys: Vec<AccessKeyDetails>,
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct Renaming {
+    #[cfg_attr(test, schemars(rename = "Renaming"))]
+    pub struct RenameRequest {
         pub name: Option<String>,
         pub path: Option<String>,
     }
 
     #[derive(Default)]
     #[serde(deny_unknown_fields)]
-    pub struct KeyFields {
+    #[cfg_attr(test, schemars(rename = "KeyFields"))]
+    pub struct AccessKeyFields {
         pub description: Option<String>,
         pub expires: Option<String>,
         /// The text of a policy that restricts the key.
         pub policy: Option<String>,
     }
 
-    pub struct Key {
+    #[cfg_attr(test, schemars(rename = "Key"))]
+    pub struct AccessKeyDetails {
         pub access_key: String,
         pub user: Option<String>,
         pub description: String,
@@ -107,31 +115,34 @@ bodies! {
     /// The secret is shown only here.
     pub struct CreatedKey {
         #[serde(flatten)]
-        pub key: Key,
-        pub secret_key: Secret,
+        pub key: AccessKeyDetails,
+        pub secret_key: SecretKeyText,
     }
 
     #[serde(deny_unknown_fields)]
     pub struct DeclaredKey {
         pub user: String,
-        pub secret_key: Secret,
+        pub secret_key: SecretKeyText,
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct Proof {
+    #[cfg_attr(test, schemars(rename = "Proof"))]
+    pub struct SecretProof {
         pub salt: String,
         /// The hexadecimal digest of the salt followed by the secret.
         pub sha256: String,
     }
 
-    pub struct Verified {
+    #[cfg_attr(test, schemars(rename = "Verified"))]
+    pub struct VerifyKeyResponse {
         /// Null if there is no such key.
         pub user: Option<String>,
         pub matches: bool,
     }
 
     /// One batch of a master key rotation. Progress is durable, and a batch can be repeated.
-    pub struct Rotation {
+    #[cfg_attr(test, schemars(rename = "Rotation"))]
+    pub struct RotationBatch {
         pub sealed: u64,
         /// Whether to repeat the request.
         pub more: bool,
@@ -144,25 +155,28 @@ bodies! {
         pub warning: Option<String>,
     }
 
-    pub struct Groups {
-        pub groups: Vec<Group>,
+    #[cfg_attr(test, schemars(rename = "Groups"))]
+    pub struct GroupList {
+        pub groups: Vec<GroupDetails>,
     }
 
     #[cfg_attr(test, schemars(rename = "IamGroup"))]
-    pub struct Group {
+    pub struct GroupDetails {
         pub name: String,
         pub created: String,
         pub members: Vec<String>,
         #[serde(flatten)]
-        pub permissions: Permissions,
+        pub permissions: IdentityPermissions,
     }
 
-    pub struct Policies {
-        pub policies: Vec<Policy>,
+    #[cfg_attr(test, schemars(rename = "Policies"))]
+    pub struct PolicyList {
+        pub policies: Vec<PolicyDetails>,
     }
 
     /// The times of a built-in policy are null.
-    pub struct Policy {
+    #[cfg_attr(test, schemars(rename = "Policy"))]
+    pub struct PolicyDetails {
         pub name: String,
         pub builtin: bool,
         pub policy: String,
@@ -170,7 +184,8 @@ bodies! {
         pub updated: Option<String>,
     }
 
-    pub struct Decision {
+    #[cfg_attr(test, schemars(rename = "Decision"))]
+    pub struct AccessExplanation {
         pub user: String,
         pub action: String,
         pub resource: String,
@@ -185,22 +200,24 @@ bodies! {
         pub user: String,
         /// A key that ends with `*` matches all keys with that prefix.
         pub key: String,
-        pub right: Right,
+        pub right: GrantRight,
         pub until: Option<String>,
     }
 
-    pub struct Grant {
+    #[cfg_attr(test, schemars(rename = "Grant"))]
+    pub struct GrantDetails {
         pub bucket: String,
         pub key: String,
-        pub right: Right,
+        pub right: GrantRight,
         pub until: Option<String>,
         /// Null for a deleted user.
         pub user: Option<String>,
         pub user_id: String,
     }
 
-    pub struct Grants {
-        pub grants: Vec<Grant>,
+    #[cfg_attr(test, schemars(rename = "Grants"))]
+    pub struct GrantPage {
+        pub grants: Vec<GrantDetails>,
         pub next: Option<String>,
     }
 }

@@ -6,7 +6,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
-use crate::call::{Error, Raw, Route};
+use crate::call::{AdminErrorBody, AdminRouteSpec, RawBody};
 use crate::routes;
 
 const INTRODUCTION: &str = "Sign requests with Signature Version 4 for the service `s3`, in the `Authorization` header. \
@@ -36,7 +36,7 @@ pub struct BucketRule {
     compression: Option<String>,
 }
 
-impl JsonSchema for Raw {
+impl JsonSchema for RawBody {
     fn schema_name() -> Cow<'static, str> {
         "Raw".into()
     }
@@ -46,28 +46,28 @@ impl JsonSchema for Raw {
     }
 }
 
-pub struct Document {
+pub struct OpenApiDocument {
     paths: Value,
     responses: SchemaGenerator,
 }
 
-fn content<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {
+fn content_schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {
     match &*T::schema_name() {
         "Raw" => json!({ "*/*": {} }),
         _ => json!({ "application/json": { "schema": generator.subschema_for::<T>() } }),
     }
 }
 
-impl Document {
+impl OpenApiDocument {
     /// Adds an operation whose response is an `R`, and returns it.
-    pub fn add<R: JsonSchema>(&mut self, route: &Route, name: &str, doc: &[&str]) -> &mut Value {
+    pub fn add_operation<R: JsonSchema>(&mut self, route: &AdminRouteSpec, name: &str, doc: &[&str]) -> &mut Value {
         let parameter = |name: &str, location: &str| json!({ "name": name, "in": location, "required": location == "path", "schema": { "type": "string" } });
         let in_path = route.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
         let in_query = route.query.iter().map(|name| parameter(name, "query"));
         let parameters: Vec<Value> = in_path.map(|name| parameter(name, "path")).chain(in_query).collect();
         let mut responses = match &*R::schema_name() {
             "null" => json!({ "204": { "description": "Done." } }),
-            _ => json!({ "200": { "description": "Done.", "content": content::<R>(&mut self.responses) } }),
+            _ => json!({ "200": { "description": "Done.", "content": content_schema::<R>(&mut self.responses) } }),
         };
         responses["default"] = json!({ "$ref": "#/components/responses/Error" });
         let operation = &mut self.paths[format!("/_cairn/{}", route.path)][route.method.to_lowercase()];
@@ -81,15 +81,16 @@ impl Document {
 
 pub fn set_body<T: JsonSchema>(operation: &mut Value) {
     let mut generator = SchemaSettings::draft2020_12().with(|it| it.inline_subschemas = true).into_generator();
-    operation["requestBody"] = json!({ "required": true, "content": content::<T>(&mut generator) });
+    operation["requestBody"] = json!({ "required": true, "content": content_schema::<T>(&mut generator) });
 }
 
 #[test]
 fn the_openapi_document_matches_the_types() {
     let settings = SchemaSettings::draft2020_12().with(|it| it.definitions_path = "/components/schemas".into());
-    let mut document = Document { paths: json!({}), responses: settings.for_serialize().into_generator() };
+    let mut document = OpenApiDocument { paths: json!({}), responses: settings.for_serialize().into_generator() };
     routes::describe(&mut document);
-    let error = json!({ "description": "An error.", "content": content::<Error>(&mut document.responses) });
+    let error =
+        json!({ "description": "An error.", "content": content_schema::<AdminErrorBody>(&mut document.responses) });
     let generated = json!({
         "openapi": "3.1.0",
         "info": { "title": "Cairn's admin, history and grants APIs", "version": "1", "description": INTRODUCTION },

@@ -16,7 +16,8 @@ keywords! {
 
 keywords! {
     /// The remedy for a difference.
-    Remedy {
+    #[cfg_attr(test, schemars(rename = "Remedy"))]
+    DivergenceRemedy {
         /// The version is queued already.
         Wait = "wait",
         /// A resync sends the version.
@@ -68,6 +69,6 @@ bodies! {
         /// The version's id at the source.
         pub version: Option<String>,
         pub detail: String,
-        pub remedy: Remedy,
+        pub remedy: DivergenceRemedy,
     }
 }

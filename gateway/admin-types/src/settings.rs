@@ -1,9 +1,10 @@
 //! Cluster-wide settings, clocks and levels, quotas and storage rules.
 
-use cairn_storage_base::types::{BucketRules, StorageRule};
+use cairn_storage_base::types::{BucketStorageRules, StorageRule};
 
 bodies! {
-    pub struct Config {
+    #[cfg_attr(test, schemars(rename = "Config"))]
+    pub struct ClusterSettingsReport {
         pub gc_grace_ms: u64,
         /// Null if it is off.
         pub gc_pressure_percent: Option<u8>,
@@ -25,12 +26,13 @@ bodies! {
         pub storage_rule: Option<StorageRule>,
         /// Only after a request to change `failures`, `placement` or `redundancy`.
         #[serde(skip_serializing_if = "Option::is_none")]
-        pub change: Option<Change>,
+        pub change: Option<LayoutChangeCost>,
     }
 
     /// The cost of a change. The sizes are estimates that take every object to consist of long, distinct chunks.
     #[derive(Default)]
-    pub struct Change {
+    #[cfg_attr(test, schemars(rename = "Change"))]
+    pub struct LayoutChangeCost {
         pub applied: bool,
         pub unchanged: bool,
         pub moves_data: bool,
@@ -44,19 +46,22 @@ bodies! {
         pub free_bytes: Option<u64>,
     }
 
-    pub struct Clocks {
-        pub groups: Vec<Clock>,
+    #[cfg_attr(test, schemars(rename = "Clocks"))]
+    pub struct ClockReport {
+        pub groups: Vec<GroupClockReport>,
     }
 
     /// The times are null if the group did not respond.
-    pub struct Clock {
+    #[cfg_attr(test, schemars(rename = "Clock"))]
+    pub struct GroupClockReport {
         pub group: u32,
         pub time: Option<String>,
         /// Relative to the gateway; negative if the group is behind.
         pub ahead_ms: Option<i64>,
     }
 
-    pub struct Upgrade {
+    #[cfg_attr(test, schemars(rename = "Upgrade"))]
+    pub struct UpgradeReport {
         pub level: u32,
         pub newest_level: u32,
         pub nodes: Vec<NodeLevels>,
@@ -72,7 +77,8 @@ bodies! {
     }
 
     /// Without a quota, all fields are null. A null limit is unlimited.
-    pub struct Quota {
+    #[cfg_attr(test, schemars(rename = "Quota"))]
+    pub struct QuotaReport {
         pub bytes: Option<u64>,
         pub objects: Option<u64>,
         pub used_bytes: Option<u64>,
@@ -84,7 +90,7 @@ bodies! {
     pub struct BucketQuota {
         pub bucket: String,
         #[serde(flatten)]
-        pub quota: Quota,
+        pub quota: QuotaReport,
         /// The past versions that snapshots and the history window hold; null below cluster level 4.
         pub history_bytes: Option<u64>,
         pub history_objects: Option<u64>,
@@ -93,13 +99,13 @@ bodies! {
     pub struct UserQuota {
         pub user: String,
         #[serde(flatten)]
-        pub quota: Quota,
+        pub quota: QuotaReport,
     }
 
     pub struct StorageRules {
         pub bucket: String,
         #[cfg_attr(test, schemars(with = "Vec<crate::openapi_test::BucketRule>"))]
-        pub rules: BucketRules,
+        pub rules: BucketStorageRules,
         /// The cluster's rule.
         #[cfg_attr(test, schemars(with = "crate::openapi_test::StorageRule"))]
         pub default: StorageRule,
@@ -108,8 +114,9 @@ bodies! {
     }
 
     #[serde(deny_unknown_fields)]
-    pub struct NewRules {
+    #[cfg_attr(test, schemars(rename = "NewRules"))]
+    pub struct NewStorageRules {
         #[cfg_attr(test, schemars(with = "Vec<crate::openapi_test::BucketRule>"))]
-        pub rules: BucketRules,
+        pub rules: BucketStorageRules,
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::identities::Secret;
+use crate::identities::SecretKeyText;
 
 bodies! {
     /// A cluster's identities, without their secrets, and the names of its buckets.
     #[derive(Default)]
-    pub struct Site {
+    #[cfg_attr(test, schemars(rename = "Site"))]
+    pub struct SiteDescription {
         pub cluster: String,
         pub level: u32,
         /// The server's time, in milliseconds since 1970.
@@ -79,12 +80,12 @@ bodies! {
     pub struct UserCopy {
         pub user: SiteUser,
         /// The secret of the first key. Null keeps the present one.
-        pub secret_key: Option<Secret>,
+        pub secret_key: Option<SecretKeyText>,
     }
 
     pub struct KeyCopy {
         pub key: SiteKey,
-        pub secret_key: Secret,
+        pub secret_key: SecretKeyText,
     }
 
     #[derive(Default)]
@@ -122,18 +123,18 @@ impl SiteUser {
     }
 }
 
-impl Site {
+impl SiteDescription {
     /// Returns the name of the user who has this key, unless it is root.
-    pub fn owner_of(&self, access_key: &str) -> Option<&String> {
-        let first = || self.users.iter().find(|(_, user)| user.first_key.as_deref() == Some(access_key));
-        self.keys.get(access_key).map(|key| &key.user).or_else(|| first().map(|(name, _)| name))
+    pub fn key_owner(&self, access_key: &str) -> Option<&String> {
+        let first_key_owner = || self.users.iter().find(|(_, user)| user.first_key.as_deref() == Some(access_key));
+        self.keys.get(access_key).map(|key| &key.user).or_else(|| first_key_owner().map(|(name, _)| name))
     }
 }
 
 impl SiteTarget {
-    pub fn allows(&self, bucket: &str) -> bool {
+    pub fn allows_bucket(&self, bucket: &str) -> bool {
         self.buckets
             .iter()
-            .any(|listed| listed.strip_suffix('*').map_or(listed == bucket, |start| bucket.starts_with(start)))
+            .any(|pattern| pattern.strip_suffix('*').map_or(pattern == bucket, |start| bucket.starts_with(start)))
     }
 }

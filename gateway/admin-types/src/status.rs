@@ -18,7 +18,8 @@ keywords! {
 keywords! {
     /// A disk is `out` once it has been down for so long that other disks take over.
     #[derive(Default)]
-    DiskState { #[default] Active = "active", Draining = "draining", Out = "out", Removed = "removed" }
+    #[cfg_attr(test, schemars(rename = "DiskState"))]
+    ReportedDiskState { #[default] Active = "active", Draining = "draining", Out = "out", Removed = "removed" }
 }
 
 impl Health {
@@ -29,7 +30,8 @@ bodies! {
     /// The most serious thing to say about a cluster, as a headline. Later releases may add values.
     #[derive(Copy, Default, Eq)]
     #[serde(rename_all = "kebab-case")]
-    pub enum Condition {
+    #[cfg_attr(test, schemars(rename = "Condition"))]
+    pub enum ClusterCondition {
         MetadataUnavailable,
         DataUnavailable,
         DataLost,
@@ -49,14 +51,15 @@ bodies! {
     }
 
     #[derive(Default, Eq)]
-    pub struct Status {
+    #[cfg_attr(test, schemars(rename = "Status"))]
+    pub struct HealthReport {
         pub health: Health,
-        #[serde(default)] pub condition: Condition,
+        #[serde(default)] pub condition: ClusterCondition,
         /// The most serious first.
-        #[serde(default)] pub problems: Vec<Problem>,
+        #[serde(default)] pub problems: Vec<ReportedProblem>,
         /// Risks in the cluster's layout, each a sentence without its period.
         #[serde(default)] pub warnings: Vec<String>,
-        #[serde(default)] pub tolerance: Tolerance,
+        #[serde(default)] pub tolerance: ReportedTolerance,
 
         #[serde(default)] pub cluster: String,
         #[serde(default)] pub epoch: u64,
@@ -72,12 +75,12 @@ bodies! {
         /// Differs from `redundancy` while a scheme waits for disks.
         #[serde(default)] pub redundancy_in_effect: String,
 
-        pub nodes: Vec<Node>,
+        pub nodes: Vec<ReportedNode>,
         /// Omits removed disks.
-        pub disks: Vec<Disk>,
-        pub groups: Vec<Group>,
+        pub disks: Vec<ReportedDisk>,
+        pub groups: Vec<ReportedGroup>,
         #[serde(default)] pub refused: Vec<RefusedNode>,
-        #[serde(default)] pub space: Space,
+        #[serde(default)] pub space: SpaceTotals,
         /// Each kind of data that can hold space. The sizes are cached briefly.
         #[serde(default)] pub space_holders: Vec<crate::usage::SpaceHolder>,
 
@@ -96,7 +99,7 @@ bodies! {
         #[serde(default)] pub settled_per_minute: u64,
         /// `None` if there is no work, nothing has moved in the last minute, or some of the work is blocked.
         pub seconds_left: Option<u64>,
-        pub conversion: Option<Conversion>,
+        pub conversion: Option<ConversionProgress>,
         /// The hash ranges of the placement tables, those that a disk is fetching, and those that a disk is handing over.
         #[serde(default)] pub rows: u64,
         #[serde(default)] pub rows_filling: u64,
@@ -104,14 +107,15 @@ bodies! {
 
         #[serde(default)] pub events: Vec<EventQueue>,
         #[serde(default)] pub replication: Vec<ReplicationQueue>,
-        pub backup: Option<Backup>,
-        pub deleted_buckets: Option<crate::deleted_buckets::DeletedTotals>,
+        pub backup: Option<ReportedBackup>,
+        pub deleted_buckets: Option<crate::deleted_buckets::DeletedBucketTotals>,
     }
 
     /// Something that makes requests fail, puts data at risk, or is in progress.
     #[derive(Default, Eq)]
     #[serde(default)]
-    pub struct Problem {
+    #[cfg_attr(test, schemars(rename = "Problem"))]
+    pub struct ReportedProblem {
         /// A stable name for scripts, listed in `docs/reference/status.md`.
         pub kind: String,
         pub cause: String,
@@ -122,7 +126,8 @@ bodies! {
     /// How many disks, nodes or racks may fail now, whichever they are, with all data still readable.
     #[derive(Default, Eq)]
     #[serde(default)]
-    pub struct Tolerance {
+    #[cfg_attr(test, schemars(rename = "Tolerance"))]
+    pub struct ReportedTolerance {
         pub disks: u64,
         pub nodes: u64,
         pub racks: u64,
@@ -135,7 +140,8 @@ bodies! {
 
     #[derive(Default, Eq)]
     #[serde(default)]
-    pub struct Node {
+    #[cfg_attr(test, schemars(rename = "Node"))]
+    pub struct ReportedNode {
         pub id: u64,
         pub address: String,
         pub rack: String,
@@ -145,10 +151,11 @@ bodies! {
 
     #[derive(Default, Eq)]
     #[serde(default)]
-    pub struct Disk {
+    #[cfg_attr(test, schemars(rename = "Disk"))]
+    pub struct ReportedDisk {
         pub id: String,
         pub node: u64,
-        pub state: DiskState,
+        pub state: ReportedDiskState,
         pub up: bool,
         pub path: Option<String>,
         /// Why the disk is down.
@@ -172,10 +179,11 @@ bodies! {
 
     /// A Raft group. Its counts are `None` if it does not respond.
     #[derive(Default, Eq)]
-    pub struct Group {
+    #[cfg_attr(test, schemars(rename = "Group"))]
+    pub struct ReportedGroup {
         pub group: u32,
-        pub leader: Option<Replica>,
-        #[serde(default)] pub voters: Vec<Replica>,
+        pub leader: Option<ReportedReplica>,
+        #[serde(default)] pub voters: Vec<ReportedReplica>,
         #[serde(default)] pub ended: Vec<StoppedReplica>,
         /// Whether voters are being added or removed.
         #[serde(default)] pub changing: bool,
@@ -187,7 +195,8 @@ bodies! {
 
     #[derive(Default, Eq)]
     #[serde(default)]
-    pub struct Replica {
+    #[cfg_attr(test, schemars(rename = "Replica"))]
+    pub struct ReportedReplica {
         pub replica: u64,
         pub disk: String,
     }
@@ -214,7 +223,8 @@ bodies! {
 
     #[derive(Copy, Default, Eq)]
     #[serde(default)]
-    pub struct Space {
+    #[cfg_attr(test, schemars(rename = "Space"))]
+    pub struct SpaceTotals {
         /// The size of all versions.
         pub logical_bytes: Option<u64>,
         /// The size of the copies and shards on all disks.
@@ -225,7 +235,8 @@ bodies! {
 
     #[derive(Default, Eq)]
     #[serde(default)]
-    pub struct Conversion {
+    #[cfg_attr(test, schemars(rename = "Conversion"))]
+    pub struct ConversionProgress {
         pub to: String,
         /// The earlier schemes. Empty if only copies are converted.
         pub retiring: Vec<String>,
@@ -283,7 +294,8 @@ bodies! {
 
     #[derive(Copy, Default, Eq)]
     #[serde(default)]
-    pub struct Backup {
+    #[cfg_attr(test, schemars(rename = "Backup"))]
+    pub struct ReportedBackup {
         pub running: bool,
         /// In milliseconds since the Unix epoch; `None` if no online backup has ever completed.
         pub last_completed_ms: Option<u64>,
@@ -300,12 +312,12 @@ impl ReplicationQueue {
     }
 }
 
-impl Status {
-    pub fn node(&self, id: u64) -> Option<&Node> {
+impl HealthReport {
+    pub fn node(&self, id: u64) -> Option<&ReportedNode> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    pub fn disk(&self, id: &str) -> Option<&Disk> {
+    pub fn disk(&self, id: &str) -> Option<&ReportedDisk> {
         self.disks.iter().find(|disk| disk.id == id)
     }
 

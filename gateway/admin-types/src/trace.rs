@@ -41,14 +41,15 @@ bodies! {
         /// Bytes of the response's body.
         pub sent: u64,
         pub duration_us: u64,
-        pub phases: Phases,
+        pub phases: TracedPhases,
         /// The disk with the longest single read or write, which the request may not have waited for.
         pub slowest_disk: Option<SlowestDisk>,
     }
 
     /// What a request waited for, in microseconds. A moment with several waits counts for the first field.
     #[derive(Default)]
-    pub struct Phases {
+    #[cfg_attr(test, schemars(rename = "Phases"))]
+    pub struct TracedPhases {
         /// The client's sending or receiving of a body.
         pub client_us: u64,
         /// A share of the memory budget.

@@ -9,28 +9,28 @@ use axum::body::Body;
 use axum::extract::FromRequestParts;
 use cairn_gateway_admin::api;
 use cairn_gateway_admin_types::call as types;
-use cairn_gateway_admin_types::history::Overview;
-use cairn_gateway_core::audit::{End, Trail};
+use cairn_gateway_admin_types::history::HistoryOverview;
+use cairn_gateway_core::audit::{AuditTrail, ResponseSummary};
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Caller;
-use cairn_gateway_core::request::{Content, Reply, Request, SignatureFacts, Unread};
-use cairn_gateway_core::routing::extract::Once;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult, SignatureFacts, SignedPayloadKind, UnreadBody};
+use cairn_gateway_core::routing::extract::TakeOnce;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_history as history;
-use cairn_gateway_iam::sts::Login;
+use cairn_gateway_iam::sts::ConsoleLogin;
 use cairn_gateway_iam::{grants, iam};
-use cairn_gateway_ops::deferred::final_reply;
+use cairn_gateway_ops::deferred::await_final_reply;
 use cairn_gateway_ops::dispatch::dispatch;
-use cairn_gateway_protocol::auth::Payload;
+use cairn_gateway_protocol::auth::PayloadEncoding;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Target, Version, parse_query};
-use cairn_gateway_protocol::origin::{Origin, Peer};
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::operation::{MAX_KEY_LEN, RequestTarget, RequestedVersion, parse_query};
+use cairn_gateway_protocol::origin::{ClientOrigin, RemotePeer};
+use cairn_gateway_protocol::params::RequestParams;
 use cairn_gateway_protocol::router;
 use cairn_gateway_protocol::table::OperationSpec;
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::XmlElement;
 use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -47,53 +47,53 @@ const FORWARDED_HEADERS: [HeaderName; 6] = [
     USER_AGENT,
     HeaderName::from_static("x-forwarded-for"),
     HeaderName::from_static("x-forwarded-proto"),
-    cairn_gateway_protocol::origin::TLS_VERSION,
+    cairn_gateway_protocol::origin::TLS_VERSION_HEADER,
 ];
 
 /// The maximum size of a response document, in bytes. It fits a listing of 1,000 keys of any length.
 const MAX_DOCUMENT_LEN: usize = 16 << 20;
 
 /// The maximum number of form fields. 100 lifecycle rules need more fields than a URL may have.
-const MAX_FIELDS: usize = 8_192;
+const MAX_FORM_FIELDS: usize = 8_192;
 
 /// The size, in bytes, up to which a response document counts as connection overhead and needs no memory reservation.
-const SMALL: u64 = 16 << 10;
+const MAX_UNRESERVED_LEN: u64 = 16 << 10;
 
 /// A console request from a logged-in user: a page view or a form post.
 pub struct ConsoleRequest {
     pub gateway: Gateway,
-    pub login: Login,
+    pub login: ConsoleLogin,
     pub caller: Caller,
     id: Arc<str>,
-    trail: Trail,
-    peer: Option<Peer>,
+    trail: AuditTrail,
+    peer: Option<RemotePeer>,
     headers: HeaderMap,
     /// The scheme and host at which the browser reaches S3. May be empty except in POST requests.
     pub origin: String,
     /// The decoded path below `/_cairn/console/`.
     pub path: String,
-    pub query: Params,
+    pub query: RequestParams,
     /// The posted form fields.
-    pub form: Params,
+    pub form: RequestParams,
     /// The error, if the posted action failed.
-    pub problem: Option<S3Error>,
+    pub action_error: Option<S3Error>,
     /// The S3 or IAM operation that this request's audit entry reports, and whether it is a change.
-    audited: Arc<Mutex<(&'static str, bool)>>,
+    audited_operation: Arc<Mutex<(&'static str, bool)>>,
     /// The memory reservation for the last large response document that was read.
     reservation: Mutex<Option<ResponseReservation>>,
 }
 
 /// An S3 request that the console makes.
-pub struct Call {
+pub struct S3Call {
     method: Method,
-    target: Target,
+    target: RequestTarget,
     headers: HeaderMap,
     body: Body,
 }
 
-impl Call {
+impl S3Call {
     pub fn new(method: Method, bucket: &str, key: &str) -> Self {
-        let target = Target { bucket: bucket.to_owned(), key: key.to_owned(), ..Target::default() };
+        let target = RequestTarget { bucket: bucket.to_owned(), key: key.to_owned(), ..RequestTarget::default() };
         Self { method, target, headers: HeaderMap::new(), body: Body::empty() }
     }
 
@@ -102,17 +102,17 @@ impl Call {
     }
 
     /// Adds a query parameter.
-    pub fn with(mut self, name: &str, value: impl Into<String>) -> Self {
+    pub fn with_query(mut self, name: &str, value: impl Into<String>) -> Self {
         self.target.query.0.push((name.to_owned(), value.into()));
         self
     }
 
     /// Selects a version. An empty string selects the current version.
-    pub fn of_version(self, version: &str) -> Self {
-        if version.is_empty() { self } else { self.with("versionId", version) }
+    pub fn with_version(self, version: &str) -> Self {
+        if version.is_empty() { self } else { self.with_query("versionId", version) }
     }
 
-    pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+    pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
     }
@@ -121,27 +121,27 @@ impl Call {
     ///
     /// # Errors
     /// `InvalidArgument` if the name or value is not valid in a header.
-    pub fn text(self, name: &str, value: &str) -> Result<Self, S3Error> {
+    pub fn try_with_header(self, name: &str, value: &str) -> Result<Self, S3Error> {
         match (name.try_into(), HeaderValue::from_bytes(value.as_bytes())) {
-            (Ok(name), Ok(value)) if self.headers.len() < MAX_FIELDS => Ok(self.header(name, value)),
+            (Ok(name), Ok(value)) if self.headers.len() < MAX_FORM_FIELDS => Ok(self.with_header(name, value)),
             _ => Err(S3Error::new(Code::InvalidArgument).detail("ArgumentName", name)),
         }
     }
 
     /// Sets an XML or JSON document as the request body.
-    pub fn send(self, document: String) -> Self {
+    pub fn with_document(self, document: String) -> Self {
         let len = HeaderValue::from(document.len());
-        Self { body: Body::from(document), ..self }.header(CONTENT_LENGTH, len)
+        Self { body: Body::from(document), ..self }.with_header(CONTENT_LENGTH, len)
     }
 
     /// Sets a body that is streamed from the browser.
-    pub fn stream(self, body: Body) -> Self {
+    pub fn with_body(self, body: Body) -> Self {
         Self { body, ..self }
     }
 }
 
-fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R, S3Error> {
-    types::decode(body).map_err(|error| {
+fn decode_api_response<R: DeserializeOwned>(body: &[u8]) -> Result<R, S3Error> {
+    types::decode_body(body).map_err(|error| {
         tracing::error!(%error, "failed to decode a response for a console page");
         Code::InternalError.into()
     })
@@ -152,17 +152,17 @@ impl FromRequestParts<()> for ConsoleRequest {
     type Rejection = S3Error;
 
     async fn from_request_parts(parts: &mut request::Parts, (): &()) -> Result<Self, S3Error> {
-        Once::take(&parts.extensions)
+        TakeOnce::take(&parts.extensions)
     }
 }
 
 impl ConsoleRequest {
     pub fn new(
         gateway: Gateway,
-        (login, caller, origin): (Login, Caller, String),
-        (id, trail): (Arc<str>, Trail),
+        (login, caller, origin): (ConsoleLogin, Caller, String),
+        (id, trail): (Arc<str>, AuditTrail),
         head: &request::Parts,
-        (path, query): (String, Params),
+        (path, query): (String, RequestParams),
     ) -> Self {
         let mut headers = HeaderMap::new();
         for name in &FORWARDED_HEADERS {
@@ -170,9 +170,9 @@ impl ConsoleRequest {
                 headers.append(name, value.clone());
             }
         }
-        let peer = head.extensions.get::<Peer>().copied();
-        let (form, audited, reservation) =
-            (Params::default(), Arc::new(Mutex::new(("Console", false))), Mutex::default());
+        let peer = head.extensions.get::<RemotePeer>().copied();
+        let (form, audited_operation, reservation) =
+            (RequestParams::default(), Arc::new(Mutex::new(("Console", false))), Mutex::default());
         Self {
             gateway,
             login,
@@ -185,35 +185,35 @@ impl ConsoleRequest {
             path,
             query,
             form,
-            problem: None,
-            audited,
+            action_error: None,
+            audited_operation,
             reservation,
         }
     }
 
-    pub fn trail(&self) -> &Trail {
+    pub fn trail(&self) -> &AuditTrail {
         &self.trail
     }
 
     /// Returns a function that gives the operation name under which this request is logged, even after its end.
-    pub fn operation(&self) -> impl Fn() -> &'static str + use<> {
-        let audited = self.audited.clone();
-        move || audited.lock().0
+    pub fn operation_name_getter(&self) -> impl Fn() -> &'static str + use<> {
+        let audited_operation = self.audited_operation.clone();
+        move || audited_operation.lock().0
     }
 
     /// Returns a query parameter, or an empty string if it is absent.
-    pub fn param(&self, name: &str) -> &str {
+    pub fn query_param(&self, name: &str) -> &str {
         self.query.get(name).unwrap_or_default()
     }
 
-    /// Returns the `bucket` query parameter. It is required, because a call without it would address the service.
-    pub fn bucket(&self) -> Result<&str, S3Error> {
-        Some(self.param("bucket")).filter(|name| !name.is_empty()).ok_or(Code::InvalidBucketName.into())
+    /// Returns the `bucket_param` query parameter. It is required, because a call without it would address the service.
+    pub fn bucket_param(&self) -> Result<&str, S3Error> {
+        Some(self.query_param("bucket")).filter(|name| !name.is_empty()).ok_or(Code::InvalidBucketName.into())
     }
 
-    /// Returns the `key` query parameter. It is required, because a call without it would address the bucket.
-    pub fn key(&self) -> Result<&str, S3Error> {
-        match self.param("key") {
+    /// Returns the `key_param` query parameter. It is required, because a call without it would address the bucket.
+    pub fn key_param(&self) -> Result<&str, S3Error> {
+        match self.query_param("key") {
             "" => Err(Code::NoSuchKey.into()),
             key if key.len() > MAX_KEY_LEN => Err(Code::KeyTooLongError.into()),
             key => Ok(key),
@@ -221,7 +221,7 @@ impl ConsoleRequest {
     }
 
     /// Returns a form field, or an empty string if it is absent.
-    pub fn field(&self, name: &str) -> &str {
+    pub fn form_field(&self, name: &str) -> &str {
         self.form.get(name).unwrap_or_default()
     }
 
@@ -236,7 +236,7 @@ impl ConsoleRequest {
             return self.origin.clone();
         }
         let proxies = &self.gateway.settings().trusted_proxies;
-        let is_secure = self.peer.is_some_and(|peer| Origin::of(peer, &self.headers, proxies).secure);
+        let is_secure = self.peer.is_some_and(|peer| ClientOrigin::resolve(peer, &self.headers, proxies).secure);
         let host = self.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         format!("{}://{host}", if is_secure { "https" } else { "http" })
     }
@@ -245,89 +245,91 @@ impl ConsoleRequest {
     ///
     /// # Errors
     /// The errors of the operation, including `AccessDenied`.
-    pub async fn call(&self, call: Call) -> Reply {
-        let row = route(&call.method, &call.target, &call.headers)?;
-        let answer = |request| dispatch(&self.gateway, row, Request { document_len: row.document_len, ..request });
-        self.recorded(row.operation.as_str(), call, answer).await
+    pub async fn call_s3(&self, call: S3Call) -> HandlerResult {
+        let row = route_call(&call.method, &call.target, &call.headers)?;
+        let handler =
+            |request| dispatch(&self.gateway, row, GatewayRequest { document_len: row.document_len, ..request });
+        self.run_audited(row.operation.as_str(), call, handler).await
     }
 
     /// Authorizes a call without executing it, and returns the resulting access to the bucket.
     ///
     /// # Errors
     /// `AccessDenied`, `NoSuchBucket`.
-    pub async fn access(&self, call: Call) -> Result<gate::Access, S3Error> {
-        let row = route(&call.method, &call.target, &call.headers)?;
-        let request = Request { trail: Trail::default(), ..self.request(call) };
-        Box::pin(gate::admit(&self.gateway, row, &request, &Version::Current)).await
+    pub async fn authorize_call(&self, call: S3Call) -> Result<gate::BucketAccess, S3Error> {
+        let row = route_call(&call.method, &call.target, &call.headers)?;
+        let request = GatewayRequest { trail: AuditTrail::default(), ..self.build_request(call) };
+        Box::pin(gate::authorize_bucket_request(&self.gateway, row, &request, &RequestedVersion::Current)).await
     }
 
     /// Returns a request for permission checks that decide which controls a page shows. The audit log does not record
     /// these checks.
-    pub fn unrecorded(&self) -> Request {
-        Request { trail: Trail::default(), ..self.request(Call::get("", "")) }
+    pub fn unaudited_request(&self) -> GatewayRequest {
+        GatewayRequest { trail: AuditTrail::default(), ..self.build_request(S3Call::get("", "")) }
     }
 
-    pub fn detach(&self) -> Detached {
-        Detached {
+    pub fn detach(&self) -> DetachedCaller {
+        DetachedCaller {
             gateway: self.gateway.clone(),
             login: self.login.clone(),
-            like: Request { trail: self.trail.further(), ..self.unrecorded() },
+            template: GatewayRequest { trail: self.trail.for_additional_operation(), ..self.unaudited_request() },
         }
     }
 
     /// Runs `respond` on the request built from `call`, and records it in the audit log as the operation `name`.
-    pub async fn recorded<F: Future<Output = Reply>>(
+    pub async fn run_audited<F: Future<Output = HandlerResult>>(
         &self,
         name: &'static str,
-        call: Call,
-        respond: impl FnOnce(Request) -> F,
-    ) -> Reply {
-        let (trail, is_further) = self.note(name, !matches!(call.method, Method::GET | Method::HEAD));
-        trail.about(&call.method, &call.target);
-        trail.operation(name);
-        let reply = Box::pin(respond(Request { trail: trail.clone(), ..self.request(call) })).await;
-        if is_further {
-            end(&trail, name, &reply);
+        call: S3Call,
+        respond: impl FnOnce(GatewayRequest) -> F,
+    ) -> HandlerResult {
+        let (trail, is_extra_entry) =
+            self.audit_trail_for_call(name, !matches!(call.method, Method::GET | Method::HEAD));
+        trail.record_target(&call.method, &call.target);
+        trail.record_operation(name);
+        let result = Box::pin(respond(GatewayRequest { trail: trail.clone(), ..self.build_request(call) })).await;
+        if is_extra_entry {
+            finish_audit_entry(&trail, name, &result);
         }
-        reply
+        result
     }
 
     /// Returns the audit trail for a call, and whether that trail is an additional log entry. The console request's own
     /// entry reports the first change, or else the last read. Each further change gets its own entry; reads after a
     /// change get none.
-    fn note(&self, name: &'static str, is_change: bool) -> (Trail, bool) {
-        let mut audited = self.audited.lock();
-        match (audited.1, is_change) {
+    fn audit_trail_for_call(&self, name: &'static str, is_change: bool) -> (AuditTrail, bool) {
+        let mut audited_operation = self.audited_operation.lock();
+        match (audited_operation.1, is_change) {
             (false, _) => {
-                *audited = (name, is_change);
+                *audited_operation = (name, is_change);
                 (self.trail.clone(), false)
             }
-            (true, true) => (self.trail.further(), true),
-            (true, false) => (Trail::default(), false),
+            (true, true) => (self.trail.for_additional_operation(), true),
+            (true, false) => (AuditTrail::default(), false),
         }
     }
 
     /// Executes a call and parses its XML response. Returns an empty element if there is no body.
-    pub async fn read(&self, call: Call) -> Result<Element, S3Error> {
-        self.document(final_reply(self.call(call).await?).await).await
+    pub async fn read_xml(&self, call: S3Call) -> Result<XmlElement, S3Error> {
+        self.parse_xml_response(await_final_reply(self.call_s3(call).await?).await).await
     }
 
-    /// Like [`Self::read`], for the reads that annotate a page with sizes and badges. They are authorized as usual, but
+    /// Like [`Self::read_xml`], for the reads that annotate a page with sizes and badges. They are authorized as usual, but
     /// the audit log does not record them: the page's entry reports its main operation.
-    pub async fn read_unrecorded(&self, call: Call) -> Result<Element, S3Error> {
-        let row = route(&call.method, &call.target, &call.headers)?;
-        let request = Request { trail: Trail::default(), ..self.request(call) };
-        let reply = dispatch(&self.gateway, row, request).boxed().await;
-        self.document(reply).await
+    pub async fn read_xml_unaudited(&self, call: S3Call) -> Result<XmlElement, S3Error> {
+        let row = route_call(&call.method, &call.target, &call.headers)?;
+        let request = GatewayRequest { trail: AuditTrail::default(), ..self.build_request(call) };
+        let result = dispatch(&self.gateway, row, request).boxed().await;
+        self.parse_xml_response(result).await
     }
 
-    /// Like [`Self::read`], but returns `None` if the resource does not exist. A missing bucket is still an error.
-    pub async fn find(&self, call: Call) -> Result<Option<Element>, S3Error> {
-        match self.read(call).await {
+    /// Like [`Self::read_xml`], but returns `None` if the resource does not exist. A missing bucket is still an error.
+    pub async fn read_optional_xml(&self, call: S3Call) -> Result<Option<XmlElement>, S3Error> {
+        match self.read_xml(call).await {
             Err(error) if error.code.status() == http::StatusCode::NOT_FOUND && error.code != Code::NoSuchBucket => {
                 Ok(None)
             }
-            found => found.map(Some),
+            result => result.map(Some),
         }
     }
 
@@ -335,85 +337,92 @@ impl ConsoleRequest {
     ///
     /// # Errors
     /// The errors of the action.
-    pub async fn iam(&self, action: &str, params: &[(&str, &str)]) -> Result<Element, S3Error> {
+    pub async fn call_iam(&self, action: &str, params: &[(&str, &str)]) -> Result<XmlElement, S3Error> {
         let mut form = format!("Action={action}&Version=2010-05-08");
         for (name, value) in params {
             form.push_str(&format!("&{name}={}", uri_encode(value)));
         }
-        let call = iam::find(&iam::IAM, &form)?;
-        let is_change = !["Get", "List"].iter().any(|start| action.starts_with(start));
-        let (trail, is_further) = self.note(call.name(), is_change);
-        let request = Request { trail: trail.clone(), ..self.request(Call::new(Method::POST, "", "")) };
+        let call = iam::parse_call(&iam::IAM, &form)?;
+        let is_change = !["Get", "List"].iter().any(|prefix| action.starts_with(prefix));
+        let (trail, is_extra_entry) = self.audit_trail_for_call(call.action_name(), is_change);
+        let request = GatewayRequest { trail: trail.clone(), ..self.build_request(S3Call::new(Method::POST, "", "")) };
         let signer = self.login.signer(&self.gateway)?;
-        let reply = Box::pin(iam::respond(&self.gateway, &call, &request, Some(&signer))).await;
-        if is_further {
-            end(&trail, call.name(), &reply);
+        let result = Box::pin(iam::handle_call(&self.gateway, &call, &request, Some(&signer))).await;
+        if is_extra_entry {
+            finish_audit_entry(&trail, call.action_name(), &result);
         }
-        let answer = self.document(reply).await?;
+        let document = self.parse_xml_response(result).await?;
         // The result is in a single element, which is absent for actions that return nothing.
-        Ok(answer.children.into_iter().find(|child| child.name.ends_with("Result")).unwrap_or_default())
+        Ok(document.children.into_iter().find(|child| child.name.ends_with("Result")).unwrap_or_default())
     }
 
     /// Calls the admin, grants or history API. The audit entry is the same as for the CLI.
     ///
     /// # Errors
     /// The errors of the API; `AccessDenied` without the route's `admin:` action.
-    pub async fn api<R: DeserializeOwned>(&self, call: types::Call<R>) -> Result<R, S3Error> {
-        decode(&self.read_body(self.dispatch_api(call.request).await).await?)
+    pub async fn call_api<R: DeserializeOwned>(&self, call: types::AdminCall<R>) -> Result<R, S3Error> {
+        decode_api_response(&self.read_body(self.dispatch_api(call.request).await).await?)
     }
 
     #[inline(never)]
-    fn dispatch_api(&self, types::Request { route, segments, query, body }: types::Request) -> BoxFuture<'_, Reply> {
+    fn dispatch_api(
+        &self,
+        types::AdminRequestParts { route, segments, query, body }: types::AdminRequestParts,
+    ) -> BoxFuture<'_, HandlerResult> {
         Box::pin(async move {
             let path = segments.join("/");
             let (bucket, key) = match &segments[..] {
                 [api, bucket, rest @ ..] if api != "admin" => (bucket.as_str(), rest.join("/")),
                 _ => ("", String::new()),
             };
-            let call = Call::new(route.method.parse().map_err(|_| Code::InternalError)?, bucket, &key);
-            let call = query.into_iter().fold(call, |call, (name, value)| call.with(name, value));
-            let call = if body.is_empty() { call } else { call.send(String::from_utf8_lossy(&body).into_owned()) };
+            let call = S3Call::new(route.method.parse().map_err(|_| Code::InternalError)?, bucket, &key);
+            let call = query.into_iter().fold(call, |call, (name, value)| call.with_query(name, value));
+            let call =
+                if body.is_empty() { call } else { call.with_document(String::from_utf8_lossy(&body).into_owned()) };
             if route.path.starts_with("grants") {
-                return grants::handle(&self.gateway, self.own_request("Grants", path, call)).await;
+                return grants::handle(&self.gateway, self.build_api_request("Grants", path, call)).await;
             }
             if route.path.starts_with("history") {
-                let name = history::operation(&call.method, &key);
-                let request = self.own_request(name, path, call);
-                request.trail.operation(name);
+                let name = history::operation_name(&call.method, &key);
+                let request = self.build_api_request(name, path, call);
+                request.trail.record_operation(name);
                 return history::handle(&self.gateway, request).await;
             }
-            let caller = self.caller.with_signer(Some(self.login.signer(&self.gateway)?));
-            let request = Request { key: path.clone(), caller, ..self.own_request("Admin", path, call) };
-            let pass = gate::admit_to_admin_action(&self.gateway, &request, gate::admin_action(&request))?;
+            let caller = self.caller.with_credentials(Some(self.login.signer(&self.gateway)?));
+            let request = GatewayRequest { key: path.clone(), caller, ..self.build_api_request("Admin", path, call) };
+            let pass = gate::authorize_admin_action(&self.gateway, &request, gate::required_admin_action(&request))?;
             api::handle(&self.gateway, pass, request).await
         })
     }
 
     /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
-    pub async fn history_unrecorded(&self, bucket: &str) -> Result<Overview, S3Error> {
-        let request = Request { trail: Trail::default(), ..self.request(Call::get(bucket, "")) };
-        decode(&self.read_body(history::handle(&self.gateway, request).await).await?)
+    pub async fn history_overview_unaudited(&self, bucket: &str) -> Result<HistoryOverview, S3Error> {
+        let request = GatewayRequest { trail: AuditTrail::default(), ..self.build_request(S3Call::get(bucket, "")) };
+        decode_api_response(&self.read_body(history::handle(&self.gateway, request).await).await?)
     }
 
-    fn own_request(&self, name: &'static str, key: String, call: Call) -> Request {
-        let (trail, _) = self.note(name, call.method != Method::GET);
-        trail.about(&call.method, &Target { bucket: "_cairn".to_owned(), key, ..Target::default() });
-        Request { document_len: api::MAX_BODY_LEN, trail, ..self.request(call) }
+    fn build_api_request(&self, name: &'static str, key: String, call: S3Call) -> GatewayRequest {
+        let (trail, _) = self.audit_trail_for_call(name, call.method != Method::GET);
+        trail.record_target(
+            &call.method,
+            &RequestTarget { bucket: "_cairn".to_owned(), key, ..RequestTarget::default() },
+        );
+        GatewayRequest { document_len: api::MAX_BODY_LEN, trail, ..self.build_request(call) }
     }
 
-    async fn document(&self, reply: Reply) -> Result<Element, S3Error> {
-        let body = self.read_body(reply).await?;
-        if body.is_empty() { Ok(Element::default()) } else { Element::parse(&body) }
+    async fn parse_xml_response(&self, result: HandlerResult) -> Result<XmlElement, S3Error> {
+        let body = self.read_body(result).await?;
+        if body.is_empty() { Ok(XmlElement::default()) } else { XmlElement::parse(&body) }
     }
 
     /// Reads a response body. A document and its parsed tree take about three times its length. That much memory is
     /// reserved until the next document is read, so a request holds at most one reservation.
-    async fn read_body(&self, reply: Reply) -> Result<bytes::Bytes, S3Error> {
-        let body = reply?.into_body();
+    async fn read_body(&self, result: HandlerResult) -> Result<bytes::Bytes, S3Error> {
+        let body = result?.into_body();
         let len = body.size_hint().exact().unwrap_or(MAX_DOCUMENT_LEN as u64);
-        if len > SMALL {
+        if len > MAX_UNRESERVED_LEN {
             *self.reservation.lock() = None;
-            let reservation = self.gateway.data().reserve_response(3 * len).await.ok_or(Code::SlowDown)?;
+            let reservation = self.gateway.data_path().reserve_response(3 * len).await.ok_or(Code::SlowDown)?;
             *self.reservation.lock() = Some(reservation);
         }
         let body = axum::body::to_bytes(body, MAX_DOCUMENT_LEN).await.map_err(|error| {
@@ -424,74 +433,74 @@ impl ConsoleRequest {
     }
 
     /// Builds the request for a call, as the middleware would produce it.
-    pub fn request(&self, call: Call) -> Request {
-        let Call { method, target, headers: more, body } = call;
+    pub fn build_request(&self, call: S3Call) -> GatewayRequest {
+        let S3Call { method, target, headers: call_headers, body } = call;
         let mut headers = self.headers.clone();
-        headers.extend(more);
+        headers.extend(call_headers);
         let signature = SignatureFacts {
             kind: "REST-HEADER",
             version: "AWS4-HMAC-SHA256",
             signed_ms: Some(now_ms()),
-            content: Content::Unsigned,
+            content: SignedPayloadKind::Unsigned,
         };
-        Request {
+        GatewayRequest {
             id: self.id.clone(),
             caller: self.caller.clone(),
             method,
             bucket: target.bucket,
             key: target.key,
             query: target.query.into(),
-            version: Version::Current,
+            version: RequestedVersion::Current,
             document_len: 0,
             virtual_host: false,
             headers: headers.into(),
             signature: Some(signature),
             peer: self.peer,
             trail: self.trail.clone(),
-            payload: Payload::Unsigned,
-            body: Unread::new(body),
+            payload: PayloadEncoding::Unsigned,
+            body: UnreadBody::new(body),
         }
     }
 }
 
 /// Reads objects for a user while a response is streaming. Each read is authorized with the login's current permissions
 /// and gets its own audit entry.
-pub struct Detached {
+pub struct DetachedCaller {
     gateway: Gateway,
-    login: Login,
-    like: Request,
+    login: ConsoleLogin,
+    template: GatewayRequest,
 }
 
-impl Detached {
-    pub async fn call(&self, Call { method, target, mut headers, body }: Call) -> Reply {
-        let (row, like) = (route(&method, &target, &headers)?, &self.like);
-        let (caller, _) = self.login.find(&self.gateway).boxed().await?.ok_or(Code::AccessDenied)?;
-        let trail = like.trail.further();
-        trail.about(&method, &target);
-        trail.operation(row.operation.as_str());
-        headers.extend(HeaderMap::clone(&like.headers));
-        let request = Request {
-            id: like.id.clone(),
+impl DetachedCaller {
+    pub async fn call_s3(&self, S3Call { method, target, mut headers, body }: S3Call) -> HandlerResult {
+        let (row, template) = (route_call(&method, &target, &headers)?, &self.template);
+        let (caller, _) = self.login.resolve_caller(&self.gateway).boxed().await?.ok_or(Code::AccessDenied)?;
+        let trail = template.trail.for_additional_operation();
+        trail.record_target(&method, &target);
+        trail.record_operation(row.operation.as_str());
+        headers.extend(HeaderMap::clone(&template.headers));
+        let request = GatewayRequest {
+            id: template.id.clone(),
             caller,
             method,
             bucket: target.bucket,
             key: target.key,
             query: target.query.into(),
-            version: Version::Current,
+            version: RequestedVersion::Current,
             headers: headers.into(),
             trail: trail.clone(),
-            payload: Payload::Unsigned,
-            body: Unread::new(body),
-            ..*like
+            payload: PayloadEncoding::Unsigned,
+            body: UnreadBody::new(body),
+            ..*template
         };
-        let reply = Box::pin(dispatch(&self.gateway, row, request)).await;
-        end(&trail, row.operation.as_str(), &reply);
-        reply
+        let result = Box::pin(dispatch(&self.gateway, row, request)).await;
+        finish_audit_entry(&trail, row.operation.as_str(), &result);
+        result
     }
 }
 
 /// Finds the operation of a call. Its target was not parsed from a URL, so this repeats the parser's checks.
-fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'static OperationSpec, S3Error> {
+fn route_call(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> Result<&'static OperationSpec, S3Error> {
     if target.bucket.is_empty() && !target.key.is_empty() {
         return Err(Code::InvalidBucketName.into());
     }
@@ -501,16 +510,22 @@ fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'stat
     router::route(method, target, headers)
 }
 
-/// Completes an additional audit log entry with the status of `reply`.
-fn end(trail: &Trail, operation: &'static str, reply: &Reply) {
-    let status = match reply {
+/// Completes an additional audit log entry with the status of `result`.
+fn finish_audit_entry(trail: &AuditTrail, operation: &'static str, result: &HandlerResult) {
+    let status = match result {
         Ok(response) => response.status(),
         Err(error) => {
-            trail.failed(error.code);
+            trail.record_error(error.code);
             error.code.status()
         }
     };
-    trail.ended(&End { operation, status: status.as_u16(), received: 0, sent: 0, is_whole: true });
+    trail.record_response(&ResponseSummary {
+        operation,
+        status: status.as_u16(),
+        received: 0,
+        sent: 0,
+        is_whole: true,
+    });
 }
 
 /// Reads and parses a URL-encoded form of at most `limit` bytes from a request body.
@@ -523,18 +538,21 @@ pub async fn read_form(
     headers: &HeaderMap,
     body: Body,
     limit: usize,
-) -> Result<Params, S3Error> {
-    let mut sent = HeaderMap::new();
+) -> Result<RequestParams, S3Error> {
+    let mut body_headers = HeaderMap::new();
     if let Some(len) = headers.get(CONTENT_LENGTH) {
-        sent.insert(CONTENT_LENGTH, len.clone());
+        body_headers.insert(CONTENT_LENGTH, len.clone());
     }
-    let mut request = Request { document_len: limit, ..Request::unsigned(caller.clone(), Method::POST, sent, body) };
+    let mut request = GatewayRequest {
+        document_len: limit,
+        ..GatewayRequest::new_internal(caller.clone(), Method::POST, body_headers, body)
+    };
     let document = request.read_document(gateway).await?;
-    let mut form = Params::default();
+    let mut form = RequestParams::default();
     for field in std::str::from_utf8(&document).map_err(|_| Code::InvalidURI)?.split('&') {
-        if form.0.len() == MAX_FIELDS {
-            let problem = format!("The form has too many fields: the limit is {MAX_FIELDS}.");
-            return Err(S3Error::with(Code::MaxMessageLengthExceeded, problem));
+        if form.0.len() == MAX_FORM_FIELDS {
+            let message = format!("The form has too many fields: the limit is {MAX_FORM_FIELDS}.");
+            return Err(S3Error::with(Code::MaxMessageLengthExceeded, message));
         }
         form.0.extend(parse_query(field)?.0);
     }

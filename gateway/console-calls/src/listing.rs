@@ -1,27 +1,27 @@
 //! Paginated listings of objects and versions.
 
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::XmlElement;
 use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
 
-use super::call::{Call, ConsoleRequest};
+use super::call::{ConsoleRequest, S3Call};
 
 /// Decodes a key or prefix. Listings are requested percent-encoded, because XML cannot represent every character.
-pub fn decoded(text: &str) -> String {
+pub fn percent_decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// One page of a listing of the objects whose keys begin with a prefix.
-pub struct Listed {
+pub struct ListedObjectsPage {
     /// The common prefixes up to the next slash.
     pub folders: Vec<String>,
-    pub objects: Vec<Entry>,
+    pub objects: Vec<ListedObject>,
     /// The continuation token; empty on the last page.
     pub next: String,
 }
 
-pub struct Entry {
+pub struct ListedObject {
     pub key: String,
     pub size: u64,
     pub etag: String,
@@ -30,45 +30,48 @@ pub struct Entry {
 
 /// Lists one page. Keys are grouped into folders at the next slash unless `deep` is set.
 #[inline(never)]
-pub fn list<'a>(
-    visit: &'a ConsoleRequest,
+pub fn list_objects<'a>(
+    request: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
     page: (&'a str, usize, bool),
-) -> BoxFuture<'a, Result<Listed, S3Error>> {
-    Box::pin(list_unboxed(visit, bucket, prefix, page))
+) -> BoxFuture<'a, Result<ListedObjectsPage, S3Error>> {
+    Box::pin(list_objects_unboxed(request, bucket, prefix, page))
 }
 
-async fn list_unboxed(
-    visit: &ConsoleRequest,
+async fn list_objects_unboxed(
+    request: &ConsoleRequest,
     bucket: &str,
     prefix: &str,
-    (after, most, deep): (&str, usize, bool),
-) -> Result<Listed, S3Error> {
-    let mut call = Call::get(bucket, "").with("list-type", "2").with("encoding-type", "url").with("prefix", prefix);
-    call = call.with("max-keys", most.to_string());
-    if !deep {
-        call = call.with("delimiter", "/");
+    (after, max_keys, is_recursive): (&str, usize, bool),
+) -> Result<ListedObjectsPage, S3Error> {
+    let mut call = S3Call::get(bucket, "")
+        .with_query("list-type", "2")
+        .with_query("encoding-type", "url")
+        .with_query("prefix", prefix);
+    call = call.with_query("max-keys", max_keys.to_string());
+    if !is_recursive {
+        call = call.with_query("delimiter", "/");
     }
     if !after.is_empty() {
-        call = call.with("continuation-token", after);
+        call = call.with_query("continuation-token", after);
     }
-    let list = visit.read(call).await?;
-    Ok(Listed {
-        folders: folders(&list),
-        objects: list.all("Contents").map(Entry::of).collect(),
-        next: list.get("NextContinuationToken").to_owned(),
+    let listing = request.read_xml(call).await?;
+    Ok(ListedObjectsPage {
+        folders: common_prefixes(&listing),
+        objects: listing.children_named("Contents").map(ListedObject::from_element).collect(),
+        next: listing.child_text("NextContinuationToken").to_owned(),
     })
 }
 
-impl Entry {
-    fn of(element: &Element) -> Self {
-        let size = element.get("Size").parse().unwrap_or_default();
+impl ListedObject {
+    fn from_element(element: &XmlElement) -> Self {
+        let size = element.child_text("Size").parse().unwrap_or_default();
         Self {
-            key: decoded(element.get("Key")),
+            key: percent_decode(element.child_text("Key")),
             size,
-            etag: element.get("ETag").to_owned(),
-            modified: element.get("LastModified").to_owned(),
+            etag: element.child_text("ETag").to_owned(),
+            modified: element.child_text("LastModified").to_owned(),
         }
     }
 }
@@ -84,54 +87,58 @@ pub struct ListedVersion {
 }
 
 /// A page of the versions of all keys that begin with a prefix.
-pub struct Versions {
-    /// The common prefixes, as in [`Listed`].
+pub struct ListedVersionsPage {
+    /// The common prefixes, as in [`ListedObjectsPage`].
     pub folders: Vec<String>,
-    pub past: Vec<ListedVersion>,
+    pub versions: Vec<ListedVersion>,
     /// The key and version after which the next page begins.
     pub next: Option<(String, String)>,
 }
 
-/// Lists one page of versions, like [`list`].
+/// Lists one page of versions, like [`list_objects`].
 #[inline(never)]
-pub fn versions<'a>(
-    visit: &'a ConsoleRequest,
+pub fn list_versions<'a>(
+    request: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
     page: ((&'a str, &'a str), usize, bool),
-) -> BoxFuture<'a, Result<Versions, S3Error>> {
-    Box::pin(versions_unboxed(visit, bucket, prefix, page))
+) -> BoxFuture<'a, Result<ListedVersionsPage, S3Error>> {
+    Box::pin(list_versions_unboxed(request, bucket, prefix, page))
 }
 
-async fn versions_unboxed(
-    visit: &ConsoleRequest,
+async fn list_versions_unboxed(
+    request: &ConsoleRequest,
     bucket: &str,
     prefix: &str,
-    (after, most, deep): ((&str, &str), usize, bool),
-) -> Result<Versions, S3Error> {
-    let mut call = Call::get(bucket, "").with("versions", "").with("encoding-type", "url").with("prefix", prefix);
-    call = call.with("max-keys", most.to_string());
-    if !deep {
-        call = call.with("delimiter", "/");
+    (after, max_keys, is_recursive): ((&str, &str), usize, bool),
+) -> Result<ListedVersionsPage, S3Error> {
+    let mut call = S3Call::get(bucket, "")
+        .with_query("versions", "")
+        .with_query("encoding-type", "url")
+        .with_query("prefix", prefix);
+    call = call.with_query("max-keys", max_keys.to_string());
+    if !is_recursive {
+        call = call.with_query("delimiter", "/");
     }
     if !after.0.is_empty() {
-        call = call.with("key-marker", after.0);
-        call = if after.1.is_empty() { call } else { call.with("version-id-marker", after.1) };
+        call = call.with_query("key-marker", after.0);
+        call = if after.1.is_empty() { call } else { call.with_query("version-id-marker", after.1) };
     }
-    let list = visit.read(call).await?;
-    let past = list.children.iter().filter(|child| matches!(child.name.as_str(), "Version" | "DeleteMarker"));
-    let past = past.map(|child| ListedVersion {
-        key: decoded(child.get("Key")),
-        version: child.get("VersionId").to_owned(),
-        is_current: child.get("IsLatest") == "true",
-        size: (child.name == "Version").then(|| child.get("Size").parse().unwrap_or_default()),
-        modified: child.get("LastModified").to_owned(),
+    let listing = request.read_xml(call).await?;
+    let versions = listing.children.iter().filter(|child| matches!(child.name.as_str(), "Version" | "DeleteMarker"));
+    let versions = versions.map(|child| ListedVersion {
+        key: percent_decode(child.child_text("Key")),
+        version: child.child_text("VersionId").to_owned(),
+        is_current: child.child_text("IsLatest") == "true",
+        size: (child.name == "Version").then(|| child.child_text("Size").parse().unwrap_or_default()),
+        modified: child.child_text("LastModified").to_owned(),
     });
-    let next = (list.get("IsTruncated") == "true")
-        .then(|| (decoded(list.get("NextKeyMarker")), list.get("NextVersionIdMarker").to_owned()));
-    Ok(Versions { folders: folders(&list), past: past.collect(), next })
+    let next = (listing.child_text("IsTruncated") == "true").then(|| {
+        (percent_decode(listing.child_text("NextKeyMarker")), listing.child_text("NextVersionIdMarker").to_owned())
+    });
+    Ok(ListedVersionsPage { folders: common_prefixes(&listing), versions: versions.collect(), next })
 }
 
-fn folders(list: &Element) -> Vec<String> {
-    list.all("CommonPrefixes").map(|folder| decoded(folder.get("Prefix"))).collect()
+fn common_prefixes(listing: &XmlElement) -> Vec<String> {
+    listing.children_named("CommonPrefixes").map(|folder| percent_decode(folder.child_text("Prefix"))).collect()
 }

@@ -2,27 +2,32 @@
 
 use maud::{Markup, html};
 
-use crate::form::{self, hidden};
+use crate::form::{self, hidden_input};
 use crate::language::t;
-use crate::{ConsoleRequest, Done, Page};
+use crate::{ConsolePage, ConsoleRequest, FormOutcome};
 
-/// Returns whether the form was posted from the page of [`ask`].
-pub(crate) fn is_given(visit: &ConsoleRequest) -> bool {
-    visit.form.has("confirmed")
+/// Returns whether the form was posted from the page of [`confirmation_page`].
+pub(crate) fn is_confirmed(request: &ConsoleRequest) -> bool {
+    request.form.has("confirmed")
 }
 
 /// Shows the `consequences` of the posted form, with a button labelled `action` that posts it to `url` again.
-pub(crate) fn ask(visit: &ConsoleRequest, url: &str, action: &str, consequences: &Markup) -> Done {
+pub(crate) fn confirmation_page(
+    request: &ConsoleRequest,
+    url: &str,
+    action: &str,
+    consequences: &Markup,
+) -> FormOutcome {
     let content = html! {
         section.card.narrow {
             h1 { (action) "?" }
             (consequences)
-            (form::post(url, "row", html! {
-                @for (name, value) in visit.form.0.iter().filter(|(name, _)| name != "csrf") { (hidden(name, value)) }
+            (form::post_form(url, "row", html! {
+                @for (name, value) in request.form.0.iter().filter(|(name, _)| name != "csrf") { (hidden_input(name, value)) }
                 button.bad name="confirmed" value="1" { (action) }
                 a.button.quiet href=(url) { (t("Cancel")) }
             }))
         }
     };
-    Done::Show(Page { title: action.to_owned(), content })
+    FormOutcome::ShowPage(ConsolePage { title: action.to_owned(), content })
 }

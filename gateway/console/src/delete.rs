@@ -2,91 +2,93 @@
 
 use std::time::Instant;
 
-use cairn_gateway_console_calls::call::Call;
-use cairn_gateway_console_calls::listing::list;
+use cairn_gateway_console_calls::call::S3Call;
+use cairn_gateway_console_calls::listing::list_objects;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{Document, can_carry};
+use cairn_gateway_protocol::xml::{XmlDocument, is_xml_representable};
 use http::Method;
 use maud::html;
 
 use super::language::{t, tf};
-use super::selection::{BATCH_DURATION, MAX_SELECTED, Selection};
-use super::{ConsoleRequest, Done, Page, form, link, recovery};
+use super::selection::{BATCH_DURATION, MAX_SELECTED, ObjectSelection};
+use super::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form, recovery};
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let mut choice = Selection::posted(visit)?;
-    if visit.field("do") != "delete" {
-        return confirmation_page(visit, &choice).await.map(Done::Show);
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let mut selection = ObjectSelection::from_form(request)?;
+    if request.form_field("do") != "delete" {
+        return confirmation_page(request, &selection).await.map(FormOutcome::ShowPage);
     }
     // Only a progress page posts a count.
-    if !visit.form.has("count") {
-        Box::pin(choice.check_deletable(visit, false)).await?;
+    if !request.form.has("count") {
+        Box::pin(selection.check_deletable(request, false)).await?;
     }
-    let began = Instant::now();
-    let mut done = delete_keys(visit, &choice.bucket, &std::mem::take(&mut choice.keys)).await?;
-    while let Some(prefix) = choice.prefixes.last() {
-        if began.elapsed() >= BATCH_DURATION {
-            return Ok(choice.progress_page(visit, "delete", done, html! {}));
+    let started = Instant::now();
+    let mut deleted_count = delete_keys(request, &selection.bucket, &std::mem::take(&mut selection.keys)).await?;
+    while let Some(prefix) = selection.prefixes.last() {
+        if started.elapsed() >= BATCH_DURATION {
+            return Ok(selection.progress_page(request, "delete", deleted_count, html! {}));
         }
-        let listed = list(visit, &choice.bucket, prefix, ("", MAX_SELECTED, true)).await?;
-        let keys: Vec<String> = listed.objects.into_iter().map(|object| object.key).collect();
-        done += delete_keys(visit, &choice.bucket, &keys).await?;
-        if listed.next.is_empty() {
-            choice.prefixes.pop();
+        let page = list_objects(request, &selection.bucket, prefix, ("", MAX_SELECTED, true)).await?;
+        let keys: Vec<String> = page.objects.into_iter().map(|object| object.key).collect();
+        deleted_count += delete_keys(request, &selection.bucket, &keys).await?;
+        if page.next.is_empty() {
+            selection.prefixes.pop();
         }
     }
-    Ok(choice.finish(visit, "removed", done))
+    Ok(selection.redirect_to_folder(request, "removed", deleted_count))
 }
 
-async fn confirmation_page(visit: &ConsoleRequest, choice: &Selection) -> Result<Page, S3Error> {
-    let (number, list) = choice.count(visit).await?;
-    let outlook = recovery::outlook(visit, &choice.bucket).await;
+async fn confirmation_page(request: &ConsoleRequest, selection: &ObjectSelection) -> Result<ConsolePage, S3Error> {
+    let (number, list) = selection.render_summary(request).await?;
+    let outlook = recovery::render_recovery_notice(request, &selection.bucket).await;
     let title = tf("Delete {what}", &[("what", &number)]);
     let content = html! {
         section.card.narrow {
             h1 { (title) "?" }
             (list)
             (outlook)
-            (form::post(&link("delete", &[]), "row", html! {
-                (choice.fields())
+            (form::post_form(&console_url("delete", &[]), "row", html! {
+                (selection.hidden_fields())
                 button.bad name="do" value="delete" { (title) }
-                a.button.quiet href=(choice.back("")) { (t("Cancel")) }
+                a.button.quiet href=(selection.folder_url("")) { (t("Cancel")) }
             }))
         }
     };
-    Ok(Page { title, content })
+    Ok(ConsolePage { title, content })
 }
 
 /// Deletes up to 1,000 objects by key, and returns how many keys were given.
 ///
 /// # Errors
 /// The first error that S3 reports.
-async fn delete_keys(visit: &ConsoleRequest, bucket: &str, keys: &[String]) -> Result<usize, S3Error> {
+async fn delete_keys(request: &ConsoleRequest, bucket: &str, keys: &[String]) -> Result<usize, S3Error> {
     // Keys that XML cannot represent would turn into other keys, so they are deleted one by one.
-    let (plain, others): (Vec<&str>, Vec<&str>) = keys.iter().map(String::as_str).partition(|key| can_carry(key));
+    let (xml_safe, others): (Vec<&str>, Vec<&str>) =
+        keys.iter().map(String::as_str).partition(|key| is_xml_representable(key));
     for key in others {
-        visit.read(Call::new(Method::DELETE, bucket, key)).await?;
+        request.read_xml(S3Call::new(Method::DELETE, bucket, key)).await?;
     }
-    if plain.is_empty() {
+    if xml_safe.is_empty() {
         return Ok(keys.len());
     }
-    let mut document = Document::new("Delete");
+    let mut document = XmlDocument::new("Delete");
     document.text("Quiet", "true");
-    for key in plain {
+    for key in xml_safe {
         document.open("Object").text("Key", key).close();
     }
-    let call = Call::new(Method::POST, bucket, "").with("delete", "").send(document.finish());
-    let answer = visit.read(call).await?;
-    let failed = answer.all("Error").count();
-    match answer.find("Error") {
+    let call = S3Call::new(Method::POST, bucket, "").with_query("delete", "").with_document(document.finish());
+    let response = request.read_xml(call).await?;
+    let failed_count = response.children_named("Error").count();
+    match response.child("Error") {
         None => Ok(keys.len()),
         Some(error) => {
-            let problem = tf(
+            let message = tf(
                 "Objects that could not be deleted: {count}. {reason}",
-                &[("count", &failed), ("reason", &error.get("Message"))],
+                &[("count", &failed_count), ("reason", &error.child_text("Message"))],
             );
-            let code = if error.get("Code") == "AccessDenied" { Code::AccessDenied } else { Code::InvalidRequest };
-            Err(S3Error::with(code, problem).detail("Key", error.get("Key")))
+            let code =
+                if error.child_text("Code") == "AccessDenied" { Code::AccessDenied } else { Code::InvalidRequest };
+            Err(S3Error::with(code, message).detail("Key", error.child_text("Key")))
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Formats sizes, times and numbers for display.
 
-use cairn_gateway_protocol::bucket_name::parse_point;
-use cairn_gateway_protocol::xml::iso_8601;
-use cairn_storage_api::meta::history::Point;
+use cairn_gateway_protocol::bucket_name::parse_history_point;
+use cairn_gateway_protocol::xml::format_iso_8601;
+use cairn_storage_api::meta::history::HistoryPoint;
 use maud::{Markup, html};
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
@@ -10,7 +10,7 @@ use time::format_description::well_known::{Rfc2822, Rfc3339};
 use super::language::{Language, tn};
 
 /// Formats a size in binary units, such as `1.2 GiB`.
-pub(crate) fn size(bytes: u64) -> String {
+pub(crate) fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1 << 10 {
         return tn("{count} byte", "{count} bytes", bytes);
@@ -26,7 +26,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Formats a duration in a single unit, such as `40 seconds`, `3 minutes`, `5 hours` or `2 days`.
-pub(crate) fn duration(seconds: u64) -> String {
+pub(crate) fn format_duration(seconds: u64) -> String {
     match seconds {
         0..120 => tn("{count} second", "{count} seconds", seconds),
         120..7_200 => tn("{count} minute", "{count} minutes", seconds / 60),
@@ -35,37 +35,41 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
-/// Renders an ISO 8601 time in the format of [`time_text`].
-pub(crate) fn time(iso: &str) -> Markup {
-    html! { time datetime=(iso) { (time_text(iso)) } }
+/// Renders an ISO 8601 time in the format of [`format_time`].
+pub(crate) fn render_time(iso: &str) -> Markup {
+    html! { time datetime=(iso) { (format_time(iso)) } }
 }
 
 /// Formats an ISO 8601 time in UTC as `2006-02-03 16:45:09 UTC`, the console's only format. Forms take times in UTC
 /// and history resolves seconds, so a time from any page can be entered as it is shown.
-pub(crate) fn time_text(iso: &str) -> String {
+pub(crate) fn format_time(iso: &str) -> String {
     iso.get(..19).map_or_else(|| iso.to_owned(), |seconds| format!("{} UTC", seconds.replace('T', " ")))
 }
 
-/// Formats an HTTP date like [`time_text`]. Other text is returned unchanged.
-pub(crate) fn http_time_text(date: &str) -> String {
+/// Formats an HTTP date like [`format_time`]. Other text is returned unchanged.
+pub(crate) fn format_http_date(date: &str) -> String {
     let iso = OffsetDateTime::parse(date, &Rfc2822).ok().and_then(|at| at.format(&Rfc3339).ok());
-    iso.map_or_else(|| date.to_owned(), |iso| time_text(&iso))
+    iso.map_or_else(|| date.to_owned(), |iso| format_time(&iso))
 }
 
-/// Formats a point in history: a time like [`time_text`], and a snapshot as its name.
+/// Formats a point in history: a time like [`format_time`], and a snapshot as its name.
 pub(crate) fn point_label(point: &str) -> String {
-    if let Some(Point::Time(at_ms)) = parse_point(point) { time_text(&iso_8601(at_ms)) } else { point.to_owned() }
+    if let Some(HistoryPoint::Time(at_ms)) = parse_history_point(point) {
+        format_time(&format_iso_8601(at_ms))
+    } else {
+        point.to_owned()
+    }
 }
 
 #[cfg(test)]
 mod tests {
 
     use super::*;
-    use crate::language::grouped;
+    use crate::language::format_number;
 
     #[test]
     fn sizes_are_short_and_never_1024_of_a_unit() {
-        for (bytes, shown) in [
+        for (bytes, expected) in [
             (0, "0 bytes"),
             (1, "1 byte"),
             (1_023, "1,023 bytes"),
@@ -75,14 +79,14 @@ mod tests {
             (5 << 40, "5.0 TiB"),
             (u64::MAX, "16 EiB"),
         ] {
-            assert_eq!(size(bytes), shown);
+            assert_eq!(format_size(bytes), expected);
         }
     }
 
     #[test]
     fn numbers_are_grouped_and_times_rounded_down() {
         assert_eq!(
-            (grouped(1_234_567), duration(119), duration(7_199)),
+            (format_number(1_234_567), format_duration(119), format_duration(7_199)),
             ("1,234,567".into(), "119 seconds".into(), "119 minutes".into())
         );
     }

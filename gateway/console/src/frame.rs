@@ -4,8 +4,8 @@
 //! object is on the same host, but lacks the nonce and so cannot run.
 
 use axum::body::Body;
-use cairn_gateway_core::request::Reply;
-use cairn_gateway_federation::oidc::Oidc;
+use cairn_gateway_core::request::HandlerResult;
+use cairn_gateway_federation::oidc::OidcSettings;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -13,7 +13,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use rand::Rng;
 
 use super::language::{Language, t, tf};
-use super::{ConsoleRequest, HOME, Page, form, link};
+use super::{CONSOLE_ROOT, ConsolePage, ConsoleRequest, console_url, form};
 
 const LOGO: &str = include_str!("assets/logo.svg");
 
@@ -34,13 +34,13 @@ const ASSETS: &[(&str, &str, &str)] = &[
 ];
 
 /// Serves a static asset, or 304 if the browser's cached copy is current.
-pub fn asset(name: &str, headers: &HeaderMap) -> Reply {
-    let found = ASSETS.iter().find(|(known, ..)| *known == name);
-    let (_, kind, text) = found.ok_or_else(|| S3Error::with(Code::NoSuchKey, "There is no such file."))?;
+pub fn serve_asset(name: &str, headers: &HeaderMap) -> HandlerResult {
+    let entry = ASSETS.iter().find(|(known, ..)| *known == name);
+    let (_, kind, text) = entry.ok_or_else(|| S3Error::with(Code::NoSuchKey, "There is no such file."))?;
     let etag = format!("\"{}\"", blake3::hash(text.as_bytes()).to_hex().get(..16).unwrap_or_default());
-    let is_known = headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == etag.as_bytes());
-    let mut response = Response::new(if is_known { Body::empty() } else { Body::from(*text) });
-    if is_known {
+    let is_cached = headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == etag.as_bytes());
+    let mut response = Response::new(if is_cached { Body::empty() } else { Body::from(*text) });
+    if is_cached {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
     }
     let headers = response.headers_mut();
@@ -52,7 +52,7 @@ pub fn asset(name: &str, headers: &HeaderMap) -> Reply {
 
 /// Returns the confirmation message for a completed action. The URL carries only the message's name, so a link cannot
 /// inject text.
-fn done(name: &str) -> Option<&'static str> {
+fn success_message(name: &str) -> Option<&'static str> {
     Some(match name {
         "saved" => t("Saved."),
         "copied" => t("Copied."),
@@ -67,8 +67,8 @@ fn done(name: &str) -> Option<&'static str> {
     })
 }
 
-/// Like [`done`], for an action that changed nothing.
-fn not_done(name: &str) -> Option<&'static str> {
+/// Like [`success_message`], for an action that changed nothing.
+fn no_change_message(name: &str) -> Option<&'static str> {
     Some(match name {
         "no-objects" => t("The selection contains no objects. Nothing was changed."),
         "nothing-to-restore" => t("There is nothing to restore."),
@@ -77,26 +77,30 @@ fn not_done(name: &str) -> Option<&'static str> {
 }
 
 /// Renders a page, or its error, for a logged-in user.
-pub(crate) fn page(visit: &ConsoleRequest, menu: Markup, shown: Result<Page, S3Error>) -> Response<Body> {
-    let Page { title, content } = shown.unwrap_or_else(|error| Page {
+pub(crate) fn render_framed_page(
+    request: &ConsoleRequest,
+    menu: Markup,
+    result: Result<ConsolePage, S3Error>,
+) -> Response<Body> {
+    let ConsolePage { title, content } = result.unwrap_or_else(|error| ConsolePage {
         title: t("Request failed").to_owned(),
         content: html! { h1 { (t("Request failed")) } (error_notice(&error)) },
     });
-    let name = visit.login.guest_name().unwrap_or(&visit.caller.name);
-    let around = html! {
+    let name = request.login.guest_name().unwrap_or(&request.caller.name);
+    let header_content = html! {
         (menu)
-        (form::post(&link("logout", &[]), "who", html! {
+        (form::post_form(&console_url("logout", &[]), "who", html! {
             span title=(t("Logged in as")) { (name) }
             button.quiet { (t("Log out")) }
         }))
     };
     let content = html! {
-        @if let Some(message) = done(visit.param("done")) { p.notice.good role="status" { (message) } }
-        @if let Some(message) = not_done(visit.param("done")) { p.notice.caution role="status" { (message) } }
-        @if let Some(error) = &visit.problem { (error_notice(error)) }
+        @if let Some(message) = success_message(request.query_param("done")) { p.notice.good role="status" { (message) } }
+        @if let Some(message) = no_change_message(request.query_param("done")) { p.notice.caution role="status" { (message) } }
+        @if let Some(error) = &request.action_error { (error_notice(error)) }
         (content)
     };
-    layout(&title, &around, &content)
+    render_layout(&title, &header_content, &content)
 }
 
 /// Renders an S3 error. A bare `AccessDenied` gets a fuller explanation.
@@ -117,28 +121,28 @@ pub(crate) fn error_notice(error: &S3Error) -> Markup {
 }
 
 /// Renders an error that occurred before the user was authenticated.
-pub fn problem(error: &S3Error) -> Response<Body> {
+pub fn render_error_page(error: &S3Error) -> Response<Body> {
     let content = html! {
-        section.card.narrow { h1 { (t("Request failed")) } (error_notice(error)) p { a href=(HOME) { (t("Back to the console")) } } }
+        section.card.narrow { h1 { (t("Request failed")) } (error_notice(error)) p { a href=(CONSOLE_ROOT) { (t("Back to the console")) } } }
     };
-    let mut response = layout(t("Request failed"), &html! {}, &content);
+    let mut response = render_layout(t("Request failed"), &html! {}, &content);
     *response.status_mut() = error.code.status();
     response
 }
 
 /// Renders the login page, which redirects to `next` on success.
-pub fn login(next: &str, oidc: Option<&Oidc>, error: Option<&S3Error>) -> Response<Body> {
+pub fn render_login_page(next: &str, oidc: Option<&OidcSettings>, error: Option<&S3Error>) -> Response<Body> {
     let content = html! {
         section.card.narrow {
             h1 { (t("Log in")) }
             @if let Some(error) = error { p.notice.bad role="alert" { (error.message()) } }
             @if let Some(oidc) = oidc {
-                (form::post(&link("oidc", &[]), "provider", html! {
-                    (form::hidden("next", next))
-                    button.main { (tf("Continue with {provider}", &[("provider", &oidc.name().split(['/', ':']).next().unwrap_or_default())])) }
+                (form::post_form(&console_url("oidc", &[]), "provider", html! {
+                    (form::hidden_input("next", next))
+                    button.main { (tf("Continue with {provider}", &[("provider", &oidc.provider_name().split(['/', ':']).next().unwrap_or_default())])) }
                 }))
             }
-            (form::post(&link("login", &[]), "", html! {
+            (form::post_form(&console_url("login", &[]), "", html! {
                 input type="hidden" name="next" value=(next);
                 label { (t("Access key")) input name="access_key" autocomplete="username" autocapitalize="none" spellcheck="false" required autofocus; }
                 label { (t("Secret key")) input name="secret_key" type="password" autocomplete="current-password" required; }
@@ -147,7 +151,7 @@ pub fn login(next: &str, oidc: Option<&Oidc>, error: Option<&S3Error>) -> Respon
             p.hint { (t("Use the same keys as your S3 clients. The server printed the initial keys when it first started.")) }
         }
     };
-    let mut response = layout(t("Log in"), &html! {}, &content);
+    let mut response = render_layout(t("Log in"), &html! {}, &content);
     if let Some(error) = error {
         *response.status_mut() = error.code.status();
     }
@@ -155,9 +159,9 @@ pub fn login(next: &str, oidc: Option<&Oidc>, error: Option<&S3Error>) -> Respon
 }
 
 /// Renders a page that immediately redirects the browser to `url`.
-pub fn redirect_page(url: &str) -> Reply {
+pub fn redirect_page(url: &str) -> HandlerResult {
     let content = html! { section.card.narrow { h1 { (t("Log in")) } a href=(url) { (t("Continue")) } } };
-    let mut response = layout(t("Log in"), &html! {}, &content);
+    let mut response = render_layout(t("Log in"), &html! {}, &content);
     let refresh = HeaderValue::from_str(&format!("0; url={url}")).map_err(|_| Code::InvalidArgument)?;
     response.headers_mut().insert(http::header::REFRESH, refresh);
     Ok(response)
@@ -166,11 +170,11 @@ pub fn redirect_page(url: &str) -> Reply {
 /// A response extension that marks a rendered page. The server must count its body as held in memory, even if the
 /// page's last S3 call was a GetObject, whose responses are streamed.
 #[derive(Clone)]
-pub struct InMemory;
+pub struct InMemoryPage;
 
-fn layout(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
+fn render_layout(title: &str, header_content: &Markup, content: &Markup) -> Response<Body> {
     let nonce = hex::encode(rand::rng().random::<[u8; 16]>());
-    let asset = |name: &str| format!("{HOME}/assets/{name}");
+    let asset_url = |name: &str| format!("{CONSOLE_ROOT}/assets/{name}");
     let page = html! {
         (DOCTYPE)
         html lang=(Language::current().tag()) {
@@ -179,22 +183,22 @@ fn layout(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) " · Cairn" }
-                link rel="icon" type="image/svg+xml" href=(asset("logo.svg"));
-                link rel="stylesheet" href=(asset("console.css")) nonce=(nonce);
-                script type="module" src=(asset("console.js")) nonce=(nonce) {}
-                link rel="stylesheet" href=(asset("administration.css")) nonce=(nonce);
-                script type="module" src=(asset("administration.js")) nonce=(nonce) {}
-                link rel="stylesheet" href=(asset("lists.css")) nonce=(nonce);
-                script type="module" src=(asset("lists.js")) nonce=(nonce) {}
+                link rel="icon" type="image/svg+xml" href=(asset_url("logo.svg"));
+                link rel="stylesheet" href=(asset_url("console.css")) nonce=(nonce);
+                script type="module" src=(asset_url("console.js")) nonce=(nonce) {}
+                link rel="stylesheet" href=(asset_url("administration.css")) nonce=(nonce);
+                script type="module" src=(asset_url("administration.js")) nonce=(nonce) {}
+                link rel="stylesheet" href=(asset_url("lists.css")) nonce=(nonce);
+                script type="module" src=(asset_url("lists.js")) nonce=(nonce) {}
             }
             body data-copied=(t("Copied.")) data-copy-by-hand=(t("Press Ctrl+C")) {
                 a.skip href="#main" { (t("Skip to content")) }
-                header { a.logo href=(HOME) aria-label=(t("Cairn home")) { (PreEscaped(LOGO)) span { "Cairn" } } (around) }
+                header { a.logo href=(CONSOLE_ROOT) aria-label=(t("Cairn home")) { (PreEscaped(LOGO)) span { "Cairn" } } (header_content) }
                 main id="main" tabindex="-1" { (content) }
                 footer {
                     nav aria-label=(t("Language")) {
                         @for (language, name) in Language::ALL {
-                            a href={ (HOME) "/language/" (language.tag()) } lang=(language.tag())
+                            a href={ (CONSOLE_ROOT) "/language/" (language.tag()) } lang=(language.tag())
                                 aria-current=[(language == Language::current()).then_some("true")] { (name) }
                         }
                     }
@@ -212,7 +216,7 @@ fn layout(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
     if let Ok(policy) = HeaderValue::from_str(&policy) {
         headers.insert(CONTENT_SECURITY_POLICY, policy);
     }
-    response.extensions_mut().insert(InMemory);
+    response.extensions_mut().insert(InMemoryPage);
     response
 }
 
@@ -221,7 +225,7 @@ mod tests {
 
     use super::*;
 
-    async fn text(response: Response<Body>) -> String {
+    async fn body_text(response: Response<Body>) -> String {
         let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.unwrap();
         String::from_utf8(body.to_vec()).unwrap()
     }
@@ -230,20 +234,20 @@ mod tests {
     async fn untrusted_text_is_escaped() {
         let evil = "\"><img src=x onerror=alert(1)>";
         let error = S3Error::with(Code::NoSuchKey, evil).detail("Key", evil);
-        for response in [problem(&error), login(evil, None, Some(&error))] {
-            let page = text(response).await;
+        for response in [render_error_page(&error), render_login_page(evil, None, Some(&error))] {
+            let page = body_text(response).await;
             assert!(!page.contains("<img") && page.contains("&lt;img src=x"), "{page}");
         }
     }
 
     #[tokio::test]
     async fn only_scripts_with_the_response_nonce_can_run() {
-        let (first, second) = (login("", None, None), login("", None, None));
+        let (first, second) = (render_login_page("", None, None), render_login_page("", None, None));
         let policy = first.headers()[CONTENT_SECURITY_POLICY].to_str().unwrap().to_owned();
         assert_ne!(policy, second.headers()[CONTENT_SECURITY_POLICY], "each response has its own nonce");
         assert!(!policy.contains("unsafe") && policy.contains("default-src 'none'"), "{policy}");
         let nonce = policy.split("'nonce-").nth(1).unwrap().split('\'').next().unwrap();
-        let page = text(first).await;
+        let page = body_text(first).await;
         assert_eq!(page.matches("<script").count(), page.matches(&format!(" nonce=\"{nonce}\"></script>")).count());
         assert!(!page.contains(" style=") && !page.contains(" onclick="));
     }
@@ -255,10 +259,10 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_known_is_not_sent_again() {
-        let first = asset("console.css", &HeaderMap::new()).unwrap();
+    fn a_cached_asset_is_not_sent_again() {
+        let first = serve_asset("console.css", &HeaderMap::new()).unwrap();
         let known = HeaderMap::from_iter([(IF_NONE_MATCH, first.headers()[ETAG].clone())]);
-        assert_eq!(asset("console.css", &known).unwrap().status(), StatusCode::NOT_MODIFIED);
-        assert_eq!(asset("../mod.rs", &known).unwrap_err().code, Code::NoSuchKey);
+        assert_eq!(serve_asset("console.css", &known).unwrap().status(), StatusCode::NOT_MODIFIED);
+        assert_eq!(serve_asset("../mod.rs", &known).unwrap_err().code, Code::NoSuchKey);
     }
 }

@@ -58,8 +58,9 @@ impl Icon {
     /// Selects an icon by the extension of an object key. Listings do not report content types.
     pub fn for_key(key: &str) -> Self {
         let extension = key.rsplit_once('.').map_or("", |(_, extension)| extension);
-        let matches = |known: &str| known.split(' ').any(|known| known.eq_ignore_ascii_case(extension));
-        FILE_TYPES.iter().find(|(_, known)| matches(known)).map_or(FILE, |(icon, _)| *icon)
+        let matches =
+            |extensions: &str| extensions.split(' ').any(|extensions| extensions.eq_ignore_ascii_case(extension));
+        FILE_TYPES.iter().find(|(_, extensions)| matches(extensions)).map_or(FILE, |(icon, _)| *icon)
     }
 
     /// Renders the icon. Screen readers skip it, so the enclosing element needs a label.

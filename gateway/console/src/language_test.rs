@@ -9,13 +9,13 @@ fn a_text_has_one_translation_with_the_same_placeholders() {
     let names = |text: &'static str| -> BTreeSet<_> { text.split(['{', '}']).skip(1).step_by(2).collect() };
     for line in TEXTS.lines() {
         let (english, german) = line.split_once('\t').expect(line);
-        assert!(!german.is_empty() && german == GERMAN[english], "{line}");
+        assert!(!german.is_empty() && german == GERMAN_TEXTS[english], "{line}");
         assert_eq!(names(english), names(german), "{line}");
     }
 }
 
 #[test]
-fn the_choice_counts_more_than_the_browsers_list() {
+fn the_language_cookie_overrides_accept_language() {
     for (cookie, accepted, language) in [
         ("", "", Language::English),
         ("", "de-AT, en", Language::German),
@@ -26,7 +26,7 @@ fn the_choice_counts_more_than_the_browsers_list() {
         ("cairn-language=xx", "de", Language::German),
     ] {
         let headers = [(COOKIE, cookie.parse().unwrap()), (ACCEPT_LANGUAGE, accepted.parse().unwrap())];
-        assert_eq!(Language::of(&HeaderMap::from_iter(headers)), language, "{cookie} {accepted}");
+        assert_eq!(Language::from_headers(&HeaderMap::from_iter(headers)), language, "{cookie} {accepted}");
     }
 }
 

@@ -31,13 +31,13 @@ mod timeline;
 mod transfer;
 mod usage;
 
-pub use self::frame::InMemory;
+pub use self::frame::InMemoryPage;
 
 pub use cairn_gateway_console_calls::call::{ConsoleRequest, read_form};
 
 pub use self::cookies::request_cookies;
 pub use self::form::CSRF_TOKEN;
-pub use self::frame::{asset, login, problem, redirect_page};
-use self::page::{Done, HOME, Page, link, values};
-pub use self::page::{MAX_FORM_LEN, is_page};
+pub use self::frame::{redirect_page, render_error_page, render_login_page, serve_asset};
+use self::page::{CONSOLE_ROOT, ConsolePage, FormOutcome, console_url, param_values};
+pub use self::page::{MAX_FORM_LEN, is_console_url};
 pub use self::routes::routes;

@@ -1,26 +1,26 @@
 //! The check and the dialog with which `overwrite.js` asks before an upload replaces objects.
 
 use axum::body::Body;
-use cairn_gateway_core::request::Reply;
+use cairn_gateway_core::request::HandlerResult;
 use cairn_gateway_protocol::error::Code;
 use http::header::CONTENT_TYPE;
 use maud::{Markup, html};
 
 use crate::language::t;
-use crate::selection::Selection;
-use crate::{ConsoleRequest, link, recovery};
+use crate::selection::ObjectSelection;
+use crate::{ConsoleRequest, console_url, recovery};
 
 /// Returns JSON: `keys` has the posted keys that exist, and `outlook` has HTML on whether they could be restored.
-pub(crate) async fn existing(visit: &ConsoleRequest) -> Reply {
-    let selection = Selection { prefixes: Vec::new(), ..Selection::posted(visit)? };
+pub(crate) async fn check_existing_keys(request: &ConsoleRequest) -> HandlerResult {
+    let selection = ObjectSelection { prefixes: Vec::new(), ..ObjectSelection::from_form(request)? };
     let mut keys = Vec::new();
-    if !selection.scan(visit, &mut |object| keys.push(object.key)).await? {
+    if !selection.for_each_object(request, &mut |object| keys.push(object.key)).await? {
         return Err(Code::AccessDenied.into());
     }
     let outlook = if keys.is_empty() {
         html! {}
     } else {
-        recovery::outlook(visit, &selection.bucket).await
+        recovery::render_recovery_notice(request, &selection.bucket).await
     };
     let body = Body::from(serde_json::json!({ "keys": keys, "outlook": outlook.into_string() }).to_string());
     http::Response::builder()
@@ -29,9 +29,9 @@ pub(crate) async fn existing(visit: &ConsoleRequest) -> Reply {
         .map_err(|_| Code::InternalError.into())
 }
 
-pub(crate) fn dialog() -> Markup {
+pub(crate) fn render_overwrite_dialog() -> Markup {
     html! {
-        template id="overwrite" data-check=(link("existing", &[])) data-found=(t("Files that already exist here: {count} of {total}."))
+        template id="overwrite" data-check=(console_url("existing", &[])) data-found=(t("Files that already exist here: {count} of {total}."))
             data-unknown=(t("Files that could not be checked, and may exist: {count}.")) {
             dialog.card.narrow aria-label=(t("Replace existing objects?")) {
                 h2 { (t("Replace existing objects?")) }

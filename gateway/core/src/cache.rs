@@ -7,65 +7,65 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 
 /// Values by name, each with an expiry time.
-pub struct Cache<V> {
+pub struct ExpiringCache<V> {
     /// Maximum total weight of the entries. An ordinary entry weighs 1.
     capacity: usize,
-    entries: RwLock<Entries<V>>,
+    entries: RwLock<CacheEntries<V>>,
 }
 
-struct Entries<V> {
-    by_name: HashMap<String, Entry<V>>,
-    weight: usize,
+struct CacheEntries<V> {
+    by_name: HashMap<String, CacheEntry<V>>,
+    total_weight: usize,
 }
 
-struct Entry<V> {
+struct CacheEntry<V> {
     value: V,
-    until: Instant,
+    expires_at: Instant,
     weight: usize,
 }
 
-impl<V> Entries<V> {
+impl<V> CacheEntries<V> {
     fn remove(&mut self, name: &str) {
         if let Some(old) = self.by_name.remove(name) {
-            self.weight -= old.weight;
+            self.total_weight -= old.weight;
         }
     }
 
-    fn retain(&mut self, keep: impl Fn(&Entry<V>) -> bool) {
+    fn retain(&mut self, keep: impl Fn(&CacheEntry<V>) -> bool) {
         self.by_name.retain(|_, entry| keep(entry));
-        self.weight = self.by_name.values().map(|entry| entry.weight).sum();
+        self.total_weight = self.by_name.values().map(|entry| entry.weight).sum();
     }
 }
 
-impl<V: Clone> Cache<V> {
+impl<V: Clone> ExpiringCache<V> {
     pub(crate) fn new(capacity: usize) -> Self {
-        Self { capacity, entries: RwLock::new(Entries { by_name: HashMap::new(), weight: 0 }) }
+        Self { capacity, entries: RwLock::new(CacheEntries { by_name: HashMap::new(), total_weight: 0 }) }
     }
 
     pub fn get(&self, name: &str) -> Option<V> {
         let entries = self.entries.read();
         let entry = entries.by_name.get(name)?;
-        (Instant::now() < entry.until).then(|| entry.value.clone())
+        (Instant::now() < entry.expires_at).then(|| entry.value.clone())
     }
 
     pub fn insert(&self, name: &str, value: V, lifetime: Duration) {
-        self.insert_heavy(name, value, lifetime, 1);
+        self.insert_weighted(name, value, lifetime, 1);
     }
 
     /// Inserts an entry that counts as `weight` entries toward the cache's capacity.
-    pub(crate) fn insert_heavy(&self, name: &str, value: V, lifetime: Duration, weight: usize) {
+    pub(crate) fn insert_weighted(&self, name: &str, value: V, lifetime: Duration, weight: usize) {
         let now = Instant::now();
         let mut entries = self.entries.write();
         entries.remove(name);
-        if entries.weight + weight > self.capacity {
-            entries.retain(|entry| now < entry.until);
-            if entries.weight + weight > self.capacity {
+        if entries.total_weight + weight > self.capacity {
+            entries.retain(|entry| now < entry.expires_at);
+            if entries.total_weight + weight > self.capacity {
                 // The working set exceeds the capacity. Clearing the cache costs one extra lookup per entry.
                 entries.retain(|_| false);
             }
         }
-        entries.weight += weight;
-        entries.by_name.insert(name.to_owned(), Entry { value, until: now + lifetime, weight });
+        entries.total_weight += weight;
+        entries.by_name.insert(name.to_owned(), CacheEntry { value, expires_at: now + lifetime, weight });
     }
 
     pub fn remove(&self, name: &str) {
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_returned_until_it_expires() {
-        let cache = Cache::new(2);
+        let cache = ExpiringCache::new(2);
         cache.insert("a", 1, HOUR);
         cache.insert("b", 2, Duration::ZERO);
         assert_eq!((cache.get("a"), cache.get("b"), cache.get("c")), (Some(1), None, None));
@@ -91,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn it_never_holds_more_than_its_capacity() {
-        let cache = Cache::new(10);
+    fn the_cache_never_exceeds_its_capacity() {
+        let cache = ExpiringCache::new(10);
         for number in 0..100 {
             cache.insert(&number.to_string(), number, HOUR);
             assert!(cache.entries.read().by_name.len() <= 10);
@@ -102,14 +102,14 @@ mod tests {
 
     #[test]
     fn heavy_entries_use_more_capacity() {
-        let cache = Cache::new(10);
+        let cache = ExpiringCache::new(10);
         for number in 0..100 {
-            cache.insert_heavy(&(number % 7).to_string(), number, HOUR, 1 + number % 4);
+            cache.insert_weighted(&(number % 7).to_string(), number, HOUR, 1 + number % 4);
             let entries = cache.entries.read();
             let weight: usize = entries.by_name.values().map(|entry| entry.weight).sum();
-            assert!(weight <= 10 && weight == entries.weight);
+            assert!(weight <= 10 && weight == entries.total_weight);
         }
-        cache.insert_heavy("x", 1, HOUR, 10);
+        cache.insert_weighted("x", 1, HOUR, 10);
         assert_eq!((cache.get("x"), cache.entries.read().by_name.len()), (Some(1), 1));
     }
 }

@@ -9,16 +9,16 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_federation::oidc::{Claims, texts};
+use cairn_gateway_federation::oidc::{TokenClaims, claim_strings};
 use cairn_gateway_policy::Policy;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use serde_json::Value;
 
-use crate::gate::{CLAIMS, UNKNOWN_KEY};
+use crate::gate::{POLICY_CLAIMS, UNKNOWN_KEY_FACT};
 
 /// The maximum total size, in bytes, of the claims that policies may use. It is limited because every request carries
 /// them in its session token. Entra ID sends at most 200 group IDs, which take 9,200 bytes.
-const MAX_FACTS_LEN: usize = 16 << 10;
+const MAX_CLAIMS_LEN: usize = 16 << 10;
 
 /// The detail of an error that names the unknown claim.
 const CLAIM_DETAIL: &str = "UnknownClaim";
@@ -34,7 +34,7 @@ pub enum ClaimProblem {
 
 impl ClaimProblem {
     /// Returns why the claim `name` is unknown, or `None` if the token has all its values or the user has none.
-    pub fn find(claims: &Claims, name: &str) -> Option<Self> {
+    pub fn for_claim(claims: &TokenClaims, name: &str) -> Option<Self> {
         if withheld_claims(claims).any(|withheld| withheld == name) {
             return Some(Self::Withheld);
         }
@@ -47,7 +47,7 @@ impl ClaimProblem {
     }
 
     /// Returns the error for a login that depends on the claim `name`.
-    pub fn refusal(self, name: &str) -> S3Error {
+    pub fn to_login_error(self, name: &str) -> S3Error {
         let (cause, remedy) = match self {
             Self::Withheld if name == "groups" => (
                 "the token omits it, as Entra ID does for a user in over 200 groups",
@@ -64,44 +64,47 @@ impl ClaimProblem {
 }
 
 /// Whether a login was refused because a claim is unknown.
-pub fn is_about_unknown_claim(error: &S3Error) -> bool {
+pub fn is_unknown_claim_error(error: &S3Error) -> bool {
     error.details.iter().any(|(name, _)| *name == CLAIM_DETAIL)
 }
 
 /// Returns the names of the aggregated and distributed claims, which Cairn does not resolve.
-pub fn withheld_claims(claims: &Claims) -> impl Iterator<Item = &str> {
-    let named = claims.get("_claim_names").and_then(Value::as_object).into_iter().flat_map(|names| names.keys());
+pub fn withheld_claims(claims: &TokenClaims) -> impl Iterator<Item = &str> {
+    let claim_names = claims.get("_claim_names").and_then(Value::as_object).into_iter().flat_map(|names| names.keys());
     // Entra ID sends `hasgroups` instead where the token must fit into a URL.
     let has_groups = claims.get("hasgroups").is_some_and(|value| value == true || value == "true");
-    named.map(String::as_str).chain((has_groups && !claims.contains_key("groups")).then_some("groups"))
+    claim_names.map(String::as_str).chain((has_groups && !claims.contains_key("groups")).then_some("groups"))
 }
 
 /// Returns the session's fact that marks the condition key `key` as unknown, or `None` if one of the session's
 /// `policies` uses that key, so that the login must be refused.
-pub fn unknown_key_fact(key: &str, policies: &[Arc<Policy>]) -> Option<(String, String)> {
-    (!policies.iter().any(|policy| policy.mentions(key))).then(|| (UNKNOWN_KEY.to_owned(), key.to_owned()))
+pub fn mark_key_unknown(key: &str, policies: &[Arc<Policy>]) -> Option<(String, String)> {
+    (!policies.iter().any(|policy| policy.uses_key_prefix(key))).then(|| (UNKNOWN_KEY_FACT.to_owned(), key.to_owned()))
 }
 
 /// Returns the claims that policies can use as condition keys.
 ///
 /// # Errors
 /// `AccessDenied` if one of `policies` uses an unknown claim; `InvalidIdentityToken` if the claims are too large.
-pub fn condition_keys(claims: &Claims, policies: &[Arc<Policy>]) -> Result<Vec<(String, String)>, S3Error> {
+pub fn claims_to_condition_keys(
+    claims: &TokenClaims,
+    policies: &[Arc<Policy>],
+) -> Result<Vec<(String, String)>, S3Error> {
     let mut facts = Vec::new();
-    for claim in CLAIMS {
+    for claim in POLICY_CLAIMS {
         let key = format!("jwt:{claim}");
-        match ClaimProblem::find(claims, claim) {
-            Some(problem) => facts.push(unknown_key_fact(&key, policies).ok_or_else(|| problem.refusal(claim))?),
-            None => facts.extend(texts(claims, claim).map(|value| (key.clone(), value.to_owned()))),
+        match ClaimProblem::for_claim(claims, claim) {
+            Some(problem) => facts.push(mark_key_unknown(&key, policies).ok_or_else(|| problem.to_login_error(claim))?),
+            None => facts.extend(claim_strings(claims, claim).map(|value| (key.clone(), value.to_owned()))),
         }
     }
     let len: usize = facts.iter().map(|(key, value)| key.len() + value.len()).sum();
-    match len <= MAX_FACTS_LEN {
+    match len <= MAX_CLAIMS_LEN {
         true => Ok(facts),
         false => Err(S3Error::with(
             Code::InvalidIdentityToken,
             format!(
-                "The claims of the token that policies can use have {len} bytes, and at most {MAX_FACTS_LEN} are allowed. Have the provider send fewer groups."
+                "The claims of the token that policies can use have {len} bytes, and at most {MAX_CLAIMS_LEN} are allowed. Have the provider send fewer groups."
             ),
         )),
     }
@@ -120,6 +123,6 @@ fn a_claim_is_known_if_it_is_absent_or_all_text() {
         (r#"{"groups": ["a", 7]}"#, Some(NotText)),
         (r#"{"groups": {"a": {}}}"#, Some(NotText)),
     ] {
-        assert_eq!(ClaimProblem::find(&serde_json::from_str(claims).unwrap(), "groups"), expected, "{claims}");
+        assert_eq!(ClaimProblem::for_claim(&serde_json::from_str(claims).unwrap(), "groups"), expected, "{claims}");
     }
 }

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use cairn_gateway_admin_types::faults::{RuleSpec, RuleStatus};
+use cairn_gateway_admin_types::faults::{FaultRuleSpec, FaultRuleStatus};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Operation};
-use cairn_gateway_protocol::table::ROWS;
+use cairn_gateway_protocol::table::OPERATION_TABLE;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -20,11 +20,11 @@ const MAX_RULES: usize = 100;
 const MAX_DELAY: Duration = Duration::from_secs(600);
 
 /// Maximum length of a bucket name, in bytes.
-const MAX_BUCKET_LEN: usize = 255;
+const MAX_BUCKET_NAME_LEN: usize = 255;
 
 /// The way in which a request fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Failure {
+pub enum InjectedFailure {
     /// Return this error instead of running the operation.
     Error(Code),
     /// Run the operation, and abort its response after at most this many bytes of the body.
@@ -35,26 +35,26 @@ pub enum Failure {
 
 /// The effect of a rule on a request that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fault {
+pub struct InjectedFault {
     pub rule_id: u64,
     /// How long to wait before the operation or the failure.
     pub delay: Option<Duration>,
-    pub failure: Option<Failure>,
+    pub failure: Option<InjectedFailure>,
 }
 
-struct Rule {
-    status: RuleStatus,
+struct FaultRule {
+    status: FaultRuleStatus,
     operations: Vec<Operation>,
-    failure: Option<Failure>,
-    random: StdRng,
+    failure: Option<InjectedFailure>,
+    rng: StdRng,
 }
 
-impl Rule {
+impl FaultRule {
     /// Validates `spec` and builds its rule.
-    fn new(id: u64, mut spec: RuleSpec) -> Result<Self, String> {
-        let operations = spec.operations.iter().map(|name| operation(name)).collect::<Result<_, _>>()?;
+    fn new(id: u64, mut spec: FaultRuleSpec) -> Result<Self, String> {
+        let operations = spec.operations.iter().map(|name| parse_operation(name)).collect::<Result<_, _>>()?;
         check_filters(&spec)?;
-        let failure = failure(&spec)?;
+        let failure = parse_failure(&spec)?;
         match spec.delay_ms.map(Duration::from_millis) {
             None if failure.is_none() => {
                 return Err("The rule has no effect. Set error, delay_ms, cut_after_bytes or drop_response.".to_owned());
@@ -66,33 +66,33 @@ impl Rule {
         }
         // A generated seed is small enough for every JSON parser to read it exactly.
         spec.seed = spec.probability.map(|_| spec.seed.unwrap_or_else(|| rand::random::<u32>().into()));
-        let random = StdRng::seed_from_u64(spec.seed.unwrap_or(0));
-        Ok(Self { status: RuleStatus { id, spec, hits: 0 }, operations, failure, random })
+        let rng = StdRng::seed_from_u64(spec.seed.unwrap_or(0));
+        Ok(Self { status: FaultRuleStatus { id, spec, hits: 0 }, operations, failure, rng })
     }
 
     /// If the rule applies to this request, counts the request as affected and returns the fault to inject.
-    fn hit(&mut self, operation: Operation, bucket: &str, key: &str) -> Option<Fault> {
-        let RuleStatus { id, spec, hits } = &mut self.status;
-        let is_hit = (self.operations.is_empty() || self.operations.contains(&operation))
+    fn match_request(&mut self, operation: Operation, bucket: &str, key: &str) -> Option<InjectedFault> {
+        let FaultRuleStatus { id, spec, hits } = &mut self.status;
+        let is_match = (self.operations.is_empty() || self.operations.contains(&operation))
             && spec.bucket.as_deref().is_none_or(|name| name == bucket)
             && spec.prefix.as_deref().is_none_or(|prefix| key.starts_with(prefix))
             && spec.count.is_none_or(|count| *hits < count)
             // Draw last, so that other requests do not disturb a seeded sequence.
-            && spec.probability.is_none_or(|probability| self.random.random::<f64>() < probability);
-        is_hit.then(|| {
+            && spec.probability.is_none_or(|probability| self.rng.random::<f64>() < probability);
+        is_match.then(|| {
             *hits += 1;
-            Fault { rule_id: *id, delay: spec.delay_ms.map(Duration::from_millis), failure: self.failure }
+            InjectedFault { rule_id: *id, delay: spec.delay_ms.map(Duration::from_millis), failure: self.failure }
         })
     }
 }
 
-fn operation(name: &str) -> Result<Operation, String> {
-    let known = ROWS.iter().map(|row| row.operation).find(|operation| operation.as_str() == name);
-    known.ok_or_else(|| format!("Unknown operation '{name}'. Use S3's name, such as GetObject or ListObjectsV2."))
+fn parse_operation(name: &str) -> Result<Operation, String> {
+    let operation = OPERATION_TABLE.iter().map(|row| row.operation).find(|operation| operation.as_str() == name);
+    operation.ok_or_else(|| format!("Unknown operation '{name}'. Use S3's name, such as GetObject or ListObjectsV2."))
 }
 
-fn check_filters(spec: &RuleSpec) -> Result<(), String> {
-    let is_bad_bucket = |name: &String| name.is_empty() || name.len() > MAX_BUCKET_LEN || name.contains('/');
+fn check_filters(spec: &FaultRuleSpec) -> Result<(), String> {
+    let is_bad_bucket = |name: &String| name.is_empty() || name.len() > MAX_BUCKET_NAME_LEN || name.contains('/');
     if spec.bucket.as_ref().is_some_and(is_bad_bucket) {
         Err("The bucket must be a bucket's name, without a slash. Use the prefix to select keys.".to_owned())
     } else if spec.prefix.as_ref().is_some_and(|prefix| prefix.len() > MAX_KEY_LEN) {
@@ -108,43 +108,43 @@ fn check_filters(spec: &RuleSpec) -> Result<(), String> {
     }
 }
 
-fn failure(spec: &RuleSpec) -> Result<Option<Failure>, String> {
+fn parse_failure(spec: &FaultRuleSpec) -> Result<Option<InjectedFailure>, String> {
     match (spec.error.as_deref(), spec.cut_after_bytes, spec.drop_response) {
         (None, None, false) => Ok(None),
         (Some(name), None, false) => match Code::from_name(name).filter(|code| code.status().as_u16() >= 400) {
-            Some(code) => Ok(Some(Failure::Error(code))),
+            Some(code) => Ok(Some(InjectedFailure::Error(code))),
             None => Err(format!("Unknown error code '{name}'. Use S3's name, such as SlowDown or InternalError.")),
         },
-        (None, Some(bytes), false) => Ok(Some(Failure::Cut(bytes))),
-        (None, None, true) => Ok(Some(Failure::Drop)),
+        (None, Some(bytes), false) => Ok(Some(InjectedFailure::Cut(bytes))),
+        (None, None, true) => Ok(Some(InjectedFailure::Drop)),
         _ => Err("Set only one of error, cut_after_bytes and drop_response.".to_owned()),
     }
 }
 
 /// The fault injection rules of this process.
 #[derive(Default)]
-pub struct Faults(Mutex<Table>);
+pub struct FaultRules(Mutex<FaultRuleTable>);
 
 #[derive(Default)]
-struct Table {
+struct FaultRuleTable {
     /// The rules, oldest first.
-    rules: Vec<Rule>,
+    rules: Vec<FaultRule>,
     last_id: u64,
 }
 
-impl Faults {
+impl FaultRules {
     /// Adds a rule after the existing ones.
     ///
     /// # Errors
     /// `InvalidArgument` for an invalid rule, and `LimitExceeded` if there are too many.
-    pub fn add(&self, spec: RuleSpec) -> Result<RuleStatus, S3Error> {
+    pub fn add(&self, spec: FaultRuleSpec) -> Result<FaultRuleStatus, S3Error> {
         let mut table = self.0.lock();
         let rule =
-            Rule::new(table.last_id + 1, spec).map_err(|problem| S3Error::with(Code::InvalidArgument, problem))?;
+            FaultRule::new(table.last_id + 1, spec).map_err(|message| S3Error::with(Code::InvalidArgument, message))?;
         if table.rules.len() >= MAX_RULES {
-            let problem =
+            let message =
                 format!("A process has at most {MAX_RULES} fault rules. Remove some with `cairn fault clear`.");
-            return Err(S3Error::with(Code::LimitExceeded, problem));
+            return Err(S3Error::with(Code::LimitExceeded, message));
         }
         let status = rule.status.clone();
         table.last_id = status.id;
@@ -153,20 +153,20 @@ impl Faults {
     }
 
     /// Returns the rules, oldest first.
-    pub fn list(&self) -> Vec<RuleStatus> {
+    pub fn list(&self) -> Vec<FaultRuleStatus> {
         self.0.lock().rules.iter().map(|rule| rule.status.clone()).collect()
     }
 
     /// Removes the rule with this id, or all rules, and returns how many were removed.
     pub fn remove(&self, id: Option<u64>) -> usize {
         let rules = &mut self.0.lock().rules;
-        let before = rules.len();
+        let count_before = rules.len();
         rules.retain(|rule| id.is_some_and(|id| id != rule.status.id));
-        before - rules.len()
+        count_before - rules.len()
     }
 
     /// Returns the fault of the oldest rule that applies to this request, and counts the request against that rule.
-    pub fn hit(&self, operation: Operation, bucket: &str, key: &str) -> Option<Fault> {
-        self.0.lock().rules.iter_mut().find_map(|rule| rule.hit(operation, bucket, key))
+    pub fn match_request(&self, operation: Operation, bucket: &str, key: &str) -> Option<InjectedFault> {
+        self.0.lock().rules.iter_mut().find_map(|rule| rule.match_request(operation, bucket, key))
     }
 }

@@ -3,7 +3,7 @@
 //! The targets' keys are not here: only the sender, `cairn-gateway-replication`, has them.
 //!
 //! A version is sent only to a target that the operator allows for its bucket, and only while the bucket's owner may
-//! read it. Its destination must be [approved](Targets::approves), or belong to the same owner.
+//! read it. Its destination must be [approved](ReplicationTargets::is_destination_approved), or belong to the same owner.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -12,15 +12,15 @@ use std::time::Duration;
 use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep};
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
-use cairn_storage_api::meta::replication::{Audit, Configuration, Destination};
-use cairn_storage_base::types::{BucketId, GroupId, Level};
+use cairn_storage_api::meta::replication::{ReplicationAudit, ReplicationConfig, ReplicationDestination};
+use cairn_storage_base::types::{BucketId, ClusterLevel, GroupId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Another S3 store to which buckets may replicate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct ReplicationTarget {
     pub name: String,
     /// The store's URL, without credentials.
     pub endpoint: String,
@@ -28,18 +28,18 @@ pub struct Target {
     pub buckets: Vec<String>,
 }
 
-impl Target {
-    fn allows(&self, bucket: &str) -> bool {
-        self.buckets.iter().any(|listed| match listed.strip_suffix('*') {
+impl ReplicationTarget {
+    fn allows_bucket(&self, bucket: &str) -> bool {
+        self.buckets.iter().any(|pattern| match pattern.strip_suffix('*') {
             Some(prefix) => bucket.starts_with(prefix),
-            None => listed == bucket,
+            None => pattern == bucket,
         })
     }
 }
 
 /// The action that follows a comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub enum ComparisonMode {
     DryRun,
     /// Records it.
     Verify,
@@ -51,7 +51,7 @@ pub enum Mode {
 
 /// The result of a quick check of a destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TargetState {
+pub enum DestinationState {
     /// Nothing suggests that it has lost objects.
     Plausible,
     /// The first check has not finished.
@@ -66,9 +66,13 @@ pub enum TargetState {
     Unapproved,
 }
 
-/// Returns the remedy for [`TargetState::Unapproved`] in a cluster at `level`.
-pub fn approval_remedy(source: &str, Destination { target, bucket }: &Destination, level: Level) -> String {
-    let step = match level >= Level::V5 {
+/// Returns the remedy for [`DestinationState::Unapproved`] in a cluster at `level`.
+pub fn approval_remedy(
+    source: &str,
+    ReplicationDestination { target, bucket }: &ReplicationDestination,
+    level: ClusterLevel,
+) -> String {
+    let step = match level >= ClusterLevel::V5 {
         true => format!("run `cairn replication approve {source} {target}/{bucket}` as root"),
         false => format!("add {target}={source} to --replication-allow"),
     };
@@ -76,89 +80,105 @@ pub fn approval_remedy(source: &str, Destination { target, bucket }: &Destinatio
 }
 
 /// The operations of the admin API that need the targets' keys. The sender implements them.
-pub trait Comparer: Send + Sync {
+pub trait DestinationComparer: Send + Sync {
     /// Compares one page of a bucket with a destination. The caller has authorized `mode`.
     fn compare<'a>(
         &'a self,
         bucket: &'a DirectoryEntry,
         step: ComparisonStep,
-        mode: Mode,
+        mode: ComparisonMode,
     ) -> BoxFuture<'a, Result<ComparisonPage, S3Error>>;
 
     /// Checks the destination of `audit`, unless that was done within `max_age`. Takes less than two seconds.
-    fn probe(&self, group: GroupId, bucket: &str, audit: &Audit, max_age: Duration) -> BoxFuture<'_, TargetState>;
+    fn probe(
+        &self,
+        group: GroupId,
+        bucket: &str,
+        audit: &ReplicationAudit,
+        max_age: Duration,
+    ) -> BoxFuture<'_, DestinationState>;
 
     /// Like [`Self::probe`], but checks only that the bucket may write to the destination.
     fn probe_approval(
         &self,
         group: GroupId,
         bucket: &str,
-        audit: &Audit,
+        audit: &ReplicationAudit,
         max_age: Duration,
-    ) -> BoxFuture<'_, TargetState>;
+    ) -> BoxFuture<'_, DestinationState>;
 
-    /// See [`Targets::access_key`].
+    /// See [`ReplicationTargets::access_key`].
     fn access_key(&self, target: &str) -> Option<String>;
 }
 
 /// The configured targets, and the state that this process shares with its sender. Cheap to clone; the default has no
 /// targets.
 #[derive(Clone, Default)]
-pub struct Targets(Arc<Inner>);
+pub struct ReplicationTargets(Arc<ReplicationTargetsState>);
 
 #[derive(Default)]
-struct Inner {
-    targets: Vec<Target>,
+struct ReplicationTargetsState {
+    targets: Vec<ReplicationTarget>,
     /// Weak, because the sender holds the gateway, which holds this.
-    comparer: Mutex<Option<Weak<dyn Comparer>>>,
-    signals: Mutex<HashMap<GroupId, Arc<Notify>>>,
+    comparer: Mutex<Option<Weak<dyn DestinationComparer>>>,
+    queue_notifiers: Mutex<HashMap<GroupId, Arc<Notify>>>,
     /// The latest failure of each queue that this process is sending.
-    errors: Mutex<HashMap<(BucketId, Destination), String>>,
+    last_errors: Mutex<HashMap<(BucketId, ReplicationDestination), String>>,
 }
 
-impl std::fmt::Debug for Targets {
+impl std::fmt::Debug for ReplicationTargets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.all().iter().map(|target| &target.name)).finish()
     }
 }
 
-impl Targets {
-    pub fn new(targets: Vec<Target>) -> Self {
-        Self(Arc::new(Inner { targets, ..Inner::default() }))
+impl ReplicationTargets {
+    pub fn new(targets: Vec<ReplicationTarget>) -> Self {
+        Self(Arc::new(ReplicationTargetsState { targets, ..ReplicationTargetsState::default() }))
     }
 
-    pub fn all(&self) -> &[Target] {
+    pub fn all(&self) -> &[ReplicationTarget] {
         &self.0.targets
     }
 
     /// Whether `target` exists and the operator lets `bucket` use it.
-    pub fn allows(&self, target: &str, bucket: &str) -> bool {
-        self.all().iter().any(|own| own.name == target && own.allows(bucket))
+    pub fn allows_bucket(&self, target: &str, bucket: &str) -> bool {
+        self.all().iter().any(|configured| configured.name == target && configured.allows_bucket(bucket))
     }
 
     /// Whether the operator lists `bucket` for `target` by its full name, which approves all destinations there. A
     /// pattern approves none, because any user can create a bucket that matches it.
-    pub fn names(&self, target: &str, bucket: &str) -> bool {
-        self.all().iter().any(|own| own.name == target && own.buckets.iter().any(|listed| listed == bucket))
+    pub fn lists_bucket_by_name(&self, target: &str, bucket: &str) -> bool {
+        self.all()
+            .iter()
+            .any(|configured| configured.name == target && configured.buckets.iter().any(|pattern| pattern == bucket))
     }
 
     /// Whether a destination in the stored `rules` of `bucket` is approved: the bucket is root's, the operator names it,
     /// or the rules hold root's approval.
-    pub fn approves(&self, bucket: &BucketRecord, is_roots: bool, rules: &Configuration, to: &Destination) -> bool {
-        is_roots || self.names(&to.target, &bucket.name) || rules.is_approved((bucket.id, bucket.owner), to)
+    pub fn is_destination_approved(
+        &self,
+        bucket: &BucketRecord,
+        is_owned_by_root: bool,
+        rules: &ReplicationConfig,
+        destination: &ReplicationDestination,
+    ) -> bool {
+        is_owned_by_root
+            || self.lists_bucket_by_name(&destination.target, &bucket.name)
+            || rules.is_approved((bucket.id, bucket.owner), destination)
     }
 
     /// Returns the names of the targets that `bucket` may use.
-    pub fn usable_by(&self, bucket: &str) -> Vec<&str> {
-        self.all().iter().filter(|target| target.allows(bucket)).map(|target| target.name.as_str()).collect()
+    pub fn names_usable_by(&self, bucket: &str) -> Vec<&str> {
+        self.all().iter().filter(|target| target.allows_bucket(bucket)).map(|target| target.name.as_str()).collect()
     }
 
-    pub fn set_comparer(&self, comparer: &Arc<dyn Comparer>) {
+    pub fn set_comparer(&self, comparer: &Arc<dyn DestinationComparer>) {
         *self.0.comparer.lock() = Some(Arc::downgrade(comparer));
     }
 
     /// Returns `None` unless this process's sender is running.
-    pub fn comparer(&self) -> Option<Arc<dyn Comparer>> {
+    pub fn comparer(&self) -> Option<Arc<dyn DestinationComparer>> {
         self.0.comparer.lock().as_ref()?.upgrade()
     }
 
@@ -168,25 +188,25 @@ impl Targets {
     }
 
     /// Wakes this process's sender after a command that may have queued entries in `group`.
-    pub fn wake(&self, group: GroupId) {
-        if let Some(signal) = self.0.signals.lock().get(&group) {
-            signal.notify_one();
+    pub fn wake_sender(&self, group: GroupId) {
+        if let Some(notifier) = self.0.queue_notifiers.lock().get(&group) {
+            notifier.notify_one();
         }
     }
 
-    /// Returns the signal that [`Self::wake`] sends for `group`. It is meant for one waiter.
-    pub fn signal(&self, group: GroupId) -> Arc<Notify> {
-        self.0.signals.lock().entry(group).or_default().clone()
+    /// Returns the signal that [`Self::wake_sender`] sends for `group`. It is meant for one waiter.
+    pub fn queue_notifier(&self, group: GroupId) -> Arc<Notify> {
+        self.0.queue_notifiers.lock().entry(group).or_default().clone()
     }
 
     /// Returns why sending last failed, if this process is sending that queue.
-    pub fn last_error(&self, bucket: BucketId, destination: &Destination) -> Option<String> {
-        self.0.errors.lock().get(&(bucket, destination.clone())).cloned()
+    pub fn last_error(&self, bucket: BucketId, destination: &ReplicationDestination) -> Option<String> {
+        self.0.last_errors.lock().get(&(bucket, destination.clone())).cloned()
     }
 
     /// Sets or clears the value of [`Self::last_error`].
-    pub fn set_last_error(&self, bucket: BucketId, destination: &Destination, error: Option<String>) {
-        let (mut errors, queue) = (self.0.errors.lock(), (bucket, destination.clone()));
+    pub fn set_last_error(&self, bucket: BucketId, destination: &ReplicationDestination, error: Option<String>) {
+        let (mut errors, queue) = (self.0.last_errors.lock(), (bucket, destination.clone()));
         match error {
             Some(error) => errors.insert(queue, error),
             None => errors.remove(&queue),
@@ -200,18 +220,27 @@ mod tests {
 
     #[test]
     fn a_bucket_may_use_only_the_targets_that_list_it() {
-        let target = |name: &str, buckets: &[&str]| Target {
+        let target = |name: &str, buckets: &[&str]| ReplicationTarget {
             name: name.to_owned(),
             endpoint: String::new(),
             buckets: buckets.iter().map(|bucket| (*bucket).to_owned()).collect(),
         };
-        let targets = Targets::new(vec![target("a", &["photos", "logs-*"]), target("b", &["*"]), target("c", &[])]);
-        assert_eq!(targets.usable_by("photos"), ["a", "b"]);
-        assert_eq!(targets.usable_by("logs-1"), ["a", "b"]);
-        assert_eq!(targets.usable_by("photos-2"), ["b"]);
-        assert!(targets.allows("a", "photos"));
-        assert!(targets.names("a", "photos") && !targets.names("a", "logs-1") && !targets.names("b", "photos"));
-        assert!(!targets.allows("a", "logs") && !targets.allows("c", "photos") && !targets.allows("d", "photos"));
-        assert!(Targets::default().usable_by("photos").is_empty());
+        let targets =
+            ReplicationTargets::new(vec![target("a", &["photos", "logs-*"]), target("b", &["*"]), target("c", &[])]);
+        assert_eq!(targets.names_usable_by("photos"), ["a", "b"]);
+        assert_eq!(targets.names_usable_by("logs-1"), ["a", "b"]);
+        assert_eq!(targets.names_usable_by("photos-2"), ["b"]);
+        assert!(targets.allows_bucket("a", "photos"));
+        assert!(
+            targets.lists_bucket_by_name("a", "photos")
+                && !targets.lists_bucket_by_name("a", "logs-1")
+                && !targets.lists_bucket_by_name("b", "photos")
+        );
+        assert!(
+            !targets.allows_bucket("a", "logs")
+                && !targets.allows_bucket("c", "photos")
+                && !targets.allows_bucket("d", "photos")
+        );
+        assert!(ReplicationTargets::default().names_usable_by("photos").is_empty());
     }
 }

@@ -3,35 +3,35 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use cairn_gateway_protocol::auth::Payload;
+use cairn_gateway_protocol::auth::PayloadEncoding;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::operation::Version;
-use cairn_gateway_protocol::origin::Peer;
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::operation::RequestedVersion;
+use cairn_gateway_protocol::origin::RemotePeer;
+use cairn_gateway_protocol::params::RequestParams;
 use http::{HeaderMap, Method, Response};
 use parking_lot::Mutex;
 
-use crate::audit::Trail;
+use crate::audit::AuditTrail;
 use crate::identity::Caller;
 
 /// The result of an operation.
-pub type Reply = Result<Response<Body>, S3Error>;
+pub type HandlerResult = Result<Response<Body>, S3Error>;
 
 /// How the signature covers the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Content {
+pub enum SignedPayloadKind {
     Unsigned,
     Sha256([u8; 32]),
     /// The body is `aws-chunked`, in the variant that `x-amz-content-sha256` names.
     Chunked,
 }
 
-impl From<&Payload> for Content {
-    fn from(payload: &Payload) -> Self {
+impl From<&PayloadEncoding> for SignedPayloadKind {
+    fn from(payload: &PayloadEncoding) -> Self {
         match payload {
-            Payload::Unsigned | Payload::UpTo => Self::Unsigned,
-            Payload::Sha256(hash) => Self::Sha256(*hash),
-            Payload::Chunked(_) => Self::Chunked,
+            PayloadEncoding::Unsigned | PayloadEncoding::UpTo => Self::Unsigned,
+            PayloadEncoding::Sha256(hash) => Self::Sha256(*hash),
+            PayloadEncoding::Chunked(_) => Self::Chunked,
         }
     }
 }
@@ -45,10 +45,10 @@ pub struct SignatureFacts {
     pub version: &'static str,
     /// The signing time, in Unix milliseconds. Version 2 presigned URLs do not have one.
     pub signed_ms: Option<u64>,
-    pub content: Content,
+    pub content: SignedPayloadKind,
 }
 
-pub struct Request {
+pub struct GatewayRequest {
     /// The request id: 16 upper-case hexadecimal digits. It appears in every response and log line.
     pub id: Arc<str>,
     pub caller: Caller,
@@ -58,8 +58,8 @@ pub struct Request {
     /// The object key, percent-decoded once and otherwise untouched: `//`, `..` and a leading `/` are ordinary bytes of
     /// the key. Empty if the request has no object key.
     pub key: String,
-    pub query: Arc<Params>,
-    pub version: Version,
+    pub query: Arc<RequestParams>,
+    pub version: RequestedVersion,
     /// Maximum size of the request's XML or JSON body, in bytes.
     pub document_len: usize,
     /// Whether the `Host` header names the bucket (virtual-hosted style).
@@ -69,17 +69,17 @@ pub struct Request {
     /// The properties of the request's signature. `None` for an unsigned request.
     pub signature: Option<SignatureFacts>,
     /// The remote end of the connection, if known.
-    pub peer: Option<Peer>,
+    pub peer: Option<RemotePeer>,
     /// Collects the request's audit log entry.
-    pub trail: Trail,
+    pub trail: AuditTrail,
     /// How the body is to be checked while it is read.
-    pub payload: Payload,
-    pub body: Unread,
+    pub payload: PayloadEncoding,
+    pub body: UnreadBody,
 }
 
-impl Request {
+impl GatewayRequest {
     /// Returns a request that was made in this process: it has no id, target, signature or peer.
-    pub fn unsigned(caller: Caller, method: Method, headers: HeaderMap, body: Body) -> Self {
+    pub fn new_internal(caller: Caller, method: Method, headers: HeaderMap, body: Body) -> Self {
         Self {
             id: "".into(),
             caller,
@@ -87,15 +87,15 @@ impl Request {
             bucket: String::new(),
             key: String::new(),
             query: Default::default(),
-            version: Version::Current,
+            version: RequestedVersion::Current,
             document_len: 0,
             virtual_host: false,
             headers: headers.into(),
             signature: None,
             peer: None,
-            trail: Trail::default(),
-            payload: Payload::Unsigned,
-            body: Unread::new(body),
+            trail: AuditTrail::default(),
+            payload: PayloadEncoding::Unsigned,
+            body: UnreadBody::new(body),
         }
     }
 
@@ -107,10 +107,10 @@ impl Request {
     }
 }
 
-/// A body that has not been read yet. The mutex is never locked: it only makes `Request` `Sync`, which `Body` is not.
-pub struct Unread(Mutex<Body>);
+/// A body that has not been read yet. The mutex is never locked: it only makes `GatewayRequest` `Sync`, which `Body` is not.
+pub struct UnreadBody(Mutex<Body>);
 
-impl Unread {
+impl UnreadBody {
     #[inline]
     pub fn new(body: Body) -> Self {
         Self(Mutex::new(body))

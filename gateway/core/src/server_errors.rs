@@ -7,73 +7,79 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use cairn_storage_api::cluster::diagnosis::Problem;
+use cairn_storage_api::cluster::diagnosis::ClusterProblem;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-const SLOT: Duration = Duration::from_secs(5);
-const WINDOW: Duration = Duration::from_secs(60);
-const REQUESTS_PER_FAILURE: u64 = 20;
-/// The number of bad slots within [`WINDOW`] that are a problem.
-const BAD_SLOTS: usize = 4;
+const INTERVAL_LEN: Duration = Duration::from_secs(5);
+const OBSERVATION_WINDOW: Duration = Duration::from_secs(60);
+const MAX_REQUESTS_PER_FAILURE: u64 = 20;
+/// The number of bad slots within [`OBSERVATION_WINDOW`] that are a problem.
+const MIN_BAD_INTERVALS: usize = 4;
 /// The problem ends this long after the start of the last bad slot.
-const QUIET: Duration = Duration::from_secs(15);
+const RECOVERY_DELAY: Duration = Duration::from_secs(15);
 const MAX_CAUSE_CHARS: usize = 300;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestKind {
+pub enum ReadOrWrite {
     Read,
     Write,
 }
 
 /// The recent outcomes of reads and of writes.
 #[derive(Default)]
-pub struct ServerErrors([Outcomes; 2]);
+pub struct ServerErrorMonitor([RecentOutcomes; 2]);
 
 #[derive(Default)]
-struct Outcomes {
+struct RecentOutcomes {
     /// Lets a success skip the lock while nothing has failed.
     has_failures: AtomicBool,
-    slots: Mutex<VecDeque<Slot>>,
+    intervals: Mutex<VecDeque<IntervalCounts>>,
 }
 
-struct Slot {
+struct IntervalCounts {
     start: Instant,
     requests: u64,
     failures: u64,
     last_cause: String,
 }
 
-impl Outcomes {
-    /// Locks the slots of the last [`WINDOW`].
-    fn recent(&self, now: Instant) -> MutexGuard<'_, VecDeque<Slot>> {
-        let mut slots = self.slots.lock();
-        slots.retain(|slot| now - slot.start < WINDOW);
-        slots
+impl RecentOutcomes {
+    /// Locks the slots of the last [`OBSERVATION_WINDOW`].
+    fn lock_recent_intervals(&self, now: Instant) -> MutexGuard<'_, VecDeque<IntervalCounts>> {
+        let mut intervals = self.intervals.lock();
+        intervals.retain(|interval| now - interval.start < OBSERVATION_WINDOW);
+        intervals
     }
 
-    fn count(&self, failure: Option<&str>) {
+    fn record_outcome(&self, failure: Option<&str>) {
         let now = Instant::now();
-        let mut slots = self.recent(now);
-        let current = slots.pop_back_if(|slot| now - slot.start < SLOT);
-        let mut slot = current.unwrap_or(Slot { start: now, requests: 0, failures: 0, last_cause: String::new() });
-        slot.requests += 1;
+        let mut intervals = self.lock_recent_intervals(now);
+        let current = intervals.pop_back_if(|interval| now - interval.start < INTERVAL_LEN);
+        let mut interval =
+            current.unwrap_or(IntervalCounts { start: now, requests: 0, failures: 0, last_cause: String::new() });
+        interval.requests += 1;
         if let Some(cause) = failure {
-            slot.failures += 1;
-            slot.last_cause = cause.chars().filter(|char| !char.is_control()).take(MAX_CAUSE_CHARS).collect();
+            interval.failures += 1;
+            interval.last_cause = cause.chars().filter(|char| !char.is_control()).take(MAX_CAUSE_CHARS).collect();
         }
-        slots.push_back(slot);
-        self.has_failures.store(slots.iter().any(|slot| slot.failures > 0), Relaxed);
+        intervals.push_back(interval);
+        self.has_failures.store(intervals.iter().any(|interval| interval.failures > 0), Relaxed);
     }
 
-    fn problem(&self, noun: &str) -> Option<Problem> {
-        let slots = self.recent(Instant::now());
-        let bad: Vec<_> = slots.iter().filter(|slot| slot.failures * REQUESTS_PER_FAILURE >= slot.requests).collect();
-        let last = bad.last().filter(|last| bad.len() >= BAD_SLOTS && last.start.elapsed() < QUIET)?;
+    fn problem(&self, noun: &str) -> Option<ClusterProblem> {
+        let intervals = self.lock_recent_intervals(Instant::now());
+        let bad_intervals: Vec<_> = intervals
+            .iter()
+            .filter(|interval| interval.failures * MAX_REQUESTS_PER_FAILURE >= interval.requests)
+            .collect();
+        let last = bad_intervals
+            .last()
+            .filter(|last| bad_intervals.len() >= MIN_BAD_INTERVALS && last.start.elapsed() < RECOVERY_DELAY)?;
         let (failures, requests) =
-            slots.iter().fold((0, 0), |sum, slot| (sum.0 + slot.failures, sum.1 + slot.requests));
+            intervals.iter().fold((0, 0), |sum, interval| (sum.0 + interval.failures, sum.1 + interval.requests));
         let cause = last.last_cause.trim_end_matches('.');
-        Some(Problem::new(
+        Some(ClusterProblem::new(
             "requests-failing",
             format!("{failures} of the last {requests} {noun} at this gateway failed. Most recently, {cause}."),
             "Fix any other problem first. `cairn trace --errors` shows each failure with its cause.",
@@ -81,53 +87,56 @@ impl Outcomes {
     }
 }
 
-impl ServerErrors {
+impl ServerErrorMonitor {
     #[inline]
-    pub fn count_success(&self, kind: RequestKind) {
+    pub fn record_success(&self, kind: ReadOrWrite) {
         if self.0[kind as usize].has_failures.load(Relaxed) {
-            self.0[kind as usize].count(None);
+            self.0[kind as usize].record_outcome(None);
         }
     }
 
     /// Counts a server error that no client has caused.
-    pub fn count_failure(&self, kind: RequestKind, cause: &str) {
-        self.0[kind as usize].count(Some(cause));
+    pub fn record_failure(&self, kind: ReadOrWrite, cause: &str) {
+        self.0[kind as usize].record_outcome(Some(cause));
     }
 
-    pub fn problems(&self) -> Vec<Problem> {
+    pub fn problems(&self) -> Vec<ClusterProblem> {
         self.0.iter().zip(["reads", "writes"]).filter_map(|(outcomes, noun)| outcomes.problem(noun)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::RequestKind::{Read, Write};
+    use super::ReadOrWrite::{Read, Write};
     use super::*;
 
     /// In each second, one write fails, and 1,000 reads and `good_writes` succeed.
-    async fn run(errors: &ServerErrors, seconds: u32, good_writes: u32) -> Vec<Problem> {
+    async fn simulate_traffic(errors: &ServerErrorMonitor, seconds: u32, good_writes: u32) -> Vec<ClusterProblem> {
         for _ in 0..seconds {
-            errors.count_failure(Write, "PutObject got InternalError");
-            (0..good_writes).for_each(|_| errors.count_success(Write));
-            (0..1000).for_each(|_| errors.count_success(Read));
+            errors.record_failure(Write, "PutObject got InternalError");
+            (0..good_writes).for_each(|_| errors.record_success(Write));
+            (0..1000).for_each(|_| errors.record_success(Read));
             tokio::time::advance(Duration::from_secs(1)).await;
         }
         errors.problems()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn errors_are_a_problem_once_they_last_and_until_they_end() {
-        let errors = ServerErrors::default();
-        assert_eq!(run(&errors, 15, 1).await, []);
+    async fn sustained_errors_are_reported_until_they_stop() {
+        let errors = ServerErrorMonitor::default();
+        assert_eq!(simulate_traffic(&errors, 15, 1).await, []);
         let cause = "16 of the last 32 writes at this gateway failed. Most recently, PutObject got InternalError.";
-        assert_eq!(run(&errors, 1, 1).await.into_iter().map(|problem| problem.cause).collect::<Vec<_>>(), [cause]);
-        tokio::time::advance(QUIET).await;
+        assert_eq!(
+            simulate_traffic(&errors, 1, 1).await.into_iter().map(|problem| problem.cause).collect::<Vec<_>>(),
+            [cause]
+        );
+        tokio::time::advance(RECOVERY_DELAY).await;
         assert_eq!(errors.problems(), []);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rare_errors_are_no_problem() {
-        assert_eq!(run(&ServerErrors::default(), 120, 20).await, []);
-        assert_eq!(run(&ServerErrors::default(), 120, 19).await.len(), 1);
+    async fn rare_errors_are_not_reported() {
+        assert_eq!(simulate_traffic(&ServerErrorMonitor::default(), 120, 20).await, []);
+        assert_eq!(simulate_traffic(&ServerErrorMonitor::default(), 120, 19).await.len(), 1);
     }
 }

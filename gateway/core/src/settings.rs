@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use cairn_gateway_events::Events;
-use cairn_gateway_federation::ldap::Directory;
-use cairn_gateway_federation::oidc::Oidc;
-use cairn_gateway_policy::Network;
-use cairn_gateway_protocol::acl::Ownership;
+use cairn_gateway_events::EventTargets;
+use cairn_gateway_federation::ldap::LdapDirectory;
+use cairn_gateway_federation::oidc::OidcSettings;
+use cairn_gateway_policy::IpNetwork;
+use cairn_gateway_protocol::acl::ObjectOwnership;
 use cairn_storage_api::seal::Keyring;
 use zeroize::Zeroizing;
 
-use crate::audit::Audit;
-use crate::encryption::NamedKeys;
-use crate::replication::Targets;
+use crate::audit::AuditLog;
+use crate::encryption::KmsKeys;
+use crate::replication::ReplicationTargets;
 
 /// The operator's settings for the S3 gateway.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct GatewaySettings {
     /// The cluster's region. `us-east-1` by default.
     pub region: String,
     /// Whether signatures and CreateBucket may name any region. True if the operator did not choose a region.
@@ -31,24 +31,24 @@ pub struct Settings {
     /// Storage classes enabled in addition to STANDARD and REDUCED_REDUNDANCY. None by default.
     pub storage_classes: Vec<String>,
     /// Proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted. None by default.
-    pub trusted_proxies: Vec<Network>,
+    pub trusted_proxies: Vec<IpNetwork>,
     /// Origins that may use buckets without CORS rules; each may contain one `*`. With `None`, the default, all may if
     /// the cluster has `minio-defaults` on, and otherwise none.
     pub cors_origins: Option<Vec<String>>,
     /// Object ownership of new buckets whose creator specifies none. `BucketOwnerEnforced` by default.
-    pub object_ownership: Ownership,
+    pub object_ownership: ObjectOwnership,
     /// The cluster's master keys. None by default, in which case nothing can be sealed, including users' secret keys.
     pub keyring: Keyring,
     /// The named keys for SSE-KMS. None by default.
-    pub named_keys: NamedKeys,
+    pub named_keys: KmsKeys,
     /// Whether to encrypt objects when neither the request nor the bucket specifies encryption. False by default.
     pub encrypt: bool,
     /// The OpenID Connect provider for callers without an access key. None by default.
-    pub oidc: Option<Oidc>,
+    pub oidc: Option<OidcSettings>,
     /// Networks, in addition to the public internet, in which OIDC providers created through IAM may be reached.
-    pub oidc_networks: Vec<Network>,
+    pub oidc_networks: Vec<IpNetwork>,
     /// The LDAP directory that verifies user names and passwords. None by default.
-    pub directory: Option<Directory>,
+    pub directory: Option<LdapDirectory>,
     /// Requests per second for each access key, and for each anonymous address. 0, the default, means no limit.
     pub requests_per_key: u32,
     /// Maximum open multipart uploads per bucket. 0 means no limit. 100,000 by default.
@@ -56,21 +56,21 @@ pub struct Settings {
     /// Maximum object size, in bytes. The default is 5 TiB, S3's long-standing limit.
     pub max_object_len: u64,
     /// Further limits on requests, such as URL length and body timeout.
-    pub bounds: Bounds,
+    pub bounds: RequestBounds,
     /// Whether the web console is enabled. True by default.
     pub console: bool,
     pub console_options: ConsoleOptions,
     /// The audit log. Disabled by default.
-    pub audit: Audit,
+    pub audit: AuditLog,
     /// How long access log lines are batched before delivery. Five minutes by default.
     pub access_log_every: Duration,
     /// Event notification targets. None by default.
-    pub events: Events,
+    pub events: EventTargets,
     /// The stores to which buckets may replicate. None by default.
-    pub replication: Targets,
+    pub replication: ReplicationTargets,
 }
 
-impl Default for Settings {
+impl Default for GatewaySettings {
     fn default() -> Self {
         Self {
             region: "us-east-1".to_owned(),
@@ -81,9 +81,9 @@ impl Default for Settings {
             storage_classes: Vec::new(),
             trusted_proxies: Vec::new(),
             cors_origins: None,
-            object_ownership: Ownership::default(),
+            object_ownership: ObjectOwnership::default(),
             keyring: Keyring::default(),
-            named_keys: NamedKeys::default(),
+            named_keys: KmsKeys::default(),
             encrypt: false,
             oidc: None,
             oidc_networks: Vec::new(),
@@ -91,13 +91,13 @@ impl Default for Settings {
             requests_per_key: 0,
             open_uploads: 100_000,
             max_object_len: 5 << 40,
-            bounds: Bounds::default(),
+            bounds: RequestBounds::default(),
             console: true,
             console_options: ConsoleOptions::default(),
-            audit: Audit::default(),
+            audit: AuditLog::default(),
             access_log_every: Duration::from_secs(300),
-            events: Events::default(),
-            replication: Targets::default(),
+            events: EventTargets::default(),
+            replication: ReplicationTargets::default(),
         }
     }
 }
@@ -135,7 +135,7 @@ impl std::fmt::Debug for ConsoleOptions {
 
 /// Configurable request limits. Limits on connections and headers are in `server::Limits`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct RequestBounds {
     /// Maximum length of the raw path and query, in bytes. The default is the HTTP parser's limit.
     pub url_len: usize,
     /// Maximum size of an S3 request's XML or JSON body, in bytes. An operation's own limit may be lower; none exceeds
@@ -151,7 +151,7 @@ pub struct Bounds {
     pub body_timeout: Duration,
 }
 
-impl Default for Bounds {
+impl Default for RequestBounds {
     fn default() -> Self {
         Self {
             url_len: 64 << 10,

@@ -12,15 +12,15 @@ use tokio::sync::mpsc;
 
 const MAX_VIEWERS: usize = 8;
 /// The requests that may wait for one viewer. Each takes about 500 bytes, and at most 10 KiB.
-const QUEUE_LEN: usize = 1_024;
+const VIEWER_QUEUE_LEN: usize = 1_024;
 
 /// The extension of a response that goes on until its client disconnects, which is therefore no error.
 #[derive(Clone, Copy)]
-pub struct Endless;
+pub struct EndlessResponse;
 
 /// Selects requests. The default selects all.
 #[derive(Debug, Clone, Default)]
-pub struct Filter {
+pub struct TraceFilter {
     /// Only requests that were refused or did not complete.
     pub errors_only: bool,
     pub min_duration_us: u64,
@@ -28,7 +28,7 @@ pub struct Filter {
     pub user: Option<String>,
 }
 
-impl Filter {
+impl TraceFilter {
     fn matches(&self, request: &TracedRequest) -> bool {
         (!self.errors_only || request.reason.is_some())
             && request.duration_us >= self.min_duration_us
@@ -39,22 +39,22 @@ impl Filter {
 
 /// The viewers of one gateway.
 #[derive(Default)]
-pub struct Tracer(Arc<Viewers>);
+pub struct RequestTracer(Arc<TraceSubscribers>);
 
 #[derive(Default)]
-struct Viewers {
-    all: RwLock<Vec<Arc<Viewer>>>,
+struct TraceSubscribers {
+    all: RwLock<Vec<Arc<TraceSubscriber>>>,
     /// Whether `all` has any. Every request reads this, so it needs no lock.
     is_active: AtomicBool,
 }
 
-struct Viewer {
-    filter: Filter,
+struct TraceSubscriber {
+    filter: TraceFilter,
     queue: mpsc::Sender<Arc<TracedRequest>>,
-    lost: AtomicU64,
+    lost_count: AtomicU64,
 }
 
-impl Tracer {
+impl RequestTracer {
     /// Whether a request that begins now must be traced.
     #[inline]
     pub fn is_active(&self) -> bool {
@@ -65,7 +65,7 @@ impl Tracer {
         let request = Arc::new(request);
         for viewer in self.0.all.read().iter().filter(|viewer| viewer.filter.matches(&request)) {
             if viewer.queue.try_send(request.clone()).is_err() {
-                viewer.lost.fetch_add(1, Ordering::Relaxed);
+                viewer.lost_count.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
@@ -74,46 +74,46 @@ impl Tracer {
     ///
     /// # Errors
     /// `SlowDown` if the gateway has too many viewers.
-    pub fn subscribe(&self, filter: Filter) -> Result<Subscription, S3Error> {
-        let mut all = self.0.all.write();
-        if all.len() >= MAX_VIEWERS {
+    pub fn subscribe(&self, filter: TraceFilter) -> Result<TraceSubscription, S3Error> {
+        let mut viewers = self.0.all.write();
+        if viewers.len() >= MAX_VIEWERS {
             let problem = format!("This gateway already has {MAX_VIEWERS} traces running. End one of them first.");
             return Err(S3Error::with(Code::SlowDown, problem));
         }
-        let (sender, queue) = mpsc::channel(QUEUE_LEN);
-        let viewer = Arc::new(Viewer { filter, queue: sender, lost: AtomicU64::new(0) });
-        all.push(viewer.clone());
+        let (sender, queue) = mpsc::channel(VIEWER_QUEUE_LEN);
+        let viewer = Arc::new(TraceSubscriber { filter, queue: sender, lost_count: AtomicU64::new(0) });
+        viewers.push(viewer.clone());
         self.0.is_active.store(true, Ordering::Relaxed);
-        Ok(Subscription { viewers: self.0.clone(), viewer, queue })
+        Ok(TraceSubscription { viewers: self.0.clone(), viewer, queue })
     }
 }
 
 /// The receiving end of one viewer.
-pub struct Subscription {
-    viewers: Arc<Viewers>,
-    viewer: Arc<Viewer>,
+pub struct TraceSubscription {
+    viewers: Arc<TraceSubscribers>,
+    viewer: Arc<TraceSubscriber>,
     queue: mpsc::Receiver<Arc<TracedRequest>>,
 }
 
-impl Subscription {
+impl TraceSubscription {
     /// Waits for a request, and returns all that are queued. Cancel-safe.
     pub async fn receive(&mut self) -> Vec<Arc<TracedRequest>> {
         let mut requests = Vec::new();
-        self.queue.recv_many(&mut requests, QUEUE_LEN).await;
+        self.queue.recv_many(&mut requests, VIEWER_QUEUE_LEN).await;
         requests
     }
 
     /// Returns the number of matching requests that were lost since the last call.
-    pub fn take_lost(&self) -> u64 {
-        self.viewer.lost.swap(0, Ordering::Relaxed)
+    pub fn take_lost_count(&self) -> u64 {
+        self.viewer.lost_count.swap(0, Ordering::Relaxed)
     }
 }
 
-impl Drop for Subscription {
+impl Drop for TraceSubscription {
     fn drop(&mut self) {
-        let mut all = self.viewers.all.write();
-        all.retain(|viewer| !Arc::ptr_eq(viewer, &self.viewer));
-        self.viewers.is_active.store(!all.is_empty(), Ordering::Relaxed);
+        let mut viewers = self.viewers.all.write();
+        viewers.retain(|viewer| !Arc::ptr_eq(viewer, &self.viewer));
+        self.viewers.is_active.store(!viewers.is_empty(), Ordering::Relaxed);
     }
 }
 
@@ -121,31 +121,35 @@ impl Drop for Subscription {
 mod tests {
     use super::*;
 
-    fn request(bucket: &str) -> TracedRequest {
+    fn traced_request(bucket: &str) -> TracedRequest {
         TracedRequest { bucket: bucket.to_owned(), ..TracedRequest::default() }
     }
 
     #[tokio::test]
     async fn a_viewer_that_does_not_read_loses_only_its_own_matching_requests() {
-        let tracer = Tracer::default();
-        let mut stalled = tracer.subscribe(Filter { bucket: Some("a".to_owned()), ..Filter::default() }).unwrap();
-        let mut reading = tracer.subscribe(Filter::default()).unwrap();
-        for _ in 0..QUEUE_LEN + 5 {
-            tracer.publish(request("a"));
-            tracer.publish(request("b"));
-            assert_eq!((reading.receive().await.len(), reading.take_lost()), (2, 0));
+        let tracer = RequestTracer::default();
+        let mut stalled =
+            tracer.subscribe(TraceFilter { bucket: Some("a".to_owned()), ..TraceFilter::default() }).unwrap();
+        let mut reading = tracer.subscribe(TraceFilter::default()).unwrap();
+        for _ in 0..VIEWER_QUEUE_LEN + 5 {
+            tracer.publish(traced_request("a"));
+            tracer.publish(traced_request("b"));
+            assert_eq!((reading.receive().await.len(), reading.take_lost_count()), (2, 0));
         }
-        assert_eq!((stalled.receive().await.len(), stalled.take_lost(), stalled.take_lost()), (QUEUE_LEN, 5, 0));
+        assert_eq!(
+            (stalled.receive().await.len(), stalled.take_lost_count(), stalled.take_lost_count()),
+            (VIEWER_QUEUE_LEN, 5, 0)
+        );
     }
 
     #[test]
     fn viewers_are_limited_and_tracing_stops_with_the_last() {
-        let tracer = Tracer::default();
+        let tracer = RequestTracer::default();
         assert!(!tracer.is_active());
-        let mut viewers: Vec<_> = (0..MAX_VIEWERS).map(|_| tracer.subscribe(Filter::default()).unwrap()).collect();
-        assert_eq!(tracer.subscribe(Filter::default()).err().unwrap().code, Code::SlowDown);
+        let mut viewers: Vec<_> = (0..MAX_VIEWERS).map(|_| tracer.subscribe(TraceFilter::default()).unwrap()).collect();
+        assert_eq!(tracer.subscribe(TraceFilter::default()).err().unwrap().code, Code::SlowDown);
         viewers.truncate(1);
-        drop(tracer.subscribe(Filter::default()).unwrap());
+        drop(tracer.subscribe(TraceFilter::default()).unwrap());
         assert!(tracer.is_active());
         viewers.clear();
         assert!(!tracer.is_active());

@@ -2,19 +2,19 @@
 //! user's request needs no query and is not blocked while the root group has no leader.
 //!
 //! Changes are pushed by long polling: the root group's leader holds one query from each gateway until the users change
-//! ([`listen`]), and the gateway then fetches the table. No guarantee relies on long polling, because the lack of a
+//! ([`watch_user_changes`]), and the gateway then fetches the table. No guarantee relies on long polling, because the lack of a
 //! response may also mean a lost connection.
 //!
 //! A change takes effect on every gateway within one second. A response reflects everything committed before its query
 //! was sent, so the table's age is measured from the start of the last query that confirmed it. The gateway polls every
 //! half second. If the table still gets older than [`MAX_FRESH_AGE`], a request triggers a poll and waits up to
-//! [`REFRESH_WAIT`]; the two add up to one second. Only if the root group fails, or does not respond within
-//! `REFRESH_WAIT`, is the stale table used, up to the age [`MAX_STALE_AGE`]. The query then stays pending or is
+//! [`REFRESH_TIMEOUT`]; the two add up to one second. Only if the root group fails, or does not respond within
+//! `REFRESH_TIMEOUT`, is the stale table used, up to the age [`MAX_STALE_AGE`]. The query then stays pending or is
 //! retried, and requests do not wait for it. A late response is as old as its query: if that exceeds `MAX_FRESH_AGE`,
 //! the next request triggers another poll.
 //!
 //! An unknown access key may belong to a user just created through another gateway, so it is rejected only after a
-//! query that started after the request arrived. One task sends all queries in sequence, with [`QUERY_GAP`] between
+//! query that started after the request arrived. One task sends all queries in sequence, with [`MIN_QUERY_INTERVAL`] between
 //! them, and waiting requests share the next one. Invalid access keys thus cause at most 50 queries per second, and the
 //! responses are small as long as no user changes.
 
@@ -24,23 +24,23 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_gateway_policy::{Policy, builtin};
-use cairn_gateway_protocol::auth::KeyCache;
+use cairn_gateway_protocol::auth::SigningKeyCache;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::record::{AccessKey, Details, Entity, OidcProvider, UserRights};
-use cairn_storage_api::seal::{Keyring, key_id_of_secret_key};
-use cairn_storage_base::request_context::note_client_cause;
+use cairn_storage_api::meta::record::{AccessKey, EntityDetails, IamEntityKind, OidcProvider, UserRights};
+use cairn_storage_api::seal::{Keyring, secret_sealing_key_id};
+use cairn_storage_base::request_context::mark_client_caused;
 use cairn_storage_base::supervisor::tasks;
-use cairn_storage_base::types::{ROOT_GROUP, Stamp, UserId, now_ms};
+use cairn_storage_base::types::{GenerationStamp, ROOT_GROUP, UserId, now_ms};
 use cairn_storage_base::{runtime, timer};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-use crate::identity::{self, Caller, Identity, Library, Rights, Role};
+use crate::identity::{self, CachedRole, Caller, CallerIdentity, IdentityPolicies, PolicyLibrary};
 
 /// The interval at which the user table is polled in the background.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,47 +49,47 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_FRESH_AGE: Duration = Duration::from_millis(750);
 
 /// How long requests wait for the root group before they continue with the stale user table.
-const REFRESH_WAIT: Duration = Duration::from_millis(250);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Maximum age at which the cached user table is used while the root group is unavailable. Documented in
 /// `docs/guide/access.md`.
 const MAX_STALE_AGE: Duration = Duration::from_secs(3_600);
 
 /// How long a request waits if it cannot continue without a response from the root group.
-const QUERY_WAIT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Minimum time between the end of one query for the user table and the start of the next.
-const QUERY_GAP: Duration = Duration::from_millis(20);
+const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A cached access key: its user, restricted by the key's policy, and its secret, which only signature verification
 /// uses.
-pub struct KnownKey {
+pub struct CachedAccessKey {
     pub caller: Caller,
     /// The secret as the root group stores it. It is unsealed on first use, not for all users on every table change.
-    kept_secret_key: String,
-    opened: OnceLock<Zeroizing<String>>,
-    /// Signing keys derived from this secret. The secret never changes: a rotated key gets a new `KnownKey`.
-    pub signing_key: KeyCache,
+    sealed_secret_key: String,
+    unsealed_secret_key: OnceLock<Zeroizing<String>>,
+    /// Signing keys derived from this secret. The secret never changes: a rotated key gets a new `CachedAccessKey`.
+    pub signing_key: SigningKeyCache,
     /// When the access key was created, which distinguishes it from an earlier key of the same name. 0 for a session.
     pub created_ms: u64,
     /// When the access key expires, if ever.
     expires_ms: Option<u64>,
 }
 
-impl KnownKey {
-    fn new(caller: Caller, kept_secret_key: String, created_ms: u64, expires_ms: Option<u64>) -> Self {
+impl CachedAccessKey {
+    fn new(caller: Caller, sealed_secret_key: String, created_ms: u64, expires_ms: Option<u64>) -> Self {
         Self {
             caller,
-            kept_secret_key,
-            opened: OnceLock::new(),
-            signing_key: KeyCache::default(),
+            sealed_secret_key,
+            unsealed_secret_key: OnceLock::new(),
+            signing_key: SigningKeyCache::default(),
             created_ms,
             expires_ms,
         }
     }
 
     /// Builds the entry for temporary credentials.
-    pub fn of_session(caller: Caller, secret_key: String, expires_ms: u64) -> Self {
+    pub fn for_session(caller: Caller, secret_key: String, expires_ms: u64) -> Self {
         Self::new(caller, secret_key, 0, Some(expires_ms))
     }
 
@@ -97,18 +97,18 @@ impl KnownKey {
     ///
     /// # Errors
     /// `ServiceUnavailable` if this gateway lacks the master key. Another gateway may have it.
-    pub fn secret_key(&self, keyring: &Keyring, access_key: &str) -> Result<&str, S3Error> {
-        if let Some(opened) = self.opened.get() {
-            return Ok(opened);
+    pub fn unseal_secret_key(&self, keyring: &Keyring, access_key: &str) -> Result<&str, S3Error> {
+        if let Some(secret_key) = self.unsealed_secret_key.get() {
+            return Ok(secret_key);
         }
-        let opened = keyring.open_secret_key(access_key, &self.kept_secret_key).map_err(|error| {
+        let secret_key = keyring.unseal_secret_key(access_key, &self.sealed_secret_key).map_err(|error| {
             tracing::debug!(access_key, %error, "failed to unseal secret key");
             // Anyone can name this key, and the status reports the missing master key itself.
-            note_client_cause();
-            let problem = "The secret of this access key is sealed under a master key that this server does not have.";
-            S3Error::with(Code::ServiceUnavailable, problem)
+            mark_client_caused();
+            let message = "The secret of this access key is sealed under a master key that this server does not have.";
+            S3Error::with(Code::ServiceUnavailable, message)
         })?;
-        Ok(self.opened.get_or_init(|| opened))
+        Ok(self.unsealed_secret_key.get_or_init(|| secret_key))
     }
 
     fn is_unexpired(&self, now_ms: u64) -> bool {
@@ -117,58 +117,58 @@ impl KnownKey {
 }
 
 /// An access key that exists, whether or not it can be used.
-pub struct KeyStatus {
+pub struct AccessKeyStatus {
     pub owner: Caller,
     /// When the access key was created.
     pub created_ms: u64,
     /// Why the access key cannot be used, if that is so.
-    pub problem: Option<KeyProblem>,
+    pub problem: Option<AccessKeyProblem>,
 }
 
 /// Why an existing access key is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyProblem {
+pub enum AccessKeyProblem {
     Disabled,
     Expired,
     UserDisabled,
 }
 
 /// This gateway's cached view of the users.
-pub struct Users {
+pub struct UserCache {
     client: Client,
-    shared: Arc<Shared>,
+    poller: Arc<UserPoller>,
     /// The polling task, started on first use.
-    task: OnceLock<[AbortOnDropHandle<()>; 2]>,
+    poll_tasks: OnceLock<[AbortOnDropHandle<()>; 2]>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct UserPoller {
     keyring: Keyring,
-    state: watch::Sender<State>,
+    state: watch::Sender<UserCacheState>,
     /// Notified when a request is waiting for a poll of the root group.
-    wanted: Notify,
+    poll_requested: Notify,
 }
 
 #[derive(Default)]
-struct State {
-    table: Option<Table>,
+struct UserCacheState {
+    table: Option<UserIndex>,
     /// Sequence number of the last query sent for the user table.
-    asked: u64,
+    last_sent_query: u64,
     /// Sequence number of the last query that got a response.
-    answered: u64,
+    last_completed_query: u64,
     /// Whether the last query failed or is overdue.
-    silent: bool,
+    is_root_unresponsive: bool,
 }
 
 /// A snapshot of all users, indexed for lookup.
-struct Table {
+struct UserIndex {
     /// The version number of the user table. Compare it only for equality, and only within one cluster generation,
     /// because a disaster recovery reuses the numbers.
     epoch: u64,
-    generation: Stamp,
+    generation: GenerationStamp,
     /// When the last query was sent that confirmed this table to be current.
-    confirmed: Instant,
-    by_access_key: HashMap<String, Arc<KnownKey>>,
+    confirmed_at: Instant,
+    by_access_key: HashMap<String, Arc<CachedAccessKey>>,
     /// The user and creation time of each access key that is disabled or whose user is. They authenticate nothing.
     disabled_keys: HashMap<String, (UserId, u64)>,
     by_id: HashMap<UserId, Caller>,
@@ -176,47 +176,53 @@ struct Table {
     disabled: HashSet<UserId>,
     root: Option<Caller>,
     /// Roles by name.
-    roles: HashMap<String, Arc<Role>>,
+    roles: HashMap<String, Arc<CachedRole>>,
     providers: HashMap<String, Arc<OidcProvider>>,
     /// The names of managed policies, by ARN.
     policy_names: HashMap<String, String>,
-    library: Library,
+    library: PolicyLibrary,
     /// For each secret key that this gateway cannot decrypt, the id of its master key.
-    locked: Vec<String>,
+    missing_master_keys: Vec<String>,
 }
 
-impl State {
-    /// Returns the user table unless it is older than `age`.
-    fn table_within(&self, age: Duration) -> Option<&Table> {
-        self.table.as_ref().filter(|table| table.confirmed.elapsed() <= age)
+impl UserCacheState {
+    /// Returns the user table unless it is older than `max_age`.
+    fn table_no_older_than(&self, max_age: Duration) -> Option<&UserIndex> {
+        self.table.as_ref().filter(|table| table.confirmed_at.elapsed() <= max_age)
     }
 
     /// Returns the user table if it may be used without a new query.
-    fn current(&self) -> Option<&Table> {
-        self.table_within(if self.silent { MAX_STALE_AGE } else { MAX_FRESH_AGE })
+    fn usable_table(&self) -> Option<&UserIndex> {
+        self.table_no_older_than(if self.is_root_unresponsive { MAX_STALE_AGE } else { MAX_FRESH_AGE })
     }
 }
 
-impl Table {
-    fn new(table: UserTable, keyring: &Keyring, epoch: u64, generation: Stamp, confirmed: Instant) -> Self {
+impl UserIndex {
+    fn new(
+        table: UserTable,
+        keyring: &Keyring,
+        epoch: u64,
+        generation: GenerationStamp,
+        confirmed_at: Instant,
+    ) -> Self {
         let UserTable { users, rights, keys, groups, policies, roles, details, providers } = table;
-        let details = |entity, name: &str| Details::among(&details, entity, name);
+        let details = |entity, name: &str| EntityDetails::find_or_default(&details, entity, name);
         let (mut by_access_key, mut by_id) = (HashMap::with_capacity(users.len()), HashMap::with_capacity(users.len()));
-        let library = Library::new(&policies, &groups);
+        let library = PolicyLibrary::new(&policies, &groups);
         let rights: HashMap<UserId, UserRights> = rights.into_iter().collect();
         let disabled: HashSet<UserId> =
             rights.iter().filter(|(_, rights)| rights.disabled).map(|(id, _)| *id).collect();
         let mut disabled_keys = HashMap::new();
         for user in users {
-            let caller = Identity::of_user(&user, details(Entity::User, &user.name))
-                .with_rights(library.rights(user.id, rights.get(&user.id)));
+            let caller = CallerIdentity::from_user(&user, details(IamEntityKind::User, &user.name))
+                .with_rights(library.policies_for_user(user.id, rights.get(&user.id)));
             let caller = Arc::new(caller);
             by_id.insert(user.id, caller.clone());
             if disabled.contains(&user.id) {
                 disabled_keys.insert(user.access_key, (user.id, user.created_ms));
             } else {
-                let known = KnownKey::new(caller, user.secret_key, user.created_ms, None);
-                by_access_key.insert(user.access_key, Arc::new(known));
+                let cached_key = CachedAccessKey::new(caller, user.secret_key, user.created_ms, None);
+                by_access_key.insert(user.access_key, Arc::new(cached_key));
             }
         }
         for key in keys {
@@ -226,31 +232,42 @@ impl Table {
             }
             let Some(caller) = by_id.get(&key.user) else { continue };
             let caller = match key.policy {
-                Some(_) => Arc::new(caller.with_rights(caller.rights().narrowed_by(&key))),
+                Some(_) => Arc::new(caller.with_rights(caller.rights().restricted_by_key(&key))),
                 None => caller.clone(),
             };
             let AccessKey { access_key, secret_key, created_ms, expires_ms, .. } = key;
-            by_access_key.insert(access_key, Arc::new(KnownKey::new(caller, secret_key, created_ms, expires_ms)));
+            by_access_key
+                .insert(access_key, Arc::new(CachedAccessKey::new(caller, secret_key, created_ms, expires_ms)));
         }
-        let locked = by_access_key.values().filter(|known| !keyring.has_key_of(&known.kept_secret_key));
-        let locked = locked.map(|known| key_id_of_secret_key(&known.kept_secret_key).unwrap_or_default()).collect();
+        let missing_master_keys =
+            by_access_key.values().filter(|cached_key| !keyring.has_master_key_for(&cached_key.sealed_secret_key));
+        let missing_master_keys = missing_master_keys
+            .map(|cached_key| secret_sealing_key_id(&cached_key.sealed_secret_key).unwrap_or_default())
+            .collect();
         let by_name = by_id.values().map(|caller| (caller.name.clone(), caller.clone())).collect();
         let root = by_id.values().find(|caller| caller.is_root()).cloned();
         let roles = roles
             .into_iter()
-            .map(|role| (role.name.clone(), Arc::new(library.role(&role, details(Entity::Role, &role.name)))))
+            .map(|role| {
+                (role.name.clone(), Arc::new(library.build_role(&role, details(IamEntityKind::Role, &role.name))))
+            })
             .collect();
         let providers = providers.into_iter().map(|provider| (provider.name.clone(), Arc::new(provider))).collect();
-        let mut policy_names: HashMap<_, _> =
-            builtin::ALL.iter().map(|(name, _)| (identity::built_in_arn(name), (*name).to_owned())).collect();
+        let mut policy_names: HashMap<_, _> = builtin::BUILTIN_POLICIES
+            .iter()
+            .map(|(name, _)| (identity::built_in_policy_arn(name), (*name).to_owned()))
+            .collect();
         for name in policies.into_iter().map(|policy| policy.name) {
-            policy_names.remove(&identity::built_in_arn(&name));
-            policy_names.insert(identity::arn(Entity::Policy, &details(Entity::Policy, &name).path, &name), name);
+            policy_names.remove(&identity::built_in_policy_arn(&name));
+            policy_names.insert(
+                identity::entity_arn(IamEntityKind::Policy, &details(IamEntityKind::Policy, &name).path, &name),
+                name,
+            );
         }
         Self {
             epoch,
             generation,
-            confirmed,
+            confirmed_at,
             by_access_key,
             disabled_keys,
             by_id,
@@ -261,28 +278,27 @@ impl Table {
             providers,
             policy_names,
             library,
-            locked,
+            missing_master_keys,
         }
     }
 }
 
-impl Users {
+impl UserCache {
     pub(crate) fn new(client: Client, keyring: Keyring) -> Self {
-        Self { client, shared: Arc::new(Shared { keyring, ..Shared::default() }), task: OnceLock::new() }
+        Self { client, poller: Arc::new(UserPoller { keyring, ..UserPoller::default() }), poll_tasks: OnceLock::new() }
     }
 
     /// Returns the id of the master key of each cached secret key that this gateway cannot decrypt.
     pub(crate) fn missing_master_keys(&self) -> Vec<String> {
-        self.shared.state.borrow().table.as_ref().map(|table| table.locked.clone()).unwrap_or_default()
+        self.poller.state.borrow().table.as_ref().map(|table| table.missing_master_keys.clone()).unwrap_or_default()
     }
 
     /// Whether the cached user table has access keys, and this gateway lacks the master key for all of their secrets.
-    pub(crate) fn are_locked(&self) -> bool {
-        let state = self.shared.state.borrow();
-        state
-            .table
-            .as_ref()
-            .is_some_and(|table| !table.locked.is_empty() && table.locked.len() == table.by_access_key.len())
+    pub(crate) fn lacks_all_master_keys(&self) -> bool {
+        let state = self.poller.state.borrow();
+        state.table.as_ref().is_some_and(|table| {
+            !table.missing_master_keys.is_empty() && table.missing_master_keys.len() == table.by_access_key.len()
+        })
     }
 
     /// Looks up an access key.
@@ -290,28 +306,33 @@ impl Users {
     /// # Errors
     /// `ServiceUnavailable` if the root group is unavailable, and the access key is unknown or the user table is too
     /// old.
-    pub async fn find(&self, access_key: &str) -> Result<Option<Arc<KnownKey>>, S3Error> {
-        let find = |table: &Table| table.by_access_key.get(access_key).cloned();
-        if let Some(known) = self.lookup(find).await? {
-            return Ok(Some(known).filter(|known| known.is_unexpired(now_ms())));
+    pub async fn find_access_key(&self, access_key: &str) -> Result<Option<Arc<CachedAccessKey>>, S3Error> {
+        let find = |table: &UserIndex| table.by_access_key.get(access_key).cloned();
+        if let Some(cached_key) = self.lookup(find).await? {
+            return Ok(Some(cached_key).filter(|cached_key| cached_key.is_unexpired(now_ms())));
         }
         if !self.refresh().await {
             return Err(Code::ServiceUnavailable.into());
         }
-        Ok(self.lookup(find).await?.filter(|known| known.is_unexpired(now_ms())))
+        Ok(self.lookup(find).await?.filter(|cached_key| cached_key.is_unexpired(now_ms())))
     }
 
     /// Describes an access key for the logs. Returns `None` if the cached user table does not have it. Never waits.
-    pub fn key_status(&self, access_key: &str) -> Option<KeyStatus> {
-        let state = self.shared.state.borrow();
+    pub fn key_status(&self, access_key: &str) -> Option<AccessKeyStatus> {
+        let state = self.poller.state.borrow();
         let table = state.table.as_ref()?;
-        if let Some(known) = table.by_access_key.get(access_key) {
-            let problem = (!known.is_unexpired(now_ms())).then_some(KeyProblem::Expired);
-            return Some(KeyStatus { owner: known.caller.clone(), created_ms: known.created_ms, problem });
+        if let Some(cached_key) = table.by_access_key.get(access_key) {
+            let key_problem = (!cached_key.is_unexpired(now_ms())).then_some(AccessKeyProblem::Expired);
+            return Some(AccessKeyStatus {
+                owner: cached_key.caller.clone(),
+                created_ms: cached_key.created_ms,
+                problem: key_problem,
+            });
         }
         let (user, created_ms) = *table.disabled_keys.get(access_key)?;
-        let problem = if table.disabled.contains(&user) { KeyProblem::UserDisabled } else { KeyProblem::Disabled };
-        Some(KeyStatus { owner: table.by_id.get(&user)?.clone(), created_ms, problem: Some(problem) })
+        let key_problem =
+            if table.disabled.contains(&user) { AccessKeyProblem::UserDisabled } else { AccessKeyProblem::Disabled };
+        Some(AccessKeyStatus { owner: table.by_id.get(&user)?.clone(), created_ms, problem: Some(key_problem) })
     }
 
     /// Looks up a user by id. A user created through another gateway may be unknown for up to one second.
@@ -338,41 +359,41 @@ impl Users {
     ///
     /// # Errors
     /// As [`Self::find_by_id`], and also if there is no root user.
-    pub async fn root(&self) -> Result<Caller, S3Error> {
+    pub async fn root_user(&self) -> Result<Caller, S3Error> {
         self.lookup(|table| table.root.clone()).await?.ok_or_else(|| Code::ServiceUnavailable.into())
     }
 
     /// Looks up a role by name, including one that was just created.
     ///
     /// # Errors
-    /// As [`Self::find`].
-    pub async fn role(&self, name: &str) -> Result<Option<Arc<Role>>, S3Error> {
+    /// As [`Self::find_access_key`].
+    pub async fn find_role(&self, name: &str) -> Result<Option<Arc<CachedRole>>, S3Error> {
         self.lookup_or_refresh(|table| table.roles.get(name).cloned()).await
     }
 
     /// Looks up an OIDC provider created through IAM by name, including one that was just created.
-    pub async fn provider(&self, name: &str) -> Result<Option<Arc<OidcProvider>>, S3Error> {
+    pub async fn find_oidc_provider(&self, name: &str) -> Result<Option<Arc<OidcProvider>>, S3Error> {
         self.lookup_or_refresh(|table| table.providers.get(name).cloned()).await
     }
 
     /// Whether any OIDC provider has been created through IAM.
-    pub(crate) async fn has_providers(&self) -> Result<bool, S3Error> {
+    pub(crate) async fn has_oidc_providers(&self) -> Result<bool, S3Error> {
         Ok(self.lookup_or_refresh(|table| (!table.providers.is_empty()).then_some(())).await?.is_some())
     }
 
     /// Returns the managed policies with these ARNs, if all of them exist.
-    pub async fn policies(&self, arns: &[String]) -> Result<Option<Vec<Arc<Policy>>>, S3Error> {
+    pub async fn find_policies_by_arn(&self, arns: &[String]) -> Result<Option<Vec<Arc<Policy>>>, S3Error> {
         self.lookup_or_refresh(|table| {
             let names: Option<Vec<_>> = arns.iter().map(|arn| table.policy_names.get(arn).cloned()).collect();
-            Some(table.library.rights_of(&names?, &[]).user)
+            Some(table.library.policies_for_guest(&names?, &[]).user)
         })
         .await
     }
 
     /// Looks up an entry, and on a miss refreshes the table and tries again, in case it was just created.
-    async fn lookup_or_refresh<T>(&self, find: impl Fn(&Table) -> Option<T> + Copy) -> Result<Option<T>, S3Error> {
-        if let Some(found) = self.lookup(find).await? {
-            return Ok(Some(found));
+    async fn lookup_or_refresh<T>(&self, find: impl Fn(&UserIndex) -> Option<T> + Copy) -> Result<Option<T>, S3Error> {
+        if let Some(entry) = self.lookup(find).await? {
+            return Ok(Some(entry));
         }
         match self.refresh().await {
             true => self.lookup(find).await,
@@ -385,10 +406,13 @@ impl Users {
     ///
     /// # Errors
     /// As [`Self::find_by_id`].
-    pub async fn rights_of(&self, policies: &[String]) -> Result<(Rights, Vec<String>), S3Error> {
+    pub async fn resolve_named_policies(
+        &self,
+        policies: &[String],
+    ) -> Result<(IdentityPolicies, Vec<String>), S3Error> {
         self.lookup(|table| {
-            let known = policies.iter().filter(|name| table.library.has(name)).cloned().collect();
-            (table.library.rights_of(policies, &[]), known)
+            let existing_names = policies.iter().filter(|name| table.library.has_policy(name)).cloned().collect();
+            (table.library.policies_for_guest(policies, &[]), existing_names)
         })
         .await
     }
@@ -396,125 +420,128 @@ impl Users {
     /// Waits until the user table includes all changes made before the call. Returns false if the root group is
     /// unavailable.
     pub async fn refresh(&self) -> bool {
-        let asked = self.shared.state.borrow().asked;
-        self.wait(QUERY_WAIT, |state| state.answered > asked).await;
-        self.shared.state.borrow().answered > asked
+        let last_sent_query = self.poller.state.borrow().last_sent_query;
+        self.poll_until(QUERY_TIMEOUT, |state| state.last_completed_query > last_sent_query).await;
+        self.poller.state.borrow().last_completed_query > last_sent_query
     }
 
     /// Runs `find` on a sufficiently fresh user table.
-    async fn lookup<T>(&self, find: impl Fn(&Table) -> T) -> Result<T, S3Error> {
+    async fn lookup<T>(&self, find: impl Fn(&UserIndex) -> T) -> Result<T, S3Error> {
         let max_wait = {
-            let state = self.shared.state.borrow();
-            if let Some(table) = state.current() {
+            let state = self.poller.state.borrow();
+            if let Some(table) = state.usable_table() {
                 return Ok(find(table));
             }
-            if state.table_within(MAX_STALE_AGE).is_some() { REFRESH_WAIT } else { QUERY_WAIT }
+            if state.table_no_older_than(MAX_STALE_AGE).is_some() { REFRESH_TIMEOUT } else { QUERY_TIMEOUT }
         };
-        Box::pin(self.wait(max_wait, |state| state.current().is_some())).await;
-        let state = self.shared.state.borrow();
-        state.table_within(MAX_STALE_AGE).map(find).ok_or_else(|| Code::ServiceUnavailable.into())
+        Box::pin(self.poll_until(max_wait, |state| state.usable_table().is_some())).await;
+        let state = self.poller.state.borrow();
+        state.table_no_older_than(MAX_STALE_AGE).map(find).ok_or_else(|| Code::ServiceUnavailable.into())
     }
 
-    /// Triggers a poll, and waits until the state satisfies `is_wanted` or the timeout expires.
-    async fn wait(&self, max_wait: Duration, is_wanted: impl FnMut(&State) -> bool) {
-        self.task.get_or_init(|| {
-            let state = || (self.client.clone(), self.shared.clone());
+    /// Triggers a poll, and waits until the state satisfies `condition` or the timeout expires.
+    async fn poll_until(&self, max_wait: Duration, condition: impl FnMut(&UserCacheState) -> bool) {
+        self.poll_tasks.get_or_init(|| {
+            let state = || (self.client.clone(), self.poller.clone());
             let poll =
-                tasks::USERS.spawn(state(), |(client, shared)| async move { poll_users(&client, &shared).await });
-            let changes =
-                tasks::USER_CHANGES.spawn(state(), |(client, shared)| async move { listen(&client, &shared).await });
+                tasks::USERS.spawn(state(), |(client, poller)| async move { poll_users(&client, &poller).await });
+            let changes = tasks::USER_CHANGES
+                .spawn(state(), |(client, poller)| async move { watch_user_changes(&client, &poller).await });
             [poll, changes].map(AbortOnDropHandle::new)
         });
-        self.shared.wanted.notify_one();
-        let _ = timeout(max_wait, self.shared.state.subscribe().wait_for(is_wanted)).await;
+        self.poller.poll_requested.notify_one();
+        let _ = timeout(max_wait, self.poller.state.subscribe().wait_for(condition)).await;
     }
 }
 
 /// Long-polls the root group, and triggers a table query whenever it reports a change. Runs until aborted.
-async fn listen(client: &Client, shared: &Shared) {
-    let mut state = shared.state.subscribe();
-    let epoch_of = |state: &State| state.table.as_ref().map(|table| table.epoch);
+async fn watch_user_changes(client: &Client, poller: &UserPoller) {
+    let mut state = poller.state.subscribe();
+    let epoch_of = |state: &UserCacheState| state.table.as_ref().map(|table| table.epoch);
     loop {
-        let known = state.wait_for(|state| state.table.is_some()).await.ok().and_then(|state| epoch_of(&state));
-        let Some(known) = known else { return };
-        let begun = Instant::now();
-        match client.read(ROOT_GROUP, queries::UserEpoch { known }).await {
-            Ok(epoch) if epoch != known => {
-                let heard = Instant::now();
+        let known_epoch = state.wait_for(|state| state.table.is_some()).await.ok().and_then(|state| epoch_of(&state));
+        let Some(known_epoch) = known_epoch else { return };
+        let started = Instant::now();
+        match client.read(ROOT_GROUP, queries::UserEpoch { known: known_epoch }).await {
+            Ok(epoch) if epoch != known_epoch => {
+                let notified_at = Instant::now();
                 if epoch_of(&state.borrow()) != Some(epoch) {
-                    shared.wanted.notify_one();
+                    poller.poll_requested.notify_one();
                 }
-                let _ = timeout(POLL_INTERVAL, state.wait_for(|state| epoch_of(state) != Some(known))).await;
+                let _ = timeout(POLL_INTERVAL, state.wait_for(|state| epoch_of(state) != Some(known_epoch))).await;
                 // Back off, so that a large table that changes constantly is not reloaded continuously.
-                sleep(heard.elapsed() * 4).await;
+                sleep(notified_at.elapsed() * 4).await;
             }
-            _ => sleep_until(begun + POLL_INTERVAL).await,
+            _ => sleep_until(started + POLL_INTERVAL).await,
         }
     }
 }
 
 /// Polls the user table until aborted.
-async fn poll_users(client: &Client, shared: &Shared) {
+async fn poll_users(client: &Client, poller: &UserPoller) {
     let mut is_logged = false;
     loop {
-        let due = Instant::now() + timer::until_next(POLL_INTERVAL);
-        match shared.query_table(client).await {
+        let next_poll_at = Instant::now() + timer::until_next_tick(POLL_INTERVAL);
+        match poller.query_table(client).await {
             Ok(()) => is_logged = false,
             Err(error) => {
-                shared.state.send_modify(|state| state.silent = true);
+                poller.state.send_modify(|state| state.is_root_unresponsive = true);
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::warn!(%error, "failed to refresh users from the root group; using cached users");
                 }
             }
         }
-        let earliest = Instant::now() + QUERY_GAP;
-        let _ = timeout_at(due, shared.wanted.notified()).await;
+        let earliest = Instant::now() + MIN_QUERY_INTERVAL;
+        let _ = timeout_at(next_poll_at, poller.poll_requested.notified()).await;
         sleep_until(earliest).await;
     }
 }
 
-impl Shared {
+impl UserPoller {
     /// Queries the user table once and updates the state.
     async fn query_table(&self, client: &Client) -> Result<(), S3Error> {
         let generation = client.map().generation.stamp();
-        let mut known = u64::MAX;
+        let mut known_epoch = u64::MAX;
         self.state.send_modify(|state| {
-            state.asked += 1;
+            state.last_sent_query += 1;
             if let Some(table) = state.table.as_ref().filter(|table| table.generation == generation) {
-                known = table.epoch;
+                known_epoch = table.epoch;
             }
         });
-        let begun = Instant::now();
-        let mut query = pin!(client.read(ROOT_GROUP, queries::UserTable { known }));
-        let answer = match timeout(REFRESH_WAIT, &mut query).await {
-            Ok(answer) => answer,
+        let started = Instant::now();
+        let mut query = pin!(client.read(ROOT_GROUP, queries::UserTable { known: known_epoch }));
+        let response = match timeout(REFRESH_TIMEOUT, &mut query).await {
+            Ok(response) => response,
             Err(_) => {
-                self.state.send_modify(|state| state.silent = true);
+                self.state.send_modify(|state| state.is_root_unresponsive = true);
                 query.await
             }
         };
-        let mut table = match answer? {
+        let mut table = match response? {
             Some((epoch, table)) => {
                 // The table may be large, with many policies to parse.
                 let keyring = self.keyring.clone();
-                let read = runtime::spawn_blocking(move || Table::new(*table, &keyring, epoch, generation, begun));
-                Some(read.await.map_err(|_| Code::InternalError)?)
+                let indexing =
+                    runtime::spawn_blocking(move || UserIndex::new(*table, &keyring, epoch, generation, started));
+                Some(indexing.await.map_err(|_| Code::InternalError)?)
             }
             None => None,
         };
-        let locked = table.as_ref().map_or(0, |table| table.locked.len());
-        if locked > 0 && self.state.borrow().table.as_ref().is_none_or(|table| table.locked.is_empty()) {
+        let undecryptable = table.as_ref().map_or(0, |table| table.missing_master_keys.len());
+        if undecryptable > 0
+            && self.state.borrow().table.as_ref().is_none_or(|table| table.missing_master_keys.is_empty())
+        {
             tracing::error!(
-                keys = locked,
+                keys = undecryptable,
                 "secret keys are sealed under a master key that this server lacks; rejecting requests signed with them"
             );
         }
         self.state.send_modify(|state| {
-            (state.answered, state.silent) = (state.asked, false);
+            (state.last_completed_query, state.is_root_unresponsive) = (state.last_sent_query, false);
             if table.is_some() {
                 std::mem::swap(&mut state.table, &mut table);
             } else if let Some(table) = &mut state.table {
-                table.confirmed = begun;
+                table.confirmed_at = started;
             }
         });
         // The old table is dropped here, outside the lock.

@@ -14,65 +14,66 @@ use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::Bytes;
-use cairn_storage_base::buffer::{BUFFER, Buffer};
+use cairn_storage_base::buffer::{BUFFER_LEN, PooledBuffer};
 use rand::RngCore;
 use zeroize::Zeroizing;
 
 use super::ReadError;
 
 /// Size of a full encrypted segment, in bytes.
-pub(crate) const SEGMENT: usize = 64 << 10;
+pub(crate) const CIPHER_SEGMENT_LEN: usize = 64 << 10;
 
 const TAG_LEN: usize = 16;
-const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
+const NONCE_AND_TAG_LEN: usize = NONCE_LEN + TAG_LEN;
 
 /// Plaintext bytes per full segment.
-pub(crate) const PLAINTEXT_PER_SEGMENT: usize = SEGMENT - OVERHEAD;
+pub(crate) const PLAINTEXT_PER_SEGMENT: usize = CIPHER_SEGMENT_LEN - NONCE_AND_TAG_LEN;
 
 /// Plaintext bytes in the full segments that fit in one buffer.
-const PLAINTEXT_PER_BUFFER: usize = BUFFER / SEGMENT * PLAINTEXT_PER_SEGMENT;
+const PLAINTEXT_PER_BUFFER: usize = BUFFER_LEN / CIPHER_SEGMENT_LEN * PLAINTEXT_PER_SEGMENT;
 
 /// The nonce and tag of a ciphertext, stored separately from it.
-pub type Seal = [u8; OVERHEAD];
+pub type NonceAndTag = [u8; NONCE_AND_TAG_LEN];
 
-/// Associated data that binds a ciphertext to its purpose: `INLINE` for an inline body, `APART` for metadata.
-const INLINE: &[u8] = b"inline";
-const APART: &[u8] = b"apart";
+/// Associated data that binds a ciphertext to its purpose: `INLINE_AAD` for an inline body, `METADATA_AAD` for metadata.
+const INLINE_AAD: &[u8] = b"inline";
+const METADATA_AAD: &[u8] = b"apart";
 
-/// Returns the encrypted length of `text` plaintext bytes.
-pub fn sealed_len(text: usize) -> usize {
-    text + text.div_ceil(PLAINTEXT_PER_SEGMENT) * OVERHEAD
+/// Returns the encrypted length of `plaintext_len` plaintext bytes.
+pub fn encrypted_len(plaintext_len: usize) -> usize {
+    plaintext_len + plaintext_len.div_ceil(PLAINTEXT_PER_SEGMENT) * NONCE_AND_TAG_LEN
 }
 
 /// Returns the longest plaintext whose encrypted form fits in the given number of bytes.
-pub(crate) fn plaintext_len(room: usize) -> usize {
-    room / SEGMENT * PLAINTEXT_PER_SEGMENT + (room % SEGMENT).saturating_sub(OVERHEAD)
+pub(crate) fn max_plaintext_len(capacity: usize) -> usize {
+    capacity / CIPHER_SEGMENT_LEN * PLAINTEXT_PER_SEGMENT
+        + (capacity % CIPHER_SEGMENT_LEN).saturating_sub(NONCE_AND_TAG_LEN)
 }
 
 /// The data key that encrypts one object. Cheap to clone.
 #[derive(Clone)]
-pub struct DataKey(Arc<Inner>);
+pub struct DataKey(Arc<DataKeyMaterial>);
 
-struct Inner {
+struct DataKeyMaterial {
     secret: Zeroizing<[u8; 32]>,
     cipher: LessSafeKey,
     /// Whether ETags are the plaintext's MD5.
-    tells_md5: bool,
+    reveals_md5: bool,
 }
 
 impl DataKey {
     /// Creates a data key from its secret. Returns `None` if the crypto library fails.
-    pub fn new(secret: Zeroizing<[u8; 32]>, tells_md5: bool) -> Option<Self> {
+    pub fn new(secret: Zeroizing<[u8; 32]>, reveals_md5: bool) -> Option<Self> {
         let key = Zeroizing::new(blake3::derive_key("cairn 2026-12-17 data key, AES-256-GCM", &*secret));
         let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*key).ok()?);
-        Some(Self(Arc::new(Inner { secret, cipher, tells_md5 })))
+        Some(Self(Arc::new(DataKeyMaterial { secret, cipher, reveals_md5 })))
     }
 
     /// Generates a data key for a new object.
-    pub fn random(tells_md5: bool) -> Option<Self> {
+    pub fn random(reveals_md5: bool) -> Option<Self> {
         let mut secret = Zeroizing::new([0; 32]);
         rand::rng().fill_bytes(&mut *secret);
-        Self::new(secret, tells_md5)
+        Self::new(secret, reveals_md5)
     }
 
     /// Returns the raw secret, to be encrypted under another key.
@@ -82,14 +83,14 @@ impl DataKey {
     }
 
     #[inline]
-    pub fn tells_md5(&self) -> bool {
-        self.0.tells_md5
+    pub fn reveals_md5(&self) -> bool {
+        self.0.reveals_md5
     }
 
-    /// Returns the ETag digest for a body. Unless `tells_md5` is set, the digest is a keyed hash of the MD5, because
+    /// Returns the ETag digest for a body. Unless `reveals_md5` is set, the digest is a keyed hash of the MD5, because
     /// the MD5 would let anyone confirm a guess of the plaintext.
-    pub fn etag(&self, md5: [u8; 16]) -> [u8; 16] {
-        if self.0.tells_md5 {
+    pub fn etag_digest(&self, md5: [u8; 16]) -> [u8; 16] {
+        if self.0.reveals_md5 {
             return md5;
         }
         let key = Zeroizing::new(blake3::derive_key("cairn 2026-12-17 data key, ETag", self.secret()));
@@ -101,109 +102,119 @@ impl DataKey {
     /// Encrypts an inline body (one stored in the object's metadata) in place, and returns the nonce and tag. The
     /// body's length does not change.
     #[inline]
-    pub fn seal_inline(&self, text: &mut [u8]) -> Option<Seal> {
-        self.seal(INLINE, text)
+    pub fn encrypt_inline(&self, plaintext: &mut [u8]) -> Option<NonceAndTag> {
+        self.encrypt_in_place(INLINE_AAD, plaintext)
     }
 
     /// Decrypts an inline body. Returns `None` if authentication fails.
-    pub fn open_inline(&self, sealed: &[u8], seal: &Seal) -> Option<Vec<u8>> {
-        let mut text = vec![0; sealed.len()];
-        self.open(INLINE, (sealed, seal), &mut text).then_some(text)
+    pub fn decrypt_inline(&self, ciphertext: &[u8], nonce_and_tag: &NonceAndTag) -> Option<Vec<u8>> {
+        let mut plaintext = vec![0; ciphertext.len()];
+        self.decrypt_into(INLINE_AAD, (ciphertext, nonce_and_tag), &mut plaintext).then_some(plaintext)
     }
 
     /// Encrypts object metadata, and appends the nonce and tag.
-    pub fn seal_apart(&self, mut text: Vec<u8>) -> Option<Vec<u8>> {
-        let seal = self.seal(APART, &mut text)?;
-        text.extend_from_slice(&seal);
-        Some(text)
+    pub fn seal_metadata(&self, mut plaintext: Vec<u8>) -> Option<Vec<u8>> {
+        let nonce_and_tag = self.encrypt_in_place(METADATA_AAD, &mut plaintext)?;
+        plaintext.extend_from_slice(&nonce_and_tag);
+        Some(plaintext)
     }
 
-    /// Decrypts the output of `seal_apart`.
-    pub fn open_apart(&self, sealed: &[u8]) -> Option<Vec<u8>> {
-        let (sealed, seal) = sealed.split_last_chunk()?;
-        let mut text = vec![0; sealed.len()];
-        self.open(APART, (sealed, seal), &mut text).then_some(text)
+    /// Decrypts the output of `seal_metadata`.
+    pub fn unseal_metadata(&self, ciphertext: &[u8]) -> Option<Vec<u8>> {
+        let (ciphertext, nonce_and_tag) = ciphertext.split_last_chunk()?;
+        let mut plaintext = vec![0; ciphertext.len()];
+        self.decrypt_into(METADATA_AAD, (ciphertext, nonce_and_tag), &mut plaintext).then_some(plaintext)
     }
 
-    /// Encrypts `bytes[..len]`, a piece of a chunk, in place, to [`sealed_len`] bytes. The piece begins at segment
-    /// `first`, and every piece but the last must consist of full segments. Returns false if `bytes` is too short or the
+    /// Encrypts `bytes[..len]`, a piece of a chunk, in place, to [`encrypted_len`] bytes. The piece begins at segment
+    /// `first_segment`, and every piece but the last must consist of full segments. Returns false if `bytes` is too short or the
     /// crypto library fails.
-    pub(super) fn seal_segments(&self, first: usize, bytes: &mut [u8], len: usize) -> bool {
-        let Some(bytes) = bytes.get_mut(..sealed_len(len)) else { return false };
+    pub(super) fn encrypt_segments(&self, first_segment: usize, bytes: &mut [u8], len: usize) -> bool {
+        let Some(bytes) = bytes.get_mut(..encrypted_len(len)) else { return false };
         // From the last to the first, so that none is overwritten before it has moved.
         (0..len.div_ceil(PLAINTEXT_PER_SEGMENT)).rev().all(|segment| {
-            let text = segment * PLAINTEXT_PER_SEGMENT..len.min((segment + 1) * PLAINTEXT_PER_SEGMENT);
-            let start = segment * SEGMENT + NONCE_LEN;
-            let end = start + text.len();
-            bytes.copy_within(text, start);
-            let Some(seal) = self.seal(&segment_aad(first + segment), &mut bytes[start..end]) else { return false };
-            bytes[start - NONCE_LEN..start].copy_from_slice(&seal[..NONCE_LEN]);
-            bytes[end..end + TAG_LEN].copy_from_slice(&seal[NONCE_LEN..]);
+            let plaintext_range = segment * PLAINTEXT_PER_SEGMENT..len.min((segment + 1) * PLAINTEXT_PER_SEGMENT);
+            let start = segment * CIPHER_SEGMENT_LEN + NONCE_LEN;
+            let end = start + plaintext_range.len();
+            bytes.copy_within(plaintext_range, start);
+            let Some(nonce_and_tag) =
+                self.encrypt_in_place(&segment_aad(first_segment + segment), &mut bytes[start..end])
+            else {
+                return false;
+            };
+            bytes[start - NONCE_LEN..start].copy_from_slice(&nonce_and_tag[..NONCE_LEN]);
+            bytes[end..end + TAG_LEN].copy_from_slice(&nonce_and_tag[NONCE_LEN..]);
             true
         })
     }
 
-    /// Decrypts consecutive segments starting at index `first`; `pieces` may be split anywhere. Fails with
+    /// Decrypts consecutive segments starting at index `first_segment`; `buffers` may be split anywhere. Fails with
     /// [`ReadError::Sealed`] if a segment does not authenticate.
-    pub(super) fn open_segments(&self, first: usize, pieces: Vec<Bytes>) -> Result<Vec<Bytes>, ReadError> {
-        let mut left = plaintext_len(pieces.iter().map(Bytes::len).sum());
-        let (mut pieces, mut segment) = (VecDeque::from(pieces), first);
-        let mut fill = |text: &mut [u8]| {
-            for out in text.chunks_mut(PLAINTEXT_PER_SEGMENT) {
-                let sealed = take(&mut pieces, out.len() + OVERHEAD).ok_or(ReadError::Sealed)?;
-                let (nonce, rest) = sealed.split_at(NONCE_LEN);
+    pub(super) fn decrypt_segments(&self, first_segment: usize, buffers: Vec<Bytes>) -> Result<Vec<Bytes>, ReadError> {
+        let mut remaining = max_plaintext_len(buffers.iter().map(Bytes::len).sum());
+        let (mut buffers, mut segment) = (VecDeque::from(buffers), first_segment);
+        let mut decrypt_next = |plaintext: &mut [u8]| {
+            for out in plaintext.chunks_mut(PLAINTEXT_PER_SEGMENT) {
+                let ciphertext =
+                    take_front_bytes(&mut buffers, out.len() + NONCE_AND_TAG_LEN).ok_or(ReadError::Sealed)?;
+                let (nonce, rest) = ciphertext.split_at(NONCE_LEN);
                 let (body, tag) = rest.split_at(out.len());
-                let mut seal = [0; OVERHEAD];
-                seal[..NONCE_LEN].copy_from_slice(nonce);
-                seal[NONCE_LEN..].copy_from_slice(tag);
-                if !self.open(&segment_aad(segment), (body, &seal), out) {
+                let mut nonce_and_tag = [0; NONCE_AND_TAG_LEN];
+                nonce_and_tag[..NONCE_LEN].copy_from_slice(nonce);
+                nonce_and_tag[NONCE_LEN..].copy_from_slice(tag);
+                if !self.decrypt_into(&segment_aad(segment), (body, &nonce_and_tag), out) {
                     return Err(ReadError::Sealed);
                 }
                 segment += 1;
             }
             Ok(())
         };
-        let mut texts = Vec::new();
+        let mut plaintexts = Vec::new();
         // Decrypting a piece frees its buffer, which is reused for the next plaintext while still in the CPU cache.
-        while left >= PLAINTEXT_PER_BUFFER {
-            let mut buffer = Buffer::take();
-            fill(&mut buffer.as_mut()[..PLAINTEXT_PER_BUFFER])?;
-            texts.push(buffer.freeze().slice(..PLAINTEXT_PER_BUFFER));
-            left -= PLAINTEXT_PER_BUFFER;
+        while remaining >= PLAINTEXT_PER_BUFFER {
+            let mut buffer = PooledBuffer::from_pool();
+            decrypt_next(&mut buffer.as_mut()[..PLAINTEXT_PER_BUFFER])?;
+            plaintexts.push(buffer.freeze().slice(..PLAINTEXT_PER_BUFFER));
+            remaining -= PLAINTEXT_PER_BUFFER;
         }
-        if left > 0 {
-            let mut rest = vec![0; left];
-            fill(&mut rest)?;
-            texts.push(rest.into());
+        if remaining > 0 {
+            let mut rest = vec![0; remaining];
+            decrypt_next(&mut rest)?;
+            plaintexts.push(rest.into());
         }
-        Ok(texts)
+        Ok(plaintexts)
     }
 
-    fn seal(&self, purpose: &[u8], text: &mut [u8]) -> Option<Seal> {
-        let mut seal = [0; OVERHEAD];
-        let (nonce, tag) = seal.split_at_mut(NONCE_LEN);
+    fn encrypt_in_place(&self, aad: &[u8], plaintext: &mut [u8]) -> Option<NonceAndTag> {
+        let mut nonce_and_tag = [0; NONCE_AND_TAG_LEN];
+        let (nonce, tag) = nonce_and_tag.split_at_mut(NONCE_LEN);
         rand::rng().fill_bytes(nonce);
-        let unique = Nonce::try_assume_unique_for_key(nonce).ok()?;
-        let made = self.0.cipher.seal_in_place_separate_tag(unique, Aad::from(purpose), text).ok()?;
-        tag.copy_from_slice(made.as_ref());
-        Some(seal)
+        let unique_nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+        let computed_tag = self.0.cipher.seal_in_place_separate_tag(unique_nonce, Aad::from(aad), plaintext).ok()?;
+        tag.copy_from_slice(computed_tag.as_ref());
+        Some(nonce_and_tag)
     }
 
-    fn open(&self, purpose: &[u8], (sealed, seal): (&[u8], &Seal), text: &mut [u8]) -> bool {
-        let (nonce, tag) = seal.split_at(NONCE_LEN);
+    fn decrypt_into(
+        &self,
+        aad: &[u8],
+        (ciphertext, nonce_and_tag): (&[u8], &NonceAndTag),
+        plaintext: &mut [u8],
+    ) -> bool {
+        let (nonce, tag) = nonce_and_tag.split_at(NONCE_LEN);
         let Ok(nonce) = Nonce::try_assume_unique_for_key(nonce) else { return false };
-        self.0.cipher.open_separate_gather(nonce, Aad::from(purpose), sealed, tag, text).is_ok()
+        self.0.cipher.open_separate_gather(nonce, Aad::from(aad), ciphertext, tag, plaintext).is_ok()
     }
 }
 
-/// Removes `len` bytes from the front of `pieces` and returns them. Most segments are within one piece and need no
+/// Removes `len` bytes from the front of `buffers` and returns them. Most segments are within one piece and need no
 /// copy.
-pub(crate) fn take(pieces: &mut VecDeque<Bytes>, len: usize) -> Option<Bytes> {
+pub(crate) fn take_front_bytes(buffers: &mut VecDeque<Bytes>, len: usize) -> Option<Bytes> {
     let mut gathered = Vec::new();
     while gathered.len() < len {
-        let mut part = pieces.pop_front()?;
+        let mut part = buffers.pop_front()?;
         if part.len() > len - gathered.len() {
-            pieces.push_front(part.split_off(len - gathered.len()));
+            buffers.push_front(part.split_off(len - gathered.len()));
         }
         if part.len() == len {
             return Some(part);

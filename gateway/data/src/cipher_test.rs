@@ -1,68 +1,78 @@
 use axum::body::Body;
-use cairn_gateway_protocol::auth::Payload;
+use cairn_gateway_protocol::auth::PayloadEncoding;
 use cairn_gateway_protocol::checksum;
 use cairn_storage_api::meta::command::NewBody;
 use futures::StreamExt;
 use proptest::prelude::*;
 
-use super::super::fake::{Fake, GROUP};
-use super::super::{DataPath, DataSettings, Intake, ReadPlan, Stored};
+use super::super::fake::{FakeDataCluster, GROUP};
+use super::super::{DataPath, DataSettings, IncomingBody, ReadPlan, UploadedBody};
 use super::*;
 
 fn key(byte: u8) -> DataKey {
     DataKey::new(Zeroizing::new([byte; 32]), false).unwrap()
 }
 
-fn cut(bytes: &[u8], at: &[usize]) -> Vec<Bytes> {
+fn split_at_offsets(bytes: &[u8], at: &[usize]) -> Vec<Bytes> {
     let mut at: Vec<usize> = at.iter().map(|at| at % (bytes.len() + 1)).chain([0, bytes.len()]).collect();
     at.sort_unstable();
     at.windows(2).map(|ends| Bytes::copy_from_slice(&bytes[ends[0]..ends[1]])).collect()
 }
 
 #[test]
-fn text_len_is_the_longest_plaintext_that_fits() {
-    for room in [0, 1, OVERHEAD, OVERHEAD + 1, SEGMENT - 1, SEGMENT, SEGMENT + 1, SEGMENT + 29, 4 << 20, (4 << 20) + 77]
-    {
-        let text = plaintext_len(room);
-        assert!(sealed_len(text) <= room && sealed_len(text + 1) > room, "{room}");
+fn max_plaintext_len_is_the_longest_plaintext_that_fits() {
+    for capacity in [
+        0,
+        1,
+        NONCE_AND_TAG_LEN,
+        NONCE_AND_TAG_LEN + 1,
+        CIPHER_SEGMENT_LEN - 1,
+        CIPHER_SEGMENT_LEN,
+        CIPHER_SEGMENT_LEN + 1,
+        CIPHER_SEGMENT_LEN + 29,
+        4 << 20,
+        (4 << 20) + 77,
+    ] {
+        let text = max_plaintext_len(capacity);
+        assert!(encrypted_len(text) <= capacity && encrypted_len(text + 1) > capacity, "{capacity}");
     }
-    assert_eq!(sealed_len(PLAINTEXT_PER_SEGMENT), SEGMENT);
+    assert_eq!(encrypted_len(PLAINTEXT_PER_SEGMENT), CIPHER_SEGMENT_LEN);
 }
 
 #[test]
 fn modified_or_moved_ciphertext_and_wrong_keys_fail_to_decrypt() {
-    let mut sealed = vec![7; 2 * PLAINTEXT_PER_SEGMENT];
-    let text_len = sealed.len();
-    sealed.resize(sealed_len(text_len), 0);
-    assert!(key(1).seal_segments(3, &mut sealed, text_len));
-    let open = |key: DataKey, first, bytes: &[u8]| key.open_segments(first, cut(bytes, &[])).is_ok();
-    assert!(open(key(1), 3, &sealed));
-    assert!(!open(key(2), 3, &sealed));
-    assert!(!open(key(1), 2, &sealed));
-    assert!(open(key(1), 4, &sealed[SEGMENT..]));
-    assert!(!open(key(1), 3, &sealed[SEGMENT..]));
-    for at in [0, NONCE_LEN, SEGMENT - 1, SEGMENT, 2 * SEGMENT - 1] {
-        let mut changed = sealed.clone();
+    let mut ciphertext = vec![7; 2 * PLAINTEXT_PER_SEGMENT];
+    let text_len = ciphertext.len();
+    ciphertext.resize(encrypted_len(text_len), 0);
+    assert!(key(1).encrypt_segments(3, &mut ciphertext, text_len));
+    let open = |key: DataKey, first, bytes: &[u8]| key.decrypt_segments(first, split_at_offsets(bytes, &[])).is_ok();
+    assert!(open(key(1), 3, &ciphertext));
+    assert!(!open(key(2), 3, &ciphertext));
+    assert!(!open(key(1), 2, &ciphertext));
+    assert!(open(key(1), 4, &ciphertext[CIPHER_SEGMENT_LEN..]));
+    assert!(!open(key(1), 3, &ciphertext[CIPHER_SEGMENT_LEN..]));
+    for at in [0, NONCE_LEN, CIPHER_SEGMENT_LEN - 1, CIPHER_SEGMENT_LEN, 2 * CIPHER_SEGMENT_LEN - 1] {
+        let mut changed = ciphertext.clone();
         changed[at] ^= 1;
         assert!(!open(key(1), 3, &changed), "byte {at}");
     }
     let mut inline = *b"text";
-    let seal = key(1).seal_inline(&mut inline).unwrap();
-    assert_eq!(key(1).open_inline(&inline, &seal).unwrap(), b"text");
-    assert_eq!(key(2).open_inline(&inline, &seal), None);
-    let apart = key(1).seal_apart(b"text".to_vec()).unwrap();
-    assert_eq!(key(1).open_apart(&apart).unwrap(), b"text");
-    assert_eq!(key(1).open_apart(&apart[1..]), None);
-    assert_eq!(key(1).open_apart(b"short"), None);
+    let seal = key(1).encrypt_inline(&mut inline).unwrap();
+    assert_eq!(key(1).decrypt_inline(&inline, &seal).unwrap(), b"text");
+    assert_eq!(key(2).decrypt_inline(&inline, &seal), None);
+    let sealed_metadata = key(1).seal_metadata(b"text".to_vec()).unwrap();
+    assert_eq!(key(1).unseal_metadata(&sealed_metadata).unwrap(), b"text");
+    assert_eq!(key(1).unseal_metadata(&sealed_metadata[1..]), None);
+    assert_eq!(key(1).unseal_metadata(b"short"), None);
 }
 
 #[test]
 fn an_etag_is_the_md5_or_reveals_nothing_about_it() {
     let open = DataKey::random(true).unwrap();
-    assert_eq!(open.etag([7; 16]), [7; 16]);
-    let hidden = [key(1).etag([7; 16]), key(2).etag([7; 16]), key(1).etag([8; 16]), [7; 16]];
+    assert_eq!(open.etag_digest([7; 16]), [7; 16]);
+    let hidden = [key(1).etag_digest([7; 16]), key(2).etag_digest([7; 16]), key(1).etag_digest([8; 16]), [7; 16]];
     assert_eq!(hidden.iter().collect::<std::collections::HashSet<_>>().len(), 4);
-    assert_eq!(hidden[0], key(1).etag([7; 16]));
+    assert_eq!(hidden[0], key(1).etag_digest([7; 16]));
 }
 
 proptest! {
@@ -72,58 +82,58 @@ proptest! {
         len in 1..10 * PLAINTEXT_PER_SEGMENT, first in 0..100usize, at in proptest::collection::vec(any::<usize>(), 0..6)
     ) {
         let text: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
-        let mut sealed = text.clone();
-        let text_len = sealed.len();
-        sealed.resize(sealed_len(text_len), 0);
-        prop_assert!(key(9).seal_segments(first, &mut sealed, text_len));
-        prop_assert_eq!(sealed.len(), sealed_len(len));
-        prop_assert!(!sealed.windows(32).any(|part| text.windows(32).next() == Some(part)));
-        prop_assert_eq!(key(9).open_segments(first, cut(&sealed, &at)).unwrap().concat(), text);
+        let mut ciphertext = text.clone();
+        let text_len = ciphertext.len();
+        ciphertext.resize(encrypted_len(text_len), 0);
+        prop_assert!(key(9).encrypt_segments(first, &mut ciphertext, text_len));
+        prop_assert_eq!(ciphertext.len(), encrypted_len(len));
+        prop_assert!(!ciphertext.windows(32).any(|part| text.windows(32).next() == Some(part)));
+        prop_assert_eq!(key(9).decrypt_segments(first, split_at_offsets(&ciphertext, &at)).unwrap().concat(), text);
     }
 }
 
-async fn store(path: &DataPath, text: &[u8], key: &DataKey) -> Stored {
-    let intake = Intake {
+async fn store(data_path: &DataPath, text: &[u8], key: &DataKey) -> UploadedBody {
+    let intake = IncomingBody {
         limit: None,
         body: Body::from(text.to_vec()),
-        payload: Payload::Unsigned,
+        payload: PayloadEncoding::Unsigned,
         length: text.len() as u64,
         content_md5: None,
         checksum: checksum::RequestedChecksum::default(),
         may_inline: true,
         key: Some(key.clone()),
     };
-    path.store(GROUP, intake).await.unwrap()
+    data_path.store_body(GROUP, intake).await.unwrap()
 }
 
 async fn read(
-    path: &DataPath,
-    stored: &Stored,
+    data_path: &DataPath,
+    stored: &UploadedBody,
     key: &DataKey,
     (first, last): (u64, u64),
 ) -> Result<Vec<u8>, ReadError> {
-    let spans = Fake::spans(&stored.body);
+    let spans = FakeDataCluster::spans_of_body(&stored.body);
     let spans = spans.into_iter().filter(|span| span.offset + u64::from(span.len) > first).collect();
     let plan = ReadPlan { manifest: Default::default(), spans, first, last, key: Some(key.clone()) };
-    let pieces: Vec<_> = path.read(GROUP, plan).collect().await;
-    Ok(pieces.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+    let buffers: Vec<_> = data_path.read_stream(GROUP, plan).collect().await;
+    Ok(buffers.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 #[tokio::test]
 async fn encrypted_bodies_store_no_plaintext_and_every_range_needs_the_key() {
-    let fake = Fake::new(3);
-    let path = fake.path(DataSettings { chunk_size: 1 << 20, ..DataSettings::default() });
+    let fake = FakeDataCluster::new(3);
+    let data_path = fake.data_path(DataSettings { chunk_size: 1 << 20, ..DataSettings::default() });
     let text: Vec<u8> = (0..3_000_000u32).flat_map(|at| at.to_le_bytes()).take(3_000_000).collect();
-    let stored = store(&path, &text, &key(1)).await;
+    let stored = store(&data_path, &text, &key(1)).await;
     assert_eq!((stored.size, stored.seal), (3_000_000, None));
     assert_ne!(stored.md5, <[u8; 16]>::from(<md5::Md5 as md5::Digest>::digest(&text)));
     let NewBody::Chunks { chunks, .. } = &stored.body else { panic!("{:?}", stored.body) };
-    assert_eq!(chunks[0].len as usize, plaintext_len(1 << 20), "an encrypted chunk has the normal chunk size");
+    assert_eq!(chunks[0].len as usize, max_plaintext_len(1 << 20), "an encrypted chunk has the normal chunk size");
     for (id, chunk) in fake.disks[0].chunks.lock().iter() {
         assert!(chunk.len() <= 1 << 20 && blake3::hash(chunk) == id.hash);
         assert!(!chunk.windows(16).any(|part| part == &text[..16] || part == &text[2_000_000..2_000_016]));
     }
-    let (edge, end) = (plaintext_len(1 << 20) as u64, text.len() as u64 - 1);
+    let (edge, end) = (max_plaintext_len(1 << 20) as u64, text.len() as u64 - 1);
     for (first, last) in [
         (0, end),
         (0, 0),
@@ -133,22 +143,22 @@ async fn encrypted_bodies_store_no_plaintext_and_every_range_needs_the_key() {
         (end, end),
     ] {
         let range = &text[first as usize..=last as usize];
-        assert!(read(&path, &stored, &key(1), (first, last)).await.unwrap() == range, "{first} to {last}");
+        assert!(read(&data_path, &stored, &key(1), (first, last)).await.unwrap() == range, "{first} to {last}");
     }
-    assert!(matches!(read(&path, &stored, &key(2), (0, end)).await, Err(ReadError::Sealed)));
-    let anew = store(&path, &text, &key(1)).await;
-    let NewBody::Chunks { chunks: again, .. } = &anew.body else { panic!("{:?}", anew.body) };
-    assert_ne!(chunks[0].hash, again[0].hash, "equal plaintexts must not give equal chunks");
+    assert!(matches!(read(&data_path, &stored, &key(2), (0, end)).await, Err(ReadError::Sealed)));
+    let second_upload = store(&data_path, &text, &key(1)).await;
+    let NewBody::Chunks { chunks: second_chunks, .. } = &second_upload.body else { panic!("{:?}", second_upload.body) };
+    assert_ne!(chunks[0].hash, second_chunks[0].hash, "equal plaintexts must not give equal chunks");
 }
 
 #[tokio::test]
 async fn a_short_body_is_encrypted_inline_and_an_empty_one_is_not_encrypted() {
-    let fake = Fake::new(3);
-    let path = fake.path(DataSettings::default());
-    let stored = store(&path, b"a short secret", &key(1)).await;
+    let fake = FakeDataCluster::new(3);
+    let data_path = fake.data_path(DataSettings::default());
+    let stored = store(&data_path, b"a short secret", &key(1)).await;
     let (NewBody::Inline { bytes, .. }, Some(seal)) = (&stored.body, &stored.seal) else { panic!("{:?}", stored.body) };
     assert!(bytes.len() == 14 && **bytes != *b"a short secret");
-    assert_eq!(key(1).open_inline(bytes, seal).unwrap(), b"a short secret");
-    let stored = store(&path, b"", &key(1)).await;
+    assert_eq!(key(1).decrypt_inline(bytes, seal).unwrap(), b"a short secret");
+    let stored = store(&data_path, b"", &key(1)).await;
     assert_eq!((stored.body, stored.seal), (NewBody::Empty, None));
 }

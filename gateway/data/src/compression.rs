@@ -1,8 +1,8 @@
 //! The format of a compressed chunk. Pure.
 //!
-//! The chunk's data is split into frames of [`FRAME`] bytes, so that a range read decompresses only what it needs. Each
+//! The chunk's data is split into frames of [`COMPRESSION_FRAME_LEN`] bytes, so that a range read decompresses only what it needs. Each
 //! is stored as one zstd frame, or unchanged if that saves too little. The index follows: each frame's stored length as
-//! a little-endian `u32`, then the byte [`VERSION`]. A frame is compressed exactly if it is shorter than its data.
+//! a little-endian `u32`, then the byte [`FORMAT_VERSION`]. A frame is compressed exactly if it is shorter than its data.
 //!
 //! A chunk's id is the hash of these stored bytes, and only its manifest entry says that they are compressed. Disks can
 //! therefore verify and repair it like any other chunk, and another version of zstd can only produce another id.
@@ -16,29 +16,29 @@ use zstd::bulk::{Compressor, Decompressor};
 use crate::error::ReadError;
 
 /// The data in one frame, in bytes. It divides the length of an upload buffer.
-pub(crate) const FRAME: usize = 128 << 10;
-const VERSION: u8 = 1;
+pub(crate) const COMPRESSION_FRAME_LEN: usize = 128 << 10;
+const FORMAT_VERSION: u8 = 1;
 const ZSTD_LEVEL: i32 = 3;
 
-/// The probe examines this many runs of [`RUN`] bytes, spread over a frame.
-const RUNS: usize = 32;
-const RUN: usize = 64;
+/// The probe examines this many runs of [`PROBE_SAMPLE_LEN`] bytes, spread over a frame.
+const PROBE_SAMPLES: usize = 32;
+const PROBE_SAMPLE_LEN: usize = 64;
 
 /// Returns the length of the index of a chunk with `len` bytes of data.
-pub(crate) const fn index_len(len: usize) -> usize {
-    len.div_ceil(FRAME) * size_of::<u32>() + 1
+pub(crate) const fn frame_index_len(len: usize) -> usize {
+    len.div_ceil(COMPRESSION_FRAME_LEN) * size_of::<u32>() + 1
 }
 
 /// Whether any frame of `data` is worth an attempt to compress it.
-pub(crate) fn may_shrink(data: &[u8]) -> bool {
-    data.chunks(FRAME).any(frame_may_shrink)
+pub(crate) fn looks_compressible(data: &[u8]) -> bool {
+    data.chunks(COMPRESSION_FRAME_LEN).any(frame_looks_compressible)
 }
 
 /// Tests whether a sample has clearly more pairs of equal bytes than random data. Compressed and encrypted data has not.
-fn frame_may_shrink(frame: &[u8]) -> bool {
+fn frame_looks_compressible(frame: &[u8]) -> bool {
     let (mut counts, mut sampled, mut pairs) = ([0u32; 256], 0u32, 0u32);
-    for run in frame.chunks((frame.len() / RUNS).max(RUN)) {
-        for byte in run.iter().take(RUN) {
+    for sample in frame.chunks((frame.len() / PROBE_SAMPLES).max(PROBE_SAMPLE_LEN)) {
+        for byte in sample.iter().take(PROBE_SAMPLE_LEN) {
             pairs += counts[usize::from(*byte)];
             counts[usize::from(*byte)] += 1;
             sampled += 1;
@@ -50,33 +50,36 @@ fn frame_may_shrink(frame: &[u8]) -> bool {
 
 /// Builds one chunk, piece by piece. Every piece but the last must hold whole frames.
 #[derive(Default)]
-pub(crate) struct Packer {
+pub(crate) struct ChunkCompressor {
     index: Vec<u8>,
     has_shrunk: bool,
 }
 
-impl Packer {
+impl ChunkCompressor {
     /// Adds `len` bytes that are stored unchanged.
-    pub(crate) fn skip(&mut self, len: usize) {
-        (0..len).step_by(FRAME).for_each(|start| self.add_frame(FRAME.min(len - start)));
+    pub(crate) fn add_uncompressed(&mut self, len: usize) {
+        (0..len)
+            .step_by(COMPRESSION_FRAME_LEN)
+            .for_each(|start| self.add_frame(COMPRESSION_FRAME_LEN.min(len - start)));
     }
 
     /// Compresses a piece in place. Returns its new length.
-    pub(crate) fn compress(&mut self, piece: &mut [u8]) -> usize {
-        let (mut compressor, mut buffer) = (Compressor::new(ZSTD_LEVEL).ok(), vec![0; piece.len().min(FRAME)]);
+    pub(crate) fn compress_in_place(&mut self, block: &mut [u8]) -> usize {
+        let (mut compressor, mut buffer) =
+            (Compressor::new(ZSTD_LEVEL).ok(), vec![0; block.len().min(COMPRESSION_FRAME_LEN)]);
         let mut end = 0;
-        for start in (0..piece.len()).step_by(FRAME) {
-            let range = start..piece.len().min(start + FRAME);
+        for start in (0..block.len()).step_by(COMPRESSION_FRAME_LEN) {
+            let range = start..block.len().min(start + COMPRESSION_FRAME_LEN);
             // Any one compressed frame pays for the index, so a chunk never grows.
-            let limit = range.len().saturating_sub((range.len() / 16).max(index_len(MAX_CHUNK_LEN) + 1));
-            let (frame, output) = (&piece[range.clone()], &mut buffer[..limit]);
+            let limit = range.len().saturating_sub((range.len() / 16).max(frame_index_len(MAX_CHUNK_LEN) + 1));
+            let (frame, output) = (&block[range.clone()], &mut buffer[..limit]);
             // zstd fails if the output does not fit. After any failure, the frame is stored unchanged.
-            let compressor = compressor.as_mut().filter(|_| frame_may_shrink(frame));
+            let compressor = compressor.as_mut().filter(|_| frame_looks_compressible(frame));
             let compressed = compressor.and_then(|compressor| compressor.compress_to_buffer(frame, output).ok());
             let len = compressed.unwrap_or(range.len());
             match compressed {
-                Some(_) => piece[end..end + len].copy_from_slice(&buffer[..len]),
-                None => piece.copy_within(range, end),
+                Some(_) => block[end..end + len].copy_from_slice(&buffer[..len]),
+                None => block.copy_within(range, end),
             }
             self.has_shrunk |= compressed.is_some();
             self.add_frame(len);
@@ -90,58 +93,66 @@ impl Packer {
     }
 
     /// Ends the chunk, and returns the index to append to it. `None` if no frame shrank: the chunk is then unchanged.
-    pub(crate) fn finish(&mut self) -> Option<Bytes> {
+    pub(crate) fn finish_index(&mut self) -> Option<Bytes> {
         let Self { mut index, has_shrunk } = std::mem::take(self);
-        index.push(VERSION);
+        index.push(FORMAT_VERSION);
         has_shrunk.then(|| index.into())
     }
 }
 
 /// The validated index of a compressed chunk.
-pub(crate) struct Index(Vec<Frame>);
+pub(crate) struct FrameIndex(Vec<FrameExtent>);
 
 /// The position of a frame in the chunk's data and in its stored bytes.
-pub(crate) struct Frame {
+pub(crate) struct FrameExtent {
     pub data: Range<usize>,
     pub stored: Range<usize>,
 }
 
-impl Index {
+impl FrameIndex {
     /// Parses the index at the end of `tail`, the last bytes of a chunk with these lengths.
     pub(crate) fn parse(tail: &[u8], len: usize, stored_len: usize) -> Result<Self, ReadError> {
-        let index = tail.len().checked_sub(index_len(len)).and_then(|start| tail.get(start..));
-        let Some((&VERSION, lengths)) = index.and_then(<[u8]>::split_last) else { return Err(ReadError::Compressed) };
+        let index = tail.len().checked_sub(frame_index_len(len)).and_then(|start| tail.get(start..));
+        let Some((&FORMAT_VERSION, lengths)) = index.and_then(<[u8]>::split_last) else {
+            return Err(ReadError::Compressed);
+        };
         let (mut frames, mut end) = (Vec::new(), 0);
-        for (length, start) in lengths.as_chunks().0.iter().zip((0..len).step_by(FRAME)) {
-            let (data, length) = (start..len.min(start + FRAME), u32::from_le_bytes(*length) as usize);
+        for (length, start) in lengths.as_chunks().0.iter().zip((0..len).step_by(COMPRESSION_FRAME_LEN)) {
+            let (data, length) = (start..len.min(start + COMPRESSION_FRAME_LEN), u32::from_le_bytes(*length) as usize);
             if !(1..=data.len()).contains(&length) {
                 return Err(ReadError::Compressed);
             }
-            frames.push(Frame { data, stored: end..end + length });
+            frames.push(FrameExtent { data, stored: end..end + length });
             end += length;
         }
-        if end + index_len(len) == stored_len { Ok(Self(frames)) } else { Err(ReadError::Compressed) }
+        if end + frame_index_len(len) == stored_len { Ok(Self(frames)) } else { Err(ReadError::Compressed) }
     }
 
     /// Returns the frames that hold a range of the data.
-    pub(crate) fn frames(&self, range: &Range<usize>) -> &[Frame] {
-        self.0.get(range.start / FRAME..range.end.div_ceil(FRAME)).unwrap_or_default()
+    pub(crate) fn frames_covering(&self, range: &Range<usize>) -> &[FrameExtent] {
+        self.0.get(range.start / COMPRESSION_FRAME_LEN..range.end.div_ceil(COMPRESSION_FRAME_LEN)).unwrap_or_default()
     }
 }
 
 /// Decompresses frames.
-pub(crate) struct Unpacker(Decompressor<'static>);
+pub(crate) struct FrameDecompressor(Decompressor<'static>);
 
-impl Unpacker {
+impl FrameDecompressor {
     pub(crate) fn new() -> Result<Self, ReadError> {
         Decompressor::new().map(Self).map_err(|_| ReadError::Busy)
     }
 
-    /// Returns the part of a frame's data that lies in the range `wanted` of the chunk. The output is limited to the
+    /// Returns the part of a frame's data that lies in the range `requested_range` of the chunk. The output is limited to the
     /// frame's recorded length, whatever `stored` claims.
-    pub(crate) fn unpack(&mut self, frame: &Frame, stored: &[u8], wanted: &Range<usize>) -> Result<Bytes, ReadError> {
+    pub(crate) fn decompress_frame(
+        &mut self,
+        frame: &FrameExtent,
+        stored: &[u8],
+        requested_range: &Range<usize>,
+    ) -> Result<Bytes, ReadError> {
         let len = frame.data.len();
-        let [start, end] = [wanted.start, wanted.end].map(|at| at.saturating_sub(frame.data.start).min(len));
+        let [start, end] =
+            [requested_range.start, requested_range.end].map(|at| at.saturating_sub(frame.data.start).min(len));
         if stored.len() == len {
             return Ok(Bytes::copy_from_slice(&stored[start..end]));
         }

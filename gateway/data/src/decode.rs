@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cairn_storage_api::meta::record::ChunkEntry;
 
 use crate::cipher::DataKey;
-use crate::compression::{Index, Unpacker};
+use crate::compression::{FrameDecompressor, FrameIndex};
 use crate::error::ReadError;
 
 /// Returns the object's bytes that a chunk holds. `key` is the data key of an encrypted object, which is never
@@ -13,17 +13,26 @@ use crate::error::ReadError;
 /// # Errors
 /// `stored` does not decode to `entry.len` bytes.
 pub fn decode_chunk(entry: &ChunkEntry, stored: Bytes, key: Option<&DataKey>) -> Result<Vec<Bytes>, ReadError> {
-    let whole = 0..entry.len as usize;
-    let pieces = match (key, entry.compressed_len) {
-        (Some(key), _) => key.open_segments(0, vec![stored])?,
+    let full_range = 0..entry.len as usize;
+    let buffers = match (key, entry.compressed_len) {
+        (Some(key), _) => key.decrypt_segments(0, vec![stored])?,
         (None, None) => vec![stored],
         (None, Some(_)) => {
-            let (index, mut unpacker) = (Index::parse(&stored, whole.len(), stored.len())?, Unpacker::new()?);
-            let frames = index.frames(&whole).iter().map(|frame| {
-                unpacker.unpack(frame, stored.get(frame.stored.clone()).ok_or(ReadError::Compressed)?, &whole)
+            let (index, mut decompressor) =
+                (FrameIndex::parse(&stored, full_range.len(), stored.len())?, FrameDecompressor::new()?);
+            let frames = index.frames_covering(&full_range).iter().map(|frame| {
+                decompressor.decompress_frame(
+                    frame,
+                    stored.get(frame.stored.clone()).ok_or(ReadError::Compressed)?,
+                    &full_range,
+                )
             });
             frames.collect::<Result<_, _>>()?
         }
     };
-    if pieces.iter().map(Bytes::len).sum::<usize>() == whole.len() { Ok(pieces) } else { Err(ReadError::Manifest) }
+    if buffers.iter().map(Bytes::len).sum::<usize>() == full_range.len() {
+        Ok(buffers)
+    } else {
+        Err(ReadError::Manifest)
+    }
 }

@@ -4,13 +4,16 @@
 //! This crate makes nothing visible. It produces durable chunks and a [`NewBody`] that lists them, which the operation
 //! publishes with a metadata command. It knows nothing about buckets, object keys or XML.
 
+mod age_timer;
 mod block_memory;
 mod boundaries;
+mod chunk_cache;
 mod cipher;
 #[cfg(test)]
 mod coded_test;
 mod compression;
 mod decode;
+mod deprecated;
 #[cfg(test)]
 mod early_collection_test;
 mod error;
@@ -18,7 +21,7 @@ mod error;
 mod fake;
 mod hash;
 pub mod in_flight;
-mod intake;
+mod incoming_body;
 mod multi_md5;
 mod parallel;
 mod pool;
@@ -26,7 +29,6 @@ mod protection;
 mod quorum;
 mod read;
 mod read_plan;
-mod recent;
 mod repair_reports;
 mod response_budget;
 mod restore;
@@ -35,11 +37,10 @@ mod rounds;
 mod rules_test;
 mod settings;
 mod shared;
-mod since;
 mod slow_disks;
 mod space_wait;
 mod store;
-mod stored;
+mod uploaded_body;
 mod write;
 
 use std::sync::Arc;
@@ -51,58 +52,64 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, PartDigests};
-use cairn_storage_base::types::{ChunkId, GroupId, Level, StorageRule};
+use cairn_storage_base::types::{ChunkId, ClusterLevel, GroupId, StorageRule};
 use cairn_storage_base::{memory, placement};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt, TryFutureExt};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub use self::cipher::{DataKey, Seal, sealed_len};
+pub use self::age_timer::AgeTimer;
+pub use self::cipher::{DataKey, NonceAndTag, encrypted_len};
 pub use self::decode::decode_chunk;
 pub use self::error::ReadError;
-use self::hash::{Digests, HashPermits};
-pub use self::intake::Intake;
-use self::intake::{BodySpec, Source};
-use self::pool::Pool;
-pub use self::protection::Protection;
-use self::protection::{Protector, Transfer};
-use self::read::{ChunkStream, Reader};
+use self::hash::{BodyHasher, HashScheduler};
+pub use self::incoming_body::IncomingBody;
+use self::incoming_body::{BodySource, BodySpec};
+use self::pool::UploadBufferBudget;
+pub use self::protection::GcProtection;
+use self::protection::{GcProtector, ProtectedTransfer};
+use self::read::{ChunkFetcher, ObjectReadStream};
 pub use self::read_plan::ReadPlan;
 pub use self::response_budget::ResponseReservation;
-use self::response_budget::{Class, ResponseBudget};
+use self::response_budget::{ResponseBudget, ResponseClass};
 pub use self::settings::DataSettings;
 use self::settings::PlacementFn;
-use self::shared::Shared;
-pub use self::since::Since;
-use self::store::Commit;
-pub use self::stored::{Stored, aged};
+use self::shared::DataPathState;
+use self::store::CommitTiming;
+pub use self::uploaded_body::{UploadedBody, with_current_age};
+use self::write::ChunkSender;
 pub use self::write::PendingPieces;
-use self::write::Writer;
 
 /// The data path of this process. One for each process; cheap to clone.
 #[derive(Clone)]
-pub struct DataPath(Arc<Shared>, StorageRule);
+pub struct DataPath(Arc<DataPathState>, StorageRule);
 
 impl DataPath {
     /// Creates the data path. The settings must be valid; see [`DataSettings::validate`].
     pub fn new(client: Client, settings: DataSettings) -> Self {
-        Self::with_placement(client, settings, placement::order)
+        Self::with_placement(client, settings, placement::ranked_disks)
     }
 
-    fn with_placement(client: Client, settings: DataSettings, place: PlacementFn) -> Self {
+    fn with_placement(client: Client, settings: DataSettings, placement_fn: PlacementFn) -> Self {
         let budget = ResponseBudget::new(settings.read_pool_bytes);
-        let writer = Writer::new(client.clone(), place, &settings);
-        let protector = Protector::new(client.clone(), writer.clone());
-        let shared = Arc::new(Shared {
+        let writer = ChunkSender::new(client.clone(), placement_fn, &settings);
+        let protector = GcProtector::new(client.clone(), writer.clone());
+        let shared = Arc::new(DataPathState {
             client: client.clone(),
-            pool: Pool::new(settings.pool_bytes, memory::lendable(), settings.pool_wait),
+            upload_budget: UploadBufferBudget::new(settings.pool_bytes, memory::lendable_bytes(), settings.pool_wait),
             writer,
-            reader: Arc::new(Reader::new(client, place, settings.clone(), budget.clone(), protector.clone())),
+            reader: Arc::new(ChunkFetcher::new(
+                client,
+                placement_fn,
+                settings.clone(),
+                budget.clone(),
+                protector.clone(),
+            )),
             protector,
-            budget,
-            turns: HashPermits::new(),
-            hash_now: Notify::new(),
+            response_budget: budget,
+            hash_scheduler: HashScheduler::new(),
+            hashing_resumed: Notify::new(),
             settings,
         });
         Self(shared, StorageRule::default())
@@ -111,24 +118,24 @@ impl DataPath {
     /// Returns a handle to the same data path that stores unencrypted bodies under `rule`. A rule other than the default
     /// needs cluster level 4.
     #[must_use]
-    pub fn with_rule(&self, rule: StorageRule) -> Self {
+    pub fn with_storage_rule(&self, rule: StorageRule) -> Self {
         Self(self.0.clone(), rule)
     }
 
     /// The cluster's default storage rule.
-    pub fn default_rule(&self) -> StorageRule {
+    pub fn default_storage_rule(&self) -> StorageRule {
         self.0.client.map().storage_rule
     }
 
     /// The cluster level, which limits the formats that may be stored.
-    pub fn level(&self) -> Level {
+    pub fn cluster_level(&self) -> ClusterLevel {
         self.0.client.level()
     }
 
     /// Fails with `ServiceUnavailable` if a new object could reach only one node of a cluster that requires two.
-    /// [`Self::store`] checks this itself; operations that create an object from stored data must call it.
-    pub fn check_second_node(&self) -> Result<(), S3Error> {
-        self.0.writer.check_second_node()
+    /// [`Self::store_body`] checks this itself; operations that create an object from stored data must call it.
+    pub fn require_second_node(&self) -> Result<(), S3Error> {
+        self.0.writer.require_second_node()
     }
 
     /// Reads a whole body, verifies its declared length and checksums, and stores it. On success its chunks are fsynced
@@ -136,14 +143,18 @@ impl DataPath {
     ///
     /// Body errors: `IncompleteBody`, `RequestTimeout`, `XAmzContentSHA256Mismatch`, `SignatureDoesNotMatch`,
     /// `BadDigest`, `InvalidRequest`. Cluster errors: `SlowDown`, `StorageFull`, `ServiceUnavailable`, `InternalError`.
-    pub async fn store(&self, group: GroupId, intake: Intake) -> Result<Stored, S3Error> {
-        self.store_with_digests(group, intake).await.map(|(stored, _)| stored)
+    pub async fn store_body(&self, group: GroupId, incoming: IncomingBody) -> Result<UploadedBody, S3Error> {
+        self.store_with_digests(group, incoming).await.map(|(stored, _)| stored)
     }
 
-    /// Like [`Self::store`], and also returns the digests. They include the CRC64NVME if it was requested or the body is
+    /// Like [`Self::store_body`], and also returns the digests. They include the CRC64NVME if it was requested or the body is
     /// an unencrypted part.
-    pub async fn store_with_digests(&self, group: GroupId, intake: Intake) -> Result<(Stored, PartDigests), S3Error> {
-        let (source, spec) = intake.split();
+    pub async fn store_with_digests(
+        &self,
+        group: GroupId,
+        incoming: IncomingBody,
+    ) -> Result<(UploadedBody, PartDigests), S3Error> {
+        let (source, spec) = incoming.into_source_and_spec();
         self.store_source(group, source, spec).await
     }
 
@@ -151,24 +162,24 @@ impl DataPath {
     pub fn store_to_quorum(
         &self,
         group: GroupId,
-        intake: Intake,
-    ) -> BoxFuture<'_, Result<(Stored, PartDigests, PendingPieces), S3Error>> {
-        let (source, spec) = intake.split();
-        Box::pin(store::store(&self.0, group, source, spec, self.1, Commit::AtQuorum))
+        incoming: IncomingBody,
+    ) -> BoxFuture<'_, Result<(UploadedBody, PartDigests, PendingPieces), S3Error>> {
+        let (source, spec) = incoming.into_source_and_spec();
+        Box::pin(store::store_body(&self.0, group, source, spec, self.1, CommitTiming::AtQuorum))
     }
 
     /// Boxed, so that each calling crate does not compile the write path again.
     fn store_source(
         &self,
         group: GroupId,
-        source: Source,
+        source: BodySource,
         spec: BodySpec,
-    ) -> BoxFuture<'_, Result<(Stored, PartDigests), S3Error>> {
-        let storing = store::store(&self.0, group, source, spec, self.1, Commit::AfterAllPieces);
-        Box::pin(storing.map_ok(|(stored, digests, _)| (stored, digests)))
+    ) -> BoxFuture<'_, Result<(UploadedBody, PartDigests), S3Error>> {
+        let store_future = store::store_body(&self.0, group, source, spec, self.1, CommitTiming::AfterAllPieces);
+        Box::pin(store_future.map_ok(|(stored, digests, _)| (stored, digests)))
     }
 
-    /// Stores data from within the cluster, as [`Self::store`] does a request body. Used for copies between metadata
+    /// Stores data from within the cluster, as [`Self::store_body`] does a request body. Used for copies between metadata
     /// groups, and for UploadPartCopy. The stream must yield exactly `length` bytes.
     pub async fn store_stream(
         &self,
@@ -178,9 +189,9 @@ impl DataPath {
         checksum: checksum::RequestedChecksum,
         may_inline: bool,
         key: Option<DataKey>,
-    ) -> Result<Stored, S3Error> {
+    ) -> Result<UploadedBody, S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline, key };
-        self.store_source(group, Source::Stream(stream.boxed()), spec).await.map(|(stored, _)| stored)
+        self.store_source(group, BodySource::Stream(stream.boxed()), spec).await.map(|(stored, _)| stored)
     }
 
     /// Like [`Self::store_stream`] for a part, which is never inline. Also returns the part's digests.
@@ -191,15 +202,15 @@ impl DataPath {
         length: u64,
         checksum: checksum::RequestedChecksum,
         key: Option<DataKey>,
-    ) -> Result<(Stored, PartDigests), S3Error> {
+    ) -> Result<(UploadedBody, PartDigests), S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline: false, key };
-        self.store_source(group, Source::Stream(stream.boxed()), spec).await
+        self.store_source(group, BodySource::Stream(stream.boxed()), spec).await
     }
 
     /// Stores the `len` bytes of a chunk from a backup unchanged, as copies or shards, and replaces damaged pieces of
     /// it. On success the chunk is fsynced on a quorum of disks. Returns whether all of its assigned disks have it.
     ///
-    /// Fails with `BadDigest` if the bytes do not have the hash in `id`, and otherwise as [`Self::store`] does.
+    /// Fails with `BadDigest` if the bytes do not have the hash in `id`, and otherwise as [`Self::store_body`] does.
     pub async fn restore_chunk(
         &self,
         id: ChunkId,
@@ -212,65 +223,66 @@ impl DataPath {
     /// Streams the byte range that `plan` describes, with read-ahead, for a server-side copy. The source disk verifies
     /// each piece. The stream ends after an error. Each piece must be dropped before the next is requested, because the
     /// stream waits for that when memory is scarce.
-    pub fn read(
+    pub fn read_stream(
         &self,
         group: GroupId,
         plan: ReadPlan,
     ) -> impl Stream<Item = Result<Bytes, ReadError>> + Send + 'static + use<> {
-        ChunkStream::new(self.0.reader.clone(), group, plan).into_stream()
+        ObjectReadStream::new(self.0.reader.clone(), group, plan).into_stream()
     }
 
     /// Reads the byte range that `plan` describes, and returns the digests and checksum of its plaintext.
-    pub async fn digest(
+    pub async fn compute_digests(
         &self,
         group: GroupId,
         plan: ReadPlan,
         algorithm: ChecksumAlgorithm,
     ) -> Result<(PartDigests, Option<Checksum>), S3Error> {
         let len = plan.last.saturating_add(1).saturating_sub(plan.first);
-        let digests = Box::new(Digests::of_part(false, Some(algorithm)));
-        let hashes = self.0.turns.digest(self.read(group, plan).boxed(), len, digests).await?;
+        let body_hasher = Box::new(BodyHasher::for_part(false, Some(algorithm)));
+        let hashes = self.0.hash_scheduler.hash_stream(self.read_stream(group, plan).boxed(), len, body_hasher).await?;
         Ok((PartDigests { md5: hashes.md5, crc64: hashes.crc64 }, hashes.checksum))
     }
 
     /// Returns the byte range that `plan` describes as a response body of known length, once the first bytes have
     /// arrived. A failure before then is `ServiceUnavailable`, `SlowDown` or `InternalError`; a later one aborts the
     /// connection. When memory is scarce, the body waits for each frame to be dropped before it yields the next.
-    pub async fn open(&self, group: GroupId, plan: ReadPlan) -> Result<Body, S3Error> {
-        Ok(ChunkStream::new(self.0.reader.clone(), group, plan).into_body().await?)
+    pub async fn open_response_body(&self, group: GroupId, plan: ReadPlan) -> Result<Body, S3Error> {
+        Ok(ObjectReadStream::new(self.0.reader.clone(), group, plan).into_body().await?)
     }
 
     /// Reserves memory budget for a response of `len` bytes that is already in memory. Returns `None` if too many
     /// responses are waiting for their clients.
     pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.budget.whole(len, Class::of_len(len), self.0.settings.pool_wait).await
+        self.0.response_budget.reserve_buffered(len, ResponseClass::for_len(len), self.0.settings.pool_wait).await
     }
 
     /// Like [`Self::reserve_response`], for a backup's data. A slow backup then delays no other response.
     pub async fn reserve_backup_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.budget.whole(len, Class::Backup, self.0.settings.pool_wait).await
+        self.0.response_budget.reserve_buffered(len, ResponseClass::Backup, self.0.settings.pool_wait).await
     }
 
     /// Protects the chunks of a stored body, if it has any, from early garbage collection while its commit is delayed.
-    pub fn protect(&self, group: GroupId, body: &NewBody) -> Option<Protection> {
-        matches!(body, NewBody::Chunks { .. }).then(|| self.0.protector.protect(group, Transfer::Commit(body.clone())))
+    pub fn protect_from_gc(&self, group: GroupId, body: &NewBody) -> Option<GcProtection> {
+        matches!(body, NewBody::Chunks { .. })
+            .then(|| self.0.protector.protect(group, ProtectedTransfer::Commit(body.clone())))
     }
 
     /// Protects an object's chunks from early garbage collection between several reads of `plan`.
-    pub fn protect_source(&self, group: GroupId, plan: &ReadPlan) -> Protection {
-        self.0.protector.protect(group, Transfer::Download(plan.manifest))
+    pub fn protect_source_from_gc(&self, group: GroupId, plan: &ReadPlan) -> GcProtection {
+        self.0.protector.protect(group, ProtectedTransfer::Download(plan.manifest))
     }
 
     /// Pauses a write that found the disks full, which the caller then tries again. `since` is `None` in the first call.
     /// Fails with `StorageFull` unless garbage collection is freeing space, and with `SlowDown` if that takes too long.
     pub async fn wait_for_space(&self, since: &mut Option<Instant>) -> Result<(), S3Error> {
-        self.0.writer.space.wait(since).await
+        self.0.writer.space_waiter.wait_for_space(since).await
     }
 
     /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with
-    /// `Rejection::TouchTooOld`, and updates their disks and age in `body`. Returns the new [`Stored::since`]. Fails
+    /// `Rejection::TouchTooOld`, and updates their disks and age in `body`. Returns the new [`UploadedBody::since`]. Fails
     /// with `ServiceUnavailable` if too few disks still have a chunk; the client must then upload the body again.
-    pub async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<Since, S3Error> {
-        self.0.writer.retouch(group, body).await.inspect(|_| self.0.protector.release_restored(group, body))
+    pub async fn retouch_chunks(&self, group: GroupId, body: &mut NewBody) -> Result<AgeTimer, S3Error> {
+        self.0.writer.retouch_chunks(group, body).await.inspect(|_| self.0.protector.release_restored(group, body))
     }
 }

@@ -14,51 +14,51 @@ use fearless_simd::{Level, Simd, dispatch, u32x8, u32x16};
 use md5::block_api::compress;
 use parking_lot::Mutex;
 
-const LANES: usize = 16;
+const MAX_LANES: usize = 16;
 
-type Block = [u8; 64];
-type State = [u32; 4];
+type Md5Block = [u8; 64];
+type Md5State = [u32; 4];
 
 /// Incremental MD5 state for one body (RFC 1321).
 #[derive(Clone)]
-pub(crate) struct Md5 {
-    state: State,
+pub(crate) struct BatchedMd5 {
+    state: Md5State,
     /// The number of bytes hashed so far.
     length: u64,
     /// Buffered input, less than one block.
-    rest: Vec<u8>,
+    partial_block: Vec<u8>,
 }
 
-impl Md5 {
+impl BatchedMd5 {
     pub(super) fn new() -> Self {
-        Self { state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476], length: 0, rest: Vec::new() }
+        Self { state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476], length: 0, partial_block: Vec::new() }
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
-        let (blocks, rest) = self.begin(bytes).as_chunks();
+        let (blocks, rest) = self.complete_partial_block(bytes).as_chunks();
         compress(&mut self.state, blocks);
-        self.rest.extend_from_slice(rest);
+        self.partial_block.extend_from_slice(rest);
     }
 
-    /// Hashes `pieces`, batched with other bodies if any are waiting. Blocks for milliseconds.
-    pub(super) fn update_batched(&mut self, pieces: &[Bytes]) {
-        match QUEUE.hash(Job { md5: self.clone(), pieces: pieces.iter().cloned().collect() }) {
+    /// Hashes `buffers`, batched with other bodies if any are waiting. Blocks for milliseconds.
+    pub(super) fn update_batched(&mut self, buffers: &[Bytes]) {
+        match MD5_QUEUE.run_job(Md5Job { md5: self.clone(), buffers: buffers.iter().cloned().collect() }) {
             Some(md5) => *self = md5,
-            None => pieces.iter().for_each(|piece| self.update(piece)),
+            None => buffers.iter().for_each(|buffer| self.update(buffer)),
         }
     }
 
     /// Counts `bytes` as input, uses the first of them to complete the buffered partial block, and returns the rest.
-    fn begin<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+    fn complete_partial_block<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         self.length = self.length.wrapping_add(bytes.len() as u64);
-        if self.rest.is_empty() {
+        if self.partial_block.is_empty() {
             return bytes;
         }
-        let (first, others) = bytes.split_at(bytes.len().min(size_of::<Block>() - self.rest.len()));
-        self.rest.extend_from_slice(first);
-        if let ([block], []) = self.rest.as_chunks() {
+        let (first, others) = bytes.split_at(bytes.len().min(size_of::<Md5Block>() - self.partial_block.len()));
+        self.partial_block.extend_from_slice(first);
+        if let ([block], []) = self.partial_block.as_chunks() {
             compress(&mut self.state, &[*block]);
-            self.rest.clear();
+            self.partial_block.clear();
         }
         others
     }
@@ -66,74 +66,74 @@ impl Md5 {
     pub(super) fn finish(mut self) -> [u8; 16] {
         let bits = self.length.wrapping_mul(8);
         let mut end = vec![0x80];
-        end.resize(1 + (119 - self.rest.len()) % 64, 0);
+        end.resize(1 + (119 - self.partial_block.len()) % 64, 0);
         end.extend_from_slice(&bits.to_le_bytes());
         self.update(&end);
         let mut out = [0; 16];
-        for (four, word) in out.as_chunks_mut().0.iter_mut().zip(self.state) {
-            *four = word.to_le_bytes();
+        for (word_bytes, word) in out.as_chunks_mut().0.iter_mut().zip(self.state) {
+            *word_bytes = word.to_le_bytes();
         }
         out
     }
 }
 
 /// The hash state and remaining input of one body.
-struct Job {
-    md5: Md5,
-    pieces: VecDeque<Bytes>,
+struct Md5Job {
+    md5: BatchedMd5,
+    buffers: VecDeque<Bytes>,
 }
 
 /// A queued job, and the channel that wakes its thread.
-type QueuedJob = (Job, mpsc::SyncSender<Wakeup>);
+type QueuedJob = (Md5Job, mpsc::SyncSender<Wakeup>);
 
 /// The message that wakes a thread whose job was queued.
 enum Wakeup {
-    Done(Md5),
+    Done(BatchedMd5),
     /// The thread now has a hashing slot. It must continue the job itself, and batch other waiting jobs with it.
-    Lead(Job),
+    Lead(Md5Job),
 }
 
 /// The process's queue of MD5 jobs. It has a hashing slot for every second CPU, since MD5 is half of the work on a
 /// body. With more slots, no jobs would queue up to be batched.
-static QUEUE: LazyLock<Queue> = LazyLock::new(|| Queue::new(runtime::cpus().div_ceil(2)));
+static MD5_QUEUE: LazyLock<Md5Queue> = LazyLock::new(|| Md5Queue::new(runtime::cpu_count().div_ceil(2)));
 
 /// The waiting jobs, and the number of free hashing slots.
-struct Queue(Mutex<(VecDeque<QueuedJob>, usize)>);
+struct Md5Queue(Mutex<(VecDeque<QueuedJob>, usize)>);
 
-impl Queue {
+impl Md5Queue {
     fn new(threads: usize) -> Self {
         Self(Mutex::new((VecDeque::new(), threads)))
     }
 
     /// Runs a job to completion. Returns `None` if another thread took the job into its batch and then panicked.
-    fn hash(&self, job: Job) -> Option<Md5> {
-        let mut own = match self.turn(job)? {
+    fn run_job(&self, job: Md5Job) -> Option<BatchedMd5> {
+        let mut own_job = match self.acquire_slot(job)? {
             Wakeup::Done(md5) => return Some(md5),
             Wakeup::Lead(job) => job,
         };
-        let mut slot = Slot { queue: self, batch: Vec::new() };
-        while !own.pieces.is_empty() {
-            slot.fill();
-            hash_next_pieces(slot.batch.iter_mut().map(|(job, _)| job).chain([&mut own]));
-            for (job, turn) in slot.batch.extract_if(.., |(job, _)| job.pieces.is_empty()) {
+        let mut slot = HashingSlot { queue: self, batch: Vec::new() };
+        while !own_job.buffers.is_empty() {
+            slot.fill_lanes();
+            hash_next_buffers(slot.batch.iter_mut().map(|(job, _)| job).chain([&mut own_job]));
+            for (job, waker) in slot.batch.extract_if(.., |(job, _)| job.buffers.is_empty()) {
                 // The thread is blocked on this channel only.
-                let _ = turn.send(Wakeup::Done(job.md5));
+                let _ = waker.send(Wakeup::Done(job.md5));
             }
         }
-        Some(own.md5)
+        Some(own_job.md5)
     }
 
     /// Takes a hashing slot for the job. If none is free, queues the job and waits until another thread has finished it
     /// or passes a slot on.
-    fn turn(&self, job: Job) -> Option<Wakeup> {
-        let (turn, receiver) = mpsc::sync_channel(1);
+    fn acquire_slot(&self, job: Md5Job) -> Option<Wakeup> {
+        let (waker, receiver) = mpsc::sync_channel(1);
         {
-            let (waiting, free) = &mut *self.0.lock();
-            if *free > 0 {
-                *free -= 1;
+            let (waiting, free_slots) = &mut *self.0.lock();
+            if *free_slots > 0 {
+                *free_slots -= 1;
                 return Some(Wakeup::Lead(job));
             }
-            waiting.push_back((job, turn));
+            waiting.push_back((job, waker));
         }
         receiver.recv().ok()
     }
@@ -141,52 +141,52 @@ impl Queue {
 
 /// A hashing slot and the jobs batched in it. On drop, the slot passes to the first unfinished job of the batch, or
 /// else to the first waiting job.
-struct Slot<'a> {
-    queue: &'a Queue,
+struct HashingSlot<'a> {
+    queue: &'a Md5Queue,
     batch: Vec<QueuedJob>,
 }
 
-impl Slot<'_> {
+impl HashingSlot<'_> {
     /// Fills the free SIMD lanes with waiting jobs.
-    fn fill(&mut self) {
+    fn fill_lanes(&mut self) {
         let waiting = &mut self.queue.0.lock().0;
-        let count = waiting.len().min(LANES - 1 - self.batch.len());
+        let count = waiting.len().min(MAX_LANES - 1 - self.batch.len());
         self.batch.extend(waiting.drain(..count));
     }
 }
 
-impl Drop for Slot<'_> {
+impl Drop for HashingSlot<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             // Their jobs may be in the middle of a piece.
             self.batch.clear();
         }
-        let (waiting, free) = &mut *self.queue.0.lock();
+        let (waiting, free_slots) = &mut *self.queue.0.lock();
         self.batch.drain(..).rev().for_each(|unfinished| waiting.push_front(unfinished));
-        *free += 1;
-        while *free > 0
-            && let Some((job, turn)) = waiting.pop_front()
+        *free_slots += 1;
+        while *free_slots > 0
+            && let Some((job, waker)) = waiting.pop_front()
         {
-            *free -= usize::from(turn.send(Wakeup::Lead(job)).is_ok());
+            *free_slots -= usize::from(waker.send(Wakeup::Lead(job)).is_ok());
         }
     }
 }
 
-/// Hashes one piece of each of at most [`LANES`] jobs.
-fn hash_next_pieces<'a>(jobs: impl Iterator<Item = &'a mut Job>) {
-    let mut next: Vec<_> = jobs.filter_map(|job| Some((job.pieces.pop_front()?, &mut job.md5))).collect();
-    let lanes = next.iter_mut().map(|(piece, md5)| {
-        let (blocks, rest) = md5.begin(piece).as_chunks();
-        md5.rest.extend_from_slice(rest);
+/// Hashes one piece of each of at most [`MAX_LANES`] jobs.
+fn hash_next_buffers<'a>(jobs: impl Iterator<Item = &'a mut Md5Job>) {
+    let mut next: Vec<_> = jobs.filter_map(|job| Some((job.buffers.pop_front()?, &mut job.md5))).collect();
+    let lanes = next.iter_mut().map(|(buffer, md5)| {
+        let (blocks, rest) = md5.complete_partial_block(buffer).as_chunks();
+        md5.partial_block.extend_from_slice(rest);
         (&mut md5.state, blocks)
     });
     hash_lanes(lanes.collect());
 }
 
 /// The input of one SIMD lane: a body's MD5 state, and the blocks that are to be added to it.
-type Lane<'a> = (&'a mut State, &'a [Block]);
+type SimdLane<'a> = (&'a mut Md5State, &'a [Md5Block]);
 
-fn hash_lanes(mut lanes: Vec<Lane<'_>>) {
+fn hash_lanes(mut lanes: Vec<SimdLane<'_>>) {
     while lanes.len() > 1 {
         let count = lanes.iter().map(|(_, blocks)| blocks.len()).min().unwrap_or(0);
         dispatch!(Level::new(), simd => compress_all(simd, &mut lanes, count));
@@ -199,7 +199,7 @@ fn hash_lanes(mut lanes: Vec<Lane<'_>>) {
 /// Compresses the first `count` blocks of each lane. Uses 16 SIMD lanes only for more than 8 bodies and with registers
 /// of at least 256 bits, because a 16-lane pass is slower than an 8-lane one.
 #[inline(always)]
-fn compress_all<S: Simd>(simd: S, lanes: &mut [Lane<'_>], count: usize) {
+fn compress_all<S: Simd>(simd: S, lanes: &mut [SimdLane<'_>], count: usize) {
     if lanes.len() > 8 && size_of::<S::u32s>() >= size_of::<[u32; 8]>() {
         return compress_lanes::<S, u32x16<S>, 16>(simd, lanes, count);
     }
@@ -226,44 +226,44 @@ const SINES: [u32; 64] = [
 #[inline(always)]
 fn compress_lanes<S: Simd, V: SimdInt<S, Element = u32>, const N: usize>(
     simd: S,
-    bodies: &mut [Lane<'_>],
+    bodies: &mut [SimdLane<'_>],
     count: usize,
 ) {
     // Unused lanes hash the last body again; their result is discarded.
     let body = |lane: usize| &bodies[lane.min(bodies.len() - 1)];
-    let lanes: [&[Block]; N] = std::array::from_fn(|lane| &body(lane).1[..count]);
+    let lanes: [&[Md5Block]; N] = std::array::from_fn(|lane| &body(lane).1[..count]);
     let mut state = [0, 1, 2, 3].map(|word| V::from_fn(simd, |lane| body(lane).0[word]));
     // The compiler would add a known constant last in each step, which puts it on the critical path.
     let sines = black_box(&SINES);
     for at in 0..count {
-        let (words, mut next) = (&transposed(simd, &lanes, at), state);
-        round(&mut next, words, &sines[..16], |step| step, [7, 12, 17, 22], |b, c, d| d ^ (b & (c ^ d)));
-        round(&mut next, words, &sines[16..32], |step| 5 * step + 1, [5, 9, 14, 20], |b, c, d| c ^ (d & (b ^ c)));
-        round(&mut next, words, &sines[32..48], |step| 3 * step + 5, [4, 11, 16, 23], |b, c, d| b ^ c ^ d);
-        round(&mut next, words, &sines[48..], |step| 7 * step, [6, 10, 15, 21], |b, c, d| c ^ (b | !d));
+        let (words, mut next) = (&transpose_block(simd, &lanes, at), state);
+        run_round(&mut next, words, &sines[..16], |step| step, [7, 12, 17, 22], |b, c, d| d ^ (b & (c ^ d)));
+        run_round(&mut next, words, &sines[16..32], |step| 5 * step + 1, [5, 9, 14, 20], |b, c, d| c ^ (d & (b ^ c)));
+        run_round(&mut next, words, &sines[32..48], |step| 3 * step + 5, [4, 11, 16, 23], |b, c, d| b ^ c ^ d);
+        run_round(&mut next, words, &sines[48..], |step| 7 * step, [6, 10, 15, 21], |b, c, d| c ^ (b | !d));
         for (word, next) in state.iter_mut().zip(next) {
             *word += next;
         }
     }
-    for (lane, (own, _)) in bodies.iter_mut().enumerate() {
-        **own = state.map(|words| words[lane]);
+    for (lane, (lane_state, _)) in bodies.iter_mut().enumerate() {
+        **lane_state = state.map(|words| words[lane]);
     }
 }
 
 /// Returns the sixteen words of block `at`, each gathered from all lanes. A square of `N` rows is transposed by
 /// interleaving its upper half with its lower half log2(`N`) times.
 #[inline(always)]
-fn transposed<S: Simd, V: SimdInt<S, Element = u32>, const N: usize>(
+fn transpose_block<S: Simd, V: SimdInt<S, Element = u32>, const N: usize>(
     simd: S,
-    lanes: &[&[Block]; N],
+    lanes: &[&[Md5Block]; N],
     at: usize,
 ) -> [V; 16] {
     let mut words = [V::splat(simd, 0); 16];
     for (square, rows) in words.as_chunks_mut::<N>().0.iter_mut().enumerate() {
         for (row, blocks) in rows.iter_mut().zip(lanes) {
             let mut numbers = [0; N];
-            for (number, four) in numbers.iter_mut().zip(&blocks[at].as_chunks().0[square * N..]) {
-                *number = u32::from_le_bytes(*four);
+            for (number, word_bytes) in numbers.iter_mut().zip(&blocks[at].as_chunks().0[square * N..]) {
+                *number = u32::from_le_bytes(*word_bytes);
             }
             *row = V::from_slice(simd, &numbers);
         }
@@ -280,7 +280,7 @@ fn transposed<S: Simd, V: SimdInt<S, Element = u32>, const N: usize>(
 /// Runs one of MD5's four rounds. `word` selects each step's input word, `shifts` gives the rotations, and `mix`
 /// combines three words of the state.
 #[inline(always)]
-fn round<S: Simd, V: SimdInt<S, Element = u32>>(
+fn run_round<S: Simd, V: SimdInt<S, Element = u32>>(
     state: &mut [V; 4],
     words: &[V; 16],
     sines: &[u32],
@@ -318,94 +318,94 @@ mod tests {
 
     use super::*;
 
-    fn bytes(length: usize, seed: usize) -> Bytes {
+    fn sample_bytes(length: usize, seed: usize) -> Bytes {
         (0..length).map(|at| (at * 31 + at / 251 + seed * 7) as u8).collect()
     }
 
-    fn expected(bytes: &[u8]) -> [u8; 16] {
+    fn reference_md5(bytes: &[u8]) -> [u8; 16] {
         md5::Md5::digest(bytes).into()
     }
 
     #[test]
     fn bodies_of_every_length_have_their_md5_however_they_are_cut() {
         for length in (0..200).chain([4095, 4096, 70_000]) {
-            let all = bytes(length, 1);
+            let all = sample_bytes(length, 1);
             for cut in [1, 55, 64, 65, 1000] {
-                let (mut one_way, mut other) = (Md5::new(), Md5::new());
-                for piece in all.chunks(cut) {
-                    one_way.update(piece);
-                    other.update_batched(&[all.slice_ref(piece)]);
+                let (mut serial, mut batched) = (BatchedMd5::new(), BatchedMd5::new());
+                for buffer in all.chunks(cut) {
+                    serial.update(buffer);
+                    batched.update_batched(&[all.slice_ref(buffer)]);
                 }
-                assert_eq!(one_way.finish(), expected(&all), "{length} bytes, cut every {cut}");
-                assert_eq!(other.finish(), expected(&all), "{length} bytes, cut every {cut}");
+                assert_eq!(serial.finish(), reference_md5(&all), "{length} bytes, cut every {cut}");
+                assert_eq!(batched.finish(), reference_md5(&all), "{length} bytes, cut every {cut}");
             }
         }
     }
 
     #[test]
     fn lanes_do_not_mix_whatever_their_number_and_their_lengths() {
-        for count in 1..=LANES {
+        for count in 1..=MAX_LANES {
             for lengths in [[64; 8], [640, 64, 0, 6400, 64_000, 640, 128, 1024]] {
-                let bodies: Vec<Bytes> = (0..count).map(|lane| bytes(lengths[lane % 8], lane)).collect();
-                let mut states = vec![Md5::new().state; count];
+                let bodies: Vec<Bytes> = (0..count).map(|lane| sample_bytes(lengths[lane % 8], lane)).collect();
+                let mut states = vec![BatchedMd5::new().state; count];
                 hash_lanes(states.iter_mut().zip(&bodies).map(|(state, body)| (state, body.as_chunks().0)).collect());
                 for (body, state) in bodies.iter().zip(states) {
-                    let whole = Md5 { state, length: body.len() as u64, rest: Vec::new() };
-                    assert_eq!(whole.finish(), expected(body), "{count} lanes, {} bytes", body.len());
+                    let whole = BatchedMd5 { state, length: body.len() as u64, partial_block: Vec::new() };
+                    assert_eq!(whole.finish(), reference_md5(body), "{count} lanes, {} bytes", body.len());
                 }
             }
         }
     }
 
     #[test]
-    fn bodies_that_come_at_the_same_time_have_their_own_md5_each() {
+    fn concurrent_bodies_each_get_their_own_md5() {
         std::thread::scope(|scope| {
             for thread in 0..20 {
                 scope.spawn(move || {
-                    let body = bytes(1_000_000 + thread * 1001, thread);
-                    let mut md5 = Md5::new();
-                    let pieces: Vec<_> = body.chunks(100_000 + thread).map(|piece| body.slice_ref(piece)).collect();
-                    pieces.chunks(1 + thread % 4).for_each(|pieces| md5.update_batched(pieces));
-                    assert_eq!(md5.finish(), expected(&body), "thread {thread}");
+                    let body = sample_bytes(1_000_000 + thread * 1001, thread);
+                    let mut md5 = BatchedMd5::new();
+                    let buffers: Vec<_> = body.chunks(100_000 + thread).map(|buffer| body.slice_ref(buffer)).collect();
+                    buffers.chunks(1 + thread % 4).for_each(|buffers| md5.update_batched(buffers));
+                    assert_eq!(md5.finish(), reference_md5(&body), "thread {thread}");
                 });
             }
         });
     }
 
-    fn job(pieces: &[Bytes]) -> Job {
-        Job { md5: Md5::new(), pieces: pieces.iter().cloned().collect() }
+    fn job(buffers: &[Bytes]) -> Md5Job {
+        Md5Job { md5: BatchedMd5::new(), buffers: buffers.iter().cloned().collect() }
     }
 
     /// Queues a job although a slot is free, as if it had arrived just after the next call to `hash`.
-    fn wait(queue: &Queue, pieces: &[Bytes]) -> mpsc::Receiver<Wakeup> {
-        let (turn, receiver) = mpsc::sync_channel(1);
-        queue.0.lock().0.push_back((job(pieces), turn));
+    fn enqueue_job(queue: &Md5Queue, buffers: &[Bytes]) -> mpsc::Receiver<Wakeup> {
+        let (waker, receiver) = mpsc::sync_channel(1);
+        queue.0.lock().0.push_back((job(buffers), waker));
         receiver
     }
 
     #[test]
     fn the_leader_finishes_shorter_jobs_and_passes_its_slot_to_a_longer_one() {
-        let queue = Queue::new(1);
-        let pieces: Vec<Bytes> = (0..5).map(|seed| bytes(1000 + seed, seed)).collect();
-        let (longer, shorter) = (wait(&queue, &pieces), wait(&queue, &pieces[4..]));
-        assert_eq!(queue.hash(job(&pieces[1..3])).unwrap().finish(), expected(&pieces[1..3].concat()));
+        let queue = Md5Queue::new(1);
+        let buffers: Vec<Bytes> = (0..5).map(|seed| sample_bytes(1000 + seed, seed)).collect();
+        let (longer, shorter) = (enqueue_job(&queue, &buffers), enqueue_job(&queue, &buffers[4..]));
+        assert_eq!(queue.run_job(job(&buffers[1..3])).unwrap().finish(), reference_md5(&buffers[1..3].concat()));
         let Ok(Wakeup::Done(md5)) = shorter.try_recv() else { panic!("the shorter job was not batched") };
-        assert_eq!(md5.finish(), expected(&pieces[4]));
-        let Ok(Wakeup::Lead(Job { mut md5, pieces: left })) = longer.try_recv() else {
+        assert_eq!(md5.finish(), reference_md5(&buffers[4]));
+        let Ok(Wakeup::Lead(Md5Job { mut md5, buffers: left })) = longer.try_recv() else {
             panic!("the longer job did not get the slot")
         };
         assert_eq!((left.len(), queue.0.lock().1), (3, 0));
-        left.iter().for_each(|piece| md5.update(piece));
-        assert_eq!(md5.finish(), expected(&pieces.concat()));
+        left.iter().for_each(|buffer| md5.update(buffer));
+        assert_eq!(md5.finish(), reference_md5(&buffers.concat()));
     }
 
     #[test]
     fn a_leader_that_panics_frees_its_slot_and_drops_its_batch() {
-        let queue = Queue::new(0);
-        let receiver = wait(&queue, &[bytes(64, 1)]);
+        let queue = Md5Queue::new(0);
+        let receiver = enqueue_job(&queue, &[sample_bytes(64, 1)]);
         let lead = || {
-            let mut slot = Slot { queue: &queue, batch: Vec::new() };
-            slot.fill();
+            let mut slot = HashingSlot { queue: &queue, batch: Vec::new() };
+            slot.fill_lanes();
             panic!("in the middle of a piece");
         };
         assert!(std::thread::scope(|scope| scope.spawn(lead).join()).is_err());

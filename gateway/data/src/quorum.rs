@@ -1,7 +1,7 @@
 //! The write quorum: which acknowledgements make a chunk durable, as copies or as shards. No I/O.
 
-use cairn_storage_base::placement::Tolerance;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form};
+use cairn_storage_base::placement::FailureTolerance;
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, StorageForm};
 
 /// Whether the disks that have acknowledged a chunk are enough to make it durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,43 +20,47 @@ pub(crate) enum Durability {
 /// copies must also be on two nodes. Rather than refuse writes that the metadata groups accept, copies may fall back to
 /// surviving one failure, and to a single node in a cluster of only two.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Quorum<'a> {
+pub(crate) struct WriteQuorum<'a> {
     map: &'a ClusterMap,
     /// How many pieces a read needs.
-    needed: usize,
-    sufficient: Tolerance,
-    fallback: Tolerance,
+    pieces_to_read: usize,
+    sufficient: FailureTolerance,
+    fallback: FailureTolerance,
 }
 
-impl<'a> Quorum<'a> {
-    pub(super) fn of(map: &'a ClusterMap, form: Form) -> Self {
-        let promised_or = |least: Tolerance| {
-            let promised = Tolerance::promised(map);
-            Tolerance { disks: promised.disks.max(least.disks), nodes: promised.nodes.max(least.nodes), ..promised }
+impl<'a> WriteQuorum<'a> {
+    pub(super) fn for_form(map: &'a ClusterMap, form: StorageForm) -> Self {
+        let promised_at_least = |minimum: FailureTolerance| {
+            let promised = FailureTolerance::guaranteed(map);
+            FailureTolerance {
+                disks: promised.disks.max(minimum.disks),
+                nodes: promised.nodes.max(minimum.nodes),
+                ..promised
+            }
         };
-        if let Form::Shards(scheme) = form {
-            let sufficient = promised_or(Tolerance { disks: 1, ..Tolerance::default() });
-            return Self { map, needed: scheme.data(), sufficient, fallback: sufficient };
+        if let StorageForm::Shards(scheme) = form {
+            let sufficient = promised_at_least(FailureTolerance { disks: 1, ..FailureTolerance::default() });
+            return Self { map, pieces_to_read: scheme.data_shards(), sufficient, fallback: sufficient };
         }
         // A node that is temporarily out is still a member, so the durability guarantee does not weaken.
-        let members = map.nodes_up_to_three(&[DiskState::Active, DiskState::Out]);
-        let needs_two_nodes = members > 2 || map.nodes_up_to_three(&[DiskState::Active]) > 1;
-        let needs_two_disks = needs_two_nodes || map.copies() > 1;
-        let one_failure = Tolerance { disks: needs_two_disks.into(), nodes: needs_two_nodes.into(), racks: 0 };
-        let fallback = if members == 2 { Tolerance { nodes: 0, ..one_failure } } else { one_failure };
-        let sufficient = if map.layout.failures > 1 { promised_or(one_failure) } else { one_failure };
-        Self { map, needed: 1, sufficient, fallback }
+        let members = map.count_nodes_up_to_three(&[DiskState::Active, DiskState::Out]);
+        let needs_two_nodes = members > 2 || map.count_nodes_up_to_three(&[DiskState::Active]) > 1;
+        let needs_two_disks = needs_two_nodes || map.copy_count() > 1;
+        let one_failure = FailureTolerance { disks: needs_two_disks.into(), nodes: needs_two_nodes.into(), racks: 0 };
+        let fallback = if members == 2 { FailureTolerance { nodes: 0, ..one_failure } } else { one_failure };
+        let sufficient = if map.layout.failures > 1 { promised_at_least(one_failure) } else { one_failure };
+        Self { map, pieces_to_read: 1, sufficient, fallback }
     }
 
     /// Returns how durable a chunk is once these disks have acknowledged it. `disks` must be distinct, and have distinct
     /// shards.
     pub(super) fn durability(&self, disks: &[DiskId]) -> Durability {
-        if disks.len() < self.needed + self.fallback.disks {
+        if disks.len() < self.pieces_to_read + self.fallback.disks {
             return Durability::Insufficient;
         }
-        match Tolerance::of(self.map, disks, self.needed) {
-            Some(reached) if reached.covers(self.sufficient) => Durability::Sufficient,
-            Some(reached) if reached.covers(self.fallback) => Durability::Fallback,
+        match FailureTolerance::for_disks(self.map, disks, self.pieces_to_read) {
+            Some(tolerance) if tolerance.is_at_least(self.sufficient) => Durability::Sufficient,
+            Some(tolerance) if tolerance.is_at_least(self.fallback) => Durability::Fallback,
             _ => Durability::Insufficient,
         }
     }
@@ -71,9 +75,9 @@ mod tests {
     use super::*;
 
     /// The node of each disk, the nodes that are out, the disks that acknowledged.
-    type Case = (&'static [u64], &'static [u64], &'static [u8], Durability);
+    type QuorumCase = (&'static [u64], &'static [u64], &'static [u8], Durability);
 
-    fn check(failures: u8, form: &str, cases: &[Case]) {
+    fn assert_durability(failures: u8, form: &str, cases: &[QuorumCase]) {
         for (nodes, out, acknowledged, expected) in cases {
             let entry = |(node, number): (&u64, u8)| {
                 let state = if out.contains(node) { DiskState::Out } else { DiskState::Active };
@@ -82,14 +86,14 @@ mod tests {
             let mut map = ClusterMap { disks: nodes.iter().zip(0..).map(entry).collect(), ..ClusterMap::default() };
             map.layout.failures = failures;
             let disks: Vec<DiskId> = acknowledged.iter().map(|number| DiskId([*number; 16])).collect();
-            let found = Quorum::of(&map, form.parse().unwrap()).durability(&disks);
-            assert_eq!(found, *expected, "{nodes:?}, {out:?} out, {acknowledged:?}");
+            let actual = WriteQuorum::for_form(&map, form.parse().unwrap()).durability(&disks);
+            assert_eq!(actual, *expected, "{nodes:?}, {out:?} out, {acknowledged:?}");
         }
     }
 
     #[test]
     fn two_nodes_are_required_wherever_the_cluster_has_three() {
-        let cases: [Case; 11] = [
+        let cases: [QuorumCase; 11] = [
             (&[], &[], &[], Insufficient),
             (&[1], &[], &[0], Sufficient),
             (&[1, 1, 1], &[], &[0], Insufficient),
@@ -102,24 +106,24 @@ mod tests {
             (&[1, 1, 2, 3], &[3], &[0, 1], Insufficient),
             (&[1, 1, 2, 3], &[3], &[0, 2], Sufficient),
         ];
-        check(1, "copies", &cases);
+        assert_durability(1, "copies", &cases);
     }
 
     #[test]
     fn nodes_that_are_out_do_not_lower_the_quorum_of_three_members() {
-        let cases: [Case; 3] = [
+        let cases: [QuorumCase; 3] = [
             (&[1, 2, 3], &[2, 3], &[0], Insufficient),
             (&[1, 1, 1, 2, 3], &[2, 3], &[0, 1, 2], Insufficient),
             (&[1, 2, 3, 4, 5], &[2, 3, 4, 5], &[0], Insufficient),
         ];
-        check(1, "copies", &cases);
-        check(2, "copies", &cases);
-        check(1, "copies", &[(&[1, 2], &[2], &[0], Sufficient)]);
+        assert_durability(1, "copies", &cases);
+        assert_durability(2, "copies", &cases);
+        assert_durability(1, "copies", &[(&[1, 2], &[2], &[0], Sufficient)]);
     }
 
     #[test]
     fn two_failures_need_three_copies_and_fall_back_to_two() {
-        let cases: [Case; 9] = [
+        let cases: [QuorumCase; 9] = [
             (&[1], &[], &[0], Sufficient),
             (&[1, 1, 1, 1], &[], &[0, 1], Fallback),
             (&[1, 1, 1, 1], &[], &[0, 1, 2], Sufficient),
@@ -130,23 +134,23 @@ mod tests {
             (&[1, 1, 2, 3, 4, 5], &[4, 5], &[0, 1, 2], Fallback),
             (&[1, 1, 2, 3, 4, 5], &[], &[0, 2, 3], Sufficient),
         ];
-        check(2, "copies", &cases);
+        assert_durability(2, "copies", &cases);
     }
 
     #[test]
     fn k_shards_must_remain_after_the_promised_failures() {
-        let cases: [Case; 5] = [
+        let cases: [QuorumCase; 5] = [
             (&[1; 6], &[], &[0, 1, 2, 3], Insufficient),
             (&[1; 6], &[], &[0, 1, 2, 3, 5], Sufficient),
             (&[1, 1, 2, 2, 3, 3], &[], &[0, 1, 2, 3, 4], Insufficient),
             (&[1, 1, 2, 2, 3, 3], &[], &[0, 1, 2, 3, 4, 5], Sufficient),
             (&[1, 2, 3, 4, 5, 6], &[], &[0, 1, 2, 3, 4], Sufficient),
         ];
-        check(1, "4+2", &cases);
-        let cases: [Case; 2] = [
+        assert_durability(1, "4+2", &cases);
+        let cases: [QuorumCase; 2] = [
             (&[1, 2, 3, 4, 5, 6], &[], &[0, 1, 2, 3, 4], Insufficient),
             (&[1, 2, 3, 4, 5, 6], &[], &[0, 1, 2, 3, 4, 5], Sufficient),
         ];
-        check(2, "4+2", &cases);
+        assert_durability(2, "4+2", &cases);
     }
 }

@@ -23,21 +23,21 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum number of chunks in one repair command.
-const BATCH: usize = 256;
+const MAX_BATCH_CHUNKS: usize = 256;
 
 #[derive(Clone)]
 pub(crate) struct RepairReporter {
     client: Client,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ReporterState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct ReporterState {
     /// Chunks to report, each with the disks that are known to have it.
     pending: HashMap<ChunkId, Vec<DiskId>>,
     reported: HashMap<ChunkId, Instant>,
     /// Whether the reporting task is running.
-    running: bool,
+    is_running: bool,
 }
 
 impl RepairReporter {
@@ -45,28 +45,28 @@ impl RepairReporter {
         Self { client, state: Arc::default() }
     }
 
-    /// Queues a chunk for repair. `known` lists disks that returned it intact.
-    pub(super) fn bad(&self, chunk: ChunkId, known: Vec<DiskId>) {
+    /// Queues a chunk for repair. `intact_disks` lists disks that returned it intact.
+    pub(super) fn report_damaged(&self, chunk: ChunkId, intact_disks: Vec<DiskId>) {
         let mut state = self.state.lock();
-        state.reported.retain(|_, when| when.elapsed() < REPORT_INTERVAL);
+        state.reported.retain(|_, reported_at| reported_at.elapsed() < REPORT_INTERVAL);
         let is_full = state.pending.len() + state.reported.len() >= MAX_TRACKED_CHUNKS;
         if is_full || state.reported.contains_key(&chunk) || state.pending.contains_key(&chunk) {
             return;
         }
-        state.pending.insert(chunk, known);
-        if !std::mem::replace(&mut state.running, true) {
-            tasks::REPAIR_REPORTS.spawn(self.clone(), Self::report);
+        state.pending.insert(chunk, intact_disks);
+        if !std::mem::replace(&mut state.is_running, true) {
+            tasks::REPAIR_REPORTS.spawn(self.clone(), Self::send_reports);
         }
     }
 
     /// Reports the pending damaged chunks to their Raft groups for repair, until none are left.
-    async fn report(self) {
+    async fn send_reports(self) {
         loop {
             sleep(BATCH_DELAY).await;
             let pending = {
                 let mut state = self.state.lock();
                 let pending = std::mem::take(&mut state.pending);
-                state.running = !pending.is_empty();
+                state.is_running = !pending.is_empty();
                 state.reported.extend(pending.keys().map(|chunk| (*chunk, Instant::now())));
                 pending
             };
@@ -74,12 +74,12 @@ impl RepairReporter {
                 return;
             }
             let mut by_group: BTreeMap<(GroupId, Vec<DiskId>), Vec<[u8; 32]>> = BTreeMap::new();
-            for (chunk, known) in pending {
-                by_group.entry((chunk.group, known)).or_default().push(chunk.hash);
+            for (chunk, intact_disks) in pending {
+                by_group.entry((chunk.group, intact_disks)).or_default().push(chunk.hash);
             }
-            for ((group, known), hashes) in by_group {
-                for hashes in hashes.chunks(BATCH) {
-                    let command = Command::QueueRepair { hashes: hashes.to_vec(), known: known.clone() };
+            for ((group, intact_disks), hashes) in by_group {
+                for hashes in hashes.chunks(MAX_BATCH_CHUNKS) {
+                    let command = Command::QueueRepair { hashes: hashes.to_vec(), known: intact_disks.clone() };
                     if !matches!(self.client.submit(group, command).await, Ok(Ok(_))) {
                         tracing::warn!(%group, chunks = hashes.len(), "failed to queue chunks for repair");
                         let mut state = self.state.lock();

@@ -13,25 +13,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_base::buffer::BUFFER;
-use cairn_storage_base::layout::BLOCK;
-use cairn_storage_base::memory::{self, Part};
-use cairn_storage_base::memory_wait::Wait;
+use cairn_storage_base::buffer::BUFFER_LEN;
+use cairn_storage_base::layout::CHECKSUM_BLOCK_LEN;
+use cairn_storage_base::memory::{self, MemoryPart};
+use cairn_storage_base::memory_wait::MemoryWait;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 /// Maximum number of in-memory responses of one class that wait for budget.
 const MAX_BUFFERED_WAITERS: usize = 16;
 /// In-memory responses of at least this many bytes queue apart from the others.
-const LARGE_RESPONSE: u64 = 2 << 20;
+const LARGE_RESPONSE_LEN: u64 = 2 << 20;
 /// The length of a short frame in the largest crowd, in bytes.
-const MIN_FRAME: usize = 4 << 10;
+const MIN_FRAME_LEN: usize = 4 << 10;
 
-pub(crate) type Permit = OwnedSemaphorePermit;
+pub(crate) type BudgetPermit = OwnedSemaphorePermit;
 
 /// How fast a consumer has been measured to read. Faster consumers may take more of what is left of the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum ConsumerPace {
     Slow,
     /// The consumer has kept up, but a socket's buffers could hold all that it has taken.
     Unknown,
@@ -40,49 +40,49 @@ pub(crate) enum Pace {
 
 /// The classes of in-memory responses. A slow consumer delays only the responses of its own class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum ResponseClass {
     Small,
     Large,
     /// The chunks and metadata of a backup, which keeps several in flight for hours.
     Backup,
 }
 
-impl Class {
-    pub(super) fn of_len(len: u64) -> Self {
-        if len < LARGE_RESPONSE { Self::Small } else { Self::Large }
+impl ResponseClass {
+    pub(super) fn for_len(len: u64) -> Self {
+        if len < LARGE_RESPONSE_LEN { Self::Small } else { Self::Large }
     }
 }
 
 /// A number of bytes, granted in FIFO order.
-struct Limit {
+struct ResponseShareBudget {
     permits: Arc<Semaphore>,
     total: usize,
 }
 
-impl Limit {
+impl ResponseShareBudget {
     fn metered(total: usize) -> Self {
-        Self { permits: memory::semaphore(Part::Responses, total, 1), total }
+        Self { permits: memory::metered_semaphore(MemoryPart::Responses, total, 1), total }
     }
 
-    fn free(&self) -> usize {
+    fn available(&self) -> usize {
         self.permits.available_permits()
     }
 
-    /// Takes `bytes` if that leaves `floor` bytes free.
-    fn try_take(&self, bytes: usize, floor: usize) -> Option<Permit> {
-        if self.free() < floor.saturating_add(bytes) {
+    /// Takes `bytes` if that leaves `min_free` bytes free.
+    fn try_reserve(&self, bytes: usize, min_free: usize) -> Option<BudgetPermit> {
+        if self.available() < min_free.saturating_add(bytes) {
             return None;
         }
         self.permits.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
     /// Takes `bytes`, or the total if that is less. Returns `None` on timeout.
-    async fn take(&self, bytes: usize, max_wait: Duration) -> Option<Permit> {
+    async fn reserve(&self, bytes: usize, max_wait: Duration) -> Option<BudgetPermit> {
         let bytes = bytes.min(self.total);
-        if let Some(permit) = self.try_take(bytes, 0) {
+        if let Some(permit) = self.try_reserve(bytes, 0) {
             return Some(permit);
         }
-        let _wait = Wait::begin(Part::Responses);
+        let _wait = MemoryWait::begin(MemoryPart::Responses);
         timeout(max_wait, self.permits.clone().acquire_many_owned(u32::try_from(bytes).ok()?)).await.ok()?.ok()
     }
 }
@@ -90,13 +90,13 @@ impl Limit {
 /// The memory budget for responses. See the [table of budgets](cairn_storage_base::memory#budgets).
 pub(crate) struct ResponseBudget {
     /// The memory of reads and short frames.
-    shared: Limit,
-    /// The part of `shared` that consumers may hold.
-    held: Limit,
-    long_frames: Limit,
-    degraded: Limit,
-    /// The memory and the waiters of the in-memory responses that cannot borrow from `shared`, by [`Class`].
-    buffered: [(Limit, Semaphore); 3],
+    reads_and_frames: ResponseShareBudget,
+    /// The part of `reads_and_frames` that consumers may hold.
+    consumer_held: ResponseShareBudget,
+    long_frames: ResponseShareBudget,
+    degraded_reads: ResponseShareBudget,
+    /// The memory and the waiters of the in-memory responses that cannot borrow from `reads_and_frames`, by [`ResponseClass`].
+    buffered: [(ResponseShareBudget, Semaphore); 3],
 }
 
 impl ResponseBudget {
@@ -104,131 +104,152 @@ impl ResponseBudget {
     pub(super) fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.min(Semaphore::MAX_PERMITS);
         let [shared, long_frames, degraded, small, large, backup] =
-            [22, 4, 3, 1, 1, 1].map(|parts| Limit::metered(capacity / 32 * parts));
+            [22, 4, 3, 1, 1, 1].map(|parts| ResponseShareBudget::metered(capacity / 32 * parts));
         let total = shared.total / 4 * 3;
-        let held = Limit { permits: Arc::new(Semaphore::new(total)), total };
+        let held = ResponseShareBudget { permits: Arc::new(Semaphore::new(total)), total };
         let buffered = [small, large, backup].map(|limit| (limit, Semaphore::new(MAX_BUFFERED_WAITERS)));
-        Arc::new(Self { shared, held, long_frames, degraded, buffered })
+        Arc::new(Self {
+            reads_and_frames: shared,
+            consumer_held: held,
+            long_frames,
+            degraded_reads: degraded,
+            buffered,
+        })
     }
 
     /// Returns the bytes that consumers currently leave to all reads together.
     pub(super) fn read_capacity(&self) -> usize {
-        self.shared.total - (self.held.total - self.held.free())
+        self.reads_and_frames.total - (self.consumer_held.total - self.consumer_held.available())
     }
 
     /// Whether reads hold so much that unused ones should be discarded early.
-    pub(super) fn is_tight(&self) -> bool {
-        self.shared.free() < self.read_capacity() / 2
+    pub(super) fn is_memory_low(&self) -> bool {
+        self.reads_and_frames.available() < self.read_capacity() / 2
     }
 
     /// Reserves memory for a read, if enough stays free for more urgent ones. `is_ahead` is false if the consumer is
     /// waiting for this read.
-    pub(super) fn try_read(&self, bytes: usize, pace: Pace, is_ahead: bool) -> Option<Permit> {
+    pub(super) fn try_reserve_read(&self, bytes: usize, pace: ConsumerPace, is_ahead: bool) -> Option<BudgetPermit> {
         let free_sixteenths = match (pace, is_ahead) {
-            (Pace::Slow, _) => 12,
-            (Pace::Unknown, true) => 8,
-            (Pace::Fast, true) => 4,
-            (Pace::Unknown, false) => 2,
-            (Pace::Fast, false) => 1,
+            (ConsumerPace::Slow, _) => 12,
+            (ConsumerPace::Unknown, true) => 8,
+            (ConsumerPace::Fast, true) => 4,
+            (ConsumerPace::Unknown, false) => 2,
+            (ConsumerPace::Fast, false) => 1,
         };
-        self.shared.try_take(bytes, self.read_capacity() / 16 * free_sixteenths)
+        self.reads_and_frames.try_reserve(bytes, self.read_capacity() / 16 * free_sixteenths)
     }
 
     /// Reserves memory for the shortest read with which a stream can progress. Returns `None` on timeout.
-    pub(super) async fn shortest_read(&self, bytes: usize, max_wait: Duration) -> Option<Permit> {
-        self.shared.take(bytes, max_wait).await
+    pub(super) async fn reserve_shortest_read(&self, bytes: usize, max_wait: Duration) -> Option<BudgetPermit> {
+        self.reads_and_frames.reserve(bytes, max_wait).await
     }
 
-    fn long_frame_floor(&self, pace: Pace) -> usize {
+    fn long_frame_floor(&self, pace: ConsumerPace) -> usize {
         match pace {
-            Pace::Slow => self.long_frames.total / 4 * 3,
-            Pace::Unknown => self.long_frames.total / 4,
-            Pace::Fast => 0,
+            ConsumerPace::Slow => self.long_frames.total / 4 * 3,
+            ConsumerPace::Unknown => self.long_frames.total / 4,
+            ConsumerPace::Fast => 0,
         }
     }
 
-    pub(super) fn has_long_frame(&self, pace: Pace) -> bool {
-        self.long_frames.free() >= self.long_frame_floor(pace) + BUFFER
+    pub(super) fn can_afford_long_frame(&self, pace: ConsumerPace) -> bool {
+        self.long_frames.available() >= self.long_frame_floor(pace) + BUFFER_LEN
     }
 
     /// Reserves memory for a long frame of `len` bytes, which may keep a whole buffer alive.
-    pub(super) fn try_long_frame(&self, len: usize, pace: Pace) -> Option<Permit> {
-        self.long_frames.try_take(len.max(BUFFER), self.long_frame_floor(pace))
+    pub(super) fn try_reserve_long_frame(&self, len: usize, pace: ConsumerPace) -> Option<BudgetPermit> {
+        self.long_frames.try_reserve(len.max(BUFFER_LEN), self.long_frame_floor(pace))
     }
 
-    /// Allows one of `streams` streams a short frame of as many bytes as the result has permits. The frame's memory comes
-    /// from its read or from [`Self::try_copy`]. Returns `None` on timeout.
-    pub(super) async fn allow_short_frame(&self, pace: Pace, streams: usize, max_wait: Duration) -> Option<Permit> {
+    /// Allows one of `stream_count` streams a short frame of as many bytes as the result has permits. The frame's memory comes
+    /// from its read or from [`Self::try_reserve_copy`]. Returns `None` on timeout.
+    pub(super) async fn reserve_short_frame(
+        &self,
+        pace: ConsumerPace,
+        stream_count: usize,
+        max_wait: Duration,
+    ) -> Option<BudgetPermit> {
         // A new consumer may never read, so among many its frame leaves space for many more like it.
-        let of_free = self.held.free() / if pace == Pace::Unknown && streams > 32 { 512 } else { 32 };
-        let len = of_free.min(self.held.total / 8 * 7 / streams.max(1)).clamp(MIN_FRAME, BLOCK);
-        self.held.take(1 << len.ilog2(), max_wait).await
+        let free_share =
+            self.consumer_held.available() / if pace == ConsumerPace::Unknown && stream_count > 32 { 512 } else { 32 };
+        let len = free_share
+            .min(self.consumer_held.total / 8 * 7 / stream_count.max(1))
+            .clamp(MIN_FRAME_LEN, CHECKSUM_BLOCK_LEN);
+        self.consumer_held.reserve(1 << len.ilog2(), max_wait).await
     }
 
     /// Reserves memory for a short frame that is copied out of a longer read.
-    pub(super) fn try_copy(&self, len: usize) -> Option<Permit> {
-        self.shared.try_take(len, 0)
+    pub(super) fn try_reserve_copy(&self, len: usize) -> Option<BudgetPermit> {
+        self.reads_and_frames.try_reserve(len, 0)
     }
 
     /// Returns how many bytes of each of `shards` shards a degraded read may hold at once: whole blocks, and few enough
     /// that several such reads run concurrently.
-    pub(super) fn degraded_window(&self, shards: usize) -> usize {
-        (self.degraded.total / 4 / shards / BLOCK).max(1) * BLOCK
+    pub(super) fn degraded_window_len(&self, shards: usize) -> usize {
+        (self.degraded_reads.total / 4 / shards / CHECKSUM_BLOCK_LEN).max(1) * CHECKSUM_BLOCK_LEN
     }
 
     /// Reserves `bytes` for the shards of a degraded read. Returns `None` on timeout.
-    pub(super) async fn degraded(&self, bytes: usize, max_wait: Duration) -> Option<Permit> {
-        self.degraded.take(bytes, max_wait).await
+    pub(super) async fn reserve_degraded_read(&self, bytes: usize, max_wait: Duration) -> Option<BudgetPermit> {
+        self.degraded_reads.reserve(bytes, max_wait).await
     }
 
     /// Reserves `len` bytes for a response that is already in memory. Returns `None` on timeout, or if too many wait.
-    pub(super) async fn whole(&self, len: u64, class: Class, max_wait: Duration) -> Option<ResponseReservation> {
+    pub(super) async fn reserve_buffered(
+        &self,
+        len: u64,
+        class: ResponseClass,
+        max_wait: Duration,
+    ) -> Option<ResponseReservation> {
         let bytes = usize::try_from(len).unwrap_or(usize::MAX);
-        if let Some(allowance) = self.held.try_take(bytes, self.held.total / if class == Class::Small { 4 } else { 2 })
-            && let Some(memory) = self.shared.try_take(bytes, 0)
+        if let Some(allowance) = self
+            .consumer_held
+            .try_reserve(bytes, self.consumer_held.total / if class == ResponseClass::Small { 4 } else { 2 })
+            && let Some(memory) = self.reads_and_frames.try_reserve(bytes, 0)
         {
             return Some(ResponseReservation::new(memory, Some(allowance)));
         }
         let (limit, waiters) = &self.buffered[class as usize];
         let _waiting = waiters.try_acquire().ok()?;
-        Some(ResponseReservation::new(limit.take(bytes, max_wait).await?, None))
+        Some(ResponseReservation::new(limit.reserve(bytes, max_wait).await?, None))
     }
 
     /// Returns the bytes that reads and frames hold.
     #[cfg(test)]
-    pub(super) fn used(&self) -> usize {
-        [&self.shared, &self.long_frames].iter().map(|limit| limit.total - limit.free()).sum()
+    pub(super) fn used_bytes(&self) -> usize {
+        [&self.reads_and_frames, &self.long_frames].iter().map(|limit| limit.total - limit.available()).sum()
     }
 }
 
 /// A memory reservation for a response that is already in memory.
 pub struct ResponseReservation {
-    _memory: Permit,
-    _allowance: Option<Permit>,
+    _memory: BudgetPermit,
+    _allowance: Option<BudgetPermit>,
 }
 
 impl ResponseReservation {
-    pub(super) fn new(memory: Permit, allowance: Option<Permit>) -> Self {
+    pub(super) fn new(memory: BudgetPermit, allowance: Option<BudgetPermit>) -> Self {
         Self { _memory: memory, _allowance: allowance }
     }
 
     /// Attaches the reservation to `bytes`, so that it is released when the last reference is dropped.
-    pub fn hold(self, bytes: Bytes) -> Bytes {
-        attach(bytes, self)
+    pub fn attach_to(self, bytes: Bytes) -> Bytes {
+        attach_guard(bytes, self)
     }
 }
 
 /// Keeps `guard` until the last reference to `bytes` is dropped.
-pub(crate) fn attach(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
-    Bytes::from_owner(Guarded { bytes, _guard: guard })
+pub(crate) fn attach_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(GuardedBytes { bytes, _guard: guard })
 }
 
-struct Guarded<G> {
+struct GuardedBytes<G> {
     bytes: Bytes,
     _guard: G,
 }
 
-impl<G> AsRef<[u8]> for Guarded<G> {
+impl<G> AsRef<[u8]> for GuardedBytes<G> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -240,41 +261,46 @@ mod tests {
 
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(60);
+    const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn exhaust(budget: &ResponseBudget, len: u64, class: Class) -> Vec<ResponseReservation> {
-        std::iter::from_fn(|| budget.whole(len, class, LONG).now_or_never().flatten()).collect()
+    fn exhaust_budget(budget: &ResponseBudget, len: u64, class: ResponseClass) -> Vec<ResponseReservation> {
+        std::iter::from_fn(|| budget.reserve_buffered(len, class, LONG_TIMEOUT).now_or_never().flatten()).collect()
     }
 
     #[tokio::test]
     async fn a_reservation_is_released_with_the_last_reference() {
         let budget = ResponseBudget::new(16 << 20);
-        let rest = budget.whole(1_000, Class::Small, LONG).await.unwrap().hold(Bytes::from_static(b"def")).slice(2..);
-        assert_eq!((budget.used(), &rest[..]), (1_000, &b"f"[..]));
+        let rest = budget
+            .reserve_buffered(1_000, ResponseClass::Small, LONG_TIMEOUT)
+            .await
+            .unwrap()
+            .attach_to(Bytes::from_static(b"def"))
+            .slice(2..);
+        assert_eq!((budget.used_bytes(), &rest[..]), (1_000, &b"f"[..]));
         drop(rest);
-        assert_eq!(budget.used(), 0);
+        assert_eq!(budget.used_bytes(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn unread_backup_chunks_leave_memory_for_listings_and_objects() {
         let budget = ResponseBudget::new(64 << 20);
-        let chunks = exhaust(&budget, 8 << 20, Class::Backup);
-        let long_listings = exhaust(&budget, 3 << 20, Class::Large);
-        let listings = exhaust(&budget, 300_000, Class::Small);
+        let chunks = exhaust_budget(&budget, 8 << 20, ResponseClass::Backup);
+        let long_listings = exhaust_budget(&budget, 3 << 20, ResponseClass::Large);
+        let listings = exhaust_budget(&budget, 300_000, ResponseClass::Small);
         assert!(chunks.len() > 1 && !long_listings.is_empty() && listings.len() > 20);
-        assert!(budget.try_read(1 << 20, Pace::Unknown, false).is_some());
-        assert!(budget.allow_short_frame(Pace::Slow, 1, LONG).await.is_some());
+        assert!(budget.try_reserve_read(1 << 20, ConsumerPace::Unknown, false).is_some());
+        assert!(budget.reserve_short_frame(ConsumerPace::Slow, 1, LONG_TIMEOUT).await.is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn few_buffered_responses_wait_and_the_rest_are_rejected_immediately() {
         let budget = ResponseBudget::new(32 << 20);
-        let held = exhaust(&budget, 100_000, Class::Small);
-        let waiting =
-            (0..MAX_BUFFERED_WAITERS).map(async |_| budget.whole(100_000, Class::Small, LONG).await.is_some());
+        let held = exhaust_budget(&budget, 100_000, ResponseClass::Small);
+        let waiting = (0..MAX_BUFFERED_WAITERS)
+            .map(async |_| budget.reserve_buffered(100_000, ResponseClass::Small, LONG_TIMEOUT).await.is_some());
         let mut waiting = futures::future::join_all(waiting);
         assert!((&mut waiting).now_or_never().is_none());
-        assert!(budget.whole(100_000, Class::Small, LONG).now_or_never().unwrap().is_none());
+        assert!(budget.reserve_buffered(100_000, ResponseClass::Small, LONG_TIMEOUT).now_or_never().unwrap().is_none());
         drop(held);
         assert_eq!(waiting.await, [true; MAX_BUFFERED_WAITERS]);
     }

@@ -10,12 +10,12 @@ use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN};
 use futures::{Stream, StreamExt};
 use tokio::time::timeout;
 
-use crate::pool::{BLOCK, Block, ChunkMemory};
-use crate::shared::Shared;
+use crate::pool::{ChunkAllocator, UPLOAD_BLOCK_LEN, UploadBlock};
+use crate::shared::DataPathState;
 
 /// Implements `DataPath::restore_chunk`.
 pub(crate) async fn restore_chunk(
-    shared: &Shared,
+    shared: &DataPathState,
     id: ChunkId,
     len: usize,
     bytes: impl Stream<Item = Result<Bytes, S3Error>>,
@@ -24,50 +24,50 @@ pub(crate) async fn restore_chunk(
     let stored_len = stored_len
         .ok_or_else(|| S3Error::with(Code::InvalidArgument, format!("A chunk has 1 to {MAX_CHUNK_LEN} bytes.")))?;
     let form = shared.client.map().layout.form_for(stored_len);
-    let mut memory = shared.pool.open(len, len, form);
-    let pieces = read(shared, &mut memory, len, bytes).await?;
-    let parity = memory.close();
+    let mut allocator = shared.upload_budget.open_chunk(len, len, form);
+    let buffers = read_into_blocks(shared, &mut allocator, len, bytes).await?;
+    let parity = allocator.close();
     let hashing = runtime::spawn_blocking(move || {
         let mut hasher = blake3::Hasher::new();
-        for piece in &pieces {
-            hasher.update(piece);
+        for buffer in &buffers {
+            hasher.update(buffer);
         }
-        (*hasher.finalize().as_bytes(), pieces)
+        (*hasher.finalize().as_bytes(), buffers)
     });
-    let (hash, pieces) = hashing.await.map_err(|_| Code::InternalError)?;
+    let (hash, buffers) = hashing.await.map_err(|_| Code::InternalError)?;
     if hash != id.hash {
         return Err(S3Error::with(Code::BadDigest, format!("The bytes do not have the hash of chunk {id}.")));
     }
-    let written = shared.writer.write(id, pieces, stored_len, parity, tokio::time::Instant::now()).await?;
-    shared.protector.protect_restored(id, written.sought());
-    let (body, _) = shared.writer.body(vec![written], shared.settings.disk_timeout).await?;
-    let NewBody::Chunks { acknowledged, homes, .. } = body else { return Err(Code::InternalError.into()) };
-    Ok(acknowledged.iter().zip(&homes).all(|(acknowledged, homes)| acknowledged & homes == *homes))
+    let written_chunk = shared.writer.write_chunk(id, buffers, stored_len, parity, tokio::time::Instant::now()).await?;
+    shared.protector.protect_restored(id, written_chunk.touch_target());
+    let (body, _) = shared.writer.finish_body(vec![written_chunk], shared.settings.disk_timeout).await?;
+    let NewBody::Chunks { acknowledged, homes: assigned, .. } = body else { return Err(Code::InternalError.into()) };
+    Ok(acknowledged.iter().zip(&assigned).all(|(acknowledged, assigned)| acknowledged & assigned == *assigned))
 }
 
 /// Reads exactly `len` bytes into blocks of the upload pool.
-async fn read(
-    shared: &Shared,
-    memory: &mut ChunkMemory,
+async fn read_into_blocks(
+    shared: &DataPathState,
+    allocator: &mut ChunkAllocator,
     len: usize,
     bytes: impl Stream<Item = Result<Bytes, S3Error>>,
 ) -> Result<Vec<Bytes>, S3Error> {
     let mut bytes = pin!(bytes);
-    let (mut blocks, mut left) = (Vec::<Block>::new(), len);
-    while let Some(piece) = timeout(shared.settings.idle, bytes.next()).await.map_err(|_| Code::RequestTimeout)? {
-        let mut piece = piece?;
-        left = left.checked_sub(piece.len()).ok_or(Code::IncompleteBody)?;
-        while !piece.is_empty() {
+    let (mut blocks, mut remaining) = (Vec::<UploadBlock>::new(), len);
+    while let Some(buffer) = timeout(shared.settings.idle, bytes.next()).await.map_err(|_| Code::RequestTimeout)? {
+        let mut buffer = buffer?;
+        remaining = remaining.checked_sub(buffer.len()).ok_or(Code::IncompleteBody)?;
+        while !buffer.is_empty() {
             match blocks.last_mut().filter(|block| !block.is_full()) {
                 Some(block) => {
-                    block.fill(&mut piece, len);
+                    block.fill_from(&mut buffer, len);
                 }
-                None => blocks.push(memory.next_block(BLOCK, false).await.map_err(|_| Code::SlowDown)?),
+                None => blocks.push(allocator.next_block(UPLOAD_BLOCK_LEN, false).await.map_err(|_| Code::SlowDown)?),
             }
         }
     }
-    if left > 0 {
+    if remaining > 0 {
         return Err(Code::IncompleteBody.into());
     }
-    Ok(blocks.into_iter().map(Block::freeze).collect())
+    Ok(blocks.into_iter().map(UploadBlock::freeze).collect())
 }

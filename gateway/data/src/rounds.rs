@@ -4,27 +4,31 @@
 use std::collections::HashMap;
 
 use cairn_storage_api::client::{Client, ServiceError};
-use cairn_storage_api::meta::garbage::{self, GarbageState, Rounds};
-use cairn_storage_base::types::{GroupId, Level, ManifestId};
+use cairn_storage_api::meta::garbage::{self, GarbageRounds, GarbageState};
+use cairn_storage_base::types::{ClusterLevel, GroupId, ManifestId};
 use parking_lot::RwLock;
 
-pub(crate) struct KnownRounds {
+pub(crate) struct GcRoundCache {
     client: Client,
-    groups: RwLock<HashMap<GroupId, Rounds>>,
+    groups: RwLock<HashMap<GroupId, GarbageRounds>>,
 }
 
-impl KnownRounds {
+impl GcRoundCache {
     pub(crate) fn new(client: Client) -> Self {
         Self { client, groups: RwLock::default() }
     }
 
-    pub(crate) fn of(&self, group: GroupId) -> Rounds {
+    pub(crate) fn cached_rounds(&self, group: GroupId) -> GarbageRounds {
         self.groups.read().get(&group).cloned().unwrap_or_default()
     }
 
     /// Queries a group's state, and which of `manifests` are deleted.
-    pub(crate) async fn fetch(&self, group: GroupId, manifests: Vec<ManifestId>) -> Result<GarbageState, ServiceError> {
-        if self.client.level() < Level::V6 {
+    pub(crate) async fn fetch_state(
+        &self,
+        group: GroupId,
+        manifests: Vec<ManifestId>,
+    ) -> Result<GarbageState, ServiceError> {
+        if self.client.level() < ClusterLevel::V6 {
             return Ok(GarbageState::default());
         }
         let state = self.client.read(group, garbage::State { manifests }).await?;

@@ -6,7 +6,7 @@ use cairn_storage_base::types::{MAX_CHUNK_LEN, MAX_INLINE_LEN};
 
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId};
 
-/// A function that orders the disks by preference for a chunk. Always `placement::order`, except in tests.
+/// A function that orders the disks by preference for a chunk. Always `placement::ranked_disks`, except in tests.
 pub(crate) type PlacementFn = fn(&ChunkId, &ClusterMap) -> Vec<DiskId>;
 
 /// The data path's settings. Lengths are in bytes.
@@ -75,7 +75,7 @@ impl Default for DataSettings {
 impl DataSettings {
     /// Validates the settings. The error is a message for the operator.
     pub fn validate(&self) -> Result<(), String> {
-        let check = |holds: bool, what: &str| if holds { Ok(()) } else { Err(what.to_owned()) };
+        let check = |is_valid: bool, message: &str| if is_valid { Ok(()) } else { Err(message.to_owned()) };
         check((64 << 10..=MAX_CHUNK_LEN).contains(&self.chunk_size), "chunk_size must be from 64 KiB to 8 MiB")?;
         check(self.inline_max <= MAX_INLINE_LEN, "inline_max must be at most 16 KiB")?;
         check(self.pool_bytes >= MAX_CHUNK_LEN, "pool_bytes must be at least 8 MiB")?;

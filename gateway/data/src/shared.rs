@@ -5,23 +5,23 @@ use std::sync::Arc;
 use cairn_storage_api::client::Client;
 use tokio::sync::Notify;
 
-use crate::hash::HashPermits;
-use crate::pool::Pool;
-use crate::protection::Protector;
-use crate::read::Reader;
+use crate::hash::HashScheduler;
+use crate::pool::UploadBufferBudget;
+use crate::protection::GcProtector;
+use crate::read::ChunkFetcher;
 use crate::response_budget::ResponseBudget;
 use crate::settings::DataSettings;
-use crate::write::Writer;
+use crate::write::ChunkSender;
 
-pub(crate) struct Shared {
+pub(crate) struct DataPathState {
     pub(crate) client: Client,
     pub(crate) settings: DataSettings,
-    pub(crate) pool: Arc<Pool>,
-    pub(crate) writer: Writer,
-    pub(crate) protector: Arc<Protector>,
-    pub(crate) reader: Arc<Reader>,
-    pub(crate) budget: Arc<ResponseBudget>,
-    pub(crate) turns: HashPermits,
+    pub(crate) upload_budget: Arc<UploadBufferBudget>,
+    pub(crate) writer: ChunkSender,
+    pub(crate) protector: Arc<GcProtector>,
+    pub(crate) reader: Arc<ChunkFetcher>,
+    pub(crate) response_budget: Arc<ResponseBudget>,
+    pub(crate) hash_scheduler: HashScheduler,
     /// Wakes the uploads that have put off hashing a chunk while they wait for their earlier chunks to be written.
-    pub(crate) hash_now: Notify,
+    pub(crate) hashing_resumed: Notify,
 }

@@ -14,13 +14,13 @@ pub(crate) const SLOW_DISK_PENALTY: Duration = Duration::from_secs(10);
 pub(crate) struct SlowDisks(Mutex<HashMap<DiskId, Instant>>);
 
 impl SlowDisks {
-    pub(crate) fn mark(&self, disks: &[DiskId]) {
+    pub(crate) fn record_slow(&self, disks: &[DiskId]) {
         let mut slow = self.0.lock();
-        slow.retain(|_, since| since.elapsed() < SLOW_DISK_PENALTY);
+        slow.retain(|_, slow_since| slow_since.elapsed() < SLOW_DISK_PENALTY);
         slow.extend(disks.iter().map(|disk| (*disk, Instant::now())));
     }
 
-    pub(crate) fn contains(&self, disk: DiskId) -> bool {
-        self.0.lock().get(&disk).is_some_and(|since| since.elapsed() < SLOW_DISK_PENALTY)
+    pub(crate) fn is_slow(&self, disk: DiskId) -> bool {
+        self.0.lock().get(&disk).is_some_and(|slow_since| slow_since.elapsed() < SLOW_DISK_PENALTY)
     }
 }

@@ -7,247 +7,269 @@ use bytes::{Bytes, BytesMut};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::PartDigests;
-use cairn_storage_base::queue::Size;
-use cairn_storage_base::request_context::inherit;
+use cairn_storage_base::queue::SizeClass;
+use cairn_storage_base::request_context::inherit_context;
 use cairn_storage_base::types::{
-    ChunkId, Compression, Dedup, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId, StorageRule, now_ms,
+    ChunkId, Compression, DedupMode, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId, StorageRule, now_ms,
 };
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::cipher::{SEGMENT, plaintext_len, sealed_len};
-use super::hash::{Digests, Hashed, Hashes, Lane, Transform};
-use super::intake::Source;
-use super::pool::{BLOCK, Block, ChunkMemory, NoBlock, Reservation};
-use super::write::{PendingPieces, Written};
-use super::{Shared, Since, Stored};
-use crate::boundaries::{Boundaries, WINDOW, can_afford_short_chunk};
-use crate::compression::{FRAME, Packer};
-use crate::intake::BodySpec;
-use crate::protection::{Protection, Transfer};
+use super::cipher::{CIPHER_SEGMENT_LEN, encrypted_len, max_plaintext_len};
+use super::hash::{BodyHasher, BodyHashes, ChunkTransform, HashPipeline, HashedChunk};
+use super::incoming_body::BodySource;
+use super::pool::{ChunkAllocator, NextBlockError, UPLOAD_BLOCK_LEN, UploadBlock, UploadBufferReservation};
+use super::write::{PendingPieces, WrittenChunk};
+use super::{AgeTimer, DataPathState, UploadedBody};
+use crate::boundaries::{BoundaryFinder, SEARCH_WINDOW_LEN, can_afford_short_chunk};
+use crate::compression::{COMPRESSION_FRAME_LEN, ChunkCompressor};
+use crate::incoming_body::BodySpec;
+use crate::protection::{GcProtection, ProtectedTransfer};
 
 /// A chunk may end at any length while the rest of its body still fits into chunks of this many bytes. For a body of
 /// 5 GiB, that leaves over 6,000 chunks to spare.
 const RESERVE_CHUNK_LEN: u64 = 512 << 10;
 
-/// A client gets full blocks even when memory is short if it has sent [`RATE_SAMPLE`] bytes at this many per second.
-const FAST_RATE: f64 = BLOCK as f64;
-const RATE_SAMPLE: u64 = 256 << 10;
+/// A client gets full blocks even when memory is short if it has sent [`RATE_SAMPLE_BYTES`] bytes at this many per second.
+const FAST_CLIENT_RATE: f64 = UPLOAD_BLOCK_LEN as f64;
+const RATE_SAMPLE_BYTES: u64 = 256 << 10;
 
 /// At most this many times more content-defined chunks are in flight than chunks of a fixed length.
 const MAX_SHORT_CHUNK_FACTOR: usize = 8;
 
 /// When a stored body is returned for its commit.
 #[derive(Clone, Copy)]
-pub(crate) enum Commit {
+pub(crate) enum CommitTiming {
     /// After a brief wait for the last copies or shards. None is pending then.
     AfterAllPieces,
     AtQuorum,
 }
 
-/// Reads, verifies and stores a whole body. Implements `DataPath::store`, which lists the errors.
-pub(crate) async fn store(
-    shared: &Arc<Shared>,
+/// Reads, verifies and stores a whole body. Implements `DataPath::store_body`, which lists the errors.
+pub(crate) async fn store_body(
+    shared: &Arc<DataPathState>,
     group: GroupId,
-    mut source: Source,
+    mut source: BodySource,
     spec: BodySpec,
     rule: StorageRule,
-    commit: Commit,
-) -> Result<(Stored, PartDigests, PendingPieces), S3Error> {
-    shared.writer.check_second_node()?;
-    let new_digests = if spec.may_inline || spec.key.is_some() { Digests::new } else { Digests::of_part };
-    let digests = new_digests(spec.sha256.is_some(), spec.checksum.algorithm);
+    commit_timing: CommitTiming,
+) -> Result<(UploadedBody, PartDigests, PendingPieces), S3Error> {
+    shared.writer.require_second_node()?;
+    let new_hasher = if spec.may_inline || spec.key.is_some() { BodyHasher::new } else { BodyHasher::for_part };
+    let body_hasher = new_hasher(spec.sha256.is_some(), spec.checksum.algorithm);
     let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
-    let (mut seal, mut pending) = (None, PendingPieces::default());
-    let (hashes, size, (body, since)) = if inline || spec.length == 0 {
-        let (hashes, mut bytes) = whole(shared, &mut source, digests, &spec).await?;
+    let (mut nonce_and_tag, mut pending) = (None, PendingPieces::default());
+    let (hashes, size, (body, age_timer)) = if inline || spec.length == 0 {
+        let (hashes, mut bytes) = read_inline_body(shared, &mut source, body_hasher, &spec).await?;
         spec.verify(source, &hashes)?;
         let size = bytes.len() as u64;
         if let Some(key) = spec.key.as_ref().filter(|_| size > 0) {
-            seal = Some(key.seal_inline(&mut bytes).ok_or(Code::InternalError)?);
+            nonce_and_tag = Some(key.encrypt_inline(&mut bytes).ok_or(Code::InternalError)?);
         }
-        let inline = NewBody::Inline { id: ManifestId::ascending(now_ms()), bytes: bytes.freeze() };
-        (hashes, size, (if size == 0 { NewBody::Empty } else { inline }, Since::now()))
+        let inline = NewBody::Inline { id: ManifestId::time_ordered(now_ms()), bytes: bytes.freeze() };
+        (hashes, size, (if size == 0 { NewBody::Empty } else { inline }, AgeTimer::start()))
     } else {
-        let mut chunker = Chunker::new(shared.clone(), group, digests, &spec, rule);
-        chunker.take_all(&mut source, spec.is_exact).await?;
-        let Chunker { lane, writes, taken: size, .. } = chunker;
-        let hashes = lane.finish().await?;
+        let mut chunker = BodyChunker::new(shared.clone(), group, body_hasher, &spec, rule);
+        chunker.consume_source(&mut source, spec.is_exact).await?;
+        let BodyChunker { pipeline, writes, consumed: size, .. } = chunker;
+        let hashes = pipeline.finish().await?;
         spec.verify(source, &hashes)?;
         let _protection = writes.protection.clone();
         let written = writes.finish().await?;
         let min_wait = shared.settings.third_copy_wait;
         let body;
-        match commit {
-            _ if size == 0 => body = (NewBody::Empty, Since::now()),
-            Commit::AfterAllPieces => body = shared.writer.body(written, min_wait).await?,
-            Commit::AtQuorum => (body, pending) = shared.writer.body_at_quorum(written, min_wait).await?,
+        match commit_timing {
+            _ if size == 0 => body = (NewBody::Empty, AgeTimer::start()),
+            CommitTiming::AfterAllPieces => body = shared.writer.finish_body(written, min_wait).await?,
+            CommitTiming::AtQuorum => (body, pending) = shared.writer.finish_body_at_quorum(written, min_wait).await?,
         }
         (hashes, size, body)
     };
     metrics::counter!("cairn_received_bytes_total").increment(size);
-    let md5 = spec.key.as_ref().map_or(hashes.md5, |key| key.etag(hashes.md5));
-    let stored = Stored { size, md5, checksum: hashes.checksum, body, since, seal };
+    let md5 = spec.key.as_ref().map_or(hashes.md5, |key| key.etag_digest(hashes.md5));
+    let stored = UploadedBody { size, md5, checksum: hashes.checksum, body, since: age_timer, seal: nonce_and_tag };
     Ok((stored, PartDigests { md5, crc64: hashes.crc64 }, pending))
 }
 
 /// Reads a short body into its own buffer, since the incoming pieces may be slices that pin large buffers.
-async fn whole(
-    shared: &Shared,
-    source: &mut Source,
-    mut digests: Digests,
+async fn read_inline_body(
+    shared: &DataPathState,
+    source: &mut BodySource,
+    mut body_hasher: BodyHasher,
     spec: &BodySpec,
-) -> Result<(Hashes, BytesMut), S3Error> {
+) -> Result<(BodyHashes, BytesMut), S3Error> {
     let expected = usize::try_from(spec.length).map_err(|_| Code::InternalError)?;
     let mut bytes = BytesMut::with_capacity(expected);
     let read = async {
-        while let Some(piece) = source.next().await? {
-            if bytes.len() + piece.len() > expected {
-                return Err(too_long(spec.is_exact));
+        while let Some(buffer) = source.next_bytes().await? {
+            if bytes.len() + buffer.len() > expected {
+                return Err(body_too_long_error(spec.is_exact));
             }
-            bytes.extend_from_slice(&piece);
+            bytes.extend_from_slice(&buffer);
         }
         Ok::<_, S3Error>(())
     };
     // One timeout for the whole body: so few bytes do not justify keeping a request open.
     match timeout(shared.settings.idle, read).await {
         Ok(result) => result?,
-        Err(_) => return Err(source.timed_out()),
+        Err(_) => return Err(source.timeout_error()),
     }
     if spec.is_exact && bytes.len() < expected {
         return Err(Code::IncompleteBody.into());
     }
-    digests.update(&bytes);
-    Ok((digests.finish(), bytes))
+    body_hasher.update(&bytes);
+    Ok((body_hasher.finish(), bytes))
 }
 
-fn too_long(is_exact: bool) -> S3Error {
+fn body_too_long_error(is_exact: bool) -> S3Error {
     if !is_exact {
         return Code::EntityTooLarge.into();
     }
     S3Error::with(Code::IncompleteBody, "The request body is longer than the length declared in its headers.")
 }
 
-/// Returns the next chunk's length in bytes, at most `longest`, given the `remaining` bytes and the `chunks` written so
+/// Returns the next chunk's length in bytes, at most `max_chunk_len`, given the `remaining` bytes and the `chunk_count` written so
 /// far. Aims to use half of the maximum chunk count, leaving slack for chunks that end early. Returns `None` if the
 /// rest of the body cannot fit.
-pub(crate) fn chunk_len((preferred, longest): (usize, usize), remaining: u64, chunks: usize) -> Option<usize> {
-    let fits = |left: usize| (left > 0).then(|| remaining.div_ceil(left as u64)).filter(|len| *len <= longest as u64);
-    let left = MAX_CHUNKS_PER_BODY.saturating_sub(chunks);
-    let least = fits(left.saturating_sub(MAX_CHUNKS_PER_BODY / 2)).or_else(|| fits(left))?;
-    let len = least.max(preferred.min(longest) as u64).min(remaining);
+pub(crate) fn next_chunk_len(
+    (preferred, max_chunk_len): (usize, usize),
+    remaining: u64,
+    chunk_count: usize,
+) -> Option<usize> {
+    let fits = |chunks_left: usize| {
+        (chunks_left > 0).then(|| remaining.div_ceil(chunks_left as u64)).filter(|len| *len <= max_chunk_len as u64)
+    };
+    let chunks_left = MAX_CHUNKS_PER_BODY.saturating_sub(chunk_count);
+    let min_len = fits(chunks_left.saturating_sub(MAX_CHUNKS_PER_BODY / 2)).or_else(|| fits(chunks_left))?;
+    let len = min_len.max(preferred.min(max_chunk_len) as u64).min(remaining);
     usize::try_from(len).ok()
 }
 
 /// Returns the length below which the next chunk must not end, so that the `remaining` bytes fit into the body's chunk
-/// list however often memory is short. It never exceeds [`chunk_len`].
-fn min_chunk_len(remaining: u64, chunks: usize) -> usize {
-    let left = MAX_CHUNKS_PER_BODY.saturating_sub(chunks).max(1) as u64;
-    if remaining.div_ceil(RESERVE_CHUNK_LEN) < left { 0 } else { remaining.div_ceil(left) as usize }
+/// list however often memory is short. It never exceeds [`next_chunk_len`].
+fn min_chunk_len(remaining: u64, chunk_count: usize) -> usize {
+    let chunks_left = MAX_CHUNKS_PER_BODY.saturating_sub(chunk_count).max(1) as u64;
+    if remaining.div_ceil(RESERVE_CHUNK_LEN) < chunks_left { 0 } else { remaining.div_ceil(chunks_left) as usize }
 }
 
 /// The chunk that is being filled.
 struct OpenChunk {
-    memory: ChunkMemory,
-    block: Option<Block>,
+    allocator: ChunkAllocator,
+    block: Option<UploadBlock>,
     filled: usize,
     /// The chunk is complete at this length, in bytes.
-    goal: usize,
+    target_len: usize,
     /// Set if the chunk ends earlier at a boundary in its content.
-    boundaries: Option<Boundaries>,
+    boundary_finder: Option<BoundaryFinder>,
 }
 
 impl OpenChunk {
     /// Searches the window that has just been filled. If it has a boundary, removes and returns the bytes after it.
     fn split_at_boundary(&mut self) -> Option<Bytes> {
         let block = self.block.as_mut()?;
-        let (_, window) = block.as_ref().split_last_chunk::<WINDOW>()?;
-        let rest = self.boundaries?.search(self.filled, window)?;
-        let kept = block.as_ref().len() - rest;
-        let rest = Bytes::copy_from_slice(&block.as_ref()[kept..]);
-        block.truncate(kept);
-        self.block.take_if(|_| kept == 0);
+        let (_, window) = block.as_ref().split_last_chunk::<SEARCH_WINDOW_LEN>()?;
+        let rest = self.boundary_finder?.find_boundary(self.filled, window)?;
+        let retained_len = block.as_ref().len() - rest;
+        let rest = Bytes::copy_from_slice(&block.as_ref()[retained_len..]);
+        block.truncate(retained_len);
+        self.block.take_if(|_| retained_len == 0);
         self.filled -= rest.len();
         Some(rest)
     }
 }
 
 /// Splits one body into chunks.
-struct Chunker {
-    shared: Arc<Shared>,
+struct BodyChunker {
+    shared: Arc<DataPathState>,
     /// Length of the body in bytes, or an upper bound if the length is not known.
     length: u64,
     /// Number of bytes put into chunks so far.
-    taken: u64,
-    chunks: usize,
-    is_sealed: bool,
-    boundaries: Option<Boundaries>,
+    consumed: u64,
+    chunk_count: usize,
+    is_encrypted: bool,
+    boundary_finder: Option<BoundaryFinder>,
     /// Preferred and maximum plaintext bytes per chunk, after subtracting encryption overhead.
     chunk_size: usize,
-    longest: usize,
+    max_chunk_len: usize,
     /// The length of a slow client's blocks: one unit of compression or encryption.
-    short_block: usize,
+    short_block_len: usize,
     started: Instant,
     /// Whether a chunk has ended early for lack of memory.
     was_evicted: bool,
-    open: Option<OpenChunk>,
+    current_chunk: Option<OpenChunk>,
     /// Full blocks of the open chunk that have not been submitted for hashing yet.
-    unhashed: Vec<Block>,
-    lane: Lane,
-    writes: Writes,
+    unhashed: Vec<UploadBlock>,
+    pipeline: HashPipeline,
+    writes: ChunkWrites,
 }
 
-impl Chunker {
-    fn new(shared: Arc<Shared>, group: GroupId, digests: Digests, spec: &BodySpec, rule: StorageRule) -> Self {
-        let is_sealed = spec.key.is_some();
+impl BodyChunker {
+    fn new(
+        shared: Arc<DataPathState>,
+        group: GroupId,
+        body_hasher: BodyHasher,
+        spec: &BodySpec,
+        rule: StorageRule,
+    ) -> Self {
+        let is_encrypted = spec.key.is_some();
         // The lengths of compressed and of content-defined chunks would reveal something about encrypted content.
-        let boundaries = (rule.dedup == Dedup::Content && !is_sealed).then(|| Boundaries::new(rule.average_chunk));
+        let boundary_finder =
+            (rule.dedup == DedupMode::Content && !is_encrypted).then(|| BoundaryFinder::new(rule.average_chunk));
         let transform = match (&spec.key, rule.compression) {
-            (Some(key), _) => Transform::Encrypt(key.clone()),
-            (None, Compression::Zstd) => Transform::Compress(Packer::default()),
-            (None, Compression::Off) => Transform::None,
+            (Some(key), _) => ChunkTransform::Encrypt(key.clone()),
+            (None, Compression::Zstd) => ChunkTransform::Compress(ChunkCompressor::default()),
+            (None, Compression::Off) => ChunkTransform::None,
         };
-        let [chunk_size, longest] =
-            [shared.settings.chunk_size, MAX_CHUNK_LEN].map(|room| if is_sealed { plaintext_len(room) } else { room });
-        let chunk_size = boundaries.map_or(chunk_size, Boundaries::max_len);
-        let factor = boundaries.map_or(1, |_| (MAX_CHUNK_LEN / chunk_size).min(MAX_SHORT_CHUNK_FACTOR));
+        let [chunk_size, max_chunk_len] = [shared.settings.chunk_size, MAX_CHUNK_LEN]
+            .map(|stored_len| if is_encrypted { max_plaintext_len(stored_len) } else { stored_len });
+        let chunk_size = boundary_finder.map_or(chunk_size, BoundaryFinder::max_chunk_len);
+        let factor = boundary_finder.map_or(1, |_| (MAX_CHUNK_LEN / chunk_size).min(MAX_SHORT_CHUNK_FACTOR));
         Self {
-            writes: Writes::new(shared.clone(), group, shared.settings.chunks_in_flight.saturating_mul(factor)),
+            writes: ChunkWrites::new(shared.clone(), group, shared.settings.chunks_in_flight.saturating_mul(factor)),
             length: spec.length,
-            taken: 0,
-            chunks: 0,
-            is_sealed,
-            boundaries,
+            consumed: 0,
+            chunk_count: 0,
+            is_encrypted,
+            boundary_finder,
             chunk_size,
-            longest,
-            short_block: if matches!(transform, Transform::Compress(_)) { FRAME } else { SEGMENT },
+            max_chunk_len,
+            short_block_len: if matches!(transform, ChunkTransform::Compress(_)) {
+                COMPRESSION_FRAME_LEN
+            } else {
+                CIPHER_SEGMENT_LEN
+            },
             started: Instant::now(),
             was_evicted: false,
-            open: None,
+            current_chunk: None,
             unhashed: Vec::new(),
-            lane: Lane::new(digests, transform, shared.turns.clone(), Size::of(spec.length)),
+            pipeline: HashPipeline::new(
+                body_hasher,
+                transform,
+                shared.hash_scheduler.clone(),
+                SizeClass::for_len(spec.length),
+            ),
             shared,
         }
     }
 
     /// Reads the source to its end. On return, every byte is in a chunk that is written or being written.
-    async fn take_all(&mut self, source: &mut Source, is_exact: bool) -> Result<(), S3Error> {
-        while let Some(mut piece) = self.next_piece(source).await? {
-            if piece.len() as u64 > self.length - self.taken {
-                return Err(too_long(is_exact));
+    async fn consume_source(&mut self, source: &mut BodySource, is_exact: bool) -> Result<(), S3Error> {
+        while let Some(mut buffer) = self.next_bytes(source).await? {
+            if buffer.len() as u64 > self.length - self.consumed {
+                return Err(body_too_long_error(is_exact));
             }
-            self.writes.keep()?;
-            while !piece.is_empty() {
+            self.writes.touch_if_due()?;
+            while !buffer.is_empty() {
                 // These bytes are fewer than the shortest chunk, so they contain no further boundary.
-                let mut after_boundary = self.fill(&mut piece).await?;
+                let mut after_boundary = self.fill_chunk(&mut buffer).await?;
                 while !after_boundary.is_empty() {
-                    self.fill(&mut after_boundary).await?;
+                    self.fill_chunk(&mut after_boundary).await?;
                 }
             }
         }
-        if is_exact && self.taken < self.length {
+        if is_exact && self.consumed < self.length {
             return Err(Code::IncompleteBody.into());
         }
         // A chunk is still open if the body was shorter than its upper bound.
@@ -255,19 +277,19 @@ impl Chunker {
     }
 
     /// Returns the next bytes from the source. Ends the open chunk if the pool evicts it meanwhile.
-    async fn next_piece(&mut self, source: &mut Source) -> Result<Option<Bytes>, S3Error> {
+    async fn next_bytes(&mut self, source: &mut BodySource) -> Result<Option<Bytes>, S3Error> {
         let next = {
-            let mut next = pin!(timeout(self.shared.settings.idle, source.next()));
+            let mut next = pin!(timeout(self.shared.settings.idle, source.next_bytes()));
             loop {
-                let Some(open) = &self.open else { break next.await };
+                let Some(chunk) = &self.current_chunk else { break next.await };
                 tokio::select! {
                     biased;
                     next = &mut next => break next,
-                    () = open.memory.evicted(self.shared.settings.stall) => self.end_evicted_chunk().await?,
+                    () = chunk.allocator.wait_for_eviction(self.shared.settings.stall) => self.end_evicted_chunk().await?,
                 }
             }
         };
-        next.map_err(|_| source.timed_out())?
+        next.map_err(|_| source.timeout_error())?
     }
 
     async fn end_evicted_chunk(&mut self) -> Result<(), S3Error> {
@@ -276,168 +298,174 @@ impl Chunker {
         self.end_chunk().await
     }
 
-    /// Moves bytes from the front of `piece` into the open chunk, at most to the end of a block. If the chunk then turns
+    /// Moves bytes from the front of `buffer` into the open chunk, at most to the end of a block. If the chunk then turns
     /// out to have ended earlier, returns the bytes that belong to the next one.
-    async fn fill(&mut self, piece: &mut Bytes) -> Result<Bytes, S3Error> {
-        let open = match &mut self.open {
-            Some(open) => open,
+    async fn fill_chunk(&mut self, buffer: &mut Bytes) -> Result<Bytes, S3Error> {
+        let chunk = match &mut self.current_chunk {
+            Some(chunk) => chunk,
             None => {
-                let open = self.open_chunk().await?;
-                self.open.insert(open)
+                let chunk = self.open_chunk().await?;
+                self.current_chunk.insert(chunk)
             }
         };
-        let block = match &mut open.block {
+        let block = match &mut chunk.block {
             Some(block) => block,
             None => {
-                let is_fast =
-                    self.taken >= RATE_SAMPLE && self.taken as f64 >= FAST_RATE * self.started.elapsed().as_secs_f64();
-                let len = if is_fast || self.shared.pool.is_ample() { BLOCK } else { self.short_block };
-                match open.memory.next_block(len, self.is_sealed).await {
-                    Ok(block) => open.block.insert(block),
-                    Err(NoBlock::Evicted) => return self.end_evicted_chunk().await.map(|()| Bytes::new()),
-                    Err(NoBlock::TimedOut) => return Err(Code::SlowDown.into()),
-                    Err(NoBlock::Complete) => return Err(Code::InternalError.into()),
+                let is_fast = self.consumed >= RATE_SAMPLE_BYTES
+                    && self.consumed as f64 >= FAST_CLIENT_RATE * self.started.elapsed().as_secs_f64();
+                let len = if is_fast || self.shared.upload_budget.has_ample_memory() {
+                    UPLOAD_BLOCK_LEN
+                } else {
+                    self.short_block_len
+                };
+                match chunk.allocator.next_block(len, self.is_encrypted).await {
+                    Ok(block) => chunk.block.insert(block),
+                    Err(NextBlockError::Evicted) => return self.end_evicted_chunk().await.map(|()| Bytes::new()),
+                    Err(NextBlockError::TimedOut) => return Err(Code::SlowDown.into()),
+                    Err(NextBlockError::Complete) => return Err(Code::InternalError.into()),
                 }
             }
         };
-        let search_at = open.boundaries.map_or(usize::MAX, |boundaries| boundaries.next_search(open.filled));
-        let count = block.fill(piece, open.goal.min(search_at) - open.filled);
+        let search_at =
+            chunk.boundary_finder.map_or(usize::MAX, |boundary_finder| boundary_finder.next_search_len(chunk.filled));
+        let count = block.fill_from(buffer, chunk.target_len.min(search_at) - chunk.filled);
         let is_full = block.is_full();
-        open.filled += count;
-        let rest = if open.filled == search_at { open.split_at_boundary().unwrap_or_default() } else { Bytes::new() };
-        self.taken = self.taken + count as u64 - rest.len() as u64;
-        let is_complete = open.filled >= open.goal || !rest.is_empty();
+        chunk.filled += count;
+        let rest = if chunk.filled == search_at { chunk.split_at_boundary().unwrap_or_default() } else { Bytes::new() };
+        self.consumed = self.consumed + count as u64 - rest.len() as u64;
+        let is_complete = chunk.filled >= chunk.target_len || !rest.is_empty();
         if is_full {
-            self.unhashed.extend(open.block.take());
+            self.unhashed.extend(chunk.block.take());
         }
         if is_complete {
             self.end_chunk().await?;
-        } else if is_full && self.lane.is_idle() && !self.writes.is_backed_up()? {
-            self.lane.feed(std::mem::take(&mut self.unhashed)).await?;
+        } else if is_full && self.pipeline.is_idle() && !self.writes.is_backed_up()? {
+            self.pipeline.submit_blocks(std::mem::take(&mut self.unhashed)).await?;
         }
         Ok(rest)
     }
 
     async fn open_chunk(&mut self) -> Result<OpenChunk, S3Error> {
-        let remaining = self.length - self.taken;
-        let boundaries = self.boundaries.filter(|_| can_afford_short_chunk(remaining, self.chunks));
-        let (goal, min_len) = if boundaries.is_some() {
+        let remaining = self.length - self.consumed;
+        let boundary_finder = self.boundary_finder.filter(|_| can_afford_short_chunk(remaining, self.chunk_count));
+        let (target_len, min_len) = if boundary_finder.is_some() {
             (remaining.min(self.chunk_size as u64) as usize, 0)
         } else {
             // Return to the usual boundaries after an eviction, so that the later chunks deduplicate.
-            let past_boundary = if self.was_evicted { (self.taken % self.chunk_size as u64) as usize } else { 0 };
-            let goal = chunk_len((self.chunk_size - past_boundary, self.longest), remaining, self.chunks);
-            (goal.ok_or(Code::EntityTooLarge)?, min_chunk_len(remaining, self.chunks))
+            let past_boundary = if self.was_evicted { (self.consumed % self.chunk_size as u64) as usize } else { 0 };
+            let target_len =
+                next_chunk_len((self.chunk_size - past_boundary, self.max_chunk_len), remaining, self.chunk_count);
+            (target_len.ok_or(Code::EntityTooLarge)?, min_chunk_len(remaining, self.chunk_count))
         };
-        let [len, min_len] = [goal, min_len].map(|len| if self.is_sealed { sealed_len(len) } else { len });
-        let min_len = min_len.next_multiple_of(self.short_block).min(len);
+        let [len, min_len] = [target_len, min_len].map(|len| if self.is_encrypted { encrypted_len(len) } else { len });
+        let min_len = min_len.next_multiple_of(self.short_block_len).min(len);
         self.writes.drain_while_borrowing().await?;
         let form = self.shared.client.map().layout.form_for(u32::try_from(len).map_err(|_| Code::InternalError)?);
-        let memory = self.shared.pool.open(len, min_len, form);
-        Ok(OpenChunk { memory, block: None, filled: 0, goal, boundaries })
+        let allocator = self.shared.upload_budget.open_chunk(len, min_len, form);
+        Ok(OpenChunk { allocator, block: None, filled: 0, target_len, boundary_finder })
     }
 
     /// Ends the open chunk and starts writing it.
     async fn end_chunk(&mut self) -> Result<(), S3Error> {
-        let Some(OpenChunk { block, memory, filled, .. }) = self.open.take() else { return Ok(()) };
-        let parity = memory.close();
+        let Some(OpenChunk { block, allocator, filled, .. }) = self.current_chunk.take() else { return Ok(()) };
+        let parity = allocator.close();
         if let Some(mut block) = block {
             block.truncate(block.as_ref().len());
             self.unhashed.push(block);
         }
-        self.chunks += 1;
+        self.chunk_count += 1;
         if self.writes.is_backed_up()? {
             // The disks are the bottleneck, so hashing can wait. The first upload that can continue wakes all the
             // others, and together they fill MD5's SIMD lanes.
             tokio::select! {
-                written = self.writes.wait_for_one() => written.map(|()| self.shared.hash_now.notify_waiters())?,
-                () = self.shared.hash_now.notified() => {}
+                written = self.writes.wait_for_one() => written.map(|()| self.shared.hashing_resumed.notify_waiters())?,
+                () = self.shared.hashing_resumed.notified() => {}
             }
         }
-        let hashed = self.lane.end_chunk(std::mem::take(&mut self.unhashed)).await?;
-        self.writes.start(hashed, filled, parity).await
+        let hashed_chunk = self.pipeline.end_chunk(std::mem::take(&mut self.unhashed)).await?;
+        self.writes.start_write(hashed_chunk, filled, parity).await
     }
 }
 
 /// The in-flight chunk writes of one body. Dropping this cancels them.
-struct Writes {
-    shared: Arc<Shared>,
+struct ChunkWrites {
+    shared: Arc<DataPathState>,
     group: GroupId,
-    tasks: JoinSet<Result<(usize, Written), S3Error>>,
+    tasks: JoinSet<Result<(usize, WrittenChunk), S3Error>>,
     max_in_flight: usize,
-    started: usize,
-    done: Vec<(usize, Written)>,
+    started_count: usize,
+    finished: Vec<(usize, WrittenChunk)>,
     /// When the finished chunks' protection from garbage collection was last renewed, and the task that renews it.
-    kept: (Since, Option<AbortOnDropHandle<()>>),
+    last_touch: (AgeTimer, Option<AbortOnDropHandle<()>>),
     touch_interval_ms: u64,
-    protection: Arc<Protection>,
-    began: Instant,
+    protection: Arc<GcProtection>,
+    upload_started: Instant,
     /// Whether the disks have refused a chunk.
     was_refused: bool,
 }
 
-impl Drop for Writes {
+impl Drop for ChunkWrites {
     fn drop(&mut self) {
         // On a disk that is really full, refused uploads would keep waiting for each other's chunks.
-        if self.collect_finished().is_ok() && !self.was_refused && !self.done.is_empty() {
-            self.shared.writer.space.note_abandoned(self.group);
+        if self.collect_finished().is_ok() && !self.was_refused && !self.finished.is_empty() {
+            self.shared.writer.space_waiter.record_abandoned_upload(self.group);
         }
     }
 }
 
-impl Writes {
-    fn new(shared: Arc<Shared>, group: GroupId, max_in_flight: usize) -> Self {
-        let (kept, touch_interval_ms) = ((Since::now(), None), shared.writer.touch_interval_ms());
+impl ChunkWrites {
+    fn new(shared: Arc<DataPathState>, group: GroupId, max_in_flight: usize) -> Self {
+        let (last_touch, touch_interval_ms) = ((AgeTimer::start(), None), shared.writer.touch_interval_ms());
         Self {
-            protection: Arc::new(shared.protector.protect(group, Transfer::Upload(Vec::new()))),
+            protection: Arc::new(shared.protector.protect(group, ProtectedTransfer::Upload(Vec::new()))),
             shared,
             group,
             tasks: JoinSet::new(),
             max_in_flight,
-            started: 0,
-            done: Vec::new(),
-            kept,
+            started_count: 0,
+            finished: Vec::new(),
+            last_touch,
             touch_interval_ms,
-            began: Instant::now(),
+            upload_started: Instant::now(),
             was_refused: false,
         }
     }
 
     /// Periodically renews the finished chunks' protection from garbage collection, so that a slow upload does not lose
     /// its first chunks.
-    fn keep(&mut self) -> Result<(), S3Error> {
-        if self.kept.0.age_ms() >= self.touch_interval_ms {
+    fn touch_if_due(&mut self) -> Result<(), S3Error> {
+        if self.last_touch.0.age_ms() >= self.touch_interval_ms {
             self.collect_finished()?;
-            let task = self.shared.writer.keep(self.done.iter().map(|(_, written)| written));
-            self.kept = (Since::now(), Some(AbortOnDropHandle::new(task)));
+            let task = self.shared.writer.spawn_touch(self.finished.iter().map(|(_, written)| written));
+            self.last_touch = (AgeTimer::start(), Some(AbortOnDropHandle::new(task)));
         }
         Ok(())
     }
 
     /// Starts writing the next chunk, which holds `length` body bytes, once the limit on concurrent chunk writes
     /// allows.
-    async fn start(
+    async fn start_write(
         &mut self,
-        hashed: oneshot::Receiver<Hashed>,
+        hashed_chunk: oneshot::Receiver<HashedChunk>,
         length: usize,
-        parity: Option<Reservation>,
+        parity: Option<UploadBufferReservation>,
     ) -> Result<(), S3Error> {
         let length = u32::try_from(length).map_err(|_| Code::InternalError)?;
         while self.tasks.len() >= self.max_in_flight {
             self.wait_for_one().await?;
         }
-        let (shared, group, place) = (self.shared.clone(), self.group, self.started);
-        let (protection, began) = (self.protection.clone(), self.began);
-        self.started += 1;
-        self.tasks.spawn(inherit(async move {
-            let Hashed { hash, pieces, is_compressed } = hashed.await.map_err(|_| Code::InternalError)?;
+        let (shared, group, chunk_index) = (self.shared.clone(), self.group, self.started_count);
+        let (protection, upload_started) = (self.protection.clone(), self.upload_started);
+        self.started_count += 1;
+        self.tasks.spawn(inherit_context(async move {
+            let HashedChunk { hash, buffers, is_compressed } = hashed_chunk.await.map_err(|_| Code::InternalError)?;
             let id = ChunkId { group, hash };
-            if !shared.pool.is_contended() {
-                shared.reader.recent.keep(id, &pieces);
+            if !shared.upload_budget.is_contended() {
+                shared.reader.chunk_cache.cache_upload(id, &buffers);
             }
-            let written = shared.writer.write(id, pieces, length, parity, began).await?;
-            protection.add(written.sought());
-            Ok((place, if is_compressed { written.compressed() } else { written }))
+            let written = shared.writer.write_chunk(id, buffers, length, parity, upload_started).await?;
+            protection.add_chunk(written.touch_target());
+            Ok((chunk_index, if is_compressed { written.into_compressed() } else { written }))
         }));
         Ok(())
     }
@@ -452,40 +480,43 @@ impl Writes {
     /// Waits until at most a third of the allowed writes are in flight, if the pool holds memory of the caches. A longer
     /// queue for the disks is not worth evicting cached data.
     async fn drain_while_borrowing(&mut self) -> Result<(), S3Error> {
-        while self.shared.pool.is_borrowing() && self.tasks.len() > self.max_in_flight.div_ceil(3) {
+        while self.shared.upload_budget.is_borrowing() && self.tasks.len() > self.max_in_flight.div_ceil(3) {
             self.wait_for_one().await?;
         }
         Ok(())
     }
 
     fn collect_finished(&mut self) -> Result<(), S3Error> {
-        while let Some(ended) = self.tasks.try_join_next() {
-            self.note(ended)?;
+        while let Some(join_result) = self.tasks.try_join_next() {
+            self.record_result(join_result)?;
         }
         Ok(())
     }
 
     async fn wait_for_one(&mut self) -> Result<(), S3Error> {
-        self.tasks.join_next().await.map_or(Ok(()), |ended| self.note(ended))
+        self.tasks.join_next().await.map_or(Ok(()), |join_result| self.record_result(join_result))
     }
 
-    fn note(&mut self, ended: Result<Result<(usize, Written), S3Error>, JoinError>) -> Result<(), S3Error> {
-        let written = ended.map_err(|error| {
+    fn record_result(
+        &mut self,
+        join_result: Result<Result<(usize, WrittenChunk), S3Error>, JoinError>,
+    ) -> Result<(), S3Error> {
+        let written = join_result.map_err(|error| {
             tracing::error!(%error, "chunk write task panicked or was cancelled");
             Code::InternalError
         })?;
         self.was_refused |= written.is_err();
-        self.done.push(written?);
+        self.finished.push(written?);
         Ok(())
     }
 
     /// Waits for all writes, and returns the chunks in order.
-    async fn finish(mut self) -> Result<Vec<Written>, S3Error> {
+    async fn finish(mut self) -> Result<Vec<WrittenChunk>, S3Error> {
         while !self.tasks.is_empty() {
             self.wait_for_one().await?;
         }
-        self.done.sort_unstable_by_key(|(place, _)| *place);
-        Ok(self.done.drain(..).map(|(_, written)| written).collect())
+        self.finished.sort_unstable_by_key(|(chunk_index, _)| *chunk_index);
+        Ok(self.finished.drain(..).map(|(_, written)| written).collect())
     }
 }
 

@@ -2,18 +2,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
-use cairn_gateway_protocol::auth::Payload;
-use cairn_gateway_protocol::checksum::{self, Expected, RequestedChecksum};
+use cairn_gateway_protocol::auth::PayloadEncoding;
+use cairn_gateway_protocol::checksum::{self, ExpectedChecksum, RequestedChecksum};
 use cairn_storage_api::meta::record::ChecksumAlgorithm;
-use cairn_storage_testing::fixtures::noise;
+use cairn_storage_testing::fixtures::pseudorandom_bytes;
 use futures::StreamExt;
 use md5::Digest;
 use proptest::prelude::*;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::super::fake::{FOREVER, Fake, GROUP};
-use super::super::{DataPath, DataSettings, Intake, ReadPlan};
+use super::super::fake::{FOREVER, FakeDataCluster, GROUP};
+use super::super::{DataPath, DataSettings, IncomingBody, ReadPlan};
 use super::*;
 
 const KIB: usize = 1 << 10;
@@ -22,12 +22,12 @@ fn settings() -> DataSettings {
     DataSettings { chunk_size: 64 * KIB, ..DataSettings::default() }
 }
 
-fn intake(bytes: &[u8], length: usize) -> Intake {
-    let pieces: Vec<_> = bytes.chunks(7_000).map(|piece| Ok::<_, S3Error>(Bytes::copy_from_slice(piece))).collect();
-    Intake {
+fn incoming_body(bytes: &[u8], length: usize) -> IncomingBody {
+    let buffers: Vec<_> = bytes.chunks(7_000).map(|piece| Ok::<_, S3Error>(Bytes::copy_from_slice(piece))).collect();
+    IncomingBody {
         limit: None,
-        body: Body::from_stream(futures::stream::iter(pieces)),
-        payload: Payload::Unsigned,
+        body: Body::from_stream(futures::stream::iter(buffers)),
+        payload: PayloadEncoding::Unsigned,
         length: length as u64,
         content_md5: None,
         checksum: RequestedChecksum::default(),
@@ -37,171 +37,178 @@ fn intake(bytes: &[u8], length: usize) -> Intake {
 }
 
 /// Returns a body that the test feeds through a channel.
-fn trickle(length: usize) -> (mpsc::UnboundedSender<Bytes>, Intake) {
+fn channel_body(length: usize) -> (mpsc::UnboundedSender<Bytes>, IncomingBody) {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let stream = tokio_stream(receiver).map(Ok::<_, S3Error>);
-    (sender, Intake { body: Body::from_stream(stream), ..intake(b"", length) })
+    let stream = receiver_stream(receiver).map(Ok::<_, S3Error>);
+    (sender, IncomingBody { body: Body::from_stream(stream), ..incoming_body(b"", length) })
 }
 
-fn tokio_stream(receiver: mpsc::UnboundedReceiver<Bytes>) -> impl futures::Stream<Item = Bytes> + Send {
+fn receiver_stream(receiver: mpsc::UnboundedReceiver<Bytes>) -> impl futures::Stream<Item = Bytes> + Send {
     futures::stream::unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) })
 }
 
-fn start(path: &DataPath, intake: Intake) -> AbortOnDropHandle<Result<Stored, S3Error>> {
-    let path = path.clone();
-    AbortOnDropHandle::new(tokio::spawn(async move { path.store(GROUP, intake).await }))
+fn spawn_store(data_path: &DataPath, incoming: IncomingBody) -> AbortOnDropHandle<Result<UploadedBody, S3Error>> {
+    let data_path = data_path.clone();
+    AbortOnDropHandle::new(tokio::spawn(async move { data_path.store_body(GROUP, incoming).await }))
 }
 
 fn chunk_lens(body: &NewBody) -> Vec<usize> {
-    Fake::spans(body).iter().map(|span| span.len as usize).collect()
+    FakeDataCluster::spans_of_body(body).iter().map(|span| span.len as usize).collect()
 }
 
 /// Waits until cancelled and background tasks have released their buffers.
-async fn all_buffers_released(path: &DataPath) {
-    while path.0.pool.in_use() > 0 {
+async fn wait_for_buffer_release(data_path: &DataPath) {
+    while data_path.0.upload_budget.bytes_in_use() > 0 {
         tokio::task::yield_now().await;
     }
 }
 
-async fn read_back(path: &DataPath, stored: &Stored) -> Vec<u8> {
+async fn read_back(data_path: &DataPath, stored: &UploadedBody) -> Vec<u8> {
     if let NewBody::Inline { bytes, .. } = &stored.body {
         return bytes.to_vec();
     }
-    let spans = Fake::spans(&stored.body);
+    let spans = FakeDataCluster::spans_of_body(&stored.body);
     let plan =
         ReadPlan { manifest: ManifestId::random(), spans, first: 0, last: stored.size.saturating_sub(1), key: None };
     if stored.size == 0 {
         return Vec::new();
     }
-    let pieces: Vec<_> = path.read(GROUP, plan).collect().await;
-    pieces.into_iter().map(Result::unwrap).collect::<Vec<_>>().concat()
+    let buffers: Vec<_> = data_path.read_stream(GROUP, plan).collect().await;
+    buffers.into_iter().map(Result::unwrap).collect::<Vec<_>>().concat()
 }
 
 #[tokio::test]
-async fn what_was_stored_is_what_was_sent() {
-    let fake = Fake::new(3);
-    let path = fake.path(settings());
+async fn the_stored_bytes_equal_the_sent_bytes() {
+    let fake = FakeDataCluster::new(3);
+    let data_path = fake.data_path(settings());
     for length in [0, 1, 16 * KIB, 16 * KIB + 1, 64 * KIB, 64 * KIB + 1, 200_000, 3_000_000] {
-        let bytes = noise(length, 1);
-        let intake = Intake {
+        let bytes = pseudorandom_bytes(length, 1);
+        let incoming = IncomingBody {
             content_md5: Some(md5::Md5::digest(&bytes).into()),
-            payload: Payload::Sha256(sha2::Sha256::digest(&bytes).into()),
-            checksum: RequestedChecksum::computed(ChecksumAlgorithm::Sha256),
-            ..intake(&bytes, length)
+            payload: PayloadEncoding::Sha256(sha2::Sha256::digest(&bytes).into()),
+            checksum: RequestedChecksum::compute_only(ChecksumAlgorithm::Sha256),
+            ..incoming_body(&bytes, length)
         };
-        let stored = path.store(GROUP, intake).await.unwrap();
+        let stored = data_path.store_body(GROUP, incoming).await.unwrap();
         assert_eq!(stored.size, length as u64);
         assert_eq!(stored.md5, <[u8; 16]>::from(md5::Md5::digest(&bytes)));
-        assert_eq!(stored.checksum, Some(checksum::of(ChecksumAlgorithm::Sha256, &bytes)));
+        assert_eq!(stored.checksum, Some(checksum::compute(ChecksumAlgorithm::Sha256, &bytes)));
         match &stored.body {
             NewBody::Empty => assert_eq!(length, 0),
             NewBody::Inline { .. } => assert!((1..=16 * KIB).contains(&length)),
             NewBody::Chunks { .. } => assert!(length > 16 * KIB),
         }
-        assert_eq!(read_back(&path, &stored).await, bytes, "{length}");
+        assert_eq!(read_back(&data_path, &stored).await, bytes, "{length}");
     }
-    all_buffers_released(&path).await;
+    wait_for_buffer_release(&data_path).await;
 }
 
 #[tokio::test]
-async fn large_chunks_are_hashed_elsewhere_and_come_out_the_same() {
-    let fake = Fake::new(3);
-    let path = fake.path(DataSettings::default());
-    let bytes = noise(20_000_000, 2);
-    let intake =
-        Intake { checksum: RequestedChecksum::computed(ChecksumAlgorithm::Crc64Nvme), ..intake(&bytes, bytes.len()) };
-    let stored = path.store(GROUP, intake).await.unwrap();
+async fn large_chunks_are_hashed_on_other_threads_with_the_same_result() {
+    let fake = FakeDataCluster::new(3);
+    let data_path = fake.data_path(DataSettings::default());
+    let bytes = pseudorandom_bytes(20_000_000, 2);
+    let incoming = IncomingBody {
+        checksum: RequestedChecksum::compute_only(ChecksumAlgorithm::Crc64Nvme),
+        ..incoming_body(&bytes, bytes.len())
+    };
+    let stored = data_path.store_body(GROUP, incoming).await.unwrap();
     assert_eq!(chunk_lens(&stored.body), [8 << 20, 8 << 20, 20_000_000 - (16 << 20)]);
     assert_eq!(stored.md5, <[u8; 16]>::from(md5::Md5::digest(&bytes)));
-    assert_eq!(stored.checksum, Some(checksum::of(ChecksumAlgorithm::Crc64Nvme, &bytes)));
-    assert_eq!(read_back(&path, &stored).await, bytes);
+    assert_eq!(stored.checksum, Some(checksum::compute(ChecksumAlgorithm::Crc64Nvme, &bytes)));
+    assert_eq!(read_back(&data_path, &stored).await, bytes);
 }
 
 #[tokio::test]
 async fn a_short_body_goes_into_chunks_where_it_may_not_be_inline() {
-    let fake = Fake::new(1);
-    let path = fake.path(settings());
-    let stored = path.store(GROUP, Intake { may_inline: false, ..intake(b"short", 5) }).await.unwrap();
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(settings());
+    let stored =
+        data_path.store_body(GROUP, IncomingBody { may_inline: false, ..incoming_body(b"short", 5) }).await.unwrap();
     assert_eq!(chunk_lens(&stored.body), [5]);
-    let stored = path.store(GROUP, Intake { may_inline: false, ..intake(b"", 0) }).await.unwrap();
+    let stored =
+        data_path.store_body(GROUP, IncomingBody { may_inline: false, ..incoming_body(b"", 0) }).await.unwrap();
     assert_eq!(stored.body, NewBody::Empty);
 }
 
 #[tokio::test]
 async fn a_body_of_another_length_than_announced_is_incomplete() {
-    let fake = Fake::new(1);
-    let path = fake.path(settings());
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(settings());
     for (sent, announced) in [(0, 5), (4, 5), (6, 5), (5, 0), (100_000, 100_001), (100_001, 100_000), (10, 100_000)] {
-        let error = path.store(GROUP, intake(&noise(sent, 3), announced)).await.unwrap_err();
+        let error =
+            data_path.store_body(GROUP, incoming_body(&pseudorandom_bytes(sent, 3), announced)).await.unwrap_err();
         assert_eq!(error.code, Code::IncompleteBody, "{sent} of {announced}");
     }
-    all_buffers_released(&path).await;
+    wait_for_buffer_release(&data_path).await;
 }
 
 #[tokio::test]
 async fn a_body_that_breaks_off_is_incomplete_and_gives_its_buffers_back() {
-    let fake = Fake::new(1);
-    let path = fake.path(settings());
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(settings());
     let broken = || -> Result<Bytes, std::io::Error> { Err(std::io::ErrorKind::ConnectionReset.into()) };
-    let pieces = vec![Ok(noise(150_000, 4).into()), broken()];
-    let body = Body::from_stream(futures::stream::iter(pieces));
-    let error = path.store(GROUP, Intake { body, ..intake(b"", 200_000) }).await.unwrap_err();
+    let buffers = vec![Ok(pseudorandom_bytes(150_000, 4).into()), broken()];
+    let body = Body::from_stream(futures::stream::iter(buffers));
+    let error = data_path.store_body(GROUP, IncomingBody { body, ..incoming_body(b"", 200_000) }).await.unwrap_err();
     assert_eq!(error.code, Code::IncompleteBody);
-    all_buffers_released(&path).await;
+    wait_for_buffer_release(&data_path).await;
 }
 
 #[tokio::test]
 async fn each_hash_mismatch_has_its_own_error_code() {
-    let fake = Fake::new(1);
-    let path = fake.path(settings());
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(settings());
     let wrong = Bytes::from_static(&[1, 2, 3, 4]);
     for length in [5, 100_000] {
-        let bytes = noise(length, 5);
-        let plain = || intake(&bytes, length);
+        let bytes = pseudorandom_bytes(length, 5);
+        let plain = || incoming_body(&bytes, length);
         let value = RequestedChecksum {
-            expected: Expected::Value(wrong.clone()),
-            ..RequestedChecksum::computed(ChecksumAlgorithm::Crc32)
+            expected: ExpectedChecksum::Value(wrong.clone()),
+            ..RequestedChecksum::compute_only(ChecksumAlgorithm::Crc32)
         };
-        let trailer =
-            RequestedChecksum { expected: Expected::Trailer, ..RequestedChecksum::computed(ChecksumAlgorithm::Crc32) };
+        let trailer = RequestedChecksum {
+            expected: ExpectedChecksum::Trailer,
+            ..RequestedChecksum::compute_only(ChecksumAlgorithm::Crc32)
+        };
         let bad = [
-            (Intake { payload: Payload::Sha256([1; 32]), ..plain() }, Code::XAmzContentSHA256Mismatch),
-            (Intake { content_md5: Some([1; 16]), ..plain() }, Code::BadDigest),
-            (Intake { checksum: value, ..plain() }, Code::BadDigest),
-            (Intake { checksum: trailer, ..plain() }, Code::InvalidRequest),
+            (IncomingBody { payload: PayloadEncoding::Sha256([1; 32]), ..plain() }, Code::XAmzContentSHA256Mismatch),
+            (IncomingBody { content_md5: Some([1; 16]), ..plain() }, Code::BadDigest),
+            (IncomingBody { checksum: value, ..plain() }, Code::BadDigest),
+            (IncomingBody { checksum: trailer, ..plain() }, Code::InvalidRequest),
         ];
-        for (intake, code) in bad {
-            assert_eq!(path.store(GROUP, intake).await.unwrap_err().code, code);
+        for (incoming, code) in bad {
+            assert_eq!(data_path.store_body(GROUP, incoming).await.unwrap_err().code, code);
         }
     }
 }
 
 #[tokio::test]
 async fn an_error_of_a_stream_is_passed_on() {
-    let fake = Fake::new(1);
-    let path = fake.path(settings());
-    let store = |pieces: Vec<Result<Bytes, S3Error>>, length| {
-        path.store_stream(GROUP, futures::stream::iter(pieces), length, RequestedChecksum::default(), true, None)
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(settings());
+    let store = |buffers: Vec<Result<Bytes, S3Error>>, length| {
+        data_path.store_stream(GROUP, futures::stream::iter(buffers), length, RequestedChecksum::default(), true, None)
     };
-    let bytes = Bytes::from(noise(100_000, 6));
+    let bytes = Bytes::from(pseudorandom_bytes(100_000, 6));
     let stored = store(vec![Ok(bytes.clone())], 100_000).await.unwrap();
-    assert_eq!(read_back(&path, &stored).await, bytes);
+    assert_eq!(read_back(&data_path, &stored).await, bytes);
     let error = store(vec![Ok(bytes), Err(Code::InternalError.into())], 200_000).await.unwrap_err();
     assert_eq!(error.code, Code::InternalError);
 }
 
 #[tokio::test]
 async fn two_hundred_uploads_stay_within_the_pool() {
-    let fake = Fake::new(3);
+    let fake = FakeDataCluster::new(3);
     for disk in 0..3 {
-        fake.faults(disk, |faults| faults.put_delay = Duration::from_millis(1 + disk as u64));
+        fake.set_faults(disk, |faults| faults.put_delay = Duration::from_millis(1 + disk as u64));
     }
     let pool_bytes = 20 * 64 * KIB;
-    let path = fake.path(DataSettings { pool_bytes, ..settings() });
+    let data_path = fake.data_path(DataSettings { pool_bytes, ..settings() });
     let uploads: Vec<_> = (0..200)
         .map(|number| {
-            let bytes = noise(300_000, number);
-            start(&path, intake(&bytes, bytes.len()))
+            let bytes = pseudorandom_bytes(300_000, number);
+            spawn_store(&data_path, incoming_body(&bytes, bytes.len()))
         })
         .collect();
     for upload in uploads {
@@ -213,36 +220,36 @@ async fn two_hundred_uploads_stay_within_the_pool() {
 
 #[tokio::test(start_paused = true)]
 async fn a_chunk_of_a_silent_client_is_cut_when_others_wait() {
-    let fake = Fake::new(1);
-    let path = fake.path(DataSettings { pool_bytes: 64 * KIB, ..settings() });
-    let bytes = noise(100_000, 7);
-    let (sender, silent) = trickle(bytes.len());
-    let silent = start(&path, silent);
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(DataSettings { pool_bytes: 64 * KIB, ..settings() });
+    let bytes = pseudorandom_bytes(100_000, 7);
+    let (sender, silent) = channel_body(bytes.len());
+    let silent = spawn_store(&data_path, silent);
     sender.send(Bytes::copy_from_slice(&bytes[..1_000])).unwrap();
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(fake.disks[0].puts.load(Ordering::Relaxed), 0, "no chunk ends early without contention");
 
-    let other = start(&path, intake(&bytes, bytes.len()));
-    let began = Instant::now();
+    let other = spawn_store(&data_path, incoming_body(&bytes, bytes.len()));
+    let started = Instant::now();
     other.await.unwrap().unwrap();
-    assert!(began.elapsed() < Duration::from_secs(1));
+    assert!(started.elapsed() < Duration::from_secs(1));
 
     sender.send(Bytes::copy_from_slice(&bytes[1_000..])).unwrap();
     drop(sender);
     let stored = silent.await.unwrap().unwrap();
     assert_eq!(chunk_lens(&stored.body), [1_000, 64 * KIB - 1_000, 100_000 - 64 * KIB]);
-    assert_eq!(read_back(&path, &stored).await, bytes);
+    assert_eq!(read_back(&data_path, &stored).await, bytes);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_drips_is_cut_too() {
-    let fake = Fake::new(1);
-    let path = fake.path(DataSettings { pool_bytes: 64 * KIB, ..settings() });
-    let (sender, dripping) = trickle(100_000);
-    let dripping = start(&path, dripping);
+async fn a_chunk_of_a_very_slow_client_also_ends_early() {
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(DataSettings { pool_bytes: 64 * KIB, ..settings() });
+    let (sender, dripping) = channel_body(100_000);
+    let dripping = spawn_store(&data_path, dripping);
     sender.send(Bytes::from_static(b"drip")).unwrap();
     tokio::task::yield_now().await;
-    let other = start(&path, intake(&noise(20_000, 8), 20_000));
+    let other = spawn_store(&data_path, incoming_body(&pseudorandom_bytes(20_000, 8), 20_000));
     let mut drips = 1;
     while !other.is_finished() {
         tokio::time::sleep(Duration::from_secs(4)).await;
@@ -255,38 +262,38 @@ async fn a_client_that_drips_is_cut_too() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_client_gets_a_request_timeout() {
-    let fake = Fake::new(1);
-    let path = fake.path(settings());
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(settings());
     for length in [5, 100_000] {
-        let (_sender, intake) = trickle(length);
-        let error = path.store(GROUP, intake).await.unwrap_err();
+        let (_sender, incoming) = channel_body(length);
+        let error = data_path.store_body(GROUP, incoming).await.unwrap_err();
         assert_eq!(error.code, Code::RequestTimeout);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pool_timeout_is_a_slow_down_error() {
-    let fake = Fake::new(1);
-    fake.faults(0, |faults| faults.put_delay = FOREVER);
+    let fake = FakeDataCluster::new(1);
+    fake.set_faults(0, |faults| faults.put_delay = FOREVER);
     let settings = DataSettings { pool_bytes: 64 * KIB, disk_timeout: FOREVER, ..settings() };
-    let path = fake.path(settings);
-    let bytes = noise(64 * KIB, 9);
-    let stuck = start(&path, intake(&bytes, bytes.len()));
+    let data_path = fake.data_path(settings);
+    let bytes = pseudorandom_bytes(64 * KIB, 9);
+    let stuck = spawn_store(&data_path, incoming_body(&bytes, bytes.len()));
     tokio::task::yield_now().await;
-    let error = path.store(GROUP, intake(&bytes, bytes.len())).await.unwrap_err();
+    let error = data_path.store_body(GROUP, incoming_body(&bytes, bytes.len())).await.unwrap_err();
     assert_eq!(error.code, Code::SlowDown);
     drop(stuck);
-    all_buffers_released(&path).await;
+    wait_for_buffer_release(&data_path).await;
 }
 
 #[tokio::test]
 async fn a_failed_chunk_ends_the_upload_before_all_of_it_was_read() {
-    let fake = Fake::new(1);
-    fake.faults(0, |faults| faults.put_error = Some(cairn_storage_api::client::DiskError::Full));
-    let path = fake.path(settings());
+    let fake = FakeDataCluster::new(1);
+    fake.set_faults(0, |faults| faults.put_error = Some(cairn_storage_api::client::DiskError::Full));
+    let data_path = fake.data_path(settings());
     let endless = futures::stream::repeat_with(|| Ok::<_, S3Error>(Bytes::from(vec![1; 10_000])));
     let body = Body::from_stream(endless);
-    let error = path.store(GROUP, Intake { body, ..intake(b"", 1 << 30) }).await.unwrap_err();
+    let error = data_path.store_body(GROUP, IncomingBody { body, ..incoming_body(b"", 1 << 30) }).await.unwrap_err();
     assert_eq!(error.code, Code::StorageFull);
 }
 
@@ -298,7 +305,7 @@ proptest! {
     ) {
         let (mut remaining, mut chunks) = (length, 0);
         while remaining > 0 {
-            let (len, min_len) = (chunk_len((1, MAX_CHUNK_LEN), remaining, chunks), min_chunk_len(remaining, chunks));
+            let (len, min_len) = (next_chunk_len((1, MAX_CHUNK_LEN), remaining, chunks), min_chunk_len(remaining, chunks));
             prop_assert!(Some(min_len) <= len && min_len as u64 <= RESERVE_CHUNK_LEN);
             remaining = remaining.saturating_sub(evicted_at.max(min_len) as u64);
             chunks += 1;
@@ -315,7 +322,7 @@ proptest! {
         let (mut remaining, mut chunks) = (length, 0);
         let mut cuts = cuts.into_iter().peekable();
         while remaining > 0 {
-            let len = chunk_len((preferred, MAX_CHUNK_LEN), remaining, chunks).unwrap();
+            let len = next_chunk_len((preferred, MAX_CHUNK_LEN), remaining, chunks).unwrap();
             prop_assert!(len as u64 <= remaining && (1..=MAX_CHUNK_LEN).contains(&len));
             let cut = cuts.next_if(|(after, _)| chunks >= *after).map(|(_, cut)| cut.min(len));
             remaining -= cut.unwrap_or(len) as u64;
@@ -328,40 +335,40 @@ proptest! {
 #[tokio::test]
 async fn recent_chunks_are_read_from_the_cache_if_it_is_enabled() {
     for (recent_bytes, reads) in [(0, 3), (1 << 20, 0)] {
-        let fake = Fake::new(3);
-        let path = fake.path(DataSettings { recent_bytes, ..settings() });
-        let bytes = noise(150 * KIB, 1);
-        let stored = path.store(GROUP, intake(&bytes, bytes.len())).await.unwrap();
-        let (manifest, spans) = (fake.manifest(&[]).0, Fake::spans(&stored.body));
+        let fake = FakeDataCluster::new(3);
+        let data_path = fake.data_path(DataSettings { recent_bytes, ..settings() });
+        let bytes = pseudorandom_bytes(150 * KIB, 1);
+        let stored = data_path.store_body(GROUP, incoming_body(&bytes, bytes.len())).await.unwrap();
+        let (manifest, spans) = (fake.store_manifest(&[]).0, FakeDataCluster::spans_of_body(&stored.body));
         let plan = ReadPlan { manifest, spans, first: 1, last: stored.size - 1, key: None };
-        assert_eq!(path.read(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[1..]);
+        assert_eq!(data_path.read_stream(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[1..]);
         assert_eq!(fake.disks[0].gets.lock().len(), reads);
     }
 }
 
 #[tokio::test]
 async fn chunks_that_another_gateway_wrote_are_cached_after_two_reads() {
-    let fake = Fake::new(3);
-    let bytes = noise(150 * KIB, 1);
-    let stored = fake.path(settings()).store(GROUP, intake(&bytes, bytes.len())).await.unwrap();
-    let path = fake.path(DataSettings { recent_bytes: 1 << 30, ..settings() });
+    let fake = FakeDataCluster::new(3);
+    let bytes = pseudorandom_bytes(150 * KIB, 1);
+    let stored = fake.data_path(settings()).store_body(GROUP, incoming_body(&bytes, bytes.len())).await.unwrap();
+    let data_path = fake.data_path(DataSettings { recent_bytes: 1 << 30, ..settings() });
     for disk_reads in [3, 6, 6] {
-        let (manifest, spans) = (fake.manifest(&[]).0, Fake::spans(&stored.body));
+        let (manifest, spans) = (fake.store_manifest(&[]).0, FakeDataCluster::spans_of_body(&stored.body));
         let plan = ReadPlan { manifest, spans, first: 0, last: stored.size - 1, key: None };
-        assert_eq!(path.read(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[..]);
+        assert_eq!(data_path.read_stream(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[..]);
         assert_eq!(fake.disks[0].gets.lock().len(), disk_reads);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn uploads_that_wait_for_slow_disks_keep_their_own_hashes() {
-    let fake = Fake::new(3);
-    (0..3).for_each(|disk| fake.faults(disk, |faults| faults.put_delay = Duration::from_millis(100)));
-    let path = fake.path(DataSettings { chunk_size: 1280 * KIB, ..settings() });
+    let fake = FakeDataCluster::new(3);
+    (0..3).for_each(|disk| fake.set_faults(disk, |faults| faults.put_delay = Duration::from_millis(100)));
+    let data_path = fake.data_path(DataSettings { chunk_size: 1280 * KIB, ..settings() });
     let mut uploads = Vec::new();
     for seed in 0..5 {
-        let bytes = noise(9_000 * KIB + seed, seed as u8);
-        uploads.push((start(&path, intake(&bytes, bytes.len())), bytes));
+        let bytes = pseudorandom_bytes(9_000 * KIB + seed, seed as u8);
+        uploads.push((spawn_store(&data_path, incoming_body(&bytes, bytes.len())), bytes));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // Cancel the upload that would have woken the others.
@@ -369,6 +376,6 @@ async fn uploads_that_wait_for_slow_disks_keep_their_own_hashes() {
     for (upload, bytes) in uploads {
         let stored = upload.await.unwrap().unwrap();
         assert_eq!(stored.md5[..], md5::Md5::digest(&bytes)[..]);
-        assert!(read_back(&path, &stored).await == bytes);
+        assert!(read_back(&data_path, &stored).await == bytes);
     }
 }

@@ -5,10 +5,11 @@
 //! once, and ordered per object key. An event is dropped only if its target refuses it, or if its queue overflows.
 
 mod broker;
+mod deprecated;
 mod failures;
 mod limits;
 pub mod message;
-pub mod notice;
+pub mod notification;
 mod round;
 pub mod route;
 mod target;
@@ -17,7 +18,7 @@ mod webhook;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use cairn_gateway_outbound::Certificates;
+pub use cairn_gateway_outbound::OutboundCertificates;
 use cairn_storage_api::client::Client;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::GroupId;
@@ -25,45 +26,44 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use self::route::Route;
-pub use self::target::Target;
+use self::route::EventRoute;
+pub use self::target::EventTarget;
 
 /// How often to check the cluster map for new Raft groups.
 const GROUP_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The configured targets. Delivery runs as long as this value lives. Cheap to clone; the default has no targets.
 #[derive(Clone, Default)]
-pub struct Events(Option<Arc<Inner>>);
+pub struct EventTargets(Option<Arc<DeliveryState>>);
 
-struct Inner {
-    targets: Vec<Arc<Target>>,
+struct DeliveryState {
+    targets: Vec<Arc<EventTarget>>,
     /// Wakes the delivery tasks after a metadata command that may have queued events.
-    woken: watch::Sender<()>,
+    events_available: watch::Sender<()>,
     tasks: Mutex<JoinSet<()>>,
 }
 
-impl std::fmt::Debug for Events {
+impl std::fmt::Debug for EventTargets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let targets = self.0.iter().flat_map(|inner| &inner.targets).map(|target| &target.name);
+        let targets = self.0.iter().flat_map(|delivery| &delivery.targets).map(|target| &target.name);
         f.debug_list().entries(targets).finish()
     }
 }
 
-impl Events {
-    pub fn new(targets: Vec<Target>) -> Self {
+impl EventTargets {
+    pub fn new(targets: Vec<EventTarget>) -> Self {
         let targets: Vec<_> = targets.into_iter().map(Arc::new).collect();
-        Self(
-            (!targets.is_empty())
-                .then(|| Arc::new(Inner { targets, woken: watch::Sender::default(), tasks: Mutex::default() })),
-        )
+        Self((!targets.is_empty()).then(|| {
+            Arc::new(DeliveryState { targets, events_available: watch::Sender::default(), tasks: Mutex::default() })
+        }))
     }
 
     /// Starts delivery. Must be called inside a Tokio runtime if there are any targets.
-    pub fn start(&self, client: &Client) {
-        if let Some(inner) = &self.0 {
-            inner.targets.iter().for_each(|target| target.register_metrics());
-            let state = (client.clone(), inner.targets.clone(), inner.woken.subscribe());
-            inner.tasks.lock().spawn(tasks::EVENT_GROUPS.run(state, follow_groups));
+    pub fn start_delivery(&self, client: &Client) {
+        if let Some(delivery) = &self.0 {
+            delivery.targets.iter().for_each(|target| target.register_metrics());
+            let state = (client.clone(), delivery.targets.clone(), delivery.events_available.subscribe());
+            delivery.tasks.lock().spawn(tasks::EVENT_GROUPS.run(state, spawn_delivery_tasks));
         }
     }
 
@@ -71,39 +71,43 @@ impl Events {
     ///
     /// # Errors
     /// S3's error message for a malformed ARN or an unknown destination.
-    pub fn target(&self, arn: &str) -> Result<String, &'static str> {
+    pub fn resolve_arn(&self, arn: &str) -> Result<String, &'static str> {
         let parts: Vec<&str> = arn.split(':').collect();
         let ["arn", "cairn" | "minio", "sqs" | "sns" | "lambda", _, name, kind] = parts[..] else {
             return Err("The ARN is not well formed");
         };
         let name = format!("{name}:{kind}");
-        let is_there = self.0.iter().flat_map(|inner| &inner.targets).any(|target| target.name == name);
-        if is_there { Ok(name) } else { Err("Unable to validate the following destination configurations") }
+        let is_configured = self.0.iter().flat_map(|delivery| &delivery.targets).any(|target| target.name == name);
+        if is_configured { Ok(name) } else { Err("Unable to validate the following destination configurations") }
     }
 
     /// Wakes the delivery tasks because events may have been queued.
-    pub fn wake(&self) {
-        if let Some(inner) = &self.0 {
-            inner.woken.send_replace(());
+    pub fn wake_delivery(&self) {
+        if let Some(delivery) = &self.0 {
+            delivery.events_available.send_replace(());
         }
     }
 }
 
 /// Starts a delivery task for every pair of Raft group and target, including groups that are added later.
-async fn follow_groups((client, targets, woken): (Client, Vec<Arc<Target>>, watch::Receiver<()>)) {
-    let server = rand::random();
+async fn spawn_delivery_tasks(
+    (client, targets, events_available): (Client, Vec<Arc<EventTarget>>, watch::Receiver<()>),
+) {
+    let holder_id = rand::random();
     let mut routes = JoinSet::new();
-    let mut known: Vec<GroupId> = Vec::new();
+    let mut known_groups: Vec<GroupId> = Vec::new();
     loop {
         for group in client.map().metadata_groups() {
-            if known.contains(&group) {
+            if known_groups.contains(&group) {
                 continue;
             }
-            known.push(group);
+            known_groups.push(group);
             for target in &targets {
-                let state = (client.clone(), target.clone(), woken.clone());
-                let follow = move |(client, target, woken)| Route::new(client, group, target, server).follow(woken);
-                routes.spawn(tasks::EVENT_DELIVERY.run(state, follow));
+                let state = (client.clone(), target.clone(), events_available.clone());
+                let deliver = move |(client, target, events_available)| {
+                    EventRoute::new(client, group, target, holder_id).run_delivery_loop(events_available)
+                };
+                routes.spawn(tasks::EVENT_DELIVERY.run(state, deliver));
             }
         }
         tokio::time::sleep(GROUP_POLL_INTERVAL).await;
@@ -117,20 +121,21 @@ mod tests {
 
     #[test]
     fn an_arn_resolves_to_its_target() {
-        let events = Events::new(vec![Target::webhook("primary", "http://127.0.0.1:1/", None, None).unwrap()]);
+        let events =
+            EventTargets::new(vec![EventTarget::webhook("primary", "http://127.0.0.1:1/", None, None).unwrap()]);
         for arn in [
             "arn:cairn:sqs:us-east-1:primary:webhook",
             "arn:minio:sqs::primary:webhook",
             "arn:cairn:lambda::primary:webhook",
         ] {
-            assert_eq!(events.target(arn).as_deref(), Ok("primary:webhook"), "{arn}");
+            assert_eq!(events.resolve_arn(arn).as_deref(), Ok("primary:webhook"), "{arn}");
         }
         for arn in ["arn:cairn:sqs::other:webhook", "arn:cairn:sqs::primary:kafka"] {
-            assert!(events.target(arn).unwrap_err().starts_with("Unable"), "{arn}");
+            assert!(events.resolve_arn(arn).unwrap_err().starts_with("Unable"), "{arn}");
         }
         for arn in ["", "arn:aws:sqs:us-east-1:1:primary", "arn:cairn:sqs::primary:webhook:more"] {
-            assert!(events.target(arn).unwrap_err().ends_with("not well formed"), "{arn}");
+            assert!(events.resolve_arn(arn).unwrap_err().ends_with("not well formed"), "{arn}");
         }
-        assert!(Events::default().target("arn:cairn:sqs::primary:webhook").is_err());
+        assert!(EventTargets::default().resolve_arn("arn:cairn:sqs::primary:webhook").is_err());
     }
 }

@@ -5,45 +5,45 @@
 
 use cairn_gateway_protocol::attributes::{self, minio_header_case};
 use cairn_gateway_protocol::url_encoding::url_encode;
-use cairn_gateway_protocol::xml::rfc_3339;
-use cairn_storage_api::meta::record::{Event, EventKind};
+use cairn_gateway_protocol::xml::format_rfc_3339;
+use cairn_storage_api::meta::record::{BucketEvent, EventKind};
 use http::{HeaderMap, header};
 use serde_json::{Value, json};
 
-use super::notice::Notification;
+use super::notification::EventNotification;
 
 /// Serializes an event for a webhook.
-pub(crate) fn write(event: &Notification) -> Vec<u8> {
-    let Event { bucket, author, .. } = &**event;
-    let (name, time) = (event.kind.name(), rfc_3339(event.at_ms));
+pub(crate) fn encode_for_webhook(event: &EventNotification) -> Vec<u8> {
+    let BucketEvent { bucket, author, .. } = &**event;
+    let (name, time) = (event.kind.name(), format_rfc_3339(event.at_ms));
     if event.kind == EventKind::Test {
         let request = &author.request;
         let test =
             json!({ "Service": "Amazon S3", "Event": name, "Time": time, "Bucket": bucket, "RequestId": request });
         return test.to_string().into_bytes();
     }
-    envelope(event, &record(event))
+    encode_envelope(event, &s3_record(event))
 }
 
-pub(crate) fn for_broker(event: &Notification) -> Vec<u8> {
-    envelope(event, &minio_record(event))
+pub(crate) fn encode_for_broker(event: &EventNotification) -> Vec<u8> {
+    encode_envelope(event, &minio_record(event))
 }
 
 /// Serializes an event as one line for a client that listens for notifications. MinIO's clients expect the object key
 /// without URL encoding here.
-pub fn for_listener(event: &Notification) -> Vec<u8> {
+pub fn encode_for_listener(event: &EventNotification) -> Vec<u8> {
     let mut record = minio_record(event);
     record["s3"]["object"]["key"] = json!(event.key);
     format!("{}\n", json!({ "Records": [record] })).into_bytes()
 }
 
 /// Returns the event's object as `BUCKET/KEY`.
-pub(crate) fn path(event: &Notification) -> String {
+pub(crate) fn object_path(event: &EventNotification) -> String {
     format!("{}/{}", event.bucket, event.key)
 }
 
-pub(crate) fn minio_record(event: &Notification) -> Value {
-    let mut record = record(event);
+pub(crate) fn minio_record(event: &EventNotification) -> Value {
+    let mut record = s3_record(event);
     record["eventVersion"] = json!("2.0");
     record["eventSource"] = json!("minio:s3");
     record["eventName"] = json!(event.kind.name());
@@ -53,12 +53,12 @@ pub(crate) fn minio_record(event: &Notification) -> Value {
     record
 }
 
-fn envelope(event: &Notification, record: &Value) -> Vec<u8> {
-    json!({ "EventName": event.kind.name(), "Key": path(event), "Records": [record] }).to_string().into_bytes()
+fn encode_envelope(event: &EventNotification, record: &Value) -> Vec<u8> {
+    json!({ "EventName": event.kind.name(), "Key": object_path(event), "Records": [record] }).to_string().into_bytes()
 }
 
-fn record(event: &Notification) -> Value {
-    let Event { bucket, author, .. } = &**event;
+fn s3_record(event: &EventNotification) -> Value {
+    let BucketEvent { bucket, author, .. } = &**event;
     let mut key = String::new();
     url_encode(&mut key, &event.key);
     let mut object = json!({
@@ -76,7 +76,7 @@ fn record(event: &Notification) -> Value {
     }
     if let Some(attributes) = &event.attributes {
         let mut headers = HeaderMap::new();
-        attributes::to_headers(attributes, &mut headers);
+        attributes::insert_attribute_headers(attributes, &mut headers);
         for (name, value) in &headers {
             let value = json!(String::from_utf8_lossy(value.as_bytes()));
             if name == header::CONTENT_TYPE {
@@ -89,7 +89,7 @@ fn record(event: &Notification) -> Value {
         "eventVersion": "2.1",
         "eventSource": "aws:s3",
         "awsRegion": event.region,
-        "eventTime": rfc_3339(event.at_ms),
+        "eventTime": format_rfc_3339(event.at_ms),
         "eventName": event.kind.name().trim_start_matches("s3:"),
         "userIdentity": { "principalId": author.user },
         "requestParameters": { "sourceIPAddress": author.address },
@@ -105,8 +105,9 @@ fn record(event: &Notification) -> Value {
             "object": object,
         },
     });
-    if let EventKind::Transition(to) = &event.kind {
-        record["lifecycleEventData"] = json!({ "transitionEventData": { "destinationStorageClass": to.class } });
+    if let EventKind::Transition(destination) = &event.kind {
+        record["lifecycleEventData"] =
+            json!({ "transitionEventData": { "destinationStorageClass": destination.class } });
     }
     if let EventKind::PutAnnotation(annotation) | EventKind::DeleteAnnotation(annotation) = &event.kind {
         record["s3"]["objectAnnotation"] = match annotation.content {
@@ -120,13 +121,13 @@ fn record(event: &Notification) -> Value {
 #[cfg(test)]
 pub(crate) mod tests {
 
-    use cairn_storage_api::meta::record::{Author, ETag, Origin};
+    use cairn_storage_api::meta::record::{ETag, EventAuthor, EventOrigin};
     use cairn_storage_base::types::{UserId, VersionId};
 
     use super::*;
 
-    pub fn event(kind: EventKind, log_index: u64, ordinal: u32) -> Event {
-        Event {
+    pub fn sample_event(kind: EventKind, log_index: u64, ordinal: u32) -> BucketEvent {
+        BucketEvent {
             kind,
             at_ms: 1_138_985_109_123,
             place: VersionId { log_index, position: 2 },
@@ -138,17 +139,22 @@ pub(crate) mod tests {
             object: Some((5, ETag { md5: [1; 16], parts: Some(3) })),
             version: Some(VersionId { log_index: 1, position: 2 }),
             rule: "rule".to_owned(),
-            author: Author { way: Origin::Request, user: "u".into(), address: "::1".into(), request: "R".into() },
+            author: EventAuthor {
+                way: EventOrigin::Request,
+                user: "u".into(),
+                address: "::1".into(),
+                request: "R".into(),
+            },
         }
     }
 
-    fn read(event: &Event) -> Value {
-        serde_json::from_slice(&write(&event.clone().into())).unwrap()
+    fn webhook_json(event: &BucketEvent) -> Value {
+        serde_json::from_slice(&encode_for_webhook(&event.clone().into())).unwrap()
     }
 
     #[test]
     fn a_webhook_event_has_the_s3_message_format() {
-        let message = read(&event(EventKind::CompleteUpload, 7, 0));
+        let message = webhook_json(&sample_event(EventKind::CompleteUpload, 7, 0));
         assert_eq!(message["EventName"], "s3:ObjectCreated:CompleteMultipartUpload");
         assert_eq!(message["Key"], "photos/red flower+/ü%.jpg");
         let record = &message["Records"][0];
@@ -158,16 +164,17 @@ pub(crate) mod tests {
         assert_eq!(object["key"], "red+flower%2B/%C3%BC%25.jpg");
         assert_eq!((&object["size"], &object["versionId"]), (&json!(5), &json!("000000000000000100000002")));
         assert_eq!(object["eTag"], format!("{}-3", "01".repeat(16)));
-        let removed = read(&Event { object: None, version: None, ..event(EventKind::Delete, 7, 0) });
+        let removed =
+            webhook_json(&BucketEvent { object: None, version: None, ..sample_event(EventKind::Delete, 7, 0) });
         let object = removed["Records"][0]["s3"]["object"].as_object().unwrap();
         assert_eq!(object.keys().collect::<Vec<_>>(), ["key", "sequencer"]);
-        assert_eq!(read(&event(EventKind::Test, 7, 0))["Event"], "s3:TestEvent");
+        assert_eq!(webhook_json(&sample_event(EventKind::Test, 7, 0))["Event"], "s3:TestEvent");
     }
 
     #[test]
     fn sequencers_sort_in_event_order() {
         let sequencer = |log_index, ordinal| {
-            let message = read(&event(EventKind::Put, log_index, ordinal));
+            let message = webhook_json(&sample_event(EventKind::Put, log_index, ordinal));
             message["Records"][0]["s3"]["object"]["sequencer"].as_str().unwrap().to_owned()
         };
         let all = [sequencer(7, 0), sequencer(7, 999), sequencer(300, 0), sequencer(1 << 40, 0)];

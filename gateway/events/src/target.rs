@@ -2,41 +2,41 @@
 
 use std::io;
 
-use cairn_gateway_outbound::{CallFailure, Certificates};
-use cairn_storage_api::meta::record::{Event, EventKind};
+use cairn_gateway_outbound::{CallFailure, OutboundCertificates};
+use cairn_storage_api::meta::record::{BucketEvent, EventKind};
 use tokio::sync::SemaphorePermit;
 
 use crate::broker::Broker;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 use crate::webhook::Webhook;
 
 /// Maximum length of a target's name.
 const MAX_NAME_LEN: usize = 64;
 
 /// A destination for events: a webhook, a message broker or a database.
-pub struct Target {
+pub struct EventTarget {
     /// The target's name and kind as `NAME:KIND`, which is also the name of its queue in each Raft group.
     pub(crate) name: String,
-    sink: Sink,
+    sink: TargetSink,
 }
 
-enum Sink {
+enum TargetSink {
     Webhook(Webhook),
     Broker(Broker),
 }
 
-fn invalid(problem: &str) -> io::Error {
+fn invalid_input(problem: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, problem)
 }
 
-impl Target {
+impl EventTarget {
     /// Creates a webhook target. `token` is the `Authorization` header; `Bearer` is prepended if it has no scheme.
-    /// `trusted` holds PEM certificates to trust instead of the system's.
+    /// `trusted_pem` holds PEM certificates to trust instead of the system's.
     ///
     /// # Errors
     /// The name, the URL or the token is invalid. The message contains no secret.
-    pub fn webhook(name: &str, url: &str, token: Option<&str>, trusted: Option<&[u8]>) -> io::Result<Self> {
-        Self::new(name, "webhook", Sink::Webhook(Webhook::new(url, token, trusted)?))
+    pub fn webhook(name: &str, url: &str, token: Option<&str>, trusted_pem: Option<&[u8]>) -> io::Result<Self> {
+        Self::new(name, "webhook", TargetSink::Webhook(Webhook::new(url, token, trusted_pem)?))
     }
 
     /// Creates a message broker or database target, selected by the URL's scheme (see `docs/reference/events.md`). `password` is
@@ -44,15 +44,15 @@ impl Target {
     ///
     /// # Errors
     /// The name, the URL or a certificate is invalid. The message contains no secret.
-    pub fn broker(name: &str, url: &str, password: Option<&str>, tls: Certificates<'_>) -> io::Result<Self> {
-        let (kind, broker) = Broker::new(url, password, tls).map_err(|error| invalid(&error.to_string()))?;
-        Self::new(name, kind, Sink::Broker(broker))
+    pub fn broker(name: &str, url: &str, password: Option<&str>, tls: OutboundCertificates<'_>) -> io::Result<Self> {
+        let (kind, broker) = Broker::new(url, password, tls).map_err(|error| invalid_input(&error.to_string()))?;
+        Self::new(name, kind, TargetSink::Broker(broker))
     }
 
-    fn new(name: &str, kind: &str, sink: Sink) -> io::Result<Self> {
+    fn new(name: &str, kind: &str, sink: TargetSink) -> io::Result<Self> {
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if name.is_empty() || name.len() > MAX_NAME_LEN || !is_plain {
-            return Err(invalid("an event target's name must consist of 1 to 64 letters, digits, '-' and '_'"));
+            return Err(invalid_input("an event target's name must consist of 1 to 64 letters, digits, '-' and '_'"));
         }
         Ok(Self { name: format!("{name}:{kind}"), sink })
     }
@@ -64,24 +64,24 @@ impl Target {
 
     /// Returns whether `event` is withheld from this target. Brokers get no test event, because MinIO sends none and
     /// consumers written for MinIO expect records in every message.
-    pub(crate) fn skips(&self, event: &Event) -> bool {
-        event.kind == EventKind::Test && matches!(self.sink, Sink::Broker(_))
+    pub(crate) fn should_skip(&self, event: &BucketEvent) -> bool {
+        event.kind == EventKind::Test && matches!(self.sink, TargetSink::Broker(_))
     }
 
     /// Waits until the limit on concurrent sends to this target allows one more. The caller must hold the returned
     /// permit during `send`.
     pub(crate) async fn acquire_permit(&self) -> Option<SemaphorePermit<'_>> {
         match &self.sink {
-            Sink::Broker(broker) => broker.turn().await,
-            Sink::Webhook(_) => None,
+            TargetSink::Broker(broker) => broker.acquire_permit().await,
+            TargetSink::Webhook(_) => None,
         }
     }
 
     /// Sends one event, and returns once the target has acknowledged it.
-    pub(crate) async fn send(&self, event: &Notification) -> Result<(), CallFailure> {
+    pub(crate) async fn send(&self, event: &EventNotification) -> Result<(), CallFailure> {
         match &self.sink {
-            Sink::Broker(broker) => broker.send(event).await,
-            Sink::Webhook(webhook) => webhook.send(event).await,
+            TargetSink::Broker(broker) => broker.send(event).await,
+            TargetSink::Webhook(webhook) => webhook.send(event).await,
         }
     }
 
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn errors_contain_no_target_secrets() {
         let problem = |name: &str, url: &str, token: Option<&str>| {
-            Target::webhook(name, url, token, None).err().expect("a problem").to_string()
+            EventTarget::webhook(name, url, token, None).err().expect("a problem").to_string()
         };
         for text in [
             problem("a:b", "http://s3cret@host/", None),

@@ -3,13 +3,13 @@
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use cairn_gateway_outbound::{CallFailure, Certificates, FailureKind, HttpService};
-use cairn_storage_api::meta::record::{Event, EventKind};
+use cairn_gateway_outbound::{CallFailure, CallFailureKind, HttpService, OutboundCertificates};
+use cairn_storage_api::meta::record::{BucketEvent, EventKind};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use crate::limits::RESPONSE_TIMEOUT;
 use crate::message;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
 /// How many responses with status 400 in a row count as refusals, after the webhook has accepted an event. Beyond that,
 /// it must accept a test event first, because a wrong scheme or host name gives every request this status.
@@ -34,19 +34,20 @@ impl Webhook {
             value.set_sensitive(true);
             headers.insert(header::AUTHORIZATION, value);
         }
-        let service = HttpService::new(url, RESPONSE_TIMEOUT, Certificates { trusted, identity: None })?;
+        let service = HttpService::new(url, RESPONSE_TIMEOUT, OutboundCertificates { trusted, identity: None })?;
         Ok(Self { service, headers, unchecked_refusals_left: AtomicU32::new(0) })
     }
 
-    pub(crate) async fn send(&self, event: &Notification) -> Result<(), CallFailure> {
+    pub(crate) async fn send(&self, event: &EventNotification) -> Result<(), CallFailure> {
         match self.post(event).await {
             Err(PostFailure::BadRequest(mut failure)) if !self.take_unchecked_refusal() => {
-                let test = Notification::from(Event { kind: EventKind::Test, ..Event::clone(event) });
-                if event.kind != EventKind::Test && self.post(&test).await.is_ok() {
+                let test_event =
+                    EventNotification::from(BucketEvent { kind: EventKind::Test, ..BucketEvent::clone(event) });
+                if event.kind != EventKind::Test && self.post(&test_event).await.is_ok() {
                     // The webhook may have been corrected in between.
                     return self.post(event).await.map_err(PostFailure::into_inner);
                 }
-                failure.kind = FailureKind::Misconfigured;
+                failure.kind = CallFailureKind::Misconfigured;
                 failure.message += ", and accepts no test event; check its URL, or make it refuse events with 422";
                 Err(failure)
             }
@@ -59,19 +60,19 @@ impl Webhook {
         self.unchecked_refusals_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
     }
 
-    async fn post(&self, event: &Notification) -> Result<(), PostFailure> {
-        let failure = match self.service.post(self.headers.clone(), message::write(event)).await {
+    async fn post(&self, event: &EventNotification) -> Result<(), PostFailure> {
+        let failure = match self.service.post(self.headers.clone(), message::encode_for_webhook(event)).await {
             Ok((status, _)) if status.is_success() => {
                 self.unchecked_refusals_left.store(MAX_UNCHECKED_REFUSALS, Ordering::Relaxed);
                 return Ok(());
             }
             Ok((status @ StatusCode::BAD_REQUEST, headers)) => {
-                return Err(PostFailure::BadRequest(CallFailure::of_response(status, &headers)));
+                return Err(PostFailure::BadRequest(CallFailure::from_response(status, &headers)));
             }
-            Ok((status, headers)) => CallFailure::of_response(status, &headers),
+            Ok((status, headers)) => CallFailure::from_response(status, &headers),
             Err(failure) => failure,
         };
-        if failure.kind != FailureKind::Refused {
+        if failure.kind != CallFailureKind::Refused {
             self.unchecked_refusals_left.store(0, Ordering::Relaxed);
         }
         Err(PostFailure::Other(failure))

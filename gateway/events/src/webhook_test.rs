@@ -4,7 +4,7 @@ use axum::Router;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::message::tests::event;
+use crate::message::tests::sample_event;
 
 #[test]
 fn debug_output_contains_no_token() {
@@ -14,7 +14,7 @@ fn debug_output_contains_no_token() {
 }
 
 #[tokio::test]
-async fn a_400_for_every_request_drops_few_events_and_one_for_the_event_alone_drops_all() {
+async fn a_blanket_400_drops_few_events_but_an_event_specific_400_drops_each() {
     let statuses = Arc::new(Mutex::new([200; 2]));
     let shared = statuses.clone();
     let respond = move |body: String| {
@@ -25,7 +25,7 @@ async fn a_400_for_every_request_drops_few_events_and_one_for_the_event_alone_dr
     let webhook = Webhook::new(&format!("http://{}/", listener.local_addr().unwrap()), None, None).unwrap();
     tokio::spawn(axum::serve(listener, Router::new().fallback(respond)).into_future());
 
-    let put = Notification::from(event(EventKind::Put, 1, 0));
+    let put = EventNotification::from(sample_event(EventKind::Put, 1, 0));
     for (step, (of_event, of_test, expected)) in [
         (400, 400, 0),
         (400, 200, 40),
@@ -42,7 +42,8 @@ async fn a_400_for_every_request_drops_few_events_and_one_for_the_event_alone_dr
         *statuses.lock() = [of_event, of_test];
         let mut refused = 0;
         for _ in 0..40 {
-            refused += u32::from(webhook.send(&put).await.is_err_and(|failure| failure.kind == FailureKind::Refused));
+            refused +=
+                u32::from(webhook.send(&put).await.is_err_and(|failure| failure.kind == CallFailureKind::Refused));
         }
         assert_eq!(refused, expected, "step {step}");
     }

@@ -17,55 +17,57 @@ mod step;
 use std::sync::LazyLock;
 
 use cairn_gateway_admin_types::routes::ROUTES;
-use cairn_gateway_core::gate::history::check_available;
+use cairn_gateway_core::gate::history::check_history_available;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::routing::extract::{Path, routable};
-use cairn_gateway_core::routing::response::Json;
-use cairn_gateway_core::routing::{Router, Routes};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::routing::extract::{PathParams, to_routable_request};
+use cairn_gateway_core::routing::response::SortedJson;
+use cairn_gateway_core::routing::{ApiRouter, RouterBuilder};
 use cairn_gateway_protocol::error::Code;
 use futures::future::BoxFuture;
 use http::Method;
 
-static ROUTER: LazyLock<Router> = LazyLock::new(|| routes().build());
+static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| routes().build());
 
 /// Each handler authorizes its request.
-fn routes() -> Routes {
+fn routes() -> RouterBuilder {
     /// Adapts a function of the gateway, the request and perhaps a name from the path.
     macro_rules! json {
         ($function:path) => {
-            async |gateway: Gateway, request: Request| Box::pin($function(&gateway, request)).await.map(Json)
+            async |gateway: Gateway, request: GatewayRequest| {
+                Box::pin($function(&gateway, request)).await.map(SortedJson)
+            }
         };
         ($function:path, name) => {
-            async |gateway: Gateway, Path([_bucket, name]): Path<2>, request: Request| {
-                Box::pin($function(&gateway, request, &name)).await.map(Json)
+            async |gateway: Gateway, PathParams([_bucket, name]): PathParams<2>, request: GatewayRequest| {
+                Box::pin($function(&gateway, request, &name)).await.map(SortedJson)
             }
         };
     }
-    Routes::default()
-        .min_segments(4)
-        .bind(ROUTES.overview, json!(overview::get))
+    RouterBuilder::default()
+        .with_min_segments(4)
+        .bind(ROUTES.overview, json!(overview::get_overview))
         .bind(ROUTES.set_window, json!(overview::put_window))
         .bind_with_rest(ROUTES.put_schedule, json!(overview::put_schedule, name))
         .bind_with_rest(ROUTES.remove_schedule, json!(overview::delete_schedule, name))
-        .bind(ROUTES.add_snapshot, json!(snapshots::create))
-        .bind_with_rest(ROUTES.remove_snapshot, json!(snapshots::delete, name))
-        .bind(ROUTES.diff, json!(diff::get))
-        .bind(ROUTES.activity, json!(changes::activity))
-        .bind(ROUTES.deleted_keys, json!(changes::deleted_keys))
-        .bind(ROUTES.previous, json!(changes::previous))
-        .bind(ROUTES.restore, json!(restore::step))
-        .bind(ROUTES.fork, json!(fork::step))
-        .bind(ROUTES.abort_fork, json!(fork::abort))
-        .bind(ROUTES.purge, json!(purge::step))
-        .bind(ROUTES.deleted_buckets, json!(deleted_buckets::list))
-        .bind(ROUTES.undelete_bucket, json!(deleted_buckets::undelete))
-        .bind(ROUTES.purge_deleted_bucket, json!(deleted_buckets::purge))
+        .bind(ROUTES.add_snapshot, json!(snapshots::create_snapshot))
+        .bind_with_rest(ROUTES.remove_snapshot, json!(snapshots::delete_snapshot, name))
+        .bind(ROUTES.diff, json!(diff::get_diff))
+        .bind(ROUTES.activity, json!(changes::get_activity))
+        .bind(ROUTES.deleted_keys, json!(changes::list_deleted_keys))
+        .bind(ROUTES.previous, json!(changes::get_previous_state))
+        .bind(ROUTES.restore, json!(restore::run_restore_step))
+        .bind(ROUTES.fork, json!(fork::run_fork_step))
+        .bind(ROUTES.abort_fork, json!(fork::abort_fork))
+        .bind(ROUTES.purge, json!(purge::run_purge_step))
+        .bind(ROUTES.deleted_buckets, json!(deleted_buckets::list_deleted_buckets))
+        .bind(ROUTES.undelete_bucket, json!(deleted_buckets::undelete_bucket))
+        .bind(ROUTES.purge_deleted_bucket, json!(deleted_buckets::purge_deleted_bucket))
 }
 
 /// Returns the operation's name in the audit log and in metrics, which also count the requests that are refused before
 /// they are routed. `path` is the part of the path after the bucket.
-pub fn operation(method: &Method, path: &str) -> &'static str {
+pub fn operation_name(method: &Method, path: &str) -> &'static str {
     match (method.as_str(), path.split_once('/').unwrap_or((path, ""))) {
         ("GET", ("", "")) => "ListSnapshots",
         ("POST", ("snapshots", "")) => "CreateSnapshot",
@@ -89,28 +91,28 @@ pub fn operation(method: &Method, path: &str) -> &'static str {
 
 /// Authorizes and handles a request. `request.bucket` is the bucket, and `request.key` the rest of the path.
 #[inline(never)]
-pub fn handle(gateway: &Gateway, mut request: Request) -> BoxFuture<'_, Reply> {
+pub fn handle(gateway: &Gateway, mut request: GatewayRequest) -> BoxFuture<'_, HandlerResult> {
     Box::pin(async move {
         let rest = std::mem::take(&mut request.key);
-        request.trail.place(&request.bucket, "");
-        check_available(gateway, &request.caller)?;
+        request.trail.record_bucket_and_key(&request.bucket, "");
+        check_history_available(gateway, &request.caller)?;
         // The handlers take the bucket from the request. Its name may contain slashes, which must not select a route.
         let path = match (request.bucket.as_str(), rest.as_str()) {
             ("", "" | "/") => "history".to_owned(),
             ("", _) => return Err(Code::MethodNotAllowed.into()),
             _ => format!("history/BUCKET/{rest}"),
         };
-        ROUTER.call(&path, routable(gateway, None, request)).await
+        ROUTER.dispatch(&path, to_routable_request(gateway, None, request)).await
     })
 }
 
 #[test]
-fn every_history_route_of_the_list_has_a_handler_and_a_name() {
+fn every_listed_history_route_has_a_handler_and_a_name() {
     let routes = routes();
     for route in cairn_gateway_admin_types::routes::ALL.iter().filter(|route| route.path.starts_with("history")) {
         assert!(routes.contains(route), "{route:?}");
         let rest = route.path.splitn(3, '/').nth(2).unwrap_or_default();
-        assert_ne!(operation(&route.method.parse().unwrap(), rest), "History", "{route:?}");
+        assert_ne!(operation_name(&route.method.parse().unwrap(), rest), "History", "{route:?}");
     }
 }
 

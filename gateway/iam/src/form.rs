@@ -2,28 +2,28 @@
 
 use cairn_gateway_core::gate::abac;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
-use cairn_storage_api::meta::record::{Entity, MAX_ENTITY_TAGS, MAX_TAG_KEY_LEN, MAX_TAG_VALUE_LEN};
+use cairn_gateway_protocol::params::RequestParams;
+use cairn_storage_api::meta::record::{IamEntityKind, MAX_ENTITY_TAGS, MAX_TAG_KEY_LEN, MAX_TAG_VALUE_LEN};
 
-/// Returns the values of the parameters whose names begin with `start`, in the order of the form.
-pub(crate) fn members<'a>(params: &'a Params, start: &str) -> Vec<&'a str> {
-    params.0.iter().filter(|(name, _)| name.starts_with(start)).map(|(_, value)| value.as_str()).collect()
+/// Returns the values of the parameters whose names begin with `prefix`, in the order of the form.
+pub(crate) fn list_members<'a>(params: &'a RequestParams, prefix: &str) -> Vec<&'a str> {
+    params.0.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, value)| value.as_str()).collect()
 }
 
-pub(crate) fn invalid(problem: impl Into<String>) -> S3Error {
-    S3Error::with(Code::ValidationError, problem)
+pub(crate) fn validation_error(message: impl Into<String>) -> S3Error {
+    S3Error::with(Code::ValidationError, message)
 }
 
 /// Parses and validates the `Tags` parameter for an entity type.
 ///
 /// # Errors
 /// As [`check_tags`].
-pub(crate) fn read_tags(params: &Params, entity: Entity) -> Result<Vec<(String, String)>, S3Error> {
+pub(crate) fn read_tags(params: &RequestParams, entity: IamEntityKind) -> Result<Vec<(String, String)>, S3Error> {
     let tag = |number| {
         let field = |name| params.get(&format!("Tags.member.{number}.{name}")).map(str::to_owned);
-        field("Key").zip(field("Value")).ok_or_else(|| invalid("Each tag must have a Key and a Value."))
+        field("Key").zip(field("Value")).ok_or_else(|| validation_error("Each tag must have a Key and a Value."))
     };
-    let count = members(params, "Tags.member.").len().div_ceil(2).min(MAX_ENTITY_TAGS + 1);
+    let count = list_members(params, "Tags.member.").len().div_ceil(2).min(MAX_ENTITY_TAGS + 1);
     let tags = (1..=count).map(tag).collect::<Result<Vec<_>, _>>()?;
     check_tags(&tags, entity)?;
     Ok(tags)
@@ -34,23 +34,23 @@ pub(crate) fn read_tags(params: &Params, entity: Entity) -> Result<Vec<(String, 
 ///
 /// # Errors
 /// `ValidationError`; `InvalidInput` for a reserved or duplicate key; `LimitExceeded`.
-pub(crate) fn check_tags(tags: &[(String, String)], entity: Entity) -> Result<(), S3Error> {
+pub(crate) fn check_tags(tags: &[(String, String)], entity: IamEntityKind) -> Result<(), S3Error> {
     if tags.len() > MAX_ENTITY_TAGS {
         return Err(S3Error::with(Code::LimitExceeded, "There are more than 50 tags."));
     }
     let allowed = |letter: char| letter.is_alphanumeric() || " _.:/=+-@".contains(letter);
-    let is_good = |text: &str, most| text.chars().count() <= most && text.chars().all(allowed);
-    for (place, (key, value)) in tags.iter().enumerate() {
-        if key.is_empty() || !is_good(key, MAX_TAG_KEY_LEN) || !is_good(value, MAX_TAG_VALUE_LEN) {
-            return Err(invalid(
+    let is_valid = |text: &str, max_len| text.chars().count() <= max_len && text.chars().all(allowed);
+    for (index, (key, value)) in tags.iter().enumerate() {
+        if key.is_empty() || !is_valid(key, MAX_TAG_KEY_LEN) || !is_valid(value, MAX_TAG_VALUE_LEN) {
+            return Err(validation_error(
                 "A tag key can have up to 128 and a value up to 256 letters, digits, spaces and _.:/=+-@ \
                  characters.",
             ));
         }
-        let is_twice = tags.iter().take(place).any(|(other, _)| entity.is_same_tag(key, other));
-        if is_twice || key.to_ascii_lowercase().starts_with("aws:") {
+        let is_duplicate = tags.iter().take(index).any(|(other, _)| entity.is_same_tag_key(key, other));
+        if is_duplicate || key.to_ascii_lowercase().starts_with("aws:") {
             return Err(S3Error::with(Code::InvalidInput, format!("The tag key {key} is reserved or duplicated.")));
         }
     }
-    abac::check_distinct(tags.iter().map(|(key, _)| key.as_str()), Code::InvalidInput)
+    abac::check_distinct_tag_keys(tags.iter().map(|(key, _)| key.as_str()), Code::InvalidInput)
 }

@@ -8,22 +8,22 @@ use std::time::Duration;
 
 use cairn_gateway_admin_types::identities::{self as shown, NewGrant};
 use cairn_gateway_admin_types::routes::ROUTES;
-use cairn_gateway_core::audit::Subject;
+use cairn_gateway_core::audit::AuditSubject;
 use cairn_gateway_core::bucket::Bucket;
-use cairn_gateway_core::bucket::grants::{Grant, Grants, Of, Right};
-use cairn_gateway_core::gate::{self, Access, VisibleBuckets};
+use cairn_gateway_core::bucket::grants::{GrantScope, ObjectGrant, ObjectGrantRight, ObjectGrants};
+use cairn_gateway_core::gate::{self, BucketAccess, VisibleBuckets};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::gateway::document::Reservation;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::routing::extract::routable;
+use cairn_gateway_core::gateway::document::DocumentReservation;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::routing::extract::to_routable_request;
 use cairn_gateway_core::routing::response::{json_response, no_content};
-use cairn_gateway_core::routing::{Router, Routes};
+use cairn_gateway_core::routing::{ApiRouter, RouterBuilder};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
-use cairn_gateway_protocol::xml::iso_8601;
+use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::queries::Page;
-use cairn_storage_api::meta::record::{DirectoryEntry, MAX_SETTING_LEN, Setting};
+use cairn_storage_api::meta::queries::ListingPage;
+use cairn_storage_api::meta::record::{BucketSetting, DirectoryEntry, MAX_SETTING_LEN};
 use cairn_storage_base::types::{UserId, now_ms};
 use futures::future::BoxFuture;
 use rand::Rng;
@@ -39,52 +39,61 @@ const GRANTS_PER_PAGE: usize = 1_000;
 const GRANT_JSON_LEN: usize = 1_024;
 
 /// The maximum number of attempts to change a bucket's grants when concurrent changes conflict.
-const MAX_TRIES: usize = 10;
+const MAX_CHANGE_ATTEMPTS: usize = 10;
 
 /// Each handler authorizes its request, and takes the bucket from it.
-static ROUTER: LazyLock<Router> = LazyLock::new(|| {
-    Routes::default()
-        .bind(ROUTES.all_grants, list_all)
-        .bind(ROUTES.grants, list)
-        .bind(ROUTES.grant, grant)
-        .bind(ROUTES.revoke, revoke)
+static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
+    RouterBuilder::default()
+        .bind(ROUTES.all_grants, list_all_grants)
+        .bind(ROUTES.grants, list_bucket_grants)
+        .bind(ROUTES.grant, put_grant)
+        .bind(ROUTES.revoke, revoke_grant)
         .build()
 });
 
 /// Handles a grants request for one bucket, or for all buckets if the request names none.
 #[inline(never)]
-pub fn handle(gateway: &Gateway, request: Request) -> BoxFuture<'_, Reply> {
-    ROUTER.call(if request.bucket.is_empty() { "grants" } else { "grants/BUCKET" }, routable(gateway, None, request))
+pub fn handle(gateway: &Gateway, request: GatewayRequest) -> BoxFuture<'_, HandlerResult> {
+    ROUTER.dispatch(
+        if request.bucket.is_empty() { "grants" } else { "grants/BUCKET" },
+        to_routable_request(gateway, None, request),
+    )
 }
 
-async fn list(gateway: Gateway, request: Request) -> Reply {
-    let access = gate::admit_to_grants(&gateway, &request, &request.bucket).await?;
-    let (grants, _reservation) = ListFilter::of(&gateway, &request).await?.list(&gateway, &access).await?;
-    Ok(json_response(shown::Grants { grants, next: None }))
+async fn list_bucket_grants(gateway: Gateway, request: GatewayRequest) -> HandlerResult {
+    let access = gate::authorize_grants_request(&gateway, &request, &request.bucket).await?;
+    let (grants, _reservation) =
+        GrantFilter::from_request(&gateway, &request).await?.matching_grants(&gateway, &access).await?;
+    Ok(json_response(shown::GrantPage { grants, next: None }))
 }
 
-async fn grant(gateway: Gateway, mut request: Request) -> Reply {
-    let access = gate::admit_to_grants(&gateway, &request, &request.bucket).await?;
-    let problem = "The body must be JSON: {\"user\", \"key\", \"right\": \"read\" or \"write\", \"until\"}.";
-    let wanted: NewGrant = serde_json::from_slice(&request.read_document(&gateway).await?)
-        .map_err(|_| S3Error::with(Code::InvalidArgument, problem))?;
-    request.trail.subject(Subject::User, &wanted.user);
-    let right = if wanted.right == shown::Right::Write { Right::Write } else { Right::Read };
-    let grant = Grant { right, until_ms: parse_expiry(wanted.until.as_deref())? };
-    let user = find_user(&gateway, &wanted.user, false).await?;
-    change(&gateway, &access, (user, &wanted.key), Some(grant)).await?;
-    Ok(json_response(render(access.bucket(), (user, Of::named(&wanted.key), grant), Some(&wanted.user))))
+async fn put_grant(gateway: Gateway, mut request: GatewayRequest) -> HandlerResult {
+    let access = gate::authorize_grants_request(&gateway, &request, &request.bucket).await?;
+    let message = "The body must be JSON: {\"user\", \"key\", \"right\": \"read\" or \"write\", \"until\"}.";
+    let new_grant: NewGrant = serde_json::from_slice(&request.read_document(&gateway).await?)
+        .map_err(|_| S3Error::with(Code::InvalidArgument, message))?;
+    request.trail.record_subject(AuditSubject::User, &new_grant.user);
+    let right =
+        if new_grant.right == shown::GrantRight::Write { ObjectGrantRight::Write } else { ObjectGrantRight::Read };
+    let grant = ObjectGrant { right, until_ms: parse_expiry(new_grant.until.as_deref())? };
+    let user = find_user(&gateway, &new_grant.user, false).await?;
+    change_grant(&gateway, &access, (user, &new_grant.key), Some(grant)).await?;
+    Ok(json_response(render_grant(
+        access.bucket_name(),
+        (user, GrantScope::parse(&new_grant.key), grant),
+        Some(&new_grant.user),
+    )))
 }
 
-async fn revoke(gateway: Gateway, request: Request) -> Reply {
-    let access = gate::admit_to_grants(&gateway, &request, &request.bucket).await?;
+async fn revoke_grant(gateway: Gateway, request: GatewayRequest) -> HandlerResult {
+    let access = gate::authorize_grants_request(&gateway, &request, &request.bucket).await?;
     let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
     let (Some(user), Some(key)) = (parameter("user"), parameter("key")) else {
         return Err(S3Error::with(Code::InvalidArgument, "The user and key parameters are required."));
     };
-    request.trail.subject(Subject::User, user);
+    request.trail.record_subject(AuditSubject::User, user);
     let user = find_user(&gateway, user, true).await?;
-    change(&gateway, &access, (user, key), None).await?;
+    change_grant(&gateway, &access, (user, key), None).await?;
     Ok(no_content())
 }
 
@@ -99,45 +108,45 @@ async fn find_user(gateway: &Gateway, name: &str, may_be_id: bool) -> Result<Use
 }
 
 /// Sets or revokes a user's grant, preserving concurrent changes to other grants.
-async fn change(
+async fn change_grant(
     gateway: &Gateway,
-    access: &Access,
+    access: &BucketAccess,
     (user, key): (UserId, &str),
-    grant: Option<Grant>,
+    grant: Option<ObjectGrant>,
 ) -> Result<(), S3Error> {
-    let of = Of::named(key);
-    if key.is_empty() || of.text().len() > MAX_KEY_LEN {
+    let scope = GrantScope::parse(key);
+    if key.is_empty() || scope.key_or_prefix().len() > MAX_KEY_LEN {
         return Err(S3Error::with(Code::InvalidArgument, "The object key must be 1 to 1024 bytes long."));
     }
-    let _reservation = gateway.documents().reserve(access.caller().id, 2 * MAX_SETTING_LEN).await?;
+    let _reservation = gateway.document_budget().reserve(access.caller().id, 2 * MAX_SETTING_LEN).await?;
     // Read the grants before the users. A grantee is always older than the grant, so a user missing then was deleted.
-    let known = access.settings().await?;
-    let gone = match gateway.gone(known.grants.iter().flat_map(Grants::users)).await {
+    let settings = access.refresh_bucket().await?;
+    let deleted_users = match gateway.find_deleted_users(settings.grants.iter().flat_map(ObjectGrants::users)).await {
         // A revocation must succeed even if the user lookup fails.
         Err(_) if grant.is_none() => Vec::new(),
-        gone => gone?,
+        deleted_users => deleted_users?,
     };
     let value = |bucket: &Bucket| {
         let mut grants = bucket.grants.clone().ok_or(Code::InternalError)?;
-        if !grants.set(user, of, grant) && grant.is_none() {
-            let problem = "The user has no grant for exactly this object key.";
-            return Err(S3Error::with(Code::NoSuchEntity, problem));
+        if !grants.set(user, scope, grant) && grant.is_none() {
+            let message = "The user has no grant for exactly this object key.";
+            return Err(S3Error::with(Code::NoSuchEntity, message));
         }
-        grants.tidy(now_ms(), &gone);
+        grants.prune(now_ms(), &deleted_users);
         let value = grants.encode();
-        let is_short = value.as_ref().is_none_or(|value| value.len() <= MAX_SETTING_LEN);
+        let fits = value.as_ref().is_none_or(|value| value.len() <= MAX_SETTING_LEN);
         // Revoking is allowed even when the number of grants is over the limit.
-        if is_short && (grants.has_room() || grant.is_none()) {
+        if fits && (grants.is_within_limit() || grant.is_none()) {
             Ok(value)
         } else {
-            Err(S3Error::with(Code::LimitExceeded, Grants::limits()))
+            Err(S3Error::with(Code::LimitExceeded, ObjectGrants::describe_limits()))
         }
     };
-    let mut tries = MAX_TRIES;
+    let mut attempts_left = MAX_CHANGE_ATTEMPTS;
     loop {
-        tries -= 1;
-        match access.change(Setting::Grants, value).await {
-            Err(error) if error.code == Code::OperationAborted && tries > 0 => {
+        attempts_left -= 1;
+        match access.update_bucket_setting(BucketSetting::Grants, value).await {
+            Err(error) if error.code == Code::OperationAborted && attempts_left > 0 => {
                 let pause = rand::rng().random_range(5..100);
                 tokio::time::sleep(Duration::from_millis(pause)).await;
             }
@@ -147,45 +156,56 @@ async fn change(
 }
 
 /// The filters of a request that lists grants.
-struct ListFilter<'a> {
+struct GrantFilter<'a> {
     user: Option<UserId>,
-    of: Option<Of<'a>>,
+    scope: Option<GrantScope<'a>>,
 }
 
-impl<'a> ListFilter<'a> {
-    async fn of(gateway: &Gateway, request: &'a Request) -> Result<Self, S3Error> {
+impl<'a> GrantFilter<'a> {
+    async fn from_request(gateway: &Gateway, request: &'a GatewayRequest) -> Result<Self, S3Error> {
         // Bypass the cache so that the response has current user names.
         gateway.refresh_users().await;
-        let of = |name| request.query.get(name).filter(|value| !value.is_empty());
-        let user = match of("user") {
+        let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
+        let user = match parameter("user") {
             Some(name) => Some(find_user(gateway, name, true).await?),
             None => None,
         };
-        Ok(Self { user, of: of("key").map(Of::named) })
+        Ok(Self { user, scope: parameter("key").map(GrantScope::parse) })
     }
 
     /// Returns a bucket's matching grants and the memory reservation that covers them.
-    async fn list(&self, gateway: &Gateway, access: &Access) -> Result<(Vec<shown::Grant>, Reservation), S3Error> {
-        let found = access.settings().await?;
-        let grants = found.grants.as_ref().ok_or(Code::InternalError)?.list(now_ms(), self.user, self.of);
-        let reservation = gateway.documents().reserve(access.caller().id, grants.len() * GRANT_JSON_LEN).await?;
+    async fn matching_grants(
+        &self,
+        gateway: &Gateway,
+        access: &BucketAccess,
+    ) -> Result<(Vec<shown::GrantDetails>, DocumentReservation), S3Error> {
+        let settings = access.refresh_bucket().await?;
+        let grants = settings.grants.as_ref().ok_or(Code::InternalError)?.list(now_ms(), self.user, self.scope);
+        let reservation = gateway.document_budget().reserve(access.caller().id, grants.len() * GRANT_JSON_LEN).await?;
         let mut names = HashMap::new();
         for (user, ..) in &grants {
-            if let Entry::Vacant(place) = names.entry(*user) {
-                place.insert(gateway.user_by_id(*user).await?);
+            if let Entry::Vacant(slot) = names.entry(*user) {
+                slot.insert(gateway.user_by_id(*user).await?);
             }
         }
         let name = |user: &UserId| names.get(user)?.as_ref().map(|user| user.name.as_str());
-        Ok((grants.into_iter().map(|grant| render(access.bucket(), grant, name(&grant.0))).collect(), reservation))
+        Ok((
+            grants.into_iter().map(|grant| render_grant(access.bucket_name(), grant, name(&grant.0))).collect(),
+            reservation,
+        ))
     }
 }
 
-fn render(bucket: &str, (user, of, grant): (UserId, Of<'_>, Grant), name: Option<&str>) -> shown::Grant {
-    shown::Grant {
+fn render_grant(
+    bucket: &str,
+    (user, scope, grant): (UserId, GrantScope<'_>, ObjectGrant),
+    name: Option<&str>,
+) -> shown::GrantDetails {
+    shown::GrantDetails {
         bucket: bucket.to_owned(),
-        key: of.to_string(),
-        right: if grant.right == Right::Write { shown::Right::Write } else { shown::Right::Read },
-        until: grant.until_ms.map(iso_8601),
+        key: scope.to_string(),
+        right: if grant.right == ObjectGrantRight::Write { shown::GrantRight::Write } else { shown::GrantRight::Read },
+        until: grant.until_ms.map(format_iso_8601),
         user: name.map(str::to_owned),
         user_id: user.to_string(),
     }
@@ -193,24 +213,24 @@ fn render(bucket: &str, (user, of, grant): (UserId, Of<'_>, Grant), name: Option
 
 /// Lists one page of grants across the caller's buckets, or across all buckets if the caller may list them all. Buckets
 /// whose policy the caller may not read are skipped.
-async fn list_all(gateway: Gateway, request: Request) -> Reply {
+async fn list_all_grants(gateway: Gateway, request: GatewayRequest) -> HandlerResult {
     let (gateway, request) = (&gateway, &request);
-    let pass = gate::admit_to_buckets(gateway, request)?;
-    let filter = ListFilter::of(gateway, request).await?;
-    let sees_all = matches!(VisibleBuckets::of(gateway, request)?, VisibleBuckets::All);
+    let pass = gate::authorize_list_buckets(gateway, request)?;
+    let filter = GrantFilter::from_request(gateway, request).await?;
+    let sees_all = matches!(VisibleBuckets::authorize_listing(gateway, request)?, VisibleBuckets::All);
     let owner = (!sees_all).then_some(request.caller.id);
     let after = request.query.get("after").map(str::to_owned);
     let query = queries::DirectoryList { owner, prefix: String::new(), after, limit: BUCKETS_PER_PAGE };
-    let Page { entries, mut more } = gateway.read_root(pass, query).await?;
+    let ListingPage { entries, mut more } = gateway.query_root_group(pass, query).await?;
     let (mut grants, mut reservations, mut last) = (Vec::new(), Vec::new(), None);
     for DirectoryEntry { name, .. } in &entries {
-        let listed = async {
-            let access = gate::admit_to_grants(gateway, request, name).await?;
-            filter.list(gateway, &access).await
+        let bucket_grants = async {
+            let access = gate::authorize_grants_request(gateway, request, name).await?;
+            filter.matching_grants(gateway, &access).await
         };
-        match listed.await {
-            Ok((listed, reservation)) => {
-                grants.extend(listed);
+        match bucket_grants.await {
+            Ok((bucket_grants, reservation)) => {
+                grants.extend(bucket_grants);
                 reservations.push(reservation);
             }
             Err(error) if matches!(error.code, Code::AccessDenied | Code::NoSuchBucket) => {}
@@ -224,5 +244,5 @@ async fn list_all(gateway: Gateway, request: Request) -> Reply {
             break;
         }
     }
-    Ok(json_response(shown::Grants { grants, next: last.filter(|_| more).cloned() }))
+    Ok(json_response(shown::GrantPage { grants, next: last.filter(|_| more).cloned() }))
 }

@@ -9,50 +9,53 @@ use std::path::Path;
 use std::time::Duration;
 
 use cairn_gateway_admin::api;
-use cairn_gateway_admin_types::status::{Disk, Group, Health, Status};
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_admin_types::status::{Health, HealthReport, ReportedDisk, ReportedGroup};
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_base::text_file;
-use cairn_storage_base::types::Form;
+use cairn_storage_base::types::StorageForm;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::versions::{self, History};
+use super::versions::{self, VersionCounts};
 
 /// How long a disk may take to report its file system.
-const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The unit of times in `/proc/self/stat`.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// The figures that the admin API's status lacks.
 #[derive(Default)]
-struct Details {
+struct ServerInfoExtras {
     region: String,
-    history: History,
+    version_counts: VersionCounts,
     /// The node and device number of each disk's file system, by disk ID.
     file_systems: HashMap<String, (u64, u64)>,
     /// The node that runs in this process, and its uptime in seconds. Nodes do not report their uptime to each other.
     uptime: Option<(u64, u64)>,
 }
 
-/// Handles `info`.
-pub(super) async fn info(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
+/// Handles `server_info`.
+pub(super) async fn server_info(gateway: &Gateway, pass: AuthorizedPass) -> Result<Value, S3Error> {
     let client = gateway.client(pass);
-    let (status, history, file_systems) =
-        tokio::join!(api::status(gateway, pass), versions::scan(client), file_systems(client));
+    let (status, version_counts, file_systems) =
+        tokio::join!(api::health_report(gateway, pass), versions::count_versions(client), query_file_systems(client));
     let own_node = client.map().disks.iter().find(|disk| client.is_local(disk.id)).map(|disk| disk.node.0);
     let region = gateway.settings().region.clone();
-    Ok(render(&status?, &Details { region, history, file_systems, uptime: own_node.zip(process_uptime()) }))
+    Ok(render_server_info(
+        &status?,
+        &ServerInfoExtras { region, version_counts, file_systems, uptime: own_node.zip(process_uptime()) },
+    ))
 }
 
-async fn file_systems(client: &Client) -> HashMap<String, (u64, u64)> {
+async fn query_file_systems(client: &Client) -> HashMap<String, (u64, u64)> {
     let map = client.map();
     let queries = map.disks.iter().filter(|disk| client.is_up(disk.id)).map(|disk| async move {
         let service = client.repair_disk(disk.id)?;
-        let condition = timeout(DISK_TIMEOUT, service.condition()).await.ok()?.ok()??;
+        let condition = timeout(DISK_REPORT_TIMEOUT, service.condition()).await.ok()?.ok()??;
         Some((disk.id.to_string(), (disk.node.0, condition.file_system)))
     });
     join_all(queries).await.into_iter().flatten().collect()
@@ -67,34 +70,34 @@ fn process_uptime() -> Option<u64> {
     now.checked_sub(started / TICKS_PER_SECOND)
 }
 
-fn render(status: &Status, details: &Details) -> Value {
-    let Status { nodes, disks, groups, .. } = status;
-    let sum = |field: fn(&Group) -> Option<u64>| groups.iter().filter_map(field).sum::<u64>();
+fn render_server_info(status: &HealthReport, extras: &ServerInfoExtras) -> Value {
+    let HealthReport { nodes, disks, groups, .. } = status;
+    let sum = |field: fn(&ReportedGroup) -> Option<u64>| groups.iter().filter_map(field).sum::<u64>();
     let (buckets, versions, bytes) = (sum(|it| it.buckets), sum(|it| it.objects), sum(|it| it.object_bytes));
     let copies = status.copies.max(1);
     let (width, parity) = match status.redundancy_in_effect.parse() {
-        Ok(Form::Shards(scheme)) => (scheme.width() as u64, scheme.parity() as u64),
+        Ok(StorageForm::Shards(scheme)) => (scheme.width() as u64, scheme.parity_shards() as u64),
         _ => (copies, copies - 1),
     };
     let online = disks.iter().filter(|disk| disk.up).count();
     let servers = nodes.iter().map(|node| {
-        let own = disks.iter().filter(|disk| disk.node == node.id);
+        let node_disks = disks.iter().filter(|disk| disk.node == node.id);
         json!({
             "state": if node.up { "online" } else { "offline" },
             "endpoint": node.address,
-            "uptime": details.uptime.filter(|(id, _)| node.id == *id).map(|(_, seconds)| seconds),
+            "uptime": extras.uptime.filter(|(id, _)| node.id == *id).map(|(_, seconds)| seconds),
             "version": node.version,
-            "drives": own.map(|disk| drive(disk, details)).collect::<Vec<_>>(),
+            "drives": node_disks.map(|disk| render_drive(disk, extras)).collect::<Vec<_>>(),
             "poolNumber": 1,
         })
     });
-    let History { noncurrent, delete_markers, is_complete } = details.history;
+    let VersionCounts { noncurrent, delete_markers, is_complete } = extras.version_counts;
     let is_partial = groups.iter().any(|group| group.objects.is_none());
     let error = is_partial.then_some("some metadata groups did not respond, and are not counted");
     let scan_error = error.or((!is_complete).then_some("not all versions were scanned, so this count is approximate"));
     json!({
         "mode": if status.health == Health::Unavailable { "offline" } else { "online" },
-        "region": details.region,
+        "region": extras.region,
         "deploymentID": status.cluster,
         "buckets": { "count": buckets, "error": error },
         // A Raft group's counter of objects includes noncurrent versions.
@@ -117,10 +120,10 @@ fn render(status: &Status, details: &Details) -> Value {
 
 /// Describes a disk. Disks that share a file system each get an equal part of it, so that sums count it once. A disk
 /// that is down has no space.
-fn drive(disk: &Disk, details: &Details) -> Value {
+fn render_drive(disk: &ReportedDisk, extras: &ServerInfoExtras) -> Value {
     let is_up = disk.up;
-    let file_system = details.file_systems.get(&disk.id);
-    let sharing = details.file_systems.values().filter(|other| Some(*other) == file_system).count().max(1) as u64;
+    let file_system = extras.file_systems.get(&disk.id);
+    let sharing = extras.file_systems.values().filter(|other| Some(*other) == file_system).count().max(1) as u64;
     let [capacity, used] = [disk.capacity, disk.used].map(|bytes| bytes.filter(|_| is_up).unwrap_or(0) / sharing);
     json!({
         "endpoint": disk.id,
@@ -140,10 +143,10 @@ fn drive(disk: &Disk, details: &Details) -> Value {
 mod tests {
     use super::*;
 
-    fn parse(status: Value) -> Status {
-        let mut whole = json!(Status::default());
-        whole.as_object_mut().unwrap().extend(status.as_object().unwrap().clone());
-        serde_json::from_value(whole).unwrap()
+    fn status_from_json(status: Value) -> HealthReport {
+        let mut merged = json!(HealthReport::default());
+        merged.as_object_mut().unwrap().extend(status.as_object().unwrap().clone());
+        serde_json::from_value(merged).unwrap()
     }
 
     #[test]
@@ -156,7 +159,10 @@ mod tests {
             "groups": [{ "group": 1, "buckets": 1, "objects": 2 }, { "group": 2 }, { "group": 3, "buckets": 4, "objects": 5 }],
         });
         let file_systems = [("a", 1), ("b", 1), ("c", 2)].map(|(id, device)| (id.to_owned(), (7, device))).into();
-        let info = render(&parse(status), &Details { file_systems, ..Details::default() });
+        let info = render_server_info(
+            &status_from_json(status),
+            &ServerInfoExtras { file_systems, ..ServerInfoExtras::default() },
+        );
         let drives = info["servers"][0]["drives"].as_array().unwrap();
         assert_eq!(drives.iter().map(|drive| &drive["totalspace"]).collect::<Vec<_>>(), [50, 50, 100, 0]);
         assert_eq!([&info["buckets"]["count"], &info["versions"]["count"]], [5, 7]);
@@ -166,7 +172,10 @@ mod tests {
     #[test]
     fn the_stripe_is_that_of_the_redundancy_in_effect() {
         for (form, width, parity) in [("copies", 3, 2), ("8+3", 11, 3)] {
-            let info = render(&parse(json!({ "copies": 3, "redundancy_in_effect": form })), &Details::default());
+            let info = render_server_info(
+                &status_from_json(json!({ "copies": 3, "redundancy_in_effect": form })),
+                &ServerInfoExtras::default(),
+            );
             assert_eq!(
                 [&info["backend"]["totalDrivesPerSet"][0], &info["backend"]["standardSCParity"]],
                 [width, parity]
@@ -176,6 +185,6 @@ mod tests {
 
     #[test]
     fn an_empty_status_is_rendered() {
-        assert_eq!(render(&Status::default(), &Details::default())["servers"], json!([]));
+        assert_eq!(render_server_info(&HealthReport::default(), &ServerInfoExtras::default())["servers"], json!([]));
     }
 }

@@ -1,22 +1,22 @@
 //! MinIO admin calls for IAM groups and their members.
 
-use cairn_gateway_iam::identities::checked;
+use cairn_gateway_iam::identities::validate_entity_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::iso_8601;
+use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::meta::RootCommand;
-use cairn_storage_api::meta::command::Holder;
+use cairn_storage_api::meta::command::PolicyHolderName;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::input::{CallInput, invalid, is_disabled, status};
-use super::response::{CallResponse, Plan, not_implemented};
+use super::input::{MinioCallInput, is_disabled_status, minio_invalid_argument, status_name};
+use super::response::{MinioCallPlan, MinioResponse, not_implemented};
 
 /// The maximum number of members that one call adds or removes.
 const MAX_MEMBERS: usize = 1_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Change {
+struct UpdateGroupMembersRequest {
     group: String,
     members: Option<Vec<String>>,
     #[serde(default)]
@@ -27,24 +27,24 @@ struct Change {
 
 /// Handles `update-group-members`: adds users to an IAM group, creating it if needed, or removes them. A removal
 /// without members deletes the group and its policies, provided that the group is empty.
-pub(super) fn update(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let Change { group: name, members, group_status, is_remove } = ask.json()?;
-    if is_disabled(&group_status)? {
+pub(super) fn update_group_members(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let UpdateGroupMembersRequest { group: name, members, group_status, is_remove } = input.parse_json_body()?;
+    if is_disabled_status(&group_status)? {
         return Err(not_implemented("setting a group's status together with its members; set the status separately"));
     }
     let members = members.unwrap_or_default();
     if members.len() > MAX_MEMBERS {
-        return Err(invalid(format!("A call can name at most {MAX_MEMBERS} members.")));
+        return Err(minio_invalid_argument(format!("A call can name at most {MAX_MEMBERS} members.")));
     }
-    let members = members.iter().map(|name| ask.user(name)).collect::<Result<Vec<_>, _>>()?;
-    let group = ask.group(&name);
+    let members = members.iter().map(|name| input.find_user(name)).collect::<Result<Vec<_>, _>>()?;
+    let group = input.find_group(&name);
     let mut commands = Vec::new();
     match (group, is_remove) {
         (Ok(group), true) if members.is_empty() => {
             if !group.members.is_empty() {
                 return Err(Code::XMinioAdminGroupNotEmpty.into());
             }
-            let holder = || Holder::Group(name.clone());
+            let holder = || PolicyHolderName::Group(name.clone());
             let detached = group.policies.iter().map(|policy| RootCommand::Attach {
                 holder: holder(),
                 policy: policy.clone(),
@@ -59,8 +59,8 @@ pub(super) fn update(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
             commands.extend(detached.chain(inline));
             commands.push(RootCommand::RemoveGroup { name: name.clone() });
         }
-        (Err(missing), true) => return Err(missing),
-        (Err(_), false) => commands.push(RootCommand::PutGroup { name: checked(&name)? }),
+        (Err(error), true) => return Err(error),
+        (Err(_), false) => commands.push(RootCommand::PutGroup { name: validate_entity_name(&name)? }),
         (Ok(_), _) => {}
     }
     commands.extend(members.into_iter().map(|user| RootCommand::SetMember {
@@ -68,31 +68,35 @@ pub(super) fn update(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
         user: user.name.clone(),
         member: !is_remove,
     }));
-    Ok(Plan { commands, said: CallResponse::Done })
+    Ok(MinioCallPlan { commands, response: MinioResponse::EmptyOk })
 }
 
 /// Handles MinIO's `group` call: returns an IAM group's status, members and attached policies.
-pub(super) fn info(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let group = ask.group(ask.text("group")?)?;
-    let members = ask.table.users.iter().filter(|user| group.members.binary_search(&user.id).is_ok());
-    let shown = json!({
+pub(super) fn get_group(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let group = input.find_group(input.required_param("group")?)?;
+    let members = input.table.users.iter().filter(|user| group.members.binary_search(&user.id).is_ok());
+    let body = json!({
         "name": group.name,
-        "status": status(group.disabled),
+        "status": status_name(group.disabled),
         "members": members.map(|user| &user.name).collect::<Vec<_>>(),
         "policy": group.policies.join(","),
-        "updatedAt": iso_8601(group.created_ms),
+        "updatedAt": format_iso_8601(group.created_ms),
     });
-    Ok(Plan { commands: Vec::new(), said: CallResponse::Plain(shown.to_string()) })
+    Ok(MinioCallPlan { commands: Vec::new(), response: MinioResponse::Json(body.to_string()) })
 }
 
 /// Handles MinIO's `groups` call: returns the names of all IAM groups.
-pub(super) fn list(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let names: Vec<&str> = ask.table.groups.iter().map(|group| group.name.as_str()).collect();
-    Ok(Plan { commands: Vec::new(), said: CallResponse::Plain(json!(names).to_string()) })
+pub(super) fn list_groups(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let names: Vec<&str> = input.table.groups.iter().map(|group| group.name.as_str()).collect();
+    Ok(MinioCallPlan { commands: Vec::new(), response: MinioResponse::Json(json!(names).to_string()) })
 }
 
 /// Handles `set-group-status`: enables or disables an IAM group.
-pub(super) fn set_status(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let (group, disabled) = (ask.group(ask.text("group")?)?.name.clone(), ask.is_to_be_disabled()?);
-    Ok(Plan { commands: vec![RootCommand::SetGroupDisabled { group, disabled }], said: CallResponse::Done })
+pub(super) fn set_group_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let (group, disabled) =
+        (input.find_group(input.required_param("group")?)?.name.clone(), input.requests_disabling()?);
+    Ok(MinioCallPlan {
+        commands: vec![RootCommand::SetGroupDisabled { group, disabled }],
+        response: MinioResponse::EmptyOk,
+    })
 }

@@ -8,25 +8,27 @@
 
 use std::collections::BTreeMap;
 
-use cairn_gateway_core::gate::Reach;
-use cairn_gateway_core::identity::new_user::new_keys;
+use cairn_gateway_core::gate::AdminReach;
+use cairn_gateway_core::identity::new_user::generate_key_pair;
 use cairn_gateway_iam::iam;
 use cairn_gateway_iam::identities::{check_own_key_policies, validate_policy};
-use cairn_gateway_policy::minio::standard_text;
-use cairn_gateway_policy::{Kind, builtin};
+use cairn_gateway_policy::minio::standardize_policy_text;
+use cairn_gateway_policy::{PolicyKind, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::iso_8601;
+use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::meta::RootCommand;
-use cairn_storage_api::meta::record::{AccessKey, KeyChange, MAX_DESCRIPTION_LEN, UserRecord};
+use cairn_storage_api::meta::record::{AccessKey, AccessKeyChange, MAX_KEY_DESCRIPTION_LEN, UserRecord};
 use cairn_storage_base::types::{UnixMillis, UserId, now_ms};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::input::{CallInput, checked_access_key, checked_secret, invalid, is_disabled, object};
-use super::policies::json_of;
-use super::response::{CallResponse, Plan};
+use super::input::{
+    MinioCallInput, is_disabled_status, json_object, minio_invalid_argument, validate_access_key, validate_secret_key,
+};
+use super::policies::parse_policy_json;
+use super::response::{MinioCallPlan, MinioResponse};
 
 /// The maximum length of a service account's name, in bytes.
 const MAX_NAME_LEN: usize = 32;
@@ -46,37 +48,40 @@ struct AddKeyRequest {
 }
 
 /// Handles `add-service-account`: creates an access key for the named user, or for the caller if none is named.
-pub(super) fn add(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let wanted: AddKeyRequest = ask.json()?;
-    let user = ask.user_or_caller(&wanted.target_user)?;
-    let (mut access_key, mut secret_key) = new_keys();
-    if !wanted.access_key.is_empty() {
-        checked_access_key(&wanted.access_key)?.clone_into(&mut access_key);
+pub(super) fn add_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let request: AddKeyRequest = input.parse_json_body()?;
+    let user = input.find_user_or_caller(&request.target_user)?;
+    let (mut access_key, mut secret_key) = generate_key_pair();
+    if !request.access_key.is_empty() {
+        validate_access_key(&request.access_key)?.clone_into(&mut access_key);
     }
-    if !wanted.secret_key.is_empty() {
-        checked_secret(&wanted.secret_key)?.clone_into(&mut secret_key);
+    if !request.secret_key.is_empty() {
+        validate_secret_key(&request.secret_key)?.clone_into(&mut secret_key);
     }
-    let description = if wanted.description.is_empty() { &wanted.comment } else { &wanted.description };
-    let expires_ms = wanted.expiration.as_deref().map(expiry).transpose()?.flatten();
-    let said = json!({ "credentials": {
+    let description = if request.description.is_empty() { &request.comment } else { &request.description };
+    let expires_ms = request.expiration.as_deref().map(parse_expiration).transpose()?.flatten();
+    let response = json!({ "credentials": {
         "accessKey": access_key,
         "secretKey": secret_key,
-        "expiration": iso_8601(expires_ms.unwrap_or(0)),
+        "expiration": format_iso_8601(expires_ms.unwrap_or(0)),
     }});
     let key = AccessKey {
-        description: joined(&wanted.name, description)?,
-        disabled: is_disabled(&wanted.status)?,
+        description: join_name_and_description(&request.name, description)?,
+        disabled: is_disabled_status(&request.status)?,
         expires_ms,
-        policy: wanted.policy.as_ref().map(validate_key_policy).transpose()?,
+        policy: request.policy.as_ref().map(validate_key_policy).transpose()?,
         ..AccessKey::new(user.id, access_key, secret_key, now_ms())
     };
-    check_policy_budget(ask, &key)?;
-    Ok(Plan { commands: vec![RootCommand::AddKey { key }], said: CallResponse::Sealed(said.to_string()) })
+    check_key_policy_limit(input, &key)?;
+    Ok(MinioCallPlan {
+        commands: vec![RootCommand::AddKey { key }],
+        response: MinioResponse::EncryptedJson(response.to_string()),
+    })
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct Change {
+struct UpdateKeyRequest {
     new_policy: Option<Value>,
     new_secret_key: String,
     new_status: String,
@@ -86,119 +91,134 @@ struct Change {
 }
 
 /// Handles `update-service-account`. Omitted fields are kept. An empty policy removes the existing one.
-pub(super) fn update(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let key = key(ask)?;
-    let wanted: Change = ask.json()?;
-    let policy = match &wanted.new_policy {
+pub(super) fn update_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let key = find_requested_key(input)?;
+    let request: UpdateKeyRequest = input.parse_json_body()?;
+    let policy = match &request.new_policy {
         None => None,
         Some(Value::Object(policy)) if policy.is_empty() => Some(None),
         Some(policy) => {
             let policy = Some(validate_key_policy(policy)?);
-            check_policy_budget(ask, &AccessKey { policy: policy.clone(), ..key.clone() })?;
+            check_key_policy_limit(input, &AccessKey { policy: policy.clone(), ..key.clone() })?;
             Some(policy)
         }
     };
-    let (name, description) = split(&key.description);
-    let or = |new: &'_ String, old| if new.is_empty() { String::from(old) } else { new.clone() };
-    let described = joined(&or(&wanted.new_name, name), &or(&wanted.new_description, description))?;
-    let change = KeyChange {
-        disabled: Some(&wanted.new_status).filter(|new| !new.is_empty()).map(|new| is_disabled(new)).transpose()?,
-        expires_ms: wanted.new_expiration.as_deref().map(expiry).transpose()?,
+    let (name, description) = split_name_and_description(&key.description);
+    let new_or_old = |new: &'_ String, old| if new.is_empty() { String::from(old) } else { new.clone() };
+    let new_description = join_name_and_description(
+        &new_or_old(&request.new_name, name),
+        &new_or_old(&request.new_description, description),
+    )?;
+    let change = AccessKeyChange {
+        disabled: Some(&request.new_status)
+            .filter(|new| !new.is_empty())
+            .map(|new| is_disabled_status(new))
+            .transpose()?,
+        expires_ms: request.new_expiration.as_deref().map(parse_expiration).transpose()?,
         policy,
-        description: Some(described).filter(|new| *new != key.description),
+        description: Some(new_description).filter(|new| *new != key.description),
     };
     let mut commands = Vec::new();
-    if change != KeyChange::default() {
+    if change != AccessKeyChange::default() {
         commands.push(RootCommand::ChangeKey { access_key: key.access_key.clone(), change });
     }
-    if !wanted.new_secret_key.is_empty() {
-        let secret_key = checked_secret(&wanted.new_secret_key)?.to_owned();
+    if !request.new_secret_key.is_empty() {
+        let secret_key = validate_secret_key(&request.new_secret_key)?.to_owned();
         commands.push(RootCommand::SetSecret { access_key: key.access_key.clone(), secret_key });
     }
-    Ok(Plan { commands, said: CallResponse::NoContent })
+    Ok(MinioCallPlan { commands, response: MinioResponse::NoContent })
 }
 
 /// Handles `delete-service-account`.
-pub(super) fn remove(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let access_key = key(ask)?.access_key.clone();
-    Ok(Plan { commands: vec![RootCommand::RemoveKey { access_key }], said: CallResponse::NoContent })
+pub(super) fn delete_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let access_key = find_requested_key(input)?.access_key.clone();
+    Ok(MinioCallPlan { commands: vec![RootCommand::RemoveKey { access_key }], response: MinioResponse::NoContent })
 }
 
 /// Handles `info-service-account` and `info-access-key`. For an access key without its own policy, the response has the
 /// union of its user's policies.
-pub(super) fn info(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let key = key(ask)?;
-    let user = ask.table.users.iter().find(|user| user.id == key.user);
-    let mut shown = show(key, user.map_or("", |user| &user.name));
-    shown["userType"] = json!("Service Account");
-    shown["userProvider"] = json!("builtin");
-    shown["policy"] = json!(match (&key.policy, user) {
+pub(super) fn get_service_account(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let key = find_requested_key(input)?;
+    let user = input.table.users.iter().find(|user| user.id == key.user);
+    let mut rendered = render_key(key, user.map_or("", |user| &user.name));
+    rendered["userType"] = json!("Service Account");
+    rendered["userProvider"] = json!("builtin");
+    rendered["policy"] = json!(match (&key.policy, user) {
         (Some(policy), _) => policy.clone(),
-        (None, Some(user)) if !user.root => implied(ask, user).to_string(),
+        (None, Some(user)) if !user.root => implied_policy(input, user).to_string(),
         (None, _) => builtin::CONSOLE_ADMIN.to_owned(),
     });
-    Ok(Plan { commands: Vec::new(), said: CallResponse::Sealed(shown.to_string()) })
+    Ok(MinioCallPlan { commands: Vec::new(), response: MinioResponse::EncryptedJson(rendered.to_string()) })
 }
 
-fn implied(ask: &CallInput<'_>, user: &UserRecord) -> Value {
-    let identity = iam::identity(ask.table, user);
+fn implied_policy(input: &MinioCallInput<'_>, user: &UserRecord) -> Value {
+    let identity = iam::build_identity(input.table, user);
     let policies = identity.rights().user.iter().chain(&identity.rights().groups);
-    let statements = policies.flat_map(|policy| match json_of(policy.text())["Statement"].take() {
+    let statements = policies.flat_map(|policy| match parse_policy_json(policy.text())["Statement"].take() {
         Value::Array(statements) => statements,
-        one => vec![one],
+        statement => vec![statement],
     });
     json!({ "Version": "2012-10-17", "Statement": statements.collect::<Vec<_>>() })
 }
 
 /// Handles `list-service-accounts`: lists the additional access keys of the named user, or else of the caller.
-pub(super) fn list(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let user = ask.user_or_caller(ask.params.get("user").unwrap_or_default())?;
-    Ok(Plan { commands: Vec::new(), said: CallResponse::Sealed(json!({ "accounts": keys_of(ask, user) }).to_string()) })
+pub(super) fn list_service_accounts(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let user = input.find_user_or_caller(input.params.get("user").unwrap_or_default())?;
+    Ok(MinioCallPlan {
+        commands: Vec::new(),
+        response: MinioResponse::EncryptedJson(json!({ "accounts": render_user_keys(input, user) }).to_string()),
+    })
 }
 
 /// Handles `list-access-keys-bulk`: lists the additional access keys of several or all users, by user name.
-pub(super) fn list_all(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
-    let named = ask.all("users");
+pub(super) fn list_access_keys_bulk(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
+    let user_names = input.repeated_param("users");
     let mut keys: BTreeMap<UserId, Vec<Value>> = BTreeMap::new();
-    let users: Vec<&UserRecord> = match ask.params.get("all") {
-        Some("true") if ask.reach == Reach::Own => return Err(Code::AccessDenied.into()),
-        Some("true") => ask.table.users.iter().filter(|user| !user.root || user.id == ask.caller.id).collect(),
-        _ if named.is_empty() => vec![ask.user_or_caller("")?],
-        _ => named.iter().map(|name| ask.user_or_caller(name)).collect::<Result<_, _>>()?,
+    let users: Vec<&UserRecord> = match input.params.get("all") {
+        Some("true") if input.reach == AdminReach::Own => return Err(Code::AccessDenied.into()),
+        Some("true") => input.table.users.iter().filter(|user| !user.root || user.id == input.caller.id).collect(),
+        _ if user_names.is_empty() => vec![input.find_user_or_caller("")?],
+        _ => user_names.iter().map(|name| input.find_user_or_caller(name)).collect::<Result<_, _>>()?,
     };
-    let kind = ask.params.get("listType").unwrap_or_default();
+    let kind = input.params.get("listType").unwrap_or_default();
     if !["", "all", "users-only", "sts-only", "svcacc-only"].contains(&kind) {
-        return Err(invalid("listType must be all, users-only, sts-only or svcacc-only."));
+        return Err(minio_invalid_argument("listType must be all, users-only, sts-only or svcacc-only."));
     }
     if ["", "all", "svcacc-only"].contains(&kind) {
-        for key in &ask.table.keys {
-            keys.entry(key.user).or_default().push(show(key, ""));
+        for key in &input.table.keys {
+            keys.entry(key.user).or_default().push(render_key(key, ""));
         }
     }
-    let shown = users.into_iter().map(|user| {
+    let rendered = users.into_iter().map(|user| {
         let mut keys = keys.remove(&user.id).unwrap_or_default();
         keys.iter_mut().for_each(|key| key["parentUser"] = json!(user.name));
         (user.name.as_str(), json!({ "serviceAccounts": keys, "stsKeys": [] }))
     });
-    Ok(Plan { commands: Vec::new(), said: CallResponse::Sealed(object(shown)) })
+    Ok(MinioCallPlan { commands: Vec::new(), response: MinioResponse::EncryptedJson(json_object(rendered)) })
 }
 
-fn keys_of(ask: &CallInput<'_>, user: &UserRecord) -> Vec<Value> {
-    ask.table.keys.iter().filter(|key| key.user == user.id).map(|key| with_expiry(show(key, &user.name))).collect()
+fn render_user_keys(input: &MinioCallInput<'_>, user: &UserRecord) -> Vec<Value> {
+    input
+        .table
+        .keys
+        .iter()
+        .filter(|key| key.user == user.id)
+        .map(|key| with_default_expiration(render_key(key, &user.name)))
+        .collect()
 }
 
 /// Sets a missing `expiration` to the Unix epoch. `mc` requires the field in `list-service-accounts`, and reads the
 /// epoch as "never".
-fn with_expiry(mut key: Value) -> Value {
+fn with_default_expiration(mut key: Value) -> Value {
     if key.get("expiration").is_none() {
-        key["expiration"] = json!(iso_8601(0));
+        key["expiration"] = json!(format_iso_8601(0));
     }
     key
 }
 
-fn show(key: &AccessKey, user: &str) -> Value {
-    let (name, description) = split(&key.description);
-    let mut shown = json!({
+fn render_key(key: &AccessKey, user: &str) -> Value {
+    let (name, description) = split_name_and_description(&key.description);
+    let mut rendered = json!({
         "parentUser": user,
         "accountStatus": if key.disabled { "off" } else { "on" },
         "impliedPolicy": key.policy.is_none(),
@@ -207,63 +227,69 @@ fn show(key: &AccessKey, user: &str) -> Value {
         "description": description,
     });
     if let Some(expires_ms) = key.expires_ms {
-        shown["expiration"] = json!(iso_8601(expires_ms));
+        rendered["expiration"] = json!(format_iso_8601(expires_ms));
     }
-    shown
+    rendered
 }
 
 /// Returns the access key that `accessKey` names, if the caller may access it. Only root can access root's keys.
-fn key<'a>(ask: &CallInput<'a>) -> Result<&'a AccessKey, S3Error> {
-    let access_key = ask.text("accessKey")?;
-    let is_roots = |key: &AccessKey| ask.table.users.iter().any(|user| user.root && user.id == key.user);
-    let key = ask.table.keys.iter().find(|key| key.access_key == access_key);
-    let key = key.filter(|key| key.user == ask.caller.id || ask.reach == Reach::All && !is_roots(key));
+fn find_requested_key<'a>(input: &MinioCallInput<'a>) -> Result<&'a AccessKey, S3Error> {
+    let access_key = input.required_param("accessKey")?;
+    let belongs_to_root = |key: &AccessKey| input.table.users.iter().any(|user| user.root && user.id == key.user);
+    let key = input.table.keys.iter().find(|key| key.access_key == access_key);
+    let key = key.filter(|key| key.user == input.caller.id || input.reach == AdminReach::All && !belongs_to_root(key));
     key.ok_or_else(|| Code::XMinioInvalidIAMCredentials.into())
 }
 
 /// Limits the size of key policies for callers who may manage just their own keys.
-fn check_policy_budget(ask: &CallInput<'_>, key: &AccessKey) -> Result<(), S3Error> {
-    if ask.reach == Reach::Own { check_own_key_policies(ask.table, key) } else { Ok(()) }
+fn check_key_policy_limit(input: &MinioCallInput<'_>, key: &AccessKey) -> Result<(), S3Error> {
+    if input.reach == AdminReach::Own { check_own_key_policies(input.table, key) } else { Ok(()) }
 }
 
 /// Validates a policy that restricts an access key, and returns its text.
 fn validate_key_policy(policy: &Value) -> Result<String, S3Error> {
-    validate_policy(&standard_text(policy.to_string().as_bytes()), Kind::Session)
+    validate_policy(&standardize_policy_text(policy.to_string().as_bytes()), PolicyKind::Session)
 }
 
 /// Parses an access key's expiration. The Unix epoch or an earlier time means that the key never expires.
-fn expiry(text: &str) -> Result<Option<UnixMillis>, S3Error> {
-    let at = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| invalid("The expiration must be an RFC 3339 time."))?;
+fn parse_expiration(text: &str) -> Result<Option<UnixMillis>, S3Error> {
+    let at = OffsetDateTime::parse(text, &Rfc3339)
+        .map_err(|_| minio_invalid_argument("The expiration must be an RFC 3339 time."))?;
     match u64::try_from(at.unix_timestamp()) {
         Err(_) | Ok(0) => Ok(None),
-        Ok(seconds) if seconds.saturating_mul(1000) <= now_ms() => Err(invalid("The expiration is in the past.")),
+        Ok(seconds) if seconds.saturating_mul(1000) <= now_ms() => {
+            Err(minio_invalid_argument("The expiration is in the past."))
+        }
         Ok(seconds) => Ok(Some(seconds.saturating_mul(1000))),
     }
 }
 
 /// Validates a service account's name and description, and encodes them as one string: `NAME: DESCRIPTION`.
-fn joined(name: &str, description: &str) -> Result<String, S3Error> {
-    if !name.is_empty() && !is_name(name) {
-        return Err(invalid("A name must consist of 1 to 32 letters, digits, - and _, and begin with a letter."));
+fn join_name_and_description(name: &str, description: &str) -> Result<String, S3Error> {
+    if !name.is_empty() && !is_valid_name(name) {
+        return Err(minio_invalid_argument(
+            "A name must consist of 1 to 32 letters, digits, - and _, and begin with a letter.",
+        ));
     }
-    let text = match name.is_empty() && split(description).1 == description {
+    let text = match name.is_empty() && split_name_and_description(description).1 == description {
         true => description.to_owned(),
         false => format!("{name}: {description}"),
     };
-    if text.len() > MAX_DESCRIPTION_LEN || text.chars().any(char::is_control) {
-        let problem =
-            format!("Name and description can have at most {MAX_DESCRIPTION_LEN} bytes, and no control characters.");
-        return Err(invalid(problem));
+    if text.len() > MAX_KEY_DESCRIPTION_LEN || text.chars().any(char::is_control) {
+        let message = format!(
+            "Name and description can have at most {MAX_KEY_DESCRIPTION_LEN} bytes, and no control characters."
+        );
+        return Err(minio_invalid_argument(message));
     }
     Ok(text)
 }
 
-/// Splits a stored description into the service account's name and description. The inverse of [`joined`].
-fn split(text: &str) -> (&str, &str) {
-    text.split_once(": ").filter(|(name, _)| name.is_empty() || is_name(name)).unwrap_or(("", text))
+/// Splits a stored description into the service account's name and description. The inverse of [`join_name_and_description`].
+fn split_name_and_description(text: &str) -> (&str, &str) {
+    text.split_once(": ").filter(|(name, _)| name.is_empty() || is_valid_name(name)).unwrap_or(("", text))
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     name.len() <= MAX_NAME_LEN
         && name.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -273,7 +299,7 @@ fn is_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
 
-    use cairn_gateway_protocol::params::Params;
+    use cairn_gateway_protocol::params::RequestParams;
     use cairn_storage_api::meta::query::UserTable;
 
     use super::*;
@@ -290,51 +316,57 @@ mod tests {
             ..AccessKey::new(id, "K", "S", 0)
         };
         let table = UserTable { users: vec![user(false)], keys: vec![key], ..UserTable::default() };
-        let caller = iam::identity(&table, &user(false));
-        let params = Params(vec![("accessKey".to_owned(), "K".to_owned())]);
-        let changed = |body: Value| {
+        let caller = iam::build_identity(&table, &user(false));
+        let params = RequestParams(vec![("accessKey".to_owned(), "K".to_owned())]);
+        let change_for = |body: Value| {
             let body = body.to_string().into_bytes();
             let (caller, params, table) = (&caller, &params, &table);
-            let ask = CallInput { caller, access_key: "AK", params, body: &body, table, reach: Reach::Own };
-            let commands = update(&ask).map_err(|error| error.code).unwrap().commands;
+            let input = MinioCallInput { caller, access_key: "AK", params, body: &body, table, reach: AdminReach::Own };
+            let commands = update_service_account(&input).map_err(|error| error.code).unwrap().commands;
             commands.into_iter().find_map(|command| match command {
                 RootCommand::ChangeKey { change, .. } => Some(change),
                 _ => None,
             })
         };
-        let none = KeyChange::default;
-        assert_eq!(changed(json!({ "newStatus": "off" })), Some(KeyChange { disabled: Some(true), ..none() }));
-        assert_eq!(changed(json!({ "newPolicy": {} })), Some(KeyChange { policy: Some(None), ..none() }));
-        let described = Some("backup: weekly".to_owned());
+        let none = AccessKeyChange::default;
+        assert_eq!(change_for(json!({ "newStatus": "off" })), Some(AccessKeyChange { disabled: Some(true), ..none() }));
+        assert_eq!(change_for(json!({ "newPolicy": {} })), Some(AccessKeyChange { policy: Some(None), ..none() }));
+        let new_description = Some("backup: weekly".to_owned());
         assert_eq!(
-            changed(json!({ "newDescription": "weekly" })),
-            Some(KeyChange { description: described, ..none() })
+            change_for(json!({ "newDescription": "weekly" })),
+            Some(AccessKeyChange { description: new_description, ..none() })
         );
         let never = json!({ "newExpiration": "1970-01-01T00:00:00Z" });
-        assert_eq!(changed(never), Some(KeyChange { expires_ms: Some(None), ..none() }));
-        assert_eq!(changed(json!({ "newSecretKey": "another secret" })), None);
+        assert_eq!(change_for(never), Some(AccessKeyChange { expires_ms: Some(None), ..none() }));
+        assert_eq!(change_for(json!({ "newSecretKey": "another secret" })), None);
     }
 
     #[test]
-    fn name_and_description_come_back_as_they_were() {
+    fn name_and_description_round_trip() {
         for name in ["", "backup", "a-b_1"] {
             for description in ["", "nightly", "backup: nightly", ": x", "a b: c", "x:", ": : y"] {
-                let text = joined(name, description).unwrap();
-                assert_eq!(split(&text), (name, description), "{text:?}");
+                let text = join_name_and_description(name, description).unwrap();
+                assert_eq!(split_name_and_description(&text), (name, description), "{text:?}");
             }
         }
-        assert_eq!(joined("", "for the backup").unwrap(), "for the backup", "as the admin API has it");
+        assert_eq!(
+            join_name_and_description("", "for the backup").unwrap(),
+            "for the backup",
+            "as the admin API has it"
+        );
         for name in ["1a", "a b", "a:", &"x".repeat(33)] {
-            assert!(joined(name, "").is_err(), "{name}");
+            assert!(join_name_and_description(name, "").is_err(), "{name}");
         }
-        assert!(joined("", "a\nb").is_err() && joined("", &"x".repeat(257)).is_err());
+        assert!(
+            join_name_and_description("", "a\nb").is_err() && join_name_and_description("", &"x".repeat(257)).is_err()
+        );
     }
 
     #[test]
-    fn a_key_ends_in_the_future_or_never() {
-        assert_eq!(expiry("1970-01-01T00:00:00Z").unwrap(), None);
-        assert_eq!(expiry("0001-01-01T00:00:00Z").unwrap(), None);
-        assert_eq!(expiry("2999-01-01T01:00:00+01:00").unwrap(), Some(32_472_144_000_000));
-        assert!(expiry("2001-01-01T00:00:00Z").is_err() && expiry("soon").is_err());
+    fn a_key_expires_in_the_future_or_never() {
+        assert_eq!(parse_expiration("1970-01-01T00:00:00Z").unwrap(), None);
+        assert_eq!(parse_expiration("0001-01-01T00:00:00Z").unwrap(), None);
+        assert_eq!(parse_expiration("2999-01-01T01:00:00+01:00").unwrap(), Some(32_472_144_000_000));
+        assert!(parse_expiration("2001-01-01T00:00:00Z").is_err() && parse_expiration("soon").is_err());
     }
 }

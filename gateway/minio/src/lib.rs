@@ -25,24 +25,24 @@ mod versions;
 
 use std::time::Duration;
 
-use cairn_gateway_core::audit::Subject;
-use cairn_gateway_core::gate::{self, Pass, Reach};
+use cairn_gateway_core::audit::AuditSubject;
+use cairn_gateway_core::gate::{self, AdminReach, AuthorizedPass};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::Request;
-use cairn_gateway_iam::iam::{self, AdminCall};
+use cairn_gateway_core::request::GatewayRequest;
+use cairn_gateway_iam::iam::{self, AuthorizedAdminCall};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::params::RequestParams;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-pub use self::error::error;
-use self::input::CallInput;
-pub use self::response::CallResponse;
-use self::response::{Plan, not_implemented};
-pub use self::table::Payload;
-use self::table::{AdminRoute, Handle, ROUTES};
-pub use self::trace::trace;
+pub use self::error::render_error;
+use self::input::MinioCallInput;
+pub use self::response::MinioResponse;
+use self::response::{MinioCallPlan, not_implemented};
+pub use self::table::MinioPayload;
+use self::table::{MinioHandler, MinioRoute, ROUTES};
+pub use self::trace::handle_trace;
 
 /// How long a request waits for [`SELF_SERVICE_PERMIT`].
 const SELF_SERVICE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,9 +53,9 @@ static SELF_SERVICE_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// A supported call of MinIO's admin API, identified by its row in the table of calls.
 #[derive(Debug, Clone, Copy)]
-pub struct Call(&'static AdminRoute);
+pub struct MinioCall(&'static MinioRoute);
 
-impl Call {
+impl MinioCall {
     /// Returns all supported calls.
     pub fn all() -> impl Iterator<Item = Self> {
         ROUTES.iter().map(Self)
@@ -67,10 +67,10 @@ impl Call {
 
     /// # Errors
     /// `NotImplemented` for an unsupported parameter.
-    pub fn check_parameters(self, params: &Params) -> Result<(), S3Error> {
-        match params.0.iter().find(|(name, _)| !self.0.takes.contains(&name.as_str())) {
+    pub fn check_parameters(self, params: &RequestParams) -> Result<(), S3Error> {
+        match params.0.iter().find(|(name, _)| !self.0.parameters.contains(&name.as_str())) {
             Some((name, _)) => {
-                Err(not_implemented(&format!("the parameter {} of {}", input::start(name), self.0.path)))
+                Err(not_implemented(&format!("the parameter {} of {}", input::truncate_for_message(name), self.0.path)))
             }
             None => Ok(()),
         }
@@ -81,7 +81,7 @@ impl Call {
         self.0.path
     }
 
-    pub fn payload(self) -> Payload {
+    pub fn payload(self) -> MinioPayload {
         self.0.payload
     }
 
@@ -89,29 +89,33 @@ impl Call {
     ///
     /// # Errors
     /// `AccessDenied`.
-    pub fn admit(self, gateway: &Gateway, request: &Request) -> Result<(Pass, Reach), S3Error> {
+    pub fn authorize(
+        self,
+        gateway: &Gateway,
+        request: &GatewayRequest,
+    ) -> Result<(AuthorizedPass, AdminReach), S3Error> {
         self.record_subjects(request);
-        gate::admit_by_minio(gateway, request, &request.caller, self.0.actions, self.0.own)
+        gate::authorize_minio_admin_call(gateway, request, &request.caller, self.0.actions, self.0.allows_self_service)
     }
 
     /// Whether the parameter `accessKey` names a service account rather than a user.
-    fn is_about_key(self) -> bool {
+    fn targets_service_account(self) -> bool {
         self.0.actions.iter().any(|action| action.contains("ServiceAccount"))
     }
 
     /// Records the users, IAM groups and policies that the query parameters name, so that the audit log has them even
     /// if the request is refused.
-    fn record_subjects(self, request: &Request) {
+    fn record_subjects(self, request: &GatewayRequest) {
         for (parameter, value) in &request.query.0 {
             let subject = match parameter.as_str() {
-                "accessKey" if self.is_about_key() => continue,
-                "userOrGroup" if request.query.get("isGroup") == Some("true") => Subject::Group,
-                "accessKey" | "user" | "users" | "userOrGroup" => Subject::User,
-                "group" => Subject::Group,
-                "name" | "policy" | "policyName" => Subject::Policy,
+                "accessKey" if self.targets_service_account() => continue,
+                "userOrGroup" if request.query.get("isGroup") == Some("true") => AuditSubject::Group,
+                "accessKey" | "user" | "users" | "userOrGroup" => AuditSubject::User,
+                "group" => AuditSubject::Group,
+                "name" | "policy" | "policyName" => AuditSubject::Policy,
                 _ => continue,
             };
-            request.trail.subject(subject, value);
+            request.trail.record_subject(subject, value);
         }
     }
 }
@@ -121,70 +125,85 @@ impl Call {
 /// # Errors
 /// The errors of the call.
 #[inline(never)]
-pub fn respond<'a>(
+pub fn handle_call<'a>(
     gateway: &'a Gateway,
-    call: Call,
-    access: (Pass, Reach),
-    request: &'a Request,
+    call: MinioCall,
+    access: (AuthorizedPass, AdminReach),
+    request: &'a GatewayRequest,
     access_key: &'a str,
     body: &'a [u8],
-) -> BoxFuture<'a, Result<CallResponse, S3Error>> {
-    Box::pin(respond_unboxed(gateway, call, access, request, access_key, body))
+) -> BoxFuture<'a, Result<MinioResponse, S3Error>> {
+    Box::pin(handle_call_unboxed(gateway, call, access, request, access_key, body))
 }
 
-async fn respond_unboxed(
+async fn handle_call_unboxed(
     gateway: &Gateway,
-    call: Call,
-    (pass, reach): (Pass, Reach),
-    request: &Request,
+    call: MinioCall,
+    (pass, reach): (AuthorizedPass, AdminReach),
+    request: &GatewayRequest,
     access_key: &str,
     body: &[u8],
-) -> Result<CallResponse, S3Error> {
-    let handle = match call.0.handle {
-        Handle::Info => return Ok(CallResponse::Plain(cluster::info(gateway, pass).await?.to_string())),
-        Handle::Quota => return quota::respond(gateway, pass, request, body).await,
-        Handle::Users(handle) => handle,
+) -> Result<MinioResponse, S3Error> {
+    let handler = match call.0.handle {
+        MinioHandler::ServerInfo => {
+            return Ok(MinioResponse::Json(cluster::server_info(gateway, pass).await?.to_string()));
+        }
+        MinioHandler::BucketQuota => return quota::handle_bucket_quota(gateway, pass, request, body).await,
+        MinioHandler::Identities(handler) => handler,
     };
     // The permit is held until the commands are applied, so that the next call sees the table space that they used.
-    let _turn = match reach {
-        Reach::All => None,
-        Reach::Own => {
-            let turn = timeout(SELF_SERVICE_TIMEOUT, SELF_SERVICE_PERMIT.acquire()).await.ok().and_then(Result::ok);
-            Some(turn.ok_or(Code::SlowDown)?)
+    let _self_service_permit = match reach {
+        AdminReach::All => None,
+        AdminReach::Own => {
+            let permit = timeout(SELF_SERVICE_TIMEOUT, SELF_SERVICE_PERMIT.acquire()).await.ok().and_then(Result::ok);
+            Some(permit.ok_or(Code::SlowDown)?)
         }
     };
-    let Plan { commands, said } = {
-        let _permit = iam::table_permit().await?;
-        let table = cairn_gateway_iam::identities::table(gateway, pass).await?;
-        if let Some(named) = request.query.get("accessKey").filter(|_| call.is_about_key()) {
-            request.trail.existing_key(&table, named);
+    let MinioCallPlan { commands, response } = {
+        let _permit = iam::acquire_user_table_permit().await?;
+        let table = cairn_gateway_iam::identities::load_user_table(gateway, pass).await?;
+        if let Some(named_key) = request.query.get("accessKey").filter(|_| call.targets_service_account()) {
+            request.trail.record_key_and_owner(&table, named_key);
         }
         // Authorize with the current permissions, not the cached ones, because the effect may be permanent.
-        let now = iam::current_identity(&table, &request.caller, access_key).ok_or(Code::AccessDenied)?;
-        let (_, reach) = gate::admit_by_minio(gateway, request, &now, call.0.actions, call.0.own)?;
-        let signs = table.keys.iter().find(|key| key.access_key == access_key);
-        let is_itself = request.query.get("accessKey") == Some(access_key);
-        if reach == Reach::Own
+        let current_caller = iam::current_identity(&table, &request.caller, access_key).ok_or(Code::AccessDenied)?;
+        let (_, reach) = gate::authorize_minio_admin_call(
+            gateway,
+            request,
+            &current_caller,
+            call.0.actions,
+            call.0.allows_self_service,
+        )?;
+        let signing_key = table.keys.iter().find(|key| key.access_key == access_key);
+        let targets_signing_key = request.query.get("accessKey") == Some(access_key);
+        if reach == AdminReach::Own
             && call.0.method != "GET"
-            && signs.is_some_and(|key| is_itself || key.expires_ms.is_some())
+            && signing_key.is_some_and(|key| targets_signing_key || key.expires_ms.is_some())
         {
             // Otherwise a key could extend its own permissions, or create a key that outlives it.
             return Err(Code::AccessDenied.into());
         }
-        let ask = CallInput { caller: &now, access_key, params: &request.query, body, table: &table, reach };
-        let plan = handle(&ask)?;
-        plan.commands.iter().for_each(|command| request.trail.command(&table, command));
+        let input =
+            MinioCallInput { caller: &current_caller, access_key, params: &request.query, body, table: &table, reach };
+        let plan = handler(&input)?;
+        plan.commands.iter().for_each(|command| request.trail.record_command_subjects(&table, command));
         // All commands are checked before the first is sent, so that a refusal changes nothing.
-        let called = format!("admin:{}", call.0.actions.first().copied().unwrap_or_default());
-        let checked = AdminCall { gateway, request, caller: &now, called: &called, table: &table };
-        checked.check(&reads::effects(&ask, call.0.path))?;
-        plan.commands.iter().try_for_each(|command| checked.check_command(command))?;
+        let admin_action = format!("admin:{}", call.0.actions.first().copied().unwrap_or_default());
+        let authorized_call = AuthorizedAdminCall {
+            gateway,
+            request,
+            caller: &current_caller,
+            admin_action: &admin_action,
+            table: &table,
+        };
+        authorized_call.check_actions_not_denied(&reads::equivalent_read_actions(&input, call.0.path))?;
+        plan.commands.iter().try_for_each(|command| authorized_call.check_command_not_denied(command))?;
         plan
     };
     if !commands.is_empty() {
         let mut result = Ok(());
         for command in commands {
-            result = cairn_gateway_iam::identities::apply(gateway, pass, command).await.map(drop);
+            result = cairn_gateway_iam::identities::apply_identity_change(gateway, pass, command).await.map(drop);
             if result.is_err() {
                 break;
             }
@@ -198,7 +217,7 @@ async fn respond_unboxed(
             "applied a change through the MinIO admin API"
         );
     }
-    Ok(said)
+    Ok(response)
 }
 
 #[cfg(test)]

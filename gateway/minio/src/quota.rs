@@ -1,16 +1,16 @@
 //! Bucket quotas in MinIO's format: bytes only, with 0 for no limit.
 
 use cairn_gateway_admin::api::quota;
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::Request;
+use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::Quota;
 use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::response::{CallResponse, not_implemented};
+use super::response::{MinioResponse, not_implemented};
 
 #[derive(Deserialize)]
 #[serde(default)]
@@ -30,27 +30,28 @@ impl Default for QuotaRequest {
 }
 
 /// Handles `get-bucket-quota` and `set-bucket-quota`. Setting the byte limit keeps an existing object limit.
-pub(super) async fn respond(
+pub(super) async fn handle_bucket_quota(
     gateway: &Gateway,
-    pass: Pass,
-    request: &Request,
+    pass: AuthorizedPass,
+    request: &GatewayRequest,
     body: &[u8],
-) -> Result<CallResponse, S3Error> {
+) -> Result<MinioResponse, S3Error> {
     let bucket = request.query.get("bucket").unwrap_or_default();
-    let known = quota::usage(gateway.client(pass), bucket).await?.map(|usage| usage.quota).unwrap_or_default();
+    let current =
+        quota::load_bucket_usage(gateway.client(pass), bucket).await?.map(|usage| usage.quota).unwrap_or_default();
     if request.method == Method::GET {
-        let bytes = known.bytes.unwrap_or(0);
-        let said = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0, "quotatype": "hard" });
-        return Ok(CallResponse::Plain(said.to_string()));
+        let bytes = current.bytes.unwrap_or(0);
+        let response = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0, "quotatype": "hard" });
+        return Ok(MinioResponse::Json(response.to_string()));
     }
-    let problem = "The JSON you provided has an incorrect format.";
-    let wanted: QuotaRequest =
-        serde_json::from_slice(body).map_err(|_| S3Error::with(Code::XMinioAdminConfigBadJSON, problem))?;
-    if wanted.rate > 0 || wanted.requests > 0 || !matches!(wanted.quotatype.as_str(), "hard" | "") {
+    let message = "The JSON you provided has an incorrect format.";
+    let requested: QuotaRequest =
+        serde_json::from_slice(body).map_err(|_| S3Error::with(Code::XMinioAdminConfigBadJSON, message))?;
+    if requested.rate > 0 || requested.requests > 0 || !matches!(requested.quotatype.as_str(), "hard" | "") {
         return Err(not_implemented("rate quotas or quota types other than hard"));
     }
-    let bytes = Some(wanted.quota.max(wanted.size)).filter(|bytes| *bytes > 0);
-    let quota = Quota { bytes, ..known };
-    quota::set(gateway.client(pass), bucket, (quota != Quota::default()).then_some(quota)).await?;
-    Ok(CallResponse::Done)
+    let bytes = Some(requested.quota.max(requested.size)).filter(|bytes| *bytes > 0);
+    let quota = Quota { bytes, ..current };
+    quota::set_bucket_quota(gateway.client(pass), bucket, (quota != Quota::default()).then_some(quota)).await?;
+    Ok(MinioResponse::EmptyOk)
 }

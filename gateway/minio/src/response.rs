@@ -5,22 +5,22 @@ use cairn_storage_api::meta::RootCommand;
 
 /// The response to a call.
 #[derive(Debug, PartialEq)]
-pub enum CallResponse {
+pub enum MinioResponse {
     /// 200, without a body.
-    Done,
+    EmptyOk,
     /// 204.
     NoContent,
     /// 200, with this JSON as the body.
-    Plain(String),
+    Json(String),
     /// 200, with this JSON encrypted with the caller's secret key.
-    Sealed(String),
+    EncryptedJson(String),
 }
 
 /// A handler's result: the commands to apply, in order, and the response. Each command was validated against the user
 /// table, so only a concurrent change can leave them partly applied.
-pub(crate) struct Plan {
+pub(crate) struct MinioCallPlan {
     pub commands: Vec<RootCommand>,
-    pub said: CallResponse,
+    pub response: MinioResponse,
 }
 
 pub(crate) fn not_implemented(what: &str) -> S3Error {

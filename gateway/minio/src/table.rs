@@ -1,60 +1,60 @@
 //! The table of supported MinIO admin calls, with one row each.
 
-use Handle::Users;
+use MinioHandler::Identities;
 use cairn_gateway_protocol::error::S3Error;
 
-use super::input::CallInput;
-use super::response::Plan;
+use super::input::MinioCallInput;
+use super::response::MinioCallPlan;
 use super::{groups, keys, policies, users};
 
 /// How the body of a call is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Payload {
+pub enum MinioPayload {
     Plain,
     /// Encrypted with the caller's secret key.
-    Sealed,
+    Encrypted,
 }
 
 /// A call's handler.
 #[derive(Clone, Copy)]
-pub(super) enum Handle {
-    Users(fn(&CallInput<'_>) -> Result<Plan, S3Error>),
+pub(super) enum MinioHandler {
+    Identities(fn(&MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error>),
     /// Reports the cluster status.
-    Info,
+    ServerInfo,
     /// Reads or sets a bucket's quota, which is stored in the bucket's Raft group.
-    Quota,
+    BucketQuota,
 }
 
-pub(super) struct AdminRoute {
+pub(super) struct MinioRoute {
     pub method: &'static str,
     /// The call's URL path below `/minio/admin/v3/`.
     pub path: &'static str,
     /// The policy actions, without `admin:`. One must be allowed, and none denied.
     pub actions: &'static [&'static str],
     /// Whether callers may use the call on their own resources without a permission, unless a policy denies it.
-    pub own: bool,
-    pub payload: Payload,
+    pub allows_self_service: bool,
+    pub payload: MinioPayload,
     /// The supported parameters.
-    pub takes: &'static [&'static str],
-    pub handle: Handle,
+    pub parameters: &'static [&'static str],
+    pub handle: MinioHandler,
 }
 
-impl std::fmt::Debug for AdminRoute {
+impl std::fmt::Debug for MinioRoute {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.method, self.path)
     }
 }
 
 macro_rules! rows {
-    ($($method:ident $path:literal $payload:ident $whose:ident [$($action:ident)*] ($($takes:literal)*) $handle:expr;)*) => {
+    ($($method:ident $path:literal $payload:ident $scope:ident [$($action:ident)*] ($($parameter:literal)*) $handle:expr;)*) => {
         /// All supported calls.
-        pub(super) static ROUTES: &[AdminRoute] = &[$(AdminRoute {
+        pub(super) static ROUTES: &[MinioRoute] = &[$(MinioRoute {
             method: stringify!($method),
             path: $path,
             actions: &[$(stringify!($action)),*],
-            own: matches!(CallScope::$whose, CallScope::Own),
-            payload: Payload::$payload,
-            takes: &[$($takes),*],
+            allows_self_service: matches!(CallScope::$scope, CallScope::Own),
+            payload: MinioPayload::$payload,
+            parameters: &[$($parameter),*],
             handle: $handle,
         },)*];
     };
@@ -67,40 +67,40 @@ enum CallScope {
 }
 
 rows! {
-    GET "info" Plain Others [ServerInfo] ("metrics") Handle::Info;
+    GET "info" Plain Others [ServerInfo] ("metrics") MinioHandler::ServerInfo;
 
-    GET "get-bucket-quota" Plain Others [GetBucketQuota] ("bucket") Handle::Quota;
-    PUT "set-bucket-quota" Plain Others [SetBucketQuota] ("bucket") Handle::Quota;
+    GET "get-bucket-quota" Plain Others [GetBucketQuota] ("bucket") MinioHandler::BucketQuota;
+    PUT "set-bucket-quota" Plain Others [SetBucketQuota] ("bucket") MinioHandler::BucketQuota;
 
-    PUT "add-user" Sealed Others [CreateUser] ("accessKey") Users(users::add);
-    DELETE "remove-user" Plain Others [DeleteUser] ("accessKey") Users(users::remove);
-    GET "list-users" Plain Others [ListUsers] () Users(users::list);
-    GET "user-info" Plain Own [GetUser] ("accessKey") Users(users::info);
-    PUT "set-user-status" Plain Others [EnableUser] ("accessKey" "status") Users(users::set_status);
+    PUT "add-user" Encrypted Others [CreateUser] ("accessKey") Identities(users::add_user);
+    DELETE "remove-user" Plain Others [DeleteUser] ("accessKey") Identities(users::remove_user);
+    GET "list-users" Plain Others [ListUsers] () Identities(users::list_users);
+    GET "user-info" Plain Own [GetUser] ("accessKey") Identities(users::get_user_info);
+    PUT "set-user-status" Plain Others [EnableUser] ("accessKey" "status") Identities(users::set_user_status);
 
-    PUT "update-group-members" Plain Others [AddUserToGroup] () Users(groups::update);
-    GET "group" Plain Others [GetGroup] ("group") Users(groups::info);
-    GET "groups" Plain Others [ListGroups] () Users(groups::list);
-    PUT "set-group-status" Plain Others [EnableGroup] ("group" "status") Users(groups::set_status);
+    PUT "update-group-members" Plain Others [AddUserToGroup] () Identities(groups::update_group_members);
+    GET "group" Plain Others [GetGroup] ("group") Identities(groups::get_group);
+    GET "groups" Plain Others [ListGroups] () Identities(groups::list_groups);
+    PUT "set-group-status" Plain Others [EnableGroup] ("group" "status") Identities(groups::set_group_status);
 
-    PUT "add-canned-policy" Plain Others [CreatePolicy] ("name") Users(policies::add);
-    DELETE "remove-canned-policy" Plain Others [DeletePolicy] ("name") Users(policies::remove);
-    GET "list-canned-policies" Plain Others [ListUserPolicies] () Users(policies::list);
-    GET "info-canned-policy" Plain Others [GetPolicy] ("name" "v") Users(policies::info);
+    PUT "add-canned-policy" Plain Others [CreatePolicy] ("name") Identities(policies::add_canned_policy);
+    DELETE "remove-canned-policy" Plain Others [DeletePolicy] ("name") Identities(policies::remove_canned_policy);
+    GET "list-canned-policies" Plain Others [ListUserPolicies] () Identities(policies::list_canned_policies);
+    GET "info-canned-policy" Plain Others [GetPolicy] ("name" "v") Identities(policies::get_canned_policy);
     PUT "set-user-or-group-policy" Plain Others [AttachUserOrGroupPolicy] ("policyName" "userOrGroup" "isGroup")
-        Users(policies::set);
-    POST "idp/builtin/policy/attach" Sealed Others [UpdatePolicyAssociation AttachUserOrGroupPolicy] ()
-        Users(|ask| policies::associate(ask, true));
-    POST "idp/builtin/policy/detach" Sealed Others [UpdatePolicyAssociation AttachUserOrGroupPolicy] ()
-        Users(|ask| policies::associate(ask, false));
+        Identities(policies::set_attached_policies);
+    POST "idp/builtin/policy/attach" Encrypted Others [UpdatePolicyAssociation AttachUserOrGroupPolicy] ()
+        Identities(|input| policies::attach_or_detach_policies(input, true));
+    POST "idp/builtin/policy/detach" Encrypted Others [UpdatePolicyAssociation AttachUserOrGroupPolicy] ()
+        Identities(|input| policies::attach_or_detach_policies(input, false));
     GET "idp/builtin/policy-entities" Plain Others [ListUserPolicies] ("user" "group" "policy")
-        Users(policies::entities);
+        Identities(policies::list_policy_entities);
 
-    PUT "add-service-account" Sealed Own [CreateServiceAccount] () Users(keys::add);
-    POST "update-service-account" Sealed Own [UpdateServiceAccount] ("accessKey") Users(keys::update);
-    GET "list-service-accounts" Plain Own [ListServiceAccounts] ("user") Users(keys::list);
-    GET "list-access-keys-bulk" Plain Own [ListServiceAccounts] ("users" "all" "listType") Users(keys::list_all);
-    GET "info-service-account" Plain Own [ListServiceAccounts] ("accessKey") Users(keys::info);
-    GET "info-access-key" Plain Own [ListServiceAccounts] ("accessKey") Users(keys::info);
-    DELETE "delete-service-account" Plain Own [RemoveServiceAccount] ("accessKey") Users(keys::remove);
+    PUT "add-service-account" Encrypted Own [CreateServiceAccount] () Identities(keys::add_service_account);
+    POST "update-service-account" Encrypted Own [UpdateServiceAccount] ("accessKey") Identities(keys::update_service_account);
+    GET "list-service-accounts" Plain Own [ListServiceAccounts] ("user") Identities(keys::list_service_accounts);
+    GET "list-access-keys-bulk" Plain Own [ListServiceAccounts] ("users" "all" "listType") Identities(keys::list_access_keys_bulk);
+    GET "info-service-account" Plain Own [ListServiceAccounts] ("accessKey") Identities(keys::get_service_account);
+    GET "info-access-key" Plain Own [ListServiceAccounts] ("accessKey") Identities(keys::get_service_account);
+    DELETE "delete-service-account" Plain Own [RemoveServiceAccount] ("accessKey") Identities(keys::delete_service_account);
 }

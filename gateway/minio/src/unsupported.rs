@@ -17,16 +17,16 @@ const ALTERNATIVES: &[(&[&str], &str)] = &[
 ];
 
 /// Returns whether a path below `/minio/` is one of MinIO's Prometheus endpoints.
-pub fn is_metrics(path: &str) -> bool {
+pub fn is_metrics_path(path: &str) -> bool {
     ["v2/metrics/", "metrics/v3", "prometheus/metrics"].iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// Returns the `NotImplemented` error for a path below `/minio/`. It names Cairn's alternative, if there is one.
-pub fn error(method: &Method, path: &str) -> S3Error {
-    let name = if is_metrics(path) { "metrics" } else { path.split('/').nth(2).unwrap_or_default() };
+pub fn unsupported_call_error(method: &Method, path: &str) -> S3Error {
+    let name = if is_metrics_path(path) { "metrics" } else { path.split('/').nth(2).unwrap_or_default() };
     let alternative = ALTERNATIVES.iter().find(|(names, _)| names.contains(&name));
     let advice = alternative.map(|(_, advice)| format!(" {advice}.")).unwrap_or_default();
-    let call = format!("{method} /minio/{}", input::start(path));
+    let call = format!("{method} /minio/{}", input::truncate_for_message(path));
     S3Error::with(
         Code::NotImplemented,
         format!("Cairn does not implement this call of MinIO's admin API ({call}).{advice}"),

@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::acl::{Acl, Asked, Grantee};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::acl::{Acl, Grantee, RequestedAcl};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{AccessControlPolicy, write_acl};
 use cairn_storage_base::types::UserId;
@@ -14,17 +14,20 @@ use cairn_storage_base::types::UserId;
 ///
 /// # Errors
 /// `MissingSecurityHeader` if neither has an ACL, `UnexpectedContent` if both do, or the error from parsing the ACL.
-pub async fn wanted(access: &Access, request: &mut Request) -> Result<(Asked, Option<String>), S3Error> {
-    let asked = Asked::from_headers(&request.headers)?;
+pub async fn read_requested_acl(
+    access: &BucketAccess,
+    request: &mut GatewayRequest,
+) -> Result<(RequestedAcl, Option<String>), S3Error> {
+    let requested_acl = RequestedAcl::from_headers(&request.headers)?;
     let document = request.read_document(access.gateway()).await?;
-    match (asked, document.is_empty()) {
-        (Asked::Nothing, true) if request.headers.contains_key("x-amz-acl") => Ok((Asked::Nothing, None)),
-        (Asked::Nothing, true) => Err(Code::MissingSecurityHeader.into()),
-        (Asked::Nothing, false) => {
-            let AccessControlPolicy { owner, list } = AccessControlPolicy::parse(&document)?;
-            Ok((Asked::Grants(list), owner))
+    match (requested_acl, document.is_empty()) {
+        (RequestedAcl::Nothing, true) if request.headers.contains_key("x-amz-acl") => Ok((RequestedAcl::Nothing, None)),
+        (RequestedAcl::Nothing, true) => Err(Code::MissingSecurityHeader.into()),
+        (RequestedAcl::Nothing, false) => {
+            let AccessControlPolicy { owner, list: acl } = AccessControlPolicy::parse(&document)?;
+            Ok((RequestedAcl::Grants(acl), owner))
         }
-        (asked, true) => Ok((asked, None)),
+        (requested_acl, true) => Ok((requested_acl, None)),
         (_, false) => Err(Code::UnexpectedContent.into()),
     }
 }
@@ -33,14 +36,18 @@ pub async fn wanted(access: &Access, request: &mut Request) -> Result<(Asked, Op
 ///
 /// # Errors
 /// `AccessDenied` if the request names a different owner: ownership cannot be transferred.
-pub fn resolve((asked, named): (&Asked, Option<&str>), owner: UserId, bucket_owner: UserId) -> Result<Acl, S3Error> {
-    if named.is_some_and(|named| named != owner.to_string()) {
+pub fn build_acl(
+    (requested_acl, claimed_owner): (&RequestedAcl, Option<&str>),
+    owner: UserId,
+    bucket_owner: UserId,
+) -> Result<Acl, S3Error> {
+    if claimed_owner.is_some_and(|claimed_owner| claimed_owner != owner.to_string()) {
         return Err(Code::AccessDenied.into());
     }
-    Ok(match asked {
-        Asked::Nothing => Acl::of_owner(owner),
-        Asked::Canned(canned) => canned.list(owner, bucket_owner),
-        Asked::Grants(list) => list.clone(),
+    Ok(match requested_acl {
+        RequestedAcl::Nothing => Acl::owner_only(owner),
+        RequestedAcl::Canned(canned) => canned.to_acl(owner, bucket_owner),
+        RequestedAcl::Grants(acl) => acl.clone(),
     })
 }
 
@@ -49,19 +56,23 @@ pub fn resolve((asked, named): (&Asked, Option<&str>), owner: UserId, bucket_own
 ///
 /// # Errors
 /// `AccessControlListNotSupported`.
-pub async fn check_owners(access: &Access, (asked, named): (&Asked, Option<&str>)) -> Result<(), S3Error> {
-    let bucket_owner = access.found().entry.owner;
-    let says_so = match asked {
-        Asked::Grants(list) => {
-            let own = &Acl::of_owner(bucket_owner).0[0];
-            !list.0.is_empty() && list.0.iter().all(|grant| grant == own)
+pub async fn check_owner_only_acl(
+    access: &BucketAccess,
+    (requested_acl, claimed_owner): (&RequestedAcl, Option<&str>),
+) -> Result<(), S3Error> {
+    let bucket_owner = access.loaded_bucket().entry.owner;
+    let is_owner_only = match requested_acl {
+        RequestedAcl::Grants(acl) => {
+            let owner_grant = &Acl::owner_only(bucket_owner).0[0];
+            !acl.0.is_empty() && acl.0.iter().all(|grant| grant == owner_grant)
         }
-        Asked::Nothing | Asked::Canned(_) => {
-            access.admit_acl(asked).await?;
-            asked.is_owners() || access.gateway().ignores_acl(access.found().ownership, asked)
+        RequestedAcl::Nothing | RequestedAcl::Canned(_) => {
+            access.authorize_new_object_acl(requested_acl).await?;
+            requested_acl.is_owner_only()
+                || access.gateway().ignores_acl(access.loaded_bucket().ownership, requested_acl)
         }
     };
-    if says_so && named.is_none_or(|named| named == bucket_owner.to_string()) {
+    if is_owner_only && claimed_owner.is_none_or(|claimed_owner| claimed_owner == bucket_owner.to_string()) {
         Ok(())
     } else {
         Err(Code::AccessControlListNotSupported.into())
@@ -69,16 +80,16 @@ pub async fn check_owners(access: &Access, (asked, named): (&Asked, Option<&str>
 }
 
 /// Renders an ACL as a response. Grants to S3's predefined groups come first, as in canned ACLs.
-pub async fn show(gateway: &Gateway, owner: UserId, list: &Acl) -> Reply {
+pub async fn acl_response(gateway: &Gateway, owner: UserId, acl: &Acl) -> HandlerResult {
     let mut names = HashMap::from([(owner, gateway.display_name(owner).await?)]);
-    for (grantee, _) in &list.0 {
+    for (grantee, _) in &acl.0 {
         if let Grantee::User(user) = grantee
             && !names.contains_key(user)
         {
             names.insert(*user, gateway.display_name(*user).await?);
         }
     }
-    let mut list = list.clone();
-    list.0.sort_by_key(|(grantee, _)| matches!(grantee, Grantee::User(_)));
-    Ok(write_acl(owner, &list, |user| names.get(&user).cloned().unwrap_or_default()).reply())
+    let mut acl = acl.clone();
+    acl.0.sort_by_key(|(grantee, _)| matches!(grantee, Grantee::User(_)));
+    Ok(write_acl(owner, &acl, |user| names.get(&user).cloned().unwrap_or_default()).into_response())
 }

@@ -6,97 +6,97 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
-use cairn_gateway_protocol::xml::Content::{self, Children, Choice, OneOf, Text};
-use cairn_gateway_protocol::xml::Occurs::{Any, Once, Optional};
-use cairn_gateway_protocol::xml::Schema;
-use cairn_storage_api::meta::record::{MAX_SETTING_LEN, Setting};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
+use cairn_gateway_protocol::xml::XmlContent::{self, Children, Choice, OneOf, Text};
+use cairn_gateway_protocol::xml::XmlOccurs::{Any, Once, Optional};
+use cairn_gateway_protocol::xml::XmlSchema;
+use cairn_storage_api::meta::record::{BucketSetting, MAX_SETTING_LEN};
 use cairn_storage_api::meta::{Command, Rejection};
 use cairn_storage_base::types::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use crate::setting::setting;
+use crate::setting::load_bucket_setting;
 
 /// Maximum number of configurations per kind and bucket.
 const MAX_CONFIGURATIONS: usize = 1_000;
 
 /// Maximum attempts for a change that races with other changes to the bucket's settings. Some clients send ten changes
 /// concurrently.
-const ATTEMPTS: usize = 16;
+const MAX_ATTEMPTS: usize = 16;
 
 /// Format version, stored as the first byte of the setting.
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// Maximum stored bytes per configuration beyond its id and document: their lengths, and the time when its next report
 /// is due.
-const OVERHEAD: usize = 20;
+const ENTRY_OVERHEAD: usize = 20;
 
-pub struct Kind {
-    pub setting: Setting,
-    pub schema: Schema,
+pub struct ConfigurationKind {
+    pub setting: BucketSetting,
+    pub schema: XmlSchema,
     /// The root element of the list response.
-    pub list: &'static str,
+    pub list_root: &'static str,
 }
 
-const ID: Schema = Schema("Id", Once, Text);
-const PREFIX: Schema = Schema("Prefix", Optional, Text);
-const TAG: Content = Children(&[Schema("Key", Once, Text), Schema("Value", Once, Text)]);
-const AND: Schema = Schema("And", Optional, Children(&[PREFIX, Schema("Tag", Any, TAG)]));
-const FILTER: Schema = Schema("Filter", Optional, Choice(&[PREFIX, Schema("Tag", Optional, TAG), AND]));
+const ID: XmlSchema = XmlSchema("Id", Once, Text);
+const PREFIX: XmlSchema = XmlSchema("Prefix", Optional, Text);
+const TAG: XmlContent = Children(&[XmlSchema("Key", Once, Text), XmlSchema("Value", Once, Text)]);
+const AND: XmlSchema = XmlSchema("And", Optional, Children(&[PREFIX, XmlSchema("Tag", Any, TAG)]));
+const FILTER: XmlSchema = XmlSchema("Filter", Optional, Choice(&[PREFIX, XmlSchema("Tag", Optional, TAG), AND]));
 
-pub const METRICS: Kind = Kind {
-    setting: Setting::Metrics,
-    schema: Schema("MetricsConfiguration", Once, Children(&[ID, FILTER])),
-    list: "ListMetricsConfigurationsResult",
+pub const METRICS: ConfigurationKind = ConfigurationKind {
+    setting: BucketSetting::Metrics,
+    schema: XmlSchema("MetricsConfiguration", Once, Children(&[ID, FILTER])),
+    list_root: "ListMetricsConfigurationsResult",
 };
 
 #[rustfmt::skip]
-pub const ANALYTICS: Kind = Kind {
-    setting: Setting::Analytics,
-    schema: Schema("AnalyticsConfiguration", Once, Children(&[
+pub const ANALYTICS: ConfigurationKind = ConfigurationKind {
+    setting: BucketSetting::Analytics,
+    schema: XmlSchema("AnalyticsConfiguration", Once, Children(&[
         ID,
         FILTER,
-        Schema("StorageClassAnalysis", Once, Children(&[Schema("DataExport", Optional, Children(&[
-            Schema("OutputSchemaVersion", Once, OneOf(&["V_1"])),
-            Schema("Destination", Once, Children(&[Schema("S3BucketDestination", Once, Children(&[
-                Schema("Format", Once, OneOf(&["CSV"])),
-                Schema("BucketAccountId", Optional, Text),
-                Schema("Bucket", Once, Text),
+        XmlSchema("StorageClassAnalysis", Once, Children(&[XmlSchema("DataExport", Optional, Children(&[
+            XmlSchema("OutputSchemaVersion", Once, OneOf(&["V_1"])),
+            XmlSchema("Destination", Once, Children(&[XmlSchema("S3BucketDestination", Once, Children(&[
+                XmlSchema("Format", Once, OneOf(&["CSV"])),
+                XmlSchema("BucketAccountId", Optional, Text),
+                XmlSchema("Bucket", Once, Text),
                 PREFIX,
             ]))])),
         ]))])),
     ])),
-    list: "ListBucketAnalyticsConfigurationResult",
+    list_root: "ListBucketAnalyticsConfigurationResult",
 };
 
 #[rustfmt::skip]
-pub const INVENTORY: Kind = Kind {
-    setting: Setting::Inventory,
-    schema: Schema("InventoryConfiguration", Once, Children(&[
+pub const INVENTORY: ConfigurationKind = ConfigurationKind {
+    setting: BucketSetting::Inventory,
+    schema: XmlSchema("InventoryConfiguration", Once, Children(&[
         ID,
-        Schema("IsEnabled", Once, OneOf(&["true", "false"])),
-        Schema("Filter", Optional, Children(&[PREFIX])),
-        Schema("Destination", Once, Children(&[Schema("S3BucketDestination", Once, Children(&[
-            Schema("AccountId", Optional, Text),
-            Schema("Bucket", Once, Text),
-            Schema("Format", Once, OneOf(&["CSV", "ORC", "Parquet"])),
+        XmlSchema("IsEnabled", Once, OneOf(&["true", "false"])),
+        XmlSchema("Filter", Optional, Children(&[PREFIX])),
+        XmlSchema("Destination", Once, Children(&[XmlSchema("S3BucketDestination", Once, Children(&[
+            XmlSchema("AccountId", Optional, Text),
+            XmlSchema("Bucket", Once, Text),
+            XmlSchema("Format", Once, OneOf(&["CSV", "ORC", "Parquet"])),
             PREFIX,
-            Schema("Encryption", Optional, Choice(&[
-                Schema("SSE-S3", Optional, Children(&[])),
-                Schema("SSE-KMS", Optional, Children(&[Schema("KeyId", Once, Text)])),
+            XmlSchema("Encryption", Optional, Choice(&[
+                XmlSchema("SSE-S3", Optional, Children(&[])),
+                XmlSchema("SSE-KMS", Optional, Children(&[XmlSchema("KeyId", Once, Text)])),
             ])),
         ]))])),
-        Schema("Schedule", Once, Children(&[Schema("Frequency", Once, OneOf(&["Daily", "Weekly"]))])),
-        Schema("IncludedObjectVersions", Once, OneOf(&["All", "Current"])),
-        Schema("OptionalFields", Optional, Children(&[Schema("Field", Any, Text)])),
+        XmlSchema("Schedule", Once, Children(&[XmlSchema("Frequency", Once, OneOf(&["Daily", "Weekly"]))])),
+        XmlSchema("IncludedObjectVersions", Once, OneOf(&["All", "Current"])),
+        XmlSchema("OptionalFields", Optional, Children(&[XmlSchema("Field", Any, Text)])),
     ])),
-    list: "ListInventoryConfigurationsResult",
+    list_root: "ListInventoryConfigurationsResult",
 };
 
 /// One configuration in its stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Configuration {
+pub struct StoredConfiguration {
     /// The XML document, which matches the schema of its kind.
     pub xml: String,
     /// For an inventory, the earliest time at which the next report may start.
@@ -104,36 +104,42 @@ pub struct Configuration {
 }
 
 /// Configurations by id.
-pub type Configurations = BTreeMap<String, Configuration>;
+pub type ConfigurationsById = BTreeMap<String, StoredConfiguration>;
 
-impl Kind {
+impl ConfigurationKind {
     /// Returns the bucket's current configurations of this kind.
-    pub async fn read(&self, access: &Access) -> Result<Configurations, S3Error> {
-        let Some(kept) = setting(access, self.setting).await? else { return Ok(Configurations::new()) };
-        let read = kept.strip_prefix(&[VERSION]).and_then(|kept| postcard::from_bytes(kept).ok());
-        read.ok_or_else(|| unexpected(self.schema.0))
+    pub async fn load_all(&self, access: &BucketAccess) -> Result<ConfigurationsById, S3Error> {
+        let Some(encoded) = load_bucket_setting(access, self.setting).await? else {
+            return Ok(ConfigurationsById::new());
+        };
+        let decoded = encoded.strip_prefix(&[FORMAT_VERSION]).and_then(|encoded| postcard::from_bytes(encoded).ok());
+        decoded.ok_or_else(|| unexpected_state(self.schema.0))
     }
 
-    /// Applies `change` to the configurations without losing concurrent changes. `change` may be called several times.
+    /// Applies `update` to the configurations without losing concurrent changes. `update` may be called several times.
     ///
     /// # Errors
-    /// Any error of `change`; `TooManyConfigurations` above 1,000 configurations or 256 KiB; `OperationAborted`.
-    pub async fn change(
+    /// Any error of `update`; `TooManyConfigurations` above 1,000 configurations or 256 KiB; `OperationAborted`.
+    pub async fn update(
         &self,
-        access: &Access,
-        change: impl Fn(&mut Configurations) -> Result<(), S3Error>,
+        access: &BucketAccess,
+        change: impl Fn(&mut ConfigurationsById) -> Result<(), S3Error>,
     ) -> Result<(), S3Error> {
-        for _ in 0..ATTEMPTS {
-            let mut all = self.read(access).await?;
-            change(&mut all)?;
-            let len: usize = all.iter().map(|(id, one)| id.len() + one.xml.len() + OVERHEAD).sum();
-            if all.len() > MAX_CONFIGURATIONS || len > MAX_SETTING_LEN {
+        for _ in 0..MAX_ATTEMPTS {
+            let mut configurations = self.load_all(access).await?;
+            change(&mut configurations)?;
+            let len: usize = configurations
+                .iter()
+                .map(|(id, configuration)| id.len() + configuration.xml.len() + ENTRY_OVERHEAD)
+                .sum();
+            if configurations.len() > MAX_CONFIGURATIONS || len > MAX_SETTING_LEN {
                 return Err(Code::TooManyConfigurations.into());
             }
-            let kept = postcard::to_extend(&all, vec![VERSION]).map_err(|_| Code::InternalError)?;
-            let value = (!all.is_empty()).then(|| Bytes::from(kept));
+            let encoded =
+                postcard::to_extend(&configurations, vec![FORMAT_VERSION]).map_err(|_| Code::InternalError)?;
+            let value = (!configurations.is_empty()).then(|| Bytes::from(encoded));
             let command = |bucket| Command::SetBucketSetting { bucket, setting: self.setting, value: value.clone() };
-            match access.submit_under(&access.found(), command).await? {
+            match access.submit_under_settings(&access.loaded_bucket(), command).await? {
                 Ok(_) => return Ok(()),
                 Err(Rejection::SettingsChanged) => {}
                 Err(rejection) => return Err(unexpected_rejection(rejection)),

@@ -1,8 +1,8 @@
 //! Binds each row of the operation table to its handler.
 
-use cairn_gateway_core::gate::{self, Handler};
+use cairn_gateway_core::gate::{self, OperationHandler};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::table::OperationSpec;
@@ -13,44 +13,48 @@ use crate::object::{self, annotation};
 use crate::{bucket, multipart};
 
 /// Authorizes a request and runs its operation's handler.
-pub fn dispatch(gateway: &Gateway, row: &'static OperationSpec, request: Request) -> impl Future<Output = Reply> {
-    gate::run(gateway, row, handler(row.operation), request)
+pub fn dispatch(
+    gateway: &Gateway,
+    spec: &'static OperationSpec,
+    request: GatewayRequest,
+) -> impl Future<Output = HandlerResult> {
+    gate::authorize_and_run(gateway, spec, handler_for(spec.operation), request)
 }
 
 macro_rules! service {
     ($handle:path) => {
-        Handler::Service(|gateway, pass, request| Box::pin($handle(gateway, pass, request)))
+        OperationHandler::Service(|gateway, pass, request| Box::pin($handle(gateway, pass, request)))
     };
 }
 
 macro_rules! bucket {
     ($handle:path) => {
-        Handler::Bucket(|access, request| Box::pin($handle(access, request)))
+        OperationHandler::Bucket(|access, request| Box::pin($handle(access, request)))
     };
 }
 
 /// Builds a bucket handler for a potentially slow operation, which sends its `200` early if it runs long.
 macro_rules! patient {
     ($handle:path) => {
-        Handler::Bucket(|access, request| Box::pin(defer_if_slow(Box::pin($handle(access, request)))))
+        OperationHandler::Bucket(|access, request| Box::pin(defer_if_slow(Box::pin($handle(access, request)))))
     };
 }
 
 /// Builds a handler for an operation on inventory, metrics or analytics configurations.
 macro_rules! configuration {
     ($handle:ident, $kind:ident) => {
-        Handler::Bucket(|access, request| Box::pin(bucket::configurations::$handle(&$kind, access, request)))
+        OperationHandler::Bucket(|access, request| Box::pin(bucket::configurations::$handle(&$kind, access, request)))
     };
 }
 
 /// Builds a handler for a configuration that Cairn does not support. The handler responds as if it were unset.
 macro_rules! not_there {
     (|$access:ident| $answer:ident($($argument:expr),*)) => {
-        Handler::Bucket(|$access, _| Box::pin(bucket::unsupported::$answer($($argument),*)))
+        OperationHandler::Bucket(|$access, _| Box::pin(bucket::unsupported::$answer($($argument),*)))
     };
 }
 
-fn handler(operation: Operation) -> Handler {
+fn handler_for(operation: Operation) -> OperationHandler {
     use cairn_gateway_protocol::operation::Operation as O;
     match operation {
         O::ListBuckets => service!(bucket::list_buckets::handle),
@@ -105,7 +109,7 @@ fn handler(operation: Operation) -> Handler {
         O::GetBucketReplication => bucket!(bucket::replication::get),
         O::PutBucketReplication => bucket!(bucket::replication::put),
         O::DeleteBucketReplication => bucket!(bucket::replication::delete),
-        O::ListenBucketNotification => bucket!(bucket::listen::to_bucket),
+        O::ListenBucketNotification => bucket!(bucket::listen::listen_to_bucket),
         O::ListenNotification => service!(bucket::listen::handle),
         O::DeleteObjects => bucket!(object::delete_objects::handle),
         O::GetObject => bucket!(object::get_object::handle),
@@ -148,19 +152,23 @@ fn handler(operation: Operation) -> Handler {
         O::ListBucketAnalyticsConfigurations => configuration!(list, ANALYTICS),
         O::PutBucketAnalyticsConfiguration => configuration!(put, ANALYTICS),
         O::DeleteBucketAnalyticsConfiguration => configuration!(delete, ANALYTICS),
-        O::RestoreObject => bucket!(object::refused::restore),
-        O::SelectObjectContent => bucket!(object::refused::closed),
-        O::GetObjectTorrent => bucket!(object::refused::closed),
+        O::RestoreObject => bucket!(object::refused::reject_restore),
+        O::SelectObjectContent => bucket!(object::refused::reject_retired_operation),
+        O::GetObjectTorrent => bucket!(object::refused::reject_retired_operation),
         O::PutBucketAccelerateConfiguration => bucket!(bucket::unsupported::put_acceleration),
-        O::PutBucketRequestPayment => bucket!(bucket::unsupported::put_payer),
+        O::PutBucketRequestPayment => bucket!(bucket::unsupported::put_request_payment),
         O::DeleteBucketIntelligentTieringConfiguration => {
-            not_there!(|access| missing(access, Code::NoSuchConfiguration))
+            not_there!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
         }
-        O::GetBucketAccelerateConfiguration => not_there!(|access| empty(access, "AccelerateConfiguration")),
-        O::GetBucketRequestPayment => not_there!(|access| owner_pays(access)),
-        O::GetBucketIntelligentTieringConfiguration => not_there!(|access| missing(access, Code::NoSuchConfiguration)),
+        O::GetBucketAccelerateConfiguration => {
+            not_there!(|access| empty_configuration(access, "AccelerateConfiguration"))
+        }
+        O::GetBucketRequestPayment => not_there!(|access| get_request_payment(access)),
+        O::GetBucketIntelligentTieringConfiguration => {
+            not_there!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
+        }
         O::ListBucketIntelligentTieringConfigurations => {
-            not_there!(|access| empty_list(access, "ListBucketIntelligentTieringConfigurationsOutput"))
+            not_there!(|access| empty_configuration_list(access, "ListBucketIntelligentTieringConfigurationsOutput"))
         }
         O::GetPart
         | O::GetBucketDefaultStorageClass
@@ -175,21 +183,26 @@ fn handler(operation: Operation) -> Handler {
         | O::DeleteBucketMetadataTableConfiguration
         | O::GetBucketMetadataTableConfiguration
         | O::CreateBucketMetadataTableConfiguration
-        | O::CreateSession => Handler::NotBuilt,
+        | O::CreateSession => OperationHandler::NotImplemented,
     }
 }
 
 #[cfg(test)]
 mod tests {
 
-    use cairn_gateway_protocol::table::ROWS;
+    use cairn_gateway_protocol::table::OPERATION_TABLE;
 
     use super::*;
 
     #[test]
     fn an_operation_has_a_handler_exactly_if_its_row_names_actions() {
-        for row in ROWS {
-            assert_eq!(!matches!(handler(row.operation), Handler::NotBuilt), row.is_built(), "{:?}", row.operation);
+        for spec in OPERATION_TABLE {
+            assert_eq!(
+                !matches!(handler_for(spec.operation), OperationHandler::NotImplemented),
+                spec.is_implemented(),
+                "{:?}",
+                spec.operation
+            );
         }
     }
 }

@@ -1,18 +1,18 @@
 //! Fuzz targets for bucket configurations: each input must be rejected, or survive a round trip through Cairn's writer.
 
-use cairn_gateway_core::bucket::logging::Logging;
+use cairn_gateway_core::bucket::logging::LoggingConfiguration;
 use cairn_gateway_core::encryption::BucketEncryption;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::lock;
-use cairn_gateway_protocol::tags::Of;
+use cairn_gateway_protocol::tags::TaggedResource;
 use cairn_gateway_protocol::xml::{
-    Document, read_cors, read_lifecycle, read_notification, read_tagging, read_website, write_cors, write_lifecycle,
+    XmlDocument, read_cors, read_lifecycle, read_notification, read_tagging, read_website, write_cors, write_lifecycle,
     write_notification, write_tagging, write_website,
 };
-use cairn_storage_testing::inputs::Target;
+use cairn_storage_testing::inputs::FuzzTarget;
 
-use crate::configurations::{ANALYTICS, INVENTORY, Kind, METRICS};
-use crate::inventory::Inventory;
+use crate::configurations::{ANALYTICS, ConfigurationKind, INVENTORY, METRICS};
+use crate::inventory::InventoryConfig;
 
 pub const WORDS: &[&str] = &[
     "<ID>i</ID>",
@@ -81,10 +81,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[allow(clippy::expect_used, reason = "this is a test")]
-fn check<T: PartialEq + std::fmt::Debug>(
+fn check_round_trip<T: PartialEq + std::fmt::Debug>(
     document: &[u8],
     read: impl Fn(&[u8]) -> Result<T, S3Error>,
-    write: impl Fn(&T) -> Document,
+    write: impl Fn(&T) -> XmlDocument,
 ) -> bool {
     let Ok(value) = read(document) else { return false };
     let written = write(&value).finish();
@@ -93,37 +93,39 @@ fn check<T: PartialEq + std::fmt::Debug>(
 }
 
 /// Checks that the stored form of a configuration parses back to the same value.
-fn check_configuration(kind: &Kind, document: &[u8]) -> bool {
-    let keep = |document: &[u8]| {
-        let root = kind.schema.read(document).ok()?;
-        Some((kind.schema.write(&root).finish_without_prolog(), Inventory::of(&root).is_ok()))
+fn check_configuration(kind: &ConfigurationKind, document: &[u8]) -> bool {
+    let to_stored_form = |document: &[u8]| {
+        let root = kind.schema.parse(document).ok()?;
+        Some((kind.schema.to_document(&root).finish_without_prolog(), InventoryConfig::from_xml(&root).is_ok()))
     };
-    let Some(kept) = keep(document) else { return false };
-    assert_eq!(keep(kept.0.as_bytes()).as_ref(), Some(&kept));
+    let Some(stored_form) = to_stored_form(document) else { return false };
+    assert_eq!(to_stored_form(stored_form.0.as_bytes()).as_ref(), Some(&stored_form));
     true
 }
 
 pub fn xml_settings(data: &[u8]) -> bool {
     let document = data.split(|byte| *byte == 0).next().unwrap_or_default();
-    let is_locked = lock::read_configuration(document).is_ok() | lock::read_legal_hold(document).is_ok();
+    let is_locked = lock::read_lock_configuration(document).is_ok() | lock::read_legal_hold(document).is_ok();
     is_locked
         | [ANALYTICS, INVENTORY, METRICS].iter().any(|kind| check_configuration(kind, document))
         | lock::read_retention(document, 0).is_ok()
-        | check(document, read_lifecycle, |rules| write_lifecycle(rules))
-        | check(document, read_cors, write_cors)
-        | check(document, read_notification, |rules| write_notification(rules))
-        | check(document, read_website, write_website)
-        | check(document, |document| read_tagging(document, Of::Object), write_tagging)
-        | check(document, Logging::parse, |logging| Logging::write(logging.as_ref()))
-        | check(document, BucketEncryption::parse, BucketEncryption::write)
+        | check_round_trip(document, read_lifecycle, |rules| write_lifecycle(rules))
+        | check_round_trip(document, read_cors, write_cors)
+        | check_round_trip(document, read_notification, |rules| write_notification(rules))
+        | check_round_trip(document, read_website, write_website)
+        | check_round_trip(document, |document| read_tagging(document, TaggedResource::Object), write_tagging)
+        | check_round_trip(document, LoggingConfiguration::parse, |logging| {
+            LoggingConfiguration::to_xml(logging.as_ref())
+        })
+        | check_round_trip(document, BucketEncryption::parse, BucketEncryption::to_xml)
 }
 
-pub const TARGET: Target = Target { name: "xml_settings", run: xml_settings, seeds, words: WORDS };
+pub const TARGET: FuzzTarget = FuzzTarget { name: "xml_settings", run: xml_settings, seeds, words: WORDS };
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn xml_settings() {
-        cairn_storage_testing::inputs::run(&super::TARGET);
+        cairn_storage_testing::inputs::run_fuzz_target(&super::TARGET);
     }
 }

@@ -5,6 +5,7 @@ pub mod as_owner;
 pub mod bucket;
 mod configurations;
 pub mod deferred;
+mod deprecated;
 pub mod dispatch;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
@@ -17,13 +18,13 @@ mod setting;
 pub mod token;
 
 use axum::body::Body;
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_base::types::UserId;
 use http::{Response, StatusCode};
 
 /// Writes `<name><ID>…</ID><DisplayName>…</DisplayName></name>`: an `Owner` or an `Initiator`.
-pub fn write_user(document: &mut Document, name: &'static str, id: UserId, display_name: &str) {
-    document.open(name).id("ID", id.0).text("DisplayName", display_name).close();
+pub fn write_user(document: &mut XmlDocument, name: &'static str, id: UserId, display_name: &str) {
+    document.open(name).hex_id("ID", id.0).text("DisplayName", display_name).close();
 }
 
 fn no_content() -> Response<Body> {

@@ -15,20 +15,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use cairn_gateway_core::audit::Trail;
-use cairn_gateway_core::gate::{self, Pass};
+use cairn_gateway_core::audit::AuditTrail;
+use cairn_gateway_core::gate::{self, AuthorizedPass};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Caller;
-use cairn_gateway_core::request::Request;
+use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_events::message;
-use cairn_gateway_events::notice::{LOOKUP_TIMEOUT, Notification};
+use cairn_gateway_events::notification::{EventNotification, METADATA_LOOKUP_TIMEOUT};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
-use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_sse as sse;
-use cairn_storage_api::meta::notification::Rule;
-use cairn_storage_api::meta::queries::Page;
-use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::{Cursor, DirectoryEntry, Event, FEED_LEASE_MS, MAX_FEEDS};
+use cairn_storage_api::meta::notification::NotificationRule;
+use cairn_storage_api::meta::queries::ListingPage;
+use cairn_storage_api::meta::query::ByteSelection;
+use cairn_storage_api::meta::record::{BucketEvent, DirectoryEntry, FEED_LEASE_MS, FeedCursor, MAX_FEEDS};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{BucketId, GroupId, UserId};
 use futures::future::BoxFuture;
@@ -36,82 +36,82 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::object::group::{self, rejected};
+use crate::object::metadata::{self, rejection_to_error};
 
 /// Delay before the next read, after one that reached the end of every bucket's event feed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often an idle listener is re-authorized and its buckets are looked up again.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const REAUTHORIZE_INTERVAL: Duration = Duration::from_secs(2);
 
-const RENEW_INTERVAL: Duration = Duration::from_millis(FEED_LEASE_MS / 4);
+const LEASE_RENEW_INTERVAL: Duration = Duration::from_millis(FEED_LEASE_MS / 4);
 
 /// Maximum number of events read from a Raft group at once.
-const BATCH: u32 = 200;
+const MAX_EVENTS_PER_READ: u32 = 200;
 
 /// Re-authenticates a request: returns the caller that its credentials identify now, or an error if the credentials are
 /// no longer valid.
-pub type Identify = Box<dyn Fn() -> BoxFuture<'static, Result<Caller, S3Error>> + Send + Sync>;
+pub type Reauthenticate = Box<dyn Fn() -> BoxFuture<'static, Result<Caller, S3Error>> + Send + Sync>;
 
 /// A client's event filter and keep-alive settings.
-pub(crate) struct Subscription {
-    pub rule: Rule,
+pub(crate) struct EventSubscription {
+    pub rule: NotificationRule,
     /// The bytes sent at the start and after each idle period, and the length of that period.
     pub keep_alive: (&'static [u8], Duration),
 }
 
 /// The read position in each bucket's event feed, by Raft group. `None` if the feed has not been read yet.
-type Cursors = BTreeMap<GroupId, BTreeMap<BucketId, Option<Cursor>>>;
+type FeedCursors = BTreeMap<GroupId, BTreeMap<BucketId, Option<FeedCursor>>>;
 
-pub(crate) struct Listener {
+pub(crate) struct EventListener {
     gateway: Gateway,
-    pass: Pass,
+    pass: AuthorizedPass,
     /// The user for whom this listener counts toward the per-user limit on listeners.
     user: UserId,
-    request: Request,
-    subscription: Subscription,
-    cursors: Cursors,
-    checked: Instant,
-    renewed: Instant,
+    request: GatewayRequest,
+    subscription: EventSubscription,
+    cursors: FeedCursors,
+    last_check: Instant,
+    last_renewal: Instant,
     is_behind: bool,
 }
 
-/// Response extension holding a listener, which becomes the body once the middleware supplies an [`Identify`].
+/// Response extension holding a listener, which becomes the body once the middleware supplies an [`Reauthenticate`].
 #[derive(Clone)]
-pub struct Listening(Arc<Mutex<Option<Listener>>>);
+pub struct PendingEventStream(Arc<Mutex<Option<EventListener>>>);
 
-impl Listening {
+impl PendingEventStream {
     /// Returns the event stream. It ends on shutdown or when the client loses access, and fails rather than skip
     /// events.
-    pub fn into_body(self, identify: Identify) -> Body {
+    pub fn into_body(self, reauthenticate: Reauthenticate) -> Body {
         let Some(listener) = self.0.lock().take() else { return Body::empty() };
-        let closing = listener.gateway.listeners().closing.clone().cancelled_owned();
+        let shutdown = listener.gateway.listeners().closing.clone().cancelled_owned();
         let first = stream::iter([Ok(listener.subscription.keep_alive.0.to_vec())]);
-        let rest = stream::try_unfold((listener, identify), |(mut listener, identify)| async move {
-            match Box::pin(listener.next(&identify)).await {
-                Ok(lines) => Ok(Some((lines, (listener, identify)))),
-                Err(error) if is_refusal(&error) => Ok(None),
+        let rest = stream::try_unfold((listener, reauthenticate), |(mut listener, reauthenticate)| async move {
+            match Box::pin(listener.next_lines(&reauthenticate)).await {
+                Ok(lines) => Ok(Some((lines, (listener, reauthenticate)))),
+                Err(error) if is_access_lost(&error) => Ok(None),
                 Err(error) => {
                     tracing::warn!(request_id = &*listener.request.id, %error, "aborted an event listener's stream");
                     Err(io::Error::other(error.to_string()))
                 }
             }
         });
-        Body::from_stream(first.chain(rest).take_until(closing))
+        Body::from_stream(first.chain(rest).take_until(shutdown))
     }
 }
 
-fn is_refusal(error: &S3Error) -> bool {
+fn is_access_lost(error: &S3Error) -> bool {
     matches!(error.code, Code::AccessDenied | Code::NoSuchBucket | Code::InvalidAccessKeyId | Code::ExpiredToken)
 }
 
 /// Returns the error for a deleted bucket's last events, which cannot be authorized without the bucket's settings. The
-/// code is deliberately one that `is_refusal` does not match, so that the stream is aborted rather than ended normally.
-fn deleted_too_soon() -> S3Error {
+/// code is deliberately one that `is_access_lost` does not match, so that the stream is aborted rather than ended normally.
+fn bucket_deleted_error() -> S3Error {
     S3Error::with(Code::SlowDown, "A bucket was deleted before its last events were sent.")
 }
 
-impl Listener {
+impl EventListener {
     /// Starts listening to the request's bucket or, if it names none, to all of the caller's buckets. The listener sees
     /// every write that starts after this returns.
     ///
@@ -120,14 +120,14 @@ impl Listener {
     /// authorization error.
     pub(crate) async fn start(
         gateway: &Gateway,
-        pass: Pass,
-        mut request: Request,
-        subscription: Subscription,
-    ) -> Result<Listening, S3Error> {
+        pass: AuthorizedPass,
+        mut request: GatewayRequest,
+        subscription: EventSubscription,
+    ) -> Result<PendingEventStream, S3Error> {
         let user = request.caller.id;
-        gateway.listeners().add(user)?;
+        gateway.listeners().register(user)?;
         // Detach the trail, so that the audit log keeps the decision that admitted the request.
-        request.trail = Trail::default();
+        request.trail = AuditTrail::default();
         let mut listener = Self {
             gateway: gateway.clone(),
             pass,
@@ -135,44 +135,44 @@ impl Listener {
             request: request.without_body(),
             subscription,
             cursors: BTreeMap::new(),
-            checked: Instant::now(),
-            renewed: Instant::now(),
+            last_check: Instant::now(),
+            last_renewal: Instant::now(),
             is_behind: false,
         };
-        listener.check().await?;
-        listener.read().await?;
-        Ok(Listening(Arc::new(Mutex::new(Some(listener)))))
+        listener.refresh_feeds().await?;
+        listener.read_events().await?;
+        Ok(PendingEventStream(Arc::new(Mutex::new(Some(listener)))))
     }
 
     /// Returns the next event lines for the client, or the keep-alive after an idle period.
-    async fn next(&mut self, identify: &Identify) -> Result<Vec<u8>, S3Error> {
-        let (begun, (keep_alive, silence)) = (Instant::now(), self.subscription.keep_alive);
-        while begun.elapsed() < silence {
+    async fn next_lines(&mut self, reauthenticate: &Reauthenticate) -> Result<Vec<u8>, S3Error> {
+        let (started, (keep_alive, keep_alive_interval)) = (Instant::now(), self.subscription.keep_alive);
+        while started.elapsed() < keep_alive_interval {
             if !self.is_behind {
                 sleep(POLL_INTERVAL).await;
             }
-            if self.checked.elapsed() >= CHECK_INTERVAL {
-                self.request.caller = identify().await?;
-                self.check().await?;
+            if self.last_check.elapsed() >= REAUTHORIZE_INTERVAL {
+                self.request.caller = reauthenticate().await?;
+                self.refresh_feeds().await?;
             }
-            let found = self.read().await?;
-            if !found.is_empty() {
-                self.request.caller = identify().await?;
+            let new_events = self.read_events().await?;
+            if !new_events.is_empty() {
+                self.request.caller = reauthenticate().await?;
             }
             let mut lines = Vec::new();
-            for (bucket, events) in found {
+            for (bucket, events) in new_events {
                 let name = events.first().map(|event| event.bucket.clone()).unwrap_or_default();
-                match gate::admit_listener(&self.gateway, &self.request, &name).await {
+                match gate::authorize_bucket_listener(&self.gateway, &self.request, &name).await {
                     Ok(entry) if entry.id == bucket => {
                         for event in events {
-                            let notice = Box::pin(notice(&self.gateway, &self.request, event)).await;
-                            lines.extend(message::for_listener(&notice));
+                            let notification = Box::pin(build_notification(&self.gateway, &self.request, event)).await;
+                            lines.extend(message::encode_for_listener(&notification));
                         }
                     }
                     // The name has been reused by a different bucket.
-                    Ok(_) => return Err(deleted_too_soon()),
-                    Err(error) if error.code == Code::NoSuchBucket => return Err(deleted_too_soon()),
-                    Err(error) if self.request.bucket.is_empty() && is_refusal(&error) => {}
+                    Ok(_) => return Err(bucket_deleted_error()),
+                    Err(error) if error.code == Code::NoSuchBucket => return Err(bucket_deleted_error()),
+                    Err(error) if self.request.bucket.is_empty() && is_access_lost(&error) => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -184,19 +184,19 @@ impl Listener {
     }
 
     /// Re-authorizes the listener, looks up its buckets, and starts or renews the leases on their event feeds.
-    async fn check(&mut self) -> Result<(), S3Error> {
-        self.checked = Instant::now();
-        let is_due = self.renewed.elapsed() >= RENEW_INTERVAL;
-        let kept = self.take_followed(is_due).await?;
+    async fn refresh_feeds(&mut self) -> Result<(), S3Error> {
+        self.last_check = Instant::now();
+        let is_due = self.last_renewal.elapsed() >= LEASE_RENEW_INTERVAL;
+        let followed = self.take_followed_cursors(is_due).await?;
         // The remaining cursors belong to deleted buckets, whose feeds outlive them.
         self.cursors.retain(|_, cursors| !cursors.is_empty());
         self.is_behind = true;
         while self.is_behind {
-            if !self.read().await?.is_empty() {
-                return Err(deleted_too_soon());
+            if !self.read_events().await?.is_empty() {
+                return Err(bucket_deleted_error());
             }
         }
-        self.cursors = kept;
+        self.cursors = followed;
         if self.cursors.is_empty() && !self.request.bucket.is_empty() {
             return Err(no_such_bucket(&self.request.bucket));
         }
@@ -204,11 +204,11 @@ impl Listener {
             if is_due || cursors.values().any(Option::is_none) {
                 let command = Command::Listen { buckets: cursors.keys().copied().collect() };
                 let result = self.gateway.client(self.pass).submit(*group, command).await?;
-                result.map_err(|rejection| rejected(rejection, ""))?;
+                result.map_err(|rejection| rejection_to_error(rejection, ""))?;
             }
         }
         if is_due {
-            self.renewed = self.checked;
+            self.last_renewal = self.last_check;
         }
         Ok(())
     }
@@ -216,19 +216,19 @@ impl Listener {
     /// Removes and returns the cursors of the buckets to keep following, leaving those of deleted buckets in
     /// `self.cursors`. A bucket that denies the caller is excluded, so that the lease on its event feed is neither
     /// started nor renewed.
-    async fn take_followed(&mut self, renews: bool) -> Result<Cursors, S3Error> {
-        let (is_named, is_first) = (!self.request.bucket.is_empty(), self.cursors.is_empty());
-        let mut kept = Cursors::new();
-        for entry in self.buckets().await? {
+    async fn take_followed_cursors(&mut self, is_renewal_due: bool) -> Result<FeedCursors, S3Error> {
+        let (names_bucket, is_first) = (!self.request.bucket.is_empty(), self.cursors.is_empty());
+        let mut followed = FeedCursors::new();
+        for entry in self.resolve_buckets().await? {
             let is_known = self.cursors.get(&entry.group).is_some_and(|cursors| cursors.contains_key(&entry.id));
-            let is_followed = if is_named {
+            let is_followed = if names_bucket {
                 // Do not follow a different bucket that has reused the name.
                 is_known || is_first
-            } else if is_known && !renews {
+            } else if is_known && !is_renewal_due {
                 true
             } else {
-                match gate::admit_listener(&self.gateway, &self.request, &entry.name).await {
-                    Ok(admitted) if admitted.id == entry.id => true,
+                match gate::authorize_bucket_listener(&self.gateway, &self.request, &entry.name).await {
+                    Ok(authorized) if authorized.id == entry.id => true,
                     Err(error) if error.code == Code::AccessDenied => false,
                     Err(error) if error.code != Code::NoSuchBucket => return Err(error),
                     _ => continue,
@@ -236,26 +236,26 @@ impl Listener {
             };
             let cursor = self.cursors.get_mut(&entry.group).and_then(|cursors| cursors.remove(&entry.id)?);
             if is_followed {
-                kept.entry(entry.group).or_default().insert(entry.id, cursor);
+                followed.entry(entry.group).or_default().insert(entry.id, cursor);
             }
         }
-        Ok(kept)
+        Ok(followed)
     }
 
-    async fn buckets(&self) -> Result<Vec<Arc<DirectoryEntry>>, S3Error> {
-        let Request { bucket, caller, .. } = &self.request;
+    async fn resolve_buckets(&self) -> Result<Vec<Arc<DirectoryEntry>>, S3Error> {
+        let GatewayRequest { bucket, caller, .. } = &self.request;
         if !bucket.is_empty() {
-            return match gate::admit_listener(&self.gateway, &self.request, bucket).await {
+            return match gate::authorize_bucket_listener(&self.gateway, &self.request, bucket).await {
                 Err(error) if error.code == Code::NoSuchBucket => Ok(Vec::new()),
                 entry => Ok(vec![entry?]),
             };
         }
-        let pass = gate::admit_listener_to_all(&self.gateway, &self.request)?;
+        let pass = gate::authorize_global_listener(&self.gateway, &self.request)?;
         let owner = (!caller.is_root()).then_some(caller.owner);
         let query = queries::DirectoryList { owner, prefix: String::new(), after: None, limit: MAX_FEEDS as u32 };
-        match self.gateway.read_root(pass, query).await? {
-            Page { entries, more: false } => Ok(entries.into_iter().map(Arc::new).collect()),
-            Page { .. } => Err(S3Error::with(
+        match self.gateway.query_root_group(pass, query).await? {
+            ListingPage { entries, more: false } => Ok(entries.into_iter().map(Arc::new).collect()),
+            ListingPage { .. } => Err(S3Error::with(
                 Code::InvalidRequest,
                 format!("There are more than {MAX_FEEDS} buckets. Specify the bucket to listen to."),
             )),
@@ -263,13 +263,14 @@ impl Listener {
     }
 
     /// Reads the new events that match the filters, grouped by bucket.
-    async fn read(&mut self) -> Result<Vec<(BucketId, Vec<Event>)>, S3Error> {
-        let mut found = Vec::new();
+    async fn read_events(&mut self) -> Result<Vec<(BucketId, Vec<BucketEvent>)>, S3Error> {
+        let mut new_events = Vec::new();
         self.is_behind = false;
         for (group, cursors) in &mut self.cursors {
-            let query = queries::Feeds { cursors: cursors.clone().into_iter().collect(), limit: BATCH };
+            let query = queries::Feeds { cursors: cursors.clone().into_iter().collect(), limit: MAX_EVENTS_PER_READ };
             let feeds = self.gateway.client(self.pass).read(*group, query).await?;
-            self.is_behind |= feeds.iter().flatten().map(|(_, events)| events.len()).sum::<usize>() >= BATCH as usize;
+            self.is_behind |=
+                feeds.iter().flatten().map(|(_, events)| events.len()).sum::<usize>() >= MAX_EVENTS_PER_READ as usize;
             for ((bucket, cursor), feed) in cursors.iter_mut().zip(feeds) {
                 let (next, mut events) = match feed {
                     Some(feed) => feed,
@@ -283,48 +284,48 @@ impl Listener {
                     }
                 };
                 *cursor = Some(next);
-                events.retain(|event| self.subscription.rule.is_about(&event.kind, &event.key));
+                events.retain(|event| self.subscription.rule.matches_event(&event.kind, &event.key));
                 if !events.is_empty() {
-                    found.push((*bucket, events));
+                    new_events.push((*bucket, events));
                 }
             }
         }
-        Ok(found)
+        Ok(new_events)
     }
 }
 
-impl Drop for Listener {
+impl Drop for EventListener {
     fn drop(&mut self) {
-        self.gateway.listeners().remove(self.user);
+        self.gateway.listeners().unregister(self.user);
     }
 }
 
 /// Builds the notification for an event. The object's metadata is included only if the listener may read the object.
-async fn notice(gateway: &Gateway, request: &Request, event: Event) -> Notification {
+async fn build_notification(gateway: &Gateway, request: &GatewayRequest, event: BucketEvent) -> EventNotification {
     let look_up = async {
         event.object?;
-        let version = event.version.map_or(Version::Current, |id| Version::Id(id.to_string()));
+        let version = event.version.map_or(RequestedVersion::Current, |id| RequestedVersion::Id(id.to_string()));
         let access = gate::authorize_event_object(gateway, request, &event.bucket, &event.key, version);
         let access = access.await.ok()?;
-        let (_, object) = group::get(&access, Wanted::Nothing).await.ok()?;
-        Some(sse::open_metadata(&access, object, None).await.ok()?.record)
+        let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await.ok()?;
+        Some(sse::decrypt_metadata(&access, object, None).await.ok()?.record)
     };
-    let record = timeout(LOOKUP_TIMEOUT, look_up).await.ok().flatten();
-    Notification::with(event, record)
+    let record = timeout(METADATA_LOOKUP_TIMEOUT, look_up).await.ok().flatten();
+    EventNotification::with_record(event, record)
 }
 
 #[cfg(test)]
 mod tests {
-    use cairn_gateway_testing::{Cluster, test_pass};
-    use cairn_storage_api::meta::Answer;
+    use cairn_gateway_testing::{InMemoryCluster, root_test_pass};
     use cairn_storage_api::meta::Query;
-    use cairn_storage_api::meta::record::Setting;
+    use cairn_storage_api::meta::QueryResponse;
+    use cairn_storage_api::meta::record::BucketSetting;
 
     use super::*;
 
     #[tokio::test]
     async fn a_bucket_that_denies_the_listener_gets_no_feed() {
-        let cluster = Cluster::new().await;
+        let cluster = InMemoryCluster::new().await;
         let policy = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:ListenBucketNotification",
             "Resource": "arn:aws:s3:::bucket"}}"#;
         for (method, body, expected) in [("PUT", policy, 0), ("DELETE", "", 1)] {
@@ -332,9 +333,9 @@ mod tests {
             cluster.send("GET", "/?events=s3:ObjectCreated:Put", &[], "").await.unwrap();
             let mut feeds = 0;
             for group in [GroupId(1), GroupId(2)] {
-                let query = Query::BucketsWith { setting: Setting::Listened };
-                let answer = cluster.gateway.client(test_pass()).query(group, query).await;
-                let Ok(Answer::Buckets(buckets)) = answer else { panic!("buckets") };
+                let query = Query::BucketsWith { setting: BucketSetting::Listened };
+                let response = cluster.gateway.client(root_test_pass()).query(group, query).await;
+                let Ok(QueryResponse::Buckets(buckets)) = response else { panic!("buckets") };
                 feeds += buckets.len();
             }
             assert_eq!(feeds, expected, "{method}");

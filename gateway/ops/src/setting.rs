@@ -1,12 +1,15 @@
 //! Reads a bucket's settings in their stored form.
 
 use bytes::Bytes;
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 
 /// Fetches the stored value of one bucket setting from the bucket's Raft group.
-pub(crate) async fn setting(access: &Access, wanted: Setting) -> Result<Option<Bytes>, S3Error> {
-    Ok(access.read(|bucket| queries::BucketSettings { bucket }).await?.1.get(wanted).cloned())
+pub(crate) async fn load_bucket_setting(
+    access: &BucketAccess,
+    setting: BucketSetting,
+) -> Result<Option<Bytes>, S3Error> {
+    Ok(access.query_bucket_group(|bucket| queries::BucketSettings { bucket }).await?.1.get(setting).cloned())
 }

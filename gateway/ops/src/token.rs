@@ -6,20 +6,20 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::query::ListFrom;
 
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 const AFTER_KEY: u8 = 1;
 const AFTER_PREFIX: u8 = 2;
 const CHECKSUM_LEN: usize = 8;
 
 /// Encodes a listing position as a token.
-pub fn encode(from: &ListFrom) -> String {
-    let (kind, text) = match from {
+pub fn encode_token(position: &ListFrom) -> String {
+    let (kind, text) = match position {
         ListFrom::Start => (AFTER_KEY, ""),
         ListFrom::AfterKey(key) => (AFTER_KEY, key.as_str()),
         ListFrom::AfterPrefix(prefix) => (AFTER_PREFIX, prefix.as_str()),
     };
     let mut bytes = Vec::with_capacity(2 + text.len() + CHECKSUM_LEN);
-    bytes.extend_from_slice(&[VERSION, kind]);
+    bytes.extend_from_slice(&[FORMAT_VERSION, kind]);
     bytes.extend_from_slice(text.as_bytes());
     let checksum = blake3::hash(&bytes);
     bytes.extend_from_slice(&checksum.as_bytes()[..CHECKSUM_LEN]);
@@ -27,20 +27,20 @@ pub fn encode(from: &ListFrom) -> String {
 }
 
 /// Decodes a token into a listing position. Fails with `InvalidArgument` if it is not a valid token.
-pub fn decode(token: &str) -> Result<ListFrom, S3Error> {
-    parse(token).ok_or_else(|| {
+pub fn decode_token(token: &str) -> Result<ListFrom, S3Error> {
+    try_decode_token(token).ok_or_else(|| {
         S3Error::with(Code::InvalidArgument, "The continuation token provided is incorrect")
             .detail("ArgumentName", "continuation-token")
     })
 }
 
-fn parse(token: &str) -> Option<ListFrom> {
+fn try_decode_token(token: &str) -> Option<ListFrom> {
     let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
     let (content, checksum) = bytes.split_at_checked(bytes.len().checked_sub(CHECKSUM_LEN)?)?;
     if checksum != &blake3::hash(content).as_bytes()[..CHECKSUM_LEN] {
         return None;
     }
-    let ([VERSION, kind], text) = content.split_first_chunk()? else {
+    let ([FORMAT_VERSION, kind], text) = content.split_first_chunk()? else {
         return None;
     };
     let text = std::str::from_utf8(text).ok()?.to_owned();
@@ -59,38 +59,38 @@ mod tests {
 
     #[test]
     fn a_token_round_trips() {
-        for from in [
+        for position in [
             ListFrom::Start,
             ListFrom::AfterKey("a/b é\0".to_owned()),
             ListFrom::AfterPrefix("a/".to_owned()),
             ListFrom::AfterKey("k".repeat(1_024)),
         ] {
-            let token = encode(&from);
+            let token = encode_token(&position);
             assert!(token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')), "{token}");
-            assert_eq!(decode(&token).unwrap(), from);
+            assert_eq!(decode_token(&token).unwrap(), position);
         }
     }
 
     proptest::proptest! {
         #[test]
         fn any_position_round_trips_and_noise_is_rejected(key in ".{1,200}", noise in ".{0,80}") {
-            let from = ListFrom::AfterPrefix(key);
-            proptest::prop_assert_eq!(decode(&encode(&from)).unwrap(), from);
-            proptest::prop_assert!(decode(&noise).is_err());
+            let position = ListFrom::AfterPrefix(key);
+            proptest::prop_assert_eq!(decode_token(&encode_token(&position)).unwrap(), position);
+            proptest::prop_assert!(decode_token(&noise).is_err());
         }
     }
 
     #[test]
     fn a_token_that_was_tampered_with_is_refused() {
-        let token = encode(&ListFrom::AfterKey("some key".to_owned()));
+        let token = encode_token(&ListFrom::AfterKey("some key".to_owned()));
         for at in 0..token.len() {
             let mut bytes = token.clone().into_bytes();
             bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
             let changed = String::from_utf8(bytes).unwrap();
-            assert_eq!(decode(&changed).unwrap_err().code, Code::InvalidArgument, "{at}");
-            assert_eq!(decode(&token[..at]).unwrap_err().code, Code::InvalidArgument, "{at}");
+            assert_eq!(decode_token(&changed).unwrap_err().code, Code::InvalidArgument, "{at}");
+            assert_eq!(decode_token(&token[..at]).unwrap_err().code, Code::InvalidArgument, "{at}");
         }
-        assert!(decode("whatever").is_err());
-        assert!(decode("").is_err());
+        assert!(decode_token("whatever").is_err());
+        assert!(decode_token("").is_err());
     }
 }

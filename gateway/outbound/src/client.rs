@@ -17,11 +17,11 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(90);
 
 /// When a request is abandoned.
 #[derive(Debug, Clone, Copy)]
-pub enum Timeout {
+pub enum RequestTimeout {
     /// The response must be complete within this time.
     Total(Duration),
     /// The caller abandons a transfer that has made no progress for this time. There is no total limit.
-    Stalled(Duration),
+    Idle(Duration),
 }
 
 /// Returns a builder for a client of the service at `url`. The client follows no redirects, because they would carry
@@ -38,16 +38,16 @@ pub enum Timeout {
 /// The error of `tls`.
 pub fn client_builder(
     url: &Url,
-    timeout: Timeout,
+    timeout: RequestTimeout,
     tls: impl FnOnce() -> Result<ClientConfig, TrustError>,
 ) -> Result<ClientBuilder, TrustError> {
-    let (Timeout::Total(limit) | Timeout::Stalled(limit)) = timeout;
+    let (RequestTimeout::Total(limit) | RequestTimeout::Idle(limit)) = timeout;
     let builder = Client::builder().http1_only().redirect(Policy::none());
     let builder = builder.connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(limit.min(MAX_IDLE_TIME));
     // The default of 30 seconds would end a connection that is only waiting for its share of a slow link.
     #[cfg(target_os = "linux")]
     let builder = builder.tcp_user_timeout(limit);
-    let builder = if matches!(timeout, Timeout::Total(_)) { builder.timeout(limit) } else { builder };
+    let builder = if matches!(timeout, RequestTimeout::Total(_)) { builder.timeout(limit) } else { builder };
     // A proxy from the environment cannot reach this machine's loopback address.
     let builder = if is_loopback(url) { builder.no_proxy() } else { builder };
     if url.scheme() == "http" {
@@ -106,7 +106,7 @@ mod tests {
             }
             std::future::pending::<()>().await;
         });
-        let builder = client_builder(&url, Timeout::Total(Duration::from_millis(500)), || unreachable!());
+        let builder = client_builder(&url, RequestTimeout::Total(Duration::from_millis(500)), || unreachable!());
         let client = builder.unwrap().build().unwrap();
         // Only the request that must time out gets the short timeout, so that a busy machine cannot fail the others.
         let get = || client.get(url.clone()).timeout(Duration::from_secs(5)).send();

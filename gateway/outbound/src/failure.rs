@@ -9,7 +9,7 @@ use tokio_rustls::rustls;
 
 /// Whether and when to repeat a failed request. Only `Refused` allows the caller to give up on its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FailureKind {
+pub enum CallFailureKind {
     /// The service is down, slow or unreachable. The request may have taken effect, and may succeed in a moment.
     Temporary,
     /// The service limits the request rate, so all requests should pause.
@@ -20,9 +20,9 @@ pub enum FailureKind {
     Refused,
 }
 
-impl FailureKind {
+impl CallFailureKind {
     /// Classifies an HTTP status that is not a success. Source: RFC 9110, section 15; RFC 6585.
-    pub fn of_status(status: StatusCode) -> Self {
+    pub fn from_status(status: StatusCode) -> Self {
         match status {
             StatusCode::TOO_MANY_REQUESTS => Self::Throttled,
             StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE | StatusCode::UNPROCESSABLE_ENTITY => Self::Refused,
@@ -34,7 +34,7 @@ impl FailureKind {
     }
 
     /// Classifies an error that left a request without a response.
-    pub fn of_transport_error(error: &(dyn Error + 'static)) -> Self {
+    pub fn from_transport_error(error: &(dyn Error + 'static)) -> Self {
         let mut chain = std::iter::successors(Some(error), |&error| error.source());
         if chain.any(is_untrusted_certificate) { Self::Misconfigured } else { Self::Temporary }
     }
@@ -49,33 +49,33 @@ impl FailureKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CallFailure {
-    pub kind: FailureKind,
+    pub kind: CallFailureKind,
     /// How long the service wants its clients to wait, if it has said so.
     pub retry_after: Option<Duration>,
     pub message: String,
 }
 
 impl CallFailure {
-    pub fn new(kind: FailureKind, message: impl Into<String>) -> Self {
+    pub fn new(kind: CallFailureKind, message: impl Into<String>) -> Self {
         Self { kind, retry_after: None, message: message.into() }
     }
 
     /// Describes an HTTP response that is not a success.
-    pub fn of_response(status: StatusCode, headers: &HeaderMap) -> Self {
+    pub fn from_response(status: StatusCode, headers: &HeaderMap) -> Self {
         let message = format!("the server responded with {status}");
-        Self { kind: FailureKind::of_status(status), retry_after: retry_after(headers), message }
+        Self { kind: CallFailureKind::from_status(status), retry_after: parse_retry_after(headers), message }
     }
 }
 
 impl From<reqwest::Error> for CallFailure {
     fn from(error: reqwest::Error) -> Self {
         let error = error.without_url();
-        Self::new(FailureKind::of_transport_error(&error), with_causes(&error))
+        Self::new(CallFailureKind::from_transport_error(&error), format_with_causes(&error))
     }
 }
 
 /// Returns the delay in a `Retry-After` header, which holds seconds or a date. The caller must bound it.
-pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
     let value = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
     match value.parse() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
@@ -84,7 +84,7 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Formats an error followed by its causes, which client libraries often omit from the error's own message.
-pub fn with_causes(error: &dyn Error) -> String {
+pub fn format_with_causes(error: &dyn Error) -> String {
     let causes = std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string);
     causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }
@@ -104,24 +104,30 @@ mod tests {
     #[test]
     fn only_statuses_about_the_content_are_refusals() {
         let statuses_of = |kind| -> Vec<u16> {
-            (300..600).filter(|code| FailureKind::of_status(StatusCode::from_u16(*code).unwrap()) == kind).collect()
+            (300..600)
+                .filter(|code| CallFailureKind::from_status(StatusCode::from_u16(*code).unwrap()) == kind)
+                .collect()
         };
-        assert_eq!(statuses_of(FailureKind::Refused), [400, 413, 422]);
-        assert_eq!(statuses_of(FailureKind::Throttled), [429]);
-        assert_eq!(statuses_of(FailureKind::Temporary)[..5], [408, 500, 502, 503, 504]);
+        assert_eq!(statuses_of(CallFailureKind::Refused), [400, 413, 422]);
+        assert_eq!(statuses_of(CallFailureKind::Throttled), [429]);
+        assert_eq!(statuses_of(CallFailureKind::Temporary)[..5], [408, 500, 502, 503, 504]);
     }
 
     #[test]
     fn an_untrusted_certificate_is_recognized_by_its_type() {
         let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
-        assert_eq!(FailureKind::of_transport_error(&io::Error::other(untrusted.to_string())), FailureKind::Temporary);
+        assert_eq!(
+            CallFailureKind::from_transport_error(&io::Error::other(untrusted.to_string())),
+            CallFailureKind::Temporary
+        );
         let wrapped = io::Error::other(io::Error::other(untrusted));
-        assert_eq!(FailureKind::of_transport_error(&wrapped), FailureKind::Misconfigured);
+        assert_eq!(CallFailureKind::from_transport_error(&wrapped), CallFailureKind::Misconfigured);
     }
 
     #[test]
     fn retry_after_holds_seconds_or_a_date() {
-        let parse = |value: &str| retry_after(&HeaderMap::from_iter([(header::RETRY_AFTER, value.parse().unwrap())]));
+        let parse =
+            |value: &str| parse_retry_after(&HeaderMap::from_iter([(header::RETRY_AFTER, value.parse().unwrap())]));
         assert_eq!(parse("3"), Some(Duration::from_secs(3)));
         let in_an_hour = httpdate::fmt_http_date(SystemTime::now() + Duration::from_secs(3_600));
         assert!((3_000..=3_600).contains(&parse(&in_an_hour).unwrap().as_secs()));

@@ -7,7 +7,7 @@ mod failure;
 mod service;
 mod trust;
 
-pub use self::client::{CONNECT_TIMEOUT, Timeout, client_builder, is_loopback};
-pub use self::failure::{CallFailure, FailureKind, retry_after, with_causes};
+pub use self::client::{CONNECT_TIMEOUT, RequestTimeout, client_builder, is_loopback};
+pub use self::failure::{CallFailure, CallFailureKind, format_with_causes, parse_retry_after};
 pub use self::service::HttpService;
-pub use self::trust::{Certificates, TrustError};
+pub use self::trust::{OutboundCertificates, TrustError};

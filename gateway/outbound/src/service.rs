@@ -8,14 +8,14 @@ use std::time::Duration;
 use http::{HeaderMap, StatusCode, header};
 use reqwest::{Client, Response, Url};
 
-use crate::client::{Timeout, client_builder};
-use crate::failure::{CallFailure, FailureKind};
-use crate::trust::Certificates;
+use crate::client::{RequestTimeout, client_builder};
+use crate::failure::{CallFailure, CallFailureKind};
+use crate::trust::OutboundCertificates;
 
 /// Maximum number of response body bytes that are read. Reading the body lets the connection be reused.
 const MAX_RESPONSE_LEN: usize = 64 << 10;
 
-/// Maximum number of redirects that [`HttpService::call`] follows.
+/// Maximum number of redirects that [`HttpService::post_to_path`] follows.
 const MAX_REDIRECTS: usize = 3;
 
 pub struct HttpService {
@@ -28,11 +28,11 @@ impl HttpService {
     ///
     /// # Errors
     /// The URL is not http or https, or a certificate is invalid.
-    pub fn new(url: &str, timeout: Duration, certificates: Certificates<'_>) -> io::Result<Self> {
+    pub fn new(url: &str, timeout: Duration, certificates: OutboundCertificates<'_>) -> io::Result<Self> {
         let invalid = |problem: String| io::Error::new(io::ErrorKind::InvalidInput, problem);
         let url = url.parse::<Url>().ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
         let url = url.ok_or_else(|| invalid("the address is not a valid http or https URL".to_owned()))?;
-        let builder = client_builder(&url, Timeout::Total(timeout), || certificates.tls_config());
+        let builder = client_builder(&url, RequestTimeout::Total(timeout), || certificates.tls_config());
         let builder = builder.map_err(|error| invalid(error.to_string()))?;
         Ok(Self { url, client: builder.build().map_err(io::Error::other)? })
     }
@@ -53,14 +53,14 @@ impl HttpService {
     ///
     /// # Errors
     /// No complete response arrived in time, or a redirect cannot be followed.
-    pub async fn call(
+    pub async fn post_to_path(
         &self,
-        below: &str,
+        path: &str,
         headers: HeaderMap,
         body: Vec<u8>,
     ) -> Result<(StatusCode, Vec<u8>), CallFailure> {
         let mut url = self.url.clone();
-        url.set_path(&format!("{}/{below}", self.url.path().trim_end_matches('/')));
+        url.set_path(&format!("{}/{path}", self.url.path().trim_end_matches('/')));
         for _ in 0..=MAX_REDIRECTS {
             let request = self.client.post(url.clone()).headers(headers.clone()).body(body.clone());
             let mut response = request.send().await?;
@@ -82,9 +82,9 @@ impl HttpService {
 async fn read_body(response: &mut Response) -> reqwest::Result<Vec<u8>> {
     let mut body = Vec::new();
     while body.len() < MAX_RESPONSE_LEN
-        && let Some(piece) = response.chunk().await?
+        && let Some(bytes) = response.chunk().await?
     {
-        body.extend_from_slice(&piece);
+        body.extend_from_slice(&bytes);
     }
     Ok(body)
 }
@@ -110,7 +110,7 @@ fn is_certainly_local(url: &Url) -> bool {
 }
 
 fn misconfigured(message: String) -> CallFailure {
-    CallFailure::new(FailureKind::Misconfigured, message)
+    CallFailure::new(CallFailureKind::Misconfigured, message)
 }
 
 #[cfg(test)]

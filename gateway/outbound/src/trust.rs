@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{
 
 /// PEM certificates for TLS connections to another service.
 #[derive(Clone, Copy, Default)]
-pub struct Certificates<'a> {
+pub struct OutboundCertificates<'a> {
     /// CA certificates to trust instead of the system's.
     pub trusted: Option<&'a [u8]>,
     /// A client certificate and its private key.
@@ -40,7 +40,7 @@ pub enum TrustError {
     Tls(Error),
 }
 
-impl Certificates<'_> {
+impl OutboundCertificates<'_> {
     /// Builds the configuration of a TLS client.
     ///
     /// # Errors
@@ -51,7 +51,9 @@ impl Certificates<'_> {
         let builder = builder.with_safe_default_protocol_versions().map_err(TrustError::Tls)?;
         let builder = match self.trusted {
             None => builder.with_platform_verifier().map_err(TrustError::SystemStore)?,
-            Some(pem) => builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(pem, crypto)?)),
+            Some(pem) => {
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(CaFileVerifier::new(pem, crypto)?))
+            }
         };
         let Some(pem) = self.identity else { return Ok(builder.with_no_client_auth()) };
         let chain = parse_certificates(pem)?;
@@ -65,24 +67,24 @@ fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TrustE
 }
 
 #[derive(Debug)]
-struct Verifier {
-    listed: Vec<CertificateDer<'static>>,
-    chains: Arc<WebPkiServerVerifier>,
+struct CaFileVerifier {
+    trusted_certificates: Vec<CertificateDer<'static>>,
+    chain_verifier: Arc<WebPkiServerVerifier>,
 }
 
-impl Verifier {
+impl CaFileVerifier {
     fn new(pem: &[u8], crypto: Arc<CryptoProvider>) -> Result<Self, TrustError> {
-        let listed = parse_certificates(pem)?;
+        let trusted_certificates = parse_certificates(pem)?;
         let mut roots = RootCertStore::empty();
         // Bundles contain old certificates that WebPKI cannot parse.
-        roots.add_parsable_certificates(listed.iter().cloned());
+        roots.add_parsable_certificates(trusted_certificates.iter().cloned());
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto).build();
-        Ok(Self { listed, chains: chains.map_err(|_| TrustError::NoAuthority)? })
+        Ok(Self { trusted_certificates, chain_verifier: chains.map_err(|_| TrustError::NoAuthority)? })
     }
 }
 
 /// Checks the validity period, purpose and name of a certificate that is trusted itself.
-fn verify_listed(leaf: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), Error> {
+fn verify_trusted_leaf(leaf: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), Error> {
     let (_, parsed) = x509_parser::parse_x509_certificate(leaf).map_err(|_| CertificateError::BadEncoding)?;
     let now = now.as_secs().cast_signed();
     if now < parsed.validity().not_before.timestamp() {
@@ -94,17 +96,17 @@ fn verify_listed(leaf: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime
     if !parsed.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth)) {
         return Err(CertificateError::InvalidPurpose.into());
     }
-    let common_name = parsed.subject().iter_common_name().last().and_then(|own| own.as_str().ok());
+    let common_name = parsed.subject().iter_common_name().last().and_then(|value| value.as_str().ok());
     // RFC 6125, section 6.4.4: the common name counts only in a certificate without alternative names.
     if matches!(parsed.subject_alternative_name(), Ok(None))
-        && common_name.is_some_and(|own| own.eq_ignore_ascii_case(&name.to_str()))
+        && common_name.is_some_and(|value| value.eq_ignore_ascii_case(&name.to_str()))
     {
         return Ok(());
     }
     verify_server_name(&ParsedCertificate::try_from(leaf)?, name)
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for CaFileVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -113,10 +115,10 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.listed.iter().any(|own| own.as_ref() == leaf.as_ref()) {
-            return verify_listed(leaf, name, now).map(|()| ServerCertVerified::assertion());
+        if self.trusted_certificates.iter().any(|trusted| trusted.as_ref() == leaf.as_ref()) {
+            return verify_trusted_leaf(leaf, name, now).map(|()| ServerCertVerified::assertion());
         }
-        self.chains.verify_server_cert(leaf, chain, name, ocsp, now).map_err(|error| {
+        self.chain_verifier.verify_server_cert(leaf, chain, name, ocsp, now).map_err(|error| {
             // WebPKI reports this before it looks for an issuer, and thereby hides that the file is the wrong one.
             if error.to_string().contains("CaUsedAsEndEntity") { CertificateError::UnknownIssuer.into() } else { error }
         })
@@ -128,7 +130,7 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, leaf, signed)
+        self.chain_verifier.verify_tls12_signature(message, leaf, signed)
     }
 
     fn verify_tls13_signature(
@@ -137,10 +139,10 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, leaf, signed)
+        self.chain_verifier.verify_tls13_signature(message, leaf, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        self.chain_verifier.supported_verify_schemes()
     }
 }

@@ -84,7 +84,7 @@ pub(crate) const HISTORY_ACTIONS: &[&str] = &[
 ];
 
 pub(crate) fn is_history_action(action: &str) -> bool {
-    HISTORY_ACTIONS.iter().any(|known| known.eq_ignore_ascii_case(action))
+    HISTORY_ACTIONS.iter().any(|listed| listed.eq_ignore_ascii_case(action))
 }
 
 /// Actions on an object: `arn:aws:s3:::bucket/key`.
@@ -136,5 +136,5 @@ pub(crate) const OBJECT_ACTIONS: &[&str] = &[
 /// Returns whether `action` names an S3 action, or one of Cairn's own, in any letter case.
 pub fn is_s3_action(action: &str) -> bool {
     let lists = [BUCKET_ACTIONS, HISTORY_ACTIONS, OBJECT_ACTIONS, &["s3:CreateBucket", "s3:ListAllMyBuckets"]];
-    lists.into_iter().flatten().any(|known| known.eq_ignore_ascii_case(action))
+    lists.into_iter().flatten().any(|listed| listed.eq_ignore_ascii_case(action))
 }

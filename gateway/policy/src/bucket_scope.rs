@@ -45,14 +45,14 @@ pub struct BucketScope {
 impl BucketScope {
     /// Returns the policy that restricts one key of a user who may do more.
     pub fn key_policy(&self) -> String {
-        document(&[self.allow(&self.actions())]).to_string()
+        policy_document(&[self.allow_statement(&self.actions())]).to_string()
     }
 
     /// Returns the only policy of an application's own user.
     pub fn user_policy(&self) -> String {
         // By default, users can add keys for themselves, which would outlive the revocation of a leaked one.
-        let no_keys = json!({ "Effect": "Deny", "Action": "admin:*ServiceAccount", "Resource": "*" });
-        format!("{:#}", document(&[self.allow(&self.actions()), no_keys]))
+        let deny_new_keys = json!({ "Effect": "Deny", "Action": "admin:*ServiceAccount", "Resource": "*" });
+        format!("{:#}", policy_document(&[self.allow_statement(&self.actions()), deny_new_keys]))
     }
 
     /// Recognizes a [key policy](Self::key_policy), including those of releases that did not allow `s3:CreateBucket`.
@@ -61,13 +61,13 @@ impl BucketScope {
         let resources = stored.pointer("/Statement/0/Resource")?.as_array()?;
         let names = resources.iter().filter_map(|arn| arn.as_str()?.strip_prefix(ARN_PREFIX)?.strip_suffix("/*"));
         let scope = Self { buckets: names.map(str::to_owned).collect(), may_write: true };
-        let allows_only = |actions: &[&str]| stored == document(&[scope.allow(actions)]);
+        let allows_only = |actions: &[&str]| stored == policy_document(&[scope.allow_statement(actions)]);
         let may_write = allows_only(&scope.actions()) || allows_only(&[READ_ACTIONS, WRITE_ACTIONS].concat());
         (may_write || allows_only(READ_ACTIONS)).then_some(Self { may_write, ..scope })
     }
 
     /// Returns the names of the buckets, separated by commas.
-    pub fn names(&self) -> String {
+    pub fn bucket_list_text(&self) -> String {
         self.buckets.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
     }
 
@@ -79,12 +79,12 @@ impl BucketScope {
         self.buckets.iter().flat_map(|name| [format!("{ARN_PREFIX}{name}"), format!("{ARN_PREFIX}{name}/*")]).collect()
     }
 
-    fn allow(&self, actions: &[&str]) -> Value {
+    fn allow_statement(&self, actions: &[&str]) -> Value {
         json!({ "Effect": "Allow", "Action": actions, "Resource": self.resources() })
     }
 }
 
-fn document(statements: &[Value]) -> Value {
+fn policy_document(statements: &[Value]) -> Value {
     json!({ "Version": "2012-10-17", "Statement": statements })
 }
 

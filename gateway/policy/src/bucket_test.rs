@@ -1,16 +1,19 @@
 use super::*;
-use crate::Kind;
-use crate::testing::policy;
+use crate::PolicyKind;
+use crate::testing::parse_valid_policy;
 
 /// Returns the fault, if any, of a statement in a policy for the bucket `photos`.
-fn check(elements: &str) -> Option<(String, String)> {
+fn validation_error(elements: &str) -> Option<(String, String)> {
     let json =
         format!(r#"{{"Version": "2012-10-17", "Statement": [{{"Effect": "Allow", "Principal": "*", {elements}}}]}}"#);
-    policy(&json, Kind::Bucket).check_bucket("photos").err().map(|fault| (fault.path, fault.problem))
+    parse_valid_policy(&json, PolicyKind::Bucket)
+        .validate_for_bucket("photos")
+        .err()
+        .map(|fault| (fault.path, fault.problem))
 }
 
 #[test]
-fn a_resource_is_of_the_bucket() {
+fn a_resource_must_belong_to_the_bucket() {
     let table = [
         ("arn:aws:s3:::photos/*", true),
         ("arn:aws:s3:::photos/a/b", true),
@@ -32,47 +35,49 @@ fn a_resource_is_of_the_bucket() {
         ("arn:aws:s3::111122223333:photos/*", false),
     ];
     for (resource, fits) in table {
-        let found = check(&format!(r#""Action": "s3:GetObject", "Resource": ["arn:aws:s3:::photos/x", "{resource}"]"#));
+        let actual = validation_error(&format!(
+            r#""Action": "s3:GetObject", "Resource": ["arn:aws:s3:::photos/x", "{resource}"]"#
+        ));
         let fault = Some(("Statement[0].Resource".to_owned(), "Policy has invalid resource".to_owned()));
-        assert_eq!(found, if fits { None } else { fault }, "{resource}");
+        assert_eq!(actual, if fits { None } else { fault }, "{resource}");
     }
 }
 
 #[test]
-fn an_action_has_a_resource_that_it_applies_to() {
-    let none = "Action does not apply to any resource(s) in statement";
+fn an_action_must_apply_to_one_of_the_resources() {
+    let no_resource_message = "Action does not apply to any resource(s) in statement";
     let table = [
         (r#""s3:GetObject""#, "photos/*", None),
         (r#""s3:GetObject""#, "photos*", None),
         (r#""s3:getobject""#, "photos/*", None),
-        (r#""s3:GetObject""#, "photos", Some(none)),
+        (r#""s3:GetObject""#, "photos", Some(no_resource_message)),
         (r#""s3:ListBucket""#, "photos", None),
-        (r#""s3:ListBucket""#, "photos/*", Some(none)),
-        (r#"["s3:GetObject", "s3:ListBucket"]"#, "photos/*", Some(none)),
+        (r#""s3:ListBucket""#, "photos/*", Some(no_resource_message)),
+        (r#"["s3:GetObject", "s3:ListBucket"]"#, "photos/*", Some(no_resource_message)),
         (r#"["s3:GetObject", "s3:ListBucket"]"#, "*", None),
         (r#""s3:*""#, "photos", None),
         (r#""*""#, "photos/*", None),
         (r#""s3:Get*""#, "photos", None),
-        (r#""s3:*Object""#, "photos", Some(none)),
+        (r#""s3:*Object""#, "photos", Some(no_resource_message)),
         (r#""s3:?utObject""#, "photos/*", None),
         (r#""s3:Fly""#, "photos/*", Some("Policy has invalid action")),
         (r#""s3:ListAllMyBuckets""#, "photos", Some("Policy has invalid action")),
         (r#""sqs:SendMessage""#, "photos/*", Some("Policy has invalid action")),
     ];
     for (action, resource, problem) in table {
-        let found = check(&format!(r#""Action": {action}, "Resource": "arn:aws:s3:::{resource}""#));
+        let actual = validation_error(&format!(r#""Action": {action}, "Resource": "arn:aws:s3:::{resource}""#));
         let expected = problem.map(|problem| ("Statement[0].Action".to_owned(), problem.to_owned()));
-        assert_eq!(found, expected, "{action} {resource}");
+        assert_eq!(actual, expected, "{action} {resource}");
     }
 }
 
 #[test]
 fn negated_elements_apply_to_the_bucket() {
-    assert_eq!(check(r#""NotAction": "s3:DeleteBucket", "Resource": "arn:aws:s3:::photos/*""#), None);
-    assert_eq!(check(r#""Action": "s3:ListBucket", "NotResource": "arn:aws:s3:::photos/*""#), None);
-    assert_eq!(check(r#""Action": "s3:GetObject", "NotResource": "arn:aws:s3:::photos/a""#), None);
-    let not_its_own = check(r#""NotAction": "s3:DeleteBucket", "Resource": "arn:aws:s3:::music/*""#);
-    assert_eq!(not_its_own.map(|(path, _)| path).as_deref(), Some("Statement[0].Resource"));
+    assert_eq!(validation_error(r#""NotAction": "s3:DeleteBucket", "Resource": "arn:aws:s3:::photos/*""#), None);
+    assert_eq!(validation_error(r#""Action": "s3:ListBucket", "NotResource": "arn:aws:s3:::photos/*""#), None);
+    assert_eq!(validation_error(r#""Action": "s3:GetObject", "NotResource": "arn:aws:s3:::photos/a""#), None);
+    let other_bucket_error = validation_error(r#""NotAction": "s3:DeleteBucket", "Resource": "arn:aws:s3:::music/*""#);
+    assert_eq!(other_bucket_error.map(|(path, _)| path).as_deref(), Some("Statement[0].Resource"));
 }
 
 #[test]
@@ -87,14 +92,14 @@ fn no_action_is_listed_twice() {
 
 #[test]
 fn an_unknown_condition_key_is_rejected_with_its_path() {
-    let known = |key: &str| ["aws:username", "s3:prefix"].contains(&key) || key.starts_with("s3:existingobjecttag/");
+    let is_known = |key: &str| ["aws:username", "s3:prefix"].contains(&key) || key.starts_with("s3:existingobjecttag/");
     let check = |elements: &str| {
         let json = format!(
             r#"{{"Version": "2012-10-17", "Statement": [
                 {{"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "*"}},
                 {{"Effect": "Allow", "Principal": "*", "Action": "s3:*", {elements}}}]}}"#
         );
-        policy(&json, Kind::Bucket).check_keys(known)
+        parse_valid_policy(&json, PolicyKind::Bucket).validate_condition_keys(is_known)
     };
     let any = r#""Resource": "*", "Condition":"#;
     for elements in [
@@ -119,6 +124,6 @@ fn an_unknown_condition_key_is_rejected_with_its_path() {
     ];
     for (elements, path, key) in table {
         let problem = format!("Policy has an invalid condition key: {key}");
-        assert_eq!(check(&elements), Err(Fault { path: format!("Statement[1].{path}"), problem }), "{elements}");
+        assert_eq!(check(&elements), Err(PolicyError { path: format!("Statement[1].{path}"), problem }), "{elements}");
     }
 }

@@ -1,12 +1,12 @@
 //! The built-in policies. Their names and permissions match MinIO's and AWS's, so that existing scripts keep working.
 
 /// Returns the JSON of the built-in policy with this name.
-pub fn find(name: &str) -> Option<&'static str> {
-    ALL.iter().find(|(known, _)| *known == name).map(|(_, json)| *json)
+pub fn find_builtin_policy(name: &str) -> Option<&'static str> {
+    BUILTIN_POLICIES.iter().find(|(builtin_name, _)| *builtin_name == name).map(|(_, json)| *json)
 }
 
 /// The name and JSON of each built-in policy. All are identity policies.
-pub const ALL: &[(&str, &str)] = &[
+pub const BUILTIN_POLICIES: &[(&str, &str)] = &[
     ("AmazonS3FullAccess", READ_WRITE),
     ("AmazonS3ReadOnlyAccess", S3_READ_ONLY),
     ("IAMFullAccess", IAM_FULL),

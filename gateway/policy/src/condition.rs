@@ -1,4 +1,4 @@
-//! One entry of a statement's `Condition` element: an operator, a condition key, and the values to compare with.
+//! One entry of a statement's `PolicyCondition` element: an operator, a condition key, and the values to compare with.
 //!
 //! All entries of a statement must hold. Within an entry, one matching value is enough; for a negated operator, none
 //! may match. Source: IAM User Guide, "IAM JSON policy elements: Condition operators" and "Multivalued context keys".
@@ -9,63 +9,63 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::arn::ArnPattern;
-use super::context::{Asked, is_object_tag};
-use super::json::{JsonPath, Located};
-use super::network::Network;
-use super::pattern::{Pattern, Syntax};
-use super::results::is_per_resource;
-use super::{Fault, date, kms};
+use super::condition_cache::is_per_resource_key;
+use super::context::{PolicyRequest, is_object_tag_key};
+use super::json::{JsonPath, LocatedJson};
+use super::network::IpNetwork;
+use super::pattern::{PatternSyntax, PolicyPattern};
+use super::{PolicyError, date, kms};
 use crate::effect::Effect;
-use crate::value::Value;
+use crate::value::ConditionValue;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Condition {
+pub(crate) struct PolicyCondition {
     /// The path of the operator in the policy, for error messages.
     pub path: Box<str>,
     /// The condition key, in lower case.
     pub key: Box<str>,
-    pub set: Set,
+    pub set_operator: SetOperator,
     /// Whether the condition holds if its condition key is absent (`IfExists`).
     pub if_exists: bool,
     /// Whether the operator is negated.
-    pub not: bool,
-    pub test: Test,
+    pub is_negated: bool,
+    pub test: ConditionTest,
     /// Whether the condition key or a variable describes the resource, so that the condition can hold for one object or
     /// bucket of a request and not for another.
-    pub per_resource: bool,
+    pub is_per_resource: bool,
     /// If the condition tests the id of a KMS key, the policy's values converted to patterns for the KMS key's name.
     /// Otherwise empty.
-    kms_names: Box<[Pattern]>,
+    kms_names: Box<[PolicyPattern]>,
 }
 
 /// How a condition key with several values is evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Set {
+pub(crate) enum SetOperator {
     /// No set operator: one matching value is enough, and with a negated operator none may match.
     Plain,
     /// `ForAllValues:` every value must pass. True if there are no values.
-    All,
+    ForAllValues,
     /// `ForAnyValue:` at least one value must pass. False if there are no values.
-    Any,
+    ForAnyValue,
 }
 
 /// The policy's values, and how they are compared.
 #[derive(Debug, Clone)]
-pub(crate) enum Test {
-    Text(Box<[Pattern]>),
+pub(crate) enum ConditionTest {
+    Text(Box<[PolicyPattern]>),
     Arn(Box<[ArnPattern]>),
-    Number(Order, Box<[f64]>),
+    Number(ComparisonOperator, Box<[f64]>),
     /// Dates, in milliseconds since 1970.
-    Date(Order, Box<[i64]>),
-    Flag(Box<[bool]>),
+    Date(ComparisonOperator, Box<[i64]>),
+    Bool(Box<[bool]>),
     Binary(Box<[Box<[u8]>]>),
-    Address(Box<[Network]>),
+    Address(Box<[IpNetwork]>),
     /// The `Null` operator, which tests whether the condition key is absent.
     Null(Box<[bool]>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum ComparisonOperator {
     Equal,
     Less,
     LessOrEqual,
@@ -73,8 +73,8 @@ pub(super) enum Order {
     GreaterOrEqual,
 }
 
-impl Order {
-    fn holds<T: PartialOrd>(self, left: &T, right: &T) -> bool {
+impl ComparisonOperator {
+    fn compare<T: PartialOrd>(self, left: &T, right: &T) -> bool {
         match self {
             Self::Equal => left == right,
             Self::Less => left < right,
@@ -87,136 +87,149 @@ impl Order {
 
 /// A parsed operator name.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Operator {
-    set: Set,
+pub(crate) struct ConditionOperator {
+    set_operator: SetOperator,
     if_exists: bool,
-    not: bool,
-    base: Base,
+    is_negated: bool,
+    base: BaseOperator,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Base {
+enum BaseOperator {
     Text { ignore_case: bool, wildcards: bool },
     Arn,
-    Number(Order),
-    Date(Order),
-    Flag,
+    Number(ComparisonOperator),
+    Date(ComparisonOperator),
+    Bool,
     Binary,
     Address,
     Null,
 }
 
-impl Operator {
+impl ConditionOperator {
     /// Parses a name such as `ForAnyValue:StringLikeIfExists`. Returns `None` for an unknown operator.
     pub(super) fn parse(name: &str) -> Option<Self> {
-        let (set, name) = match name.split_once(':') {
-            None => (Set::Plain, name),
-            Some(("ForAllValues", name)) => (Set::All, name),
-            Some(("ForAnyValue", name)) => (Set::Any, name),
+        let (set_operator, name) = match name.split_once(':') {
+            None => (SetOperator::Plain, name),
+            Some(("ForAllValues", name)) => (SetOperator::ForAllValues, name),
+            Some(("ForAnyValue", name)) => (SetOperator::ForAnyValue, name),
             Some(_) => return None,
         };
         let (if_exists, name) = name.strip_suffix("IfExists").map_or((false, name), |name| (true, name));
-        let text = |ignore_case, wildcards| Base::Text { ignore_case, wildcards };
-        let (not, base) = match name {
+        let text = |ignore_case, wildcards| BaseOperator::Text { ignore_case, wildcards };
+        let (is_negated, base) = match name {
             "StringEquals" => (false, text(false, false)),
             "StringNotEquals" => (true, text(false, false)),
             "StringEqualsIgnoreCase" => (false, text(true, false)),
             "StringNotEqualsIgnoreCase" => (true, text(true, false)),
             "StringLike" => (false, text(false, true)),
             "StringNotLike" => (true, text(false, true)),
-            "NumericEquals" => (false, Base::Number(Order::Equal)),
-            "NumericNotEquals" => (true, Base::Number(Order::Equal)),
-            "NumericLessThan" => (false, Base::Number(Order::Less)),
-            "NumericLessThanEquals" => (false, Base::Number(Order::LessOrEqual)),
-            "NumericGreaterThan" => (false, Base::Number(Order::Greater)),
-            "NumericGreaterThanEquals" => (false, Base::Number(Order::GreaterOrEqual)),
-            "DateEquals" => (false, Base::Date(Order::Equal)),
-            "DateNotEquals" => (true, Base::Date(Order::Equal)),
-            "DateLessThan" => (false, Base::Date(Order::Less)),
-            "DateLessThanEquals" => (false, Base::Date(Order::LessOrEqual)),
-            "DateGreaterThan" => (false, Base::Date(Order::Greater)),
-            "DateGreaterThanEquals" => (false, Base::Date(Order::GreaterOrEqual)),
-            "Bool" => (false, Base::Flag),
-            "BinaryEquals" => (false, Base::Binary),
-            "IpAddress" => (false, Base::Address),
-            "NotIpAddress" => (true, Base::Address),
-            "ArnEquals" | "ArnLike" => (false, Base::Arn),
-            "ArnNotEquals" | "ArnNotLike" => (true, Base::Arn),
-            "Null" if set == Set::Plain && !if_exists => (false, Base::Null),
+            "NumericEquals" => (false, BaseOperator::Number(ComparisonOperator::Equal)),
+            "NumericNotEquals" => (true, BaseOperator::Number(ComparisonOperator::Equal)),
+            "NumericLessThan" => (false, BaseOperator::Number(ComparisonOperator::Less)),
+            "NumericLessThanEquals" => (false, BaseOperator::Number(ComparisonOperator::LessOrEqual)),
+            "NumericGreaterThan" => (false, BaseOperator::Number(ComparisonOperator::Greater)),
+            "NumericGreaterThanEquals" => (false, BaseOperator::Number(ComparisonOperator::GreaterOrEqual)),
+            "DateEquals" => (false, BaseOperator::Date(ComparisonOperator::Equal)),
+            "DateNotEquals" => (true, BaseOperator::Date(ComparisonOperator::Equal)),
+            "DateLessThan" => (false, BaseOperator::Date(ComparisonOperator::Less)),
+            "DateLessThanEquals" => (false, BaseOperator::Date(ComparisonOperator::LessOrEqual)),
+            "DateGreaterThan" => (false, BaseOperator::Date(ComparisonOperator::Greater)),
+            "DateGreaterThanEquals" => (false, BaseOperator::Date(ComparisonOperator::GreaterOrEqual)),
+            "Bool" => (false, BaseOperator::Bool),
+            "BinaryEquals" => (false, BaseOperator::Binary),
+            "IpAddress" => (false, BaseOperator::Address),
+            "NotIpAddress" => (true, BaseOperator::Address),
+            "ArnEquals" | "ArnLike" => (false, BaseOperator::Arn),
+            "ArnNotEquals" | "ArnNotLike" => (true, BaseOperator::Arn),
+            "Null" if set_operator == SetOperator::Plain && !if_exists => (false, BaseOperator::Null),
             _ => return None,
         };
-        Some(Self { set, if_exists, not, base })
+        Some(Self { set_operator, if_exists, is_negated, base })
     }
 
     /// Builds the condition for one condition key under this operator. Only string and ARN values can have variables.
-    pub(super) fn condition(
+    pub(super) fn build_condition(
         self,
-        place: &JsonPath,
+        json_path: &JsonPath,
         key: &str,
-        values: Vec<Located<String>>,
-        variables: bool,
-    ) -> Result<Condition, Fault> {
-        let kms_names = self.kms_names(key, &values, variables);
+        values: Vec<LocatedJson<String>>,
+        allow_variables: bool,
+    ) -> Result<PolicyCondition, PolicyError> {
+        let kms_names = self.kms_name_patterns(key, &values, allow_variables);
         let test = match self.base {
-            Base::Text { ignore_case, wildcards } => {
-                let syntax = Syntax { wildcards, variables };
-                Test::Text(each(values, |text| Pattern::parse(&text, syntax, ignore_case))?)
+            BaseOperator::Text { ignore_case, wildcards } => {
+                let syntax = PatternSyntax { wildcards, variables: allow_variables };
+                ConditionTest::Text(parse_each(values, |text| PolicyPattern::parse(&text, syntax, ignore_case))?)
             }
-            Base::Arn => Test::Arn(each(values, |text| ArnPattern::parse(&text, variables))?),
-            Base::Number(order) => {
-                Test::Number(order, each(values, |text| number(&text).ok_or_else(|| invalid_value(&text, "number")))?)
+            BaseOperator::Arn => {
+                ConditionTest::Arn(parse_each(values, |text| ArnPattern::parse(&text, allow_variables))?)
             }
-            Base::Date(order) => Test::Date(
-                order,
-                each(values, |text| date::parse_ms(&text).ok_or_else(|| invalid_value(&text, "date")))?,
+            BaseOperator::Number(comparison) => ConditionTest::Number(
+                comparison,
+                parse_each(values, |text| parse_number(&text).ok_or_else(|| invalid_value_message(&text, "number")))?,
             ),
-            Base::Flag => Test::Flag(each(values, |text| flag(&text).ok_or_else(|| invalid_value(&text, "boolean")))?),
-            Base::Null => Test::Null(each(values, |text| flag(&text).ok_or_else(|| invalid_value(&text, "boolean")))?),
-            Base::Binary => Test::Binary(each(values, |text| {
-                STANDARD.decode(&text).map(Into::into).map_err(|_| invalid_value(&text, "base64 value"))
+            BaseOperator::Date(comparison) => ConditionTest::Date(
+                comparison,
+                parse_each(values, |text| date::parse_ms(&text).ok_or_else(|| invalid_value_message(&text, "date")))?,
+            ),
+            BaseOperator::Bool => ConditionTest::Bool(parse_each(values, |text| {
+                parse_bool(&text).ok_or_else(|| invalid_value_message(&text, "boolean"))
             })?),
-            Base::Address => {
+            BaseOperator::Null => ConditionTest::Null(parse_each(values, |text| {
+                parse_bool(&text).ok_or_else(|| invalid_value_message(&text, "boolean"))
+            })?),
+            BaseOperator::Binary => ConditionTest::Binary(parse_each(values, |text| {
+                STANDARD.decode(&text).map(Into::into).map_err(|_| invalid_value_message(&text, "base64 value"))
+            })?),
+            BaseOperator::Address => {
                 let network = |text: String| {
-                    Network::parse(&text).ok_or_else(|| invalid_value(&text, "IP address or CIDR range"))
+                    IpNetwork::parse(&text).ok_or_else(|| invalid_value_message(&text, "IP address or CIDR range"))
                 };
-                Test::Address(each(values, network)?)
+                ConditionTest::Address(parse_each(values, network)?)
             }
         };
-        let Self { set, if_exists, not, base: _ } = self;
-        let path = place.as_str().into();
+        let Self { set_operator, if_exists, is_negated, base: _ } = self;
+        let path = json_path.as_str().into();
         let key = key.to_ascii_lowercase().into();
-        let condition = Condition { path, key, set, if_exists, not, test, per_resource: false, kms_names };
-        let per_resource = condition.keys().any(is_per_resource);
-        Ok(Condition { per_resource, ..condition })
+        let condition =
+            PolicyCondition { path, key, set_operator, if_exists, is_negated, test, is_per_resource: false, kms_names };
+        let per_resource = condition.condition_keys().any(is_per_resource_key);
+        Ok(PolicyCondition { is_per_resource: per_resource, ..condition })
     }
 
-    fn kms_names(self, key: &str, ids: &[Located<String>], variables: bool) -> Box<[Pattern]> {
+    fn kms_name_patterns(self, key: &str, ids: &[LocatedJson<String>], allow_variables: bool) -> Box<[PolicyPattern]> {
         let (ignore_case, wildcards) = match self.base {
-            _ if !key.eq_ignore_ascii_case(kms::KEY_ID) => return Box::default(),
-            Base::Text { ignore_case, wildcards } => (ignore_case, wildcards),
-            Base::Arn => (false, true),
+            _ if !key.eq_ignore_ascii_case(kms::KEY_ID_CONDITION) => return Box::default(),
+            BaseOperator::Text { ignore_case, wildcards } => (ignore_case, wildcards),
+            BaseOperator::Arn => (false, true),
             _ => return Box::default(),
         };
-        let syntax = Syntax { wildcards, variables };
-        ids.iter().filter_map(|id| Pattern::parse(&kms::name_pattern(&id.value), syntax, ignore_case).ok()).collect()
+        let syntax = PatternSyntax { wildcards, variables: allow_variables };
+        ids.iter()
+            .filter_map(|id| PolicyPattern::parse(&kms::to_name_pattern(&id.value), syntax, ignore_case).ok())
+            .collect()
     }
 }
 
-fn each<T>(values: Vec<Located<String>>, read: impl Fn(String) -> Result<T, String>) -> Result<Box<[T]>, Fault> {
-    values.into_iter().map(|value| value.read(&read)).collect()
+fn parse_each<T>(
+    values: Vec<LocatedJson<String>>,
+    parse: impl Fn(String) -> Result<T, String>,
+) -> Result<Box<[T]>, PolicyError> {
+    values.into_iter().map(|value| value.parse_with(&parse)).collect()
 }
 
-fn invalid_value(text: &str, what: &str) -> String {
-    format!("{text:?} is not a valid {what}")
+fn invalid_value_message(text: &str, type_name: &str) -> String {
+    format!("{text:?} is not a valid {type_name}")
 }
 
-fn number(text: &str) -> Option<f64> {
+fn parse_number(text: &str) -> Option<f64> {
     // Rust would also parse `inf`, `nan` and similar words.
-    let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    plain.then(|| text.parse().ok())?.filter(|number: &f64| number.is_finite())
+    let is_decimal = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
+    is_decimal.then(|| text.parse().ok())?.filter(|number: &f64| number.is_finite())
 }
 
-fn flag(text: &str) -> Option<bool> {
+fn parse_bool(text: &str) -> Option<bool> {
     match text {
         _ if text.eq_ignore_ascii_case("true") => Some(true),
         _ if text.eq_ignore_ascii_case("false") => Some(false),
@@ -224,89 +237,94 @@ fn flag(text: &str) -> Option<bool> {
     }
 }
 
-impl Condition {
-    pub(super) fn holds(&self, asked: &Asked, effect: Effect) -> bool {
-        let found = asked.values(&self.key);
-        let values = found.values();
-        if let Test::Null(wanted) = &self.test {
-            return wanted.contains(&values.is_empty());
+impl PolicyCondition {
+    pub(super) fn is_satisfied(&self, request: &PolicyRequest, effect: Effect) -> bool {
+        let key_values = request.condition_values(&self.key);
+        let values = key_values.as_slice();
+        if let ConditionTest::Null(expected) = &self.test {
+            return expected.contains(&values.is_empty());
         }
-        let passes = |value: &Value| self.matches(value, asked) != self.not;
-        if values.len() > 1 && is_object_tag(&self.key) {
+        let passes = |value: &ConditionValue| self.matches_value(value, request) != self.is_negated;
+        if values.len() > 1 && is_object_tag_key(&self.key) {
             // Tags whose keys differ only in case: each must satisfy an Allow, and any one triggers a Deny.
             return if effect == Effect::Allow { values.iter().all(passes) } else { values.iter().any(passes) };
         }
         // The set operators ignore empty strings.
-        let mut some = values.iter().filter(|value| **value != Value::from("")).peekable();
-        match self.set {
-            Set::Plain if values.is_empty() => self.if_exists || self.not,
-            Set::Plain => values.iter().any(|value| self.matches(value, asked)) != self.not,
-            Set::All => some.all(passes),
-            Set::Any if some.peek().is_none() => self.if_exists,
-            Set::Any => some.any(passes),
+        let mut non_empty = values.iter().filter(|value| **value != ConditionValue::from("")).peekable();
+        match self.set_operator {
+            SetOperator::Plain if values.is_empty() => self.if_exists || self.is_negated,
+            SetOperator::Plain => values.iter().any(|value| self.matches_value(value, request)) != self.is_negated,
+            SetOperator::ForAllValues => non_empty.all(passes),
+            SetOperator::ForAnyValue if non_empty.peek().is_none() => self.if_exists,
+            SetOperator::ForAnyValue => non_empty.any(passes),
         }
     }
 
     /// Whether a value of the request matches one of the policy's values. A value that is not of the operator's type
     /// matches none.
-    fn matches(&self, value: &Value, asked: &Asked) -> bool {
-        if self.kms_names.iter().any(|name| value.with_text(|id| name.matches(kms::key_name(id), asked))) {
+    fn matches_value(&self, value: &ConditionValue, request: &PolicyRequest) -> bool {
+        if self.kms_names.iter().any(|name| value.with_text(|id| name.matches(kms::kms_key_name(id), request))) {
             return true;
         }
         match &self.test {
-            Test::Text(patterns) => value.with_text(|text| patterns.iter().any(|pattern| pattern.matches(text, asked))),
-            Test::Arn(patterns) => value.with_text(|text| patterns.iter().any(|pattern| pattern.matches(text, asked))),
-            Test::Number(order, wanted) => {
-                as_number(value).is_some_and(|number| wanted.iter().any(|wanted| order.holds(&number, wanted)))
+            ConditionTest::Text(patterns) => {
+                value.with_text(|text| patterns.iter().any(|pattern| pattern.matches(text, request)))
             }
-            Test::Date(order, wanted) => {
-                as_date_ms(value).is_some_and(|date| wanted.iter().any(|wanted| order.holds(&date, wanted)))
+            ConditionTest::Arn(patterns) => {
+                value.with_text(|text| patterns.iter().any(|pattern| pattern.matches(text, request)))
             }
-            Test::Flag(wanted) => value.with_text(flag).is_some_and(|flag| wanted.contains(&flag)),
-            Test::Binary(wanted) => value.with_text(|text| wanted.iter().any(|wanted| **wanted == *text.as_bytes())),
-            Test::Address(networks) => {
+            ConditionTest::Number(comparison, expected) => as_number(value)
+                .is_some_and(|number| expected.iter().any(|expected| comparison.compare(&number, expected))),
+            ConditionTest::Date(comparison, expected) => as_date_ms(value)
+                .is_some_and(|date| expected.iter().any(|expected| comparison.compare(&date, expected))),
+            ConditionTest::Bool(expected) => value.with_text(parse_bool).is_some_and(|flag| expected.contains(&flag)),
+            ConditionTest::Binary(expected) => {
+                value.with_text(|text| expected.iter().any(|expected| **expected == *text.as_bytes()))
+            }
+            ConditionTest::Address(networks) => {
                 as_address(value).is_some_and(|address| networks.iter().any(|network| network.contains(address)))
             }
-            Test::Null(_) => false,
+            ConditionTest::Null(_) => false,
         }
     }
 
     /// Returns the condition keys that this condition uses, including those in variables.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
-        let (texts, arns): (&[Pattern], &[ArnPattern]) = match &self.test {
-            Test::Text(patterns) => (patterns, &[]),
-            Test::Arn(patterns) => (&[], patterns),
+    pub(super) fn condition_keys(&self) -> impl Iterator<Item = &str> {
+        let (texts, arns): (&[PolicyPattern], &[ArnPattern]) = match &self.test {
+            ConditionTest::Text(patterns) => (patterns, &[]),
+            ConditionTest::Arn(patterns) => (&[], patterns),
             _ => (&[], &[]),
         };
-        let variables = texts.iter().flat_map(Pattern::keys).chain(arns.iter().flat_map(ArnPattern::keys));
-        std::iter::once(&*self.key).chain(variables)
+        let variable_keys =
+            texts.iter().flat_map(PolicyPattern::variable_keys).chain(arns.iter().flat_map(ArnPattern::variable_keys));
+        std::iter::once(&*self.key).chain(variable_keys)
     }
 }
 
 /// Converts a value for the numeric operators. Numbers above 2^53 lose precision.
-fn as_number(value: &Value) -> Option<f64> {
+fn as_number(value: &ConditionValue) -> Option<f64> {
     match value {
-        Value::Number(number) => Some(*number as f64),
-        Value::Time(at_ms) => Some((at_ms / 1_000) as f64),
-        Value::Text(text) => number(text),
-        Value::Flag(_) | Value::Address(_) | Value::Hash(_) => None,
+        ConditionValue::Number(number) => Some(*number as f64),
+        ConditionValue::Time(at_ms) => Some((at_ms / 1_000) as f64),
+        ConditionValue::Text(text) => parse_number(text),
+        ConditionValue::Flag(_) | ConditionValue::Address(_) | ConditionValue::Hash(_) => None,
     }
 }
 
-fn as_date_ms(value: &Value) -> Option<i64> {
+fn as_date_ms(value: &ConditionValue) -> Option<i64> {
     match value {
-        Value::Time(at_ms) => i64::try_from(*at_ms).ok(),
-        Value::Number(seconds) => seconds.checked_mul(1_000),
-        Value::Text(text) => date::parse_ms(text),
-        Value::Flag(_) | Value::Address(_) | Value::Hash(_) => None,
+        ConditionValue::Time(at_ms) => i64::try_from(*at_ms).ok(),
+        ConditionValue::Number(seconds) => seconds.checked_mul(1_000),
+        ConditionValue::Text(text) => date::parse_ms(text),
+        ConditionValue::Flag(_) | ConditionValue::Address(_) | ConditionValue::Hash(_) => None,
     }
 }
 
-fn as_address(value: &Value) -> Option<IpAddr> {
+fn as_address(value: &ConditionValue) -> Option<IpAddr> {
     match value {
-        Value::Address(address) => Some(*address),
-        Value::Text(text) => text.parse().ok(),
-        Value::Flag(_) | Value::Number(_) | Value::Time(_) | Value::Hash(_) => None,
+        ConditionValue::Address(address) => Some(*address),
+        ConditionValue::Text(text) => text.parse().ok(),
+        ConditionValue::Flag(_) | ConditionValue::Number(_) | ConditionValue::Time(_) | ConditionValue::Hash(_) => None,
     }
 }
 

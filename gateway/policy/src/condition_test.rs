@@ -1,28 +1,29 @@
 use super::*;
-use crate::testing::{caller, context, policy};
-use crate::{Context, Kind, Policy, Verdict};
+use crate::testing::{context_with, parse_valid_policy, test_principal};
+use crate::{ConditionContext, Policy, PolicyKind, PolicyVerdict};
 
-fn under(operator: &str, values: &str) -> Policy {
+fn policy_with_condition(operator: &str, values: &str) -> Policy {
     let json = format!(
         r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "Allow", "Action": "*", "Resource": "*",
             "Condition": {{"{operator}": {{"a:Key": {values}}}}}}}}}"#
     );
-    policy(&json, Kind::Identity)
+    parse_valid_policy(&json, PolicyKind::Identity)
 }
 
-fn holds_in(policy: &Policy, context: &Context) -> bool {
-    let principal = caller("anna");
-    let asked = Asked { principal: &principal, action: "s3:GetObject", resource: "arn:aws:s3:::b/k", context };
-    matches!(policy.evaluate(&asked), Verdict::Allow(_))
+fn is_satisfied_in(policy: &Policy, context: &ConditionContext) -> bool {
+    let principal = test_principal("anna");
+    let request =
+        PolicyRequest { principal: &principal, action: "s3:GetObject", resource: "arn:aws:s3:::b/k", context };
+    matches!(policy.evaluate(&request), PolicyVerdict::Allow(_))
 }
 
-fn holds(operator: &str, wanted: &str, values: &[&'static str]) -> bool {
+fn is_satisfied(operator: &str, policy_values: &str, values: &[&'static str]) -> bool {
     let values: Vec<_> = values.iter().map(|value| ("a:key", *value)).collect();
-    holds_in(&under(operator, wanted), &context(&values))
+    is_satisfied_in(&policy_with_condition(operator, policy_values), &context_with(&values))
 }
 
 /// Operator, policy values, request value and expected result.
-const WITHOUT_SET: &[(&str, &str, &str, bool)] = &[
+const SINGLE_VALUE_CASES: &[(&str, &str, &str, bool)] = &[
     ("StringEquals", r#""x""#, "x", true),
     ("StringEquals", r#""x""#, "X", false),
     ("StringEquals", r#"["x", "y"]"#, "y", true),
@@ -88,29 +89,35 @@ const WITHOUT_SET: &[(&str, &str, &str, bool)] = &[
 
 #[test]
 fn each_operator_compares_in_its_own_way() {
-    for (operator, wanted, value, expected) in WITHOUT_SET {
-        assert_eq!(holds(operator, wanted, &[*value]), *expected, "{operator} {wanted} {value}");
+    for (operator, policy_values, value, expected) in SINGLE_VALUE_CASES {
+        assert_eq!(is_satisfied(operator, policy_values, &[*value]), *expected, "{operator} {policy_values} {value}");
     }
 }
 
 #[test]
 fn an_absent_key_matches_nothing() {
-    for (operator, wanted, ..) in WITHOUT_SET {
+    for (operator, policy_values, ..) in SINGLE_VALUE_CASES {
         let absent = match *operator {
-            "Null" => wanted.contains("true"),
+            "Null" => policy_values.contains("true"),
             _ => operator.contains("Not"),
         };
-        assert_eq!(holds(operator, wanted, &[]), absent, "{operator}");
+        assert_eq!(is_satisfied(operator, policy_values, &[]), absent, "{operator}");
         if *operator != "Null" {
-            assert!(holds(&format!("{operator}IfExists"), wanted, &[]), "{operator}IfExists");
+            assert!(is_satisfied(&format!("{operator}IfExists"), policy_values, &[]), "{operator}IfExists");
         }
     }
 }
 
 #[test]
 fn if_exists_changes_nothing_where_the_key_exists() {
-    for (operator, wanted, value, expected) in WITHOUT_SET.iter().filter(|(operator, ..)| *operator != "Null") {
-        assert_eq!(holds(&format!("{operator}IfExists"), wanted, &[*value]), *expected, "{operator} {wanted} {value}");
+    for (operator, policy_values, value, expected) in
+        SINGLE_VALUE_CASES.iter().filter(|(operator, ..)| *operator != "Null")
+    {
+        assert_eq!(
+            is_satisfied(&format!("{operator}IfExists"), policy_values, &[*value]),
+            *expected,
+            "{operator} {policy_values} {value}"
+        );
     }
 }
 
@@ -138,46 +145,54 @@ fn multivalued_keys_follow_the_set_operator() {
         ("ForAnyValue:IpAddress", r#""10.0.0.0/8""#, &["1.1.1.1", "10.1.1.1"], true),
         ("ForAllValues:NumericLessThan", "10", &["1", "11"], false),
     ];
-    for (operator, wanted, values, expected) in table {
-        assert_eq!(holds(operator, wanted, values), expected, "{operator} {wanted} {values:?}");
+    for (operator, policy_values, values, expected) in table {
+        assert_eq!(is_satisfied(operator, policy_values, values), expected, "{operator} {policy_values} {values:?}");
     }
 }
 
 #[test]
-fn values_have_types() {
+fn typed_values_are_compared_by_their_type() {
     let address: IpAddr = "::ffff:10.1.2.3".parse().unwrap();
-    let at = Value::Time(1_577_836_800_000);
+    let time = ConditionValue::Time(1_577_836_800_000);
     let table = [
-        ("IpAddress", r#""10.0.0.0/8""#, Value::Address(address), true),
-        ("StringEquals", r#""10.1.2.3""#, Value::Address(address), true),
-        ("NumericEquals", "10", Value::Number(10), true),
-        ("StringEquals", r#""10""#, Value::Number(10), true),
-        ("DateEquals", r#""1577836800""#, Value::Number(1_577_836_800), true),
-        ("DateEquals", r#""2020""#, at.clone(), true),
-        ("NumericEquals", "1577836800", at.clone(), true),
-        ("StringLike", r#""2020-01-01T00:00:00Z""#, at.clone(), true),
-        ("Bool", "true", Value::Flag(true), true),
-        ("StringEquals", r#""false""#, Value::Flag(false), true),
-        ("IpAddress", r#""10.0.0.0/8""#, Value::Flag(true), false),
-        ("NumericEquals", "1", Value::Flag(true), false),
-        ("DateEquals", r#""2020""#, Value::Flag(true), false),
-        ("Bool", "true", at, false),
+        ("IpAddress", r#""10.0.0.0/8""#, ConditionValue::Address(address), true),
+        ("StringEquals", r#""10.1.2.3""#, ConditionValue::Address(address), true),
+        ("NumericEquals", "10", ConditionValue::Number(10), true),
+        ("StringEquals", r#""10""#, ConditionValue::Number(10), true),
+        ("DateEquals", r#""1577836800""#, ConditionValue::Number(1_577_836_800), true),
+        ("DateEquals", r#""2020""#, time.clone(), true),
+        ("NumericEquals", "1577836800", time.clone(), true),
+        ("StringLike", r#""2020-01-01T00:00:00Z""#, time.clone(), true),
+        ("Bool", "true", ConditionValue::Flag(true), true),
+        ("StringEquals", r#""false""#, ConditionValue::Flag(false), true),
+        ("IpAddress", r#""10.0.0.0/8""#, ConditionValue::Flag(true), false),
+        ("NumericEquals", "1", ConditionValue::Flag(true), false),
+        ("DateEquals", r#""2020""#, ConditionValue::Flag(true), false),
+        ("Bool", "true", time, false),
     ];
-    for (operator, wanted, value, expected) in table {
-        let context = Context::new().with("A:KEY", value.clone());
-        assert_eq!(holds_in(&under(operator, wanted), &context), expected, "{operator} {wanted} {value:?}");
+    for (operator, policy_values, value, expected) in table {
+        let context = ConditionContext::new().with_value("A:KEY", value.clone());
+        assert_eq!(
+            is_satisfied_in(&policy_with_condition(operator, policy_values), &context),
+            expected,
+            "{operator} {policy_values} {value:?}"
+        );
     }
 }
 
 #[test]
-fn a_key_that_is_not_there_is_looked_up() {
-    let lookup = |key: &str| if key == "a:key" { vec![Value::from("x".to_owned()), "y".into()] } else { Vec::new() };
-    let mut context = Context::new().with("a:other", "z");
-    context.look_up(&lookup);
-    assert!(holds_in(&under("ForAllValues:StringEquals", r#"["x", "y"]"#), &context));
-    assert!(!holds_in(&under("StringEquals", r#""${a:other}""#), &context));
-    let context = context.with("a:key", "z");
-    assert!(holds_in(&under("StringEquals", r#""${a:other}""#), &context), "a value in the context takes precedence");
+fn a_key_without_a_value_is_looked_up() {
+    let lookup =
+        |key: &str| if key == "a:key" { vec![ConditionValue::from("x".to_owned()), "y".into()] } else { Vec::new() };
+    let mut context = ConditionContext::new().with_value("a:other", "z");
+    context.set_lookup(&lookup);
+    assert!(is_satisfied_in(&policy_with_condition("ForAllValues:StringEquals", r#"["x", "y"]"#), &context));
+    assert!(!is_satisfied_in(&policy_with_condition("StringEquals", r#""${a:other}""#), &context));
+    let context = context.with_value("a:key", "z");
+    assert!(
+        is_satisfied_in(&policy_with_condition("StringEquals", r#""${a:other}""#), &context),
+        "a value in the context takes precedence"
+    );
 }
 
 #[test]
@@ -223,13 +238,13 @@ fn principal_keys_describe_the_caller() {
         ("anonymous", anonymous),
         ("service:logging", service),
     ];
-    let context = Context::new();
-    for (who, keys) in callers {
-        let principal = caller(who);
-        let asked = Asked { principal: &principal, action: "", resource: "", context: &context };
+    let context = ConditionContext::new();
+    for (caller_name, keys) in callers {
+        let principal = test_principal(caller_name);
+        let request = PolicyRequest { principal: &principal, action: "", resource: "", context: &context };
         for (key, expected) in keys {
-            let value = asked.variable(&key.to_lowercase()).flatten().unwrap_or_default();
-            assert_eq!(value, *expected, "{who} {key}");
+            let value = request.resolve_variable(&key.to_lowercase()).flatten().unwrap_or_default();
+            assert_eq!(value, *expected, "{caller_name} {key}");
         }
     }
 }
@@ -239,12 +254,12 @@ fn a_policy_reports_the_keys_that_it_uses() {
     let json = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*",
         "Resource": "arn:aws:s3:::b/${aws:PrincipalTag/Team}/*", "Condition": {
             "StringEquals": {"s3:ExistingObjectTag/a": "${jwt:sub}"}, "ArnLike": {"aws:SourceArn": "arn:aws:s3:::${a:b}"}}}}"#;
-    let policy = policy(json, Kind::Identity);
+    let policy = parse_valid_policy(json, PolicyKind::Identity);
     for key in ["s3:ExistingObjectTag/", "s3:existingobjecttag/A", "aws:principaltag/", "jwt:", "aws:SourceArn", "a:b"]
     {
-        assert!(policy.mentions(key), "{key}");
+        assert!(policy.uses_key_prefix(key), "{key}");
     }
     for key in ["s3:RequestObjectTag/", "aws:username", "a:bc", "3:"] {
-        assert!(!policy.mentions(key), "{key}");
+        assert!(!policy.uses_key_prefix(key), "{key}");
     }
 }

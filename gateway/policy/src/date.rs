@@ -10,27 +10,27 @@ pub fn parse_ms(text: &str) -> Option<i64> {
     }
     let (date, time) = text.split_once('T').map_or((text, None), |(date, time)| (date, Some(time)));
     let mut parts = date.split('-');
-    let year = digits(parts.next()?, 4)?;
-    let month = parts.next().map_or(Some(1), |month| digits(month, 2))?;
-    let day = parts.next().map_or(Some(1), |day| digits(day, 2))?;
+    let year = parse_digits(parts.next()?, 4)?;
+    let month = parts.next().map_or(Some(1), |month| parse_digits(month, 2))?;
+    let day = parts.next().map_or(Some(1), |day| parse_digits(day, 2))?;
     if parts.next().is_some() || (time.is_some() && date.len() != 10) {
         return None;
     }
     let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
     let date = Date::from_calendar_date(i32::try_from(year).ok()?, month, u8::try_from(day).ok()?).ok()?;
     let midnight_ms = date.midnight().assume_utc().unix_timestamp() * 1_000;
-    Some(midnight_ms + time.map_or(Some(0), time_of_day_ms)?)
+    Some(midnight_ms + time.map_or(Some(0), parse_time_of_day_ms)?)
 }
 
 /// Parses a time such as `07:08Z`, `07:08:09Z` or `07:08:09.5+02:00` into milliseconds since midnight UTC.
-fn time_of_day_ms(text: &str) -> Option<i64> {
+fn parse_time_of_day_ms(text: &str) -> Option<i64> {
     let zone = text.find(['Z', '+', '-'])?;
     let (time, zone) = text.split_at(zone);
     let offset_minutes = match zone.split_at(1) {
         ("Z", "") => 0,
         (sign, offset) => {
             let (hours, minutes) = offset.split_once(':')?;
-            let minutes = below(hours, 24)? * 60 + below(minutes, 60)?;
+            let minutes = parse_two_digits_below(hours, 24)? * 60 + parse_two_digits_below(minutes, 60)?;
             if sign == "-" { -minutes } else { minutes }
         }
     };
@@ -41,15 +41,15 @@ fn time_of_day_ms(text: &str) -> Option<i64> {
         return None;
     }
     let ms = format!("{fraction:0<3}").get(..3)?.parse::<i64>().ok()?;
-    let minutes = below(hours, 24)? * 60 + below(minutes, 60)? - offset_minutes;
-    Some((minutes * 60 + below(seconds, 60)?) * 1_000 + ms)
+    let minutes = parse_two_digits_below(hours, 24)? * 60 + parse_two_digits_below(minutes, 60)? - offset_minutes;
+    Some((minutes * 60 + parse_two_digits_below(seconds, 60)?) * 1_000 + ms)
 }
 
-fn below(text: &str, bound: i64) -> Option<i64> {
-    digits(text, 2).filter(|number| *number < bound)
+fn parse_two_digits_below(text: &str, bound: i64) -> Option<i64> {
+    parse_digits(text, 2).filter(|number| *number < bound)
 }
 
-fn digits(text: &str, count: usize) -> Option<i64> {
+fn parse_digits(text: &str, count: usize) -> Option<i64> {
     (text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit())).then(|| text.parse().ok())?
 }
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_w3c_profile_and_epoch_seconds() {
+    fn w3c_dates_and_epoch_seconds_are_parsed() {
         let table = [
             ("1970", Some(0)),
             ("1970-02", Some(31 * 86_400_000)),

@@ -20,9 +20,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::context::Asked;
-use super::principal::{Grantee, Principal};
-use super::{Policy, StatementRef, Verdict};
+use super::context::PolicyRequest;
+use super::principal::{Principal, PrincipalMatch};
+use super::{Policy, PolicyVerdict, StatementRef};
 
 /// The policies and the ownership that a decision is based on.
 #[derive(Debug, Clone, Copy, Default)]
@@ -38,39 +38,39 @@ pub struct PolicySet<'a> {
     pub bucket: Option<&'a Policy>,
     /// The bucket's owner. `None` if there is no bucket (ListBuckets), so that only the caller's policies decide. For
     /// actions that every user may perform by default on their own resources, the owner is the caller.
-    pub owner: Option<Owner<'a>>,
+    pub owner: Option<ResourceOwner<'a>>,
 }
 
 /// The owner of a bucket.
 #[derive(Debug, Clone, Copy)]
-pub struct Owner<'a> {
+pub struct ResourceOwner<'a> {
     pub account: &'a str,
     pub canonical_id: &'a str,
 }
 
 /// Whether a request is allowed, and why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Decision<'a> {
+pub struct AccessDecision<'a> {
     pub allowed: bool,
-    pub because: Because<'a>,
+    pub because: DecisionReason<'a>,
 }
 
 /// The reason for a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Because<'a> {
+pub enum DecisionReason<'a> {
     /// The caller is the root user of the account.
     Root,
     /// The caller owns the bucket.
     Owner,
     /// This statement allows the request, and nothing denies it.
-    Allows(Source, StatementRef<'a>),
+    Allows(PolicySource, StatementRef<'a>),
     /// An ACL allows the request, and nothing denies it.
     Acl,
     /// One of Cairn's per-object grants allows the request, and nothing denies it. `key` is the granted object key, or
     /// a prefix if `starts` is true.
     Grant { key: &'a str, starts: bool },
     /// This statement denies the request, whatever else allows it.
-    Denies(Source, StatementRef<'a>),
+    Denies(PolicySource, StatementRef<'a>),
     /// A policy or grant could allow a request on many objects, such as DeleteObjects, for some of its object keys.
     /// Each key is authorized separately.
     SomeKeys,
@@ -87,7 +87,7 @@ pub enum Because<'a> {
 
 /// Identifies a policy by its zero-based position in [`PolicySet`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum PolicySource {
     User(usize),
     Group(usize),
     Narrowing { layer: usize, policy: usize },
@@ -96,29 +96,33 @@ pub enum Source {
 
 /// Decides a request. `acl` returns whether an ACL allows the request, and is called only if the decision depends on
 /// it.
-pub fn decide<'a>(request: &Asked, policies: &PolicySet<'a>, acl: impl FnOnce() -> bool) -> Decision<'a> {
-    decide_with_grants(request, policies, || acl().then_some(Because::Acl))
+pub fn decide_request<'a>(
+    request: &PolicyRequest,
+    policies: &PolicySet<'a>,
+    acl: impl FnOnce() -> bool,
+) -> AccessDecision<'a> {
+    decide_with_grants(request, policies, || acl().then_some(DecisionReason::Acl))
 }
 
 /// Decides a request. `find_grant` returns the permission outside policies that allows the request, such as an ACL, and
 /// is called only if the decision depends on it.
 pub fn decide_with_grants<'a>(
-    request: &Asked,
+    request: &PolicyRequest,
     policies: &PolicySet<'a>,
-    find_grant: impl FnOnce() -> Option<Because<'a>>,
-) -> Decision<'a> {
+    find_grant: impl FnOnce() -> Option<DecisionReason<'a>>,
+) -> AccessDecision<'a> {
     match evaluate(request, policies, find_grant) {
-        Ok(because) => Decision { allowed: true, because },
-        Err(because) => Decision { allowed: false, because },
+        Ok(because) => AccessDecision { allowed: true, because },
+        Err(because) => AccessDecision { allowed: false, because },
     }
 }
 
 /// Returns the reason for allowing the request as `Ok`, or the reason for denying it as `Err`.
 fn evaluate<'a>(
-    request: &Asked,
+    request: &PolicyRequest,
     policies: &PolicySet<'a>,
-    find_grant: impl FnOnce() -> Option<Because<'a>>,
-) -> Result<Because<'a>, Because<'a>> {
+    find_grant: impl FnOnce() -> Option<DecisionReason<'a>>,
+) -> Result<DecisionReason<'a>, DecisionReason<'a>> {
     let caller = request.principal;
     let standing = CallerStanding::new(caller, policies.owner);
 
@@ -136,11 +140,11 @@ fn evaluate<'a>(
     } else {
         find_permission_in_account(standing, identity_allow, bucket_allow)
             .or_else(find_grant)
-            .ok_or(Because::Nothing)?
+            .ok_or(DecisionReason::Nothing)?
     };
 
     // 4. The policies of the access key and the session must allow it too.
-    blocking_layer.map_or(Ok(reason), |layer| Err(Because::Narrowed(layer)))
+    blocking_layer.map_or(Ok(reason), |layer| Err(DecisionReason::Narrowed(layer)))
 }
 
 /// How the caller is related to the owner of the resource.
@@ -156,13 +160,13 @@ enum CallerStanding {
 }
 
 impl CallerStanding {
-    fn new(caller: &Principal, owner: Option<Owner<'_>>) -> Self {
+    fn new(caller: &Principal, owner: Option<ResourceOwner<'_>>) -> Self {
         let is_in_account = caller.account().is_some_and(|account| owner.is_none_or(|owner| owner.account == account));
         if !is_in_account {
             Self::Outsider
         } else if matches!(caller, Principal::Root(_)) {
             Self::Root
-        } else if owner.is_some_and(|owner| caller.is_canonical(owner.canonical_id)) {
+        } else if owner.is_some_and(|owner| caller.has_canonical_id(owner.canonical_id)) {
             Self::Owner
         } else {
             Self::SameAccount
@@ -172,14 +176,14 @@ impl CallerStanding {
 
 /// Returns the first Allow in the policies of the user and its IAM groups, or any Deny as `Err`.
 fn evaluate_identity_policies<'a>(
-    request: &Asked,
+    request: &PolicyRequest,
     policies: &PolicySet<'a>,
-) -> Result<Option<Because<'a>>, Because<'a>> {
+) -> Result<Option<DecisionReason<'a>>, DecisionReason<'a>> {
     if !has_identity_policies(request.principal) {
         return Ok(None);
     }
-    let user = policies.user.iter().enumerate().map(|(index, policy)| (Source::User(index), policy));
-    let groups = policies.groups.iter().enumerate().map(|(index, policy)| (Source::Group(index), policy));
+    let user = policies.user.iter().enumerate().map(|(index, policy)| (PolicySource::User(index), policy));
+    let groups = policies.groups.iter().enumerate().map(|(index, policy)| (PolicySource::Group(index), policy));
     find_first_allow(request, user.chain(groups))
 }
 
@@ -193,12 +197,12 @@ fn has_identity_policies(caller: &Principal) -> bool {
 /// Returns the index of the first layer of access key or session policies that does not allow the request, or any Deny
 /// as `Err`.
 fn evaluate_narrowing_layers<'a>(
-    request: &Asked,
+    request: &PolicyRequest,
     layers: &'a [Vec<Arc<Policy>>],
-) -> Result<Option<usize>, Because<'a>> {
+) -> Result<Option<usize>, DecisionReason<'a>> {
     let mut blocking_layer = None;
     for (layer, policies) in layers.iter().enumerate() {
-        let source = |policy| Source::Narrowing { layer, policy };
+        let source = |policy| PolicySource::Narrowing { layer, policy };
         let policies = policies.iter().enumerate().map(|(index, policy)| (source(index), policy));
         if find_first_allow(request, policies)?.is_none() {
             blocking_layer = blocking_layer.or(Some(layer));
@@ -208,15 +212,17 @@ fn evaluate_narrowing_layers<'a>(
 }
 
 fn find_first_allow<'a>(
-    request: &Asked,
-    policies: impl Iterator<Item = (Source, &'a Arc<Policy>)>,
-) -> Result<Option<Because<'a>>, Because<'a>> {
+    request: &PolicyRequest,
+    policies: impl Iterator<Item = (PolicySource, &'a Arc<Policy>)>,
+) -> Result<Option<DecisionReason<'a>>, DecisionReason<'a>> {
     let mut first_allow = None;
     for (source, policy) in policies {
         match policy.evaluate(request) {
-            Verdict::Deny(statement) => return Err(Because::Denies(source, statement)),
-            Verdict::Allow(statement) => first_allow = first_allow.or(Some(Because::Allows(source, statement))),
-            Verdict::Silent => {}
+            PolicyVerdict::Deny(statement) => return Err(DecisionReason::Denies(source, statement)),
+            PolicyVerdict::Allow(statement) => {
+                first_allow = first_allow.or(Some(DecisionReason::Allows(source, statement)))
+            }
+            PolicyVerdict::Silent => {}
         }
     }
     Ok(first_allow)
@@ -224,21 +230,21 @@ fn find_first_allow<'a>(
 
 /// Returns the bucket policy's most specific Allow, or its Deny as `Err`.
 fn evaluate_bucket_policy<'a>(
-    request: &Asked,
+    request: &PolicyRequest,
     policy: Option<&'a Policy>,
     standing: CallerStanding,
-) -> Result<Option<StatementRef<'a>>, Because<'a>> {
-    match policy.map_or(Verdict::Silent, |policy| policy.evaluate(request)) {
-        Verdict::Deny(_) if is_protected_from_lockout(request, standing) => Ok(None),
-        Verdict::Deny(statement) => Err(Because::Denies(Source::Bucket, statement)),
-        Verdict::Allow(statement) => Ok(Some(statement)),
-        Verdict::Silent => Ok(None),
+) -> Result<Option<StatementRef<'a>>, DecisionReason<'a>> {
+    match policy.map_or(PolicyVerdict::Silent, |policy| policy.evaluate(request)) {
+        PolicyVerdict::Deny(_) if is_protected_from_lockout(request, standing) => Ok(None),
+        PolicyVerdict::Deny(statement) => Err(DecisionReason::Denies(PolicySource::Bucket, statement)),
+        PolicyVerdict::Allow(statement) => Ok(Some(statement)),
+        PolicyVerdict::Silent => Ok(None),
     }
 }
 
 /// Whether root or the bucket's owner manages the bucket policy with a long-term key. That policy cannot deny this.
 /// Source: S3 API Reference, "PutBucketPolicy".
-fn is_protected_from_lockout(request: &Asked, standing: CallerStanding) -> bool {
+fn is_protected_from_lockout(request: &PolicyRequest, standing: CallerStanding) -> bool {
     matches!(standing, CallerStanding::Root | CallerStanding::Owner)
         && matches!(request.principal, Principal::User(identity) | Principal::Root(identity) if !identity.in_session)
         && ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"].contains(&request.action)
@@ -246,43 +252,44 @@ fn is_protected_from_lockout(request: &Asked, standing: CallerStanding) -> bool 
 
 /// Whether the caller is a session, and an Allow of the bucket policy names its own ARN or everyone.
 fn allows_session_directly(caller: &Principal, statement: &StatementRef<'_>) -> bool {
-    matches!(caller, Principal::Session(_)) && matches!(statement.grantee, Grantee::Caller | Grantee::Everyone)
+    matches!(caller, Principal::Session(_))
+        && matches!(statement.grantee, PrincipalMatch::Caller | PrincipalMatch::Everyone)
 }
 
 /// Returns the first permission, by ownership or by policy, of a caller in the owner's account.
 fn find_permission_in_account<'a>(
     standing: CallerStanding,
-    identity_allow: Option<Because<'a>>,
+    identity_allow: Option<DecisionReason<'a>>,
     bucket_allow: Option<StatementRef<'a>>,
-) -> Option<Because<'a>> {
+) -> Option<DecisionReason<'a>> {
     match standing {
-        CallerStanding::Root => Some(Because::Root),
-        CallerStanding::Owner => Some(Because::Owner),
+        CallerStanding::Root => Some(DecisionReason::Root),
+        CallerStanding::Owner => Some(DecisionReason::Owner),
         // An Allow that names only the account delegates the decision to the caller's own policies.
         _ => identity_allow
-            .or(bucket_allow.filter(|statement| statement.grantee != Grantee::Account).map(cite_bucket_policy)),
+            .or(bucket_allow.filter(|statement| statement.grantee != PrincipalMatch::Account).map(cite_bucket_policy)),
     }
 }
 
 /// Requires the permission of the resource's account, and that of the caller's own if it has identity policies.
 fn require_both_accounts<'a>(
     caller: &Principal,
-    identity_allow: Option<Because<'a>>,
-    resource_allow: Option<Because<'a>>,
-) -> Result<Because<'a>, Because<'a>> {
+    identity_allow: Option<DecisionReason<'a>>,
+    resource_allow: Option<DecisionReason<'a>>,
+) -> Result<DecisionReason<'a>, DecisionReason<'a>> {
     match (resource_allow, identity_allow) {
-        (Some(_), None) if has_identity_policies(caller) => Err(Because::OwnAccount),
+        (Some(_), None) if has_identity_policies(caller) => Err(DecisionReason::OwnAccount),
         (Some(reason), _) => Ok(reason),
-        (None, Some(_)) => Err(Because::OtherAccount),
-        (None, None) => Err(Because::Nothing),
+        (None, Some(_)) => Err(DecisionReason::OtherAccount),
+        (None, None) => Err(DecisionReason::Nothing),
     }
 }
 
-fn cite_bucket_policy(statement: StatementRef<'_>) -> Because<'_> {
-    Because::Allows(Source::Bucket, statement)
+fn cite_bucket_policy(statement: StatementRef<'_>) -> DecisionReason<'_> {
+    DecisionReason::Allows(PolicySource::Bucket, statement)
 }
 
-impl fmt::Display for Because<'_> {
+impl fmt::Display for DecisionReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Root => f.write_str("the caller is root"),
@@ -304,7 +311,7 @@ impl fmt::Display for Because<'_> {
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for PolicySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::User(index) => write!(f, "policy {} of the user", index + 1),

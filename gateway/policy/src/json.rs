@@ -6,77 +6,77 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::Fault;
+use super::PolicyError;
 
 /// A JSON value. The parser limits nesting to 128 levels.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Json {
+pub(crate) enum PolicyJson {
     Null,
-    Flag(bool),
+    Bool(bool),
     /// A number, formatted as a string.
     Number(String),
     Text(String),
-    List(Vec<Json>),
-    Map(Vec<(String, Json)>),
+    List(Vec<PolicyJson>),
+    Map(Vec<(String, PolicyJson)>),
 }
 
-impl<'de> Deserialize<'de> for Json {
+impl<'de> Deserialize<'de> for PolicyJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Reader)
+        deserializer.deserialize_any(PolicyJsonVisitor)
     }
 }
 
-struct Reader;
+struct PolicyJsonVisitor;
 
-impl<'de> Visitor<'de> for Reader {
-    type Value = Json;
+impl<'de> Visitor<'de> for PolicyJsonVisitor {
+    type Value = PolicyJson;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON value")
     }
 
-    fn visit_unit<E>(self) -> Result<Json, E> {
-        Ok(Json::Null)
+    fn visit_unit<E>(self) -> Result<PolicyJson, E> {
+        Ok(PolicyJson::Null)
     }
 
-    fn visit_bool<E>(self, flag: bool) -> Result<Json, E> {
-        Ok(Json::Flag(flag))
+    fn visit_bool<E>(self, flag: bool) -> Result<PolicyJson, E> {
+        Ok(PolicyJson::Bool(flag))
     }
 
-    fn visit_i64<E>(self, number: i64) -> Result<Json, E> {
-        Ok(Json::Number(number.to_string()))
+    fn visit_i64<E>(self, number: i64) -> Result<PolicyJson, E> {
+        Ok(PolicyJson::Number(number.to_string()))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<Json, E> {
-        Ok(Json::Number(number.to_string()))
+    fn visit_u64<E>(self, number: u64) -> Result<PolicyJson, E> {
+        Ok(PolicyJson::Number(number.to_string()))
     }
 
-    fn visit_f64<E>(self, number: f64) -> Result<Json, E> {
-        Ok(Json::Number(number.to_string()))
+    fn visit_f64<E>(self, number: f64) -> Result<PolicyJson, E> {
+        Ok(PolicyJson::Number(number.to_string()))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Json, E> {
-        Ok(Json::Text(text.to_owned()))
+    fn visit_str<E>(self, text: &str) -> Result<PolicyJson, E> {
+        Ok(PolicyJson::Text(text.to_owned()))
     }
 
-    fn visit_string<E>(self, text: String) -> Result<Json, E> {
-        Ok(Json::Text(text))
+    fn visit_string<E>(self, text: String) -> Result<PolicyJson, E> {
+        Ok(PolicyJson::Text(text))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Json, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<PolicyJson, A::Error> {
         let mut values = Vec::new();
         while let Some(value) = list.next_element()? {
             values.push(value);
         }
-        Ok(Json::List(values))
+        Ok(PolicyJson::List(values))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<PolicyJson, A::Error> {
         let mut fields = Vec::new();
         while let Some(field) = map.next_entry()? {
             fields.push(field);
         }
-        Ok(Json::Map(fields))
+        Ok(PolicyJson::Map(fields))
     }
 }
 
@@ -86,17 +86,17 @@ impl<'de> Visitor<'de> for Reader {
 pub(crate) struct JsonPath(String);
 
 impl JsonPath {
-    fn field(&self, name: &str) -> Self {
-        const LONGEST: usize = 100;
-        let printed = |char: char| if char.is_control() { char::REPLACEMENT_CHARACTER } else { char };
-        let mut shown: String = name.chars().take(LONGEST).map(printed).collect();
-        if name.chars().nth(LONGEST).is_some() {
-            shown.push('…');
+    fn join_field(&self, name: &str) -> Self {
+        const MAX_NAME_CHARS: usize = 100;
+        let sanitize = |char: char| if char.is_control() { char::REPLACEMENT_CHARACTER } else { char };
+        let mut display_name: String = name.chars().take(MAX_NAME_CHARS).map(sanitize).collect();
+        if name.chars().nth(MAX_NAME_CHARS).is_some() {
+            display_name.push('…');
         }
-        if self.0.is_empty() { Self(shown) } else { Self(format!("{}.{shown}", self.0)) }
+        if self.0.is_empty() { Self(display_name) } else { Self(format!("{}.{display_name}", self.0)) }
     }
 
-    fn item(&self, index: usize) -> Self {
+    fn join_index(&self, index: usize) -> Self {
         Self(format!("{}[{index}]", self.0))
     }
 
@@ -104,69 +104,69 @@ impl JsonPath {
         &self.0
     }
 
-    pub(super) fn fault(&self, problem: impl Into<String>) -> Fault {
-        Fault { path: self.0.clone(), problem: problem.into() }
+    pub(super) fn error(&self, problem: impl Into<String>) -> PolicyError {
+        PolicyError { path: self.0.clone(), problem: problem.into() }
     }
 }
 
 /// A value and its path.
 #[derive(Debug, Clone)]
-pub(crate) struct Located<T = Json> {
-    pub place: JsonPath,
+pub(crate) struct LocatedJson<T = PolicyJson> {
+    pub path: JsonPath,
     pub value: T,
 }
 
-impl Located {
+impl LocatedJson {
     /// Returns the fields of an object, rejecting duplicates.
-    pub(super) fn map(self) -> Result<Vec<(String, Located)>, Fault> {
-        let Json::Map(fields) = self.value else { return Err(self.place.fault("must be a JSON object")) };
+    pub(super) fn into_fields(self) -> Result<Vec<(String, LocatedJson)>, PolicyError> {
+        let PolicyJson::Map(fields) = self.value else { return Err(self.path.error("must be a JSON object")) };
         let mut seen = HashSet::new();
-        if let Some((twice, _)) = fields.iter().find(|(name, _)| !seen.insert(name.as_str())) {
-            return Err(self.place.field(twice).fault("is specified more than once"));
+        if let Some((duplicate, _)) = fields.iter().find(|(name, _)| !seen.insert(name.as_str())) {
+            return Err(self.path.join_field(duplicate).error("is specified more than once"));
         }
-        let place = self.place;
-        let at = |(name, value): (String, Json)| {
-            let place = place.field(&name);
-            (name, Located { place, value })
+        let path = self.path;
+        let locate = |(name, value): (String, PolicyJson)| {
+            let path = path.join_field(&name);
+            (name, LocatedJson { path, value })
         };
-        Ok(fields.into_iter().map(at).collect())
+        Ok(fields.into_iter().map(locate).collect())
     }
 
     /// Returns the items of a non-empty list, or a single value as one item.
-    pub(super) fn items(self) -> Result<Vec<Located>, Fault> {
+    pub(super) fn into_items(self) -> Result<Vec<LocatedJson>, PolicyError> {
         match self.value {
-            Json::List(values) if values.is_empty() => Err(self.place.fault("is an empty list")),
-            Json::List(values) => {
-                let at = |(index, value)| Located { place: self.place.item(index), value };
-                Ok(values.into_iter().enumerate().map(at).collect())
+            PolicyJson::List(values) if values.is_empty() => Err(self.path.error("is an empty list")),
+            PolicyJson::List(values) => {
+                let locate = |(index, value)| LocatedJson { path: self.path.join_index(index), value };
+                Ok(values.into_iter().enumerate().map(locate).collect())
             }
             _ => Ok(vec![self]),
         }
     }
 
-    pub(super) fn text(self) -> Result<Located<String>, Fault> {
+    pub(super) fn into_string(self) -> Result<LocatedJson<String>, PolicyError> {
         match self.value {
-            Json::Text(value) => Ok(Located { place: self.place, value }),
-            _ => Err(self.place.fault("must be a string")),
+            PolicyJson::Text(value) => Ok(LocatedJson { path: self.path, value }),
+            _ => Err(self.path.error("must be a string")),
         }
     }
 
     /// Returns a string, number or boolean as a string.
-    pub(super) fn scalar(self) -> Result<Located<String>, Fault> {
+    pub(super) fn into_scalar_text(self) -> Result<LocatedJson<String>, PolicyError> {
         let value = match self.value {
-            Json::Text(text) | Json::Number(text) => text,
-            Json::Flag(flag) => flag.to_string(),
-            Json::Null | Json::List(_) | Json::Map(_) => {
-                return Err(self.place.fault("must be a string, a number or a boolean"));
+            PolicyJson::Text(text) | PolicyJson::Number(text) => text,
+            PolicyJson::Bool(flag) => flag.to_string(),
+            PolicyJson::Null | PolicyJson::List(_) | PolicyJson::Map(_) => {
+                return Err(self.path.error("must be a string, a number or a boolean"));
             }
         };
-        Ok(Located { place: self.place, value })
+        Ok(LocatedJson { path: self.path, value })
     }
 }
 
-impl<T> Located<T> {
-    /// Converts the value with `meaning`, and attaches this path to any error.
-    pub(super) fn read<U>(self, meaning: impl FnOnce(T) -> Result<U, String>) -> Result<U, Fault> {
-        meaning(self.value).map_err(|problem| self.place.fault(problem))
+impl<T> LocatedJson<T> {
+    /// Converts the value with `parse`, and attaches this path to any error.
+    pub(super) fn parse_with<U>(self, parse: impl FnOnce(T) -> Result<U, String>) -> Result<U, PolicyError> {
+        parse(self.value).map_err(|problem| self.path.error(problem))
     }
 }

@@ -11,37 +11,37 @@
 //! against `alias/aws/s3`.
 
 /// The condition key that holds the id of a KMS key.
-pub(crate) const KEY_ID: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";
+pub(crate) const KEY_ID_CONDITION: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";
 
-const ARN: &str = "arn:aws:kms:";
+const KMS_ARN_PREFIX: &str = "arn:aws:kms:";
 
 /// The start of the resource ARN on which a `kms:` action is evaluated. The KMS key's name follows it.
-pub(crate) const RESOURCE: &str = "arn:aws:kms:::key/";
+pub(crate) const KEY_RESOURCE_PREFIX: &str = "arn:aws:kms:::key/";
 
 /// Extracts a KMS key's name from any form of its id.
-pub fn key_name(id: &str) -> &str {
+pub fn kms_key_name(id: &str) -> &str {
     // Region and account, or MinIO's form without them.
-    let rest = id.strip_prefix(ARN).and_then(|rest| rest.rsplit(':').next()).unwrap_or(id);
+    let rest = id.strip_prefix(KMS_ARN_PREFIX).and_then(|rest| rest.rsplit(':').next()).unwrap_or(id);
     rest.strip_prefix("alias/").or(rest.strip_prefix("key/")).unwrap_or(rest)
 }
 
 /// Returns the resource ARN on which `kms:` actions for this KMS key are evaluated.
-pub fn key_resource(id: &str) -> String {
-    [RESOURCE, key_name(id)].concat()
+pub fn kms_key_arn(id: &str) -> String {
+    [KEY_RESOURCE_PREFIX, kms_key_name(id)].concat()
 }
 
 /// Returns a KMS key id as policy conditions see it. An ARN that could hold a decoy name before the real one is reduced
 /// to the real name, because a wildcard could otherwise match the decoy.
 pub fn key_id_for_conditions(id: &str) -> &str {
-    let head = id.strip_prefix(ARN).and_then(|rest| rest.rsplit_once(':')).map_or("", |(head, _)| head);
-    if head.contains('/') || head.matches(':').count() > 1 { key_name(id) } else { id }
+    let head = id.strip_prefix(KMS_ARN_PREFIX).and_then(|rest| rest.rsplit_once(':')).map_or("", |(head, _)| head);
+    if head.contains('/') || head.matches(':').count() > 1 { kms_key_name(id) } else { id }
 }
 
 /// Converts a policy's pattern for KMS key ids into a pattern for key names. Colons inside variables do not count as
 /// ARN separators.
-pub(crate) fn name_pattern(pattern: &str) -> String {
+pub(crate) fn to_name_pattern(pattern: &str) -> String {
     let (fixed, rest) = pattern.split_at(pattern.find("${").unwrap_or(pattern.len()));
-    [key_name(fixed), rest].concat()
+    [kms_key_name(fixed), rest].concat()
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
             ("arn:aws:kms:*:*:key/app-*", "app-*"),
             ("arn:aws:kms:eu-west-1:111122223333:key/${aws:username}", "${aws:username}"),
         ] {
-            assert_eq!(name_pattern(pattern), name);
+            assert_eq!(to_name_pattern(pattern), name);
         }
     }
 

@@ -2,8 +2,8 @@
 //! network or lookups of its own.
 //!
 //! [`Policy::parse`] compiles a policy and locates any error. [`Policy::evaluate`] evaluates one policy, and [`decide`]
-//! combines all that apply, as described in `decide.rs`. A request is an [`Asked`]: a [`Principal`], an action, a
-//! resource, and a [`Context`] with the values of the condition keys.
+//! combines all that apply, as described in `decide.rs`. A request is an [`PolicyRequest`]: a [`Principal`], an action, a
+//! resource, and a [`ConditionContext`] with the values of the condition keys.
 //!
 //! Sources: IAM User Guide, "IAM JSON policy elements reference", "Grammar of the IAM JSON policy language", "Policy
 //! evaluation logic"; S3 User Guide, "Policies and permissions in Amazon S3", "Blocking public access to your Amazon S3
@@ -15,13 +15,14 @@ mod bucket;
 pub mod bucket_scope;
 pub mod builtin;
 mod condition;
+mod condition_cache;
 mod context;
 mod date;
 mod decide;
+mod deprecated;
 mod effect;
-mod every;
+mod error;
 mod explicit;
-mod fault;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
@@ -36,25 +37,27 @@ mod policy;
 mod principal;
 mod public;
 pub mod public_read;
-mod results;
+mod resource_set;
 mod shared;
 mod statement;
 mod trust;
 mod value;
 
 pub use actions::is_s3_action;
-pub use context::{Asked, Context, Lookup};
+pub use condition_cache::ConditionCache;
+pub use context::{ConditionContext, ConditionLookup, PolicyRequest};
 pub use date::parse_ms as parse_date_ms;
-pub use decide::{Because, Decision, Owner, PolicySet, Source, decide, decide_with_grants};
-pub use fault::Fault;
-pub use kind::{Kind, MAX_LEN};
-pub use kms::{key_id_for_conditions, key_name, key_resource};
-pub use network::Network;
-pub use policy::{Policy, StatementRef, Verdict};
-pub use principal::{Grantee, Identity, Principal, Session};
-pub use public::is_public;
-pub use results::ConditionResults;
-pub use value::Value;
+pub use decide::{
+    AccessDecision, DecisionReason, PolicySet, PolicySource, ResourceOwner, decide_request, decide_with_grants,
+};
+pub use error::PolicyError;
+pub use kind::{MAX_POLICY_LEN, PolicyKind};
+pub use kms::{key_id_for_conditions, kms_key_arn, kms_key_name};
+pub use network::IpNetwork;
+pub use policy::{Policy, PolicyVerdict, StatementRef};
+pub use principal::{Principal, PrincipalIdentity, PrincipalMatch, PrincipalSession};
+pub use public::is_policy_public;
+pub use value::ConditionValue;
 
 #[cfg(test)]
 mod examples_test;

@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use serde_json::{Map, Value};
 
-use super::MAX_LEN;
-use super::json::Json;
+use super::MAX_POLICY_LEN;
+use super::json::PolicyJson;
 
 /// Rewrites the policy of a user, IAM group or access key in place. Anything else that is invalid is left for the
 /// parser to report.
@@ -16,7 +16,7 @@ use super::json::Json;
 /// - A `Sid` keeps only its letters and digits, and is removed if an earlier statement has that `Sid`.
 /// - A statement for `sts:` actions without a resource gets `*`.
 /// - `ID` becomes `Id`.
-pub fn standardize(policy: &mut Value) {
+pub fn standardize_policy(policy: &mut Value) {
     let Some(fields) = policy.as_object_mut() else { return };
     if let Some(id) = fields.remove("ID") {
         fields.insert("Id".to_owned(), id);
@@ -41,28 +41,28 @@ pub fn standardize(policy: &mut Value) {
     }
 }
 
-/// Rewrites the JSON text of a MinIO policy into standard form with [`standardize`]. A policy that needs no change is
+/// Rewrites the JSON text of a MinIO policy into standard form with [`standardize_policy`]. A policy that needs no change is
 /// returned byte for byte.
-pub fn standard_text(document: &[u8]) -> Cow<'_, [u8]> {
-    let given = (document.len() <= MAX_LEN).then(|| serde_json::from_slice::<Value>(document).ok()).flatten();
-    let Some(given) = given else { return document.into() };
+pub fn standardize_policy_text(document: &[u8]) -> Cow<'_, [u8]> {
+    let original = (document.len() <= MAX_POLICY_LEN).then(|| serde_json::from_slice::<Value>(document).ok()).flatten();
+    let Some(original) = original else { return document.into() };
     // `Value` keeps only the last of two equal names, which could drop a Deny or a condition. The parser refuses them.
-    if serde_json::from_slice::<Json>(document).is_ok_and(|json| has_repeated_name(&json)) {
+    if serde_json::from_slice::<PolicyJson>(document).is_ok_and(|json| has_repeated_name(&json)) {
         return document.into();
     }
-    let mut policy = given.clone();
-    standardize(&mut policy);
-    if policy == given { document.into() } else { policy.to_string().into_bytes().into() }
+    let mut policy = original.clone();
+    standardize_policy(&mut policy);
+    if policy == original { document.into() } else { policy.to_string().into_bytes().into() }
 }
 
-fn has_repeated_name(json: &Json) -> bool {
+fn has_repeated_name(json: &PolicyJson) -> bool {
     match json {
-        Json::List(items) => items.iter().any(has_repeated_name),
-        Json::Map(fields) => {
+        PolicyJson::List(items) => items.iter().any(has_repeated_name),
+        PolicyJson::Map(fields) => {
             let mut names = HashSet::new();
             fields.iter().any(|(name, value)| !names.insert(name) || has_repeated_name(value))
         }
-        Json::Null | Json::Flag(_) | Json::Number(_) | Json::Text(_) => false,
+        PolicyJson::Null | PolicyJson::Bool(_) | PolicyJson::Number(_) | PolicyJson::Text(_) => false,
     }
 }
 

@@ -4,80 +4,82 @@ use std::net::{IpAddr, Ipv4Addr};
 
 /// A range of IP addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
+pub struct IpNetwork {
     address: IpAddr,
     /// The prefix length, in bits.
-    prefix: u8,
+    prefix_len: u8,
 }
 
-impl Network {
+impl IpNetwork {
     /// Parses an address or a CIDR range. Bits after the prefix are ignored. IPv4-mapped IPv6 addresses count as IPv4.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-        let written: IpAddr = address.parse().ok()?;
-        let longest = width(written);
+        let parsed: IpAddr = address.parse().ok()?;
+        let max_prefix_len = address_bit_len(parsed);
         let prefix = match prefix {
-            None => longest,
+            None => max_prefix_len,
             Some(prefix) if prefix.bytes().all(|byte| byte.is_ascii_digit()) => prefix.parse().ok()?,
             Some(_) => return None,
         };
-        let address = written.to_canonical();
-        let prefix = prefix.checked_sub(longest - width(address))?;
-        (prefix <= width(address)).then_some(Self { address, prefix })
+        let address = parsed.to_canonical();
+        let prefix = prefix.checked_sub(max_prefix_len - address_bit_len(address))?;
+        (prefix <= address_bit_len(address)).then_some(Self { address, prefix_len: prefix })
     }
 
     /// Whether the range contains `address`, which may be IPv4-mapped.
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        address.is_ipv4() == self.address.is_ipv4() && self.head(address) == self.head(self.address)
+        address.is_ipv4() == self.address.is_ipv4() && self.masked_bits(address) == self.masked_bits(self.address)
     }
 
     /// Returns the bits of `address` that this network's prefix covers.
-    fn head(&self, address: IpAddr) -> u128 {
-        let ignored = u32::from(width(self.address) - self.prefix);
-        bits(address) & u128::MAX.checked_shl(ignored).unwrap_or(0)
+    fn masked_bits(&self, address: IpAddr) -> u128 {
+        let host_bits = u32::from(address_bit_len(self.address) - self.prefix_len);
+        address_bits(address) & u128::MAX.checked_shl(host_bits).unwrap_or(0)
     }
 
     /// Whether the whole range is private (RFC 1918).
     fn is_private(&self) -> bool {
-        const PRIVATE: [Network; 3] = [
-            Network { address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 0)), prefix: 8 },
-            Network { address: IpAddr::V4(Ipv4Addr::new(172, 16, 0, 0)), prefix: 12 },
-            Network { address: IpAddr::V4(Ipv4Addr::new(192, 168, 0, 0)), prefix: 16 },
+        const PRIVATE: [IpNetwork; 3] = [
+            IpNetwork { address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 0)), prefix_len: 8 },
+            IpNetwork { address: IpAddr::V4(Ipv4Addr::new(172, 16, 0, 0)), prefix_len: 12 },
+            IpNetwork { address: IpAddr::V4(Ipv4Addr::new(192, 168, 0, 0)), prefix_len: 16 },
         ];
         PRIVATE.iter().any(|private| private.contains_network(self))
     }
 
     fn contains_network(&self, other: &Self) -> bool {
-        self.prefix <= other.prefix && self.contains(other.address)
+        self.prefix_len <= other.prefix_len && self.contains(other.address)
     }
 
     /// The number of addresses in the range.
-    fn size(&self) -> u128 {
-        1_u128.checked_shl(u32::from(width(self.address) - self.prefix)).unwrap_or(u128::MAX)
+    fn address_count(&self) -> u128 {
+        1_u128.checked_shl(u32::from(address_bit_len(self.address) - self.prefix_len)).unwrap_or(u128::MAX)
     }
 }
 
 /// Whether these ranges count as public. For S3, a range is public if it is broader than /8 (IPv4) or /32 (IPv6). Cairn
 /// adds the ranges up, so that splitting one does not evade the check: they are broad if together they have as many
 /// addresses as a /7 or a /31. Private ranges are excluded, and no address is counted twice.
-pub(crate) fn are_broad<'n>(networks: impl IntoIterator<Item = &'n Network>) -> bool {
-    let mut networks: Vec<Network> = networks.into_iter().filter(|network| !network.is_private()).copied().collect();
+pub(crate) fn are_ranges_public<'n>(networks: impl IntoIterator<Item = &'n IpNetwork>) -> bool {
+    let mut networks: Vec<IpNetwork> = networks.into_iter().filter(|network| !network.is_private()).copied().collect();
     // Two networks are either nested or disjoint, and a nested one sorts right after the one that contains it.
-    networks.sort_unstable_by_key(|network| (network.address.is_ipv4(), network.head(network.address), network.prefix));
+    networks.sort_unstable_by_key(|network| {
+        (network.address.is_ipv4(), network.masked_bits(network.address), network.prefix_len)
+    });
     networks.dedup_by(|next, before| before.contains_network(next));
-    let size = |is_v4: bool| {
-        let of_version = networks.iter().filter(|network| network.address.is_ipv4() == is_v4);
-        of_version.fold(0, |size: u128, network| size.saturating_add(network.size()))
+    let total_size = |is_v4: bool| {
+        let same_family = networks.iter().filter(|network| network.address.is_ipv4() == is_v4);
+        same_family.fold(0, |total_size: u128, network| total_size.saturating_add(network.address_count()))
     };
-    size(true) >= 1 << (32 - 7) || size(false) >= 1 << (128 - 31)
+    total_size(true) >= 1 << (32 - 7) || total_size(false) >= 1 << (128 - 31)
 }
 
-fn width(address: IpAddr) -> u8 {
+fn address_bit_len(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-fn bits(address: IpAddr) -> u128 {
+fn address_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_bits().into(),
         IpAddr::V6(address) => address.to_bits(),
@@ -108,7 +110,7 @@ mod tests {
             ("::ffff:203.0.113.0/120", "203.0.112.9", false),
         ];
         for (network, address, inside) in table {
-            let network = Network::parse(network).unwrap();
+            let network = IpNetwork::parse(network).unwrap();
             assert_eq!(network.contains(address.parse().unwrap()), inside, "{network:?} {address}");
         }
     }
@@ -129,16 +131,16 @@ mod tests {
             "1.2.3.4/8/8",
             "::ffff:1.2.3.4/64",
         ] {
-            assert_eq!(Network::parse(text), None, "{text}");
+            assert_eq!(IpNetwork::parse(text), None, "{text}");
         }
     }
 
-    fn broad(texts: &[&str]) -> bool {
-        are_broad(&texts.iter().map(|text| Network::parse(text).unwrap()).collect::<Vec<_>>())
+    fn are_public(texts: &[&str]) -> bool {
+        are_ranges_public(&texts.iter().map(|text| IpNetwork::parse(text).unwrap()).collect::<Vec<_>>())
     }
 
     #[test]
-    fn networks_are_broad_by_the_addresses_that_they_have_together() {
+    fn ranges_are_public_by_their_combined_size() {
         let table: &[(&[&str], bool)] = &[
             (&[], false),
             (&["17.0.0.0/8"], false),
@@ -163,9 +165,9 @@ mod tests {
             (&["::/1", "8000::/1"], true),
         ];
         for (networks, expected) in table {
-            assert_eq!(broad(networks), *expected, "{networks:?}");
+            assert_eq!(are_public(networks), *expected, "{networks:?}");
         }
         let all: Vec<String> = (0..=255).map(|first| format!("{first}.0.0.0/8")).collect();
-        assert!(broad(&all.iter().map(String::as_str).collect::<Vec<_>>()));
+        assert!(are_public(&all.iter().map(String::as_str).collect::<Vec<_>>()));
     }
 }

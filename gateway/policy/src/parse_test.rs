@@ -1,21 +1,22 @@
 use super::*;
-use crate::testing::policy;
+use crate::testing::parse_valid_policy;
 
-fn fault(json: &str, kind: Kind) -> Fault {
+fn parse_error(json: &str, kind: PolicyKind) -> PolicyError {
     Policy::parse(json.as_bytes(), kind).expect_err(json)
 }
 
 /// Builds a one-statement policy from these elements, with defaults for the missing ones.
-fn with(elements: &str) -> String {
+fn policy_with_elements(elements: &str) -> String {
     let mut all = elements.to_owned();
-    let given = |name: &str| elements.contains(&format!("\"{name}\"")) || elements.contains(&format!("\"Not{name}\""));
+    let has_element =
+        |name: &str| elements.contains(&format!("\"{name}\"")) || elements.contains(&format!("\"Not{name}\""));
     for (name, element) in [
         ("Effect", r#""Effect": "Allow""#),
         ("Principal", r#""Principal": "*""#),
         ("Action", r#""Action": "s3:GetObject""#),
         ("Resource", r#""Resource": "arn:aws:s3:::b/*""#),
     ] {
-        if !given(name) {
+        if !has_element(name) {
             all = if all.is_empty() { element.to_owned() } else { format!("{all}, {element}") };
         }
     }
@@ -134,10 +135,10 @@ fn a_statement_error_has_its_path() {
         (r#""Condition": {"ArnLike": {"a:b": "user/anna"}}"#, ".Condition.ArnLike.a:b", "is not a valid ARN"),
     ];
     for (elements, path, problem) in table {
-        let found = fault(&with(elements), Kind::Bucket);
-        assert_eq!(found.path, format!("Statement[0]{path}"), "{elements}");
-        assert!(found.problem.contains(problem), "{elements}: {found}");
-        assert_eq!(found.to_string(), format!("{}: {}", found.path, found.problem));
+        let error = parse_error(&policy_with_elements(elements), PolicyKind::Bucket);
+        assert_eq!(error.path, format!("Statement[0]{path}"), "{elements}");
+        assert!(error.problem.contains(problem), "{elements}: {error}");
+        assert_eq!(error.to_string(), format!("{}: {}", error.path, error.problem));
     }
 }
 
@@ -172,54 +173,57 @@ fn a_top_level_error_has_its_path() {
         ),
     ];
     for (json, path, problem) in table {
-        let found = fault(&json, Kind::Identity);
-        assert_eq!((found.path.as_str(), found.problem.contains(problem)), (path, true), "{json}: {found}");
+        let error = parse_error(&json, PolicyKind::Identity);
+        assert_eq!((error.path.as_str(), error.problem.contains(problem)), (path, true), "{json}: {error}");
     }
-    assert_eq!(Policy::parse(b"{\"\xff\"}", Kind::Identity).unwrap_err().problem, "is not UTF-8");
+    assert_eq!(Policy::parse(b"{\"\xff\"}", PolicyKind::Identity).unwrap_err().problem, "is not UTF-8");
 }
 
 #[test]
 fn size_and_depth_are_bounded() {
-    let json = with("");
-    let longest = format!("{json}{}", " ".repeat(MAX_LEN - json.len()));
-    assert!(Policy::parse(longest.as_bytes(), Kind::Bucket).is_ok());
-    assert_eq!(fault(&format!("{longest} "), Kind::Bucket).problem, "is longer than 20480 bytes");
-    let deep = with(&format!(r#""Condition": {}{}"#, "[".repeat(5_000), "]".repeat(5_000)));
-    assert!(fault(&deep, Kind::Bucket).problem.contains("recursion limit"));
+    let json = policy_with_elements("");
+    let longest = format!("{json}{}", " ".repeat(MAX_POLICY_LEN - json.len()));
+    assert!(Policy::parse(longest.as_bytes(), PolicyKind::Bucket).is_ok());
+    assert_eq!(parse_error(&format!("{longest} "), PolicyKind::Bucket).problem, "is longer than 20480 bytes");
+    let deep = policy_with_elements(&format!(r#""Condition": {}{}"#, "[".repeat(5_000), "]".repeat(5_000)));
+    assert!(parse_error(&deep, PolicyKind::Bucket).problem.contains("recursion limit"));
     let crowded = (0..2_000).map(|number| format!(r#""k{number}":1"#)).collect::<Vec<_>>().join(",");
-    assert_eq!(fault(&format!("{{{crowded}}}"), Kind::Bucket).path, "k0");
+    assert_eq!(parse_error(&format!("{{{crowded}}}"), PolicyKind::Bucket).path, "k0");
 }
 
 /// Every list item stores its path: 2,000 items under a name of 10,000 characters would take 20 MB.
 #[test]
 fn a_long_name_is_truncated_in_a_path() {
-    let (name, shown) = ("é".repeat(5_000), format!("{}…", "é".repeat(100)));
+    let (name, truncated) = ("é".repeat(5_000), format!("{}…", "é".repeat(100)));
     let condition = format!(r#""Condition": {{"StringLike": {{"{name}": ["a", {{}}]}}}}"#);
-    assert_eq!(fault(&with(&condition), Kind::Bucket).path, format!("Statement[0].Condition.StringLike.{shown}[1]"));
+    assert_eq!(
+        parse_error(&policy_with_elements(&condition), PolicyKind::Bucket).path,
+        format!("Statement[0].Condition.StringLike.{truncated}[1]")
+    );
 }
 
 #[test]
 fn each_kind_has_its_rules() {
-    let plain = with("").replace(r#""Principal": "*", "#, "");
-    for kind in [Kind::Identity, Kind::Session] {
+    let plain = policy_with_elements("").replace(r#""Principal": "*", "#, "");
+    for kind in [PolicyKind::Identity, PolicyKind::Session] {
         assert!(Policy::parse(plain.as_bytes(), kind).is_ok());
-        let found = fault(&with(""), kind);
+        let error = parse_error(&policy_with_elements(""), kind);
         assert_eq!(
-            (found.path.as_str(), found.problem.as_str()),
+            (error.path.as_str(), error.problem.as_str()),
             ("Statement[0].Principal", "is allowed only in bucket policies and trust policies")
         );
-        let named = with(r#""Sid": "not so""#).replace(r#""Principal": "*", "#, "");
-        assert_eq!(fault(&named, kind).path, "Statement[0].Sid");
-        let twice = r#"{"Statement": [{"Sid": "a", "Effect": "Deny", "Action": "*", "Resource": "*"},
+        let with_sid = policy_with_elements(r#""Sid": "not so""#).replace(r#""Principal": "*", "#, "");
+        assert_eq!(parse_error(&with_sid, kind).path, "Statement[0].Sid");
+        let duplicate_sids = r#"{"Statement": [{"Sid": "a", "Effect": "Deny", "Action": "*", "Resource": "*"},
             {"Sid": "a", "Effect": "Deny", "Action": "*", "Resource": "*"}]}"#;
-        assert_eq!(fault(twice, kind).path, "Statement[1].Sid");
+        assert_eq!(parse_error(duplicate_sids, kind).path, "Statement[1].Sid");
         let without_resource = r#"{"Statement": {"Effect": "Allow", "Action": ["admin:*", "admin:ServerInfo"]}}"#;
         assert!(Policy::parse(without_resource.as_bytes(), kind).is_ok());
         let mixed = r#"{"Statement": {"Effect": "Allow", "Action": ["admin:*", "s3:*"]}}"#;
-        assert_eq!(fault(mixed, kind).problem, "has neither Resource nor NotResource");
+        assert_eq!(parse_error(mixed, kind).problem, "has neither Resource nor NotResource");
     }
-    assert_eq!(fault(&plain, Kind::Bucket).problem, "has neither Principal nor NotPrincipal");
-    assert!(Policy::parse(with(r#""Sid": "as it pleases""#).as_bytes(), Kind::Bucket).is_ok());
+    assert_eq!(parse_error(&plain, PolicyKind::Bucket).problem, "has neither Principal nor NotPrincipal");
+    assert!(Policy::parse(policy_with_elements(r#""Sid": "as it pleases""#).as_bytes(), PolicyKind::Bucket).is_ok());
 }
 
 #[test]
@@ -234,14 +238,14 @@ fn valid_policy_elements_are_accepted() {
         r#""Condition": {}"#,
         r#""Condition": {"Null": {"a:b": true}, "NumericEquals": {"a:b": [1, "2.5"]}, "ForAllValues:StringLikeIfExists": {"a:b": 1}}"#,
     ] {
-        policy(&with(elements), Kind::Bucket);
+        parse_valid_policy(&policy_with_elements(elements), PolicyKind::Bucket);
     }
 }
 
 #[test]
 fn the_policy_text_is_preserved() {
-    let json = format!("\n{}\t", with(r#""Condition": {"NumericEquals": {"a:b": 1.50}}"#));
-    let policy = policy(&json, Kind::Bucket);
+    let json = format!("\n{}\t", policy_with_elements(r#""Condition": {"NumericEquals": {"a:b": 1.50}}"#));
+    let policy = parse_valid_policy(&json, PolicyKind::Bucket);
     assert_eq!(policy.text(), json);
-    assert_eq!(policy.kind(), Kind::Bucket);
+    assert_eq!(policy.kind(), PolicyKind::Bucket);
 }

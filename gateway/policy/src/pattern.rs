@@ -16,31 +16,31 @@
 //! A compiled pattern is one byte string, no longer than its source: UTF-8 text, with bytes that UTF-8 never uses as
 //! marks for wildcards and variables.
 
-use super::context::Asked;
+use super::context::PolicyRequest;
 
-/// The bytes that stand for `*` (`MANY`) and `?` (`ONE`) in a compiled pattern.
-const MANY: u8 = 0xff;
-const ONE: u8 = 0xfe;
+/// The bytes that stand for `*` (`STAR_BYTE`) and `?` (`QUESTION_BYTE`) in a compiled pattern.
+const STAR_BYTE: u8 = 0xff;
+const QUESTION_BYTE: u8 = 0xfe;
 /// The byte before and after a variable in a compiled pattern.
-const VARIABLE: u8 = 0xfd;
+const VARIABLE_BYTE: u8 = 0xfd;
 /// The byte between a variable's condition key and its default value in a compiled pattern.
-const DEFAULT: u8 = 0xfc;
+const DEFAULT_VALUE_BYTE: u8 = 0xfc;
 
 /// One position of a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Atom {
+pub(crate) enum PatternAtom {
     Char(char),
     /// The wildcard `?`, which matches exactly one character.
-    One,
+    AnyChar,
     /// The wildcard `*`, which matches any number of characters.
-    Many,
+    AnyText,
 }
 
-impl Atom {
-    fn of(char: char) -> Self {
+impl PatternAtom {
+    fn from_char(char: char) -> Self {
         match char {
-            '*' => Self::Many,
-            '?' => Self::One,
+            '*' => Self::AnyText,
+            '?' => Self::AnyChar,
             other => Self::Char(other),
         }
     }
@@ -48,15 +48,16 @@ impl Atom {
     fn encode(self, code: &mut Vec<u8>) {
         match self {
             Self::Char(char) => code.extend(char.encode_utf8(&mut [0; 4]).bytes()),
-            Self::One => code.push(ONE),
-            Self::Many => code.push(MANY),
+            Self::AnyChar => code.push(QUESTION_BYTE),
+            Self::AnyText => code.push(STAR_BYTE),
         }
     }
 
     /// Decodes a compiled pattern that has no variables.
     fn decode(code: &[u8]) -> impl Iterator<Item = Self> {
         code.utf8_chunks().flat_map(|chunk| {
-            let marks = chunk.invalid().iter().map(|mark| if *mark == ONE { Self::One } else { Self::Many });
+            let marks =
+                chunk.invalid().iter().map(|mark| if *mark == QUESTION_BYTE { Self::AnyChar } else { Self::AnyText });
             chunk.valid().chars().map(Self::Char).chain(marks)
         })
     }
@@ -64,14 +65,14 @@ impl Atom {
 
 /// One position of a pattern that may have variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Piece {
-    Atom(Atom),
-    Variable(Variable),
+pub(crate) enum PatternToken {
+    Atom(PatternAtom),
+    Variable(PolicyVariable),
 }
 
 /// A policy variable: `${key}` or `${key, 'default'}`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Variable {
+pub(super) struct PolicyVariable {
     /// The variable's condition key, in lower case because such names are case-insensitive.
     key: Box<str>,
     default: Option<Box<str>>,
@@ -79,7 +80,7 @@ pub(super) struct Variable {
 
 /// The special syntax that is enabled in a pattern.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Syntax {
+pub(crate) struct PatternSyntax {
     /// Whether `*` and `?` are wildcards.
     pub wildcards: bool,
     /// Whether `${key}` is a variable, as it is since policy version 2012-10-17.
@@ -90,52 +91,59 @@ pub(crate) struct Syntax {
 ///
 /// # Errors
 /// Fails for an unterminated variable or an invalid variable name.
-pub(crate) fn pieces(text: &str, syntax: Syntax) -> Result<Vec<Piece>, String> {
-    let mut pieces = Vec::with_capacity(text.len());
+pub(crate) fn tokenize(text: &str, syntax: PatternSyntax) -> Result<Vec<PatternToken>, String> {
+    let mut tokens = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
         if syntax.variables
-            && let Some(opened) = rest.strip_prefix("${")
+            && let Some(variable_text) = rest.strip_prefix("${")
         {
-            let (piece, after) = variable(opened)?;
-            pieces.push(piece);
+            let (token, after) = parse_variable(variable_text)?;
+            tokens.push(token);
             rest = after;
             continue;
         }
-        pieces.push(Piece::Atom(if syntax.wildcards { Atom::of(next) } else { Atom::Char(next) }));
+        tokens.push(PatternToken::Atom(if syntax.wildcards {
+            PatternAtom::from_char(next)
+        } else {
+            PatternAtom::Char(next)
+        }));
         rest = &rest[next.len_utf8()..];
     }
-    Ok(pieces)
+    Ok(tokens)
 }
 
 /// Parses the text after `${`. Returns the piece and the text after the closing `}`.
-fn variable(opened: &str) -> Result<(Piece, &str), String> {
+fn parse_variable(variable_text: &str) -> Result<(PatternToken, &str), String> {
     let unterminated = || "a variable starts with ${ and does not end with }".to_owned();
-    let end = opened.find('}').ok_or_else(unterminated)?;
-    let (name, default, after) = match opened[..end].split_once('\'') {
-        None => (&opened[..end], None, &opened[end + 1..]),
+    let end = variable_text.find('}').ok_or_else(unterminated)?;
+    let (name, default, after) = match variable_text[..end].split_once('\'') {
+        None => (&variable_text[..end], None, &variable_text[end + 1..]),
         // A default may contain braces, so it ends at its closing quote.
         Some((name, _)) => {
-            let quoted = &opened[name.len() + 1..];
+            let quoted = &variable_text[name.len() + 1..];
             let end = quoted.find("'}").ok_or_else(unterminated)?;
             let name = name.trim_end().strip_suffix(',').ok_or("a variable needs a comma before its default value")?;
             (name, Some(&quoted[..end]), &quoted[end + 2..])
         }
     };
-    let piece = match (name, default) {
-        ("*" | "?" | "$", None) => Piece::Atom(Atom::Char(name.chars().next().unwrap_or('$'))),
+    let token = match (name, default) {
+        ("*" | "?" | "$", None) => PatternToken::Atom(PatternAtom::Char(name.chars().next().unwrap_or('$'))),
         ("", _) => return Err("a variable has no name".to_owned()),
         _ if name.chars().any(|char| char.is_control() || "${'*?".contains(char)) => {
             return Err(format!("{name:?} is not a valid variable name"));
         }
-        _ => Piece::Variable(Variable { key: name.to_ascii_lowercase().into(), default: default.map(Into::into) }),
+        _ => PatternToken::Variable(PolicyVariable {
+            key: name.to_ascii_lowercase().into(),
+            default: default.map(Into::into),
+        }),
     };
-    Ok((piece, after))
+    Ok((token, after))
 }
 
 /// A compiled pattern.
 #[derive(Debug, Clone)]
-pub(crate) enum Pattern {
+pub(crate) enum PolicyPattern {
     Fixed(Glob),
     /// A pattern with variables, which are substituted at evaluation time.
     Template {
@@ -144,14 +152,14 @@ pub(crate) enum Pattern {
     },
 }
 
-impl Pattern {
-    pub(super) fn parse(text: &str, syntax: Syntax, ignore_case: bool) -> Result<Self, String> {
-        Ok(Self::of(&pieces(text, syntax)?, ignore_case))
+impl PolicyPattern {
+    pub(super) fn parse(text: &str, syntax: PatternSyntax, ignore_case: bool) -> Result<Self, String> {
+        Ok(Self::from_tokens(&tokenize(text, syntax)?, ignore_case))
     }
 
-    pub(super) fn of(pieces: &[Piece], ignore_case: bool) -> Self {
-        let code: Box<[u8]> = encode(pieces).as_slice().into();
-        match code.contains(&VARIABLE) {
+    pub(super) fn from_tokens(tokens: &[PatternToken], ignore_case: bool) -> Self {
+        let code: Box<[u8]> = encode(tokens).as_slice().into();
+        match code.contains(&VARIABLE_BYTE) {
             true => Self::Template { code, ignore_case },
             false => Self::Fixed(Glob { code, ignore_case }),
         }
@@ -159,30 +167,32 @@ impl Pattern {
 
     /// Whether the pattern matches `text`, with its variables taken from the request. A variable without a value
     /// matches nothing. `*` and `?` in a variable's value are literal characters.
-    pub(super) fn matches(&self, text: &str, asked: &Asked) -> bool {
+    pub(super) fn matches(&self, text: &str, request: &PolicyRequest) -> bool {
         match self {
             Self::Fixed(glob) => glob.matches(text),
-            Self::Template { code, ignore_case } => substitute(code, text.len(), |key| asked.variable(key))
-                .is_some_and(|code| matches(&code, text, *ignore_case)),
+            Self::Template { code, ignore_case } => {
+                substitute_variables(code, text.len(), |key| request.resolve_variable(key))
+                    .is_some_and(|code| matches(&code, text, *ignore_case))
+            }
         }
     }
 
-    /// Whether the pattern matches every text that starts with `start`. May be false although it does.
-    pub(super) fn matches_all_from(&self, start: &str, asked: &Asked) -> bool {
+    /// Whether the pattern matches every text that starts with `prefix`. May be false although it does.
+    pub(super) fn matches_all_with_prefix(&self, prefix: &str, request: &PolicyRequest) -> bool {
         let (Self::Fixed(Glob { code, .. }) | Self::Template { code, .. }) = self;
-        code.last() == Some(&MANY) && self.matches(start, asked)
+        code.last() == Some(&STAR_BYTE) && self.matches(prefix, request)
     }
 
-    /// Whether the pattern matches some text of at most `longest` bytes that starts with `start`. Case matters.
-    pub(super) fn matches_some_from(&self, start: &str, longest: usize, asked: &Asked) -> bool {
+    /// Whether the pattern matches some text of at most `max_len` bytes that starts with `prefix`. Case matters.
+    pub(super) fn matches_some_with_prefix(&self, prefix: &str, max_len: usize, request: &PolicyRequest) -> bool {
         let (Self::Fixed(Glob { code, .. }) | Self::Template { code, .. }) = self;
-        let Some(code) = substitute(code, longest, |key| asked.variable(key)) else { return false };
-        let mut atoms = Atom::decode(&code);
-        for char in start.chars() {
+        let Some(code) = substitute_variables(code, max_len, |key| request.resolve_variable(key)) else { return false };
+        let mut atoms = PatternAtom::decode(&code);
+        for char in prefix.chars() {
             match atoms.next() {
-                Some(Atom::Many) => break,
-                Some(Atom::One) => {}
-                Some(Atom::Char(wanted)) if wanted == char => {}
+                Some(PatternAtom::AnyText) => break,
+                Some(PatternAtom::AnyChar) => {}
+                Some(PatternAtom::Char(expected)) if expected == char => {}
                 _ => return false,
             }
         }
@@ -196,40 +206,40 @@ impl Pattern {
 
     /// Returns the text before the first wildcard or variable.
     pub(super) fn literal_prefix(&self) -> String {
-        let literal = |atom: Atom| if let Atom::Char(char) = atom { Some(char) } else { None };
-        self.widest().into_iter().map_while(literal).collect()
+        let literal = |atom: PatternAtom| if let PatternAtom::Char(char) = atom { Some(char) } else { None };
+        self.atoms_with_variables_as_stars().into_iter().map_while(literal).collect()
     }
 
     /// The condition keys that the variables refer to.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn variable_keys(&self) -> impl Iterator<Item = &str> {
         let code: &[u8] = match self {
             Self::Fixed(_) => &[],
             Self::Template { code, .. } => code,
         };
-        parts(code).filter_map(|part| match part {
-            Part::Variable { key, .. } => Some(key),
-            Part::Fixed(_) => None,
+        split_compiled(code).filter_map(|part| match part {
+            CompiledPart::Variable { key, .. } => Some(key),
+            CompiledPart::Fixed(_) => None,
         })
     }
 
     /// Whether some values of the variables make the pattern match the text.
     pub(super) fn may_match(&self, text: &str) -> bool {
-        self.reached(text).pop().unwrap_or(false)
+        self.reachable_positions(text).pop().unwrap_or(false)
     }
 
-    /// Whether some values of the variables make the pattern match a text with the prefix `start`.
-    pub(super) fn may_match_from(&self, start: &str) -> bool {
-        self.reached(start).contains(&true)
+    /// Whether some values of the variables make the pattern match a text with the prefix `prefix`.
+    pub(super) fn may_match_with_prefix(&self, prefix: &str) -> bool {
+        self.reachable_positions(prefix).contains(&true)
     }
 
     /// Returns the pattern with a `*` in place of each variable.
-    fn widest(&self) -> Vec<Atom> {
+    fn atoms_with_variables_as_stars(&self) -> Vec<PatternAtom> {
         match self {
-            Self::Fixed(glob) => Atom::decode(&glob.code).collect(),
+            Self::Fixed(glob) => PatternAtom::decode(&glob.code).collect(),
             Self::Template { code, .. } => {
-                let widened = parts(code).flat_map(|part| match part {
-                    Part::Fixed(code) => Atom::decode(code),
-                    Part::Variable { .. } => Atom::decode(&[MANY]),
+                let widened = split_compiled(code).flat_map(|part| match part {
+                    CompiledPart::Fixed(code) => PatternAtom::decode(code),
+                    CompiledPart::Variable { .. } => PatternAtom::decode(&[STAR_BYTE]),
                 });
                 widened.collect()
             }
@@ -238,46 +248,46 @@ impl Pattern {
 
     /// Returns, for each position in the pattern including its end, whether matching all of `text` can stop at that
     /// position. Variables count as `*`.
-    fn reached(&self, text: &str) -> Vec<bool> {
-        let atoms = self.widest();
+    fn reachable_positions(&self, text: &str) -> Vec<bool> {
+        let atoms = self.atoms_with_variables_as_stars();
         let (Self::Fixed(Glob { ignore_case, .. }) | Self::Template { ignore_case, .. }) = *self;
-        let skip = |mut reached: Vec<bool>| {
-            for (at, atom) in atoms.iter().enumerate() {
-                if *atom == Atom::Many && reached[at] {
-                    reached[at + 1] = true;
+        let skip_stars = |mut reached: Vec<bool>| {
+            for (index, atom) in atoms.iter().enumerate() {
+                if *atom == PatternAtom::AnyText && reached[index] {
+                    reached[index + 1] = true;
                 }
             }
             reached
         };
         let mut reached = vec![false; atoms.len() + 1];
         reached[0] = true;
-        text.chars().fold(skip(reached), |reached, char| {
+        text.chars().fold(skip_stars(reached), |reached, char| {
             let mut next = vec![false; atoms.len() + 1];
-            for (at, atom) in atoms.iter().enumerate().filter(|(at, _)| reached[*at]) {
+            for (index, atom) in atoms.iter().enumerate().filter(|(index, _)| reached[*index]) {
                 match atom {
-                    Atom::Many => next[at] = true,
-                    Atom::One => next[at + 1] = true,
-                    Atom::Char(wanted) => next[at + 1] |= fills(Some(*wanted), char, ignore_case),
+                    PatternAtom::AnyText => next[index] = true,
+                    PatternAtom::AnyChar => next[index + 1] = true,
+                    PatternAtom::Char(expected) => next[index + 1] |= char_matches(Some(*expected), char, ignore_case),
                 }
             }
-            skip(next)
+            skip_stars(next)
         })
     }
 }
 
-fn encode(pieces: &[Piece]) -> Vec<u8> {
-    let mut code = Vec::with_capacity(pieces.len());
-    for piece in pieces {
-        match piece {
-            Piece::Atom(atom) => atom.encode(&mut code),
-            Piece::Variable(Variable { key, default }) => {
-                code.push(VARIABLE);
+fn encode(tokens: &[PatternToken]) -> Vec<u8> {
+    let mut code = Vec::with_capacity(tokens.len());
+    for token in tokens {
+        match token {
+            PatternToken::Atom(atom) => atom.encode(&mut code),
+            PatternToken::Variable(PolicyVariable { key, default }) => {
+                code.push(VARIABLE_BYTE);
                 code.extend(key.bytes());
                 if let Some(default) = default {
-                    code.push(DEFAULT);
+                    code.push(DEFAULT_VALUE_BYTE);
                     code.extend(default.bytes());
                 }
-                code.push(VARIABLE);
+                code.push(VARIABLE_BYTE);
             }
         }
     }
@@ -285,41 +295,46 @@ fn encode(pieces: &[Piece]) -> Vec<u8> {
 }
 
 /// A variable of a compiled pattern, or the compiled bytes between two variables.
-enum Part<'a> {
+enum CompiledPart<'a> {
     Fixed(&'a [u8]),
     Variable { key: &'a str, default: Option<&'a str> },
 }
 
-fn parts(code: &[u8]) -> impl Iterator<Item = Part<'_>> {
-    code.split(|byte| *byte == VARIABLE).enumerate().map(|(index, part)| {
+fn split_compiled(code: &[u8]) -> impl Iterator<Item = CompiledPart<'_>> {
+    code.split(|byte| *byte == VARIABLE_BYTE).enumerate().map(|(index, part)| {
         if index & 1 == 0 {
-            return Part::Fixed(part);
+            return CompiledPart::Fixed(part);
         }
-        let mut texts = part.split(|byte| *byte == DEFAULT).map(|text| str::from_utf8(text).unwrap_or_default());
-        Part::Variable { key: texts.next().unwrap_or_default(), default: texts.next() }
+        let mut texts =
+            part.split(|byte| *byte == DEFAULT_VALUE_BYTE).map(|text| str::from_utf8(text).unwrap_or_default());
+        CompiledPart::Variable { key: texts.next().unwrap_or_default(), default: texts.next() }
     })
 }
 
-/// Substitutes the variables, which `value` resolves like [`Asked::variable`]. Returns `None` if a value is missing, or
-/// if the pattern needs more than `longest` bytes, the length of the text to match. This bounds the memory used by a
+/// Substitutes the variables, which `value` resolves like [`PolicyRequest::resolve_variable`]. Returns `None` if a value is missing, or
+/// if the pattern needs more than `max_len` bytes, the length of the text to match. This bounds the memory used by a
 /// policy that repeats a variable.
-fn substitute(code: &[u8], longest: usize, value: impl Fn(&str) -> Option<Option<String>>) -> Option<Vec<u8>> {
-    let mut fixed = Vec::new();
-    let mut left = longest;
-    for part in parts(code) {
+fn substitute_variables(
+    code: &[u8],
+    max_len: usize,
+    value: impl Fn(&str) -> Option<Option<String>>,
+) -> Option<Vec<u8>> {
+    let mut substituted = Vec::new();
+    let mut remaining = max_len;
+    for part in split_compiled(code) {
         match part {
-            Part::Fixed(code) => {
-                left = left.checked_sub(code.iter().filter(|byte| **byte != MANY).count())?;
-                fixed.extend_from_slice(code);
+            CompiledPart::Fixed(code) => {
+                remaining = remaining.checked_sub(code.iter().filter(|byte| **byte != STAR_BYTE).count())?;
+                substituted.extend_from_slice(code);
             }
-            Part::Variable { key, default } => {
+            CompiledPart::Variable { key, default } => {
                 let value = value(key).unwrap_or_else(|| default.map(str::to_owned))?;
-                left = left.checked_sub(value.len())?;
-                fixed.extend(value.bytes());
+                remaining = remaining.checked_sub(value.len())?;
+                substituted.extend(value.bytes());
             }
         }
     }
-    Some(fixed)
+    Some(substituted)
 }
 
 /// A compiled pattern without variables.
@@ -333,7 +348,7 @@ impl Glob {
     /// Compiles a pattern that has no variables.
     pub(super) fn parse(text: &str, ignore_case: bool) -> Self {
         let mut code = Vec::with_capacity(text.len());
-        text.chars().for_each(|char| Atom::of(char).encode(&mut code));
+        text.chars().for_each(|char| PatternAtom::from_char(char).encode(&mut code));
         Self { code: code.into(), ignore_case }
     }
 
@@ -349,46 +364,48 @@ impl Glob {
 
     /// Whether the pattern has neither `*` nor `?`.
     fn is_fixed(&self) -> bool {
-        !self.code.iter().any(|byte| [MANY, ONE].contains(byte))
+        !self.code.iter().any(|byte| [STAR_BYTE, QUESTION_BYTE].contains(byte))
     }
 }
 
 /// Whether a compiled pattern matches `text`. The stretches between its `*` are matched in order: the first at the
 /// start of the text, and the last at its end.
 fn matches(code: &[u8], text: &str, ignore_case: bool) -> bool {
-    let mut stretches = code.split(|byte| *byte == MANY);
-    let Some(mut left) = stretches.next().and_then(|first| strip(first, text, ignore_case)) else { return false };
-    let Some(last) = stretches.next_back() else { return left.is_empty() };
+    let mut stretches = code.split(|byte| *byte == STAR_BYTE);
+    let Some(mut remaining) = stretches.next().and_then(|first| strip_stretch_prefix(first, text, ignore_case)) else {
+        return false;
+    };
+    let Some(last) = stretches.next_back() else { return remaining.is_empty() };
     for stretch in stretches.filter(|stretch| !stretch.is_empty()) {
-        let Some(after) = skip_past(stretch, left, ignore_case) else { return false };
-        left = after;
+        let Some(after) = skip_past_stretch(stretch, remaining, ignore_case) else { return false };
+        remaining = after;
     }
-    ends(last, left, ignore_case)
+    ends_with_stretch(last, remaining, ignore_case)
 }
 
 /// Returns the rest of `text` if it starts with `stretch`, a part of a pattern without `*`.
-fn strip<'t>(stretch: &[u8], text: &'t str, ignore_case: bool) -> Option<&'t str> {
+fn strip_stretch_prefix<'t>(stretch: &[u8], text: &'t str, ignore_case: bool) -> Option<&'t str> {
     let mut chars = text.chars();
-    for (index, literal) in stretch.split(|byte| *byte == ONE).enumerate() {
+    for (index, literal) in stretch.split(|byte| *byte == QUESTION_BYTE).enumerate() {
         if index > 0 {
             chars.next()?;
         }
         let (head, rest) = chars.as_str().split_at_checked(literal.len())?;
-        chars = is_same(literal, head, ignore_case).then_some(rest)?.chars();
+        chars = equals_literal(literal, head, ignore_case).then_some(rest)?.chars();
     }
     Some(chars.as_str())
 }
 
 /// Returns the rest of `text` after the first occurrence of `stretch`, a part of a pattern without `*`.
-fn skip_past<'t>(stretch: &[u8], text: &'t str, ignore_case: bool) -> Option<&'t str> {
+fn skip_past_stretch<'t>(stretch: &[u8], text: &'t str, ignore_case: bool) -> Option<&'t str> {
     match str::from_utf8(stretch) {
         _ if stretch.len() > text.len() => None,
         // The standard library's search (Two-Way) takes linear time.
-        Ok(part) if !ignore_case => text.find(part).map(|at| &text[at + part.len()..]),
+        Ok(part) if !ignore_case => text.find(part).map(|index| &text[index + part.len()..]),
         _ => {
-            let hole = |atom| if let Atom::Char(char) = atom { Some(char) } else { None };
-            let holes: Vec<_> = Atom::decode(stretch).map(hole).collect();
-            let last = first_end(&holes, ignore_case, text.chars())?;
+            let slot = |atom| if let PatternAtom::Char(char) = atom { Some(char) } else { None };
+            let slots: Vec<_> = PatternAtom::decode(stretch).map(slot).collect();
+            let last = find_first_match_end(&slots, ignore_case, text.chars())?;
             let mut chars = text.chars();
             chars.nth(last)?;
             Some(chars.as_str())
@@ -397,57 +414,61 @@ fn skip_past<'t>(stretch: &[u8], text: &'t str, ignore_case: bool) -> Option<&'t
 }
 
 /// Whether `text` ends with `stretch`, a part of a pattern without `*`.
-fn ends(stretch: &[u8], text: &str, ignore_case: bool) -> bool {
+fn ends_with_stretch(stretch: &[u8], text: &str, ignore_case: bool) -> bool {
     let mut chars = text.chars();
-    stretch.rsplit(|byte| *byte == ONE).enumerate().all(|(index, literal)| {
+    stretch.rsplit(|byte| *byte == QUESTION_BYTE).enumerate().all(|(index, literal)| {
         if index > 0 && chars.next_back().is_none() {
             return false;
         }
-        let left = chars.as_str();
-        let split = left.len().checked_sub(literal.len()).and_then(|at| left.split_at_checked(at));
+        let remaining = chars.as_str();
+        let split = remaining.len().checked_sub(literal.len()).and_then(|index| remaining.split_at_checked(index));
         let Some((rest, tail)) = split else { return false };
         chars = rest.chars();
-        is_same(literal, tail, ignore_case)
+        equals_literal(literal, tail, ignore_case)
     })
 }
 
-fn is_same(literal: &[u8], text: &str, ignore_case: bool) -> bool {
+fn equals_literal(literal: &[u8], text: &str, ignore_case: bool) -> bool {
     if ignore_case { literal.eq_ignore_ascii_case(text.as_bytes()) } else { literal == text.as_bytes() }
 }
 
-fn fills(hole: Option<char>, char: char, ignore_case: bool) -> bool {
-    hole.is_none_or(|wanted| wanted == char || (ignore_case && wanted.eq_ignore_ascii_case(&char)))
+fn char_matches(slot: Option<char>, char: char, ignore_case: bool) -> bool {
+    slot.is_none_or(|expected| expected == char || (ignore_case && expected.eq_ignore_ascii_case(&char)))
 }
 
-/// Finds the first occurrence of `holes` in the text, and returns the index of its last character. `holes` is a part of
+/// Finds the first occurrence of `slots` in the text, and returns the index of its last character. `slots` is a part of
 /// a pattern without `*`, in which `None` stands for `?`.
 ///
 /// Uses Shift-And (Baeza-Yates and Gonnet, 1992), with one pass per block that fits in a machine word.
-fn first_end(holes: &[Option<char>], ignore_case: bool, text: impl Iterator<Item = char> + Clone) -> Option<usize> {
-    let mut blocks = holes.chunks(Block::LONGEST);
-    let last = Block::of(blocks.next_back()?, ignore_case);
+fn find_first_match_end(
+    slots: &[Option<char>],
+    ignore_case: bool,
+    text: impl Iterator<Item = char> + Clone,
+) -> Option<usize> {
+    let mut blocks = slots.chunks(ShiftAndBlock::MAX_LEN);
+    let last = ShiftAndBlock::compile(blocks.next_back()?, ignore_case);
     let mut starts: Option<Vec<bool>> = None;
     for block in blocks {
-        starts = Some(Block::of(block, ignore_case).ends(starts.as_deref(), text.clone()).collect());
+        starts = Some(ShiftAndBlock::compile(block, ignore_case).match_ends(starts.as_deref(), text.clone()).collect());
     }
-    last.ends(starts.as_deref(), text).position(|end| end)
+    last.match_ends(starts.as_deref(), text).position(|end| end)
 }
 
 /// Up to 64 consecutive characters of a pattern, prepared for the Shift-And search.
-struct Block {
+struct ShiftAndBlock {
     len: usize,
     /// For each of a code point's three bytes and each byte value, a mask of the positions that it matches.
     masks: [[u64; 256]; 3],
 }
 
-impl Block {
-    const LONGEST: usize = u64::BITS as usize;
+impl ShiftAndBlock {
+    const MAX_LEN: usize = u64::BITS as usize;
 
-    fn of(holes: &[Option<char>], ignore_case: bool) -> Self {
-        let at_each = || holes.iter().enumerate().map(|(at, hole)| (1 << at, *hole));
-        let wildcard_mask = at_each().filter(|(_, hole)| hole.is_none()).fold(0, |bits, (bit, _)| bits | bit);
+    fn compile(slots: &[Option<char>], ignore_case: bool) -> Self {
+        let position_bits = || slots.iter().enumerate().map(|(index, slot)| (1 << index, *slot));
+        let wildcard_mask = position_bits().filter(|(_, slot)| slot.is_none()).fold(0, |bits, (bit, _)| bits | bit);
         let mut masks = [[wildcard_mask; 256]; 3];
-        for (bit, char) in at_each().filter_map(|(bit, hole)| Some((bit, hole?))) {
+        for (bit, char) in position_bits().filter_map(|(bit, slot)| Some((bit, slot?))) {
             // The two cases of an ASCII letter differ in only one byte.
             let other_case = match char {
                 char if !ignore_case => char,
@@ -460,16 +481,16 @@ impl Block {
                 }
             }
         }
-        Self { len: holes.len(), masks }
+        Self { len: slots.len(), masks }
     }
 
     /// Yields, for each character of the text, whether an occurrence of the block ends there. An occurrence may start
     /// only after a character for which `starts` is `true`, or anywhere if `starts` is `None`.
-    fn ends(&self, starts: Option<&[bool]>, text: impl Iterator<Item = char>) -> impl Iterator<Item = bool> {
+    fn match_ends(&self, starts: Option<&[bool]>, text: impl Iterator<Item = char>) -> impl Iterator<Item = bool> {
         // A bit for each position of the block that has been reached.
         let mut reached = 0_u64;
-        text.enumerate().map(move |(at, char)| {
-            let start = starts.is_none_or(|starts| at > 0 && starts.get(at - 1) == Some(&true));
+        text.enumerate().map(move |(index, char)| {
+            let start = starts.is_none_or(|starts| index > 0 && starts.get(index - 1) == Some(&true));
             reached = (reached << 1) | u64::from(start);
             for (masks, byte) in self.masks.iter().zip(u32::from(char).to_le_bytes()) {
                 reached &= masks[usize::from(byte)];

@@ -3,27 +3,27 @@ use std::cell::Cell;
 use proptest::prelude::*;
 
 use super::*;
-use crate::testing::{caller, context};
+use crate::testing::{context_with, test_principal};
 
-const BOTH: Syntax = Syntax { wildcards: true, variables: true };
+const FULL_SYNTAX: PatternSyntax = PatternSyntax { wildcards: true, variables: true };
 
 fn matches(pattern: &str, text: &str) -> bool {
-    with(pattern, text, &[])
+    matches_with_values(pattern, text, &[])
 }
 
-fn with(pattern: &str, text: &str, values: &[(&'static str, &'static str)]) -> bool {
-    let (principal, context) = (caller("anna"), context(values));
-    let asked = Asked { principal: &principal, action: "", resource: "", context: &context };
-    Pattern::parse(pattern, BOTH, false).unwrap().matches(text, &asked)
+fn matches_with_values(pattern: &str, text: &str, values: &[(&'static str, &'static str)]) -> bool {
+    let (principal, context) = (test_principal("anna"), context_with(values));
+    let request = PolicyRequest { principal: &principal, action: "", resource: "", context: &context };
+    PolicyPattern::parse(pattern, FULL_SYNTAX, false).unwrap().matches(text, &request)
 }
 
 /// Naive reference implementation of pattern matching.
-fn model(pattern: &[char], text: &[char]) -> bool {
+fn model_matches(pattern: &[char], text: &[char]) -> bool {
     match (pattern, text) {
         ([], []) => true,
-        (['*', rest @ ..], _) => model(rest, text) || (!text.is_empty() && model(pattern, &text[1..])),
-        (['?', rest @ ..], [_, left @ ..]) => model(rest, left),
-        ([wanted, rest @ ..], [char, left @ ..]) => wanted == char && model(rest, left),
+        (['*', rest @ ..], _) => model_matches(rest, text) || (!text.is_empty() && model_matches(pattern, &text[1..])),
+        (['?', rest @ ..], [_, left @ ..]) => model_matches(rest, left),
+        ([wanted, rest @ ..], [char, left @ ..]) => wanted == char && model_matches(rest, left),
         _ => false,
     }
 }
@@ -33,7 +33,7 @@ fn chars(text: &str) -> Vec<char> {
 }
 
 /// Returns all strings of these letters up to this length.
-fn texts(letters: &[char], longest: usize) -> Vec<String> {
+fn all_texts(letters: &[char], longest: usize) -> Vec<String> {
     let mut all = vec![String::new()];
     let mut last = all.clone();
     for _ in 0..longest {
@@ -48,42 +48,43 @@ proptest! {
 
     #[test]
     fn a_pattern_matches_what_the_plain_model_matches(pattern in "[abBé*?]{0,8}", text in "[abBé]{0,10}") {
-        prop_assert_eq!(matches(&pattern, &text), model(&chars(&pattern), &chars(&text)));
+        prop_assert_eq!(matches(&pattern, &text), model_matches(&chars(&pattern), &chars(&text)));
     }
 
     #[test]
-    fn case_is_ignored_where_it_is_to_be(pattern in "[abBéÉ*?]{0,8}", text in "[aAbBéÉ]{0,10}") {
-        let (principal, context) = (caller("anna"), context(&[]));
-        let asked = Asked { principal: &principal, action: "", resource: "", context: &context };
-        let found = Pattern::parse(&pattern, BOTH, true).unwrap().matches(&text, &asked);
+    fn case_insensitive_matching_agrees_with_the_model(pattern in "[abBéÉ*?]{0,8}", text in "[aAbBéÉ]{0,10}") {
+        let (principal, context) = (test_principal("anna"), context_with(&[]));
+        let request = PolicyRequest { principal: &principal, action: "", resource: "", context: &context };
+        let actual = PolicyPattern::parse(&pattern, FULL_SYNTAX, true).unwrap().matches(&text, &request);
         let (pattern, text) = (pattern.to_ascii_lowercase(), text.to_ascii_lowercase());
-        prop_assert_eq!(found, model(&chars(&pattern), &chars(&text)));
+        prop_assert_eq!(actual, model_matches(&chars(&pattern), &chars(&text)));
     }
 
     #[test]
     fn may_match_agrees_with_the_model(pattern in "[ab*?]{0,4}", start in "[ab]{0,4}") {
-        let parsed = Pattern::parse(&pattern, BOTH, false).unwrap();
-        prop_assert_eq!(parsed.may_match(&start), model(&chars(&pattern), &chars(&start)));
-        let some = texts(&['a', 'b'], 4).iter().any(|end| model(&chars(&pattern), &chars(&format!("{start}{end}"))));
-        prop_assert_eq!(parsed.may_match_from(&start), some);
+        let parsed = PolicyPattern::parse(&pattern, FULL_SYNTAX, false).unwrap();
+        prop_assert_eq!(parsed.may_match(&start), model_matches(&chars(&pattern), &chars(&start)));
+        let some = all_texts(&['a', 'b'], 4).iter().any(|end| model_matches(&chars(&pattern), &chars(&format!("{start}{end}"))));
+        prop_assert_eq!(parsed.may_match_with_prefix(&start), some);
     }
 
     #[test]
     fn parsing_arbitrary_text_never_panics(text in "\\PC{0,40}", dollars in "[${}'*?, a]{0,20}") {
         for text in [text, dollars] {
-            let _ = Pattern::parse(&text, BOTH, false);
+            let _ = PolicyPattern::parse(&text, FULL_SYNTAX, false);
         }
     }
 }
 
-fn holes(stretch: &str) -> Vec<Option<char>> {
+fn stretch_slots(stretch: &str) -> Vec<Option<char>> {
     stretch.chars().map(|char| (char != '?').then_some(char)).collect()
 }
 
-/// Reference implementation of `first_end` that tries every position.
-fn naive_first_end(holes: &[Option<char>], ignore_case: bool, text: &[char]) -> Option<usize> {
-    let is_here = |place: &[char]| place.iter().zip(holes).all(|(char, hole)| super::fills(*hole, *char, ignore_case));
-    text.windows(holes.len()).position(is_here).map(|start| start + holes.len() - 1)
+/// Reference implementation of `find_first_match_end` that tries every position.
+fn naive_first_end(slots: &[Option<char>], ignore_case: bool, text: &[char]) -> Option<usize> {
+    let is_here =
+        |window: &[char]| window.iter().zip(slots).all(|(char, slot)| super::char_matches(*slot, *char, ignore_case));
+    text.windows(slots.len()).position(is_here).map(|start| start + slots.len() - 1)
 }
 
 proptest! {
@@ -95,9 +96,9 @@ proptest! {
         text in "[abABéÉ]{0,24}",
         ignore_case in any::<bool>(),
     ) {
-        let (holes, text) = (holes(&stretch), chars(&text));
-        let found = first_end(&holes, ignore_case, text.iter().copied());
-        prop_assert_eq!(found, naive_first_end(&holes, ignore_case, &text));
+        let (slots, text) = (stretch_slots(&stretch), chars(&text));
+        let actual = find_first_match_end(&slots, ignore_case, text.iter().copied());
+        prop_assert_eq!(actual, naive_first_end(&slots, ignore_case, &text));
     }
 
     /// Uses a stretch longer than one block, in a text that contains it exactly or almost.
@@ -114,14 +115,14 @@ proptest! {
             let at = at % text.len();
             text[at] = chars(&char)[0];
         }
-        let holes = holes(&stretch);
-        prop_assert_eq!(first_end(&holes, false, text.iter().copied()), naive_first_end(&holes, false, &text));
+        let slots = stretch_slots(&stretch);
+        prop_assert_eq!(find_first_match_end(&slots, false, text.iter().copied()), naive_first_end(&slots, false, &text));
     }
 
     #[test]
     fn characters_that_share_bytes_are_told_apart(stretch in "[aAŁ𐅁あ?]{1,3}", text in "[aAŁ𐅁あア]{0,8}") {
         let pattern = format!("*{stretch}*");
-        prop_assert_eq!(matches(&pattern, &text), model(&chars(&pattern), &chars(&text)));
+        prop_assert_eq!(matches(&pattern, &text), model_matches(&chars(&pattern), &chars(&text)));
     }
 }
 
@@ -129,21 +130,21 @@ proptest! {
 fn a_hostile_stretch_reads_the_text_once_for_each_64_of_its_characters() {
     let text = "a".repeat(8 << 10);
     for stretch in ["a".repeat(1_999) + "?b", "?".repeat(2_000) + "b", "a?".repeat(1_000) + "b", "?b".to_owned()] {
-        let read = Cell::new(0);
-        let counted = text.chars().inspect(|_| read.set(read.get() + 1));
-        let holes = holes(&stretch);
-        assert_eq!(first_end(&holes, false, counted), None);
-        assert_eq!(read.get(), text.len() * holes.len().div_ceil(64), "{}", &stretch[..2]);
+        let chars_read = Cell::new(0);
+        let counting_chars = text.chars().inspect(|_| chars_read.set(chars_read.get() + 1));
+        let slots = stretch_slots(&stretch);
+        assert_eq!(find_first_match_end(&slots, false, counting_chars), None);
+        assert_eq!(chars_read.get(), text.len() * slots.len().div_ceil(64), "{}", &stretch[..2]);
     }
 }
 
 #[test]
-fn a_short_stretch_reads_no_further_than_its_first_place() {
-    let read = Cell::new(0);
+fn a_short_stretch_stops_reading_at_its_first_match() {
+    let chars_read = Cell::new(0);
     let text = "a".repeat(8 << 10);
-    let counted = text.chars().inspect(|_| read.set(read.get() + 1));
-    assert_eq!(first_end(&holes("a?a"), false, counted), Some(2));
-    assert_eq!(read.get(), 3);
+    let counting_chars = text.chars().inspect(|_| chars_read.set(chars_read.get() + 1));
+    assert_eq!(find_first_match_end(&stretch_slots("a?a"), false, counting_chars), Some(2));
+    assert_eq!(chars_read.get(), 3);
 }
 
 #[test]
@@ -169,31 +170,32 @@ fn hostile_patterns_match_correctly() {
 
 #[test]
 fn a_repeated_variable_expands_no_further_than_the_text() {
-    let asked = Cell::new(0);
+    let lookups = Cell::new(0);
     let value = "a".repeat(8 << 10);
-    let built = |pattern: &str, longest: usize| {
-        asked.set(0);
+    let expand = |pattern: &str, longest: usize| {
+        lookups.set(0);
         let value = |_: &str| {
-            asked.set(asked.get() + 1);
+            lookups.set(lookups.get() + 1);
             Some(Some(value.clone()))
         };
-        substitute(&encode(&pieces(pattern, BOTH).unwrap()), longest, value).map(|code| Atom::decode(&code).count())
+        substitute_variables(&encode(&tokenize(pattern, FULL_SYNTAX).unwrap()), longest, value)
+            .map(|code| PatternAtom::decode(&code).count())
     };
     let (long, length) = ("${a}".repeat(5_000), 16 << 10);
-    assert_eq!((built(&long, length), asked.get()), (None, 3), "the third value exceeds the text's length");
-    assert_eq!((built("${a}*${a}", length), asked.get()), (Some(length + 1), 2));
-    assert_eq!((built("${a}b${a}", length), asked.get()), (None, 2));
-    assert_eq!((built("?${a}é", length - 4), asked.get()), (Some(2 + (8 << 10)), 1));
-    assert_eq!((built(&("é".repeat(length / 2) + "?${a}"), length), asked.get()), (None, 0));
+    assert_eq!((expand(&long, length), lookups.get()), (None, 3), "the third value exceeds the text's length");
+    assert_eq!((expand("${a}*${a}", length), lookups.get()), (Some(length + 1), 2));
+    assert_eq!((expand("${a}b${a}", length), lookups.get()), (None, 2));
+    assert_eq!((expand("?${a}é", length - 4), lookups.get()), (Some(2 + (8 << 10)), 1));
+    assert_eq!((expand(&("é".repeat(length / 2) + "?${a}"), length), lookups.get()), (None, 0));
     let text = |length: usize| "a".repeat(length);
     let value: &'static str = value.clone().leak();
-    assert!(with("${a}${a}", &text(length), &[("a", value)]));
-    assert!(!with("${a}${a}", &text(length + 1), &[("a", value)]));
-    assert!(!with("${a}${a}", &text(length - 1), &[("a", value)]));
+    assert!(matches_with_values("${a}${a}", &text(length), &[("a", value)]));
+    assert!(!matches_with_values("${a}${a}", &text(length + 1), &[("a", value)]));
+    assert!(!matches_with_values("${a}${a}", &text(length - 1), &[("a", value)]));
 }
 
 #[test]
-fn variables_stand_for_values() {
+fn variables_are_replaced_by_their_values() {
     type Values = [(&'static str, &'static str)];
     let table: [(&str, &str, &Values, bool); 21] = [
         ("home/${aws:username}/*", "home/anna/a", &[], true),
@@ -219,17 +221,17 @@ fn variables_stand_for_values() {
         ("${aws:PrincipalTag/cost center}", "1", &[("aws:PrincipalTag/cost center", "1")], true),
     ];
     for (pattern, text, values, expected) in table {
-        assert_eq!(with(pattern, text, values), expected, "{pattern} {text} {values:?}");
+        assert_eq!(matches_with_values(pattern, text, values), expected, "{pattern} {text} {values:?}");
     }
 }
 
 #[test]
 fn malformed_variables_are_rejected() {
     for text in ["${", "${a", "a${a, 'b}", "${}", "${, 'a'}", "${a 'b'}", "${a'b'}", "${a${b}}", "${a, 'b}c", "${a*}"] {
-        assert!(Pattern::parse(text, BOTH, false).is_err(), "{text}");
+        assert!(PolicyPattern::parse(text, FULL_SYNTAX, false).is_err(), "{text}");
     }
-    let plain = Syntax { wildcards: true, variables: false };
+    let plain = PatternSyntax { wildcards: true, variables: false };
     for text in ["${", "${aws:username}"] {
-        assert!(matches!(Pattern::parse(text, plain, false), Ok(Pattern::Fixed(_))), "{text}");
+        assert!(matches!(PolicyPattern::parse(text, plain, false), Ok(PolicyPattern::Fixed(_))), "{text}");
     }
 }

@@ -1,6 +1,6 @@
 //! The principal of a request, and the `Principal` and `NotPrincipal` elements that match it.
 
-use crate::value::Value;
+use crate::value::ConditionValue;
 
 /// The principal that makes a request.
 ///
@@ -13,11 +13,11 @@ pub enum Principal<'a> {
     /// An unsigned request.
     Anonymous,
     /// The root user of an account.
-    Root(Identity<'a>),
+    Root(PrincipalIdentity<'a>),
     /// A user, with any of its access keys.
-    User(Identity<'a>),
+    User(PrincipalIdentity<'a>),
     /// A caller with temporary credentials.
-    Session(Session<'a>),
+    Session(PrincipalSession<'a>),
     /// One of the cluster's own services, by its name in policies (`logging.s3.amazonaws.com`).
     Service(&'a str),
     /// A user of the identity provider with this ARN. Such a user can only request to assume a role.
@@ -26,7 +26,7 @@ pub enum Principal<'a> {
 
 /// A user, a root user, or the role of a session.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Identity<'a> {
+pub struct PrincipalIdentity<'a> {
     /// The ARN: `arn:aws:iam::ACCOUNT:user/NAME`, `arn:aws:iam::ACCOUNT:root` or `arn:aws:iam::ACCOUNT:role/NAME`.
     pub arn: &'a str,
     /// The account id, of twelve digits.
@@ -45,21 +45,23 @@ pub struct Identity<'a> {
 
 /// Temporary credentials of a user or of a role.
 #[derive(Debug, Clone, Copy)]
-pub struct Session<'a> {
+pub struct PrincipalSession<'a> {
     /// The session's ARN: `arn:aws:sts::ACCOUNT:assumed-role/ROLE/SESSION` or
     /// `arn:aws:sts::ACCOUNT:federated-user/NAME`.
     pub arn: &'a str,
     /// The value of `aws:userid`: `ROLE-ID:SESSION` or `ACCOUNT:NAME`.
     pub id: &'a str,
     /// The role or user whose policies the session has.
-    pub of: Identity<'a>,
+    pub of: PrincipalIdentity<'a>,
 }
 
 impl<'a> Principal<'a> {
-    fn identity(&self) -> Option<&Identity<'a>> {
+    fn identity(&self) -> Option<&PrincipalIdentity<'a>> {
         match self {
             Self::Anonymous | Self::Service(_) | Self::Federated(_) => None,
-            Self::Root(identity) | Self::User(identity) | Self::Session(Session { of: identity, .. }) => Some(identity),
+            Self::Root(identity) | Self::User(identity) | Self::Session(PrincipalSession { of: identity, .. }) => {
+                Some(identity)
+            }
         }
     }
 
@@ -69,15 +71,15 @@ impl<'a> Principal<'a> {
     }
 
     /// Whether the principal has this canonical user id.
-    pub(super) fn is_canonical(&self, id: &str) -> bool {
+    pub(super) fn has_canonical_id(&self, id: &str) -> bool {
         !id.is_empty() && self.identity().is_some_and(|identity| identity.canonical_id == id)
     }
 
     /// Returns the value of a lowercase condition key that describes the principal. Source: IAM User Guide, "AWS global
     /// condition context keys", "Properties of the principal".
-    pub(super) fn value(&self, key: &str) -> Option<Value<'a>> {
-        if let Some(wanted) = key.strip_prefix("aws:principaltag/") {
-            let (_, value) = self.identity()?.tags.iter().find(|(key, _)| key.eq_ignore_ascii_case(wanted))?;
+    pub(super) fn condition_value(&self, key: &str) -> Option<ConditionValue<'a>> {
+        if let Some(tag_key) = key.strip_prefix("aws:principaltag/") {
+            let (_, value) = self.identity()?.tags.iter().find(|(key, _)| key.eq_ignore_ascii_case(tag_key))?;
             return Some(value.as_str().into());
         }
         let text = match (key, self) {
@@ -103,7 +105,7 @@ impl<'a> Principal<'a> {
     }
 }
 
-impl Session<'_> {
+impl PrincipalSession<'_> {
     fn is_federated(&self) -> bool {
         self.arn.splitn(6, ':').nth(5).is_some_and(|resource| resource.starts_with("federated-user/"))
     }
@@ -111,7 +113,7 @@ impl Session<'_> {
 
 /// How a statement matches the request's principal. The variants go from most to least specific.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Grantee {
+pub enum PrincipalMatch {
     /// The statement names the principal's own ARN, canonical user id or service name. Also used for identity policies,
     /// which name no principal.
     Caller,
@@ -125,13 +127,13 @@ pub enum Grantee {
 
 /// A statement's `Principal` or `NotPrincipal` element.
 #[derive(Debug, Clone)]
-pub(crate) struct Principals {
-    pub not: bool,
-    pub named: Box<[Named]>,
+pub(crate) struct PrincipalElement {
+    pub is_negated: bool,
+    pub entries: Box<[NamedPrincipal]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Named {
+pub(crate) enum NamedPrincipal {
     Everyone,
     /// An account, named in the policy by its twelve-digit id or by the ARN of its root user.
     Account(Box<str>),
@@ -143,22 +145,22 @@ pub(crate) enum Named {
     Federated(Box<str>),
 }
 
-impl Principals {
+impl PrincipalElement {
     /// Returns how the element matches the principal, if it does.
     ///
     /// `NotPrincipal` occurs only with Deny, and exempts only those that it names exactly: naming an account exempts
     /// its root user, but not its other users.
-    pub(super) fn grantee(&self, principal: &Principal) -> Option<Grantee> {
-        let closest = self.named.iter().filter_map(|named| named.grantee(principal)).min();
-        match (self.not, closest) {
-            (false, closest) => closest,
-            (true, Some(Grantee::Caller | Grantee::Everyone)) => None,
-            (true, _) => Some(Grantee::Everyone),
+    pub(super) fn match_principal(&self, principal: &Principal) -> Option<PrincipalMatch> {
+        let best_match = self.entries.iter().filter_map(|entry| entry.match_principal(principal)).min();
+        match (self.is_negated, best_match) {
+            (false, best_match) => best_match,
+            (true, Some(PrincipalMatch::Caller | PrincipalMatch::Everyone)) => None,
+            (true, _) => Some(PrincipalMatch::Everyone),
         }
     }
 }
 
-impl Named {
+impl NamedPrincipal {
     /// Returns the principal's name: `*`, an account id, an ARN, a canonical user id or a service name.
     pub(super) fn name(&self) -> &str {
         match self {
@@ -178,9 +180,8 @@ impl Named {
     pub(super) fn parse(kind: &str, name: &str) -> Result<Self, String> {
         match kind {
             "AWS" if name == "*" => Ok(Self::Everyone),
-            "AWS" => {
-                parse_aws(name).ok_or_else(|| format!("{name:?} is neither \"*\" nor an account ID nor an IAM ARN"))
-            }
+            "AWS" => parse_aws_principal(name)
+                .ok_or_else(|| format!("{name:?} is neither \"*\" nor an account ID nor an IAM ARN")),
             _ if name.is_empty() || name.contains(['*', '?']) => Err(format!("{name:?} is not a valid principal name")),
             "CanonicalUser" => Ok(Self::Canonical(name.into())),
             "Service" => Ok(Self::Service(name.into())),
@@ -188,25 +189,29 @@ impl Named {
         }
     }
 
-    fn grantee(&self, principal: &Principal) -> Option<Grantee> {
-        let as_account = |itself: bool| if itself { Grantee::Caller } else { Grantee::Account };
+    fn match_principal(&self, principal: &Principal) -> Option<PrincipalMatch> {
+        let account_match = |is_root: bool| if is_root { PrincipalMatch::Caller } else { PrincipalMatch::Account };
         match (self, principal) {
-            (Self::Everyone, _) => Some(Grantee::Everyone),
+            (Self::Everyone, _) => Some(PrincipalMatch::Everyone),
             (Self::Federated(name), Principal::Federated(provider)) => {
-                (**name == **provider).then_some(Grantee::Caller)
+                (**name == **provider).then_some(PrincipalMatch::Caller)
             }
-            (Self::Service(name), Principal::Service(service)) => (**name == **service).then_some(Grantee::Caller),
+            (Self::Service(name), Principal::Service(service)) => {
+                (**name == **service).then_some(PrincipalMatch::Caller)
+            }
             (Self::Account(account), _) if principal.account() == Some(account) => {
-                Some(as_account(matches!(principal, Principal::Root(_))))
+                Some(account_match(matches!(principal, Principal::Root(_))))
             }
-            (Self::Arn(arn), Principal::User(user)) => (**arn == *user.arn).then_some(Grantee::Caller),
+            (Self::Arn(arn), Principal::User(user)) => (**arn == *user.arn).then_some(PrincipalMatch::Caller),
             (Self::Arn(arn), Principal::Session(session)) => match &**arn {
-                arn if arn == session.arn => Some(Grantee::Caller),
-                arn if arn == session.of.arn => Some(Grantee::Parent),
+                arn if arn == session.arn => Some(PrincipalMatch::Caller),
+                arn if arn == session.of.arn => Some(PrincipalMatch::Parent),
                 _ => None,
             },
-            (Self::Canonical(id), Principal::Session(_)) => principal.is_canonical(id).then_some(Grantee::Parent),
-            (Self::Canonical(id), _) => principal.is_canonical(id).then_some(Grantee::Caller),
+            (Self::Canonical(id), Principal::Session(_)) => {
+                principal.has_canonical_id(id).then_some(PrincipalMatch::Parent)
+            }
+            (Self::Canonical(id), _) => principal.has_canonical_id(id).then_some(PrincipalMatch::Caller),
             _ => None,
         }
     }
@@ -214,10 +219,10 @@ impl Named {
 
 /// Parses an `AWS` principal: an account id, or the ARN of a root user, user, role or session. Wildcards are not
 /// allowed within a name, according to AWS's documentation of the `Principal` element.
-fn parse_aws(name: &str) -> Option<Named> {
+fn parse_aws_principal(name: &str) -> Option<NamedPrincipal> {
     let account = |text: &str| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
     if account(name) {
-        return Some(Named::Account(name.into()));
+        return Some(NamedPrincipal::Account(name.into()));
     }
     if name.contains(['*', '?']) {
         return None;
@@ -230,11 +235,11 @@ fn parse_aws(name: &str) -> Option<Named> {
         return None;
     }
     match (service, resource.split_once('/')) {
-        ("iam", None) if resource == "root" && !account.is_empty() => Some(Named::Account(account.into())),
+        ("iam", None) if resource == "root" && !account.is_empty() => Some(NamedPrincipal::Account(account.into())),
         ("iam", Some(("user" | "role", rest))) | ("sts", Some(("assumed-role" | "federated-user", rest)))
             if !rest.is_empty() =>
         {
-            Some(Named::Arn(name.into()))
+            Some(NamedPrincipal::Arn(name.into()))
         }
         _ => None,
     }

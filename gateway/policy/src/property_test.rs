@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
-use super::testing::{arn, caller, context, word};
-use super::{Asked, Kind, Policy};
+use super::testing::{context_with, resource_arn, test_principal, verdict_name};
+use super::{Policy, PolicyKind, PolicyRequest};
 
 const ACTIONS: &[&str] = &["s3:GetObject", "s3:PutObject", "s3:GetBucketAcl"];
 const ACTION_PATTERNS: &[&str] = &["s3:GetObject", "S3:putobject", "s3:Get*", "s3:?etObject", "*", "iam:*"];
@@ -76,33 +76,39 @@ prop_compose! {
 /// The model. Each function implements one rule of the IAM User Guide.
 mod model {
 
-    use super::{Json, arn};
+    use super::{Json, resource_arn};
 
-    pub(super) fn verdict(policy: &Json, who: &str, action: &str, resource: &str, values: &[&str]) -> &'static str {
-        let about = |effect: &str| {
+    pub(super) fn verdict(
+        policy: &Json,
+        caller_name: &str,
+        action: &str,
+        resource: &str,
+        values: &[&str],
+    ) -> &'static str {
+        let has_effect = |effect: &str| {
             let statements = policy["Statement"].as_array().unwrap();
             statements.iter().any(|statement| {
                 statement["Effect"] == effect
-                    && names(statement, who, action)
-                    && element(statement, "Resource", |pattern| glob(pattern, &arn(resource)))
+                    && names(statement, caller_name, action)
+                    && element_matches(statement, "Resource", |pattern| glob_matches(pattern, &resource_arn(resource)))
                     && condition(statement, values)
             })
         };
-        if about("Deny") {
+        if has_effect("Deny") {
             "Deny"
-        } else if about("Allow") {
+        } else if has_effect("Allow") {
             "Allow"
         } else {
             "Silent"
         }
     }
 
-    pub(super) fn names(statement: &Json, who: &str, action: &str) -> bool {
-        element(statement, "Action", |pattern| glob(&pattern.to_lowercase(), &action.to_lowercase()))
-            && principal(statement, who)
+    pub(super) fn names(statement: &Json, caller_name: &str, action: &str) -> bool {
+        element_matches(statement, "Action", |pattern| glob_matches(&pattern.to_lowercase(), &action.to_lowercase()))
+            && principal(statement, caller_name)
     }
 
-    fn list(value: &Json) -> Vec<&str> {
+    fn element_strings(value: &Json) -> Vec<&str> {
         value
             .as_array()
             .map_or_else(|| vec![value], |list| list.iter().collect())
@@ -111,62 +117,71 @@ mod model {
             .collect()
     }
 
-    fn element(statement: &Json, name: &str, matches: impl Fn(&str) -> bool) -> bool {
+    fn element_matches(statement: &Json, name: &str, matches: impl Fn(&str) -> bool) -> bool {
         match statement.get(name) {
-            Some(patterns) => list(patterns).iter().any(|pattern| matches(pattern)),
-            None => !list(&statement[format!("Not{name}")]).iter().any(|pattern| matches(pattern)),
+            Some(patterns) => element_strings(patterns).iter().any(|pattern| matches(pattern)),
+            None => !element_strings(&statement[format!("Not{name}")]).iter().any(|pattern| matches(pattern)),
         }
     }
 
     /// No resource in this test contains a colon, so ARNs need not be split into parts.
-    fn glob(pattern: &str, text: &str) -> bool {
+    fn glob_matches(pattern: &str, text: &str) -> bool {
         match (pattern.chars().next(), text.chars().next()) {
             (None, None) => true,
-            (Some('*'), None) => glob(&pattern[1..], text),
-            (Some('*'), Some(_)) => glob(&pattern[1..], text) || glob(pattern, &text[1..]),
-            (Some('?'), Some(_)) => glob(&pattern[1..], &text[1..]),
-            (Some(wanted), Some(char)) => wanted == char && glob(&pattern[1..], &text[1..]),
+            (Some('*'), None) => glob_matches(&pattern[1..], text),
+            (Some('*'), Some(_)) => glob_matches(&pattern[1..], text) || glob_matches(pattern, &text[1..]),
+            (Some('?'), Some(_)) => glob_matches(&pattern[1..], &text[1..]),
+            (Some(policy_values), Some(char)) => policy_values == char && glob_matches(&pattern[1..], &text[1..]),
             (Some(_), None) | (None, Some(_)) => false,
         }
     }
 
-    fn principal(statement: &Json, who: &str) -> bool {
+    fn principal(statement: &Json, caller_name: &str) -> bool {
         if let Some(named) = statement.get("Principal") {
-            return named == "*" || covers(named, who, true);
+            return named == "*" || covers_caller(named, caller_name, true);
         }
         let named = &statement["NotPrincipal"];
-        named != "*" && !covers(named, who, false)
+        named != "*" && !covers_caller(named, caller_name, false)
     }
 
     /// Whether one of the names matches the caller. Matches by account or by parent user count only if `loosely`.
-    fn covers(named: &Json, who: &str, loosely: bool) -> bool {
-        let names = |kind: &str| named.get(kind).map(list).unwrap_or_default();
-        let account = match who {
+    fn covers_caller(named: &Json, caller_name: &str, loosely: bool) -> bool {
+        let names = |kind: &str| named.get(kind).map(element_strings).unwrap_or_default();
+        let account = match caller_name {
             "anonymous" => "",
             "ben@444455556666" => "444455556666",
             _ => "111122223333",
         };
-        let canonical = who == "ben" || who == "ben@444455556666";
+        let canonical = caller_name == "ben" || caller_name == "ben@444455556666";
         names("AWS").iter().any(|name| match *name {
             "*" => true,
-            "arn:aws:iam::111122223333:user/anna" => who == "anna" || (loosely && who == "federated:anna"),
-            name => !account.is_empty() && name.contains(account) && (loosely || who == "root"),
+            "arn:aws:iam::111122223333:user/anna" => {
+                caller_name == "anna" || (loosely && caller_name == "federated:anna")
+            }
+            name => !account.is_empty() && name.contains(account) && (loosely || caller_name == "root"),
         }) || (canonical && names("CanonicalUser") == ["canonical-ben"])
     }
 
     fn condition(statement: &Json, values: &[&str]) -> bool {
         let Some(lines) = statement.get("Condition") else { return true };
-        lines.as_object().unwrap().iter().all(|(operator, keys)| holds(operator, &list(&keys["s3:k"]), values))
+        lines
+            .as_object()
+            .unwrap()
+            .iter()
+            .all(|(operator, keys)| condition_holds(operator, &element_strings(&keys["s3:k"]), values))
     }
 
-    fn holds(operator: &str, wanted: &[&str], values: &[&str]) -> bool {
+    fn condition_holds(operator: &str, policy_values: &[&str], values: &[&str]) -> bool {
         if operator == "Null" {
-            return (wanted == ["true"]) == values.is_empty();
+            return (policy_values == ["true"]) == values.is_empty();
         }
         let not = operator.contains("Not");
         let like = operator.contains("Like");
-        let matches =
-            |value: &str| wanted.iter().any(|wanted| if like { glob(wanted, value) } else { *wanted == value });
+        let matches = |value: &str| {
+            policy_values
+                .iter()
+                .any(|policy_values| if like { glob_matches(policy_values, value) } else { *policy_values == value })
+        };
         let full = || values.iter().filter(|value| !value.is_empty());
         if operator.starts_with("ForAllValues:") {
             full().all(|value| matches(value) != not)
@@ -186,36 +201,36 @@ proptest! {
     #[test]
     fn policy_evaluation_matches_the_model(
         statements in prop::collection::vec(statement(), 1..4),
-        who in one_of(CALLERS),
+        caller_name in one_of(CALLERS),
         action in one_of(ACTIONS),
         resource in one_of(RESOURCES),
         values in prop::collection::vec(one_of(VALUES), 0..3),
     ) {
         let json = json!({ "Version": "2012-10-17", "Statement": statements });
         let text = json.to_string();
-        let policy = Policy::parse(text.as_bytes(), Kind::Bucket).unwrap();
+        let policy = Policy::parse(text.as_bytes(), PolicyKind::Bucket).unwrap();
         let pairs: Vec<_> = values.iter().map(|value| ("s3:k", *value)).collect();
-        let (principal, context, full) = (caller(who), context(&pairs), arn(resource));
-        let asked = Asked { principal: &principal, action, resource: &full, context: &context };
-        prop_assert_eq!(word(policy.evaluate(&asked)), model::verdict(&json, who, action, resource, &values), "{}", text);
+        let (principal, context, full) = (test_principal(caller_name), context_with(&pairs), resource_arn(resource));
+        let request = PolicyRequest { principal: &principal, action, resource: &full, context: &context };
+        prop_assert_eq!(verdict_name(policy.evaluate(&request)), model::verdict(&json, caller_name, action, resource, &values), "{}", text);
         prop_assert_eq!(policy.text(), text);
-        let could = json["Statement"].as_array().unwrap().iter().any(|statement| {
-            statement["Effect"] == "Allow" && model::names(statement, who, action)
+        let could_allow = json["Statement"].as_array().unwrap().iter().any(|statement| {
+            statement["Effect"] == "Allow" && model::names(statement, caller_name, action)
         });
-        prop_assert_eq!(policy.could_allow(&principal, action), could);
-        prop_assert!(could || word(policy.evaluate(&asked)) != "Allow");
+        prop_assert_eq!(policy.could_allow(&principal, action), could_allow);
+        prop_assert!(could_allow || verdict_name(policy.evaluate(&request)) != "Allow");
     }
 
     #[test]
-    fn no_text_makes_the_reader_panic(text in "\\PC{0,60}", jsonish in "[\\[\\]{}\",:a1StatemenEfc]{0,60}") {
-        for kind in [Kind::Identity, Kind::Bucket, Kind::Session] {
+    fn no_text_makes_the_parser_panic(text in "\\PC{0,60}", jsonish in "[\\[\\]{}\",:a1StatemenEfc]{0,60}") {
+        for kind in [PolicyKind::Identity, PolicyKind::Bucket, PolicyKind::Session] {
             let _ = Policy::parse(text.as_bytes(), kind);
             let _ = Policy::parse(jsonish.as_bytes(), kind);
         }
     }
 
     #[test]
-    fn no_json_makes_the_reader_panic(statement in broken_statement(), kind in prop::sample::select(&[Kind::Identity, Kind::Bucket])) {
+    fn no_json_makes_the_parser_panic(statement in broken_statement(), kind in prop::sample::select(&[PolicyKind::Identity, PolicyKind::Bucket])) {
         let text = json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string();
         if let Err(fault) = Policy::parse(text.as_bytes(), kind) {
             prop_assert!(fault.path.starts_with("Statement[0]"), "{} {}", fault, text);

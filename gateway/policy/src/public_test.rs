@@ -1,17 +1,17 @@
 use super::*;
-use crate::Kind;
-use crate::testing::policy;
+use crate::PolicyKind;
+use crate::testing::parse_valid_policy;
 
 /// A statement with these elements, on a bucket.
-fn public(elements: &str) -> bool {
+fn is_public_with(elements: &str) -> bool {
     let json = format!(
         r#"{{"Version": "2012-10-17", "Statement": {{"Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/*", {elements}}}}}"#
     );
-    is_public(&policy(&json, Kind::Bucket))
+    is_policy_public(&parse_valid_policy(&json, PolicyKind::Bucket))
 }
 
-fn under(condition: &str) -> bool {
-    public(&format!(r#""Effect": "Allow", "Principal": "*", "Condition": {{{condition}}}"#))
+fn is_public_with_condition(condition: &str) -> bool {
+    is_public_with(&format!(r#""Effect": "Allow", "Principal": "*", "Condition": {{{condition}}}"#))
 }
 
 #[test]
@@ -27,14 +27,14 @@ fn an_allow_for_fixed_principals_is_not_public() {
         (r#"{"Service": "logging.s3.amazonaws.com"}"#, false),
     ];
     for (principal, expected) in principals {
-        assert_eq!(public(&format!(r#""Effect": "Allow", "Principal": {principal}"#)), expected, "{principal}");
-        assert!(!public(&format!(r#""Effect": "Deny", "Principal": {principal}"#)), "{principal}");
-        assert!(!public(&format!(r#""Effect": "Deny", "NotPrincipal": {principal}"#)), "{principal}");
+        assert_eq!(is_public_with(&format!(r#""Effect": "Allow", "Principal": {principal}"#)), expected, "{principal}");
+        assert!(!is_public_with(&format!(r#""Effect": "Deny", "Principal": {principal}"#)), "{principal}");
+        assert!(!is_public_with(&format!(r#""Effect": "Deny", "NotPrincipal": {principal}"#)), "{principal}");
     }
 }
 
 #[test]
-fn a_condition_makes_it_not_public_where_its_values_are_fixed() {
+fn a_condition_with_fixed_values_makes_a_policy_non_public() {
     let conditions = [
         (r#""IpAddress": {"aws:SourceIp": "10.0.0.0/32"}"#, false),
         (r#""IpAddress": {"AWS:sourceip": ["203.0.113.0/24", "2001:db8::/32"]}"#, false),
@@ -83,12 +83,12 @@ fn a_condition_makes_it_not_public_where_its_values_are_fixed() {
         (r#""Bool": {"aws:SecureTransport": "true"}, "StringEquals": {"aws:SourceAccount": "111122223333"}"#, false),
     ];
     for (condition, expected) in conditions {
-        assert_eq!(under(condition), expected, "{condition}");
+        assert_eq!(is_public_with_condition(condition), expected, "{condition}");
     }
 }
 
 #[test]
-fn a_broad_range_that_statements_share_between_them_is_public() {
+fn a_broad_range_split_across_statements_is_public() {
     let statements = |ranges: &[&str], effect: &str| {
         let statement = |range: &&str| {
             format!(
@@ -97,7 +97,10 @@ fn a_broad_range_that_statements_share_between_them_is_public() {
             )
         };
         let statements: Vec<String> = ranges.iter().map(statement).collect();
-        is_public(&policy(&format!(r#"{{"Statement": [{}]}}"#, statements.join(", ")), Kind::Bucket))
+        is_policy_public(&parse_valid_policy(
+            &format!(r#"{{"Statement": [{}]}}"#, statements.join(", ")),
+            PolicyKind::Bucket,
+        ))
     };
     assert!(statements(&["16.0.0.0/8", "18.0.0.0/8"], "Allow"));
     assert!(!statements(&["17.0.0.0/8", "17.0.0.0/8", "203.0.113.0/24"], "Allow"));

@@ -2,9 +2,9 @@
 
 use http::HeaderMap;
 
-pub const OFFSET: &str = "x-amz-write-offset-bytes";
+pub const WRITE_OFFSET_HEADER: &str = "x-amz-write-offset-bytes";
 
 /// Whether a PutObject with these headers is an append.
 pub fn is_append(headers: &HeaderMap) -> bool {
-    headers.contains_key(OFFSET)
+    headers.contains_key(WRITE_OFFSET_HEADER)
 }

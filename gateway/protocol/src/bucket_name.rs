@@ -4,15 +4,15 @@
 
 use std::net::Ipv4Addr;
 
-use cairn_storage_api::meta::history::{self, Point};
+use cairn_storage_api::meta::history::{self, HistoryPoint};
 use cairn_storage_base::types::UnixMillis;
 use time::{Date, Month};
 
 /// Separates the bucket from the moment in the name of a view. No bucket's name contains an underscore.
 const VIEW_SEPARATOR: &str = "_at_";
 
-const PREFIXES: &[&str] = &["xn--", "sthree-", "amzn-s3-demo-"];
-const SUFFIXES: &[&str] = &["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
+const RESERVED_PREFIXES: &[&str] = &["xn--", "sthree-", "amzn-s3-demo-"];
+const RESERVED_SUFFIXES: &[&str] = &["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
 /// Whether a new bucket may have this name: 3 to 63 letters, digits, dots and hyphens, in lower case; each label
 /// between dots starts and ends with a letter or a digit; it is no IP address and has no reserved prefix or suffix.
@@ -27,24 +27,24 @@ pub fn is_valid(name: &str) -> bool {
     (3..=63).contains(&name.len())
         && name.split('.').all(label_is_valid)
         && name.parse::<Ipv4Addr>().is_err()
-        && !PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        && !SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+        && !RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        && !RESERVED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// Returns the name of the read-only bucket that shows `bucket` at a snapshot or a time.
-pub fn of_view(bucket: &str, moment: &str) -> String {
-    [bucket, VIEW_SEPARATOR, moment].concat()
+pub fn view_name(bucket: &str, point_name: &str) -> String {
+    [bucket, VIEW_SEPARATOR, point_name].concat()
 }
 
 /// Splits `BUCKET_at_SNAPSHOT` or `BUCKET_at_20261227T101500Z` into the bucket and the moment. Returns `None` for any
 /// other name.
 #[inline]
-pub fn parse_view(name: &str) -> Option<(&str, Point)> {
+pub fn parse_view(name: &str) -> Option<(&str, HistoryPoint)> {
     if !name.as_bytes().contains(&b'_') {
         return None;
     }
-    let (bucket, moment) = name.split_once(VIEW_SEPARATOR)?;
-    Some((bucket, parse_point(moment).filter(|point| *point != Point::Now && is_valid(bucket))?))
+    let (bucket, point_name) = name.split_once(VIEW_SEPARATOR)?;
+    Some((bucket, parse_history_point(point_name).filter(|point| *point != HistoryPoint::Now && is_valid(bucket))?))
 }
 
 /// Returns the bucket that the view `name` shows, or `name` itself if it is not a view.
@@ -54,11 +54,11 @@ pub fn without_view(name: &str) -> &str {
 
 /// Parses `now`, a time in UTC such as `20261227T101500Z`, or the name of a snapshot. A time may be in lower case, as
 /// it is in a host name.
-pub fn parse_point(text: &str) -> Option<Point> {
+pub fn parse_history_point(text: &str) -> Option<HistoryPoint> {
     match parse_time(text) {
-        Some(time) => Some(Point::Time(time)),
-        None if text == "now" => Some(Point::Now),
-        None => history::is_valid_name(text).then(|| Point::Snapshot(text.to_owned())),
+        Some(time) => Some(HistoryPoint::Time(time)),
+        None if text == "now" => Some(HistoryPoint::Now),
+        None => history::is_valid_snapshot_name(text).then(|| HistoryPoint::Snapshot(text.to_owned())),
     }
 }
 
@@ -67,10 +67,14 @@ fn parse_time(text: &str) -> Option<UnixMillis> {
     if (date.len(), time.len()) != (8, 6) || !date.bytes().chain(time.bytes()).all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let pair = |digits: &str, at: usize| digits.get(at..at + 2)?.parse::<u8>().ok();
-    let month = Month::try_from(pair(date, 4)?).ok()?;
-    let date = Date::from_calendar_date(date.get(..4)?.parse().ok()?, month, pair(date, 6)?).ok()?;
-    let seconds = date.with_hms(pair(time, 0)?, pair(time, 2)?, pair(time, 4)?).ok()?.assume_utc().unix_timestamp();
+    let two_digits = |digits: &str, at: usize| digits.get(at..at + 2)?.parse::<u8>().ok();
+    let month = Month::try_from(two_digits(date, 4)?).ok()?;
+    let date = Date::from_calendar_date(date.get(..4)?.parse().ok()?, month, two_digits(date, 6)?).ok()?;
+    let seconds = date
+        .with_hms(two_digits(time, 0)?, two_digits(time, 2)?, two_digits(time, 4)?)
+        .ok()?
+        .assume_utc()
+        .unix_timestamp();
     u64::try_from(seconds).ok()?.checked_mul(1000)
 }
 
@@ -81,11 +85,11 @@ mod tests {
 
     #[test]
     fn a_view_names_a_bucket_and_a_snapshot_or_a_time() {
-        let time = Point::Time(1_798_366_500_000);
-        assert_eq!(parse_view("my.bucket_at_v-1"), Some(("my.bucket", Point::Snapshot("v-1".to_owned()))));
+        let time = HistoryPoint::Time(1_798_366_500_000);
+        assert_eq!(parse_view("my.bucket_at_v-1"), Some(("my.bucket", HistoryPoint::Snapshot("v-1".to_owned()))));
         assert_eq!(parse_view("abc_at_20261227T101500Z"), Some(("abc", time.clone())));
         assert_eq!(parse_view("abc_at_20261227t101500z"), Some(("abc", time)));
-        assert!(!is_valid(&of_view("abc", "v-1")));
+        assert!(!is_valid(&view_name("abc", "v-1")));
         assert_eq!([without_view("abc_at_v-1"), without_view("abc")], ["abc"; 2]);
     }
 

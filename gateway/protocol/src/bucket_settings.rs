@@ -1,79 +1,85 @@
 //! The name of every bucket setting, and how a client reads it.
 //!
-//! Code that copies buckets (export, import, restore, the standby) goes through `Setting::ALL` with a `match` that has
+//! Code that copies buckets (export, import, restore, the standby) goes through `BucketSetting::ALL` with a `match` that has
 //! no wildcard. A new setting therefore does not compile until each of them carries it or names it as left out.
 
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 
-use crate::xml::Element;
+use crate::xml::XmlElement;
 
 /// A row of the table of settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Description {
+pub struct SettingDescription {
     /// The name in reports and in the admin API. It never changes.
     pub name: &'static str,
     /// The S3 subresource that returns the setting, if there is one.
     pub subresource: Option<&'static str>,
 }
 
-pub const fn describe(setting: Setting) -> Description {
+pub const fn describe_setting(setting: BucketSetting) -> SettingDescription {
     let (name, subresource) = match setting {
-        Setting::Policy => ("policy", Some("policy")),
-        Setting::PublicAccessBlock => ("public_access_block", Some("publicAccessBlock")),
-        Setting::OwnershipControls => ("ownership", Some("ownershipControls")),
-        Setting::Acl => ("acl", Some("acl")),
-        Setting::Tagging => ("tags", Some("tagging")),
-        Setting::Cors => ("cors", Some("cors")),
-        Setting::Versioning => ("versioning", Some("versioning")),
-        Setting::ObjectLock => ("lock", Some("object-lock")),
-        Setting::Lifecycle => ("lifecycle", Some("lifecycle")),
-        Setting::Grants => ("grants", None),
-        Setting::Encryption => ("encryption", Some("encryption")),
-        Setting::Keys => ("encryption_keys", None),
-        Setting::Logging => ("logging", Some("logging")),
-        Setting::Website => ("website", Some("website")),
-        Setting::Notification => ("notification", Some("notification")),
-        Setting::Inventory => ("inventory", Some("inventory")),
-        Setting::Metrics => ("metrics", Some("metrics")),
-        Setting::Analytics => ("analytics", Some("analytics")),
-        Setting::Listened => ("listeners", None),
-        Setting::Abac => ("abac", Some("abac")),
-        Setting::Replication => ("replication", Some("replication")),
-        Setting::Fork => ("fork", None),
-        Setting::StorageRules => ("storage", None),
+        BucketSetting::Policy => ("policy", Some("policy")),
+        BucketSetting::PublicAccessBlock => ("public_access_block", Some("publicAccessBlock")),
+        BucketSetting::OwnershipControls => ("ownership", Some("ownershipControls")),
+        BucketSetting::Acl => ("acl", Some("acl")),
+        BucketSetting::Tagging => ("tags", Some("tagging")),
+        BucketSetting::Cors => ("cors", Some("cors")),
+        BucketSetting::Versioning => ("versioning", Some("versioning")),
+        BucketSetting::ObjectLock => ("lock", Some("object-lock")),
+        BucketSetting::Lifecycle => ("lifecycle", Some("lifecycle")),
+        BucketSetting::Grants => ("grants", None),
+        BucketSetting::Encryption => ("encryption", Some("encryption")),
+        BucketSetting::Keys => ("encryption_keys", None),
+        BucketSetting::Logging => ("logging", Some("logging")),
+        BucketSetting::Website => ("website", Some("website")),
+        BucketSetting::Notification => ("notification", Some("notification")),
+        BucketSetting::Inventory => ("inventory", Some("inventory")),
+        BucketSetting::Metrics => ("metrics", Some("metrics")),
+        BucketSetting::Analytics => ("analytics", Some("analytics")),
+        BucketSetting::Listened => ("listeners", None),
+        BucketSetting::Abac => ("abac", Some("abac")),
+        BucketSetting::Replication => ("replication", Some("replication")),
+        BucketSetting::Fork => ("fork", None),
+        BucketSetting::StorageRules => ("storage", None),
     };
-    Description { name, subresource }
+    SettingDescription { name, subresource }
 }
 
 /// Returns whether `document`, a successful response for the setting's subresource, differs from that of a new bucket.
 /// A document that is not XML counts as configured, unless it is empty.
-pub fn is_configured(setting: Setting, document: &[u8]) -> bool {
-    let Ok(root) = Element::parse(document) else { return !document.trim_ascii().is_empty() };
+pub fn is_configured(setting: BucketSetting, document: &[u8]) -> bool {
+    let Ok(root) = XmlElement::parse(document) else { return !document.trim_ascii().is_empty() };
     match setting {
-        Setting::OwnershipControls => root.all("Rule").any(|rule| rule.get("ObjectOwnership") != "BucketOwnerEnforced"),
-        Setting::Acl => {
-            let owner = root.find("Owner").map_or("", |owner| owner.get("ID"));
-            let grants = root.all("AccessControlList").flat_map(|list| list.all("Grant"));
-            grants
-                .flat_map(|grant| grant.all("Grantee"))
-                .any(|to| to.find("URI").is_some() || !["", owner].contains(&to.get("ID")))
+        BucketSetting::OwnershipControls => {
+            root.children_named("Rule").any(|rule| rule.child_text("ObjectOwnership") != "BucketOwnerEnforced")
         }
-        Setting::Tagging => root.all("TagSet").any(|tags| !tags.children.is_empty()),
-        Setting::Abac => root.get("Status") == "Enabled",
-        Setting::Inventory | Setting::Metrics | Setting::Analytics => {
+        BucketSetting::Acl => {
+            let owner = root.child("Owner").map_or("", |owner| owner.child_text("ID"));
+            let grants = root.children_named("AccessControlList").flat_map(|list| list.children_named("Grant"));
+            grants
+                .flat_map(|grant| grant.children_named("Grantee"))
+                .any(|grantee| grantee.child("URI").is_some() || !["", owner].contains(&grantee.child_text("ID")))
+        }
+        BucketSetting::Tagging => root.children_named("TagSet").any(|tags| !tags.children.is_empty()),
+        BucketSetting::Abac => root.child_text("Status") == "Enabled",
+        BucketSetting::Inventory | BucketSetting::Metrics | BucketSetting::Analytics => {
             root.children.iter().any(|child| child.name.ends_with("Configuration"))
         }
-        Setting::Policy
-        | Setting::PublicAccessBlock
-        | Setting::Cors
-        | Setting::Versioning
-        | Setting::ObjectLock
-        | Setting::Lifecycle
-        | Setting::Encryption
-        | Setting::Logging
-        | Setting::Website
-        | Setting::Notification
-        | Setting::Replication => !root.children.is_empty(),
-        Setting::Grants | Setting::Keys | Setting::Listened | Setting::Fork | Setting::StorageRules => false,
+        BucketSetting::Policy
+        | BucketSetting::PublicAccessBlock
+        | BucketSetting::Cors
+        | BucketSetting::Versioning
+        | BucketSetting::ObjectLock
+        | BucketSetting::Lifecycle
+        | BucketSetting::Encryption
+        | BucketSetting::Logging
+        | BucketSetting::Website
+        | BucketSetting::Notification
+        | BucketSetting::Replication => !root.children.is_empty(),
+        BucketSetting::Grants
+        | BucketSetting::Keys
+        | BucketSetting::Listened
+        | BucketSetting::Fork
+        | BucketSetting::StorageRules => false,
     }
 }

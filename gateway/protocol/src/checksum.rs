@@ -31,20 +31,20 @@ pub const ALGORITHMS: [ChecksumAlgorithm; 10] = [
 
 /// The algorithm that S3 uses when the client requests none; reads that ask for checksums return its value. It takes a
 /// few percent of MD5's CPU time. [`RequestedChecksum::from_headers`] does not apply this default; each operation does.
-pub const DEFAULT: ChecksumAlgorithm = ChecksumAlgorithm::Crc64Nvme;
+pub const DEFAULT_ALGORITHM: ChecksumAlgorithm = ChecksumAlgorithm::Crc64Nvme;
 
 const CRC32: CrcAlgorithm = CrcAlgorithm::Crc32IsoHdlc;
 const CRC32C: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
 const CRC64NVME: CrcAlgorithm = CrcAlgorithm::Crc64Nvme;
 
-const PREFIX: &str = "x-amz-checksum-";
-const SDK_ALGORITHM: HeaderName = HeaderName::from_static("x-amz-sdk-checksum-algorithm");
-const ALGORITHM: HeaderName = HeaderName::from_static("x-amz-checksum-algorithm");
+const HEADER_PREFIX: &str = "x-amz-checksum-";
+const SDK_ALGORITHM_HEADER: HeaderName = HeaderName::from_static("x-amz-sdk-checksum-algorithm");
+const ALGORITHM_HEADER: HeaderName = HeaderName::from_static("x-amz-checksum-algorithm");
 const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 
 /// Returns the name of the header or trailer that carries a checksum of this algorithm.
-pub const fn header(algorithm: ChecksumAlgorithm) -> HeaderName {
+pub const fn header_name(algorithm: ChecksumAlgorithm) -> HeaderName {
     match algorithm {
         ChecksumAlgorithm::Crc32 => HeaderName::from_static("x-amz-checksum-crc32"),
         ChecksumAlgorithm::Crc32c => HeaderName::from_static("x-amz-checksum-crc32c"),
@@ -61,11 +61,11 @@ pub const fn header(algorithm: ChecksumAlgorithm) -> HeaderName {
 
 /// Whether a header of this name carries a checksum.
 pub fn is_header(name: &str) -> bool {
-    name.starts_with(PREFIX) && ALGORITHMS.into_iter().any(|algorithm| header(algorithm) == name)
+    name.starts_with(HEADER_PREFIX) && ALGORITHMS.into_iter().any(|algorithm| header_name(algorithm) == name)
 }
 
 /// The algorithm as S3 spells it in headers and XML.
-pub const fn name(algorithm: ChecksumAlgorithm) -> &'static str {
+pub const fn algorithm_name(algorithm: ChecksumAlgorithm) -> &'static str {
     match algorithm {
         ChecksumAlgorithm::Crc32 => "CRC32",
         ChecksumAlgorithm::Crc32c => "CRC32C",
@@ -81,7 +81,7 @@ pub const fn name(algorithm: ChecksumAlgorithm) -> &'static str {
 }
 
 /// The XML element that carries a checksum of this algorithm.
-pub const fn element(algorithm: ChecksumAlgorithm) -> &'static str {
+pub const fn xml_element_name(algorithm: ChecksumAlgorithm) -> &'static str {
     match algorithm {
         ChecksumAlgorithm::Crc32 => "ChecksumCRC32",
         ChecksumAlgorithm::Crc32c => "ChecksumCRC32C",
@@ -96,35 +96,35 @@ pub const fn element(algorithm: ChecksumAlgorithm) -> &'static str {
     }
 }
 
-/// The inverse of [`name`]; case-insensitive.
-pub fn from_name(text: &str) -> Option<ChecksumAlgorithm> {
-    ALGORITHMS.into_iter().find(|algorithm| name(*algorithm).eq_ignore_ascii_case(text))
+/// The inverse of [`algorithm_name`]; case-insensitive.
+pub fn algorithm_from_name(text: &str) -> Option<ChecksumAlgorithm> {
+    ALGORITHMS.into_iter().find(|algorithm| algorithm_name(*algorithm).eq_ignore_ascii_case(text))
 }
 
-/// The inverse of [`element`].
-pub fn from_element(text: &str) -> Option<ChecksumAlgorithm> {
-    ALGORITHMS.into_iter().find(|algorithm| element(*algorithm) == text)
+/// The inverse of [`xml_element_name`].
+pub fn algorithm_from_element(text: &str) -> Option<ChecksumAlgorithm> {
+    ALGORITHMS.into_iter().find(|algorithm| xml_element_name(*algorithm) == text)
 }
 
 /// Parses `x-amz-checksum-algorithm`, which selects the checksum of a multipart upload or a copy.
 ///
 /// # Errors
 /// `InvalidRequest` for an unknown algorithm.
-pub fn wanted(headers: &HeaderMap) -> Result<Option<ChecksumAlgorithm>, S3Error> {
-    let Some(value) = headers.get(ALGORITHM).filter(|value| !value.is_empty()) else { return Ok(None) };
+pub fn parse_algorithm_header(headers: &HeaderMap) -> Result<Option<ChecksumAlgorithm>, S3Error> {
+    let Some(value) = headers.get(ALGORITHM_HEADER).filter(|value| !value.is_empty()) else { return Ok(None) };
     let message = "Checksum algorithm provided is unsupported. Please try again with any of the valid types: [CRC32, \
                    CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHASH128, XXHASH3, XXHASH64]";
-    let algorithm = value.to_str().ok().and_then(from_name);
+    let algorithm = value.to_str().ok().and_then(algorithm_from_name);
     algorithm.map(Some).ok_or_else(|| S3Error::with(Code::InvalidRequest, message))
 }
 
 /// Returns whether part checksums can be combined into a full-object checksum, which is true only for CRCs.
-pub fn combines(algorithm: ChecksumAlgorithm) -> bool {
-    crc(algorithm).is_some()
+pub fn is_combinable(algorithm: ChecksumAlgorithm) -> bool {
+    crc_algorithm(algorithm).is_some()
 }
 
 /// The length of a checksum, in bytes.
-pub const fn len(algorithm: ChecksumAlgorithm) -> usize {
+pub const fn digest_len(algorithm: ChecksumAlgorithm) -> usize {
     match algorithm {
         ChecksumAlgorithm::Crc32 | ChecksumAlgorithm::Crc32c => 4,
         ChecksumAlgorithm::Crc64Nvme | ChecksumAlgorithm::XxHash64 | ChecksumAlgorithm::XxHash3 => 8,
@@ -136,13 +136,13 @@ pub const fn len(algorithm: ChecksumAlgorithm) -> usize {
 }
 
 /// Decodes a base64 checksum from a header or XML. Returns `None` if it is not valid for this algorithm.
-pub fn decode(algorithm: ChecksumAlgorithm, text: &str) -> Option<Bytes> {
+pub fn decode_checksum(algorithm: ChecksumAlgorithm, text: &str) -> Option<Bytes> {
     let raw = BASE64.decode(text).ok()?;
-    (raw.len() == len(algorithm)).then(|| raw.into())
+    (raw.len() == digest_len(algorithm)).then(|| raw.into())
 }
 
 /// Formats a checksum as S3 does: base64, followed by `-` and the part count if it is composite.
-pub fn encode(checksum: &Checksum, parts: Option<u16>) -> String {
+pub fn encode_checksum(checksum: &Checksum, parts: Option<u16>) -> String {
     let mut text = BASE64.encode(&checksum.value);
     if let (ChecksumKind::Composite, Some(parts)) = (checksum.kind, parts) {
         text.push_str(&format!("-{parts}"));
@@ -155,12 +155,12 @@ pub fn encode(checksum: &Checksum, parts: Option<u16>) -> String {
 pub struct RequestedChecksum {
     /// The algorithm to compute and store, if any.
     pub algorithm: Option<ChecksumAlgorithm>,
-    pub expected: Expected,
+    pub expected: ExpectedChecksum,
 }
 
 /// The value that the computed checksum must have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Expected {
+pub enum ExpectedChecksum {
     /// Any value: the client only wants the checksum computed.
     #[default]
     Anything,
@@ -172,8 +172,8 @@ pub enum Expected {
 
 impl RequestedChecksum {
     /// Requests a checksum that is computed and stored, but not verified.
-    pub fn computed(algorithm: ChecksumAlgorithm) -> Self {
-        Self { algorithm: Some(algorithm), expected: Expected::Anything }
+    pub fn compute_only(algorithm: ChecksumAlgorithm) -> Self {
+        Self { algorithm: Some(algorithm), expected: ExpectedChecksum::Anything }
     }
 
     /// Parses the checksum headers of a request with a body.
@@ -181,53 +181,55 @@ impl RequestedChecksum {
     /// Fails with `InvalidRequest` for a malformed checksum, multiple checksums, an unknown algorithm or contradictory
     /// headers.
     pub fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
-        let mut asked = Self::default();
+        let mut requested = Self::default();
         for (name, value) in headers {
-            let Some(suffix) = name.as_str().strip_prefix(PREFIX) else { continue };
+            let Some(suffix) = name.as_str().strip_prefix(HEADER_PREFIX) else { continue };
             if matches!(suffix, "algorithm" | "type" | "mode") {
                 continue;
             }
-            let algorithm = from_name(suffix).ok_or_else(|| {
+            let algorithm = algorithm_from_name(suffix).ok_or_else(|| {
                 S3Error::with(
                     Code::InvalidRequest,
                     "The algorithm type you specified in x-amz-checksum- header is invalid.",
                 )
             })?;
-            asked.set(algorithm, Expected::Value(parse(algorithm, value)?))?;
+            requested.set_once(algorithm, ExpectedChecksum::Value(parse_checksum_value(algorithm, value)?))?;
         }
         for value in headers.get_all(TRAILER) {
             let text = value.to_str().unwrap_or("");
             for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-                let algorithm = name.get(..PREFIX.len()).filter(|start| start.eq_ignore_ascii_case(PREFIX));
-                let algorithm = algorithm.and_then(|_| from_name(&name[PREFIX.len()..])).ok_or_else(|| {
-                    let message = "The value specified in the x-amz-trailer header is not supported";
-                    S3Error::with(Code::InvalidRequest, message)
-                })?;
-                asked.set(algorithm, Expected::Trailer)?;
+                let algorithm =
+                    name.get(..HEADER_PREFIX.len()).filter(|start| start.eq_ignore_ascii_case(HEADER_PREFIX));
+                let algorithm =
+                    algorithm.and_then(|_| algorithm_from_name(&name[HEADER_PREFIX.len()..])).ok_or_else(|| {
+                        let message = "The value specified in the x-amz-trailer header is not supported";
+                        S3Error::with(Code::InvalidRequest, message)
+                    })?;
+                requested.set_once(algorithm, ExpectedChecksum::Trailer)?;
             }
         }
-        for header in [SDK_ALGORITHM, ALGORITHM] {
+        for header in [SDK_ALGORITHM_HEADER, ALGORITHM_HEADER] {
             let Some(value) = headers.get(&header).filter(|value| !value.is_empty()) else { continue };
-            let algorithm = value.to_str().ok().and_then(from_name);
-            match (algorithm, asked.algorithm) {
-                (Some(named), None) => asked.algorithm = Some(named),
-                (Some(named), Some(given)) if named == given => {}
+            let algorithm = value.to_str().ok().and_then(algorithm_from_name);
+            match (algorithm, requested.algorithm) {
+                (Some(declared), None) => requested.algorithm = Some(declared),
+                (Some(declared), Some(existing)) if declared == existing => {}
                 _ => {
                     let message = format!("Value for {header} header is invalid.");
                     return Err(S3Error::with(Code::InvalidRequest, message));
                 }
             }
         }
-        Ok(asked)
+        Ok(requested)
     }
 
-    /// Falls back to `algorithm` (the multipart upload's algorithm, or [`DEFAULT`]) if the request specified none.
-    pub fn or(mut self, algorithm: ChecksumAlgorithm) -> Self {
+    /// Falls back to `algorithm` (the multipart upload's algorithm, or [`DEFAULT_ALGORITHM`]) if the request specified none.
+    pub fn or_algorithm(mut self, algorithm: ChecksumAlgorithm) -> Self {
         self.algorithm.get_or_insert(algorithm);
         self
     }
 
-    fn set(&mut self, algorithm: ChecksumAlgorithm, expected: Expected) -> Result<(), S3Error> {
+    fn set_once(&mut self, algorithm: ChecksumAlgorithm, expected: ExpectedChecksum) -> Result<(), S3Error> {
         if self.algorithm.is_some() {
             let message = "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.";
             return Err(S3Error::with(Code::InvalidRequest, message));
@@ -238,37 +240,37 @@ impl RequestedChecksum {
 
     /// Verifies the computed checksum. Fails with `BadDigest` on a mismatch, and with `InvalidRequest` if the declared
     /// trailer is missing or malformed.
-    pub fn check(&self, computed: Option<&Checksum>, trailers: &HeaderMap) -> Result<(), S3Error> {
+    pub fn verify(&self, computed: Option<&Checksum>, trailers: &HeaderMap) -> Result<(), S3Error> {
         let Some(computed) = computed else { return Ok(()) };
         let expected = match &self.expected {
-            Expected::Anything => return Ok(()),
-            Expected::Value(value) => value.clone(),
-            Expected::Trailer => {
-                let header = header(computed.algorithm);
+            ExpectedChecksum::Anything => return Ok(()),
+            ExpectedChecksum::Value(value) => value.clone(),
+            ExpectedChecksum::Trailer => {
+                let header = header_name(computed.algorithm);
                 let value = trailers.get(&header).ok_or_else(|| {
                     S3Error::with(Code::InvalidRequest, format!("The trailer {header} was declared but not sent."))
                 })?;
-                parse(computed.algorithm, value)?
+                parse_checksum_value(computed.algorithm, value)?
             }
         };
         if expected == computed.value {
             return Ok(());
         }
-        let name = name(computed.algorithm);
+        let name = algorithm_name(computed.algorithm);
         Err(S3Error::with(Code::BadDigest, format!("The {name} you specified did not match the calculated checksum.")))
     }
 }
 
 /// Parses a checksum from a header or trailer. A malformed value is `InvalidRequest`.
-fn parse(algorithm: ChecksumAlgorithm, value: &HeaderValue) -> Result<Bytes, S3Error> {
-    value.to_str().ok().and_then(|text| decode(algorithm, text.trim())).ok_or_else(|| {
-        let message = format!("Value for {} header is invalid.", header(algorithm));
+fn parse_checksum_value(algorithm: ChecksumAlgorithm, value: &HeaderValue) -> Result<Bytes, S3Error> {
+    value.to_str().ok().and_then(|text| decode_checksum(algorithm, text.trim())).ok_or_else(|| {
+        let message = format!("Value for {} header is invalid.", header_name(algorithm));
         S3Error::with(Code::InvalidRequest, message)
     })
 }
 
 /// Parses `Content-MD5`. Fails with `InvalidDigest` unless the value is the base64 of 16 bytes.
-pub fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, S3Error> {
+pub fn parse_content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, S3Error> {
     let Some(value) = headers.get(CONTENT_MD5) else { return Ok(None) };
     let raw = BASE64.decode(value.as_bytes().trim_ascii()).ok();
     let md5 = raw.and_then(|raw| <[u8; 16]>::try_from(raw).ok());
@@ -277,7 +279,7 @@ pub fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, S3Error> {
 
 /// Incremental state of one checksum.
 #[derive(Clone)]
-pub enum Hasher {
+pub enum ChecksumHasher {
     Crc(ChecksumAlgorithm, crc_fast::Digest),
     Md5(md5::Md5),
     Sha1(sha1::Sha1),
@@ -289,7 +291,7 @@ pub enum Hasher {
     XxHash128(Box<Xxh3>),
 }
 
-impl Hasher {
+impl ChecksumHasher {
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
         use ChecksumAlgorithm as Of;
         let crc = |kind| Self::Crc(algorithm, crc_fast::Digest::new(kind));
@@ -322,31 +324,31 @@ impl Hasher {
     /// Returns the checksum. XXHash values are in their canonical, big-endian form.
     pub fn finish(self) -> Checksum {
         use ChecksumAlgorithm as Of;
-        let copied = Bytes::copy_from_slice;
+        let copy_bytes = Bytes::copy_from_slice;
         let (algorithm, value) = match self {
             Self::Crc(algorithm, digest) => (algorithm, crc_bytes(algorithm, digest.finalize())),
-            Self::Md5(digest) => (Of::Md5, copied(&digest.finalize())),
-            Self::Sha1(digest) => (Of::Sha1, copied(&digest.finalize())),
-            Self::Sha256(digest) => (Of::Sha256, copied(&digest.finalize())),
-            Self::Sha512(digest) => (Of::Sha512, copied(&digest.finalize())),
-            Self::XxHash64(digest) => (Of::XxHash64, copied(&digest.digest().to_be_bytes())),
-            Self::XxHash3(digest) => (Of::XxHash3, copied(&digest.digest().to_be_bytes())),
-            Self::XxHash128(digest) => (Of::XxHash128, copied(&digest.digest128().to_be_bytes())),
+            Self::Md5(digest) => (Of::Md5, copy_bytes(&digest.finalize())),
+            Self::Sha1(digest) => (Of::Sha1, copy_bytes(&digest.finalize())),
+            Self::Sha256(digest) => (Of::Sha256, copy_bytes(&digest.finalize())),
+            Self::Sha512(digest) => (Of::Sha512, copy_bytes(&digest.finalize())),
+            Self::XxHash64(digest) => (Of::XxHash64, copy_bytes(&digest.digest().to_be_bytes())),
+            Self::XxHash3(digest) => (Of::XxHash3, copy_bytes(&digest.digest().to_be_bytes())),
+            Self::XxHash128(digest) => (Of::XxHash128, copy_bytes(&digest.digest128().to_be_bytes())),
         };
         Checksum { algorithm, kind: ChecksumKind::FullObject, value }
     }
 }
 
 /// The checksum of `bytes`.
-pub fn of(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
-    let mut hasher = Hasher::new(algorithm);
+pub fn compute(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
+    let mut hasher = ChecksumHasher::new(algorithm);
     hasher.update(bytes);
     hasher.finish()
 }
 
 /// The composite checksum of an object: the checksum of its parts' raw checksums, one after another.
-pub fn composite<'a>(algorithm: ChecksumAlgorithm, parts: impl IntoIterator<Item = &'a [u8]>) -> Checksum {
-    let mut hasher = Hasher::new(algorithm);
+pub fn combine_composite<'a>(algorithm: ChecksumAlgorithm, parts: impl IntoIterator<Item = &'a [u8]>) -> Checksum {
+    let mut hasher = ChecksumHasher::new(algorithm);
     for part in parts {
         hasher.update(part);
     }
@@ -355,25 +357,25 @@ pub fn composite<'a>(algorithm: ChecksumAlgorithm, parts: impl IntoIterator<Item
 
 /// Combines the checksums and sizes (in bytes) of an object's parts into its full-object checksum. Returns `None` for
 /// algorithms other than CRCs, or if a part's checksum has the wrong length.
-pub fn full_object<'a>(
+pub fn combine_full_object<'a>(
     algorithm: ChecksumAlgorithm,
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
 ) -> Option<Checksum> {
-    let kind = crc(algorithm)?;
-    let mut whole = crc_fast::checksum(kind, b"");
+    let kind = crc_algorithm(algorithm)?;
+    let mut combined = crc_fast::checksum(kind, b"");
     for (value, size) in parts {
-        if value.len() != len(algorithm) {
+        if value.len() != digest_len(algorithm) {
             return None;
         }
         let part = value.iter().fold(0u64, |crc, byte| crc << 8 | u64::from(*byte));
         if size > 0 {
-            whole = crc_fast::checksum_combine(kind, whole, part, size);
+            combined = crc_fast::checksum_combine(kind, combined, part, size);
         }
     }
-    Some(Checksum { algorithm, kind: ChecksumKind::FullObject, value: crc_bytes(algorithm, whole) })
+    Some(Checksum { algorithm, kind: ChecksumKind::FullObject, value: crc_bytes(algorithm, combined) })
 }
 
-fn crc(algorithm: ChecksumAlgorithm) -> Option<CrcAlgorithm> {
+fn crc_algorithm(algorithm: ChecksumAlgorithm) -> Option<CrcAlgorithm> {
     match algorithm {
         ChecksumAlgorithm::Crc32 => Some(CRC32),
         ChecksumAlgorithm::Crc32c => Some(CRC32C),
@@ -389,7 +391,7 @@ fn crc(algorithm: ChecksumAlgorithm) -> Option<CrcAlgorithm> {
 }
 
 fn crc_bytes(algorithm: ChecksumAlgorithm, crc: u64) -> Bytes {
-    Bytes::copy_from_slice(&crc.to_be_bytes()[8 - len(algorithm)..])
+    Bytes::copy_from_slice(&crc.to_be_bytes()[8 - digest_len(algorithm)..])
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 
 use crate::error::{Code, S3Error};
-use crate::operation::Version;
+use crate::operation::RequestedVersion;
 
 /// Maximum size of a CopyObject source or an UploadPartCopy range: 5 GiB.
 pub const MAX_COPY_LEN: u64 = 5 << 30;
@@ -16,7 +16,7 @@ pub const MAX_COPY_LEN: u64 = 5 << 30;
 pub struct CopySource {
     pub bucket: String,
     pub key: String,
-    pub version: Version,
+    pub version: RequestedVersion,
 }
 
 impl CopySource {
@@ -27,22 +27,22 @@ impl CopySource {
     pub fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
         let value = headers.get("x-amz-copy-source").map_or(&b""[..], |value| value.as_bytes());
         // Reject invalid UTF-8: a lossy conversion would name a different key from the one that was signed.
-        let text = std::str::from_utf8(value).map_err(|_| invalid(&String::from_utf8_lossy(value)))?;
+        let text = std::str::from_utf8(value).map_err(|_| invalid_source_error(&String::from_utf8_lossy(value)))?;
         Self::parse(text)
     }
 
     /// Returns the IAM action required to read the source's tags.
     pub fn tags_action(&self) -> &'static str {
         match self.version {
-            Version::Current => "s3:GetObjectTagging",
-            Version::Null | Version::Id(_) => "s3:GetObjectVersionTagging",
+            RequestedVersion::Current => "s3:GetObjectTagging",
+            RequestedVersion::Null | RequestedVersion::Id(_) => "s3:GetObjectVersionTagging",
         }
     }
 
     /// Parses a percent-encoded source such as `/bucket/key?versionId=null`. The first slash and the version are
     /// optional.
     fn parse(text: &str) -> Result<Self, S3Error> {
-        let invalid = || invalid(text);
+        let invalid = || invalid_source_error(text);
         // Not every client encodes question marks in the object key, so only `?versionId=` ends the key.
         let (path, version) = match text.rsplit_once("?versionId=") {
             Some((path, version)) => (path, Some(version)),
@@ -56,12 +56,12 @@ impl CopySource {
         if bucket.is_empty() || key.is_empty() {
             return Err(invalid());
         }
-        let version = Version::parse(version)?;
+        let version = RequestedVersion::parse(version)?;
         Ok(Self { bucket: bucket.to_owned(), key: key.to_owned(), version })
     }
 }
 
-fn invalid(text: &str) -> S3Error {
+fn invalid_source_error(text: &str) -> S3Error {
     S3Error::with(Code::InvalidArgument, "Copy Source must mention the source bucket and key: sourcebucket/sourcekey")
         .detail("ArgumentName", "x-amz-copy-source")
         .detail("ArgumentValue", text)
@@ -76,39 +76,39 @@ mod tests {
         CopySource::parse(text).ok().map(|source| (source.bucket, source.key))
     }
 
-    fn is(bucket: &str, key: &str) -> Option<(String, String)> {
+    fn bucket_and_key(bucket: &str, key: &str) -> Option<(String, String)> {
         Some((bucket.to_owned(), key.to_owned()))
     }
 
     #[test]
     fn bucket_and_key_are_taken_apart_at_the_first_slash() {
-        assert_eq!(parse("bucket/key"), is("bucket", "key"));
-        assert_eq!(parse("/bucket/key"), is("bucket", "key"));
-        assert_eq!(parse("bucket/a/b//c"), is("bucket", "a/b//c"));
-        assert_eq!(parse("bucket//key"), is("bucket", "/key"));
-        assert_eq!(parse("%2Fbucket%2Fkey"), is("bucket", "key"));
+        assert_eq!(parse("bucket/key"), bucket_and_key("bucket", "key"));
+        assert_eq!(parse("/bucket/key"), bucket_and_key("bucket", "key"));
+        assert_eq!(parse("bucket/a/b//c"), bucket_and_key("bucket", "a/b//c"));
+        assert_eq!(parse("bucket//key"), bucket_and_key("bucket", "/key"));
+        assert_eq!(parse("%2Fbucket%2Fkey"), bucket_and_key("bucket", "key"));
     }
 
     #[test]
     fn the_source_is_decoded_once() {
-        assert_eq!(parse("bucket/a%20b%2Bc"), is("bucket", "a b+c"));
-        assert_eq!(parse("/bucket/a+b"), is("bucket", "a b"));
-        assert_eq!(parse("/bucket/a%2Bb+c%2bd%252Be"), is("bucket", "a+b c+d%2Be"));
-        assert_eq!(parse("bucket/anyfilename%25.txt"), is("bucket", "anyfilename%.txt"));
-        assert_eq!(parse("bucket/anyfilename%2525.txt"), is("bucket", "anyfilename%25.txt"));
-        assert_eq!(parse("bucket/%E2%82%AC"), is("bucket", "€"));
+        assert_eq!(parse("bucket/a%20b%2Bc"), bucket_and_key("bucket", "a b+c"));
+        assert_eq!(parse("/bucket/a+b"), bucket_and_key("bucket", "a b"));
+        assert_eq!(parse("/bucket/a%2Bb+c%2bd%252Be"), bucket_and_key("bucket", "a+b c+d%2Be"));
+        assert_eq!(parse("bucket/anyfilename%25.txt"), bucket_and_key("bucket", "anyfilename%.txt"));
+        assert_eq!(parse("bucket/anyfilename%2525.txt"), bucket_and_key("bucket", "anyfilename%25.txt"));
+        assert_eq!(parse("bucket/%E2%82%AC"), bucket_and_key("bucket", "€"));
     }
 
     #[test]
     fn the_null_version_is_the_current_one() {
-        assert_eq!(parse("bucket/key?versionId=null"), is("bucket", "key"));
-        assert_eq!(parse("bucket/a%3FversionId=null"), is("bucket", "a?versionId=null"));
-        assert_eq!(parse("bucket/?a?versionId=null"), is("bucket", "?a"));
-        assert_eq!(parse("bucket/what?"), is("bucket", "what?"));
+        assert_eq!(parse("bucket/key?versionId=null"), bucket_and_key("bucket", "key"));
+        assert_eq!(parse("bucket/a%3FversionId=null"), bucket_and_key("bucket", "a?versionId=null"));
+        assert_eq!(parse("bucket/?a?versionId=null"), bucket_and_key("bucket", "?a"));
+        assert_eq!(parse("bucket/what?"), bucket_and_key("bucket", "what?"));
         assert_eq!(CopySource::parse("bucket/key?versionId=").unwrap_err().code, Code::InvalidArgument);
         let unknown = "bucket/key?versionId=3sL4kqtJlcpXroDTDmJ.rmSpXd3dIbrHY";
         let version = CopySource::parse(unknown).unwrap().version;
-        assert_eq!(version.which().unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(version.to_selector().unwrap_err().code, Code::InvalidArgument);
     }
 
     #[test]

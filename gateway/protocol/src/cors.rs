@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Code, S3Error};
 
 /// Maximum number of rules per bucket.
-pub const MAX_RULES: usize = 100;
+pub const MAX_CORS_RULES: usize = 100;
 
-const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
+const SUPPORTED_METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
 
 /// One CORS rule: the requests allowed from a set of origins. Stored as JSON with the bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rule {
+pub struct CorsRule {
     pub id: Option<String>,
     pub origins: Vec<String>,
     pub methods: Vec<String>,
@@ -30,31 +30,31 @@ pub struct Rule {
 
 /// A bucket's CORS rules. The first matching rule applies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cors(pub Vec<Rule>);
+pub struct CorsConfiguration(pub Vec<CorsRule>);
 
 /// A browser's cross-origin request.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'a> {
+pub struct CorsRequest<'a> {
     pub origin: &'a str,
     pub method: &'a str,
     /// The `Access-Control-Request-Headers` of a preflight request.
     pub headers: &'a str,
 }
 
-impl Asked<'_> {
-    fn names(&self) -> impl Iterator<Item = &str> {
+impl CorsRequest<'_> {
+    fn header_names(&self) -> impl Iterator<Item = &str> {
         self.headers.split(',').map(str::trim).filter(|name| !name.is_empty())
     }
 }
 
-impl Rule {
+impl CorsRule {
     /// Validates the rule's methods, wildcards and exposed headers.
     ///
     /// # Errors
     /// `InvalidRequest` for an unsupported method, an invalid wildcard or an invalid header name.
-    pub fn check(&self) -> Result<(), S3Error> {
+    pub fn validate(&self) -> Result<(), S3Error> {
         let invalid = |problem: String| Err(S3Error::with(Code::InvalidRequest, problem));
-        if let Some(method) = self.methods.iter().find(|method| !METHODS.contains(&method.as_str())) {
+        if let Some(method) = self.methods.iter().find(|method| !SUPPORTED_METHODS.contains(&method.as_str())) {
             return invalid(format!("Found unsupported HTTP method in CORS config. Unsupported method is {method}"));
         }
         for (element, values) in [("AllowedOrigin", &self.origins), ("AllowedHeader", &self.headers)] {
@@ -74,20 +74,21 @@ impl Rule {
     }
 
     /// Returns the matching origin pattern if the rule also allows the method and all requested headers.
-    fn allows(&self, asked: &Asked<'_>) -> Option<&str> {
-        let fits = |name: &str| {
+    fn matching_origin(&self, request: &CorsRequest<'_>) -> Option<&str> {
+        let is_header_allowed = |name: &str| {
             let name = name.to_ascii_lowercase();
-            self.headers.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), &name))
+            self.headers.iter().any(|pattern| matches_wildcard(&pattern.to_ascii_lowercase(), &name))
         };
-        let origin = self.origins.iter().find(|pattern| matches(pattern, asked.origin))?;
-        (self.methods.iter().any(|method| method == asked.method) && asked.names().all(fits)).then_some(origin)
+        let origin = self.origins.iter().find(|pattern| matches_wildcard(pattern, request.origin))?;
+        (self.methods.iter().any(|method| method == request.method) && request.header_names().all(is_header_allowed))
+            .then_some(origin)
     }
 }
 
 /// Maximum number of headers that one preflight may request.
-const MAX_NAMES: usize = 100;
+const MAX_REQUESTED_HEADERS: usize = 100;
 
-impl Cors {
+impl CorsConfiguration {
     /// Decodes stored rules. Unreadable rules allow nothing.
     pub fn decode(bytes: &Bytes) -> Self {
         serde_json::from_slice(bytes).unwrap_or_else(|error| {
@@ -97,45 +98,55 @@ impl Cors {
     }
 
     /// Approximate memory use, in bytes.
-    pub fn weight(&self) -> usize {
-        let of = |texts: &[String]| texts.iter().map(|text| text.len() + size_of::<String>()).sum::<usize>();
+    pub fn memory_size(&self) -> usize {
+        let texts_size = |texts: &[String]| texts.iter().map(|text| text.len() + size_of::<String>()).sum::<usize>();
         let rules = self.0.iter();
-        rules.map(|rule| 128 + of(&rule.origins) + of(&rule.methods) + of(&rule.headers) + of(&rule.exposed)).sum()
+        rules
+            .map(|rule| {
+                128 + texts_size(&rule.origins)
+                    + texts_size(&rule.methods)
+                    + texts_size(&rule.headers)
+                    + texts_size(&rule.exposed)
+            })
+            .sum()
     }
 
     /// Adds the CORS headers to a response. Returns false if no rule allows the request.
-    pub fn add_headers(&self, asked: &Asked<'_>, answer: &mut HeaderMap) -> bool {
+    pub fn add_headers(&self, request: &CorsRequest<'_>, response_headers: &mut HeaderMap) -> bool {
         const VARY_VALUE: HeaderValue =
             HeaderValue::from_static("Origin, Access-Control-Request-Headers, Access-Control-Request-Method");
-        answer.append(VARY, VARY_VALUE);
+        response_headers.append(VARY, VARY_VALUE);
         // Limit the work: each name is matched against every pattern.
-        if asked.names().nth(MAX_NAMES).is_some() {
+        if request.header_names().nth(MAX_REQUESTED_HEADERS).is_some() {
             return false;
         }
-        let Some((rule, origin)) = self.0.iter().find_map(|rule| Some((rule, rule.allows(asked)?))) else {
+        let Some((rule, origin)) = self.0.iter().find_map(|rule| Some((rule, rule.matching_origin(request)?))) else {
             return false;
         };
-        let mut put = |name: HeaderName, text: &str| {
+        let mut set_header = |name: HeaderName, text: &str| {
             if let Some(value) = HeaderValue::from_str(text).ok().filter(|value| !value.is_empty()) {
-                answer.insert(name, value);
+                response_headers.insert(name, value);
             }
         };
         if origin == "*" {
-            put(ACCESS_CONTROL_ALLOW_ORIGIN, "*");
+            set_header(ACCESS_CONTROL_ALLOW_ORIGIN, "*");
         } else {
-            put(ACCESS_CONTROL_ALLOW_ORIGIN, asked.origin);
-            put(ACCESS_CONTROL_ALLOW_CREDENTIALS, "true");
+            set_header(ACCESS_CONTROL_ALLOW_ORIGIN, request.origin);
+            set_header(ACCESS_CONTROL_ALLOW_CREDENTIALS, "true");
         }
-        put(ACCESS_CONTROL_ALLOW_METHODS, &rule.methods.join(", "));
-        put(ACCESS_CONTROL_ALLOW_HEADERS, &asked.names().collect::<Vec<_>>().join(", ").to_ascii_lowercase());
-        put(ACCESS_CONTROL_EXPOSE_HEADERS, &rule.exposed.join(", "));
-        put(ACCESS_CONTROL_MAX_AGE, &rule.max_age_seconds.map(|age| age.to_string()).unwrap_or_default());
+        set_header(ACCESS_CONTROL_ALLOW_METHODS, &rule.methods.join(", "));
+        set_header(
+            ACCESS_CONTROL_ALLOW_HEADERS,
+            &request.header_names().collect::<Vec<_>>().join(", ").to_ascii_lowercase(),
+        );
+        set_header(ACCESS_CONTROL_EXPOSE_HEADERS, &rule.exposed.join(", "));
+        set_header(ACCESS_CONTROL_MAX_AGE, &rule.max_age_seconds.map(|age| age.to_string()).unwrap_or_default());
         true
     }
 }
 
 /// Whether `text` matches a pattern with at most one `*`.
-fn matches(pattern: &str, text: &str) -> bool {
+fn matches_wildcard(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
         Some((start, end)) => text.len() >= start.len() + end.len() && text.starts_with(start) && text.ends_with(end),
@@ -147,24 +158,25 @@ mod tests {
 
     use super::*;
 
-    fn rule(origin: &str, method: &str, header: &str) -> Rule {
+    fn rule(origin: &str, method: &str, header: &str) -> CorsRule {
         let one = |text: &str| if text.is_empty() { Vec::new() } else { vec![text.to_owned()] };
-        Rule { origins: one(origin), methods: one(method), headers: one(header), ..Rule::default() }
+        CorsRule { origins: one(origin), methods: one(method), headers: one(header), ..CorsRule::default() }
     }
 
     /// Returns the allowed origin from the response.
-    fn ask(rules: &[Rule], origin: &str, method: &str, headers: &str) -> Option<String> {
-        let mut answer = HeaderMap::new();
-        let is_allowed = Cors(rules.to_vec()).add_headers(&Asked { origin, method, headers }, &mut answer);
-        assert!(answer.contains_key(VARY), "Vary is set whether or not the request is allowed");
-        let origin = answer.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|value| value.to_str().unwrap().to_owned());
+    fn allowed_origin(rules: &[CorsRule], origin: &str, method: &str, headers: &str) -> Option<String> {
+        let mut response_headers = HeaderMap::new();
+        let is_allowed = CorsConfiguration(rules.to_vec())
+            .add_headers(&CorsRequest { origin, method, headers }, &mut response_headers);
+        assert!(response_headers.contains_key(VARY), "Vary is set whether or not the request is allowed");
+        let origin = response_headers.get(ACCESS_CONTROL_ALLOW_ORIGIN).map(|value| value.to_str().unwrap().to_owned());
         assert_eq!(origin.is_some(), is_allowed);
         origin
     }
 
     #[test]
     fn a_pattern_has_one_wildcard_for_any_text() {
-        for (pattern, text, fits) in [
+        for (pattern, text, expected) in [
             ("http://a", "http://a", true),
             ("http://a", "http://A", false),
             ("*", "", true),
@@ -174,43 +186,43 @@ mod tests {
             ("aba*aba", "aba", false),
             ("*.get", "foo.get.", false),
         ] {
-            assert_eq!(matches(pattern, text), fits, "{pattern} {text}");
+            assert_eq!(matches_wildcard(pattern, text), expected, "{pattern} {text}");
         }
     }
 
     #[test]
     fn the_first_fully_matching_rule_applies() {
         let rules = [rule("http://a", "GET", ""), rule("http://*", "PUT", "x-amz-*"), rule("*", "GET", "*")];
-        assert_eq!(ask(&rules, "http://a", "GET", "").as_deref(), Some("http://a"));
-        assert_eq!(ask(&rules, "http://a", "GET", "Range").as_deref(), Some("*"));
-        assert_eq!(ask(&rules, "http://b", "PUT", "X-Amz-Date, x-amz-acl").as_deref(), Some("http://b"));
-        assert_eq!(ask(&rules, "http://b", "PUT", "x-amz-date,range"), None);
-        assert_eq!(ask(&rules, "http://b", "DELETE", ""), None);
-        assert_eq!(ask(&[], "http://b", "GET", ""), None);
+        assert_eq!(allowed_origin(&rules, "http://a", "GET", "").as_deref(), Some("http://a"));
+        assert_eq!(allowed_origin(&rules, "http://a", "GET", "Range").as_deref(), Some("*"));
+        assert_eq!(allowed_origin(&rules, "http://b", "PUT", "X-Amz-Date, x-amz-acl").as_deref(), Some("http://b"));
+        assert_eq!(allowed_origin(&rules, "http://b", "PUT", "x-amz-date,range"), None);
+        assert_eq!(allowed_origin(&rules, "http://b", "DELETE", ""), None);
+        assert_eq!(allowed_origin(&[], "http://b", "GET", ""), None);
     }
 
     #[test]
     fn response_headers_reflect_the_matching_rule() {
         let mut exposing = rule("http://a", "PUT", "*");
         (exposing.exposed, exposing.max_age_seconds) = (vec!["ETag".to_owned(), "x-a".to_owned()], Some(60));
-        let asked = Asked { origin: "http://a", method: "PUT", headers: "Content-Type" };
-        let mut answer = HeaderMap::new();
-        assert!(Cors(vec![exposing]).add_headers(&asked, &mut answer));
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_HEADERS], "content-type");
-        assert_eq!(answer[ACCESS_CONTROL_EXPOSE_HEADERS], "ETag, x-a");
-        assert_eq!(answer[ACCESS_CONTROL_MAX_AGE], "60");
-        assert_eq!(answer[ACCESS_CONTROL_ALLOW_CREDENTIALS], "true");
+        let request = CorsRequest { origin: "http://a", method: "PUT", headers: "Content-Type" };
+        let mut response_headers = HeaderMap::new();
+        assert!(CorsConfiguration(vec![exposing]).add_headers(&request, &mut response_headers));
+        assert_eq!(response_headers[ACCESS_CONTROL_ALLOW_HEADERS], "content-type");
+        assert_eq!(response_headers[ACCESS_CONTROL_EXPOSE_HEADERS], "ETag, x-a");
+        assert_eq!(response_headers[ACCESS_CONTROL_MAX_AGE], "60");
+        assert_eq!(response_headers[ACCESS_CONTROL_ALLOW_CREDENTIALS], "true");
     }
 
     #[test]
     fn invalid_cors_rules_are_rejected() {
-        assert!(rule("http://*.a", "HEAD", "x-*").check().is_ok());
+        assert!(rule("http://*.a", "HEAD", "x-*").validate().is_ok());
         for bad in [rule("*.*", "GET", ""), rule("*", "PATCH", ""), rule("*", "get", ""), rule("*", "GET", "**")] {
-            assert_eq!(bad.check().unwrap_err().code, Code::InvalidRequest, "{bad:?}");
+            assert_eq!(bad.validate().unwrap_err().code, Code::InvalidRequest, "{bad:?}");
         }
         for name in ["*", "x-*", "a b", ""] {
-            let bad = Rule { exposed: vec![name.to_owned()], ..rule("*", "GET", "") };
-            assert_eq!(bad.check().unwrap_err().code, Code::InvalidRequest, "{name}");
+            let bad = CorsRule { exposed: vec![name.to_owned()], ..rule("*", "GET", "") };
+            assert_eq!(bad.validate().unwrap_err().code, Code::InvalidRequest, "{name}");
         }
     }
 }

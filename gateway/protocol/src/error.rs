@@ -6,7 +6,7 @@
 
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::{Rejection, UnexpectedResponse};
-use cairn_storage_base::request_context::note_client_cause;
+use cairn_storage_base::request_context::mark_client_caused;
 use http::StatusCode;
 
 macro_rules! codes {
@@ -237,7 +237,7 @@ pub struct S3Error {
 }
 
 /// The response header which tells a replicating cluster that the fault is its destination's, and not the version's.
-pub const DESTINATION_ERROR: http::HeaderName = http::HeaderName::from_static("x-cairn-destination-error");
+pub const DESTINATION_ERROR_HEADER: http::HeaderName = http::HeaderName::from_static("x-cairn-destination-error");
 
 impl S3Error {
     pub fn new(code: Code) -> Self {
@@ -256,14 +256,14 @@ impl S3Error {
     }
 
     /// Adds a response header.
-    pub fn header(mut self, name: http::HeaderName, value: http::HeaderValue) -> Self {
+    pub fn with_header(mut self, name: http::HeaderName, value: http::HeaderValue) -> Self {
         self.headers.push((name, value));
         self
     }
 
-    /// Marks the error with [`DESTINATION_ERROR`].
-    pub fn of_destination(self) -> Self {
-        self.header(DESTINATION_ERROR, http::HeaderValue::from_static("true"))
+    /// Marks the error with [`DESTINATION_ERROR_HEADER`].
+    pub fn mark_destination_error(self) -> Self {
+        self.with_header(DESTINATION_ERROR_HEADER, http::HeaderValue::from_static("true"))
     }
 
     /// Returns the message that is sent to the client.
@@ -318,8 +318,8 @@ impl std::fmt::Display for S3Error {
 impl std::error::Error for S3Error {}
 
 /// Returns `ServiceUnavailable` for a request that lost a race with other clients, and may be repeated.
-pub fn lost_race(message: Option<&str>) -> S3Error {
-    note_client_cause();
+pub fn lost_race_error(message: Option<&str>) -> S3Error {
+    mark_client_caused();
     S3Error { message: message.map(str::to_owned), ..Code::ServiceUnavailable.into() }
 }
 
@@ -334,8 +334,8 @@ pub fn invalid_argument(problem: impl Into<String>) -> S3Error {
 }
 
 /// Returns `NotImplemented` for the named feature.
-pub fn not_implemented(what: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {what}"))
+pub fn not_implemented(feature: &str) -> S3Error {
+    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {feature}"))
 }
 
 /// Logs a rejection that the caller has no S3 error for, and returns `InternalError`.
@@ -347,7 +347,7 @@ pub fn unexpected_rejection(rejection: Rejection) -> S3Error {
 }
 
 /// Logs that a metadata group lacks, or cannot decode, the state with this name, and returns `InternalError`.
-pub fn unexpected(question: &'static str) -> S3Error {
+pub fn unexpected_state(question: &'static str) -> S3Error {
     tracing::error!(question, "unexpected response from a metadata group");
     Code::InternalError.into()
 }
@@ -392,7 +392,7 @@ mod tests {
 
     /// Covers the messages that clients are known to compare, including those that S3 sends without a final period.
     #[test]
-    fn texts_have_the_wording_and_the_full_stops_of_s3() {
+    fn messages_match_s3_including_final_periods() {
         for (code, text) in [
             (Code::AccessDenied, "Access Denied"),
             (Code::BucketNotEmpty, "The bucket you tried to delete is not empty."),

@@ -11,41 +11,43 @@ use crate::error::{Code, S3Error};
 /// `BadRequest` if the `Host` header is repeated, missing in HTTP/1.1, malformed, or different from the authority of an
 /// absolute URI (RFC 9112, 3.2). In HTTP/2 the authority is `:authority`, and one of the two must be present (RFC 9113,
 /// 8.3.1).
-pub fn take(head: &mut request::Parts) -> Result<String, S3Error> {
-    let mut given = head.headers.get_all(header::HOST).iter();
-    let (first, second) = (given.next(), given.next());
+pub fn extract_host(head: &mut request::Parts) -> Result<String, S3Error> {
+    let mut host_headers = head.headers.get_all(header::HOST).iter();
+    let (first, second) = (host_headers.next(), host_headers.next());
     if second.is_some() {
-        return Err(bad("The request has more than one Host header."));
+        return Err(bad_request("The request has more than one Host header."));
     }
-    let first = first.map(|host| host.to_str().map_err(|_| bad("The Host header is not valid."))).transpose()?;
+    let first =
+        first.map(|host| host.to_str().map_err(|_| bad_request("The Host header is not valid."))).transpose()?;
     let authority = head.uri.authority().map(|authority| authority.as_str());
     let host = match (authority, first) {
         (Some(authority), Some(host)) if !authority.eq_ignore_ascii_case(host) => {
-            return Err(bad("The Host header and the host of the request's URI differ."));
+            return Err(bad_request("The Host header and the host of the request's URI differ."));
         }
         (_, Some(host)) => host,
-        (_, None) if head.version == Version::HTTP_11 => return Err(bad("The request has no Host header.")),
+        (_, None) if head.version == Version::HTTP_11 => return Err(bad_request("The request has no Host header.")),
         (Some(authority), None) => authority,
-        (None, None) if head.version == Version::HTTP_2 => return Err(bad("The request has no :authority.")),
+        (None, None) if head.version == Version::HTTP_2 => return Err(bad_request("The request has no :authority.")),
         (None, None) => return Ok(String::new()),
     };
-    if host.is_empty() || !host.bytes().all(may_be_in_a_host) {
-        return Err(bad("The Host header is not valid."));
+    if host.is_empty() || !host.bytes().all(is_host_byte) {
+        return Err(bad_request("The Host header is not valid."));
     }
     let host = host.to_owned();
     if first.is_none() {
-        head.headers.insert(header::HOST, HeaderValue::from_str(&host).map_err(|_| bad("The host is not valid."))?);
+        head.headers
+            .insert(header::HOST, HeaderValue::from_str(&host).map_err(|_| bad_request("The host is not valid."))?);
     }
     Ok(host)
 }
 
 /// Whether `byte` can occur in a host name, an IP address or a port. Excludes URI userinfo, and white space, which
 /// signatures ignore.
-fn may_be_in_a_host(byte: u8) -> bool {
+fn is_host_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b':' | b'[' | b']')
 }
 
-fn bad(problem: &str) -> S3Error {
+fn bad_request(problem: &str) -> S3Error {
     S3Error::with(Code::BadRequest, problem)
 }
 
@@ -54,21 +56,21 @@ mod tests {
 
     use super::*;
 
-    fn take_from(version: Version, uri: &str, hosts: &[&str]) -> Result<(String, usize), Code> {
+    fn extract_from(version: Version, uri: &str, hosts: &[&str]) -> Result<(String, usize), Code> {
         let mut request = http::Request::builder().version(version).uri(uri);
         for host in hosts {
             request = request.header("host", *host);
         }
         let (mut head, ()) = request.body(()).unwrap().into_parts();
-        let host = take(&mut head).map_err(|error| error.code)?;
+        let host = extract_host(&mut head).map_err(|error| error.code)?;
         Ok((host, head.headers.get_all("host").iter().count()))
     }
 
     #[test]
     fn a_request_needs_exactly_one_valid_host() {
-        let of_1_1 = |uri, hosts: &[&str]| take_from(Version::HTTP_11, uri, hosts);
-        assert_eq!(of_1_1("/b/k", &["localhost:9000"]), Ok(("localhost:9000".to_owned(), 1)));
-        assert_eq!(of_1_1("http://b.localhost/k", &["B.localhost"]), Ok(("B.localhost".to_owned(), 1)));
+        let http_1_1 = |uri, hosts: &[&str]| extract_from(Version::HTTP_11, uri, hosts);
+        assert_eq!(http_1_1("/b/k", &["localhost:9000"]), Ok(("localhost:9000".to_owned(), 1)));
+        assert_eq!(http_1_1("http://b.localhost/k", &["B.localhost"]), Ok(("B.localhost".to_owned(), 1)));
         for (uri, hosts) in [
             ("/b/k", &[][..]),
             ("http://b.localhost/k", &[]),
@@ -83,15 +85,15 @@ mod tests {
             ("/b/k", &["b  .localhost"]),
             ("/b/k", &["a.localhost,b.localhost"]),
         ] {
-            assert_eq!(of_1_1(uri, hosts), Err(Code::BadRequest), "{uri} {hosts:?}");
+            assert_eq!(http_1_1(uri, hosts), Err(Code::BadRequest), "{uri} {hosts:?}");
         }
     }
 
     #[test]
     fn http_1_0_may_omit_the_host_header_and_the_uri_authority_replaces_it() {
-        let of_1_0 = |uri, hosts: &[&str]| take_from(Version::HTTP_10, uri, hosts);
-        assert_eq!(of_1_0("/b/k", &[]), Ok((String::new(), 0)));
-        assert_eq!(of_1_0("http://b.localhost/k", &[]), Ok(("b.localhost".to_owned(), 1)));
-        assert_eq!(of_1_0("http://b.localhost/k", &["a.localhost"]), Err(Code::BadRequest));
+        let http_1_0 = |uri, hosts: &[&str]| extract_from(Version::HTTP_10, uri, hosts);
+        assert_eq!(http_1_0("/b/k", &[]), Ok((String::new(), 0)));
+        assert_eq!(http_1_0("http://b.localhost/k", &[]), Ok(("b.localhost".to_owned(), 1)));
+        assert_eq!(http_1_0("http://b.localhost/k", &["a.localhost"]), Err(Code::BadRequest));
     }
 }

@@ -11,6 +11,7 @@ pub mod bucket_settings;
 pub mod checksum;
 pub mod copy_source;
 pub mod cors;
+mod deprecated;
 pub mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
@@ -19,6 +20,7 @@ pub mod host;
 pub mod limits;
 pub mod lineage;
 pub mod lock;
+pub mod minio_encryption;
 pub mod operation;
 pub mod origin;
 pub mod params;
@@ -28,7 +30,6 @@ pub mod public_access;
 pub mod replica;
 pub mod restore;
 pub mod router;
-pub mod sealed;
 pub mod table;
 pub mod tags;
 pub mod url_encoding;

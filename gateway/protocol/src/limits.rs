@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::record::{
-    Attributes, Label, MAX_ATTACHED_POLICIES, MAX_CLIENT_IDS, MAX_ENTITY_TAGS, MAX_GROUPS, MAX_GROUPS_OF_USER,
-    MAX_IDENTITIES_LEN, MAX_INLINE_POLICIES_LEN, MAX_KEYS_OF_USER, MAX_LABELS_LEN, MAX_POLICIES, MAX_POLICY_LEN,
-    MAX_POLICY_VERSIONS, MAX_PROVIDERS, MAX_SETTING_LEN, MAX_THUMBPRINTS, MAX_USERS_LEN,
+    MAX_ATTACHED_POLICIES, MAX_CLIENT_IDS, MAX_ENTITY_TAGS, MAX_GROUPS_PER_USER, MAX_IAM_GROUPS, MAX_IDENTITIES_LEN,
+    MAX_INLINE_POLICIES_LEN, MAX_KEYS_PER_USER, MAX_LABELS_LEN, MAX_POLICIES, MAX_POLICY_LEN, MAX_POLICY_VERSIONS,
+    MAX_PROVIDERS, MAX_SETTING_LEN, MAX_THUMBPRINTS, MAX_USERS_LEN, ObjectAttributes, VersionLabel,
 };
 use cairn_storage_api::meta::{Command, RootCommand};
 
@@ -25,7 +25,7 @@ pub fn body_too_large(limit: usize) -> S3Error {
 }
 
 /// Checks the size of a bucket setting's stored form, which can be larger than the document that it was parsed from.
-pub fn check_setting(value: Option<&[u8]>) -> Result<(), S3Error> {
+pub fn check_setting_size(value: Option<&[u8]>) -> Result<(), S3Error> {
     let len = value.map_or(0, <[u8]>::len);
     if len <= MAX_SETTING_LEN {
         return Ok(());
@@ -40,7 +40,7 @@ pub fn check_setting(value: Option<&[u8]>) -> Result<(), S3Error> {
 ///
 /// # Errors
 /// `RequestHeaderSectionTooLarge`.
-pub fn check_stored_headers(attributes: &Attributes) -> Result<(), S3Error> {
+pub fn check_stored_headers_size(attributes: &ObjectAttributes) -> Result<(), S3Error> {
     let standard = [
         ("content-type", &attributes.content_type),
         ("cache-control", &attributes.cache_control),
@@ -67,7 +67,7 @@ pub fn check_stored_headers(attributes: &Attributes) -> Result<(), S3Error> {
 
 /// Checks the stored size of the tags, ACL and encrypted headers of the object or upload that `command` creates, if
 /// any, and returns the command.
-pub fn check_new_labels(command: Command) -> Result<Command, S3Error> {
+pub fn check_new_labels_size(command: Command) -> Result<Command, S3Error> {
     let labels = match &command {
         Command::PutObject { attributes, .. }
         | Command::CreateUploadBy { attributes, .. }
@@ -82,16 +82,22 @@ pub fn check_new_labels(command: Command) -> Result<Command, S3Error> {
 
 /// Checks that a version with `attributes` has space for a new value of its tags, ACL or encryption metadata. A value
 /// that is no longer than the current one always fits.
-pub fn check_label_change(attributes: &Attributes, label: Label, value: Option<&Bytes>) -> Result<(), S3Error> {
-    let (old, new) = (attributes.label(label).map_or(0, Bytes::len), value.map_or(0, Bytes::len));
-    if new <= old {
+pub fn check_label_change_size(
+    attributes: &ObjectAttributes,
+    label: VersionLabel,
+    value: Option<&Bytes>,
+) -> Result<(), S3Error> {
+    let (old_len, new_len) = (attributes.label(label).map_or(0, Bytes::len), value.map_or(0, Bytes::len));
+    if new_len <= old_len {
         return Ok(());
     }
-    check_labels_len(variable_labels_len(&attributes.labels) + (new - old))
+    check_labels_len(variable_labels_len(&attributes.labels) + (new_len - old_len))
 }
 
-fn variable_labels_len(labels: &[(Label, Bytes)]) -> usize {
-    let variable = labels.iter().filter(|(label, _)| matches!(label, Label::Tags | Label::Acl | Label::Encryption));
+fn variable_labels_len(labels: &[(VersionLabel, Bytes)]) -> usize {
+    let variable = labels
+        .iter()
+        .filter(|(label, _)| matches!(label, VersionLabel::Tags | VersionLabel::Acl | VersionLabel::Encryption));
     variable.map(|(_, value)| value.len()).sum()
 }
 
@@ -117,7 +123,7 @@ pub fn encrypted_headers_too_large(len: usize, limit: usize) -> S3Error {
 
 /// Returns the error for an IAM change that the root Raft group rejects with `LimitExceeded`. The rejection does not
 /// say which limit was reached, so the message lists all limits that apply to the command.
-pub fn identity_limits(command: &RootCommand) -> S3Error {
+pub fn identity_limit_error(command: &RootCommand) -> S3Error {
     let policy = format!("{MAX_POLICY_LEN} bytes per policy");
     let inline = format!("{MAX_INLINE_POLICIES_LEN} bytes of inline policies per user, group, role or key");
     let users = format!("{} MiB for all users of the cluster", MAX_USERS_LEN >> 20);
@@ -127,14 +133,14 @@ pub fn identity_limits(command: &RootCommand) -> S3Error {
             vec![policy, format!("{MAX_POLICIES} policies")]
         }
         RootCommand::AddPolicyVersion { .. } => vec![policy, format!("{MAX_POLICY_VERSIONS} versions per policy")],
-        RootCommand::PutGroup { .. } => vec![format!("{MAX_GROUPS} groups")],
-        RootCommand::SetMember { .. } => vec![format!("{MAX_GROUPS_OF_USER} groups per user")],
+        RootCommand::PutGroup { .. } => vec![format!("{MAX_IAM_GROUPS} groups")],
+        RootCommand::SetMember { .. } => vec![format!("{MAX_GROUPS_PER_USER} groups per user")],
         RootCommand::Attach { .. } => {
             vec![format!("{MAX_ATTACHED_POLICIES} attached policies per user, group or role")]
         }
         RootCommand::SetInline { .. } | RootCommand::ChangeKey { .. } => vec![inline],
         RootCommand::AddKey { .. } | RootCommand::CreateKey { .. } => {
-            vec![format!("{MAX_KEYS_OF_USER} access keys per user"), inline]
+            vec![format!("{MAX_KEYS_PER_USER} access keys per user"), inline]
         }
         RootCommand::AddRole { .. } | RootCommand::SetRole { .. } => vec![policy],
         RootCommand::Tag { .. } => vec![format!("{MAX_ENTITY_TAGS} tags per entity")],
@@ -143,7 +149,7 @@ pub fn identity_limits(command: &RootCommand) -> S3Error {
         }
         RootCommand::Create { .. } => vec![
             policy,
-            format!("{MAX_POLICIES} policies, {MAX_GROUPS} groups, {MAX_PROVIDERS} identity providers"),
+            format!("{MAX_POLICIES} policies, {MAX_IAM_GROUPS} groups, {MAX_PROVIDERS} identity providers"),
             users,
         ],
         _ => Vec::new(),

@@ -10,75 +10,80 @@ use cairn_storage_base::types::UnixMillis;
 use http::{HeaderMap, HeaderValue};
 
 use crate::error::{Code, S3Error};
-use crate::lock::mode_name;
+use crate::lock::lock_mode_name;
 
-/// Requests [`SITE`] from HeadBucket, and lineages as well from HeadObject, GetObject and ListObjectVersions.
-pub const READ_LINEAGE: &str = "x-cairn-read-lineage";
+/// Requests [`SITE_HEADER`] from HeadBucket, and lineages as well from HeadObject, GetObject and ListObjectVersions.
+pub const READ_LINEAGE_HEADER: &str = "x-cairn-read-lineage";
 /// The bucket's [`SiteId`]. Only a bucket that orders versions by their stamps returns it.
-pub const SITE: &str = "x-cairn-site";
+pub const SITE_HEADER: &str = "x-cairn-site";
 /// Requests the cluster's id from ListObjectsV2, and holds it in the response.
-pub const CLUSTER: &str = "x-cairn-cluster";
+pub const CLUSTER_HEADER: &str = "x-cairn-cluster";
 /// A version's [`Lineage`]. On a write it places the version, and on a change of tags or legal hold it dates the change.
-pub const LINEAGE: &str = "x-cairn-lineage";
+pub const LINEAGE_HEADER: &str = "x-cairn-lineage";
 /// Turns a HeadObject into a search for the copy of the version with this [`Lineage`]. The response is a 200 with
-/// [`SITE`] and, if there is a copy, its version id, lineage and lock.
-pub const FIND_COPY: &str = "x-cairn-find-copy";
+/// [`SITE_HEADER`] and, if there is a copy, its version id, lineage and lock.
+pub const FIND_COPY_HEADER: &str = "x-cairn-find-copy";
 
 /// The start of the names of the two headers below. A signature must cover them.
-pub const IMPORT_PREFIX: &str = "x-cairn-import-";
+pub const IMPORT_HEADER_PREFIX: &str = "x-cairn-import-";
 /// The modification time that an imported version keeps, in Unix milliseconds.
-pub const IMPORT_MODIFIED: &str = "x-cairn-import-modified";
+pub const IMPORT_MODIFIED_HEADER: &str = "x-cairn-import-modified";
 /// The ETag that an imported version keeps.
-pub const IMPORT_ETAG: &str = "x-cairn-import-etag";
-/// Returned by HeadBucket with [`SITE`], if the caller may use the import headers.
-pub const IMPORT_ALLOWED: &str = "x-cairn-import-allowed";
+pub const IMPORT_ETAG_HEADER: &str = "x-cairn-import-etag";
+/// Returned by HeadBucket with [`SITE_HEADER`], if the caller may use the import headers.
+pub const IMPORT_ALLOWED_HEADER: &str = "x-cairn-import-allowed";
 /// Makes MinIO store the files in a PutObject's tar archive, instead of the archive. Cairn refuses it.
-pub const SNOWBALL: &str = "x-amz-meta-snowball-auto-extract";
-/// States that [`SNOWBALL`] is only the stored metadata of an archive that is being restored or copied.
-pub const KEEP_ARCHIVE: &str = "x-cairn-keep-archive";
+pub const SNOWBALL_HEADER: &str = "x-amz-meta-snowball-auto-extract";
+/// States that [`SNOWBALL_HEADER`] is only the stored metadata of an archive that is being restored or copied.
+pub const KEEP_ARCHIVE_HEADER: &str = "x-cairn-keep-archive";
 /// The action that the import headers need.
 pub const IMPORT_ACTION: &str = "admin:ImportObject";
 
-/// The elements that [`READ_LINEAGE`] adds to each entry of ListObjectVersions.
+/// The elements that [`READ_LINEAGE_HEADER`] adds to each entry of ListObjectVersions.
 pub const LINEAGE_ELEMENT: &str = "CairnLineage";
 pub const RETENTION_ELEMENT: &str = "CairnRetention";
 
 /// Returns the site id in a response, if the store orders versions by their stamps.
-pub fn site(headers: &HeaderMap) -> Option<SiteId> {
-    headers.get(SITE)?.to_str().ok()?.parse().ok()
+pub fn parse_site_id(headers: &HeaderMap) -> Option<SiteId> {
+    headers.get(SITE_HEADER)?.to_str().ok()?.parse().ok()
 }
 
-/// Parses [`LINEAGE`] or [`FIND_COPY`].
+/// Parses [`LINEAGE_HEADER`] or [`FIND_COPY_HEADER`].
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub fn from_header(headers: &HeaderMap, name: &'static str) -> Result<Option<Lineage>, S3Error> {
-    parse(headers, name, "a lineage that Cairn returned", |text| text.parse().ok())
+pub fn parse_lineage_header(headers: &HeaderMap, name: &'static str) -> Result<Option<Lineage>, S3Error> {
+    parse_header(headers, name, "a lineage that Cairn returned", |text| text.parse().ok())
 }
 
-/// Parses [`IMPORT_MODIFIED`].
+/// Parses [`IMPORT_MODIFIED_HEADER`].
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub fn imported_time(headers: &HeaderMap) -> Result<Option<UnixMillis>, S3Error> {
-    parse(headers, IMPORT_MODIFIED, "a time in milliseconds since 1970", |text| text.parse().ok())
+pub fn parse_imported_time(headers: &HeaderMap) -> Result<Option<UnixMillis>, S3Error> {
+    parse_header(headers, IMPORT_MODIFIED_HEADER, "a time in milliseconds since 1970", |text| text.parse().ok())
 }
 
-/// Parses [`IMPORT_ETAG`].
+/// Parses [`IMPORT_ETAG_HEADER`].
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub fn imported_etag(headers: &HeaderMap) -> Result<Option<ETag>, S3Error> {
-    parse(headers, IMPORT_ETAG, "32 hexadecimal digits, and optionally a dash and the number of parts", |text| {
-        let text = text.trim_matches('"');
-        let (digits, parts) = text.split_once('-').map_or((text, None), |(digits, parts)| (digits, Some(parts)));
-        let mut md5 = [0; 16];
-        hex::decode_to_slice(digits, &mut md5).ok()?;
-        Some(ETag { md5, parts: parts.map(u16::from_str).transpose().ok()? })
-    })
+pub fn parse_imported_etag(headers: &HeaderMap) -> Result<Option<ETag>, S3Error> {
+    parse_header(
+        headers,
+        IMPORT_ETAG_HEADER,
+        "32 hexadecimal digits, and optionally a dash and the number of parts",
+        |text| {
+            let text = text.trim_matches('"');
+            let (digits, parts) = text.split_once('-').map_or((text, None), |(digits, parts)| (digits, Some(parts)));
+            let mut md5 = [0; 16];
+            hex::decode_to_slice(digits, &mut md5).ok()?;
+            Some(ETag { md5, parts: parts.map(u16::from_str).transpose().ok()? })
+        },
+    )
 }
 
-fn parse<T>(
+fn parse_header<T>(
     headers: &HeaderMap,
     name: &'static str,
     expected: &str,
@@ -90,7 +95,7 @@ fn parse<T>(
 }
 
 /// Sets one of this module's headers.
-pub fn insert(headers: &mut HeaderMap, name: &'static str, value: impl Display) {
+pub fn insert_header(headers: &mut HeaderMap, name: &'static str, value: impl Display) {
     if let Ok(value) = HeaderValue::try_from(value.to_string()) {
         headers.insert(name, value);
     }
@@ -98,12 +103,12 @@ pub fn insert(headers: &mut HeaderMap, name: &'static str, value: impl Display) 
 
 /// Returns the text of [`RETENTION_ELEMENT`].
 pub fn format_retention(retention: Retention) -> String {
-    format!("{} {}", mode_name(retention.mode), retention.until_ms)
+    format!("{} {}", lock_mode_name(retention.mode), retention.until_ms)
 }
 
 /// Parses the text of [`RETENTION_ELEMENT`].
 pub fn parse_retention(text: &str) -> Option<Retention> {
     let (name, until_ms) = text.split_once(' ')?;
-    let mode = [LockMode::Governance, LockMode::Compliance].into_iter().find(|mode| mode_name(*mode) == name)?;
+    let mode = [LockMode::Governance, LockMode::Compliance].into_iter().find(|mode| lock_mode_name(*mode) == name)?;
     Some(Retention { mode, until_ms: until_ms.parse().ok()? })
 }

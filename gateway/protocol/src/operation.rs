@@ -10,7 +10,7 @@ use cairn_storage_base::types::VersionId;
 use percent_encoding::percent_decode_str;
 
 use crate::error::{Code, S3Error};
-use crate::params::Params;
+use crate::params::RequestParams;
 
 /// Maximum length of an object key, in bytes of UTF-8.
 pub const MAX_KEY_LEN: usize = 1_024;
@@ -75,37 +75,37 @@ operations! {
 
 /// The bucket, object key and query parameters of a request.
 #[derive(Debug, Clone, Default)]
-pub struct Target {
+pub struct RequestTarget {
     /// The bucket name, percent-decoded once and otherwise untouched. Empty if the request has no bucket.
     pub bucket: String,
     /// The object key, percent-decoded once and otherwise untouched. Empty if the request has no key.
     pub key: String,
-    pub query: Params,
+    pub query: RequestParams,
     /// Whether the host names the bucket.
     pub virtual_host: bool,
 }
 
 /// The object version that a request addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Version {
+pub enum RequestedVersion {
     #[default]
     Current,
     Null,
     Id(String),
 }
 
-impl Version {
+impl RequestedVersion {
     /// Parses the `versionId` parameter, or a version named in DeleteObjects or in a copy source.
     ///
     /// # Errors
     /// `InvalidArgument` for a malformed version id.
     pub fn parse(text: Option<&str>) -> Result<Self, S3Error> {
-        let could_be = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let is_id_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let problem = match text {
             None => return Ok(Self::Current),
             Some("null") => return Ok(Self::Null),
             Some("") => "Version id cannot be the empty string",
-            Some(id) if id.len() <= 128 && id.bytes().all(could_be) => return Ok(Self::Id(id.to_owned())),
+            Some(id) if id.len() <= 128 && id.bytes().all(is_id_byte) => return Ok(Self::Id(id.to_owned())),
             Some(_) => "Invalid version id specified",
         };
         Err(S3Error::with(Code::InvalidArgument, problem)
@@ -117,7 +117,7 @@ impl Version {
     ///
     /// # Errors
     /// `InvalidArgument` for an id that is not in Cairn's format.
-    pub fn which(&self) -> Result<VersionSelector, S3Error> {
+    pub fn to_selector(&self) -> Result<VersionSelector, S3Error> {
         match self {
             Self::Current => Ok(VersionSelector::Current),
             Self::Null => Ok(VersionSelector::Null),
@@ -132,17 +132,17 @@ impl Version {
 }
 
 /// Formats a version id as listings show it.
-pub fn version_name(version: VersionId, null: bool) -> String {
-    if null { "null".to_owned() } else { version.to_string() }
+pub fn format_version_id(version: VersionId, is_null: bool) -> String {
+    if is_null { "null".to_owned() } else { version.to_string() }
 }
 
-impl Target {
+impl RequestTarget {
     /// Whether the request addresses the service, a bucket or an object.
-    pub fn level(&self) -> Level {
+    pub fn resource_level(&self) -> ResourceLevel {
         match (self.bucket.is_empty(), self.key.is_empty()) {
-            (true, _) => Level::Service,
-            (false, true) => Level::Bucket,
-            (false, false) => Level::Object,
+            (true, _) => ResourceLevel::Service,
+            (false, true) => ResourceLevel::Bucket,
+            (false, false) => ResourceLevel::Object,
         }
     }
 
@@ -154,13 +154,13 @@ impl Target {
     /// one signature is valid therefore address the same resource.
     pub fn parse(host: &str, raw_path: &str, raw_query: Option<&str>, domains: &[String]) -> Result<Self, S3Error> {
         let path = match raw_path.strip_prefix('/') {
-            Some(path) => decode(path)?,
+            Some(path) => percent_decode(path)?,
             None if raw_path.is_empty() => String::new(),
             None => return Err(Code::InvalidURI.into()),
         };
-        let of_host = bucket_of_host(host, domains);
-        let virtual_host = of_host.is_some();
-        let (bucket, key) = match of_host {
+        let host_bucket = bucket_of_host(host, domains);
+        let virtual_host = host_bucket.is_some();
+        let (bucket, key) = match host_bucket {
             Some(bucket) => (bucket, path),
             None => match path.split_once('/') {
                 Some((bucket, key)) => (bucket.to_owned(), key.to_owned()),
@@ -179,28 +179,28 @@ impl Target {
     }
 }
 
-impl Target {
+impl RequestTarget {
     /// Parses a website request. The whole path is the key, and the query is ignored.
     ///
     /// # Errors
     /// `InvalidURI`, `KeyTooLongError`.
-    pub fn of_website(bucket: String, raw_path: &str) -> Result<Self, S3Error> {
-        let key = decode(raw_path.strip_prefix('/').ok_or(Code::InvalidURI)?)?;
+    pub fn for_website(bucket: String, raw_path: &str) -> Result<Self, S3Error> {
+        let key = percent_decode(raw_path.strip_prefix('/').ok_or(Code::InvalidURI)?)?;
         if key.len() > MAX_KEY_LEN {
             return Err(Code::KeyTooLongError.into());
         }
-        Ok(Self { bucket, key, query: Params::default(), virtual_host: true })
+        Ok(Self { bucket, key, query: RequestParams::default(), virtual_host: true })
     }
 }
 
 /// Returns the bucket whose website `host` addresses: the part of `host` before the longest matching domain in
 /// `websites`, or the whole host if it equals that domain. Returns `None` if no website domain matches, or if an S3 API
 /// domain in `domains` that is at least as long also matches.
-pub fn website_of_host(host: &str, websites: &[String], domains: &[String]) -> Option<String> {
+pub fn website_bucket_of_host(host: &str, websites: &[String], domains: &[String]) -> Option<String> {
     if websites.is_empty() {
         return None;
     }
-    let host = name_of_host(host)?;
+    let host = normalise_host(host)?;
     let ends_with = |name: &&String| {
         let before = host.len().checked_sub(name.len()).and_then(|at| host.split_at_checked(at));
         before.is_some_and(|(before, end)| {
@@ -217,7 +217,7 @@ pub fn website_of_host(host: &str, websites: &[String], domains: &[String]) -> O
 }
 
 /// Normalises a host for comparison with domains. Returns `None` for an IP address.
-fn name_of_host(host: &str) -> Option<String> {
+fn normalise_host(host: &str) -> Option<String> {
     let host = without_port(host);
     if host.starts_with('[') || host.parse::<IpAddr>().is_ok() {
         return None;
@@ -226,7 +226,7 @@ fn name_of_host(host: &str) -> Option<String> {
 }
 
 /// Parses a raw query into percent-decoded parameters. `+` means a space.
-pub fn parse_query(raw: &str) -> Result<Params, S3Error> {
+pub fn parse_query(raw: &str) -> Result<RequestParams, S3Error> {
     let mut params = Vec::new();
     for pair in raw.split('&').filter(|pair| !pair.is_empty()) {
         if params.len() == MAX_PARAMS {
@@ -234,23 +234,24 @@ pub fn parse_query(raw: &str) -> Result<Params, S3Error> {
             return Err(S3Error::with(Code::InvalidURI, problem));
         }
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        params.push((decode(&with_spaces(name))?, decode(&with_spaces(value))?));
+        params.push((percent_decode(&plus_to_space(name))?, percent_decode(&plus_to_space(value))?));
     }
-    Ok(Params(params))
+    Ok(RequestParams(params))
 }
 
-fn with_spaces(text: &str) -> Cow<'_, str> {
+fn plus_to_space(text: &str) -> Cow<'_, str> {
     if text.contains('+') { Cow::Owned(text.replace('+', " ")) } else { Cow::Borrowed(text) }
 }
 
 /// Percent-decodes once. A `%` without two hexadecimal digits, and bytes that are not UTF-8, are `InvalidURI`.
-fn decode(raw: &str) -> Result<String, S3Error> {
+fn percent_decode(raw: &str) -> Result<String, S3Error> {
     if !raw.contains('%') {
         return Ok(raw.to_owned());
     }
     let bytes = raw.as_bytes();
-    let whole = |at: usize| bytes.get(at + 1..at + 3).is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit));
-    if bytes.iter().enumerate().any(|(at, byte)| *byte == b'%' && !whole(at)) {
+    let is_complete_escape =
+        |at: usize| bytes.get(at + 1..at + 3).is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit));
+    if bytes.iter().enumerate().any(|(at, byte)| *byte == b'%' && !is_complete_escape(at)) {
         return Err(Code::InvalidURI.into());
     }
     let mut decoded = Vec::with_capacity(raw.len());
@@ -260,7 +261,7 @@ fn decode(raw: &str) -> Result<String, S3Error> {
 
 /// Returns the bucket that `host` names in a virtual-hosted-style request, or `None` for path style.
 fn bucket_of_host(host: &str, domains: &[String]) -> Option<String> {
-    let host = name_of_host(host)?;
+    let host = normalise_host(host)?;
     if domains.iter().any(|domain| domain.eq_ignore_ascii_case(&host)) {
         return None;
     }
@@ -288,7 +289,7 @@ fn without_port(host: &str) -> &str {
 
 /// The kind of resource that a request addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Level {
+pub enum ResourceLevel {
     Service,
     Bucket,
     Object,
@@ -305,8 +306,8 @@ mod tests {
         ["localhost", "s3.example.org", "example.org"].map(str::to_owned).to_vec()
     }
 
-    fn target(host: &str, path: &str) -> (String, String) {
-        let target = Target::parse(host, path, None, &domains()).unwrap();
+    fn parse_bucket_and_key(host: &str, path: &str) -> (String, String) {
+        let target = RequestTarget::parse(host, path, None, &domains()).unwrap();
         (target.bucket, target.key)
     }
 
@@ -319,30 +320,30 @@ mod tests {
         for host in
             ["localhost", "localhost:9000", "127.0.0.1:9000", "[::1]:9000", "::1", "elsewhere.net", "", "LOCALHOST"]
         {
-            assert_eq!(target(host, "/bucket/a/b"), pair("bucket", "a/b"), "{host}");
-            assert_eq!(target(host, "/bucket"), pair("bucket", ""), "{host}");
-            assert_eq!(target(host, "/bucket/"), pair("bucket", ""), "{host}");
-            assert_eq!(target(host, "/"), pair("", ""), "{host}");
+            assert_eq!(parse_bucket_and_key(host, "/bucket/a/b"), pair("bucket", "a/b"), "{host}");
+            assert_eq!(parse_bucket_and_key(host, "/bucket"), pair("bucket", ""), "{host}");
+            assert_eq!(parse_bucket_and_key(host, "/bucket/"), pair("bucket", ""), "{host}");
+            assert_eq!(parse_bucket_and_key(host, "/"), pair("", ""), "{host}");
         }
     }
 
     #[test]
     fn virtual_host_style_takes_the_bucket_from_the_host() {
-        assert_eq!(target("bucket.localhost:9000", "/a/b"), pair("bucket", "a/b"));
-        assert_eq!(target("BUCKET.localhost", "/"), pair("bucket", ""));
-        assert_eq!(target("bucket.localhost.", "/k"), pair("bucket", "k"));
-        assert_eq!(target("a.b.s3.example.org", "/k"), pair("a.b", "k"));
-        assert_eq!(target("s3.example.org", "/a/k"), pair("a", "k"));
-        assert_eq!(target("b.example.org", "//k"), pair("b", "/k"));
-        assert_eq!(target("S3.localhost:9000", "/a/k"), pair("a", "k"));
-        assert_eq!(target("no_bucket.localhost", "/a/k"), pair("no_bucket", "a/k"));
-        assert_eq!(target("notlocalhost", "/a/k"), pair("a", "k"));
+        assert_eq!(parse_bucket_and_key("bucket.localhost:9000", "/a/b"), pair("bucket", "a/b"));
+        assert_eq!(parse_bucket_and_key("BUCKET.localhost", "/"), pair("bucket", ""));
+        assert_eq!(parse_bucket_and_key("bucket.localhost.", "/k"), pair("bucket", "k"));
+        assert_eq!(parse_bucket_and_key("a.b.s3.example.org", "/k"), pair("a.b", "k"));
+        assert_eq!(parse_bucket_and_key("s3.example.org", "/a/k"), pair("a", "k"));
+        assert_eq!(parse_bucket_and_key("b.example.org", "//k"), pair("b", "/k"));
+        assert_eq!(parse_bucket_and_key("S3.localhost:9000", "/a/k"), pair("a", "k"));
+        assert_eq!(parse_bucket_and_key("no_bucket.localhost", "/a/k"), pair("no_bucket", "a/k"));
+        assert_eq!(parse_bucket_and_key("notlocalhost", "/a/k"), pair("a", "k"));
     }
 
     #[test]
     fn a_host_is_either_a_website_or_an_s3_endpoint() {
         let websites = ["web.example.org", "www.shop.org", "s3.example.org"].map(str::to_owned);
-        let of = |host: &str| website_of_host(host, &websites, &domains());
+        let website_bucket = |host: &str| website_bucket_of_host(host, &websites, &domains());
         for (host, bucket) in [
             ("b.web.example.org", "b"),
             ("B.Web.Example.Org.:8080", "b"),
@@ -351,24 +352,24 @@ mod tests {
             ("web.example.org", "web.example.org"),
             (".web.example.org", ".web.example.org"),
         ] {
-            assert_eq!(of(host).as_deref(), Some(bucket), "{host}");
+            assert_eq!(website_bucket(host).as_deref(), Some(bucket), "{host}");
         }
         // A host that matches both kinds of domain is an S3 host.
         for host in
             ["b.s3.example.org", "s3.example.org", "b.example.org", "shop.org", "xweb.example.org", "127.0.0.1", ""]
         {
-            assert_eq!(of(host), None, "{host}");
+            assert_eq!(website_bucket(host), None, "{host}");
         }
-        assert_eq!(Target::of_website("b".to_owned(), "/a%20b//c+").unwrap().key, "a b//c+");
+        assert_eq!(RequestTarget::for_website("b".to_owned(), "/a%20b//c+").unwrap().key, "a b//c+");
     }
 
     #[test]
     fn a_key_is_decoded_once_and_never_normalised() {
-        assert_eq!(target("localhost", "/b//x"), pair("b", "/x"));
-        assert_eq!(target("localhost", "/b/a//b/../c/./d/"), pair("b", "a//b/../c/./d/"));
-        assert_eq!(target("localhost", "/b/a%2Fb%252F"), pair("b", "a/b%2F"));
-        assert_eq!(target("localhost", "/b/a+b%20c"), pair("b", "a+b c"));
-        assert_eq!(target("localhost", "/b/%C3%A9%00"), pair("b", "é\0"));
+        assert_eq!(parse_bucket_and_key("localhost", "/b//x"), pair("b", "/x"));
+        assert_eq!(parse_bucket_and_key("localhost", "/b/a//b/../c/./d/"), pair("b", "a//b/../c/./d/"));
+        assert_eq!(parse_bucket_and_key("localhost", "/b/a%2Fb%252F"), pair("b", "a/b%2F"));
+        assert_eq!(parse_bucket_and_key("localhost", "/b/a+b%20c"), pair("b", "a+b c"));
+        assert_eq!(parse_bucket_and_key("localhost", "/b/%C3%A9%00"), pair("b", "é\0"));
     }
 
     proptest::proptest! {
@@ -377,7 +378,7 @@ mod tests {
             pieces in proptest::collection::vec((proptest::char::range('!', '~'), 0..3), 1..30),
             host in proptest::sample::select(vec!["localhost", "bucket.localhost"]),
         ) {
-            let spell = |(character, how): &(char, i32)| match how {
+            let spell = |(character, spelling): &(char, i32)| match spelling {
                 0 if !matches!(character, '%' | '?' | '#') => character.to_string(),
                 1 => format!("%{:02x}", u32::from(*character)),
                 _ => format!("%{:02X}", u32::from(*character)),
@@ -388,7 +389,7 @@ mod tests {
                 .to_string()
                 .replace("%2F", "/");
             let parse = |path: &str| {
-                let target = Target::parse(host, &format!("/{path}"), None, &domains());
+                let target = RequestTarget::parse(host, &format!("/{path}"), None, &domains());
                 target.map(|target| (target.bucket, target.key)).map_err(|error| error.code)
             };
             proptest::prop_assert_eq!(parse(&raw), parse(&canonical));
@@ -397,7 +398,7 @@ mod tests {
         #[test]
         fn any_key_comes_through_a_uri(key in "[^/].{0,200}") {
             let path = format!("/b/{}", percent_encoding::utf8_percent_encode(&key, percent_encoding::NON_ALPHANUMERIC));
-            proptest::prop_assert_eq!(target("localhost", &path), pair("b", &key));
+            proptest::prop_assert_eq!(parse_bucket_and_key("localhost", &path), pair("b", &key));
             let query = format!("prefix={}", &path[3..]);
             let query = parse_query(&query).unwrap();
             proptest::prop_assert_eq!(query.get("prefix"), Some(key.as_str()));
@@ -407,7 +408,7 @@ mod tests {
     #[test]
     fn undecodable_input_is_an_invalid_uri() {
         for path in ["/b/%", "/b/%2", "/b/%zz", "/b/%ff", "/%/k", "*", "b/k"] {
-            let error = Target::parse("localhost", path, None, &domains()).unwrap_err();
+            let error = RequestTarget::parse("localhost", path, None, &domains()).unwrap_err();
             assert_eq!(error.code, Code::InvalidURI, "{path}");
         }
         assert_eq!(parse_query("prefix=%f").unwrap_err().code, Code::InvalidURI);
@@ -417,14 +418,14 @@ mod tests {
     #[test]
     fn a_key_has_at_most_1024_bytes() {
         let path = |len| format!("/b/{}", "k".repeat(len));
-        assert!(Target::parse("localhost", &path(1_024), None, &domains()).is_ok());
-        let error = Target::parse("localhost", &path(1_025), None, &domains()).unwrap_err();
+        assert!(RequestTarget::parse("localhost", &path(1_024), None, &domains()).is_ok());
+        let error = RequestTarget::parse("localhost", &path(1_025), None, &domains()).unwrap_err();
         assert_eq!(error.code, Code::KeyTooLongError);
     }
 
     #[test]
     fn a_path_without_a_bucket_is_refused() {
-        let error = Target::parse("localhost", "//k", None, &domains()).unwrap_err();
+        let error = RequestTarget::parse("localhost", "//k", None, &domains()).unwrap_err();
         assert_eq!(error.code, Code::InvalidBucketName);
     }
 
@@ -439,16 +440,22 @@ mod tests {
 
     #[test]
     fn a_version_id_is_null_or_in_cairns_format() {
-        assert_eq!(Version::parse(None).unwrap(), Version::Current);
-        assert_eq!(Version::parse(Some("null")).unwrap(), Version::Null);
-        assert_eq!(Version::Null.which().unwrap(), VersionSelector::Null);
+        assert_eq!(RequestedVersion::parse(None).unwrap(), RequestedVersion::Current);
+        assert_eq!(RequestedVersion::parse(Some("null")).unwrap(), RequestedVersion::Null);
+        assert_eq!(RequestedVersion::Null.to_selector().unwrap(), VersionSelector::Null);
         let id = VersionId { log_index: 300, position: 2 };
-        assert_eq!(Version::parse(Some(&id.to_string())).unwrap().which().unwrap(), VersionSelector::Id(id));
+        assert_eq!(
+            RequestedVersion::parse(Some(&id.to_string())).unwrap().to_selector().unwrap(),
+            VersionSelector::Id(id)
+        );
         for other in ["abcDEF123._-", "000000000000012C00000002", "1", &"0".repeat(25)] {
-            assert_eq!(Version::parse(Some(other)).unwrap().which().unwrap_err().code, Code::InvalidArgument);
+            assert_eq!(
+                RequestedVersion::parse(Some(other)).unwrap().to_selector().unwrap_err().code,
+                Code::InvalidArgument
+            );
         }
         for text in ["", "a b", "a/b", &"a".repeat(129)] {
-            assert_eq!(Version::parse(Some(text)).unwrap_err().code, Code::InvalidArgument, "{text}");
+            assert_eq!(RequestedVersion::parse(Some(text)).unwrap_err().code, Code::InvalidArgument, "{text}");
         }
     }
 }

@@ -8,46 +8,46 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use cairn_gateway_policy::Network;
+use cairn_gateway_policy::IpNetwork;
 use http::{HeaderMap, HeaderName};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
 /// The header in which the server records the connection's TLS version. On a TLS connection the server overwrites
 /// whatever the client sent under this name, and on other connections the header is ignored.
-pub const TLS_VERSION: HeaderName = HeaderName::from_static("x-cairn-tls-version");
+pub const TLS_VERSION_HEADER: HeaderName = HeaderName::from_static("x-cairn-tls-version");
 
 /// Maximum number of `X-Forwarded-For` entries examined, from the end. No real proxy chain is longer.
-const MAX_ENTRIES: usize = 32;
+const MAX_FORWARDED_HOPS: usize = 32;
 
 /// The remote end of a request's connection. Stored in the request's extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Peer {
+pub struct RemotePeer {
     pub address: IpAddr,
     /// Whether the connection is TLS.
     pub secure: bool,
 }
 
-impl Peer {
+impl RemotePeer {
     /// Returns the client's TLS version, `1.2` or `1.3`. Returns `None` without TLS, and behind a trusted proxy, where
     /// the version is unknown.
-    pub fn client_tls_version(self, headers: &HeaderMap, trusted: &[Network]) -> Option<&'static str> {
-        let is_proxy = trusted.iter().any(|network| network.contains(self.address.to_canonical()));
-        let version = headers.get(TLS_VERSION).filter(|_| self.secure && !is_proxy)?;
+    pub fn client_tls_version(self, headers: &HeaderMap, trusted_proxies: &[IpNetwork]) -> Option<&'static str> {
+        let is_proxy = trusted_proxies.iter().any(|network| network.contains(self.address.to_canonical()));
+        let version = headers.get(TLS_VERSION_HEADER).filter(|_| self.secure && !is_proxy)?;
         ["1.2", "1.3"].into_iter().find(|known| version == known)
     }
 }
 
 /// The client that a request came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Origin {
+pub struct ClientOrigin {
     /// The client's address. An IPv4-mapped IPv6 address is converted to IPv4.
     pub address: IpAddr,
     /// Whether the client used TLS, either directly or as reported by a trusted proxy.
     pub secure: bool,
 }
 
-impl Origin {
+impl ClientOrigin {
     /// Determines the client from the connection's `peer` and the forwarding headers. Each proxy appends its peer to
     /// `X-Forwarded-For`, so the client is the last address that is not a trusted proxy. Earlier entries may be forged.
     /// If the list runs out first, or has an invalid entry, the farthest proxy counts as the client. The address is
@@ -55,19 +55,20 @@ impl Origin {
     ///
     /// Behind a trusted proxy, `secure` requires every value of `X-Forwarded-Proto` to be `https`. If proxies append to
     /// the header, any plaintext hop shows, and a client can only make its request appear less secure than it is.
-    pub fn of(peer: Peer, headers: &HeaderMap, trusted: &[Network]) -> Self {
-        let is_trusted = |address: IpAddr| trusted.iter().any(|network| network.contains(address));
+    pub fn resolve(peer: RemotePeer, headers: &HeaderMap, trusted_proxies: &[IpNetwork]) -> Self {
+        let is_trusted = |address: IpAddr| trusted_proxies.iter().any(|network| network.contains(address));
         let mut address = peer.address.to_canonical();
         if !is_trusted(address) {
             return Self { address, secure: peer.secure };
         }
-        let mut hops = entries(headers, FORWARDED_FOR).rev().take(MAX_ENTRIES).map_while(as_address);
+        let mut hops =
+            header_entries(headers, FORWARDED_FOR).rev().take(MAX_FORWARDED_HOPS).map_while(parse_forwarded_address);
         while is_trusted(address) {
-            let Some(before) = hops.next() else { break };
-            address = before;
+            let Some(previous_hop) = hops.next() else { break };
+            address = previous_hop;
         }
         let is_tls = |scheme: &[u8]| scheme.eq_ignore_ascii_case(b"https");
-        let mut schemes = entries(headers, FORWARDED_PROTO);
+        let mut schemes = header_entries(headers, FORWARDED_PROTO);
         let secure = schemes.next().is_some_and(is_tls) && schemes.all(is_tls);
         Self { address, secure }
     }
@@ -75,7 +76,7 @@ impl Origin {
 
 /// Returns the address that per-client limits apply to. For IPv6 this is the /64 prefix, because one client controls at
 /// least a whole /64.
-pub fn holder(address: IpAddr) -> IpAddr {
+pub fn client_limit_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => IpAddr::V4(address),
         IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
@@ -83,17 +84,17 @@ pub fn holder(address: IpAddr) -> IpAddr {
 }
 
 /// Returns the comma-separated entries of a header, in order, across all of its lines.
-fn entries<'h>(headers: &'h HeaderMap, name: &str) -> impl DoubleEndedIterator<Item = &'h [u8]> {
+fn header_entries<'h>(headers: &'h HeaderMap, name: &str) -> impl DoubleEndedIterator<Item = &'h [u8]> {
     let lines = headers.get_all(name).into_iter();
     lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
 /// Parses an `X-Forwarded-For` entry: `203.0.113.7`, `203.0.113.7:567`, `2001:db8::1`, `[2001:db8::1]` or
 /// `[2001:db8::1]:567`.
-fn as_address(entry: &[u8]) -> Option<IpAddr> {
+fn parse_forwarded_address(entry: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(entry).ok()?;
-    let within = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
-    let address = match within {
+    let bracketed = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
+    let address = match bracketed {
         Some(text) => text.parse::<Ipv6Addr>().ok().map(IpAddr::from),
         None => text.parse().ok().or_else(|| text.parse().ok().map(|with_port: SocketAddr| with_port.ip())),
     };

@@ -3,8 +3,8 @@ use http::{HeaderName, HeaderValue};
 use super::*;
 
 /// Two trusted proxy networks, one IPv4 and one IPv6.
-fn trusted() -> Vec<Network> {
-    ["10.0.0.0/24", "fd00::/16"].map(|text| Network::parse(text).unwrap()).to_vec()
+fn trusted_proxies() -> Vec<IpNetwork> {
+    ["10.0.0.0/24", "fd00::/16"].map(|text| IpNetwork::parse(text).unwrap()).to_vec()
 }
 
 fn headers(name: &str, lines: &[&[u8]]) -> HeaderMap {
@@ -12,21 +12,21 @@ fn headers(name: &str, lines: &[&[u8]]) -> HeaderMap {
     lines.iter().map(|line| (name.clone(), HeaderValue::from_bytes(line).unwrap())).collect()
 }
 
-fn peer(address: &str) -> Peer {
-    Peer { address: address.parse().unwrap(), secure: false }
+fn peer(address: &str) -> RemotePeer {
+    RemotePeer { address: address.parse().unwrap(), secure: false }
 }
 
 /// Returns the client address for the peer `from` and these `X-Forwarded-For` lines.
-fn address(from: &str, lines: &[&[u8]]) -> String {
-    Origin::of(peer(from), &headers(FORWARDED_FOR, lines), &trusted()).address.to_string()
+fn client_address(from: &str, lines: &[&[u8]]) -> String {
+    ClientOrigin::resolve(peer(from), &headers(FORWARDED_FOR, lines), &trusted_proxies()).address.to_string()
 }
 
-fn secure(lines: &[&[u8]]) -> bool {
-    Origin::of(peer("10.0.0.1"), &headers(FORWARDED_PROTO, lines), &trusted()).secure
+fn is_reported_secure(lines: &[&[u8]]) -> bool {
+    ClientOrigin::resolve(peer("10.0.0.1"), &headers(FORWARDED_PROTO, lines), &trusted_proxies()).secure
 }
 
 #[test]
-fn the_client_is_the_last_address_that_is_no_trusted_proxys() {
+fn the_client_is_the_last_address_that_is_not_a_trusted_proxy() {
     let table: &[(&str, &[&[u8]], &str)] = &[
         // The headers of an untrusted peer are ignored.
         ("203.0.113.7", &[], "203.0.113.7"),
@@ -69,8 +69,8 @@ fn the_client_is_the_last_address_that_is_no_trusted_proxys() {
         ("10.0.0.2", &[b"203.0.113.7, ::ffff:10.0.0.1"], "203.0.113.7"),
     ];
     for (peer, lines, expected) in table {
-        let shown: Vec<_> = lines.iter().map(|line| String::from_utf8_lossy(line)).collect();
-        assert_eq!(address(peer, lines), *expected, "{peer} {shown:?}");
+        let description: Vec<_> = lines.iter().map(|line| String::from_utf8_lossy(line)).collect();
+        assert_eq!(client_address(peer, lines), *expected, "{peer} {description:?}");
     }
 }
 
@@ -103,31 +103,31 @@ fn an_invalid_entry_stops_the_search_at_the_farthest_proxy() {
         b"203.0.113.7\xa0",
         b"\xff\xfe",
     ] {
-        let shown = String::from_utf8_lossy(garbage);
-        assert_eq!(address("10.0.0.1", &[garbage]), "10.0.0.1", "{shown}");
-        assert_eq!(address("10.0.0.1", &[b"198.51.100.1", garbage]), "10.0.0.1", "{shown}");
-        assert_eq!(address("10.0.0.1", &[b"198.51.100.1", garbage, b"10.0.0.2"]), "10.0.0.2", "{shown}");
-        assert_eq!(address("10.0.0.1", &[garbage, b"203.0.113.7, 10.0.0.2"]), "203.0.113.7", "{shown}");
+        let description = String::from_utf8_lossy(garbage);
+        assert_eq!(client_address("10.0.0.1", &[garbage]), "10.0.0.1", "{description}");
+        assert_eq!(client_address("10.0.0.1", &[b"198.51.100.1", garbage]), "10.0.0.1", "{description}");
+        assert_eq!(client_address("10.0.0.1", &[b"198.51.100.1", garbage, b"10.0.0.2"]), "10.0.0.2", "{description}");
+        assert_eq!(client_address("10.0.0.1", &[garbage, b"203.0.113.7, 10.0.0.2"]), "203.0.113.7", "{description}");
     }
 }
 
 #[test]
 fn only_the_last_entries_of_a_long_list_are_read() {
     let proxies = |count: usize| format!("203.0.113.7{}", ", 10.0.0.2".repeat(count));
-    assert_eq!(address("10.0.0.1", &[proxies(MAX_ENTRIES - 1).as_bytes()]), "203.0.113.7");
-    assert_eq!(address("10.0.0.1", &[proxies(MAX_ENTRIES).as_bytes()]), "10.0.0.2");
+    assert_eq!(client_address("10.0.0.1", &[proxies(MAX_FORWARDED_HOPS - 1).as_bytes()]), "203.0.113.7");
+    assert_eq!(client_address("10.0.0.1", &[proxies(MAX_FORWARDED_HOPS).as_bytes()]), "10.0.0.2");
     let mut lines = vec![&b"10.0.0.2"[..]; 1_000];
     lines[0] = b"203.0.113.7";
-    assert_eq!(address("10.0.0.1", &lines), "10.0.0.2");
-    let made_up = "198.51.100.1,".repeat(5_000) + "203.0.113.7";
-    assert_eq!(address("10.0.0.1", &[made_up.as_bytes()]), "203.0.113.7");
-    assert_eq!(address("10.0.0.1", &["1".repeat(60_000).as_bytes()]), "10.0.0.1");
+    assert_eq!(client_address("10.0.0.1", &lines), "10.0.0.2");
+    let forged = "198.51.100.1,".repeat(5_000) + "203.0.113.7";
+    assert_eq!(client_address("10.0.0.1", &[forged.as_bytes()]), "203.0.113.7");
+    assert_eq!(client_address("10.0.0.1", &["1".repeat(60_000).as_bytes()]), "10.0.0.1");
 }
 
 #[test]
 fn a_proxied_request_is_secure_only_if_every_hop_reports_https() {
     for lines in [&[&b"https"[..]][..], &[b"HTTPS"], &[b" Https\t"], &[b"https, https"], &[b"https", b"https"]] {
-        assert!(secure(lines), "{lines:?}");
+        assert!(is_reported_secure(lines), "{lines:?}");
     }
     for lines in [
         &[][..],
@@ -145,7 +145,7 @@ fn a_proxied_request_is_secure_only_if_every_hop_reports_https() {
         &[b"\"https\""],
         &[b"\xff"],
     ] {
-        assert!(!secure(lines), "{lines:?}");
+        assert!(!is_reported_secure(lines), "{lines:?}");
     }
 }
 
@@ -155,10 +155,10 @@ fn forwarding_headers_from_untrusted_peers_are_ignored() {
     forwarded.extend(headers(FORWARDED_FOR, &[b"198.51.100.1"]));
     for from in ["127.0.0.1", "10.0.0.1", "203.0.113.7", "::1"] {
         let peer = peer(from);
-        let expected = Origin { address: peer.address, secure: false };
-        assert_eq!(Origin::of(peer, &forwarded, &[]), expected);
-        let others = [Network::parse("192.0.2.0/24").unwrap()];
-        assert_eq!(Origin::of(peer, &forwarded, &others), expected);
+        let expected = ClientOrigin { address: peer.address, secure: false };
+        assert_eq!(ClientOrigin::resolve(peer, &forwarded, &[]), expected);
+        let others = [IpNetwork::parse("192.0.2.0/24").unwrap()];
+        assert_eq!(ClientOrigin::resolve(peer, &forwarded, &others), expected);
     }
 }
 
@@ -166,14 +166,17 @@ fn forwarding_headers_from_untrusted_peers_are_ignored() {
 fn the_forwarded_header_is_never_trusted() {
     let forwarded = headers("forwarded", &[b"for=198.51.100.1;proto=https"]);
     let peer = peer("10.0.0.1");
-    assert_eq!(Origin::of(peer, &forwarded, &trusted()), Origin { address: peer.address, secure: false });
+    assert_eq!(
+        ClientOrigin::resolve(peer, &forwarded, &trusted_proxies()),
+        ClientOrigin { address: peer.address, secure: false }
+    );
 }
 
 #[test]
 fn a_tls_connection_counts_only_without_a_trusted_proxy() {
     let is_secure = |from: &str, forwarded: &[&[u8]]| {
-        let peer = Peer { secure: true, ..peer(from) };
-        Origin::of(peer, &headers(FORWARDED_PROTO, forwarded), &trusted()).secure
+        let peer = RemotePeer { secure: true, ..peer(from) };
+        ClientOrigin::resolve(peer, &headers(FORWARDED_PROTO, forwarded), &trusted_proxies()).secure
     };
     assert!(is_secure("203.0.113.7", &[]));
     assert!(is_secure("203.0.113.7", &[b"http"]), "the header of an untrusted peer is ignored");

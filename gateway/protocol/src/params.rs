@@ -4,9 +4,9 @@ use crate::error::{Code, S3Error};
 
 /// The query parameters, percent-decoded (`+` is a space), in the order of the request.
 #[derive(Debug, Clone, Default)]
-pub struct Params(pub Vec<(String, String)>);
+pub struct RequestParams(pub Vec<(String, String)>);
 
-impl Params {
+impl RequestParams {
     /// The first value of a parameter; empty for one without `=`.
     #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -24,7 +24,7 @@ pub const MAX_KEYS: u32 = 1_000;
 
 /// Parses `max-keys` or a similar parameter. An absent or empty value means 1,000, which is also the cap. Fails with
 /// `InvalidArgument` if it is negative or not an integer.
-pub fn max_entries(query: &Params, name: &'static str) -> Result<u32, S3Error> {
+pub fn parse_page_limit(query: &RequestParams, name: &'static str) -> Result<u32, S3Error> {
     let Some(text) = query.get(name).filter(|text| !text.is_empty()) else {
         return Ok(MAX_KEYS);
     };
@@ -41,15 +41,17 @@ fn invalid_parameter(name: &str, value: &str, problem: String) -> S3Error {
     S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name).detail("ArgumentValue", value)
 }
 
-/// Returns whether the header `name`, which directs what a copy does with `what`, is `other` rather than `COPY`, the
+/// Returns whether the header `name`, which directs what a copy does with `subject`, is `alternative` rather than `COPY`, the
 /// default for an absent or empty header.
 ///
 /// # Errors
 /// `InvalidArgument` for any other value.
-pub fn has_directive(headers: &http::HeaderMap, name: &str, what: &str, other: &str) -> Result<bool, S3Error> {
+pub fn has_directive(headers: &http::HeaderMap, name: &str, subject: &str, alternative: &str) -> Result<bool, S3Error> {
     let value = headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
     match value.filter(|value| !value.is_empty() && value != "COPY") {
-        Some(value) if value != other => Err(invalid_parameter(name, &value, format!("Unknown {what} directive."))),
+        Some(value) if value != alternative => {
+            Err(invalid_parameter(name, &value, format!("Unknown {subject} directive.")))
+        }
         value => Ok(value.is_some()),
     }
 }

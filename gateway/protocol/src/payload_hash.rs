@@ -5,15 +5,15 @@
 use aws_lc_rs::digest::{Context, SHA256};
 
 /// An incremental SHA-256.
-pub struct PayloadHash(Context);
+pub struct PayloadHasher(Context);
 
-impl Default for PayloadHash {
+impl Default for PayloadHasher {
     fn default() -> Self {
         Self(Context::new(&SHA256))
     }
 }
 
-impl PayloadHash {
+impl PayloadHasher {
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }

@@ -6,9 +6,9 @@
 use http::{HeaderMap, Method};
 
 use crate::error::{Code, S3Error};
-use crate::operation::{Level, Target};
-use crate::params::Params;
-use crate::table::{Mark, OperationSpec, ROWS};
+use crate::operation::{RequestTarget, ResourceLevel};
+use crate::params::RequestParams;
+use crate::table::{OPERATION_TABLE, OperationSelector, OperationSpec};
 
 /// Parameters that may be empty in a write without selecting a different operation.
 const MAY_BE_EMPTY: &[&str] = &["versionId", "partNumber", "x-id"];
@@ -17,37 +17,41 @@ const MAY_BE_EMPTY: &[&str] = &["versionId", "partNumber", "x-id"];
 ///
 /// Reads ignore unknown parameters. Writes reject an unknown parameter without a value: it could be a future
 /// subresource, and running the plain operation instead would be wrong.
-pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'static OperationSpec, S3Error> {
+pub fn route(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> Result<&'static OperationSpec, S3Error> {
     let query = &target.query;
-    check_once(query)?;
-    let level = target.level();
+    reject_conflicting_parameters(query)?;
+    let level = target.resource_level();
     // The only HEAD operations are HeadBucket and HeadObject.
-    let subresource = if *method == Method::HEAD { "" } else { subresource(query, level)? };
-    let fits =
-        |row: &&OperationSpec| row.level == level && row.subresource == subresource && row.method == method.as_str();
-    let mut rows = ROWS.iter().filter(fits);
-    let row = rows.find(|row| row.mark.is_in(query, headers)).ok_or_else(|| not_allowed(method, level))?;
-    if let Some(parameter) = row.required.filter(|parameter| !query.has(parameter)) {
-        return Err(missing(parameter));
+    let subresource = if *method == Method::HEAD { "" } else { find_subresource(query, level)? };
+    let is_candidate = |spec: &&OperationSpec| {
+        spec.level == level && spec.subresource == subresource && spec.method == method.as_str()
+    };
+    let mut specs = OPERATION_TABLE.iter().filter(is_candidate);
+    let spec = specs
+        .find(|spec| spec.mark.matches_request(query, headers))
+        .ok_or_else(|| method_not_allowed_error(method, level))?;
+    if let Some(parameter) = spec.required.filter(|parameter| !query.has(parameter)) {
+        return Err(missing_parameter_error(parameter));
     }
-    if row.method == "PUT" && row.level == Level::Object && subresource.is_empty() && query.has("partNumber") {
-        return Err(missing("uploadId"));
+    if spec.method == "PUT" && spec.level == ResourceLevel::Object && subresource.is_empty() && query.has("partNumber")
+    {
+        return Err(missing_parameter_error("uploadId"));
     }
     if !matches!(*method, Method::GET | Method::HEAD)
-        && let Some(name) = unknown(query, subresource, row.required)
+        && let Some(name) = find_unknown_parameter(query, subresource, spec.required)
     {
-        return Err(not_built(name));
+        return Err(not_implemented_error(name));
     }
-    Ok(row)
+    Ok(spec)
 }
 
 /// Returns the error for an unimplemented operation.
-pub fn is_not_built(row: &OperationSpec) -> S3Error {
-    not_built(if let Mark::Parameter(name) = row.mark { name } else { row.subresource })
+pub fn unimplemented_operation_error(spec: &OperationSpec) -> S3Error {
+    not_implemented_error(if let OperationSelector::Parameter(name) = spec.mark { name } else { spec.subresource })
 }
 
-impl Mark {
-    fn is_in(self, query: &Params, headers: &HeaderMap) -> bool {
+impl OperationSelector {
+    fn matches_request(self, query: &RequestParams, headers: &HeaderMap) -> bool {
         match self {
             Self::Nothing => true,
             Self::Header(name) => headers.contains_key(name),
@@ -59,47 +63,47 @@ impl Mark {
 
 /// Returns the subresource that a query names, or an empty string. Two subresources are an error, because the order of
 /// parameters is not signed and so must not decide which operation runs.
-fn subresource(query: &Params, level: Level) -> Result<&'static str, S3Error> {
+fn find_subresource(query: &RequestParams, level: ResourceLevel) -> Result<&'static str, S3Error> {
     if query.0.is_empty() {
         return Ok("");
     }
     let known = |name: &str| {
-        let of_level = ROWS.iter().filter(|row| row.level == level && !row.subresource.is_empty());
-        of_level.map(|row| row.subresource).find(|known| *known == name)
+        let level_specs = OPERATION_TABLE.iter().filter(|spec| spec.level == level && !spec.subresource.is_empty());
+        level_specs.map(|spec| spec.subresource).find(|known| *known == name)
     };
     let names = query.0.iter().map(|(name, _)| name.as_str());
-    let mut named: Vec<&'static str> = names.filter(|name| !of_signature(name)).filter_map(known).collect();
-    named.sort_unstable();
-    named.dedup();
-    match named[..] {
+    let mut subresources: Vec<&'static str> = names.filter(|name| !is_amz_parameter(name)).filter_map(known).collect();
+    subresources.sort_unstable();
+    subresources.dedup();
+    match subresources[..] {
         [] => Ok(""),
         [name] => Ok(name),
         _ => {
-            let conflict = format!("Conflicting query string parameters: {}", named.join(", "));
-            Err(S3Error::with(Code::InvalidArgument, conflict).detail("ResourceType", named.join(", ")))
+            let conflict = format!("Conflicting query string parameters: {}", subresources.join(", "));
+            Err(S3Error::with(Code::InvalidArgument, conflict).detail("ResourceType", subresources.join(", ")))
         }
     }
 }
 
 /// Whether a query parameter is named `x-amz-*`: part of a presigned URL's signature, or a header given in the query.
-fn of_signature(name: &str) -> bool {
+fn is_amz_parameter(name: &str) -> bool {
     name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"))
 }
 
 /// Returns the first unknown parameter that has no value.
-fn unknown<'a>(query: &'a Params, subresource: &str, required: Option<&str>) -> Option<&'a str> {
-    let means_nothing = |name: &str| {
-        name != subresource && Some(name) != required && !MAY_BE_EMPTY.contains(&name) && !of_signature(name)
+fn find_unknown_parameter<'a>(query: &'a RequestParams, subresource: &str, required: Option<&str>) -> Option<&'a str> {
+    let is_unknown = |name: &str| {
+        name != subresource && Some(name) != required && !MAY_BE_EMPTY.contains(&name) && !is_amz_parameter(name)
     };
     let mut empty = query.0.iter().filter(|(_, value)| value.is_empty()).map(|(name, _)| name.as_str());
-    empty.find(|name| means_nothing(name))
+    empty.find(|name| is_unknown(name))
 }
 
 /// Rejects a parameter that is repeated with different values, because the order of the values is not signed. `events`
 /// (MinIO's) and `tagKeys` are lists, and may be repeated.
-fn check_once(query: &Params) -> Result<(), S3Error> {
-    let is_other = |(name, value): &&(String, String)| query.get(name).is_some_and(|first| first != value);
-    match query.0.iter().find(|pair| !matches!(pair.0.as_str(), "events" | "tagKeys") && is_other(pair)) {
+fn reject_conflicting_parameters(query: &RequestParams) -> Result<(), S3Error> {
+    let has_other_value = |(name, value): &&(String, String)| query.get(name).is_some_and(|first| first != value);
+    match query.0.iter().find(|pair| !matches!(pair.0.as_str(), "events" | "tagKeys") && has_other_value(pair)) {
         None => Ok(()),
         Some((name, _)) => {
             let problem = "A query parameter is specified more than once with different values.";
@@ -108,20 +112,20 @@ fn check_once(query: &Params) -> Result<(), S3Error> {
     }
 }
 
-fn not_built(name: &str) -> S3Error {
+fn not_implemented_error(name: &str) -> S3Error {
     S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {name}")).detail("Header", name)
 }
 
-fn not_allowed(method: &Method, level: Level) -> S3Error {
+fn method_not_allowed_error(method: &Method, level: ResourceLevel) -> S3Error {
     let kind = match level {
-        Level::Service => "SERVICE",
-        Level::Bucket => "BUCKET",
-        Level::Object => "OBJECT",
+        ResourceLevel::Service => "SERVICE",
+        ResourceLevel::Bucket => "BUCKET",
+        ResourceLevel::Object => "OBJECT",
     };
     S3Error::new(Code::MethodNotAllowed).detail("Method", method.as_str()).detail("ResourceType", kind)
 }
 
-fn missing(name: &str) -> S3Error {
+fn missing_parameter_error(name: &str) -> S3Error {
     S3Error::with(Code::InvalidArgument, format!("The request needs the parameter {name}."))
         .detail("ArgumentName", name)
 }

@@ -1,15 +1,15 @@
 use http::HeaderValue;
 
 use super::*;
-use crate::operation::{Operation, Target};
+use crate::operation::{Operation, RequestTarget};
 
 /// Routes `METHOD URI`. A trailing ` copy` adds a copy source header.
-fn ask(line: &str) -> Result<Operation, Code> {
-    let row = row(line)?;
-    if row.is_built() { Ok(row.operation) } else { Err(is_not_built(row).code) }
+fn route_to_operation(line: &str) -> Result<Operation, Code> {
+    let row = route_to_spec(line)?;
+    if row.is_implemented() { Ok(row.operation) } else { Err(unimplemented_operation_error(row).code) }
 }
 
-fn row(line: &str) -> Result<&'static OperationSpec, Code> {
+fn route_to_spec(line: &str) -> Result<&'static OperationSpec, Code> {
     let mut words = line.split(' ');
     let method: Method = words.next().unwrap().parse().unwrap();
     let uri = words.next().unwrap();
@@ -18,7 +18,7 @@ fn row(line: &str) -> Result<&'static OperationSpec, Code> {
     if words.next() == Some("copy") {
         headers.insert("x-amz-copy-source", HeaderValue::from_static("/b/k"));
     }
-    let target = Target::parse("127.0.0.1", path, query, &[]).unwrap();
+    let target = RequestTarget::parse("127.0.0.1", path, query, &[]).unwrap();
     route(&method, &target, &headers).map_err(|error| error.code)
 }
 
@@ -74,18 +74,18 @@ fn every_request_finds_its_operation() {
         ("GET /b/k?uploadId=u", O::ListParts),
     ];
     for (line, operation) in table {
-        assert_eq!(ask(line), Ok(operation), "{line}");
+        assert_eq!(route_to_operation(line), Ok(operation), "{line}");
     }
 }
 
 #[test]
 fn unimplemented_operations_are_reported_and_never_misrouted() {
-    for row in ROWS.iter().filter(|row| !row.is_built() && !row.subresource.is_empty()) {
-        let key = if row.level == Level::Object { "k" } else { "" };
-        let mark = if let Mark::Parameter(name) = row.mark { name } else { "x" };
+    for row in OPERATION_TABLE.iter().filter(|row| !row.is_implemented() && !row.subresource.is_empty()) {
+        let key = if row.level == ResourceLevel::Object { "k" } else { "" };
+        let mark = if let OperationSelector::Parameter(name) = row.mark { name } else { "x" };
         let line = format!("{} /b/{key}?{}&{mark}=1", row.method, row.subresource);
-        assert_eq!(ask(&line), Err(Code::NotImplemented), "{line}");
-        if row.mark != Mark::Nothing {
+        assert_eq!(route_to_operation(&line), Err(Code::NotImplemented), "{line}");
+        if row.mark != OperationSelector::Nothing {
             // Without its distinguishing parameter, the subresource belongs to other rows.
             continue;
         }
@@ -93,17 +93,19 @@ fn unimplemented_operations_are_reported_and_never_misrouted() {
         for method in ["GET", "PUT", "DELETE", "POST"] {
             let line = format!("{method} /b/{key}?{}", row.subresource);
             assert!(
-                matches!(ask(&line), Err(Code::NotImplemented | Code::MethodNotAllowed)) || is_built(&line),
+                matches!(route_to_operation(&line), Err(Code::NotImplemented | Code::MethodNotAllowed))
+                    || is_built(&line),
                 "{line}"
             );
         }
     }
-    assert_eq!(ask("PUT /b?intelligent-tiering"), Err(Code::NotImplemented));
+    assert_eq!(route_to_operation("PUT /b?intelligent-tiering"), Err(Code::NotImplemented));
 }
 
 /// Whether the request routes to its subresource, and that is implemented for the method.
 fn is_built(line: &str) -> bool {
-    row(line).is_ok_and(|row| row.is_built() && line.ends_with(row.subresource) && !row.subresource.is_empty())
+    route_to_spec(line)
+        .is_ok_and(|row| row.is_implemented() && line.ends_with(row.subresource) && !row.subresource.is_empty())
 }
 
 #[test]
@@ -115,15 +117,15 @@ fn a_write_with_an_unknown_subresource_is_rejected() {
         "DELETE /b/k?tomorrow",
         "PUT /b/k?tomorrow copy",
     ] {
-        assert_eq!(ask(line), Err(Code::NotImplemented), "{line}");
+        assert_eq!(route_to_operation(line), Err(Code::NotImplemented), "{line}");
     }
-    assert_eq!(ask("GET /b/k?tomorrow"), Ok(Operation::GetObject));
-    assert_eq!(ask("PUT /b/k?X-Amz-Security-Token="), Ok(Operation::PutObject));
-    assert_eq!(ask("PUT /b/k?tomorrow=1"), Ok(Operation::PutObject));
+    assert_eq!(route_to_operation("GET /b/k?tomorrow"), Ok(Operation::GetObject));
+    assert_eq!(route_to_operation("PUT /b/k?X-Amz-Security-Token="), Ok(Operation::PutObject));
+    assert_eq!(route_to_operation("PUT /b/k?tomorrow=1"), Ok(Operation::PutObject));
 }
 
 #[test]
-fn a_method_without_a_meaning_is_not_allowed() {
+fn a_method_without_an_operation_is_not_allowed() {
     for line in [
         "PUT /",
         "POST /",
@@ -144,25 +146,25 @@ fn a_method_without_a_meaning_is_not_allowed() {
         "GET /b/k?uploads",
         "PUT /b/k?attributes",
     ] {
-        assert_eq!(ask(line), Err(Code::MethodNotAllowed), "{line}");
+        assert_eq!(route_to_operation(line), Err(Code::MethodNotAllowed), "{line}");
     }
 }
 
 #[test]
 fn parameter_order_does_not_affect_routing() {
     for query in ["acl&location", "location&acl", "uploads&versions", "policy&acl", "acl&policy"] {
-        assert_eq!(ask(&format!("GET /b?{query}")), Err(Code::InvalidArgument), "{query}");
+        assert_eq!(route_to_operation(&format!("GET /b?{query}")), Err(Code::InvalidArgument), "{query}");
     }
     for query in ["uploadId=u&uploads", "uploads&uploadId=u", "uploadId=u&uploadId=v", "uploadId=v&uploadId=u"] {
-        assert_eq!(ask(&format!("POST /b/k?{query}")), Err(Code::InvalidArgument), "{query}");
+        assert_eq!(route_to_operation(&format!("POST /b/k?{query}")), Err(Code::InvalidArgument), "{query}");
     }
-    assert_eq!(ask("DELETE /b?tagging&acl"), Err(Code::InvalidArgument));
-    assert_eq!(ask("GET /b?prefix=a&prefix=b"), Err(Code::InvalidArgument));
-    assert_eq!(ask("GET /b?prefix=a&prefix=a&acl&acl"), Ok(Operation::GetBucketAcl));
+    assert_eq!(route_to_operation("DELETE /b?tagging&acl"), Err(Code::InvalidArgument));
+    assert_eq!(route_to_operation("GET /b?prefix=a&prefix=b"), Err(Code::InvalidArgument));
+    assert_eq!(route_to_operation("GET /b?prefix=a&prefix=a&acl&acl"), Ok(Operation::GetBucketAcl));
 }
 
 #[test]
-fn half_of_a_part_upload_is_refused() {
-    assert_eq!(ask("PUT /b/k?partNumber=1"), Err(Code::InvalidArgument));
-    assert_eq!(ask("PUT /b/k?uploadId=u"), Err(Code::InvalidArgument));
+fn a_part_upload_needs_both_its_number_and_its_upload_id() {
+    assert_eq!(route_to_operation("PUT /b/k?partNumber=1"), Err(Code::InvalidArgument));
+    assert_eq!(route_to_operation("PUT /b/k?uploadId=u"), Err(Code::InvalidArgument));
 }

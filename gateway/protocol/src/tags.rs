@@ -8,42 +8,42 @@ use http::HeaderMap;
 use crate::error::{Code, S3Error};
 use crate::operation::parse_query;
 
-/// Maximum length of a tag key, in characters. `MAX_VALUE_LEN` is the limit for a tag value.
-const MAX_KEY_LEN: usize = 128;
-const MAX_VALUE_LEN: usize = 256;
+/// Maximum length of a tag key, in characters. `MAX_TAG_VALUE_LEN` is the limit for a tag value.
+const MAX_TAG_KEY_LEN: usize = 128;
+const MAX_TAG_VALUE_LEN: usize = 256;
 
-const TAGGING: &str = "x-amz-tagging";
+const TAGGING_HEADER: &str = "x-amz-tagging";
 
 /// The kind of resource that is tagged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Of {
+pub enum TaggedResource {
     Object,
     Bucket,
 }
 
 /// Tags with unique keys, sorted by key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tags(Vec<(String, String)>);
+pub struct TagSet(Vec<(String, String)>);
 
-impl Tags {
+impl TagSet {
     /// Validates and sorts the tags of an object or a bucket.
     ///
     /// # Errors
     /// `BadRequest` for too many tags; `InvalidTag` for an invalid key or value, or a duplicate key.
-    pub fn new(of: Of, mut pairs: Vec<(String, String)>) -> Result<Self, S3Error> {
-        let (max, too_many) = match of {
-            Of::Object => (10, "Object tags cannot be greater than 10"),
-            Of::Bucket => (50, "Bucket tag count cannot be greater than 50"),
+    pub fn new(resource: TaggedResource, mut pairs: Vec<(String, String)>) -> Result<Self, S3Error> {
+        let (max, too_many) = match resource {
+            TaggedResource::Object => (10, "Object tags cannot be greater than 10"),
+            TaggedResource::Bucket => (50, "Bucket tag count cannot be greater than 50"),
         };
         if pairs.len() > max {
             return Err(S3Error::with(Code::BadRequest, too_many));
         }
         for (key, value) in &pairs {
-            let problem = if key.is_empty() || !is_text(key, MAX_KEY_LEN) {
+            let problem = if key.is_empty() || !is_valid_tag_text(key, MAX_TAG_KEY_LEN) {
                 "The TagKey you have provided is invalid"
             } else if key.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("aws:")) {
                 "System tags cannot be added/updated by requester"
-            } else if !is_text(value, MAX_VALUE_LEN) {
+            } else if !is_valid_tag_text(value, MAX_TAG_VALUE_LEN) {
                 "The TagValue you have provided is invalid"
             } else {
                 continue;
@@ -51,10 +51,10 @@ impl Tags {
             return Err(S3Error::with(Code::InvalidTag, problem).detail("TagKey", key).detail("TagValue", value));
         }
         pairs.sort_unstable();
-        match pairs.windows(2).find(|two| two[0].0 == two[1].0) {
+        match pairs.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             None => Ok(Self(pairs)),
-            Some(two) => Err(S3Error::with(Code::InvalidTag, "Cannot provide multiple Tags with the same key")
-                .detail("TagKey", &two[0].0)),
+            Some(pair) => Err(S3Error::with(Code::InvalidTag, "Cannot provide multiple Tags with the same key")
+                .detail("TagKey", &pair[0].0)),
         }
     }
 
@@ -62,12 +62,12 @@ impl Tags {
     /// keeps its source's tags.
     ///
     /// # Errors
-    /// `InvalidArgument` for a malformed query or an empty or duplicate key, and the errors of [`Tags::new`].
+    /// `InvalidArgument` for a malformed query or an empty or duplicate key, and the errors of [`TagSet::new`].
     pub fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
-        let Some(value) = headers.get(const { http::HeaderName::from_static(TAGGING) }) else {
+        let Some(value) = headers.get(const { http::HeaderName::from_static(TAGGING_HEADER) }) else {
             return Ok(Self::default());
         };
-        if headers.contains_key("x-amz-copy-source") && !Self::are_replaced(headers)? {
+        if headers.contains_key("x-amz-copy-source") && !Self::has_replace_directive(headers)? {
             return Ok(Self::default());
         }
         let malformed = || {
@@ -76,7 +76,7 @@ impl Tags {
                 "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag \
                  name duplicates.",
             )
-            .detail("ArgumentName", TAGGING)
+            .detail("ArgumentName", TAGGING_HEADER)
             .detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes()))
         };
         let pairs = parse_query(value.to_str().map_err(|_| malformed())?).map_err(|_| malformed())?;
@@ -84,14 +84,14 @@ impl Tags {
         if pairs.0.iter().enumerate().any(|(at, (key, _))| key.is_empty() || is_repeated(at, key)) {
             return Err(malformed());
         }
-        Self::new(Of::Object, pairs.0)
+        Self::new(TaggedResource::Object, pairs.0)
     }
 
     /// Whether a copy takes its tags from the request instead of from its source.
     ///
     /// # Errors
     /// `InvalidArgument`.
-    pub fn are_replaced(headers: &HeaderMap) -> Result<bool, S3Error> {
+    pub fn has_replace_directive(headers: &HeaderMap) -> Result<bool, S3Error> {
         crate::params::has_directive(headers, "x-amz-tagging-directive", "tagging", "REPLACE")
     }
 
@@ -127,13 +127,13 @@ impl Tags {
 }
 
 /// Whether `text` fits in `max_len` characters and has only Unicode letters, digits, spaces and a few symbols.
-fn is_text(text: &str, max_len: usize) -> bool {
-    let may_be = |character: char| {
+fn is_valid_tag_text(text: &str, max_len: usize) -> bool {
+    let is_allowed = |character: char| {
         character.is_alphanumeric()
             || character.is_whitespace() && !character.is_control()
             || "+-=._:/@".contains(character)
     };
-    text.chars().count() <= max_len && text.chars().all(may_be)
+    text.chars().count() <= max_len && text.chars().all(is_allowed)
 }
 
 #[cfg(test)]
@@ -144,20 +144,20 @@ mod tests {
 
     use super::*;
 
-    fn tags(of: Of, pairs: &[(&str, &str)]) -> Result<Tags, Code> {
+    fn tags(resource: TaggedResource, pairs: &[(&str, &str)]) -> Result<TagSet, Code> {
         let pairs = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        Tags::new(of, pairs).map_err(|error| error.code)
+        TagSet::new(resource, pairs).map_err(|error| error.code)
     }
 
-    fn header(value: &str) -> Result<Vec<(String, String)>, Code> {
-        let headers = HeaderMap::from_iter([(TAGGING.parse().unwrap(), HeaderValue::from_str(value).unwrap())]);
-        Tags::from_headers(&headers).map(|tags| tags.0).map_err(|error| error.code)
+    fn parse_header(value: &str) -> Result<Vec<(String, String)>, Code> {
+        let headers = HeaderMap::from_iter([(TAGGING_HEADER.parse().unwrap(), HeaderValue::from_str(value).unwrap())]);
+        TagSet::from_headers(&headers).map(|tags| tags.0).map_err(|error| error.code)
     }
 
     #[test]
     fn invalid_tags_are_rejected() {
         let (key, value) = ("k".repeat(128), "é".repeat(256));
-        assert!(tags(Of::Object, &[(&key, &value), ("a b", ""), ("+-=._:/@", "日本")]).is_ok());
+        assert!(tags(TaggedResource::Object, &[(&key, &value), ("a b", ""), ("+-=._:/@", "日本")]).is_ok());
         for pair in [
             (format!("{key}k").as_str(), ""),
             ("k", format!("{value}é").as_str()),
@@ -167,28 +167,34 @@ mod tests {
             ("aws:k", ""),
             ("AWS:k", ""),
         ] {
-            assert_eq!(tags(Of::Object, &[pair]), Err(Code::InvalidTag), "{pair:?}");
+            assert_eq!(tags(TaggedResource::Object, &[pair]), Err(Code::InvalidTag), "{pair:?}");
         }
-        assert_eq!(tags(Of::Bucket, &[("a", "1"), ("b", ""), ("a", "2")]), Err(Code::InvalidTag));
-        assert!(tags(Of::Bucket, &[("a", "1"), ("A", "1")]).is_ok(), "keys are case-sensitive");
+        assert_eq!(tags(TaggedResource::Bucket, &[("a", "1"), ("b", ""), ("a", "2")]), Err(Code::InvalidTag));
+        assert!(tags(TaggedResource::Bucket, &[("a", "1"), ("A", "1")]).is_ok(), "keys are case-sensitive");
     }
 
     #[test]
     fn an_object_has_ten_tags_and_a_bucket_fifty() {
         let keys: Vec<String> = (0..51).map(|number| number.to_string()).collect();
-        let ask = |of, count: usize| {
+        let tag_count = |resource, count: usize| {
             let pairs: Vec<(&str, &str)> = keys[..count].iter().map(|key| (key.as_str(), "")).collect();
-            tags(of, &pairs).map(|tags| tags.len())
+            tags(resource, &pairs).map(|tags| tags.len())
         };
-        assert_eq!((ask(Of::Object, 10), ask(Of::Object, 11)), (Ok(10), Err(Code::BadRequest)));
-        assert_eq!((ask(Of::Bucket, 50), ask(Of::Bucket, 51)), (Ok(50), Err(Code::BadRequest)));
+        assert_eq!(
+            (tag_count(TaggedResource::Object, 10), tag_count(TaggedResource::Object, 11)),
+            (Ok(10), Err(Code::BadRequest))
+        );
+        assert_eq!(
+            (tag_count(TaggedResource::Bucket, 50), tag_count(TaggedResource::Bucket, 51)),
+            (Ok(50), Err(Code::BadRequest))
+        );
     }
 
     #[test]
     fn the_header_is_a_query() {
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        assert_eq!(header("foo=b+r%3D&bar"), Ok(vec![pair("bar", ""), pair("foo", "b r=")]));
-        assert_eq!(header(""), Ok(Vec::new()));
+        assert_eq!(parse_header("foo=b+r%3D&bar"), Ok(vec![pair("bar", ""), pair("foo", "b r=")]));
+        assert_eq!(parse_header(""), Ok(Vec::new()));
         for (text, code) in [
             ("a=1&a=1", Code::InvalidArgument),
             ("a=%zz", Code::InvalidArgument),
@@ -197,18 +203,21 @@ mod tests {
             ("=", Code::InvalidArgument),
             ("a=%2C", Code::InvalidTag),
         ] {
-            assert_eq!(header(text), Err(code), "{text}");
+            assert_eq!(parse_header(text), Err(code), "{text}");
         }
     }
 
     #[test]
     fn a_copy_has_its_sources_tags_unless_it_says_otherwise() {
-        let ask = |directive: &str| {
-            let pairs = [("x-amz-copy-source", "b/k"), (TAGGING, "a=b"), ("x-amz-tagging-directive", directive)];
+        let tag_count = |directive: &str| {
+            let pairs = [("x-amz-copy-source", "b/k"), (TAGGING_HEADER, "a=b"), ("x-amz-tagging-directive", directive)];
             let pairs = pairs.map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_str(value).unwrap()));
-            Tags::from_headers(&HeaderMap::from_iter(pairs)).map(|tags| tags.len()).map_err(|error| error.code)
+            TagSet::from_headers(&HeaderMap::from_iter(pairs)).map(|tags| tags.len()).map_err(|error| error.code)
         };
-        assert_eq!((ask("COPY"), ask("REPLACE"), ask("replace")), (Ok(0), Ok(1), Err(Code::InvalidArgument)));
+        assert_eq!(
+            (tag_count("COPY"), tag_count("REPLACE"), tag_count("replace")),
+            (Ok(0), Ok(1), Err(Code::InvalidArgument))
+        );
     }
 
     #[test]
@@ -216,12 +225,12 @@ mod tests {
         let keys: Vec<String> = (0..10).map(|number| format!("{number}{}", "𐐀".repeat(127))).collect();
         let value = "𐐀".repeat(256);
         let pairs: Vec<(&str, &str)> = keys.iter().map(|key| (key.as_str(), value.as_str())).collect();
-        let tags = tags(Of::Object, &pairs).unwrap();
-        let kept = tags.encode().unwrap();
-        assert!(kept.len() <= MAX_LABELS_LEN / 2, "{}", kept.len());
-        assert_eq!(Tags::decode(Some(&kept)).unwrap(), tags);
-        assert!(cairn_storage_api::meta::lifecycle::has_tags(Some(&kept), &tags.0));
-        assert_eq!(Tags::default().encode(), None);
-        assert_eq!(Tags::decode(Some(&Bytes::from_static(b"?"))).unwrap_err().code, Code::InternalError);
+        let tags = tags(TaggedResource::Object, &pairs).unwrap();
+        let encoded = tags.encode().unwrap();
+        assert!(encoded.len() <= MAX_LABELS_LEN / 2, "{}", encoded.len());
+        assert_eq!(TagSet::decode(Some(&encoded)).unwrap(), tags);
+        assert!(cairn_storage_api::meta::lifecycle::has_all_tags(Some(&encoded), &tags.0));
+        assert_eq!(TagSet::default().encode(), None);
+        assert_eq!(TagSet::decode(Some(&Bytes::from_static(b"?"))).unwrap_err().code, Code::InternalError);
     }
 }

@@ -9,11 +9,11 @@ use crate::error::{Code, S3Error};
 use crate::url_encoding::url_encode;
 
 /// Maximum number of routing rules per bucket.
-pub const MAX_RULES: usize = 50;
+pub const MAX_ROUTING_RULES: usize = 50;
 
 /// The target of a redirect. Unset fields keep the request's values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Redirect {
+pub struct WebsiteRedirect {
     pub protocol: Option<String>,
     pub host: Option<String>,
     /// Replaces the key prefix that the rule matched.
@@ -25,29 +25,29 @@ pub struct Redirect {
 
 /// A routing rule: a redirect and its conditions. All conditions that are set must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rule {
+pub struct RoutingRule {
     /// The prefix that the requested key must have.
     pub start: Option<String>,
     /// The HTTP error status that triggers the rule. Without one, the rule also applies to existing objects.
     pub error: Option<u16>,
-    pub redirect: Redirect,
+    pub redirect: WebsiteRedirect,
 }
 
 /// A bucket's website configuration. Stored as JSON with the bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Website {
+pub struct WebsiteConfiguration {
     /// A redirect for all requests. If it is set, all other fields must be empty.
-    pub redirect_all: Option<Redirect>,
+    pub redirect_all: Option<WebsiteRedirect>,
     /// The index document's name, appended to an empty key or one that ends with a slash.
     pub index: String,
     /// The key of the error document.
     pub error: Option<String>,
-    pub rules: Vec<Rule>,
+    pub rules: Vec<RoutingRule>,
 }
 
 /// A request to a website.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'a> {
+pub struct WebsiteRequest<'a> {
     pub secure: bool,
     /// The host as sent, including the port.
     pub host: &'a str,
@@ -56,19 +56,19 @@ pub struct Asked<'a> {
     pub query: Option<&'a str>,
 }
 
-impl Redirect {
+impl WebsiteRedirect {
     /// Validates the redirect's fields.
     ///
     /// # Errors
     /// `InvalidRequest` for an invalid protocol, host or status, or for replacing both key and prefix.
-    fn check(&self) -> Result<(), S3Error> {
+    fn validate(&self) -> Result<(), S3Error> {
         let invalid = |problem: String| Err(S3Error::with(Code::InvalidRequest, problem));
         if let Some(protocol) = self.protocol.as_deref().filter(|protocol| !matches!(*protocol, "http" | "https")) {
             return invalid(format!("The redirect protocol must be http or https, not {protocol}."));
         }
-        let is_of_a_host =
+        let is_host_byte =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':' | b'[' | b']');
-        if let Some(host) = self.host.as_deref().filter(|host| host.is_empty() || !host.bytes().all(is_of_a_host)) {
+        if let Some(host) = self.host.as_deref().filter(|host| host.is_empty() || !host.bytes().all(is_host_byte)) {
             return invalid(format!("The redirect host name {host:?} is not valid."));
         }
         if let Some(status) = self.status.filter(|status| !matches!(status, 301 | 302 | 303 | 307 | 308)) {
@@ -80,19 +80,19 @@ impl Redirect {
         Ok(())
     }
 
-    /// Returns the redirect's HTTP status and `Location`. `start` is the key prefix that the rule matched.
-    fn of(&self, asked: &Asked<'_>, start: &str) -> (u16, String) {
-        let protocol = self.protocol.as_deref().unwrap_or(if asked.secure { "https" } else { "http" });
-        let mut location = format!("{protocol}://{}/", self.host.as_deref().unwrap_or(asked.host));
+    /// Returns the redirect's HTTP status and `Location`. `matched_prefix` is the key prefix that the rule matched.
+    fn status_and_location(&self, request: &WebsiteRequest<'_>, matched_prefix: &str) -> (u16, String) {
+        let protocol = self.protocol.as_deref().unwrap_or(if request.secure { "https" } else { "http" });
+        let mut location = format!("{protocol}://{}/", self.host.as_deref().unwrap_or(request.host));
         match (&self.key, &self.key_start) {
             (Some(key), _) => url_encode(&mut location, key),
-            (None, Some(other)) => {
-                url_encode(&mut location, other);
-                url_encode(&mut location, asked.key.strip_prefix(start).unwrap_or(asked.key));
+            (None, Some(new_prefix)) => {
+                url_encode(&mut location, new_prefix);
+                url_encode(&mut location, request.key.strip_prefix(matched_prefix).unwrap_or(request.key));
             }
-            (None, None) => url_encode(&mut location, asked.key),
+            (None, None) => url_encode(&mut location, request.key),
         }
-        if let Some(query) = asked.query {
+        if let Some(query) = request.query {
             location.push('?');
             location.push_str(query);
         }
@@ -100,19 +100,19 @@ impl Redirect {
     }
 }
 
-impl Website {
+impl WebsiteConfiguration {
     /// Validates the configuration, including its redirects.
     ///
     /// # Errors
     /// `InvalidRequest`, or `InvalidArgument` for an invalid index document name.
-    pub fn check(&self) -> Result<(), S3Error> {
+    pub fn validate(&self) -> Result<(), S3Error> {
         if let Some(redirect) = &self.redirect_all {
-            let alone = Self { redirect_all: self.redirect_all.clone(), ..Self::default() };
-            if *self != alone {
+            let redirect_only = Self { redirect_all: self.redirect_all.clone(), ..Self::default() };
+            if *self != redirect_only {
                 let problem = "RedirectAllRequestsTo cannot be provided in conjunction with anything else.";
                 return Err(S3Error::with(Code::InvalidRequest, problem));
             }
-            return redirect.check();
+            return redirect.validate();
         }
         if self.index.is_empty() || self.index.contains('/') {
             return Err(S3Error::with(Code::InvalidArgument, "The IndexDocument Suffix is not well formed")
@@ -125,7 +125,7 @@ impl Website {
                     format!("The provided HTTP error code ({error}) is not valid. Valid codes are 4XX or 5XX.");
                 return Err(S3Error::with(Code::InvalidRequest, problem));
             }
-            rule.redirect.check()?;
+            rule.redirect.validate()?;
         }
         Ok(())
     }
@@ -140,23 +140,23 @@ impl Website {
     }
 
     /// The number of routing rules, as a measure of size for the bucket cache.
-    pub fn weight(&self) -> usize {
+    pub fn rule_count(&self) -> usize {
         self.rules.len()
     }
 
     /// Returns the HTTP status and `Location` of the first matching redirect. `error` is `None` before the object is
     /// looked up, or the HTTP status with which the lookup failed.
-    pub fn redirect(&self, asked: &Asked<'_>, error: Option<u16>) -> Option<(u16, String)> {
+    pub fn find_redirect(&self, request: &WebsiteRequest<'_>, error: Option<u16>) -> Option<(u16, String)> {
         if let Some(redirect) = &self.redirect_all {
-            return Some(redirect.of(asked, ""));
+            return Some(redirect.status_and_location(request, ""));
         }
-        let start = |rule: &Rule| rule.start.clone().unwrap_or_default();
-        let fits = |rule: &&Rule| rule.error == error && asked.key.starts_with(&start(rule));
-        self.rules.iter().find(fits).map(|rule| rule.redirect.of(asked, &start(rule)))
+        let key_prefix = |rule: &RoutingRule| rule.start.clone().unwrap_or_default();
+        let applies = |rule: &&RoutingRule| rule.error == error && request.key.starts_with(&key_prefix(rule));
+        self.rules.iter().find(applies).map(|rule| rule.redirect.status_and_location(request, &key_prefix(rule)))
     }
 
     /// Returns the object key to serve, with the index document appended if needed.
-    pub fn page(&self, key: &str) -> String {
+    pub fn resolve_index_key(&self, key: &str) -> String {
         if key.is_empty() || key.ends_with('/') { format!("{key}{}", self.index) } else { key.to_owned() }
     }
 }
@@ -166,64 +166,72 @@ mod tests {
 
     use super::*;
 
-    fn asked(key: &str) -> Asked<'_> {
-        Asked { secure: false, host: "b.web:90", key, query: None }
+    fn request_for(key: &str) -> WebsiteRequest<'_> {
+        WebsiteRequest { secure: false, host: "b.web:90", key, query: None }
     }
 
-    fn rule(start: Option<&str>, error: Option<u16>, redirect: Redirect) -> Rule {
-        Rule { start: start.map(str::to_owned), error, redirect }
+    fn rule(start: Option<&str>, error: Option<u16>, redirect: WebsiteRedirect) -> RoutingRule {
+        RoutingRule { start: start.map(str::to_owned), error, redirect }
     }
 
     #[test]
     fn the_first_matching_rule_selects_the_redirect() {
         let text = |text: &str| Some(text.to_owned());
         let rules = vec![
-            rule(Some("docs/"), None, Redirect { key_start: text("documents/"), ..Redirect::default() }),
-            rule(Some("old"), Some(404), Redirect { key: text("new page"), status: Some(302), ..Redirect::default() }),
-            rule(None, Some(404), Redirect { host: text("a.org"), protocol: text("https"), ..Redirect::default() }),
+            rule(Some("docs/"), None, WebsiteRedirect { key_start: text("documents/"), ..WebsiteRedirect::default() }),
+            rule(
+                Some("old"),
+                Some(404),
+                WebsiteRedirect { key: text("new page"), status: Some(302), ..WebsiteRedirect::default() },
+            ),
+            rule(
+                None,
+                Some(404),
+                WebsiteRedirect { host: text("a.org"), protocol: text("https"), ..WebsiteRedirect::default() },
+            ),
         ];
-        let website = Website { index: "i".to_owned(), rules, ..Website::default() };
-        assert!(website.check().is_ok());
-        let to = |key, error| website.redirect(&asked(key), error);
-        assert_eq!(to("docs/a b", None), Some((301, "http://b.web:90/documents/a%20b".to_owned())));
-        assert_eq!(to("old", None), None);
-        assert_eq!(to("older", Some(404)), Some((302, "http://b.web:90/new%20page".to_owned())));
-        assert_eq!(to("x\r\n", Some(404)), Some((301, "https://a.org/x%0D%0A".to_owned())));
-        assert_eq!(to("x", Some(403)), None);
+        let website = WebsiteConfiguration { index: "i".to_owned(), rules, ..WebsiteConfiguration::default() };
+        assert!(website.validate().is_ok());
+        let redirect_for = |key, error| website.find_redirect(&request_for(key), error);
+        assert_eq!(redirect_for("docs/a b", None), Some((301, "http://b.web:90/documents/a%20b".to_owned())));
+        assert_eq!(redirect_for("old", None), None);
+        assert_eq!(redirect_for("older", Some(404)), Some((302, "http://b.web:90/new%20page".to_owned())));
+        assert_eq!(redirect_for("x\r\n", Some(404)), Some((301, "https://a.org/x%0D%0A".to_owned())));
+        assert_eq!(redirect_for("x", Some(403)), None);
     }
 
     #[test]
     fn redirecting_all_requests_keeps_the_key_and_query() {
-        let redirect = Redirect { host: Some("a.org".to_owned()), ..Redirect::default() };
-        let website = Website { redirect_all: Some(redirect), ..Website::default() };
-        assert!(website.check().is_ok());
-        let asked = Asked { secure: true, query: Some("a=b"), ..asked("k/") };
-        assert_eq!(website.redirect(&asked, None), Some((301, "https://a.org/k/?a=b".to_owned())));
-        assert!(Website { index: "i".to_owned(), ..website }.check().is_err());
+        let redirect = WebsiteRedirect { host: Some("a.org".to_owned()), ..WebsiteRedirect::default() };
+        let website = WebsiteConfiguration { redirect_all: Some(redirect), ..WebsiteConfiguration::default() };
+        assert!(website.validate().is_ok());
+        let request = WebsiteRequest { secure: true, query: Some("a=b"), ..request_for("k/") };
+        assert_eq!(website.find_redirect(&request, None), Some((301, "https://a.org/k/?a=b".to_owned())));
+        assert!(WebsiteConfiguration { index: "i".to_owned(), ..website }.validate().is_err());
     }
 
     #[test]
     fn a_trailing_slash_selects_the_index_document() {
-        let website = Website { index: "index.html".to_owned(), ..Website::default() };
-        let pages = ["", "a/", "a", "/"].map(|key| website.page(key));
+        let website = WebsiteConfiguration { index: "index.html".to_owned(), ..WebsiteConfiguration::default() };
+        let pages = ["", "a/", "a", "/"].map(|key| website.resolve_index_key(key));
         assert_eq!(pages, ["index.html", "a/index.html", "a", "/index.html"]);
     }
 
     #[test]
     fn invalid_website_configurations_are_rejected() {
-        let index = |index: &str| Website { index: index.to_owned(), ..Website::default() };
-        let with = |error, redirect| Website { rules: vec![rule(None, error, redirect)], ..index("i") };
+        let index = |index: &str| WebsiteConfiguration { index: index.to_owned(), ..WebsiteConfiguration::default() };
+        let with = |error, redirect| WebsiteConfiguration { rules: vec![rule(None, error, redirect)], ..index("i") };
         let text = |text: &str| Some(text.to_owned());
         for bad in [
             index(""),
             index("a/b"),
-            with(Some(200), Redirect::default()),
-            with(None, Redirect { status: Some(200), ..Redirect::default() }),
-            with(None, Redirect { protocol: text("javascript"), ..Redirect::default() }),
-            with(None, Redirect { host: text("a/b"), ..Redirect::default() }),
-            with(None, Redirect { key: text("a"), key_start: text("b"), ..Redirect::default() }),
+            with(Some(200), WebsiteRedirect::default()),
+            with(None, WebsiteRedirect { status: Some(200), ..WebsiteRedirect::default() }),
+            with(None, WebsiteRedirect { protocol: text("javascript"), ..WebsiteRedirect::default() }),
+            with(None, WebsiteRedirect { host: text("a/b"), ..WebsiteRedirect::default() }),
+            with(None, WebsiteRedirect { key: text("a"), key_start: text("b"), ..WebsiteRedirect::default() }),
         ] {
-            assert!(bad.check().is_err(), "{bad:?}");
+            assert!(bad.validate().is_err(), "{bad:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::errors::is_throttled;
 use crate::response::ErrorResponse;
 
-const DELAYS: backoff::Backoff = backoff::Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
+const THROTTLE_DELAYS: backoff::Backoff = backoff::Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 
 /// Maximum retries of a throttled request. The delays add up to about three minutes, which outlasts a rate limit that
 /// is counted per minute.
@@ -15,11 +15,11 @@ const MAX_RETRIES: u32 = 12;
 
 /// Exponential backoff for one throttled request.
 #[derive(Default)]
-pub struct Backoff {
+pub struct ThrottleBackoff {
     retries: u32,
 }
 
-impl Backoff {
+impl ThrottleBackoff {
     /// Waits and returns true if `error` is throttling and the request has retries left.
     pub async fn wait_if_throttled(&mut self, error: &anyhow::Error) -> bool {
         let Some(delay) = self.next_delay(error) else { return false };
@@ -32,7 +32,7 @@ impl Backoff {
             return None;
         }
         let requested = error.downcast_ref::<ErrorResponse>()?.retry_after.unwrap_or_default();
-        let delay = DELAYS.nth(self.retries).max(requested).min(DELAYS.max);
+        let delay = THROTTLE_DELAYS.nth_delay(self.retries).max(requested).min(THROTTLE_DELAYS.max);
         self.retries += 1;
         Some(delay)
     }
@@ -48,14 +48,17 @@ mod tests {
         let status = StatusCode::from_u16(status).unwrap();
         let error =
             anyhow::anyhow!(ErrorResponse { status, code: code.to_owned(), retry_after, ..ErrorResponse::default() });
-        let mut backoff = Backoff::default();
+        let mut backoff = ThrottleBackoff::default();
         std::iter::from_fn(|| backoff.next_delay(&error)).collect()
     }
 
     #[test]
     fn throttling_delays_double_up_to_a_limit_and_then_end() {
         let all = delays(429, "TooManyRequests", None);
-        assert_eq!((all.len(), all[0], all[1], all[11]), (12, DELAYS.first, 2 * DELAYS.first, DELAYS.max));
+        assert_eq!(
+            (all.len(), all[0], all[1], all[11]),
+            (12, THROTTLE_DELAYS.first, 2 * THROTTLE_DELAYS.first, THROTTLE_DELAYS.max)
+        );
         assert_eq!(delays(503, "SlowDown", None), all);
         assert!(delays(403, "AccessDenied", None).is_empty());
     }
@@ -63,6 +66,6 @@ mod tests {
     #[test]
     fn retry_after_is_honoured_up_to_the_limit() {
         assert_eq!(delays(429, "", Some(Duration::from_secs(3)))[0], Duration::from_secs(3));
-        assert_eq!(delays(429, "", Some(Duration::MAX))[0], DELAYS.max);
+        assert_eq!(delays(429, "", Some(Duration::MAX))[0], THROTTLE_DELAYS.max);
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! Source: AWS SDKs and Tools Reference Guide, "Retry behavior"; Amazon S3 API Reference, "Error responses".
 
-use cairn_gateway_outbound::FailureKind;
+use cairn_gateway_outbound::CallFailureKind;
 use http::StatusCode;
 
-use crate::idle::Stalled;
+use crate::idle::TransferStalled;
 use crate::response::ErrorResponse;
 
 const THROTTLING_CODES: &[&str] = &[
@@ -36,40 +36,40 @@ const SETUP_CODE_PARTS: &[&str] =
     &["Token", "Authorization", "Expired", "Region", "Location", "Bucket", "Quota", "KMS"];
 
 /// Classifies an error. A local error, which is neither a response nor a failed connection, needs the operator.
-fn failure_kind(error: &anyhow::Error) -> FailureKind {
+fn failure_kind(error: &anyhow::Error) -> CallFailureKind {
     let Some(ErrorResponse { status, code, concerns_destination, .. }) = error.downcast_ref() else {
         return match is_transport_error(error) {
-            true => FailureKind::of_transport_error(error.as_ref()),
-            false => FailureKind::Misconfigured,
+            true => CallFailureKind::from_transport_error(error.as_ref()),
+            false => CallFailureKind::Misconfigured,
         };
     };
     // An error without an S3 code may come from a proxy, or from a web server at the wrong address.
-    let is_of_store = *code != status.to_string();
+    let has_s3_code = *code != status.to_string();
     let concerns_setup = *concerns_destination || SETUP_CODE_PARTS.iter().any(|part| code.contains(part));
     match *status {
-        StatusCode::TOO_MANY_REQUESTS => FailureKind::Throttled,
-        _ if THROTTLING_CODES.contains(&code.as_str()) => FailureKind::Throttled,
+        StatusCode::TOO_MANY_REQUESTS => CallFailureKind::Throttled,
+        _ if THROTTLING_CODES.contains(&code.as_str()) => CallFailureKind::Throttled,
         // S3 responds with 501 to a header that it does not support, and the key and metadata are part of the head.
         StatusCode::NOT_IMPLEMENTED | StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
-            FailureKind::Refused
+            CallFailureKind::Refused
         }
-        _ if TRANSIENT_CODES.contains(&code.as_str()) => FailureKind::Temporary,
-        StatusCode::BAD_REQUEST | StatusCode::METHOD_NOT_ALLOWED if is_of_store && !concerns_setup => {
-            FailureKind::Refused
+        _ if TRANSIENT_CODES.contains(&code.as_str()) => CallFailureKind::Temporary,
+        StatusCode::BAD_REQUEST | StatusCode::METHOD_NOT_ALLOWED if has_s3_code && !concerns_setup => {
+            CallFailureKind::Refused
         }
-        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => FailureKind::Misconfigured,
-        status => FailureKind::of_status(status),
+        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => CallFailureKind::Misconfigured,
+        status => CallFailureKind::from_status(status),
     }
 }
 
 /// Returns whether the store rejected a request for exceeding its rate limit: 429, or a code such as S3's `SlowDown`.
 pub fn is_throttled(error: &anyhow::Error) -> bool {
-    failure_kind(error) == FailureKind::Throttled
+    failure_kind(error) == CallFailureKind::Throttled
 }
 
 /// Returns whether the connection failed or stalled. The store may have carried out the request, or may yet do so.
 pub fn is_transport_error(error: &anyhow::Error) -> bool {
-    error.is::<reqwest::Error>() || error.is::<Stalled>()
+    error.is::<reqwest::Error>() || error.is::<TransferStalled>()
 }
 
 /// Returns whether the same request may succeed in a moment.
@@ -79,7 +79,7 @@ pub fn is_transient(error: &anyhow::Error) -> bool {
 
 /// Returns whether the store rejected the request for its key, headers or size, and would do so again.
 pub fn is_permanent(error: &anyhow::Error) -> bool {
-    failure_kind(error) == FailureKind::Refused
+    failure_kind(error) == CallFailureKind::Refused
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn an_error_that_is_marked_as_the_destinations_is_not_permanent_whatever_its_text() {
-        let marked = S3Error::with(Code::InvalidRequest, "").of_destination().headers.into_iter().collect();
+        let marked = S3Error::with(Code::InvalidRequest, "").mark_destination_error().headers.into_iter().collect();
         let results = [marked, HeaderMap::new()].map(|headers| {
             let body = b"<Error><Code>InvalidRequest</Code></Error>";
             is_permanent(&ErrorResponse::parse(StatusCode::BAD_REQUEST, &headers, body).0.into())

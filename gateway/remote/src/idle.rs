@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout_at};
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An upload is handed to the connection in pieces of at most this many bytes, so that its progress is visible.
-const PIECE_LEN: usize = 256 << 10;
+const MAX_FRAME_LEN: usize = 256 << 10;
 
 /// Sockets and proxies buffer up to this many bytes of an upload, whose progress is then invisible. They get the time
 /// that they need at `MIN_LINK_RATE` bytes per second, shared among the store's uploads.
@@ -25,13 +25,13 @@ const MIN_LINK_RATE: u64 = 64 << 10;
 /// A transfer made no progress for [`IDLE_TIMEOUT`].
 #[derive(Debug, thiserror::Error)]
 #[error("timed out: no data was transferred for {} seconds", IDLE_TIMEOUT.as_secs())]
-pub(crate) struct Stalled;
+pub(crate) struct TransferStalled;
 
 /// Sends the requests to one store. Each upload in flight holds a reference, by which they are counted.
 #[derive(Default)]
-pub(crate) struct Transfers(Arc<()>);
+pub(crate) struct TransferWatchdog(Arc<()>);
 
-impl Transfers {
+impl TransferWatchdog {
     /// Sends `request`. Fails, as does reading the response's body, if the transfer stalls.
     pub(crate) async fn send(&self, client: &Client, mut request: Request) -> anyhow::Result<Response> {
         let body = request.body_mut().take();
@@ -39,28 +39,29 @@ impl Transfers {
             *request.body_mut() = body;
             client.execute(request)
         };
-        let response = self.watch(body, send).await?.map_err(reqwest::Error::without_url)?;
-        Ok(http::Response::from(response).map(|body| Body::wrap(Download { body, idle: None })).into())
+        let response = self.run_until_stalled(body, send).await?.map_err(reqwest::Error::without_url)?;
+        Ok(http::Response::from(response).map(|body| Body::wrap(IdleTimeoutBody { body, idle_timer: None })).into())
     }
 
     /// Runs `send` on `body` for as long as it keeps reading that.
-    async fn watch<F: Future>(
+    async fn run_until_stalled<F: Future>(
         &self,
         mut body: Option<Body>,
         send: impl FnOnce(Option<Body>) -> F,
-    ) -> Result<F::Output, Stalled> {
-        let progress = Arc::new(Mutex::new(Progress { at: Instant::now(), len: 0 }));
+    ) -> Result<F::Output, TransferStalled> {
+        let progress = Arc::new(Mutex::new(UploadProgress { updated_at: Instant::now(), sent_len: 0 }));
         let upload = body.take_if(|body| !body.is_end_stream());
         let _in_flight = upload.is_some().then(|| self.0.clone());
-        let upload = upload.map(|body| Body::wrap(Upload { body, rest: Bytes::new(), progress: progress.clone() }));
-        let (mut sending, mut most_uploads) = (pin!(send(upload.or(body))), 0);
+        let upload =
+            upload.map(|body| Body::wrap(TrackedUploadBody { body, unsent: Bytes::new(), progress: progress.clone() }));
+        let (mut sending, mut peak_uploads) = (pin!(send(upload.or(body))), 0);
         loop {
-            most_uploads = most_uploads.max(Arc::strong_count(&self.0) as u64 - 1);
-            let Progress { at, len } = *progress.lock();
-            let draining = Duration::from_secs(len.min(MAX_BUFFERED_LEN) * most_uploads / MIN_LINK_RATE);
-            let deadline = at + IDLE_TIMEOUT + draining;
+            peak_uploads = peak_uploads.max(Arc::strong_count(&self.0) as u64 - 1);
+            let UploadProgress { updated_at: at, sent_len: len } = *progress.lock();
+            let drain_time = Duration::from_secs(len.min(MAX_BUFFERED_LEN) * peak_uploads / MIN_LINK_RATE);
+            let deadline = at + IDLE_TIMEOUT + drain_time;
             if deadline <= Instant::now() {
-                return Err(Stalled);
+                return Err(TransferStalled);
             }
             if let Ok(output) = timeout_at(deadline, &mut sending).await {
                 return Ok(output);
@@ -71,62 +72,62 @@ impl Transfers {
 
 /// When the connection last took a piece of an upload, and how many bytes it has taken.
 #[derive(Clone, Copy)]
-struct Progress {
-    at: Instant,
-    len: u64,
+struct UploadProgress {
+    updated_at: Instant,
+    sent_len: u64,
 }
 
 /// A request body that records its progress.
-struct Upload {
+struct TrackedUploadBody {
     body: Body,
-    rest: Bytes,
-    progress: Arc<Mutex<Progress>>,
+    unsent: Bytes,
+    progress: Arc<Mutex<UploadProgress>>,
 }
 
-type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
+type FramePoll<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
 
-impl HttpBody for Upload {
+impl HttpBody for TrackedUploadBody {
     type Data = Bytes;
     type Error = reqwest::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
-        if self.rest.is_empty() {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> FramePoll<Self::Error> {
+        if self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.body).poll_frame(context)?).map(Frame::into_data) {
-                Some(Ok(data)) => self.rest = data,
+                Some(Ok(data)) => self.unsent = data,
                 Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
                 None => return Poll::Ready(None),
             }
         }
-        let len = self.rest.len().min(PIECE_LEN);
-        let piece = self.rest.split_to(len);
+        let len = self.unsent.len().min(MAX_FRAME_LEN);
+        let bytes = self.unsent.split_to(len);
         let mut progress = self.progress.lock();
-        *progress = Progress { at: Instant::now(), len: progress.len + len as u64 };
-        Poll::Ready(Some(Ok(Frame::data(piece))))
+        *progress = UploadProgress { updated_at: Instant::now(), sent_len: progress.sent_len + len as u64 };
+        Poll::Ready(Some(Ok(Frame::data(bytes))))
     }
 
     fn size_hint(&self) -> SizeHint {
         let len = self.body.size_hint().exact();
-        len.map(|len| SizeHint::with_exact(len + self.rest.len() as u64)).unwrap_or_default()
+        len.map(|len| SizeHint::with_exact(len + self.unsent.len() as u64)).unwrap_or_default()
     }
 }
 
 /// A response body that fails if it stalls. Only the time for which its reader waits is counted.
-struct Download {
+struct IdleTimeoutBody {
     body: Body,
-    idle: Option<Pin<Box<Sleep>>>,
+    idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl HttpBody for Download {
+impl HttpBody for IdleTimeoutBody {
     type Data = Bytes;
     type Error = Box<dyn std::error::Error + Send + Sync>;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> FramePoll<Self::Error> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
-            self.idle = None;
+            self.idle_timer = None;
             return Poll::Ready(frame).map_err(Into::into);
         }
-        ready!(self.idle.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT))).as_mut().poll(context));
-        Poll::Ready(Some(Err(Stalled.into())))
+        ready!(self.idle_timer.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT))).as_mut().poll(context));
+        Poll::Ready(Some(Err(TransferStalled.into())))
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     /// Reads `body` with a pause after each piece, and returns its length.
-    async fn read(mut body: Body, pause: Duration) -> reqwest::Result<usize> {
+    async fn read_with_pauses(mut body: Body, pause: Duration) -> reqwest::Result<usize> {
         let mut len = 0;
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             len += frame?.into_data().unwrap().len();
@@ -153,20 +154,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_ends_only_when_it_stalls() {
-        let (transfers, body) = (Transfers::default(), || Some(Body::from(vec![0; 8 << 20])));
-        let slow = transfers.watch(body(), |body| read(body.unwrap(), IDLE_TIMEOUT / 2));
+        let (watchdog, body) = (TransferWatchdog::default(), || Some(Body::from(vec![0; 8 << 20])));
+        let slow = watchdog.run_until_stalled(body(), |body| read_with_pauses(body.unwrap(), IDLE_TIMEOUT / 2));
         assert_eq!(slow.await.unwrap().unwrap(), 8 << 20);
         let started = Instant::now();
-        assert!(transfers.watch(body(), |_| pending::<()>()).await.is_err());
+        assert!(watchdog.run_until_stalled(body(), |_| pending::<()>()).await.is_err());
         assert_eq!(started.elapsed().as_secs(), IDLE_TIMEOUT.as_secs());
     }
 
     #[tokio::test(start_paused = true)]
     async fn buffered_uploads_get_the_time_to_share_a_slow_link() {
-        let (transfers, chunk) = (Transfers::default(), Bytes::from(vec![0; 8 << 20]));
+        let (watchdog, chunk) = (TransferWatchdog::default(), Bytes::from(vec![0; 8 << 20]));
         let upload = || {
-            transfers.watch(Some(chunk.clone().into()), |body| async {
-                read(body.unwrap(), Duration::ZERO).await.unwrap();
+            watchdog.run_until_stalled(Some(chunk.clone().into()), |body| async {
+                read_with_pauses(body.unwrap(), Duration::ZERO).await.unwrap();
                 // 16 chunks at 2 Mbit/s.
                 sleep(Duration::from_secs(540)).await;
             })
@@ -178,10 +179,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_download_ends_only_when_it_stalls() {
         let download = |gap| {
-            let pieces = stream::iter(0..10).then(move |_| sleep(gap)).map(|()| std::io::Result::Ok("x"));
-            Body::wrap(Download { body: Body::wrap_stream(pieces), idle: None })
+            let frames = stream::iter(0..10).then(move |_| sleep(gap)).map(|()| std::io::Result::Ok("x"));
+            Body::wrap(IdleTimeoutBody { body: Body::wrap_stream(frames), idle_timer: None })
         };
-        assert_eq!(read(download(IDLE_TIMEOUT / 2), 2 * IDLE_TIMEOUT).await.unwrap(), 10);
-        assert!(read(download(2 * IDLE_TIMEOUT), Duration::ZERO).await.is_err());
+        assert_eq!(read_with_pauses(download(IDLE_TIMEOUT / 2), 2 * IDLE_TIMEOUT).await.unwrap(), 10);
+        assert!(read_with_pauses(download(2 * IDLE_TIMEOUT), Duration::ZERO).await.is_err());
     }
 }

@@ -2,6 +2,7 @@
 //! needs no AWS SDK.
 
 mod backoff;
+mod deprecated;
 mod errors;
 mod idle;
 pub mod list;
@@ -9,10 +10,13 @@ pub mod plan;
 mod response;
 mod store;
 
-pub use self::backoff::Backoff;
+pub use self::backoff::ThrottleBackoff;
 pub use self::errors::{is_permanent, is_throttled, is_transient, is_transport_error};
 pub use self::idle::IDLE_TIMEOUT;
 pub use self::response::{
-    ErrorResponse, Product, body_up_to, code_of, elements, read_bucket_names, short_body, status_of,
+    ErrorResponse, StoreProduct, error_status, for_each_xml_child, read_body_up_to, read_bucket_names, read_short_body,
+    s3_error_code,
 };
-pub use self::store::{MAX_BUCKETS, RawRequest, S3Request, Store, Transport, has_dot_segment, with_md5};
+pub use self::store::{
+    MAX_BUCKETS, RawRequest, RemoteRequest, RemoteStore, StoreTransport, content_md5_headers, has_dot_segment,
+};

@@ -4,19 +4,19 @@ use std::collections::VecDeque;
 
 use anyhow::{Result, ensure};
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::xml::Reader;
+use cairn_gateway_protocol::xml::XmlReader;
 use http::{HeaderValue, Method};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::errors::is_transient;
-use crate::response::{code_of, elements};
-use crate::store::{S3Request, Store};
+use crate::response::{for_each_xml_child, s3_error_code};
+use crate::store::{RemoteRequest, RemoteStore};
 
 /// A version of an object, or a delete marker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Version {
+pub struct RemoteVersion {
     /// The version ID; empty if the store has no version IDs.
     pub id: String,
     pub is_marker: bool,
@@ -31,7 +31,7 @@ pub struct Version {
     pub lineage: Option<String>,
     /// The retention as `MODE UNTIL_MS`. Only Cairn lists it, to callers who may read it.
     pub retention: Option<String>,
-    /// Present only after [`Lister::with_metadata`], and only if the store lists it for this version.
+    /// Present only after [`BucketLister::with_metadata`], and only if the store lists it for this version.
     pub metadata: Option<Box<ListedMetadata>>,
 }
 
@@ -44,56 +44,56 @@ pub struct ListedMetadata {
 }
 
 /// A key and its versions, oldest first.
-pub type Listed = (String, Vec<Version>);
+pub type RemoteKeyVersions = (String, Vec<RemoteVersion>);
 
 /// A key with one of its versions, or a common prefix.
-type Item = (String, Option<Version>);
+type RemoteFolderItem = (String, Option<RemoteVersion>);
 
-pub struct Lister<'a> {
-    store: &'a Store,
+pub struct BucketLister<'a> {
+    store: &'a RemoteStore,
     bucket: &'a str,
     /// The key prefix to list; empty for all keys.
     prefix: String,
     /// Whether to list versions. False if only current objects are wanted, or the store cannot list versions.
     has_versions: bool,
     with_metadata: bool,
-    ready: VecDeque<(String, Version)>,
+    buffered: VecDeque<(String, RemoteVersion)>,
     folders: Vec<String>,
     /// The query parameters that request the next page; `None` after the last page.
-    next: Option<Vec<(&'static str, String)>>,
-    last: Option<String>,
+    next_page_query: Option<Vec<(&'static str, String)>>,
+    last_key: Option<String>,
 }
 
-impl<'a> Lister<'a> {
-    pub fn new(store: &'a Store, bucket: &'a str) -> Self {
+impl<'a> BucketLister<'a> {
+    pub fn new(store: &'a RemoteStore, bucket: &'a str) -> Self {
         Self {
             store,
             bucket,
             prefix: String::new(),
             has_versions: true,
             with_metadata: false,
-            ready: VecDeque::new(),
+            buffered: VecDeque::new(),
             folders: Vec::new(),
-            next: Some(Vec::new()),
-            last: None,
+            next_page_query: Some(Vec::new()),
+            last_key: None,
         }
     }
 
     /// Creates a lister for current objects only.
-    pub fn of_current(store: &'a Store, bucket: &'a str) -> Self {
+    pub fn for_current_objects(store: &'a RemoteStore, bucket: &'a str) -> Self {
         Self { has_versions: false, ..Self::new(store, bucket) }
     }
 
-    pub fn below(store: &'a Store, bucket: &'a str, prefix: String) -> Self {
+    pub fn for_prefix(store: &'a RemoteStore, bucket: &'a str, prefix: String) -> Self {
         Self { prefix, ..Self::new(store, bucket) }
     }
 
     /// Lists the keys below `prefix` that follow `key`, which may be empty. With `version`, starts within that key.
-    pub fn resume(self, prefix: String, (key, version): (String, Option<String>)) -> Self {
+    pub fn resume_after(self, prefix: String, (key, version): (String, Option<String>)) -> Self {
         let mut query = vec![(if self.has_versions { "key-marker" } else { "start-after" }, key)];
         query.extend(version.map(|version| ("version-id-marker", version)));
         query.retain(|(_, value)| !value.is_empty());
-        Self { prefix, next: Some(query), ..self }
+        Self { prefix, next_page_query: Some(query), ..self }
     }
 
     /// Also requests each version's metadata and tags, which MinIO and Cairn can list.
@@ -108,73 +108,74 @@ impl<'a> Lister<'a> {
 
     /// Whether the listing is known to have no more entries.
     pub fn is_finished(&self) -> bool {
-        self.ready.is_empty() && self.next.is_none()
+        self.buffered.is_empty() && self.next_page_query.is_none()
     }
 
     /// Returns one page of a folder and whether more pages follow. The page starts after the object key and version ID
     /// in `after`; either may be empty.
-    pub async fn folder_page(mut self, after: &(String, String)) -> Result<(Vec<Item>, bool)> {
+    pub async fn fetch_folder_page(mut self, after: &(String, String)) -> Result<(Vec<RemoteFolderItem>, bool)> {
         let mut query = vec![
             ("delimiter", "/".to_owned()),
             ("key-marker", after.0.clone()),
             ("version-id-marker", after.1.clone()),
         ];
         query.retain(|(_, value)| !value.is_empty());
-        self.next = Some(query);
-        self.page().await?;
-        let mut items: Vec<Item> = self.ready.into_iter().map(|(key, version)| (key, Some(version))).collect();
+        self.next_page_query = Some(query);
+        self.load_next_page().await?;
+        let mut items: Vec<RemoteFolderItem> =
+            self.buffered.into_iter().map(|(key, version)| (key, Some(version))).collect();
         items.extend(self.folders.into_iter().map(|folder| (folder, None)));
         items.sort_by_cached_key(|item| item.0.clone());
-        Ok((items, self.next.is_some()))
+        Ok((items, self.next_page_query.is_some()))
     }
 
     /// Returns the next object key with its versions, or `None` at the end.
     ///
     /// # Errors
     /// A request fails, or the store does not list keys in byte order.
-    pub async fn next(&mut self) -> Result<Option<Listed>> {
-        let Some((key, newest)) = self.take(None).await? else { return Ok(None) };
+    pub async fn next_key(&mut self) -> Result<Option<RemoteKeyVersions>> {
+        let Some((key, newest)) = self.next_version(None).await? else { return Ok(None) };
         let mut versions = vec![newest];
-        while let Some((_, older)) = self.take(Some(&key)).await? {
+        while let Some((_, older)) = self.next_version(Some(&key)).await? {
             versions.push(older);
         }
         versions.reverse();
-        let is_later = self.last.as_ref().is_none_or(|last| last.as_bytes() < key.as_bytes());
+        let is_later = self.last_key.as_ref().is_none_or(|last| last.as_bytes() < key.as_bytes());
         ensure!(is_later, "the keys of {} are not listed in byte order; see --seaweedfs", self.bucket);
-        self.last = Some(key.clone());
+        self.last_key = Some(key.clone());
         Ok(Some((key, versions)))
     }
 
-    /// Returns the next version with its key. If `of` is given and the next version has another key, returns `None`.
-    pub async fn take(&mut self, of: Option<&str>) -> Result<Option<(String, Version)>> {
-        while self.ready.is_empty() && self.next.is_some() {
-            self.page().await?;
+    /// Returns the next version with its key. If `only_key` is given and the next version has another key, returns `None`.
+    pub async fn next_version(&mut self, only_key: Option<&str>) -> Result<Option<(String, RemoteVersion)>> {
+        while self.buffered.is_empty() && self.next_page_query.is_some() {
+            self.load_next_page().await?;
         }
-        let fits = self.ready.front().is_some_and(|(key, _)| of.is_none_or(|wanted| wanted == key));
-        Ok(if fits { self.ready.pop_front() } else { None })
+        let is_match = self.buffered.front().is_some_and(|(key, _)| only_key.is_none_or(|expected| expected == key));
+        Ok(if is_match { self.buffered.pop_front() } else { None })
     }
 
-    async fn page(&mut self) -> Result<()> {
-        let Some(from) = self.next.take() else { return Ok(()) };
+    async fn load_next_page(&mut self) -> Result<()> {
+        let Some(page_query) = self.next_page_query.take() else { return Ok(()) };
         if self.with_metadata {
-            let lengths = (self.ready.len(), self.folders.len());
-            match self.fetch(from.clone(), true).await {
+            let lengths = (self.buffered.len(), self.folders.len());
+            match self.request_page(page_query.clone(), true).await {
                 Err(error) if !is_transient(&error) => {}
                 result => return result,
             }
             // MinIO uses metadata names as element names, even those that make the page invalid XML.
-            self.ready.truncate(lengths.0);
+            self.buffered.truncate(lengths.0);
             self.folders.truncate(lengths.1);
         }
-        self.fetch(from, false).await
+        self.request_page(page_query, false).await
     }
 
-    async fn fetch(&mut self, from: Vec<(&'static str, String)>, with_metadata: bool) -> Result<()> {
+    async fn request_page(&mut self, page_query: Vec<(&'static str, String)>, with_metadata: bool) -> Result<()> {
         let (kind, root) = match self.has_versions {
             true => (("versions", String::new()), "ListVersionsResult"),
             false => (("list-type", "2".to_owned()), "ListBucketResult"),
         };
-        let mut query = [from.clone(), vec![kind, ("encoding-type", "url".to_owned())]].concat();
+        let mut query = [page_query.clone(), vec![kind, ("encoding-type", "url".to_owned())]].concat();
         if !self.prefix.is_empty() {
             query.push(("prefix", self.prefix.clone()));
         }
@@ -182,78 +183,85 @@ impl<'a> Lister<'a> {
             query.push(("metadata", "true".to_owned()));
         }
         query.sort_unstable();
-        let mut request = S3Request { method: Method::GET, bucket: self.bucket, query, ..S3Request::default() };
+        let mut request = RemoteRequest { method: Method::GET, bucket: self.bucket, query, ..RemoteRequest::default() };
         if self.has_versions {
             request.headers.insert("x-cairn-read-lineage", HeaderValue::from_static("true"));
         }
-        let text = match self.store.document(&request).await {
-            Err(error) if self.has_versions && from.is_empty() && code_of(&error) == Some("NotImplemented") => {
-                (self.has_versions, self.next) = (false, Some(from));
+        let text = match self.store.fetch_document(&request).await {
+            Err(error)
+                if self.has_versions && page_query.is_empty() && s3_error_code(&error) == Some("NotImplemented") =>
+            {
+                (self.has_versions, self.next_page_query) = (false, Some(page_query));
                 return Ok(());
             }
             text => text?,
         };
         // Not all stores support `encoding-type`.
         let is_encoded = text.windows(14).any(|part| part == b"<EncodingType>");
-        let decoded = |text: String| if is_encoded { decoded(&text) } else { text };
-        let (mut more, mut next) = (false, Vec::new());
+        let decode = |text: String| if is_encoded { decode_key(&text) } else { text };
+        let (mut is_truncated, mut next_query) = (false, Vec::new());
         let is_cairn = self.store.is_cairn();
-        let (ready, folders) = (&mut self.ready, &mut self.folders);
-        elements(&text, root, |name, reader| {
+        let (buffered, folders) = (&mut self.buffered, &mut self.folders);
+        for_each_xml_child(&text, root, |name, reader| {
             match name {
-                "IsTruncated" => more = reader.text()? == "true",
-                "NextKeyMarker" => next.push(("key-marker", reader.text()?)),
-                "NextVersionIdMarker" => next.push(("version-id-marker", reader.text()?)),
-                "NextContinuationToken" => next.push(("continuation-token", reader.text()?)),
+                "IsTruncated" => is_truncated = reader.read_text()? == "true",
+                "NextKeyMarker" => next_query.push(("key-marker", reader.read_text()?)),
+                "NextVersionIdMarker" => next_query.push(("version-id-marker", reader.read_text()?)),
+                "NextContinuationToken" => next_query.push(("continuation-token", reader.read_text()?)),
                 "CommonPrefixes" => {
-                    while reader.child()?.is_some() {
-                        folders.push(decoded(reader.text()?));
+                    while reader.next_child()?.is_some() {
+                        folders.push(decode(reader.read_text()?));
                     }
                 }
                 "Version" | "DeleteMarker" | "Contents" => {
                     let (key, version) = read_entry(reader, with_metadata, is_cairn)?;
-                    ready.push_back((decoded(key), Version { is_marker: name == "DeleteMarker", ..version }));
+                    buffered.push_back((decode(key), RemoteVersion { is_marker: name == "DeleteMarker", ..version }));
                 }
-                _ => reader.skip()?,
+                _ => reader.skip_element()?,
             }
             Ok(())
         })?;
         // Not all stores encode the key marker. It is the last key, either verbatim or encoded.
-        let last = self.ready.back().map(|(key, _)| key);
-        for (_, marker) in next.iter_mut().filter(|(name, marker)| *name == "key-marker" && last != Some(marker)) {
-            *marker = decoded(std::mem::take(marker));
+        let last = self.buffered.back().map(|(key, _)| key);
+        for (_, marker) in next_query.iter_mut().filter(|(name, marker)| *name == "key-marker" && last != Some(marker))
+        {
+            *marker = decode(std::mem::take(marker));
         }
-        self.next = more.then_some(next);
+        self.next_page_query = is_truncated.then_some(next_query);
         Ok(())
     }
 }
 
 /// Reads one entry of a listing. The key may still be URL-encoded.
-fn read_entry(reader: &mut Reader<'_>, with_metadata: bool, is_cairn: bool) -> Result<(String, Version), S3Error> {
-    let (mut key, mut version) = (String::new(), Version::default());
+fn read_entry(
+    reader: &mut XmlReader<'_>,
+    with_metadata: bool,
+    is_cairn: bool,
+) -> Result<(String, RemoteVersion), S3Error> {
+    let (mut key, mut version) = (String::new(), RemoteVersion::default());
     let (mut headers, mut tags, mut lists_tags) = (None, String::new(), is_cairn);
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "Key" => key = reader.text()?,
-            "VersionId" => version.id = reader.text()?,
-            "ETag" => version.etag = reader.text()?.trim_matches('"').to_owned(),
-            "Size" => version.size = reader.text()?.parse().unwrap_or(u64::MAX),
-            "LastModified" => (version.modified, version.modified_ms) = unix_time(&reader.text()?),
-            "CairnLineage" => version.lineage = Some(reader.text()?),
-            "CairnRetention" => version.retention = Some(reader.text()?),
+            "Key" => key = reader.read_text()?,
+            "VersionId" => version.id = reader.read_text()?,
+            "ETag" => version.etag = reader.read_text()?.trim_matches('"').to_owned(),
+            "Size" => version.size = reader.read_text()?.parse().unwrap_or(u64::MAX),
+            "LastModified" => (version.modified, version.modified_ms) = parse_unix_time(&reader.read_text()?),
+            "CairnLineage" => version.lineage = Some(reader.read_text()?),
+            "CairnRetention" => version.retention = Some(reader.read_text()?),
             "UserMetadata" if with_metadata => {
                 let headers = headers.insert(Vec::new());
-                while let Some(name) = reader.child()? {
-                    headers.push((name, reader.text()?));
+                while let Some(name) = reader.next_child()? {
+                    headers.push((name, reader.read_text()?));
                 }
             }
-            "UserTags" if with_metadata => tags = reader.text()?,
+            "UserTags" if with_metadata => tags = reader.read_text()?,
             // A missing `UserTags` proves nothing in a MinIO release that predates it. `Internal` was added later.
             "Internal" => {
                 lists_tags = true;
-                reader.skip()?;
+                reader.skip_element()?;
             }
-            _ => reader.skip()?,
+            _ => reader.skip_element()?,
         }
     }
     version.metadata = headers.filter(|_| lists_tags).map(|headers| Box::new(ListedMetadata { headers, tags }));
@@ -261,23 +269,23 @@ fn read_entry(reader: &mut Reader<'_>, with_metadata: bool, is_cairn: bool) -> R
 }
 
 /// Merges two listings by key: takes the lower of the keys that were read ahead, with its versions on each side.
-pub fn take_lowest<K: Ord + Clone, S: Default, T: Default>(
+pub fn take_lowest_key<K: Ord + Clone, S: Default, T: Default>(
     source: &mut Option<(K, S)>,
     target: &mut Option<(K, T)>,
 ) -> Option<(K, S, T)> {
     let key = source.iter().map(|(key, _)| key).chain(target.iter().map(|(key, _)| key)).min()?.clone();
-    let of_source = source.take_if(|(next, _)| *next == key).map(|(_, versions)| versions).unwrap_or_default();
-    let of_target = target.take_if(|(next, _)| *next == key).map(|(_, versions)| versions).unwrap_or_default();
-    Some((key, of_source, of_target))
+    let source_versions = source.take_if(|(next, _)| *next == key).map(|(_, versions)| versions).unwrap_or_default();
+    let target_versions = target.take_if(|(next, _)| *next == key).map(|(_, versions)| versions).unwrap_or_default();
+    Some((key, source_versions, target_versions))
 }
 
 /// Decodes a key from a listing with `encoding-type=url`, where `+` stands for a space.
-fn decoded(text: &str) -> String {
+fn decode_key(text: &str) -> String {
     percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 
 /// Parses a time into seconds and milliseconds since 1970.
-fn unix_time(text: &str) -> (i64, u64) {
+fn parse_unix_time(text: &str) -> (i64, u64) {
     let time = OffsetDateTime::parse(text, &Rfc3339).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     (time.unix_timestamp(), u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))
 }

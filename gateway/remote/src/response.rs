@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use cairn_gateway_admin_types::call;
-use cairn_gateway_protocol::error::DESTINATION_ERROR;
-use cairn_gateway_protocol::xml::Reader;
+use cairn_gateway_protocol::error::DESTINATION_ERROR_HEADER;
+use cairn_gateway_protocol::xml::XmlReader;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use reqwest::Response;
 
@@ -24,7 +24,7 @@ pub struct ErrorResponse {
     /// The target of a redirect.
     pub location: Option<String>,
     /// Whether the body has the form of an error of Cairn's admin API.
-    pub is_of_admin_api: bool,
+    pub is_admin_api_error: bool,
     /// Whether a Cairn cluster refused a replica because of its bucket or its level, and not the replica itself.
     pub concerns_destination: bool,
 }
@@ -32,10 +32,10 @@ pub struct ErrorResponse {
 impl ErrorResponse {
     /// Parses an error in XML or JSON. Also returns the region that the store requires, if the error names it.
     pub fn parse(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> (Self, Option<String>) {
-        let retry_after = cairn_gateway_outbound::retry_after(headers);
+        let retry_after = cairn_gateway_outbound::parse_retry_after(headers);
         let location = headers.get(header::LOCATION).filter(|_| status.is_redirection());
         let location = location.and_then(|to| to.to_str().ok()).map(str::to_owned);
-        if let Ok(call::Error { code, message, mut details, .. }) = call::decode(body) {
+        if let Ok(call::AdminErrorBody { code, message, mut details, .. }) = call::decode_body(body) {
             return (
                 Self {
                     status,
@@ -43,7 +43,7 @@ impl ErrorResponse {
                     message,
                     retry_after,
                     location,
-                    is_of_admin_api: true,
+                    is_admin_api_error: true,
                     concerns_destination: false,
                 },
                 details.remove("Region"),
@@ -54,12 +54,12 @@ impl ErrorResponse {
         let [mut code, mut message] =
             ["Code", "Message"].map(|name| json[name].as_str().unwrap_or_default().to_owned());
         let mut region = None;
-        let _ = elements(body, "Error", |name, reader| {
+        let _ = for_each_xml_child(body, "Error", |name, reader| {
             match name {
-                "Code" => code = reader.text()?,
-                "Message" => message = reader.text()?,
-                "Region" => region = Some(reader.text()?),
-                _ => reader.skip()?,
+                "Code" => code = reader.read_text()?,
+                "Message" => message = reader.read_text()?,
+                "Region" => region = Some(reader.read_text()?),
+                _ => reader.skip_element()?,
             }
             Ok(())
         });
@@ -67,26 +67,29 @@ impl ErrorResponse {
             code = status.to_string();
         }
         // Releases up to 0.3.0 do not send the header.
-        let concerns_destination = headers.contains_key(DESTINATION_ERROR)
+        let concerns_destination = headers.contains_key(DESTINATION_ERROR_HEADER)
             || ["versioning enabled", "cluster level"].iter().any(|words| message.contains(words));
-        (Self { status, code, message, retry_after, location, is_of_admin_api: false, concerns_destination }, region)
+        (Self { status, code, message, retry_after, location, is_admin_api_error: false, concerns_destination }, region)
     }
 }
 
 /// The software of a store, according to its `Server` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Product {
+pub enum StoreProduct {
     Cairn,
     Minio,
     Seaweedfs,
     Other,
 }
 
-impl Product {
-    pub fn of(headers: &HeaderMap) -> Self {
+impl StoreProduct {
+    pub fn from_headers(headers: &HeaderMap) -> Self {
         let server = headers.get(header::SERVER).map_or(&[][..], HeaderValue::as_bytes);
-        let known = [("Cairn", Self::Cairn), ("MinIO", Self::Minio), ("SeaweedFS", Self::Seaweedfs)];
-        known.into_iter().find(|(name, _)| server.starts_with(name.as_bytes())).map_or(Self::Other, |known| known.1)
+        let products = [("Cairn", Self::Cairn), ("MinIO", Self::Minio), ("SeaweedFS", Self::Seaweedfs)];
+        products
+            .into_iter()
+            .find(|(name, _)| server.starts_with(name.as_bytes()))
+            .map_or(Self::Other, |products| products.1)
     }
 }
 
@@ -94,19 +97,19 @@ impl Product {
 ///
 /// # Errors
 /// The body is truncated, or longer than 1 MiB.
-pub async fn short_body(response: Response) -> Result<Vec<u8>> {
-    body_up_to(response, MAX_SHORT_BODY_LEN).await
+pub async fn read_short_body(response: Response) -> Result<Vec<u8>> {
+    read_body_up_to(response, MAX_SHORT_BODY_LEN).await
 }
 
 /// Reads a body of at most `limit` bytes, which is a whole number of MiB.
 ///
 /// # Errors
 /// The body is truncated or too long.
-pub async fn body_up_to(mut response: Response, limit: usize) -> Result<Vec<u8>> {
+pub async fn read_body_up_to(mut response: Response, limit: usize) -> Result<Vec<u8>> {
     let mut body = Vec::new();
-    while let Some(piece) = response.chunk().await.map_err(reqwest::Error::without_url)? {
-        ensure!(body.len() + piece.len() <= limit, "the response is longer than {} MiB", limit >> 20);
-        body.extend_from_slice(&piece);
+    while let Some(bytes) = response.chunk().await.map_err(reqwest::Error::without_url)? {
+        ensure!(body.len() + bytes.len() <= limit, "the response is longer than {} MiB", limit >> 20);
+        body.extend_from_slice(&bytes);
     }
     Ok(body)
 }
@@ -115,17 +118,17 @@ pub async fn body_up_to(mut response: Response, limit: usize) -> Result<Vec<u8>>
 /// page.
 pub fn read_bucket_names(page: &[u8], buckets: &mut Vec<String>) -> Result<String> {
     let mut token = String::new();
-    elements(page, "ListAllMyBucketsResult", |name, reader| {
+    for_each_xml_child(page, "ListAllMyBucketsResult", |name, reader| {
         match name {
-            "ContinuationToken" => token = reader.text()?,
+            "ContinuationToken" => token = reader.read_text()?,
             "Buckets" => {
-                while reader.child()?.is_some() {
-                    while let Some(name) = reader.child()? {
-                        if name == "Name" { buckets.push(reader.text()?) } else { reader.skip()? }
+                while reader.next_child()?.is_some() {
+                    while let Some(name) = reader.next_child()? {
+                        if name == "Name" { buckets.push(reader.read_text()?) } else { reader.skip_element()? }
                     }
                 }
             }
-            _ => reader.skip()?,
+            _ => reader.skip_element()?,
         }
         Ok(())
     })?;
@@ -133,25 +136,25 @@ pub fn read_bucket_names(page: &[u8], buckets: &mut Vec<String>) -> Result<Strin
 }
 
 /// Returns the HTTP status with which a store rejected a request; `None` if there was no response.
-pub fn status_of(error: &anyhow::Error) -> Option<StatusCode> {
-    error.downcast_ref::<ErrorResponse>().map(|refusal| refusal.status)
+pub fn error_status(error: &anyhow::Error) -> Option<StatusCode> {
+    error.downcast_ref::<ErrorResponse>().map(|response| response.status)
 }
 
 /// Returns the S3 error code with which a store rejected a request; `None` if there was no response.
-pub fn code_of(error: &anyhow::Error) -> Option<&str> {
-    error.downcast_ref::<ErrorResponse>().map(|refusal| refusal.code.as_str())
+pub fn s3_error_code(error: &anyhow::Error) -> Option<&str> {
+    error.downcast_ref::<ErrorResponse>().map(|response| response.code.as_str())
 }
 
-/// Calls `each` for every child of the document's root element.
-pub fn elements(
+/// Calls `visit` for every child of the document's root element.
+pub fn for_each_xml_child(
     document: &[u8],
     root: &str,
-    mut each: impl FnMut(&str, &mut Reader<'_>) -> Result<(), cairn_gateway_protocol::error::S3Error>,
+    mut visit: impl FnMut(&str, &mut XmlReader<'_>) -> Result<(), cairn_gateway_protocol::error::S3Error>,
 ) -> Result<()> {
     let mut read = || {
-        let mut reader = Reader::new(document, root)?;
-        while let Some(name) = reader.child()? {
-            each(&name, &mut reader)?;
+        let mut reader = XmlReader::new(document, root)?;
+        while let Some(name) = reader.next_child()? {
+            visit(&name, &mut reader)?;
         }
         Ok::<_, cairn_gateway_protocol::error::S3Error>(())
     };

@@ -8,9 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cairn_gateway_admin_types::call;
-use cairn_gateway_protocol::auth::Rules;
+use cairn_gateway_protocol::auth::SignatureRules;
 use cairn_gateway_protocol::auth::sign::{
-    Credentials, UNSIGNED_PAYLOAD, Unsigned, payload_hash, presign, sign_headers, uri_encode,
+    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, payload_hash, presign, sign_headers, uri_encode,
 };
 use cairn_gateway_protocol::lineage;
 use cairn_storage_base::backoff;
@@ -22,13 +22,15 @@ use parking_lot::RwLock;
 use reqwest::{Body, Client, RequestBuilder, Response, Url};
 use zeroize::Zeroizing;
 
-use crate::backoff::Backoff;
+use crate::backoff::ThrottleBackoff;
 use crate::errors::{is_throttled, is_transient};
-use crate::idle::Transfers;
-use crate::response::{ErrorResponse, Product, body_up_to, code_of, read_bucket_names, short_body};
+use crate::idle::TransferWatchdog;
+use crate::response::{
+    ErrorResponse, StoreProduct, read_body_up_to, read_bucket_names, read_short_body, s3_error_code,
+};
 
 /// Maximum attempts of a request that fails with a transient error.
-const ATTEMPTS: u32 = 6;
+const MAX_ATTEMPTS: u32 = 6;
 const RETRY_DELAYS: backoff::Backoff = backoff::Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 
 /// Timeout for a request that is not retried.
@@ -42,7 +44,7 @@ pub const MAX_BUCKETS: usize = 1_000_000;
 
 /// A request without its body.
 #[derive(Debug, Clone, Default)]
-pub struct S3Request<'a> {
+pub struct RemoteRequest<'a> {
     pub method: Method,
     pub bucket: &'a str,
     pub key: &'a str,
@@ -70,8 +72,8 @@ impl RawRequest {
     }
 }
 
-impl From<call::Request> for RawRequest {
-    fn from(call::Request { route, segments, query, body }: call::Request) -> Self {
+impl From<call::AdminRequestParts> for RawRequest {
+    fn from(call::AdminRequestParts { route, segments, query, body }: call::AdminRequestParts) -> Self {
         let segments: Vec<_> = segments.iter().map(|segment| uri_encode(segment)).collect();
         let query: Vec<_> = query.iter().map(|(name, value)| format!("{name}={}", uri_encode(value))).collect();
         let (method, path) = (route.method.parse().unwrap_or_default(), format!("/_cairn/{}", segments.join("/")));
@@ -80,35 +82,40 @@ impl From<call::Request> for RawRequest {
 }
 
 /// Carries signed requests to a gateway in this process.
-pub trait Transport: Send + Sync {
+pub trait StoreTransport: Send + Sync {
     /// Sends a request whose URI is a path and query. Fails only if there is no complete response.
     fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Bytes>>>;
 }
 
 /// A store's address and the credentials for it. Requests are path-style. Unless a method has a timeout of its own, a
 /// request fails only when it has made no progress for [`crate::IDLE_TIMEOUT`].
-pub struct Store {
+pub struct RemoteStore {
     client: Client,
-    base: Url,
+    base_url: Url,
     access_key: String,
     secret_key: Zeroizing<String>,
     session_token: Option<String>,
     region: RwLock<String>,
     is_cairn: AtomicBool,
-    /// Whether to sign without the path of `base`, because a proxy strips it.
+    /// Whether to sign without the path of `base_url`, because a proxy strips it.
     strips_prefix: AtomicBool,
-    transport: Option<Box<dyn Transport>>,
-    transfers: Transfers,
+    transport: Option<Box<dyn StoreTransport>>,
+    watchdog: TransferWatchdog,
 }
 
-impl Store {
-    /// Creates a client for the store at `base`. Sends no request. `client` must use HTTP/1.1 and follow no redirects,
+impl RemoteStore {
+    /// Creates a client for the store at `base_url`. Sends no request. `client` must use HTTP/1.1 and follow no redirects,
     /// because a signature covers one host and path.
-    pub fn with_client(client: Client, base: Url, (access_key, secret_key): (String, String), region: String) -> Self {
+    pub fn with_client(
+        client: Client,
+        base_url: Url,
+        (access_key, secret_key): (String, String),
+        region: String,
+    ) -> Self {
         let (region, (is_cairn, strips_prefix)) = (RwLock::new(region), Default::default());
         Self {
             client,
-            base,
+            base_url,
             access_key,
             secret_key: secret_key.into(),
             session_token: None,
@@ -116,12 +123,12 @@ impl Store {
             is_cairn,
             strips_prefix,
             transport: None,
-            transfers: Transfers::default(),
+            watchdog: TransferWatchdog::default(),
         }
     }
 
     /// Sends all requests through `transport` instead of the network.
-    pub fn with_transport(self, transport: Box<dyn Transport>) -> Self {
+    pub fn with_transport(self, transport: Box<dyn StoreTransport>) -> Self {
         Self { transport: Some(transport), ..self }
     }
 
@@ -134,30 +141,30 @@ impl Store {
     pub fn send_raw<'a>(
         &'a self,
         request: &'a RawRequest,
-        within: Duration,
+        timeout: Duration,
         mut may_learn_region: bool,
     ) -> BoxFuture<'a, Result<Response>> {
-        let (mut url, prefix) = (self.base.clone(), self.base.path().trim_end_matches('/'));
+        let (mut url, prefix) = (self.base_url.clone(), self.base_url.path().trim_end_matches('/'));
         url.set_path(&format!("{prefix}{}", request.path));
         url.set_query((!request.query.is_empty()).then_some(&request.query));
         Box::pin(async move {
             let mut may_strip_prefix = !prefix.is_empty() && !self.strips_prefix.load(Ordering::Relaxed);
             loop {
-                let (headers, hash) = (with_host(request.headers.clone(), &url)?, request.payload_hash());
-                let sent = self
+                let (headers, hash) = (add_host_header(request.headers.clone(), &url)?, request.payload_hash());
+                let result = self
                     .sign_and_send(
                         (&request.method, url.clone(), headers),
-                        Some(within),
+                        Some(timeout),
                         hash,
                         request.body.clone().into(),
                     )
                     .await;
-                match sent.as_ref().err().and_then(code_of) {
+                match result.as_ref().err().and_then(s3_error_code) {
                     Some("AuthorizationHeaderMalformed") if std::mem::take(&mut may_learn_region) => {}
                     Some("SignatureDoesNotMatch") if std::mem::take(&mut may_strip_prefix) => {
                         self.strips_prefix.store(true, Ordering::Relaxed)
                     }
-                    _ => return sent,
+                    _ => return result,
                 }
             }
         })
@@ -172,22 +179,22 @@ impl Store {
     ///
     /// # Errors
     /// An [`ErrorResponse`], or a transport error.
-    pub async fn send(&self, request: &S3Request<'_>, body: &[u8]) -> Result<Response> {
-        let (mut failures, mut backoff, mut may_learn_region) = (0, Backoff::default(), true);
+    pub async fn send(&self, request: &RemoteRequest<'_>, body: &[u8]) -> Result<Response> {
+        let (mut failures, mut backoff, mut may_learn_region) = (0, ThrottleBackoff::default(), true);
         loop {
             let error = match self.send_signed(request, None, payload_hash(body), body.to_vec().into()).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            // That error names the right region, which `Self::refusal` has stored for the next attempt.
-            let is_wrong_region = code_of(&error) == Some("AuthorizationHeaderMalformed");
+            // That error names the right region, which `Self::read_error_response` has stored for the next attempt.
+            let is_wrong_region = s3_error_code(&error) == Some("AuthorizationHeaderMalformed");
             if (is_wrong_region && std::mem::take(&mut may_learn_region)) || backoff.wait_if_throttled(&error).await {
                 continue;
             }
-            if !is_transient(&error) || is_throttled(&error) || failures + 1 == ATTEMPTS {
+            if !is_transient(&error) || is_throttled(&error) || failures + 1 == MAX_ATTEMPTS {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY_DELAYS.nth(failures)).await;
+            tokio::time::sleep(RETRY_DELAYS.nth_delay(failures)).await;
             failures += 1;
         }
     }
@@ -196,7 +203,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::send`], or the response has a different length.
-    pub async fn read(&self, request: &S3Request<'_>, len: u64) -> Result<Response> {
+    pub async fn get_with_len(&self, request: &RemoteRequest<'_>, len: u64) -> Result<Response> {
         let response = self.send(request, b"").await?;
         ensure!(
             response.content_length().is_none_or(|reported| reported == len),
@@ -205,11 +212,11 @@ impl Store {
         Ok(response)
     }
 
-    /// Like [`Self::read`], without retries and without checking the length.
+    /// Like [`Self::get_with_len`], without retries and without checking the length.
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn read_once(&self, request: &S3Request<'_>, _len: u64) -> Result<Response> {
+    pub async fn get_once(&self, request: &RemoteRequest<'_>, _len: u64) -> Result<Response> {
         self.send_signed(request, None, payload_hash(b""), Body::default()).await
     }
 
@@ -217,62 +224,62 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn document(&self, request: &S3Request<'_>) -> Result<Bytes> {
-        for _ in 1..ATTEMPTS {
-            match body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await {
+    pub async fn fetch_document(&self, request: &RemoteRequest<'_>) -> Result<Bytes> {
+        for _ in 1..MAX_ATTEMPTS {
+            match read_body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await {
                 Err(error) if is_transient(&error) => {}
                 result => return Ok(result?.into()),
             }
         }
-        Ok(body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await?.into())
+        Ok(read_body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await?.into())
     }
 
     /// Sends a request with a streaming body, which cannot be retried.
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn put(&self, mut request: S3Request<'_>, len: u64, body: Body) -> Result<Response> {
+    pub async fn send_streaming(&self, mut request: RemoteRequest<'_>, len: u64, body: Body) -> Result<Response> {
         request.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
-        if request.headers.contains_key(lineage::SNOWBALL) {
-            request.headers.insert(lineage::KEEP_ARCHIVE, HeaderValue::from_static("true"));
+        if request.headers.contains_key(lineage::SNOWBALL_HEADER) {
+            request.headers.insert(lineage::KEEP_ARCHIVE_HEADER, HeaderValue::from_static("true"));
         }
         self.send_signed(&request, None, UNSIGNED_PAYLOAD.to_owned(), body).await
     }
 
-    /// Sends a request with an in-memory body, without retries. The store has `within` to respond in full.
+    /// Sends a request with an in-memory body, without retries. The store has `timeout` to respond in full.
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn send_once(&self, request: &S3Request<'_>, body: Vec<u8>, within: Duration) -> Result<Response> {
-        self.send_signed(request, Some(within), payload_hash(&body), body.into()).await
+    pub async fn send_once(&self, request: &RemoteRequest<'_>, body: Vec<u8>, timeout: Duration) -> Result<Response> {
+        self.send_signed(request, Some(timeout), payload_hash(&body), body.into()).await
     }
 
     /// Sends a request without a body and without retries.
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn once(&self, request: &S3Request<'_>) -> Result<Response> {
+    pub async fn send_bodiless_once(&self, request: &RemoteRequest<'_>) -> Result<Response> {
         self.send_signed(request, Some(NO_RETRY_TIMEOUT), UNSIGNED_PAYLOAD.to_owned(), Body::default()).await
     }
 
-    /// Like [`Self::once`], using a presigned URL.
-    pub async fn presigned(&self, request: &S3Request<'_>) -> Result<Response> {
+    /// Like [`Self::send_bodiless_once`], using a presigned URL.
+    pub async fn send_presigned(&self, request: &RemoteRequest<'_>) -> Result<Response> {
         let mut request = request.clone();
         request.query.extend(self.session_token.clone().map(|token| ("X-Amz-Security-Token", token)));
-        let (mut url, headers) = self.address(&request)?;
-        let unsigned = Unsigned {
+        let (mut url, headers) = self.url_and_headers(&request)?;
+        let unsigned = RequestToSign {
             method: &request.method,
             raw_path: url.path(),
             raw_query: url.query().unwrap_or_default(),
             headers: &headers,
         };
-        let query = presign(&unsigned, self.credentials(), &self.rules(), now_ms(), NO_RETRY_TIMEOUT.as_secs());
+        let query = presign(&unsigned, self.credentials(), &self.signing_rules(), now_ms(), NO_RETRY_TIMEOUT.as_secs());
         url.set_query(Some(&query));
-        self.response(self.client.request(request.method.clone(), url).headers(headers), Some(NO_RETRY_TIMEOUT)).await
+        self.execute(self.client.request(request.method.clone(), url).headers(headers), Some(NO_RETRY_TIMEOUT)).await
     }
 
     /// Returns a client for the same store with other credentials, and with another region if one is given.
-    pub fn signing_as(&self, access_key: &str, secret_key: &str, region: Option<&str>) -> Self {
+    pub fn with_credentials(&self, access_key: &str, secret_key: &str, region: Option<&str>) -> Self {
         let (keys, region) = (
             (access_key.to_owned(), secret_key.to_owned()),
             region.map_or_else(|| self.region.read().clone(), str::to_owned),
@@ -280,13 +287,13 @@ impl Store {
         Self {
             session_token: self.session_token.clone().filter(|_| access_key == self.access_key),
             is_cairn: AtomicBool::new(self.is_cairn.load(Ordering::Relaxed)),
-            ..Self::with_client(self.client.clone(), self.base.clone(), keys, region)
+            ..Self::with_client(self.client.clone(), self.base_url.clone(), keys, region)
         }
     }
 
     /// Returns the store's URL without any embedded credentials.
-    pub fn name(&self) -> String {
-        self.base.origin().ascii_serialization() + self.base.path().trim_end_matches('/')
+    pub fn endpoint(&self) -> String {
+        self.base_url.origin().ascii_serialization() + self.base_url.path().trim_end_matches('/')
     }
 
     /// Whether the store is Cairn, according to its responses so far.
@@ -294,16 +301,16 @@ impl Store {
         self.is_cairn.load(Ordering::Relaxed)
     }
 
-    pub fn credentials(&self) -> Credentials<'_> {
-        Credentials { access_key: &self.access_key, secret_key: &self.secret_key }
+    pub fn credentials(&self) -> SigningCredentials<'_> {
+        SigningCredentials { access_key: &self.access_key, secret_key: &self.secret_key }
     }
 
-    fn rules(&self) -> Rules {
-        Rules::s3(self.region.read().as_str())
+    fn signing_rules(&self) -> SignatureRules {
+        SignatureRules::for_s3(self.region.read().as_str())
     }
 
     /// Returns a request's URL and headers, including `Host`.
-    fn address(&self, request: &S3Request<'_>) -> Result<(Url, HeaderMap)> {
+    fn url_and_headers(&self, request: &RemoteRequest<'_>) -> Result<(Url, HeaderMap)> {
         // A URL resolves `.` and `..` unless the slashes around them are escaped. Cairn then takes the key literally;
         // another store might resolve it after all, and address a different key or bucket.
         let slash = match has_dot_segment(request.key) {
@@ -311,32 +318,32 @@ impl Store {
             true if self.is_cairn.load(Ordering::Relaxed) => "%2F",
             true => bail!("a key with a `.` or `..` segment cannot be expressed in a URL for this store"),
         };
-        let mut url = self.base.clone();
+        let mut url = self.base_url.clone();
         let key = request.key.split('/').map(uri_encode).collect::<Vec<_>>().join(slash);
-        let place = if request.bucket.is_empty() { String::new() } else { format!("{}{slash}{key}", request.bucket) };
-        url.set_path(&format!("{}/{place}", self.base.path().trim_end_matches('/')));
+        let path = if request.bucket.is_empty() { String::new() } else { format!("{}{slash}{key}", request.bucket) };
+        url.set_path(&format!("{}/{path}", self.base_url.path().trim_end_matches('/')));
         let pairs = request.query.iter().map(|(name, value)| format!("{}={}", uri_encode(name), uri_encode(value)));
         let query = pairs.collect::<Vec<_>>().join("&");
         url.set_query((!query.is_empty()).then_some(&query));
-        let headers = with_host(request.headers.clone(), &url)?;
+        let headers = add_host_header(request.headers.clone(), &url)?;
         Ok((url, headers))
     }
 
     async fn send_signed(
         &self,
-        request: &S3Request<'_>,
-        within: Option<Duration>,
+        request: &RemoteRequest<'_>,
+        timeout: Option<Duration>,
         hash: String,
         body: Body,
     ) -> Result<Response> {
-        let (url, headers) = self.address(request)?;
-        self.sign_and_send((&request.method, url, headers), within, hash, body).await
+        let (url, headers) = self.url_and_headers(request)?;
+        self.sign_and_send((&request.method, url, headers), timeout, hash, body).await
     }
 
     async fn sign_and_send(
         &self,
         (method, url, mut headers): (&Method, Url, HeaderMap),
-        within: Option<Duration>,
+        timeout: Option<Duration>,
         hash: String,
         body: Body,
     ) -> Result<Response> {
@@ -346,27 +353,28 @@ impl Store {
         }
         // Leave `Content-Length` unsigned, because a proxy may change the transfer encoding.
         let len = headers.remove(header::CONTENT_LENGTH);
-        let stripped =
-            if self.strips_prefix.load(Ordering::Relaxed) { self.base.path().trim_end_matches('/') } else { "" };
-        let raw_path = url.path().strip_prefix(stripped).unwrap_or_default();
-        let unsigned = Unsigned { method, raw_path, raw_query: url.query().unwrap_or_default(), headers: &headers };
-        let signed = sign_headers(&unsigned, &hash, self.credentials(), &self.rules(), now_ms())?;
+        let stripped_prefix =
+            if self.strips_prefix.load(Ordering::Relaxed) { self.base_url.path().trim_end_matches('/') } else { "" };
+        let raw_path = url.path().strip_prefix(stripped_prefix).unwrap_or_default();
+        let unsigned =
+            RequestToSign { method, raw_path, raw_query: url.query().unwrap_or_default(), headers: &headers };
+        let signed = sign_headers(&unsigned, &hash, self.credentials(), &self.signing_rules(), now_ms())?;
         headers.extend(signed);
         headers.extend(len.map(|len| (header::CONTENT_LENGTH, len)));
-        self.response(self.client.request(method.clone(), url).headers(headers).body(body), within).await
+        self.execute(self.client.request(method.clone(), url).headers(headers).body(body), timeout).await
     }
 
-    /// Sends a request that has `within` to complete, or else an idle timeout.
-    async fn response(&self, request: RequestBuilder, within: Option<Duration>) -> Result<Response> {
-        let no_response = || format!("no response from {}", self.base);
-        let response = match (&self.transport, within) {
-            (Some(transport), _) => transport.send(in_process(request.build()?)?).await?.into(),
+    /// Sends a request that has `timeout` to complete, or else an idle timeout.
+    async fn execute(&self, request: RequestBuilder, timeout: Option<Duration>) -> Result<Response> {
+        let no_response = || format!("no response from {}", self.base_url);
+        let response = match (&self.transport, timeout) {
+            (Some(transport), _) => transport.send(to_in_process_request(request.build()?)?).await?.into(),
             // Strip the URL from errors, because it may hold a signature.
-            (None, Some(within)) => {
-                request.timeout(within).send().await.map_err(reqwest::Error::without_url).with_context(no_response)?
+            (None, Some(timeout)) => {
+                request.timeout(timeout).send().await.map_err(reqwest::Error::without_url).with_context(no_response)?
             }
             (None, None) => {
-                Box::pin(self.transfers.send(&self.client, request.build()?)).await.with_context(no_response)?
+                Box::pin(self.watchdog.send(&self.client, request.build()?)).await.with_context(no_response)?
             }
         };
         // Cairn accepts a ListBuckets for us-east-1 in any region, and names the right one here.
@@ -374,19 +382,20 @@ impl Store {
             region.clone_into(&mut self.region.write());
         }
         // An error may come from a proxy in front of Cairn.
-        let is_cairn = Product::of(response.headers()) == Product::Cairn;
+        let is_cairn = StoreProduct::from_headers(response.headers()) == StoreProduct::Cairn;
         if is_cairn || response.status().is_success() {
             self.is_cairn.store(is_cairn, Ordering::Relaxed);
         }
         if response.status().is_success() {
             return Ok(response);
         }
-        Err(self.refusal(response).await)
+        Err(self.read_error_response(response).await)
     }
 
-    async fn refusal(&self, response: Response) -> anyhow::Error {
+    async fn read_error_response(&self, response: Response) -> anyhow::Error {
         let (status, headers) = (response.status(), response.headers().clone());
-        let (error, region) = ErrorResponse::parse(status, &headers, &short_body(response).await.unwrap_or_default());
+        let (error, region) =
+            ErrorResponse::parse(status, &headers, &read_short_body(response).await.unwrap_or_default());
         if let Some(region) = region {
             *self.region.write() = region;
         }
@@ -397,10 +406,10 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn signing_region(&self, within: Duration) -> Result<String> {
+    pub async fn discover_region(&self, timeout: Duration) -> Result<String> {
         let (path, query) = ("/".to_owned(), "max-buckets=1".to_owned());
         let request = RawRequest { method: Method::GET, path, query, headers: HeaderMap::new(), body: Bytes::new() };
-        self.send_raw(&request, within, true).await?;
+        self.send_raw(&request, timeout, true).await?;
         Ok(self.region.read().clone())
     }
 
@@ -409,9 +418,9 @@ impl Store {
     /// # Errors
     /// As [`Self::send`].
     pub async fn list_bucket_names(&self) -> Result<Vec<String>> {
-        let (mut buckets, mut list) = (Vec::new(), S3Request { method: Method::GET, ..S3Request::default() });
+        let (mut buckets, mut list) = (Vec::new(), RemoteRequest { method: Method::GET, ..RemoteRequest::default() });
         loop {
-            let token = read_bucket_names(&self.document(&list).await?, &mut buckets)?;
+            let token = read_bucket_names(&self.fetch_document(&list).await?, &mut buckets)?;
             if token.is_empty() {
                 return Ok(buckets);
             }
@@ -426,34 +435,34 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn probe(&self, bucket: &str) -> Result<Product> {
+    pub async fn probe_bucket(&self, bucket: &str) -> Result<StoreProduct> {
         let query = vec![("list-type", "2".to_owned()), ("max-keys", "1".to_owned())];
         let response =
-            self.send(&S3Request { method: Method::GET, bucket, query, ..S3Request::default() }, b"").await?;
-        Ok(Product::of(response.headers()))
+            self.send(&RemoteRequest { method: Method::GET, bucket, query, ..RemoteRequest::default() }, b"").await?;
+        Ok(StoreProduct::from_headers(response.headers()))
     }
 }
 
-fn with_host(mut headers: HeaderMap, url: &Url) -> Result<HeaderMap> {
+fn add_host_header(mut headers: HeaderMap, url: &Url) -> Result<HeaderMap> {
     let host = url.host_str().unwrap_or_default();
     let host = url.port().map_or(host.to_owned(), |port| format!("{host}:{port}"));
     headers.insert(header::HOST, HeaderValue::from_str(&host)?);
     Ok(headers)
 }
 
-fn in_process(request: reqwest::Request) -> Result<http::Request<Bytes>> {
+fn to_in_process_request(request: reqwest::Request) -> Result<http::Request<Bytes>> {
     let (mut head, body) = http::Request::<Body>::try_from(request)?.into_parts();
     head.uri = head.uri.path_and_query().context("the URL has no path")?.clone().into();
     Ok(http::Request::from_parts(head, Bytes::copy_from_slice(body.as_bytes().context("the body is a stream")?)))
 }
 
-/// Whether `key` has a `.` or `..` segment. A [`Store`] sends such a key only after a response has shown it to be Cairn.
+/// Whether `key` has a `.` or `..` segment. A [`RemoteStore`] sends such a key only after a response has shown it to be Cairn.
 pub fn has_dot_segment(key: &str) -> bool {
     key.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 
 /// Returns the `Content-MD5` header, which S3 requires for some documents.
-pub fn with_md5(document: &[u8]) -> Result<HeaderMap> {
+pub fn content_md5_headers(document: &[u8]) -> Result<HeaderMap> {
     let md5 = BASE64.encode(Md5::digest(document));
     Ok(HeaderMap::from_iter([(http::HeaderName::from_static("content-md5"), HeaderValue::try_from(md5)?)]))
 }

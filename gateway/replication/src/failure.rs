@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_remote::{
-    ErrorResponse, code_of, is_permanent, is_throttled, is_transient, is_transport_error, status_of,
+    ErrorResponse, error_status, is_permanent, is_throttled, is_transient, is_transport_error, s3_error_code,
 };
 use cairn_storage_base::backoff::Backoff;
 use http::StatusCode;
@@ -23,25 +23,27 @@ const OUTAGE_CODES: [&str; 6] = [
 /// Maximum length of a failure's description, in characters. A target chooses much of its text.
 const MAX_DESCRIPTION_LEN: usize = 400;
 
-/// How often [`retry`] repeats a request.
-const RETRIES: u32 = 5;
+/// How often [`retry_transient`] repeats a request.
+const MAX_RETRIES: u32 = 5;
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// Repeats `request` after transient failures. For the steps of a transfer whose failure would restart it: without
 /// this, a large object might never pass an unreliable link.
-pub(crate) async fn retry<T, F: Future<Output = Result<T, Failure>>>(request: impl Fn() -> F) -> Result<T, Failure> {
-    for retries in 0..RETRIES {
+pub(crate) async fn retry_transient<T, F: Future<Output = Result<T, ReplicationFailure>>>(
+    request: impl Fn() -> F,
+) -> Result<T, ReplicationFailure> {
+    for retries in 0..MAX_RETRIES {
         match request().await {
             Err(failure) if failure.is_transient() => {}
             result => return result,
         }
-        tokio::time::sleep(RETRY_DELAYS.nth(retries)).await;
+        tokio::time::sleep(RETRY_DELAYS.nth_delay(retries)).await;
     }
     request().await
 }
 
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum ReplicationFailure {
     /// The version cannot be read, or its bucket's owner may not read it.
     Source(S3Error),
     /// The target refused a request, or did not respond.
@@ -54,7 +56,7 @@ pub(crate) enum Failure {
     LeaseLost,
 }
 
-impl Failure {
+impl ReplicationFailure {
     pub(crate) fn unsupported(cause: &str) -> Self {
         Self::Unsupported(cause.to_owned())
     }
@@ -69,7 +71,7 @@ impl Failure {
     }
 
     /// Whether the target's error message contains `word`, which is in lower case.
-    pub(crate) fn mentions(&self, word: &str) -> bool {
+    pub(crate) fn message_contains(&self, word: &str) -> bool {
         let Self::Target(error) = self else { return false };
         error.downcast_ref::<ErrorResponse>().is_some_and(|response| response.message.to_lowercase().contains(word))
     }
@@ -77,15 +79,15 @@ impl Failure {
     /// Whether other keys would probably fail as well.
     pub(crate) fn suggests_outage(&self) -> bool {
         let Self::Target(error) = self else { return false };
-        let has_outage_code = code_of(error).is_some_and(|code| OUTAGE_CODES.contains(&code));
-        let is_redirect = status_of(error).is_some_and(|status| status.is_redirection());
+        let has_outage_code = s3_error_code(error).is_some_and(|code| OUTAGE_CODES.contains(&code));
+        let is_redirect = error_status(error).is_some_and(|status| status.is_redirection());
         has_outage_code || is_redirect || is_throttled(error) || self.is_ambiguous()
     }
 
     /// Whether the target may yet carry out the request.
     fn is_ambiguous(&self) -> bool {
         let Self::Target(error) = self else { return false };
-        match status_of(error) {
+        match error_status(error) {
             Some(status) => status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED,
             None => is_transport_error(error),
         }
@@ -102,12 +104,12 @@ impl Failure {
 
     /// Whether the target responded with `status`.
     pub(crate) fn has_status(&self, status: StatusCode) -> bool {
-        matches!(self, Self::Target(error) if status_of(error) == Some(status))
+        matches!(self, Self::Target(error) if error_status(error) == Some(status))
     }
 
     /// Whether the target responded with the S3 error `code`.
     pub(crate) fn has_code(&self, code: &str) -> bool {
-        matches!(self, Self::Target(error) if code_of(error) == Some(code))
+        matches!(self, Self::Target(error) if s3_error_code(error) == Some(code))
     }
 
     /// Whether the request was signed for the wrong region. The client has then learned the right one.
@@ -116,19 +118,19 @@ impl Failure {
     }
 }
 
-impl From<S3Error> for Failure {
+impl From<S3Error> for ReplicationFailure {
     fn from(error: S3Error) -> Self {
         Self::Source(error)
     }
 }
 
-impl From<anyhow::Error> for Failure {
+impl From<anyhow::Error> for ReplicationFailure {
     fn from(error: anyhow::Error) -> Self {
         Self::Target(error)
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for ReplicationFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
             Self::Source(error) => format!("failed to read the version as the bucket's owner: {error}"),
@@ -146,9 +148,9 @@ impl fmt::Display for Failure {
 mod tests {
     use super::*;
 
-    fn refusal(status: u16, code: &str, message: &str) -> Failure {
+    fn target_error(status: u16, code: &str, message: &str) -> ReplicationFailure {
         let (status, code, message) = (StatusCode::from_u16(status).unwrap(), code.to_owned(), message.to_owned());
-        Failure::Target(ErrorResponse { status, code, message, ..ErrorResponse::default() }.into())
+        ReplicationFailure::Target(ErrorResponse { status, code, message, ..ErrorResponse::default() }.into())
     }
 
     #[test]
@@ -161,15 +163,15 @@ mod tests {
             (501, "NotImplemented", false, false),
             (403, "AccessDenied", false, false),
         ] {
-            let failure = refusal(status, code, "");
+            let failure = target_error(status, code, "");
             assert_eq!((failure.suggests_outage(), failure.is_ambiguous()), (is_outage, is_ambiguous), "{code}");
         }
-        assert!(!Failure::Source(Code::ServiceUnavailable.into()).suggests_outage());
+        assert!(!ReplicationFailure::Source(Code::ServiceUnavailable.into()).suggests_outage());
     }
 
     #[test]
     fn a_targets_message_is_shortened_and_has_no_control_characters() {
-        let text = refusal(400, "Odd", &"\u{1b}[2J\n".repeat(1000)).to_string();
+        let text = target_error(400, "Odd", &"\u{1b}[2J\n".repeat(1000)).to_string();
         assert_eq!(text.chars().count(), MAX_DESCRIPTION_LEN);
         assert!(!text.contains(char::is_control));
     }

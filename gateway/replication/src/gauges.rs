@@ -3,22 +3,22 @@
 
 use std::collections::BTreeMap;
 
-use cairn_gateway_core::replication::Targets;
-use cairn_storage_api::meta::replication::Backlog;
+use cairn_gateway_core::replication::ReplicationTargets;
+use cairn_storage_api::meta::replication::ReplicationBacklog;
 use cairn_storage_base::types::{GroupId, now_ms};
 
-pub(crate) struct Gauges {
+pub(crate) struct BacklogGauges {
     group: GroupId,
     /// The targets that have been exported. One whose backlog has disappeared is set to zero.
     targets: Vec<String>,
 }
 
-impl Gauges {
-    pub(crate) fn new(group: GroupId, targets: &Targets) -> Self {
+impl BacklogGauges {
+    pub(crate) fn new(group: GroupId, targets: &ReplicationTargets) -> Self {
         Self { group, targets: targets.all().iter().map(|target| target.name.clone()).collect() }
     }
 
-    pub(crate) fn set(&mut self, backlogs: &[Backlog]) {
+    pub(crate) fn export(&mut self, backlogs: &[ReplicationBacklog]) {
         let mut sums: BTreeMap<String, [u64; 4]> = self.targets.drain(..).map(|target| (target, [0; 4])).collect();
         for backlog in backlogs {
             let [entries, bytes, failed, lag_ms] = sums.entry(backlog.destination.target.clone()).or_default();

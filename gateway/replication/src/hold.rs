@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use cairn_gateway_core::gate::owner::expected_owner;
-use cairn_storage_api::meta::replication::Backlog;
+use cairn_gateway_core::gate::owner::expected_owner_header;
+use cairn_storage_api::meta::replication::ReplicationBacklog;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::approval::{has_owner, is_approved};
+use crate::approval::{is_destination_approved, is_destination_owned_by};
 use crate::queue;
-use crate::route::Route;
+use crate::route::ReplicationRoute;
 
 /// The time between checks of a held queue doubles from the first value to the second. A queue that is being sent is
 /// checked at the second.
@@ -19,32 +19,38 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Waits until the queue of `route` may be sent, and sends it. Returns early if an approval is added or removed
 /// meanwhile, so that the session starts over.
-pub(crate) async fn run(mut route: Route, backlogs: watch::Receiver<Vec<Backlog>>) {
-    let shared = route.shared.clone();
-    if shared.stop.run_until_cancelled(wait_for_release(&mut route, &backlogs)).await != Some(true) {
+pub(crate) async fn send_when_approved(
+    mut route: ReplicationRoute,
+    backlogs: watch::Receiver<Vec<ReplicationBacklog>>,
+) {
+    let context = route.context.clone();
+    if context.shutdown.run_until_cancelled(wait_for_approval(&mut route, &backlogs)).await != Some(true) {
         return;
     }
-    let (group, bucket, to) = (route.group, route.bucket.clone(), route.destination.clone());
+    let (group, bucket, destination) = (route.group, route.bucket.clone(), route.destination.clone());
     let was_approved = route.expected_owner.is_none();
     let approval_changed = async {
         loop {
             sleep(MAX_CHECK_INTERVAL).await;
-            if is_approved(&shared, group, &bucket, &to).await.is_ok_and(|now| now != was_approved) {
+            if is_destination_approved(&context, group, &bucket, &destination)
+                .await
+                .is_ok_and(|approved| approved != was_approved)
+            {
                 return;
             }
         }
     };
     tokio::select! {
-        () = queue::run(route, backlogs) => {}
+        () = queue::send_queue(route, backlogs) => {}
         () = approval_changed => {}
     }
 }
 
 /// Returns false if the queue is emptied or removed while it is held.
-async fn wait_for_release(route: &mut Route, backlogs: &watch::Receiver<Vec<Backlog>>) -> bool {
+async fn wait_for_approval(route: &mut ReplicationRoute, backlogs: &watch::Receiver<Vec<ReplicationBacklog>>) -> bool {
     let mut interval = MIN_CHECK_INTERVAL;
-    while backlogs.borrow().iter().any(|own| own.destination == route.destination && own.entries > 0) {
-        let cause = match try_release(route).await {
+    while backlogs.borrow().iter().any(|backlog| backlog.destination == route.destination && backlog.entries > 0) {
+        let cause = match check_approval(route).await {
             Ok(true) => return true,
             Ok(false) => "the destination is not approved",
             Err(_) => "the destination could not be checked",
@@ -60,12 +66,12 @@ async fn wait_for_release(route: &mut Route, backlogs: &watch::Receiver<Vec<Back
     false
 }
 
-/// Returns whether the queue may be sent, and sets [`Route::expected_owner`] accordingly.
-async fn try_release(route: &mut Route) -> Result<bool> {
-    if is_approved(&route.shared, route.group, &route.bucket, &route.destination).await? {
+/// Returns whether the queue may be sent, and sets [`ReplicationRoute::expected_owner`] accordingly.
+async fn check_approval(route: &mut ReplicationRoute) -> Result<bool> {
+    if is_destination_approved(&route.context, route.group, &route.bucket, &route.destination).await? {
         route.expected_owner = None;
         return Ok(true);
     }
-    route.expected_owner = Some(expected_owner(route.bucket.owner)?);
-    has_owner(&route.link.store, &route.destination, route.bucket.owner).await
+    route.expected_owner = Some(expected_owner_header(route.bucket.owner)?);
+    is_destination_owned_by(&route.link.store, &route.destination, route.bucket.owner).await
 }

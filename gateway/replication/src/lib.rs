@@ -32,6 +32,7 @@
 mod applied;
 mod approval;
 mod deliver;
+mod deprecated;
 mod entry;
 mod failure;
 mod gauges;
@@ -57,46 +58,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::replication::{Comparer, Targets};
+use cairn_gateway_core::replication::{DestinationComparer, ReplicationTargets};
 use cairn_storage_api::client::Client;
 use cairn_storage_base::supervisor::tasks;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use self::link::Link;
-use self::route::Shared;
-use self::verify::Verifier;
+pub use self::link::TargetLink;
+use self::route::SenderContext;
+use self::verify::ReplicaVerifier;
 
 /// Returns the list of `links` for the gateway's settings.
-pub fn targets(links: &[Link]) -> Targets {
-    Targets::new(links.iter().map(|link| link.target.clone()).collect())
+pub fn targets_from_links(links: &[TargetLink]) -> ReplicationTargets {
+    ReplicationTargets::new(links.iter().map(|link| link.target.clone()).collect())
 }
 
 /// This process's sender. Dropping it aborts all transfers.
-pub struct Sender {
-    stop: CancellationToken,
+pub struct ReplicationSender {
+    shutdown: CancellationToken,
     task: AbortOnDropHandle<()>,
-    _verifier: Arc<dyn Comparer>,
+    _verifier: Arc<dyn DestinationComparer>,
 }
 
-impl Sender {
+impl ReplicationSender {
     /// Starts sending to `links`. `client` is used for the queues only: objects are read through `gateway`'s
     /// authorization. Without links, the sender only exports the backlog's metrics and runs scans.
-    pub fn start(gateway: Gateway, client: Client, links: Vec<Link>) -> Self {
-        let stop = CancellationToken::new();
+    pub fn start(gateway: Gateway, client: Client, links: Vec<TargetLink>) -> Self {
+        let shutdown = CancellationToken::new();
         let links = links.into_iter().map(Arc::new).collect();
-        let shared = Arc::new(Shared { gateway, client, links, server: rand::random(), stop: stop.clone() });
-        let verifier = Verifier::register(&shared);
+        let context =
+            Arc::new(SenderContext { gateway, client, links, holder_id: rand::random(), shutdown: shutdown.clone() });
+        let verifier = ReplicaVerifier::register(&context);
         Self {
-            stop,
+            shutdown,
             _verifier: verifier,
-            task: AbortOnDropHandle::new(tasks::REPLICATION_GROUPS.spawn(shared, group::follow_all)),
+            task: AbortOnDropHandle::new(tasks::REPLICATION_GROUPS.spawn(context, group::watch_all_groups)),
         }
     }
 
     /// Starts no more transfers, and gives those in flight `timeout` to finish and be reported. The rest stay queued.
-    pub async fn finish(self, timeout: Duration) {
-        self.stop.cancel();
+    pub async fn shut_down(self, timeout: Duration) {
+        self.shutdown.cancel();
         if tokio::time::timeout(timeout, self.task).await.is_err() {
             tracing::info!("interrupted replication for shutdown; unfinished transfers stay queued");
         }

@@ -1,25 +1,25 @@
 //! Finds the copy of a version at a destination that orders versions by their stamps.
 
-use cairn_gateway_protocol::lineage::{self, FIND_COPY, LINEAGE};
-use cairn_gateway_protocol::lock::Asked;
+use cairn_gateway_protocol::lineage::{self, FIND_COPY_HEADER, LINEAGE_HEADER};
+use cairn_gateway_protocol::lock::RequestedLock;
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::meta::lineage::{Lineage, SiteId};
 use cairn_storage_api::meta::record::Retention;
-use cairn_storage_api::meta::replication::{Change, Entry, ReplicationCommand};
+use cairn_storage_api::meta::replication::{ReplicationChange, ReplicationCommand, ReplicationEntry};
 use http::{Method, StatusCode};
 
-use crate::failure::Failure;
-use crate::route::{Route, header};
+use crate::failure::ReplicationFailure;
+use crate::route::{ReplicationRoute, header_text};
 
 /// A version at the destination.
-pub(crate) struct Remote {
+pub(crate) struct RemoteCopy {
     pub(crate) version: Option<String>,
     pub(crate) lineage: Lineage,
     pub(crate) retention: Option<Retention>,
 }
 
-pub(crate) enum Found {
-    Copy(Remote),
+pub(crate) enum CopyLookup {
+    Present(RemoteCopy),
     /// The destination has this site id, and lacks the version.
     Absent(SiteId),
     /// The destination orders versions by arrival, or was not queried.
@@ -27,40 +27,52 @@ pub(crate) enum Found {
 }
 
 /// Whether the destination may have an entry's version from before it was queued, or with older metadata.
-pub(crate) fn may_be_there(entry: &Entry) -> bool {
-    entry.revision != entry.id.version || entry.change == Change::Metadata
+pub(crate) fn may_exist_at_destination(entry: &ReplicationEntry) -> bool {
+    entry.revision != entry.id.version || entry.change == ReplicationChange::Metadata
 }
 
 /// Looks for the copy of an entry's version. For a new write that is done only now and then, to learn the site id.
-pub(crate) async fn find(route: &Route, entry: &Entry, own: Option<&Lineage>) -> Result<Found, Failure> {
-    let Some(own) = own else { return Ok(Found::Unknown) };
-    let (known, queue) = (&route.link.limits, (FIND_COPY, route.bucket.id, &route.destination.bucket));
-    if own.site.is_none() && !may_be_there(entry) && known.contains(queue) {
-        return Ok(Found::Unknown);
+pub(crate) async fn find_remote_copy(
+    route: &ReplicationRoute,
+    entry: &ReplicationEntry,
+    source_lineage: Option<&Lineage>,
+) -> Result<CopyLookup, ReplicationFailure> {
+    let Some(source_lineage) = source_lineage else { return Ok(CopyLookup::Unknown) };
+    let (recent, queue_id) = (&route.link.known_quirks, (FIND_COPY_HEADER, route.bucket.id, &route.destination.bucket));
+    if source_lineage.site.is_none() && !may_exist_at_destination(entry) && recent.contains(queue_id) {
+        return Ok(CopyLookup::Unknown);
     }
-    let mut request = route.request(Method::HEAD, &entry.id.key);
-    lineage::insert(&mut request.headers, FIND_COPY, own.at(route.site()));
+    let mut request = route.build_request(Method::HEAD, &entry.id.key);
+    lineage::insert_header(
+        &mut request.headers,
+        FIND_COPY_HEADER,
+        source_lineage.with_default_site(route.source_site()),
+    );
     let headers = match route.send(&request, Vec::new()).await {
         Ok(response) => response.headers().clone(),
-        Err(failure) if failure.is_transient() || matches!(failure, Failure::LeaseLost) => return Err(failure),
+        Err(failure) if failure.is_transient() || matches!(failure, ReplicationFailure::LeaseLost) => {
+            return Err(failure);
+        }
         // Keys that may only write are enough for a whole version, whose upload reports any other cause in full.
-        Err(_) if entry.change != Change::Metadata => http::HeaderMap::new(),
+        Err(_) if entry.change != ReplicationChange::Metadata => http::HeaderMap::new(),
         Err(failure) => {
-            route.probe().await?;
+            route.probe_bucket().await?;
             let is_expected = failure.has_status(StatusCode::NOT_FOUND) || !route.link.store.is_cairn();
-            return if is_expected { Ok(Found::Unknown) } else { Err(failure) };
+            return if is_expected { Ok(CopyLookup::Unknown) } else { Err(failure) };
         }
     };
-    known.insert(queue);
-    let Some(site) = lineage::site(&headers) else { return Ok(Found::Unknown) };
-    if !known.contains((queue, site)) {
+    recent.insert(queue_id);
+    let Some(site) = lineage::parse_site_id(&headers) else { return Ok(CopyLookup::Unknown) };
+    if !recent.contains((queue_id, site)) {
         let observe =
             ReplicationCommand::Observe { bucket: route.bucket.id, destination: route.destination.clone(), site };
-        if route.shared.client.submit(route.group, Command::Replication(Box::new(observe))).await.is_ok() {
-            known.insert((queue, site));
+        if route.context.client.submit(route.group, Command::Replication(Box::new(observe))).await.is_ok() {
+            recent.insert((queue_id, site));
         }
     }
-    let Some(lineage) = lineage::from_header(&headers, LINEAGE)? else { return Ok(Found::Absent(site)) };
-    let retention = Asked::from_headers(&headers, 0).unwrap_or_default().retention;
-    Ok(Found::Copy(Remote { version: header(&headers, "x-amz-version-id"), lineage, retention }))
+    let Some(lineage) = lineage::parse_lineage_header(&headers, LINEAGE_HEADER)? else {
+        return Ok(CopyLookup::Absent(site));
+    };
+    let retention = RequestedLock::from_headers(&headers, 0).unwrap_or_default().retention;
+    Ok(CopyLookup::Present(RemoteCopy { version: header_text(&headers, "x-amz-version-id"), lineage, retention }))
 }

@@ -1,110 +1,129 @@
 //! Updates the tags and lock of a version that the destination already has.
 
 use cairn_gateway_protocol::lineage;
-use cairn_gateway_protocol::lock::{self, Asked};
-use cairn_gateway_protocol::tags::Tags;
-use cairn_gateway_protocol::xml::{Document, write_tagging};
-use cairn_gateway_remote::{S3Request, with_md5};
+use cairn_gateway_protocol::lock::{self, RequestedLock};
+use cairn_gateway_protocol::tags::TagSet;
+use cairn_gateway_protocol::xml::{XmlDocument, write_tagging};
+use cairn_gateway_remote::{RemoteRequest, content_md5_headers};
 use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::record::Retention;
 use cairn_storage_base::types::now_ms;
 use http::{HeaderValue, Method, StatusCode};
 
 use crate::applied;
-use crate::failure::Failure;
-use crate::lookup::Remote;
-use crate::route::{Place, Route, header};
-use crate::source::{Object, Source};
+use crate::failure::ReplicationFailure;
+use crate::lookup::RemoteCopy;
+use crate::route::{CopyId, ReplicationRoute, header_text};
+use crate::source::{SourceObject, SourceVersion};
 
 /// Gives the copy of `object` its tags, legal hold and retention. `version` is the copy's id, if the destination
 /// returned one. Does nothing if the copy is no longer there.
-pub(crate) async fn update(
-    route: &Route,
-    source: &Source<'_>,
-    object: &Object,
+pub(crate) async fn overwrite_copy_metadata(
+    route: &ReplicationRoute,
+    source: &SourceVersion<'_>,
+    object: &SourceObject,
     version: Option<&str>,
-) -> Result<(), Failure> {
+) -> Result<(), ReplicationFailure> {
     // Without an id, only the destination's current version can be addressed.
     if version.is_none() && !source.is_current().await? {
         return Ok(());
     }
     let key = source.key();
-    let Some(copy) = route.head(key, version).await? else { return Ok(()) };
-    if version.is_none() && header(&copy, "content-length") != Some(object.record.size.to_string()) {
+    let Some(copy) = route.head_object(key, version).await? else { return Ok(()) };
+    if version.is_none() && header_text(&copy, "content-length") != Some(object.record.size.to_string()) {
         return Ok(());
     }
-    let of_copy = Asked::from_headers(&copy, 0).unwrap_or_default();
-    let update = Update { route, place: (key, version), lineage: None };
+    let copy_lock = RequestedLock::from_headers(&copy, 0).unwrap_or_default();
+    let updater = CopyUpdater { route, copy_id: (key, version), lineage: None };
     // The lock is sent even if the tags fail: some stores have Object Lock and no tags.
-    let tagged = update.tags(&object.tags).await;
-    if let Some(hold) = object.lock.legal_hold.filter(|hold| Some(*hold) != of_copy.legal_hold) {
-        update.legal_hold(hold).await?;
+    let tags_result = updater.put_tags(&object.tags).await;
+    if let Some(hold) = object.lock.legal_hold.filter(|hold| Some(*hold) != copy_lock.legal_hold) {
+        updater.put_legal_hold(hold).await?;
     }
-    update.retention(object.lock.retention, of_copy.retention).await?;
-    tagged?;
-    applied::check_update(route, (key, version), object).await
+    updater.strengthen_retention(object.lock.retention, copy_lock.retention).await?;
+    tags_result?;
+    applied::verify_updated_copy(route, (key, version), object).await
 }
 
 /// Sends those parts of `object`'s metadata that are later than the copy's. The destination checks that again.
-pub(crate) async fn merge(route: &Route, source: &Source<'_>, object: &Object, copy: &Remote) -> Result<(), Failure> {
-    let own = Lineage::of(&object.record);
-    let update = Update { route, place: (source.key(), copy.version.as_deref()), lineage: Some(own.at(route.site())) };
-    if own.tags.replaces(copy.lineage.tags) {
-        update.tags(&object.tags).await?;
+pub(crate) async fn merge_copy_metadata(
+    route: &ReplicationRoute,
+    source: &SourceVersion<'_>,
+    object: &SourceObject,
+    copy: &RemoteCopy,
+) -> Result<(), ReplicationFailure> {
+    let source_lineage = Lineage::from_record(&object.record);
+    let updater = CopyUpdater {
+        route,
+        copy_id: (source.key(), copy.version.as_deref()),
+        lineage: Some(source_lineage.with_default_site(route.source_site())),
+    };
+    if source_lineage.tags.supersedes(copy.lineage.tags) {
+        updater.put_tags(&object.tags).await?;
     }
-    if own.legal_hold.replaces(copy.lineage.legal_hold) {
-        update.legal_hold(object.lock.legal_hold == Some(true)).await?;
+    if source_lineage.legal_hold.supersedes(copy.lineage.legal_hold) {
+        updater.put_legal_hold(object.lock.legal_hold == Some(true)).await?;
     }
-    update.retention(own.shared_retention(object.lock.retention), copy.retention).await
+    updater.strengthen_retention(source_lineage.shared_retention(object.lock.retention), copy.retention).await
 }
 
 /// The requests that change one copy. `lineage` dates the changes.
-struct Update<'a> {
-    route: &'a Route,
-    place: Place<'a>,
+struct CopyUpdater<'a> {
+    route: &'a ReplicationRoute,
+    copy_id: CopyId<'a>,
     lineage: Option<Lineage>,
 }
 
-impl<'a> Update<'a> {
-    async fn tags(&self, tags: &Tags) -> Result<(), Failure> {
+impl<'a> CopyUpdater<'a> {
+    async fn put_tags(&self, tags: &TagSet) -> Result<(), ReplicationFailure> {
         if !tags.is_empty() {
-            return self.put(self.request(Method::PUT, "tagging"), write_tagging(tags)).await;
+            return self.put_document(self.build_request(Method::PUT, "tagging"), write_tagging(tags)).await;
         }
-        let deleted = self.route.send(&self.request(Method::DELETE, "tagging"), Vec::new()).await.map(drop);
+        let deleted = self.route.send(&self.build_request(Method::DELETE, "tagging"), Vec::new()).await.map(drop);
         deleted.or_else(|failure| if failure.has_status(StatusCode::NOT_IMPLEMENTED) { Ok(()) } else { Err(failure) })
     }
 
-    async fn legal_hold(&self, is_on: bool) -> Result<(), Failure> {
-        let mut document = Document::new("LegalHold");
-        document.word("Status", lock::hold_name(is_on));
-        self.put(self.request(Method::PUT, "legal-hold"), document).await
+    async fn put_legal_hold(&self, is_on: bool) -> Result<(), ReplicationFailure> {
+        let mut document = XmlDocument::new("LegalHold");
+        document.static_text("Status", lock::legal_hold_name(is_on));
+        self.put_document(self.build_request(Method::PUT, "legal-hold"), document).await
     }
 
-    async fn retention(&self, wanted: Option<Retention>, of_copy: Option<Retention>) -> Result<(), Failure> {
-        let in_force = of_copy.filter(|own| own.until_ms > now_ms());
-        let Some(retention) = wanted.and_then(|wanted| wanted.strengthen(in_force)) else { return Ok(()) };
-        let mut document = Document::new("Retention");
-        document.word("Mode", lock::mode_name(retention.mode));
-        document.text("RetainUntilDate", &lock::format_until(retention.until_ms));
-        let mut request = self.request(Method::PUT, "retention");
+    async fn strengthen_retention(
+        &self,
+        requested: Option<Retention>,
+        copy_retention: Option<Retention>,
+    ) -> Result<(), ReplicationFailure> {
+        let in_force = copy_retention.filter(|current| current.until_ms > now_ms());
+        let Some(retention) = requested.and_then(|requested| requested.strengthen_copy(in_force)) else {
+            return Ok(());
+        };
+        let mut document = XmlDocument::new("Retention");
+        document.static_text("Mode", lock::lock_mode_name(retention.mode));
+        document.text("RetainUntilDate", &lock::format_retain_until(retention.until_ms));
+        let mut request = self.build_request(Method::PUT, "retention");
         // S3 requires this header even to change from governance to compliance.
-        if in_force.is_some_and(|own| own.mode != retention.mode) {
+        if in_force.is_some_and(|current| current.mode != retention.mode) {
             request.headers.insert("x-amz-bypass-governance-retention", HeaderValue::from_static("true"));
         }
-        self.put(request, document).await
+        self.put_document(request, document).await
     }
 
-    fn request(&self, method: Method, subresource: &'a str) -> S3Request<'a> {
-        let mut request = self.route.subresource(method, self.place, subresource);
-        if let Some(own) = self.lineage {
-            lineage::insert(&mut request.headers, lineage::LINEAGE, own);
+    fn build_request(&self, method: Method, subresource: &'a str) -> RemoteRequest<'a> {
+        let mut request = self.route.subresource_request(method, self.copy_id, subresource);
+        if let Some(source_lineage) = self.lineage {
+            lineage::insert_header(&mut request.headers, lineage::LINEAGE_HEADER, source_lineage);
         }
         request
     }
 
-    async fn put(&self, mut request: S3Request<'_>, document: Document) -> Result<(), Failure> {
+    async fn put_document(
+        &self,
+        mut request: RemoteRequest<'_>,
+        document: XmlDocument,
+    ) -> Result<(), ReplicationFailure> {
         let body = document.finish().into_bytes();
-        request.headers.extend(with_md5(&body)?);
+        request.headers.extend(content_md5_headers(&body)?);
         self.route.send(&request, body).await.map(drop)
     }
 }
@@ -119,7 +138,7 @@ mod tests {
     fn a_retention_is_only_ever_made_longer_or_stricter() {
         let governance = |seconds: u64| Some(Retention { mode: LockMode::Governance, until_ms: seconds * 1000 });
         let compliance = |seconds: u64| Some(Retention { mode: LockMode::Compliance, until_ms: seconds * 1000 });
-        for (of_copy, wanted, sent) in [
+        for (copy_retention, requested, sent) in [
             (None, governance(1), governance(1)),
             (governance(2), governance(2), None),
             (governance(2), governance(1), None),
@@ -128,7 +147,7 @@ mod tests {
             (compliance(1), governance(2), compliance(2)),
             (governance(2), compliance(1), compliance(2)),
         ] {
-            assert_eq!(wanted.unwrap().strengthen(of_copy), sent, "{of_copy:?} {wanted:?}");
+            assert_eq!(requested.unwrap().strengthen_copy(copy_retention), sent, "{copy_retention:?} {requested:?}");
         }
     }
 }

@@ -7,33 +7,35 @@
 //! A version fails unsent if the target ignores encryption or Object Lock (Garage), or drops or rejects a leading or
 //! repeated slash (Garage, MinIO). Keys with a `.` or `..` segment are sent only to Cairn.
 
-use cairn_gateway_core::encryption::SSE;
+use cairn_gateway_core::encryption::SSE_HEADER;
 use cairn_gateway_protocol::lock;
-use cairn_gateway_remote::{S3Request, has_dot_segment, short_body, with_md5};
+use cairn_gateway_remote::{RemoteRequest, content_md5_headers, has_dot_segment, read_short_body};
 use http::{HeaderMap, Method, StatusCode};
 
-use crate::failure::Failure;
-use crate::route::Route;
-use crate::upload::{abort, create};
+use crate::failure::ReplicationFailure;
+use crate::route::ReplicationRoute;
+use crate::upload::{abort_multipart_upload, create_multipart_upload};
 
 /// Checks that a request for `key` would not address another key.
-pub(crate) async fn check_key(route: &Route, key: &str) -> Result<(), Failure> {
+pub(crate) async fn check_key_preserved(route: &ReplicationRoute, key: &str) -> Result<(), ReplicationFailure> {
     if !has_dot_segment(key) && !key.starts_with('/') && !key.contains("//") {
         return Ok(());
     }
     if !route.link.store.is_cairn() {
-        route.probe().await?;
+        route.probe_bucket().await?;
     }
     if route.link.store.is_cairn() {
         return Ok(());
     }
     if has_dot_segment(key) {
-        return Err(Failure::unsupported("not sent: the target might resolve the key's `.` or `..` segment"));
+        return Err(ReplicationFailure::unsupported(
+            "not sent: the target might resolve the key's `.` or `..` segment",
+        ));
     }
-    let upload = create(route, key, HeaderMap::new()).await?;
-    abort(route, key, &upload.id).await;
+    let upload = create_multipart_upload(route, key, HeaderMap::new()).await?;
+    abort_multipart_upload(route, key, &upload.id).await;
     if upload.key.as_deref() != Some(key) {
-        return Err(Failure::unsupported(
+        return Err(ReplicationFailure::unsupported(
             "not sent: the target drops the key's leading or repeated slash, and would change another object",
         ));
     }
@@ -41,56 +43,70 @@ pub(crate) async fn check_key(route: &Route, key: &str) -> Result<(), Failure> {
 }
 
 /// Checks that the target would accept an upload with `headers`.
-pub(crate) async fn check_headers(route: &Route, key: &str, headers: &HeaderMap) -> Result<(), Failure> {
-    abort(route, key, &create(route, key, headers.clone()).await?.id).await;
+pub(crate) async fn check_headers_accepted(
+    route: &ReplicationRoute,
+    key: &str,
+    headers: &HeaderMap,
+) -> Result<(), ReplicationFailure> {
+    abort_multipart_upload(route, key, &create_multipart_upload(route, key, headers.clone()).await?.id).await;
     Ok(())
 }
 
 /// Checks that the target applies the encryption that `headers` request, if any.
-pub(crate) async fn check_encryption(route: &Route, key: &str, headers: &HeaderMap) -> Result<(), Failure> {
-    let Some(kind) = headers.get(SSE) else { return Ok(()) };
-    let fact = (&route.destination.bucket, kind);
-    if route.link.store.is_cairn() || route.link.abilities.contains(fact) {
+pub(crate) async fn check_encryption_applied(
+    route: &ReplicationRoute,
+    key: &str,
+    headers: &HeaderMap,
+) -> Result<(), ReplicationFailure> {
+    let Some(kind) = headers.get(SSE_HEADER) else { return Ok(()) };
+    let protection = (&route.destination.bucket, kind);
+    if route.link.store.is_cairn() || route.link.known_protections.contains(protection) {
         return Ok(());
     }
-    let upload = create(route, key, headers.clone()).await?;
-    let encrypts = if upload.is_encrypted { Ok(true) } else { encrypts_part(route, key, &upload.id).await };
-    abort(route, key, &upload.id).await;
+    let upload = create_multipart_upload(route, key, headers.clone()).await?;
+    let encrypts = if upload.is_encrypted { Ok(true) } else { probe_part_encryption(route, key, &upload.id).await };
+    abort_multipart_upload(route, key, &upload.id).await;
     if !encrypts? {
-        return Err(Failure::unsupported(
+        return Err(ReplicationFailure::unsupported(
             "not sent: the target ignores server-side encryption, and would store the object in plain text",
         ));
     }
-    route.link.abilities.insert(fact);
+    route.link.known_protections.insert(protection);
     Ok(())
 }
 
 /// Uploads a part of one zero byte. MinIO confirms encryption only in the response to a part.
-async fn encrypts_part(route: &Route, key: &str, id: &str) -> Result<bool, Failure> {
-    let (query, body) = (vec![("partNumber", "1".to_owned()), ("uploadId", id.to_owned())], vec![0]);
-    let request = S3Request { query, headers: with_md5(&body)?, ..route.request(Method::PUT, key) };
-    Ok(route.send(&request, body).await?.headers().contains_key(SSE))
+async fn probe_part_encryption(
+    route: &ReplicationRoute,
+    key: &str,
+    upload_id: &str,
+) -> Result<bool, ReplicationFailure> {
+    let (query, body) = (vec![("partNumber", "1".to_owned()), ("uploadId", upload_id.to_owned())], vec![0]);
+    let request =
+        RemoteRequest { query, headers: content_md5_headers(&body)?, ..route.build_request(Method::PUT, key) };
+    Ok(route.send(&request, body).await?.headers().contains_key(SSE_HEADER))
 }
 
 /// Checks that the destination bucket has Object Lock. Passes if the target's keys may not read that setting, because
 /// each copy is checked as well.
-pub(crate) async fn check_object_lock(route: &Route) -> Result<(), Failure> {
-    let fact = (&route.destination.bucket, "object-lock");
-    if route.link.store.is_cairn() || route.link.abilities.contains(fact) {
+pub(crate) async fn check_object_lock_enabled(route: &ReplicationRoute) -> Result<(), ReplicationFailure> {
+    let protection = (&route.destination.bucket, "object-lock");
+    if route.link.store.is_cairn() || route.link.known_protections.contains(protection) {
         return Ok(());
     }
-    let has_lock = match route.send(&route.subresource(Method::GET, ("", None), "object-lock"), Vec::new()).await {
-        Ok(response) => lock::read_configuration(&short_body(response).await?).is_ok(),
-        Err(failure) if failure.has_code("AccessDenied") => return Ok(()),
-        Err(failure) if failure.suggests_outage() => return Err(failure),
-        Err(failure) if failure.is_permanent() || failure.has_status(StatusCode::NOT_FOUND) => false,
-        Err(failure) => return Err(failure),
-    };
+    let has_lock =
+        match route.send(&route.subresource_request(Method::GET, ("", None), "object-lock"), Vec::new()).await {
+            Ok(response) => lock::read_lock_configuration(&read_short_body(response).await?).is_ok(),
+            Err(failure) if failure.has_code("AccessDenied") => return Ok(()),
+            Err(failure) if failure.suggests_outage() => return Err(failure),
+            Err(failure) if failure.is_permanent() || failure.has_status(StatusCode::NOT_FOUND) => false,
+            Err(failure) => return Err(failure),
+        };
     if !has_lock {
-        return Err(Failure::unsupported(
+        return Err(ReplicationFailure::unsupported(
             "not sent: the destination bucket has no Object Lock, and would store the object unlocked",
         ));
     }
-    route.link.abilities.insert(fact);
+    route.link.known_protections.insert(protection);
     Ok(())
 }

@@ -8,21 +8,21 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The set is emptied this long after its first value was inserted.
-const LIFETIME: Duration = Duration::from_secs(60 * 60);
+const TIME_TO_LIVE: Duration = Duration::from_secs(60 * 60);
 
 /// Values beyond this many, which take about 9 MiB, are not remembered.
-const CAPACITY: usize = 900_000;
+const MAX_VALUES: usize = 900_000;
 
 /// Remembers the hashes of values for up to an hour.
 #[derive(Default)]
-pub(crate) struct Recent(Mutex<Option<(Instant, HashSet<u64>)>>);
+pub(crate) struct ExpiringSet(Mutex<Option<(Instant, HashSet<u64>)>>);
 
-impl Recent {
+impl ExpiringSet {
     pub(crate) fn insert(&self, value: impl Hash) {
         let mut state = self.0.lock();
-        state.take_if(|(since, _)| since.elapsed() >= LIFETIME);
+        state.take_if(|(since, _)| since.elapsed() >= TIME_TO_LIVE);
         let (_, hashes) = state.get_or_insert_with(|| (Instant::now(), HashSet::new()));
-        if hashes.len() < CAPACITY {
+        if hashes.len() < MAX_VALUES {
             hashes.insert(hashes.hasher().hash_one(value));
         }
     }
@@ -30,7 +30,7 @@ impl Recent {
     pub(crate) fn contains(&self, value: impl Hash) -> bool {
         let state = self.0.lock();
         let Some((since, hashes)) = &*state else { return false };
-        since.elapsed() < LIFETIME && hashes.contains(&hashes.hasher().hash_one(value))
+        since.elapsed() < TIME_TO_LIVE && hashes.contains(&hashes.hasher().hash_one(value))
     }
 
     pub(crate) fn clear(&self) {
@@ -44,12 +44,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_value_is_forgotten_after_its_lifetime() {
-        let recent = Recent::default();
-        recent.insert("old");
-        assert!(recent.contains("old") && !recent.contains("new"));
-        tokio::time::advance(LIFETIME).await;
-        assert!(!recent.contains("old"));
-        recent.insert("new");
-        assert!(!recent.contains("old") && recent.contains("new"));
+        let set = ExpiringSet::default();
+        set.insert("old");
+        assert!(set.contains("old") && !set.contains("new"));
+        tokio::time::advance(TIME_TO_LIVE).await;
+        assert!(!set.contains("old"));
+        set.insert("new");
+        assert!(!set.contains("old") && set.contains("new"));
     }
 }

@@ -6,14 +6,14 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use cairn_storage_api::meta::replication::{Change, Entry};
+use cairn_storage_api::meta::replication::{ReplicationChange, ReplicationEntry};
 use cairn_storage_base::backoff::Backoff;
 use tokio::time::Instant;
 
 /// How many keys of one queue are sent at once.
-const LANES: usize = 32;
+const MAX_CONCURRENT_KEYS: usize = 32;
 
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// If this many keys fail for the first time and none succeeds, the target counts as down.
 const OUTAGE_THRESHOLD: u32 = 3;
@@ -24,21 +24,21 @@ const MAX_PROBE_DELAY: Duration = Duration::from_secs(10);
 
 /// How the entries of a key ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum KeySendOutcome {
     Sent,
     /// An entry failed for a reason of its own.
     Refused,
-    /// An entry failed as all would in an outage. `is_first` tells that it had not failed before.
+    /// An entry failed as all would in an outage. `is_first_failure` tells that it had not failed before.
     Outage {
-        is_first: bool,
+        is_first_failure: bool,
     },
 }
 
-pub(crate) struct Schedule {
+pub(crate) struct SendSchedule {
     /// The entries of keys that are yet to be started, from the last page.
-    ready: VecDeque<Vec<Entry>>,
+    ready_keys: VecDeque<Vec<ReplicationEntry>>,
     /// The keys in flight.
-    busy: HashSet<String>,
+    busy_keys: HashSet<String>,
     /// The last key of the last page, while a pass is under way.
     cursor: Option<String>,
     /// Whether the queue may have changed since the last pass began.
@@ -50,39 +50,39 @@ pub(crate) struct Schedule {
     retry_at: Option<Instant>,
     retry_delay: Duration,
     /// Keys that failed for the first time since the last success.
-    outages: u32,
+    outage_failures: u32,
     down_since: Option<Instant>,
     paused_until: Instant,
 }
 
-impl Schedule {
+impl SendSchedule {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            ready: VecDeque::new(),
-            busy: HashSet::new(),
+            ready_keys: VecDeque::new(),
+            busy_keys: HashSet::new(),
             cursor: None,
             is_dirty: true,
             is_retry_pass: false,
             saw_failed: false,
             retry_at: Some(now),
-            retry_delay: BACKOFF.first,
-            outages: 0,
+            retry_delay: RETRY_BACKOFF.first,
+            outage_failures: 0,
             down_since: None,
             paused_until: now,
         }
     }
 
     /// Notes that the queue has changed.
-    pub(crate) fn touch(&mut self) {
+    pub(crate) fn mark_dirty(&mut self) {
         self.is_dirty = true;
     }
 
     pub(crate) fn is_busy(&self, key: &str) -> bool {
-        self.busy.contains(key)
+        self.busy_keys.contains(key)
     }
 
-    pub(crate) fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+    pub(crate) fn has_ready_keys(&self) -> bool {
+        !self.ready_keys.is_empty()
     }
 
     /// Whether the next page is the first of a pass.
@@ -91,14 +91,15 @@ impl Schedule {
     }
 
     /// Whether another key may be started. While the target is down, one key at a time probes it.
-    pub(crate) fn has_lane(&self, now: Instant) -> bool {
-        self.busy.len() < if self.down_since.is_some() { 1 } else { LANES } && now >= self.paused_until
+    pub(crate) fn can_start_key(&self, now: Instant) -> bool {
+        self.busy_keys.len() < if self.down_since.is_some() { 1 } else { MAX_CONCURRENT_KEYS }
+            && now >= self.paused_until
     }
 
     /// Returns the key after which to read the next page (`Some(None)` for the first page), if one is needed now. No
     /// key may be started or ended between this call and [`Self::add_page`], or the page could repeat sent entries.
-    pub(crate) fn next_page(&mut self, now: Instant) -> Option<Option<String>> {
-        if !self.ready.is_empty() || !self.has_lane(now) {
+    pub(crate) fn next_page_start(&mut self, now: Instant) -> Option<Option<String>> {
+        if !self.ready_keys.is_empty() || !self.can_start_key(now) {
             return None;
         }
         if self.cursor.is_none() {
@@ -113,74 +114,78 @@ impl Schedule {
 
     /// Takes a page. The next one starts after this page's last key, whose remaining entries wait for the next pass, so
     /// every page begins with a key's oldest entry.
-    pub(crate) fn add_page(&mut self, entries: &[Entry], more: bool, now: Instant) {
-        for of_key in entries.chunk_by(|one, next| one.id.key == next.id.key) {
-            self.saw_failed |= of_key.iter().any(|entry| entry.failed);
+    pub(crate) fn add_page(&mut self, entries: &[ReplicationEntry], has_more: bool, now: Instant) {
+        for key_entries in entries.chunk_by(|one, next| one.id.key == next.id.key) {
+            self.saw_failed |= key_entries.iter().any(|entry| entry.failed);
             // A failed change of tags or lock creates no version, so later entries need not wait for it.
-            let is_due = |entry: &&Entry| self.is_retry_pass || !entry.failed;
-            let ordered = of_key.iter().filter(|entry| is_due(entry) || entry.change != Change::Metadata);
-            let due: Vec<Entry> = ordered.take_while(is_due).cloned().collect();
-            if due.first().is_some_and(|first| !self.busy.contains(&first.id.key)) {
-                self.ready.push_back(due);
+            let is_due = |entry: &&ReplicationEntry| self.is_retry_pass || !entry.failed;
+            let ordered =
+                key_entries.iter().filter(|entry| is_due(entry) || entry.change != ReplicationChange::Metadata);
+            let due: Vec<ReplicationEntry> = ordered.take_while(is_due).cloned().collect();
+            if due.first().is_some_and(|first| !self.busy_keys.contains(&first.id.key)) {
+                self.ready_keys.push_back(due);
             }
         }
-        self.cursor = entries.last().filter(|_| more).map(|last| last.id.key.clone());
+        self.cursor = entries.last().filter(|_| has_more).map(|last| last.id.key.clone());
         if self.cursor.is_some() {
             return;
         }
         if self.is_retry_pass {
-            self.retry_delay = if self.saw_failed { BACKOFF.after(self.retry_delay) } else { BACKOFF.first };
+            self.retry_delay =
+                if self.saw_failed { RETRY_BACKOFF.next_delay(self.retry_delay) } else { RETRY_BACKOFF.first };
             self.retry_at = None;
         }
         if self.saw_failed {
             self.retry_at.get_or_insert(now + self.retry_delay);
         }
         // With nothing to probe the target with, forget the outage.
-        if self.ready.is_empty() && self.busy.is_empty() && !self.saw_failed {
-            (self.outages, self.down_since) = (0, None);
+        if self.ready_keys.is_empty() && self.busy_keys.is_empty() && !self.saw_failed {
+            (self.outage_failures, self.down_since) = (0, None);
         }
     }
 
     /// Returns the entries of the next key to send, and marks the key as busy.
-    pub(crate) fn start(&mut self, now: Instant) -> Option<Vec<Entry>> {
-        let entries = self.has_lane(now).then(|| self.ready.pop_front())??;
-        self.busy.extend(entries.first().map(|entry| entry.id.key.clone()));
+    pub(crate) fn start_next_key(&mut self, now: Instant) -> Option<Vec<ReplicationEntry>> {
+        let entries = self.can_start_key(now).then(|| self.ready_keys.pop_front())??;
+        self.busy_keys.extend(entries.first().map(|entry| entry.id.key.clone()));
         Some(entries)
     }
 
     /// Marks `key` as busy with other work than its entries. They are read again afterwards.
-    pub(crate) fn occupy(&mut self, key: &str) {
-        self.ready.retain(|entries| entries.first().is_none_or(|entry| entry.id.key != key));
-        self.busy.insert(key.to_owned());
+    pub(crate) fn reserve_key(&mut self, key: &str) {
+        self.ready_keys.retain(|entries| entries.first().is_none_or(|entry| entry.id.key != key));
+        self.busy_keys.insert(key.to_owned());
     }
 
-    /// Undoes [`Self::occupy`].
-    pub(crate) fn release(&mut self, key: &str) {
-        self.busy.remove(key);
+    /// Undoes [`Self::reserve_key`].
+    pub(crate) fn release_key(&mut self, key: &str) {
+        self.busy_keys.remove(key);
         self.is_dirty = true;
     }
 
-    /// Records how the entries from [`Self::start`] ended.
-    pub(crate) fn end(&mut self, key: &str, ending: Ending, now: Instant) {
-        self.release(key);
-        match ending {
-            Ending::Sent => {
-                self.outages = 0;
+    /// Records how the entries from [`Self::start_next_key`] ended.
+    pub(crate) fn finish_key(&mut self, key: &str, outcome: KeySendOutcome, now: Instant) {
+        self.release_key(key);
+        match outcome {
+            KeySendOutcome::Sent => {
+                self.outage_failures = 0;
                 if self.down_since.take().is_some() {
-                    (self.retry_at, self.retry_delay, self.paused_until) = (Some(now), BACKOFF.first, now);
+                    (self.retry_at, self.retry_delay, self.paused_until) = (Some(now), RETRY_BACKOFF.first, now);
                 }
                 return;
             }
             // A key that failed before is no evidence: otherwise a few bad keys would slow down all others.
-            Ending::Outage { is_first } => self.outages = self.outages.saturating_add(is_first.into()),
-            Ending::Refused => {}
+            KeySendOutcome::Outage { is_first_failure } => {
+                self.outage_failures = self.outage_failures.saturating_add(is_first_failure.into())
+            }
+            KeySendOutcome::Refused => {}
         }
         self.retry_at.get_or_insert(now + self.retry_delay);
-        if self.outages >= OUTAGE_THRESHOLD {
+        if self.outage_failures >= OUTAGE_THRESHOLD {
             let down_for = now - *self.down_since.get_or_insert(now);
             self.paused_until = now + (down_for / 2).clamp(MIN_PROBE_DELAY, MAX_PROBE_DELAY);
             // Entries must not wait here through an outage, during which the rules may change.
-            self.ready.clear();
+            self.ready_keys.clear();
             self.cursor = Some(key.to_owned());
         }
     }

@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use cairn_storage_api::meta::record::BucketRecord;
-use cairn_storage_api::meta::replication::{Backlog, Destination, ReplicationCommand};
+use cairn_storage_api::meta::replication::{ReplicationBacklog, ReplicationCommand, ReplicationDestination};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{BucketId, GroupId, now_ms};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::hold;
-use crate::lease::{self, Lease};
-use crate::route::{Route, Shared};
+use crate::lease::{self, QueueLease};
+use crate::route::{ReplicationRoute, SenderContext};
 
 /// How a session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,49 +24,51 @@ pub(crate) enum SessionEnd {
 }
 
 /// Leases `bucket` and sends its queues until they are empty. `backlogs` lists the destinations that it may use.
-pub(crate) async fn run(
-    shared: Arc<Shared>,
+pub(crate) async fn run_session(
+    context: Arc<SenderContext>,
     (group, bucket): (GroupId, BucketId),
-    backlogs: watch::Receiver<Vec<Backlog>>,
+    backlogs: watch::Receiver<Vec<ReplicationBacklog>>,
 ) -> SessionEnd {
-    let Ok(Some((record, _))) = shared.client.read(group, queries::Bucket { bucket }).await else {
+    let Ok(Some((record, _))) = context.client.read(group, queries::Bucket { bucket }).await else {
         return SessionEnd::NotLeased;
     };
-    let (client, server) = (&shared.client, shared.server);
-    let serve = move |reports| async move {
-        let command = Command::Replication(Box::new(ReplicationCommand::Serve { bucket, server, reports }));
+    let (client, holder_id) = (&context.client, context.holder_id);
+    let submit_renewal = move |reports| async move {
+        let command = Command::Replication(Box::new(ReplicationCommand::Serve { bucket, server: holder_id, reports }));
         client.submit(group, command).await.map(|result| result.map(drop))
     };
-    let Some((lease, keeper)) = lease::acquire(serve).await else { return SessionEnd::NotLeased };
+    let Some((lease, renewer)) = lease::acquire_lease(submit_renewal).await else { return SessionEnd::NotLeased };
     tokio::select! {
         biased;
         // Dropping the other branch aborts every transfer, which closes its connection.
-        () = keeper.keep() => {
+        () = renewer.run() => {
             tracing::info!(bucket = record.name, "lost the lease on a replication queue; stopped sending it");
         }
-        () = send_queues(&shared, group, &record, &lease, backlogs) => {}
+        () = send_queues(&context, group, &record, &lease, backlogs) => {}
     }
     SessionEnd::Leased
 }
 
 /// Runs a task for each destination that has entries, until all have ended.
 async fn send_queues(
-    shared: &Arc<Shared>,
+    context: &Arc<SenderContext>,
     group: GroupId,
     bucket: &BucketRecord,
-    lease: &Lease,
-    mut backlogs: watch::Receiver<Vec<Backlog>>,
+    lease: &QueueLease,
+    mut backlogs: watch::Receiver<Vec<ReplicationBacklog>>,
 ) {
     let (mut tasks, leased_ms) = (JoinSet::new(), now_ms());
-    let mut running: HashMap<Destination, AbortHandle> = HashMap::new();
+    let mut running: HashMap<ReplicationDestination, AbortHandle> = HashMap::new();
     loop {
         running.retain(|_, task| !task.is_finished());
         let current = backlogs.borrow_and_update().clone();
-        for Backlog { destination, entries, .. } in current {
-            let is_wanted = entries > 0 && !running.contains_key(&destination) && !shared.stop.is_cancelled();
-            let Some(link) = shared.link(&destination.target, &bucket.name).filter(|_| is_wanted) else { continue };
-            let route = Route {
-                shared: shared.clone(),
+        for ReplicationBacklog { destination, entries, .. } in current {
+            let needs_task = entries > 0 && !running.contains_key(&destination) && !context.shutdown.is_cancelled();
+            let Some(link) = context.allowed_link(&destination.target, &bucket.name).filter(|_| needs_task) else {
+                continue;
+            };
+            let route = ReplicationRoute {
+                context: context.clone(),
                 group,
                 bucket: bucket.clone(),
                 destination: destination.clone(),
@@ -75,7 +77,7 @@ async fn send_queues(
                 leased_ms,
                 expected_owner: None,
             };
-            running.insert(destination, tasks.spawn(hold::run(route, backlogs.clone())));
+            running.insert(destination, tasks.spawn(hold::send_when_approved(route, backlogs.clone())));
         }
         loop {
             tokio::select! {

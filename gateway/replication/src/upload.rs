@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
-use cairn_gateway_core::encryption::SSE;
+use cairn_gateway_core::encryption::SSE_HEADER;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::xml::{Document, MAX_PARTS};
-use cairn_gateway_remote::{ErrorResponse, Product, S3Request, elements, short_body};
+use cairn_gateway_protocol::xml::{MAX_PARTS, XmlDocument};
+use cairn_gateway_remote::{ErrorResponse, RemoteRequest, StoreProduct, for_each_xml_child, read_short_body};
 use cairn_storage_api::meta::record::{ChecksumAlgorithm, ChecksumKind};
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{CONTENT_LENGTH, ETAG};
@@ -17,16 +17,16 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use reqwest::{Body, Response};
 
-use crate::failure::{Failure, retry};
-use crate::route::{Route, header};
-use crate::source::{Object, Source, digest_value};
+use crate::failure::{ReplicationFailure, retry_transient};
+use crate::route::{ReplicationRoute, header_text};
+use crate::source::{SourceObject, SourceVersion, base64_header_value};
 
 /// S3's limits on a part other than the last, and on any single request, in bytes.
 const MIN_PART_LEN: u64 = 5 << 20;
 const MAX_PUT_LEN: u64 = 5 << 30;
 
 /// The size of the parts into which an object is split if its own parts cannot be used, in bytes.
-const PART_LEN: u64 = 64 << 20;
+const DEFAULT_PART_LEN: u64 = 64 << 20;
 
 /// How many parts of one object are uploaded at once.
 const CONCURRENT_PARTS: usize = 4;
@@ -45,7 +45,7 @@ const COMMON_CHECKSUMS: [ChecksumAlgorithm; 5] = [
 
 /// What a destination reported about a new version or delete marker.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Written {
+pub(crate) struct WrittenCopy {
     /// `None` if the destination bucket is not versioned.
     pub(crate) version: Option<String>,
     /// Without quotes. `None` for a delete marker.
@@ -58,20 +58,21 @@ pub(crate) struct Written {
     pub(crate) shortfall: Option<String>,
 }
 
-impl Written {
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
+impl WrittenCopy {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
         Self {
-            version: header(headers, "x-amz-version-id").filter(|version| version != "null" && !version.is_empty()),
-            etag: header(headers, "etag").map(|etag| etag.trim_matches('"').to_owned()),
-            is_cairn: Product::of(headers) == Product::Cairn,
-            is_encrypted: headers.contains_key(SSE),
+            version: header_text(headers, "x-amz-version-id")
+                .filter(|version| version != "null" && !version.is_empty()),
+            etag: header_text(headers, "etag").map(|etag| etag.trim_matches('"').to_owned()),
+            is_cairn: StoreProduct::from_headers(headers) == StoreProduct::Cairn,
+            is_encrypted: headers.contains_key(SSE_HEADER),
             shortfall: None,
         }
     }
 }
 
 /// The requests in which an object is uploaded.
-pub(crate) struct Form {
+pub(crate) struct UploadPlan {
     pub(crate) headers: HeaderMap,
     /// The checksum header, for an upload in one request.
     pub(crate) checksum: Option<(HeaderName, HeaderValue)>,
@@ -79,20 +80,25 @@ pub(crate) struct Form {
     pub(crate) parts: Option<Vec<(u64, u64)>>,
 }
 
-impl Form {
+impl UploadPlan {
     /// Keeps the object's own parts if S3 allows them, so that the copy has the same ETag.
-    pub(crate) async fn of(source: &Source<'_>, object: &Object, headers: HeaderMap) -> Result<Self, Failure> {
+    pub(crate) async fn for_object(
+        source: &SourceVersion<'_>,
+        object: &SourceObject,
+        headers: HeaderMap,
+    ) -> Result<Self, ReplicationFailure> {
         let record = &object.record;
-        let own_parts = if record.etag.parts.is_some() { source.part_sizes().await? } else { Vec::new() };
-        let mut form = Self { headers, checksum: None, parts: part_ranges(record.size, &own_parts) };
-        if let Some(own) = &record.checksum
-            && form.parts.is_none()
-            && own.kind == ChecksumKind::FullObject
-            && COMMON_CHECKSUMS.contains(&own.algorithm)
+        let source_parts = if record.etag.parts.is_some() { source.load_part_sizes().await? } else { Vec::new() };
+        let mut plan = Self { headers, checksum: None, parts: part_ranges(record.size, &source_parts) };
+        if let Some(stored_checksum) = &record.checksum
+            && plan.parts.is_none()
+            && stored_checksum.kind == ChecksumKind::FullObject
+            && COMMON_CHECKSUMS.contains(&stored_checksum.algorithm)
         {
-            form.checksum = Some((checksum::header(own.algorithm), digest_value(&own.value)?));
+            plan.checksum =
+                Some((checksum::header_name(stored_checksum.algorithm), base64_header_value(&stored_checksum.value)?));
         }
-        Ok(form)
+        Ok(plan)
     }
 
     /// Whether the parts differ in length, other than by a shorter last one.
@@ -102,72 +108,77 @@ impl Form {
     }
 
     /// Splits the object, of `size` bytes, into parts of one length.
-    pub(crate) fn even_out(&mut self, size: u64) {
+    pub(crate) fn use_even_parts(&mut self, size: u64) {
         self.parts = Some(even_ranges(size));
     }
 }
 
-/// Uploads `object` in `form`.
-pub(crate) async fn upload(
-    route: &Route,
-    source: &Source<'_>,
-    object: &Object,
-    form: &Form,
-) -> Result<Written, Failure> {
-    let mut headers = form.headers.clone();
-    if let Some(ranges) = form.parts.clone() {
-        return upload_parts(route, source, headers, ranges).await;
+/// Uploads `object` in `plan`.
+pub(crate) async fn upload_object(
+    route: &ReplicationRoute,
+    source: &SourceVersion<'_>,
+    object: &SourceObject,
+    plan: &UploadPlan,
+) -> Result<WrittenCopy, ReplicationFailure> {
+    let mut headers = plan.headers.clone();
+    if let Some(ranges) = plan.parts.clone() {
+        return upload_in_parts(route, source, headers, ranges).await;
     }
-    headers.extend(form.checksum.clone());
-    let request = S3Request { headers, ..route.request(Method::PUT, source.key()) };
-    Ok(Written::of(put(route, source, request, (0, object.record.size), object.md5).await?.headers()))
+    headers.extend(plan.checksum.clone());
+    let request = RemoteRequest { headers, ..route.build_request(Method::PUT, source.key()) };
+    Ok(WrittenCopy::from_headers(
+        put_range(route, source, request, (0, object.record.size), object.md5).await?.headers(),
+    ))
 }
 
-/// Returns the offset and length of each part to upload, or `None` to upload the object in one request. `own_parts` is
+/// Returns the offset and length of each part to upload, or `None` to upload the object in one request. `source_parts` is
 /// empty for an object without parts. Appends create parts that are too small for an upload.
-fn part_ranges(size: u64, own_parts: &[u64]) -> Option<Vec<(u64, u64)>> {
-    let total = own_parts.iter().fold(0_u64, |sum, len| sum.saturating_add(*len));
-    let are_valid = own_parts.split_last().is_some_and(|(last, others)| {
+fn part_ranges(size: u64, source_parts: &[u64]) -> Option<Vec<(u64, u64)>> {
+    let total = source_parts.iter().fold(0_u64, |sum, len| sum.saturating_add(*len));
+    let are_valid = source_parts.split_last().is_some_and(|(last, others)| {
         total == size && *last <= MAX_PUT_LEN && others.iter().all(|len| (MIN_PART_LEN..=MAX_PUT_LEN).contains(len))
     });
     if !are_valid {
-        let max_whole_len = if own_parts.is_empty() { MAX_PUT_LEN } else { PART_LEN };
+        let max_whole_len = if source_parts.is_empty() { MAX_PUT_LEN } else { DEFAULT_PART_LEN };
         return (size > max_whole_len).then(|| even_ranges(size));
     }
-    Some(own_parts.iter().scan(0, |offset, len| Some((std::mem::replace(offset, *offset + len), *len))).collect())
+    Some(source_parts.iter().scan(0, |offset, len| Some((std::mem::replace(offset, *offset + len), *len))).collect())
 }
 
 fn even_ranges(size: u64) -> Vec<(u64, u64)> {
-    let len = PART_LEN.max(size.div_ceil(MAX_PARTS as u64));
+    let len = DEFAULT_PART_LEN.max(size.div_ceil(MAX_PARTS as u64));
     (0..size.div_ceil(len)).map(|index| (index * len, len.min(size - index * len))).collect()
 }
 
 /// Sends a range, given as offset and length, as the body of `request`. Unless `md5` is known, the range is read twice,
 /// because the target verifies the body against a header.
-async fn put(
-    route: &Route,
-    source: &Source<'_>,
-    mut request: S3Request<'_>,
+async fn put_range(
+    route: &ReplicationRoute,
+    source: &SourceVersion<'_>,
+    mut request: RemoteRequest<'_>,
     range: (u64, u64),
     md5: Option<[u8; 16]>,
-) -> Result<Response, Failure> {
-    let _permit = route.link.permit(range.1).await?;
+) -> Result<Response, ReplicationFailure> {
+    let _permit = route.link.acquire_permit(range.1).await?;
     let md5 = match md5 {
         Some(md5) => md5,
-        None => source.md5(range).await?,
+        None => source.compute_md5(range).await?,
     };
-    request.headers.insert("content-md5", digest_value(&md5)?);
+    request.headers.insert("content-md5", base64_header_value(&md5)?);
     let read_error = Arc::new(Mutex::new(None::<S3Error>));
-    let slot = read_error.clone();
+    let error_slot = read_error.clone();
     // The HTTP client holds a piece while it requests the next, so each is copied out of the reader's memory budget.
-    let pieces = source.read(range).await?.map_ok(|piece| Bytes::copy_from_slice(&piece)).map_err(move |error| {
-        *slot.lock() = Some(error);
-        std::io::Error::other("failed to read the object")
-    });
-    route.lease.check()?;
-    let response = route.link.store.put(route.with_expected_owner(request), range.1, Body::wrap_stream(pieces)).await;
+    let stream =
+        source.stream_range(range).await?.map_ok(|bytes| Bytes::copy_from_slice(&bytes)).map_err(move |error| {
+            *error_slot.lock() = Some(error);
+            std::io::Error::other("failed to read the object")
+        });
+    route.lease.ensure_held()?;
     let response =
-        response.map_err(|error| read_error.lock().take().map_or(Failure::Target(error), Failure::Source))?;
+        route.link.store.send_streaming(route.with_expected_owner(request), range.1, Body::wrap_stream(stream)).await;
+    let response = response.map_err(|error| {
+        read_error.lock().take().map_or(ReplicationFailure::Target(error), ReplicationFailure::Source)
+    })?;
     // A web server at the wrong address may respond to everything with 200.
     if !response.headers().contains_key(ETAG) {
         return Err(anyhow!("the response to a PUT has no ETag; check that the target's URL is an S3 endpoint").into());
@@ -178,102 +189,114 @@ async fn put(
 }
 
 /// A multipart upload, as the target described it.
-pub(crate) struct Created {
+pub(crate) struct TargetUpload {
     pub(crate) id: String,
     pub(crate) key: Option<String>,
     pub(crate) is_encrypted: bool,
 }
 
 /// Starts a multipart upload.
-pub(crate) async fn create(route: &Route, key: &str, mut headers: HeaderMap) -> Result<Created, Failure> {
+pub(crate) async fn create_multipart_upload(
+    route: &ReplicationRoute,
+    key: &str,
+    mut headers: HeaderMap,
+) -> Result<TargetUpload, ReplicationFailure> {
     // Some stores and proxies refuse a POST without a length.
     headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
-    let request = S3Request { headers, ..route.subresource(Method::POST, (key, None), "uploads") };
+    let request = RemoteRequest { headers, ..route.subresource_request(Method::POST, (key, None), "uploads") };
     let response = route.send(&request, Vec::new()).await?;
-    let is_encrypted = response.headers().contains_key(SSE);
-    let body = short_body(response).await?;
-    let field = |name| element(&body, "InitiateMultipartUploadResult", name);
-    Ok(Created { id: field("UploadId")?, key: field("Key").ok(), is_encrypted })
+    let is_encrypted = response.headers().contains_key(SSE_HEADER);
+    let body = read_short_body(response).await?;
+    let field = |name| xml_child_text(&body, "InitiateMultipartUploadResult", name);
+    Ok(TargetUpload { id: field("UploadId")?, key: field("Key").ok(), is_encrypted })
 }
 
 /// Aborts a multipart upload, or else leaves it to the destination's lifecycle.
-pub(crate) async fn abort(route: &Route, key: &str, id: &str) {
-    let request = S3Request { query: vec![("uploadId", id.to_owned())], ..route.request(Method::DELETE, key) };
+pub(crate) async fn abort_multipart_upload(route: &ReplicationRoute, key: &str, upload_id: &str) {
+    let request =
+        RemoteRequest { query: vec![("uploadId", upload_id.to_owned())], ..route.build_request(Method::DELETE, key) };
     if let Err(error) = route.send(&request, Vec::new()).await {
         tracing::debug!(target = route.destination.target, key, %error, "failed to abort an upload at the target");
     }
 }
 
-async fn upload_parts(
-    route: &Route,
-    source: &Source<'_>,
+async fn upload_in_parts(
+    route: &ReplicationRoute,
+    source: &SourceVersion<'_>,
     headers: HeaderMap,
     ranges: Vec<(u64, u64)>,
-) -> Result<Written, Failure> {
+) -> Result<WrittenCopy, ReplicationFailure> {
     let key = source.key();
-    let id = create(route, key, headers).await?.id;
+    let upload_id = create_multipart_upload(route, key, headers).await?.id;
     let uploaded = async {
-        let parts =
-            stream::iter((1..).zip(ranges)).map(|(number, range)| upload_part(route, source, &id, number, range));
+        let parts = stream::iter((1..).zip(ranges))
+            .map(|(number, range)| upload_part(route, source, &upload_id, number, range));
         let etags: Vec<String> = parts.buffered(CONCURRENT_PARTS).try_collect().await?;
-        complete(route, key, &id, &etags).await
+        complete_multipart_upload(route, key, &upload_id, &etags).await
     };
     let uploaded = uploaded.await;
     if uploaded.is_err() {
-        abort(route, key, &id).await;
+        abort_multipart_upload(route, key, &upload_id).await;
     }
     uploaded
 }
 
 /// Uploads one part, and returns its ETag.
 async fn upload_part(
-    route: &Route,
-    source: &Source<'_>,
-    id: &str,
+    route: &ReplicationRoute,
+    source: &SourceVersion<'_>,
+    upload_id: &str,
     number: u64,
     range: (u64, u64),
-) -> Result<String, Failure> {
-    let query = vec![("partNumber", number.to_string()), ("uploadId", id.to_owned())];
-    let request = S3Request { query, ..route.request(Method::PUT, source.key()) };
-    let response = retry(|| put(route, source, request.clone(), range, None)).await?;
-    Ok(header(response.headers(), "etag").context("the response to UploadPart has no ETag")?)
+) -> Result<String, ReplicationFailure> {
+    let query = vec![("partNumber", number.to_string()), ("uploadId", upload_id.to_owned())];
+    let request = RemoteRequest { query, ..route.build_request(Method::PUT, source.key()) };
+    let response = retry_transient(|| put_range(route, source, request.clone(), range, None)).await?;
+    Ok(header_text(response.headers(), "etag").context("the response to UploadPart has no ETag")?)
 }
 
-async fn complete(route: &Route, key: &str, id: &str, etags: &[String]) -> Result<Written, Failure> {
-    let mut list = Document::new("CompleteMultipartUpload");
+async fn complete_multipart_upload(
+    route: &ReplicationRoute,
+    key: &str,
+    upload_id: &str,
+    etags: &[String],
+) -> Result<WrittenCopy, ReplicationFailure> {
+    let mut document = XmlDocument::new("CompleteMultipartUpload");
     for (number, etag) in (1..).zip(etags) {
-        list.open("Part").number("PartNumber", number).text("ETag", etag).close();
+        document.open("Part").number("PartNumber", number).text("ETag", etag).close();
     }
-    let request = S3Request { query: vec![("uploadId", id.to_owned())], ..route.request(Method::POST, key) };
-    let response = route.send_within(&request, list.finish().into_bytes(), COMPLETE_TIMEOUT).await?;
+    let request =
+        RemoteRequest { query: vec![("uploadId", upload_id.to_owned())], ..route.build_request(Method::POST, key) };
+    let response = route.send_with_timeout(&request, document.finish().into_bytes(), COMPLETE_TIMEOUT).await?;
     let headers = response.headers().clone();
-    let body = short_body(response).await?;
+    let body = read_short_body(response).await?;
     // A store that takes long sends its 200 first, and may then report an error in the body.
-    let Ok(etag) = element(&body, "CompleteMultipartUploadResult", "ETag") else {
+    let Ok(etag) = xml_child_text(&body, "CompleteMultipartUploadResult", "ETag") else {
         let (mut error, _) = ErrorResponse::parse(StatusCode::INTERNAL_SERVER_ERROR, &headers, &body);
         if error.code.starts_with("Invalid") || error.code.starts_with("EntityToo") {
             error.status = StatusCode::BAD_REQUEST;
         }
         return Err(anyhow!(error).into());
     };
-    let mut written = Written { etag: Some(etag.trim_matches('"').to_owned()), ..Written::of(&headers) };
+    let mut written =
+        WrittenCopy { etag: Some(etag.trim_matches('"').to_owned()), ..WrittenCopy::from_headers(&headers) };
     // Such an early response has no version id.
     if written.version.is_none()
-        && let Ok(Some(current)) = route.head(key, None).await
+        && let Ok(Some(current)) = route.head_object(key, None).await
     {
-        let current = Written::of(&current);
+        let current = WrittenCopy::from_headers(&current);
         written.version = current.version.filter(|_| current.etag == written.etag);
     }
     Ok(written)
 }
 
 /// Returns the text of a child of the document's root element.
-fn element(document: &[u8], root: &str, wanted: &str) -> anyhow::Result<String> {
-    let mut found = None;
-    elements(document.trim_ascii_start(), root, |name, reader| {
-        if name == wanted { reader.text().map(|text| found = Some(text)) } else { reader.skip() }
+fn xml_child_text(document: &[u8], root: &str, child_name: &str) -> anyhow::Result<String> {
+    let mut child_text = None;
+    for_each_xml_child(document.trim_ascii_start(), root, |name, reader| {
+        if name == child_name { reader.read_text().map(|text| child_text = Some(text)) } else { reader.skip_element() }
     })?;
-    found.with_context(|| format!("the response's {root} has no {wanted}"))
+    child_text.with_context(|| format!("the response's {root} has no {child_name}"))
 }
 
 #[cfg(test)]
@@ -291,8 +314,10 @@ mod tests {
 
     #[test]
     fn other_large_objects_are_split_within_the_limits_of_s3() {
-        for (size, own) in [(PART_LEN + 1, vec![1, PART_LEN]), (MAX_PUT_LEN + 1, vec![]), ((5 << 40) - 1, vec![])] {
-            let ranges = part_ranges(size, &own).unwrap();
+        for (size, source_parts) in
+            [(DEFAULT_PART_LEN + 1, vec![1, DEFAULT_PART_LEN]), (MAX_PUT_LEN + 1, vec![]), ((5 << 40) - 1, vec![])]
+        {
+            let ranges = part_ranges(size, &source_parts).unwrap();
             assert!(ranges.len() <= MAX_PARTS);
             let mut end = 0;
             for (offset, len) in ranges {

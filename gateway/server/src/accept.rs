@@ -10,12 +10,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 
 /// Accepts the next connection. Cancel-safe.
-pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
-    accept_freeing(listener, || std::future::ready(false)).await
+pub(crate) async fn accept_connection(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    accept_or_free_descriptor(listener, || std::future::ready(false)).await
 }
 
 /// Like [`accept`], but calls `free_descriptor` when none is left. That function returns whether to retry at once.
-pub(crate) async fn accept_freeing<F: Future<Output = bool>>(
+pub(crate) async fn accept_or_free_descriptor<F: Future<Output = bool>>(
     listener: &TcpListener,
     free_descriptor: impl Fn() -> F,
 ) -> (TcpStream, SocketAddr) {
@@ -24,7 +24,7 @@ pub(crate) async fn accept_freeing<F: Future<Output = bool>>(
             // A dual-stack socket reports an IPv4 client as `::ffff:ADDRESS`.
             Ok((stream, peer)) => return (stream, SocketAddr::new(peer.ip().to_canonical(), peer.port())),
             Err(error) => {
-                if descriptors::is_exhaustion(&error) && free_descriptor().await {
+                if descriptors::is_fd_exhaustion(&error) && free_descriptor().await {
                     continue;
                 }
                 // The error concerns one connection, or the process is out of file descriptors. Both are transient.
@@ -41,10 +41,10 @@ pub(crate) async fn accept_freeing<F: Future<Output = bool>>(
 pub(crate) struct OverflowTasks(VecDeque<AbortHandle>);
 
 impl OverflowTasks {
-    /// Returns once evicted tasks have closed their sockets, so that a burst cannot exceed `most` descriptors.
-    pub(super) async fn push(&mut self, task: AbortHandle, most: usize) {
+    /// Returns once evicted tasks have closed their sockets, so that a burst cannot exceed `max_tasks` descriptors.
+    pub(super) async fn push_evicting_oldest(&mut self, task: AbortHandle, max_tasks: usize) {
         self.0.retain(|task| !task.is_finished());
-        while self.0.len() >= most.max(1) {
+        while self.0.len() >= max_tasks.max(1) {
             if let Some(oldest) = self.0.pop_front() {
                 oldest.abort();
                 while !oldest.is_finished() {

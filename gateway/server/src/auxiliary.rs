@@ -8,7 +8,7 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 
-use crate::accept::{OverflowTasks, accept};
+use crate::accept::{OverflowTasks, accept_connection};
 
 /// Size of a connection's buffer, which also limits a request head, in bytes.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -18,11 +18,16 @@ pub fn serve_auxiliary(listener: TcpListener, router: Router) -> BoxFuture<'stat
     Box::pin(async move {
         let mut connections = OverflowTasks::default();
         loop {
-            let (stream, _) = accept(&listener).await;
+            let (stream, _) = accept_connection(&listener).await;
             let service = TowerToHyperService::new(router.clone());
-            let served =
+            let connection =
                 http1::Builder::new().max_buf_size(BUFFER_BYTES).serve_connection(TokioIo::new(stream), service);
-            connections.push(tokio::spawn(served).abort_handle(), descriptors::budget().auxiliary_connections).await;
+            connections
+                .push_evicting_oldest(
+                    tokio::spawn(connection).abort_handle(),
+                    descriptors::installed_limits().auxiliary_connections,
+                )
+                .await;
         }
     })
 }

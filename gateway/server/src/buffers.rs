@@ -9,40 +9,40 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 
-use cairn_storage_base::memory::{self, Charge, Part};
+use cairn_storage_base::memory::{self, MemoryCharge, MemoryPart};
 use tokio::io::{AsyncRead, ReadBuf};
 
 /// The estimated bytes of a connection's task and request, without read buffers.
-const OVERHEAD: usize = 16 << 10;
+const CONNECTION_OVERHEAD_BYTES: usize = 16 << 10;
 /// An upload that waits for memory holds this many read buffers: hyper's, one in the body's channel, and its own.
-const BUFFERS: usize = 3;
+const BUFFERS_PER_UPLOAD: usize = 3;
 const MIN_BUFFER_LEN: usize = 8 << 10;
 
-static OPEN: AtomicUsize = AtomicUsize::new(0);
+static OPEN_CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts a connection as open until it is dropped.
-pub(crate) struct OpenConnection(());
+pub(crate) struct OpenConnectionGuard(());
 
-impl OpenConnection {
+impl OpenConnectionGuard {
     pub(crate) fn new() -> Self {
-        OPEN.fetch_add(1, Relaxed);
+        OPEN_CONNECTIONS.fetch_add(1, Relaxed);
         Self(())
     }
 }
 
-impl Drop for OpenConnection {
+impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
-        OPEN.fetch_sub(1, Relaxed);
+        OPEN_CONNECTIONS.fetch_sub(1, Relaxed);
     }
 }
 
 /// One HTTP/1.1 connection's share of the memory.
 /// See the [table of budgets](cairn_storage_base::memory#budgets).
-pub(super) struct ReadShare(Charge);
+pub(super) struct ReadBufferShare(MemoryCharge);
 
-impl ReadShare {
+impl ReadBufferShare {
     pub(super) fn new() -> Self {
-        Self(Charge::new(Part::Connections, OVERHEAD))
+        Self(MemoryCharge::new(MemoryPart::Connections, CONNECTION_OVERHEAD_BYTES))
     }
 
     pub(super) fn poll_read(
@@ -51,17 +51,17 @@ impl ReadShare {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if OVERHEAD + buf.capacity() > self.0.bytes() {
-            self.0 = Charge::new(Part::Connections, OVERHEAD + buf.capacity());
+        if CONNECTION_OVERHEAD_BYTES + buf.capacity() > self.0.bytes() {
+            self.0 = MemoryCharge::new(MemoryPart::Connections, CONNECTION_OVERHEAD_BYTES + buf.capacity());
         }
         // Just below a power of two, hyper's buffer stops growing.
         let max_len = max_buffer_len() - 1;
         if buf.remaining() <= max_len {
             return stream.poll_read(cx, buf);
         }
-        let mut short = ReadBuf::new(buf.initialize_unfilled_to(max_len));
-        ready!(stream.poll_read(cx, &mut short))?;
-        let len = short.filled().len();
+        let mut limited = ReadBuf::new(buf.initialize_unfilled_to(max_len));
+        ready!(stream.poll_read(cx, &mut limited))?;
+        let len = limited.filled().len();
         buf.advance(len);
         Poll::Ready(Ok(()))
     }
@@ -69,11 +69,11 @@ impl ReadShare {
 
 /// Returns the bytes that one buffer of a connection may hold at present: a power of two.
 pub(crate) fn max_buffer_len() -> usize {
-    buffer_len(memory::limit(Part::Connections), OPEN.load(Relaxed))
+    buffer_len(memory::limit(MemoryPart::Connections), OPEN_CONNECTIONS.load(Relaxed))
 }
 
 fn buffer_len(memory: usize, connections: usize) -> usize {
-    let buffer_len = (memory / connections.max(1)).saturating_sub(OVERHEAD) / BUFFERS;
+    let buffer_len = (memory / connections.max(1)).saturating_sub(CONNECTION_OVERHEAD_BYTES) / BUFFERS_PER_UPLOAD;
     1 << buffer_len.max(MIN_BUFFER_LEN).ilog2()
 }
 

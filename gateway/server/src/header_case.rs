@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     /// Returns the header names and the body that hyper writes for a response with these names.
-    async fn written(case: HeaderCase, names: &[&str], body: fn() -> Body) -> (Vec<String>, String) {
+    async fn write_response(case: HeaderCase, names: &[&str], body: fn() -> Body) -> (Vec<String>, String) {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         let service = service_fn(|_| {
             let mut response = Response::new(body());
@@ -158,18 +158,18 @@ mod tests {
         let expected = [&names[..], &["Connection", "Content-Length", "Date"]].concat();
         // The second response finds the spellings in the cache.
         for _ in 0..2 {
-            let (spelled, body) = written(HeaderCase::Aws, &names, || Body::from("etag: 1\r\n\r\n")).await;
+            let (spelled, body) = write_response(HeaderCase::Aws, &names, || Body::from("etag: 1\r\n\r\n")).await;
             assert_eq!(spelled, expected);
             assert_eq!(body, "etag: 1\r\n\r\n");
         }
-        let (lower, _) = written(HeaderCase::Lower, &names, Body::empty).await;
+        let (lower, _) = write_response(HeaderCase::Lower, &names, Body::empty).await;
         assert_eq!(lower, expected.iter().map(|name| name.to_ascii_lowercase()).collect::<Vec<_>>());
     }
 
     #[tokio::test]
     async fn a_body_of_unknown_length_has_a_capitalized_transfer_encoding() {
         let stream = || Body::from_stream(futures::stream::iter([Ok::<_, Infallible>("piece")]));
-        assert_eq!(written(HeaderCase::Aws, &[], stream).await.0, ["Connection", "Transfer-Encoding", "Date"]);
+        assert_eq!(write_response(HeaderCase::Aws, &[], stream).await.0, ["Connection", "Transfer-Encoding", "Date"]);
     }
 
     #[test]

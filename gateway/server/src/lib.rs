@@ -9,6 +9,7 @@ mod api;
 pub mod auxiliary;
 mod buffers;
 mod cors;
+mod deprecated;
 mod exchange;
 pub mod header_case;
 pub mod middleware;

@@ -7,28 +7,28 @@ use futures::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::header_case::HeaderCase;
-use crate::tls::Tls;
+use crate::tls::TlsTerminator;
 
 /// The callbacks and settings that the enclosing process supplies to the server.
 #[derive(Clone)]
-pub struct Hooks {
+pub struct ServerHooks {
     /// Returns whether every Raft group has a leader.
     pub ready: Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>,
     /// Renders `/_cairn/metrics`. The enclosing process must run the metrics recorder's periodic upkeep.
     pub metrics: Option<PrometheusHandle>,
-    pub limits: Limits,
+    pub limits: ServerLimits,
     /// The TLS configuration, or `None` to serve plain HTTP.
-    pub tls: Option<Arc<Tls>>,
+    pub tls: Option<Arc<TlsTerminator>>,
 }
 
-impl Default for Hooks {
+impl Default for ServerHooks {
     /// Always ready, without metrics or TLS.
     fn default() -> Self {
-        Self { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None }
+        Self { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: ServerLimits::default(), tls: None }
     }
 }
 
-/// How the server treats its connections, apart from the [`Limits`].
+/// How the server treats its connections, apart from the [`ServerLimits`].
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct ConnectionOptions {
@@ -48,10 +48,10 @@ impl ConnectionOptions {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct StartupOptions {
-    pub limits: Limits,
+    pub limits: ServerLimits,
     pub connection: ConnectionOptions,
-    /// The TLS configuration, which may be [provisional](Tls::provisional), or `None` to serve plain HTTP.
-    pub tls: Option<Arc<Tls>>,
+    /// The TLS configuration, which may be [provisional](TlsTerminator::provisional), or `None` to serve plain HTTP.
+    pub tls: Option<Arc<TlsTerminator>>,
     /// This and the next two fields are those of the gateway's settings. They select the API of a request.
     pub domains: Vec<String>,
     pub website_domains: Vec<String>,
@@ -60,14 +60,14 @@ pub struct StartupOptions {
 
 impl StartupOptions {
     /// Returns options without TLS, domains or a console.
-    pub fn new(limits: Limits, connection: ConnectionOptions) -> Self {
+    pub fn new(limits: ServerLimits, connection: ConnectionOptions) -> Self {
         Self { limits, connection, tls: None, domains: Vec::new(), website_domains: Vec::new(), console: false }
     }
 }
 
 /// The server's connection and request limits.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct ServerLimits {
     /// Maximum concurrent connections. Beyond it, only health checks are served and other requests get `SlowDown`.
     /// HTTP/2 streams count as connections, here and in `connections_per_address`.
     pub connections: usize,
@@ -94,7 +94,7 @@ pub struct Limits {
     pub shutdown: Duration,
 }
 
-impl Default for Limits {
+impl Default for ServerLimits {
     fn default() -> Self {
         Self {
             connections: 4_096,

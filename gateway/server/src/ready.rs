@@ -15,41 +15,41 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 /// probes give up.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-type Check = Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
+type ReadinessFn = Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
-pub(crate) struct Ready {
-    check: Check,
+pub(crate) struct ReadinessCache {
+    check: ReadinessFn,
     last: Mutex<Option<CachedCheck>>,
 }
 
 struct CachedCheck {
-    since: Instant,
-    answer: Shared<BoxFuture<'static, bool>>,
+    started: Instant,
+    result: Shared<BoxFuture<'static, bool>>,
 }
 
-impl Ready {
-    pub(crate) fn new(check: Check) -> Self {
+impl ReadinessCache {
+    pub(crate) fn new(check: ReadinessFn) -> Self {
         Self { check, last: Mutex::default() }
     }
 
     /// Returns whether the cluster is ready. Concurrent callers share one check.
-    pub(crate) async fn get(&self) -> bool {
-        let answer = {
+    pub(crate) async fn is_ready(&self) -> bool {
+        let result = {
             let mut last = self.last.lock();
             match &*last {
-                Some(asked) if asked.since.elapsed() < CACHE_TTL || asked.answer.peek().is_none() => {
-                    asked.answer.clone()
+                Some(cached) if cached.started.elapsed() < CACHE_TTL || cached.result.peek().is_none() => {
+                    cached.result.clone()
                 }
                 _ => {
                     // Spawn a task, so that a client's disconnect does not force the next caller to start a new check.
                     let task = tokio::spawn(tokio::time::timeout(CHECK_TIMEOUT, (self.check)()));
-                    let answer = async { matches!(task.await, Ok(Ok(true))) }.boxed().shared();
-                    *last = Some(CachedCheck { since: Instant::now(), answer: answer.clone() });
-                    answer
+                    let result = async { matches!(task.await, Ok(Ok(true))) }.boxed().shared();
+                    *last = Some(CachedCheck { started: Instant::now(), result: result.clone() });
+                    result
                 }
             }
         };
-        answer.await
+        result.await
     }
 }
 
@@ -63,51 +63,51 @@ mod tests {
 
     use super::*;
 
-    fn counting(took: Duration) -> (Ready, Arc<AtomicUsize>) {
-        let asked = Arc::new(AtomicUsize::new(0));
-        let count = asked.clone();
+    fn counting_cache(duration: Duration) -> (ReadinessCache, Arc<AtomicUsize>) {
+        let checks = Arc::new(AtomicUsize::new(0));
+        let count = checks.clone();
         let check = move || {
             count.fetch_add(1, Ordering::Relaxed);
-            sleep(took).map(|()| true).boxed()
+            sleep(duration).map(|()| true).boxed()
         };
-        (Ready::new(Arc::new(check)), asked)
+        (ReadinessCache::new(Arc::new(check)), checks)
     }
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_callers_share_one_check() {
-        let (ready, asked) = counting(Duration::from_millis(1_500));
-        assert!(join_all((0..100).map(|_| ready.get())).await.into_iter().all(|ready| ready));
-        assert_eq!(asked.load(Ordering::Relaxed), 1);
-        assert!(ready.get().await);
-        assert_eq!(asked.load(Ordering::Relaxed), 2, "the first result must expire after a second");
+        let (ready, checks) = counting_cache(Duration::from_millis(1_500));
+        assert!(join_all((0..100).map(|_| ready.is_ready())).await.into_iter().all(|ready| ready));
+        assert_eq!(checks.load(Ordering::Relaxed), 1);
+        assert!(ready.is_ready().await);
+        assert_eq!(checks.load(Ordering::Relaxed), 2, "the first result must expire after a second");
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_cluster_is_checked_at_most_once_per_second() {
-        let (ready, asked) = counting(Duration::ZERO);
+        let (ready, checks) = counting_cache(Duration::ZERO);
         for _ in 0..40 {
-            assert!(ready.get().await);
+            assert!(ready.is_ready().await);
             sleep(Duration::from_millis(100)).await;
         }
-        assert_eq!(asked.load(Ordering::Relaxed), 4);
+        assert_eq!(checks.load(Ordering::Relaxed), 4);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_cancelled_caller_does_not_restart_the_check() {
-        let (ready, asked) = counting(Duration::from_millis(900));
+        let (ready, checks) = counting_cache(Duration::from_millis(900));
         for _ in 0..8 {
-            let gone = tokio::time::timeout(Duration::from_millis(100), ready.get()).await;
-            assert!(gone.is_err());
+            let cancelled = tokio::time::timeout(Duration::from_millis(100), ready.is_ready()).await;
+            assert!(cancelled.is_err());
         }
-        assert!(ready.get().await);
-        assert_eq!(asked.load(Ordering::Relaxed), 1);
+        assert!(ready.is_ready().await);
+        assert_eq!(checks.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_unresponsive_cluster_is_not_ready() {
-        let (ready, _) = counting(Duration::from_secs(60));
-        let began = Instant::now();
-        assert!(!ready.get().await);
-        assert_eq!(began.elapsed(), CHECK_TIMEOUT);
+        let (ready, _) = counting_cache(Duration::from_secs(60));
+        let started = Instant::now();
+        assert!(!ready.is_ready().await);
+        assert_eq!(started.elapsed(), CHECK_TIMEOUT);
     }
 }

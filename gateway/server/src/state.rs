@@ -4,20 +4,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::auth::Rules;
-use cairn_gateway_protocol::origin::{Origin, Peer};
+use cairn_gateway_protocol::auth::SignatureRules;
+use cairn_gateway_protocol::origin::{ClientOrigin, RemotePeer};
 use http::request;
 
-use crate::options::Hooks;
-use crate::pace::Closing;
-use crate::ready::Ready;
+use crate::options::ServerHooks;
+use crate::pace::ShutdownToken;
+use crate::ready::ReadinessCache;
 
 /// The region that clients sign for until they know the real one.
 pub(crate) const DISCOVERY_REGION: &str = "us-east-1";
 
 /// Which APIs a port offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Port {
+pub(crate) enum PortRole {
     Both,
     /// Everything but the console. Holds the address of the console's port, if known.
     S3(Option<SocketAddr>),
@@ -26,31 +26,40 @@ pub(crate) enum Port {
 }
 
 pub(crate) struct ServerState {
-    pub port: Port,
+    pub port: PortRole,
     pub gateway: Gateway,
-    pub hooks: Hooks,
-    pub ready: Ready,
+    pub hooks: ServerHooks,
+    pub readiness: ReadinessCache,
     /// The rules that signatures must satisfy.
-    pub rules: Rules,
+    pub signature_rules: SignatureRules,
     /// The same for requests that discover the region.
-    pub discovery_rules: Rules,
+    pub discovery_rules: SignatureRules,
     /// Identifies this process in responses (`x-amz-id-2`).
     pub host_id: String,
-    pub closing: Closing,
+    pub shutdown_token: ShutdownToken,
 }
 
 impl ServerState {
-    pub fn new(port: Port, gateway: Gateway, hooks: Hooks) -> Self {
+    pub fn new(port: PortRole, gateway: Gateway, hooks: ServerHooks) -> Self {
         let host_id = hex::encode(rand::random::<[u8; 16]>());
         let settings = gateway.settings();
-        let rules = Rules { any_region: settings.any_region, version2: settings.sigv2, ..Rules::s3(&settings.region) };
-        let discovery_rules = Rules { region: DISCOVERY_REGION.to_owned(), ..rules.clone() };
-        let (ready, closing) = (Ready::new(hooks.ready.clone()), Arc::new(gateway.listeners().closing.clone()));
-        Self { port, gateway, hooks, ready, rules, discovery_rules, host_id, closing }
+        let signature_rules = SignatureRules {
+            any_region: settings.any_region,
+            version2: settings.sigv2,
+            ..SignatureRules::for_s3(&settings.region)
+        };
+        let discovery_rules = SignatureRules { region: DISCOVERY_REGION.to_owned(), ..signature_rules.clone() };
+        let (readiness, shutdown_token) =
+            (ReadinessCache::new(hooks.ready.clone()), Arc::new(gateway.listeners().closing.clone()));
+        Self { port, gateway, hooks, readiness, signature_rules, discovery_rules, host_id, shutdown_token }
     }
 
     /// Returns the client's address and scheme, if the request came over a connection.
-    pub fn origin(&self, head: &request::Parts) -> Option<Origin> {
-        Some(Origin::of(*head.extensions.get::<Peer>()?, &head.headers, &self.gateway.settings().trusted_proxies))
+    pub fn client_origin(&self, head: &request::Parts) -> Option<ClientOrigin> {
+        Some(ClientOrigin::resolve(
+            *head.extensions.get::<RemotePeer>()?,
+            &head.headers,
+            &self.gateway.settings().trusted_proxies,
+        ))
     }
 }

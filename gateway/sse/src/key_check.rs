@@ -8,8 +8,8 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::record::Setting;
-use cairn_storage_base::types::{BucketId, GroupId, Level};
+use cairn_storage_api::meta::record::BucketSetting;
+use cairn_storage_base::types::{BucketId, ClusterLevel, GroupId};
 use futures::StreamExt;
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -18,37 +18,46 @@ use crate::bucket::master_key_id;
 
 const CONCURRENT_QUERIES_PER_GROUP: usize = 8;
 
-/// Continues the check for at most `limit`, and returns whether any bucket is still unchecked.
-pub async fn check(gateway: &Gateway, client: &Client, limit: Duration) -> bool {
+/// Continues the check for at most `time_limit`, and returns whether any bucket is still unchecked.
+pub async fn continue_key_check(gateway: &Gateway, client: &Client, time_limit: Duration) -> bool {
     let groups: Vec<_> = client.map().metadata_groups().collect();
-    let _ = timeout(limit, join_all(groups.iter().map(|group| check_group(gateway, client, *group)))).await;
-    let check = gateway.bucket_key_check();
-    !check.unchecked.is_empty() || groups.iter().any(|group| !check.listed.contains(group))
+    let _ = timeout(time_limit, join_all(groups.iter().map(|group| check_group(gateway, client, *group)))).await;
+    let progress = gateway.bucket_key_check();
+    !progress.unchecked.is_empty() || groups.iter().any(|group| !progress.listed.contains(group))
 }
 
 async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
     let is_listed = gateway.bucket_key_check().listed.contains(&group);
     if !is_listed {
-        let Ok(buckets) = client.read(group, queries::BucketsWith { setting: Setting::Keys }).await else { return };
-        let mut check = gateway.bucket_key_check();
-        if check.listed.insert(group) {
-            check.unchecked.extend(buckets.into_iter().map(|bucket| (group, bucket)));
+        let Ok(buckets) = client.read(group, queries::BucketsWith { setting: BucketSetting::Keys }).await else {
+            return;
+        };
+        let mut progress = gateway.bucket_key_check();
+        if progress.listed.insert(group) {
+            progress.unchecked.extend(buckets.into_iter().map(|bucket| (group, bucket)));
         }
     }
-    let due: Vec<_> = {
-        let check = gateway.bucket_key_check();
-        check.unchecked.iter().chain(check.locked.keys()).filter(|it| it.0 == group).map(|it| it.1).collect()
+    let due_buckets: Vec<_> = {
+        let progress = gateway.bucket_key_check();
+        progress
+            .unchecked
+            .iter()
+            .chain(progress.locked.keys())
+            .filter(|entry| entry.0 == group)
+            .map(|entry| entry.1)
+            .collect()
     };
-    let own_ids = gateway.settings().keyring.key_ids();
-    let mut keys =
-        futures::stream::iter(due).map(|bucket| key_of(client, group, bucket)).buffered(CONCURRENT_QUERIES_PER_GROUP);
+    let master_key_ids = gateway.settings().keyring.key_ids();
+    let mut keys = futures::stream::iter(due_buckets)
+        .map(|bucket| fetch_bucket_keys(client, group, bucket))
+        .buffered(CONCURRENT_QUERIES_PER_GROUP);
     while let Some(result) = keys.next().await {
         let Ok((bucket, key)) = result else { continue };
-        let mut check = gateway.bucket_key_check();
-        check.unchecked.remove(&(group, bucket));
-        match key.and_then(|stored| master_key_id(&stored.sealed_keys)).filter(|id| !own_ids.contains(id)) {
-            Some(id) => check.locked.insert((group, bucket), id),
-            None => check.locked.remove(&(group, bucket)),
+        let mut progress = gateway.bucket_key_check();
+        progress.unchecked.remove(&(group, bucket));
+        match key.and_then(|stored| master_key_id(&stored.sealed_keys)).filter(|id| !master_key_ids.contains(id)) {
+            Some(id) => progress.locked.insert((group, bucket), id),
+            None => progress.locked.remove(&(group, bucket)),
         };
     }
 }
@@ -57,26 +66,28 @@ async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
 pub struct StoredBucketKeys {
     /// The bucket's settings epoch, or `None` if the bucket is deleted but retained.
     pub epoch: Option<u64>,
-    /// The value of `Setting::Keys`.
+    /// The value of `BucketSetting::Keys`.
     pub sealed_keys: Bytes,
 }
 
 /// Returns a bucket's key, unless the key or the bucket is gone for good.
-pub async fn key_of(
+pub async fn fetch_bucket_keys(
     client: &Client,
     group: GroupId,
     bucket: BucketId,
 ) -> Result<(BucketId, Option<StoredBucketKeys>), S3Error> {
     let mut settings = client.read(group, queries::BucketSettings { bucket }).await?;
-    if settings.epoch.is_none() && client.level() >= Level::V5 {
+    if settings.epoch.is_none() && client.level() >= ClusterLevel::V5 {
         settings = match client.read(group, queries::DeletedBucket { bucket }).await? {
-            Some((_, values)) => queries::Settings { epoch: None, values },
+            Some((_, values)) => queries::BucketSettingValues { epoch: None, values },
             // It may have been undeleted between the two queries.
             None => client.read(group, queries::BucketSettings { bucket }).await?,
         };
     }
     Ok((
         bucket,
-        settings.get(Setting::Keys).map(|key| StoredBucketKeys { epoch: settings.epoch, sealed_keys: key.clone() }),
+        settings
+            .get(BucketSetting::Keys)
+            .map(|key| StoredBucketKeys { epoch: settings.epoch, sealed_keys: key.clone() }),
     ))
 }

@@ -3,20 +3,20 @@
 use std::fmt;
 
 use bytes::Bytes;
-pub use cairn_gateway_core::encryption::NamedKeys;
-use cairn_gateway_core::encryption::stored::{SealedBy, StoredEncryption};
-use cairn_gateway_core::encryption::{CONTEXT, insert};
-use cairn_storage_api::meta::query::ObjectAnswer;
-use cairn_storage_api::meta::record::Attributes;
+pub use cairn_gateway_core::encryption::KmsKeys;
+use cairn_gateway_core::encryption::stored::{SealingKeyKind, StoredEncryption};
+use cairn_gateway_core::encryption::{KMS_CONTEXT_HEADER, insert_encryption_headers};
+use cairn_storage_api::meta::query::LocatedObject;
+use cairn_storage_api::meta::record::ObjectAttributes;
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::BucketId;
 use http::{HeaderMap, HeaderValue};
 
-use crate::{Opened, bucket};
+use crate::{DecryptedObject, bucket};
 
 /// Why an object cannot be decrypted.
 #[derive(Debug)]
-pub enum Locked {
+pub enum OfflineDecryptError {
     MasterKey,
     NamedKey(String),
     /// A client (SSE-C) or a key service holds the key.
@@ -24,7 +24,7 @@ pub enum Locked {
     Damaged,
 }
 
-impl fmt::Display for Locked {
+impl fmt::Display for OfflineDecryptError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::MasterKey => formatter.write_str("it needs the master key of the backup's time (--master-key-file)"),
@@ -37,47 +37,52 @@ impl fmt::Display for Locked {
     }
 }
 
-impl std::error::Error for Locked {}
+impl std::error::Error for OfflineDecryptError {}
 
 /// The keys for the objects of one bucket.
-pub struct ObjectKeys {
-    bucket: Keyring,
-    named: NamedKeys,
+pub struct OfflineObjectKeys {
+    bucket_keys: Keyring,
+    kms_keys: KmsKeys,
 }
 
-impl ObjectKeys {
+impl OfflineObjectKeys {
     /// `setting` is the bucket's `Setting::Keys`. Keys in it that `master` cannot decrypt are left out.
-    pub fn new(master: &Keyring, bucket: BucketId, setting: Option<&Bytes>, named: NamedKeys) -> Self {
-        let sealed = setting.map(bucket::decode).unwrap_or_default();
-        let keys: Vec<_> = sealed.iter().filter_map(|key| master.open(&bucket::purpose(bucket), key).ok()).collect();
-        Self { bucket: Keyring::of_secrets(keys.iter().map(|key| &key[..])).unwrap_or_default(), named }
+    pub fn new(master: &Keyring, bucket: BucketId, setting: Option<&Bytes>, kms_keys: KmsKeys) -> Self {
+        let sealed = setting.map(bucket::decode_sealed_keys).unwrap_or_default();
+        let keys: Vec<_> =
+            sealed.iter().filter_map(|key| master.unseal(&bucket::associated_data(bucket), key).ok()).collect();
+        Self { bucket_keys: Keyring::from_raw_keys(keys.iter().map(|key| &key[..])).unwrap_or_default(), kms_keys }
     }
 
     /// Decrypts an object's metadata and inline body.
     ///
     /// # Errors
-    /// See [`Locked`].
-    pub fn open(&self, object: ObjectAnswer) -> Result<Opened, Locked> {
-        let Some(stored) = StoredEncryption::of(&object.record.attributes).map_err(|_| Locked::Damaged)? else {
-            return Ok(Opened { record: object.record, bytes: object.bytes, key: None, seal: None });
+    /// See [`OfflineDecryptError`].
+    pub fn decrypt_object(&self, object: LocatedObject) -> Result<DecryptedObject, OfflineDecryptError> {
+        let Some(stored) =
+            StoredEncryption::from_attributes(&object.record.attributes).map_err(|_| OfflineDecryptError::Damaged)?
+        else {
+            return Ok(DecryptedObject { record: object.record, bytes: object.bytes, key: None, nonce_and_tag: None });
         };
-        let (keyring, locked) = match stored.by.named() {
-            _ if stored.by == SealedBy::Customer || stored.wrapped.is_some() => (None, Locked::ExternalKey),
-            Some(id) => (self.named.find(id), Locked::NamedKey(id.to_owned())),
-            None => (Some(&self.bucket), Locked::MasterKey),
+        let (keyring, missing_key) = match stored.by.kms_key_id() {
+            _ if stored.by == SealingKeyKind::Customer || stored.wrapped.is_some() => {
+                (None, OfflineDecryptError::ExternalKey)
+            }
+            Some(id) => (self.kms_keys.find_file_key(id), OfflineDecryptError::NamedKey(id.to_owned())),
+            None => (Some(&self.bucket_keys), OfflineDecryptError::MasterKey),
         };
-        let key = keyring.and_then(|keyring| stored.open_with_keyring(keyring).ok()).ok_or(locked)?;
-        Opened::by(key, &stored, object).map_err(|_| Locked::Damaged)
+        let key = keyring.and_then(|keyring| stored.unseal_data_key(keyring).ok()).ok_or(missing_key)?;
+        DecryptedObject::decrypt_with_key(key, &stored, object).map_err(|_| OfflineDecryptError::Damaged)
     }
 }
 
 /// Adds the request headers that encrypt a new object in the same way as the object with `attributes`.
-pub fn request_same_encryption(headers: &mut HeaderMap, attributes: &Attributes) {
-    insert(headers, attributes, &HeaderMap::new());
-    if let Ok(Some(stored)) = StoredEncryption::of(attributes)
-        && let SealedBy::Named { context: Some(context), .. } = stored.by
+pub fn request_same_encryption(headers: &mut HeaderMap, attributes: &ObjectAttributes) {
+    insert_encryption_headers(headers, attributes, &HeaderMap::new());
+    if let Ok(Some(stored)) = StoredEncryption::from_attributes(attributes)
+        && let SealingKeyKind::Named { context: Some(context), .. } = stored.by
         && let Ok(context) = HeaderValue::try_from(context)
     {
-        headers.insert(CONTEXT, context);
+        headers.insert(KMS_CONTEXT_HEADER, context);
     }
 }

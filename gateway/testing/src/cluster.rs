@@ -6,25 +6,25 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_core::gate::{self, Access};
+use cairn_gateway_core::gate::{self, BucketAccess};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::{Caller, Identity};
-use cairn_gateway_core::request::Request;
-use cairn_gateway_core::settings::Settings;
+use cairn_gateway_core::identity::{Caller, CallerIdentity};
+use cairn_gateway_core::request::GatewayRequest;
+use cairn_gateway_core::settings::GatewaySettings;
 use cairn_gateway_data::{DataPath, DataSettings};
 use cairn_gateway_ops::dispatch::dispatch;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::operation::Target;
+use cairn_gateway_protocol::operation::RequestTarget;
 use cairn_gateway_protocol::router::route;
 use cairn_gateway_protocol::table::OperationSpec;
 use cairn_storage_api::client::{
-    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
+    Client, ClusterDisks, CommandResult, DiskError, DiskService, MetaService, RepairService, ServiceError,
 };
 use cairn_storage_api::meta::record::UserRecord;
-use cairn_storage_api::meta::{Answer, Batch, Command, Envelope, Query, RootCommand};
-use cairn_storage_api::status::Overview;
+use cairn_storage_api::meta::{Command, CommandBatch, CommandEnvelope, Query, QueryResponse, RootCommand};
+use cairn_storage_api::status::ClusterOverview;
 use cairn_storage_base::types::{
-    ChunkId, ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Level, NodeId,
+    ChunkId, ClusterId, ClusterLevel, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeId,
     ROOT_GROUP, UserId, now_ms,
 };
 use cairn_storage_meta::{GroupStore, column_families};
@@ -36,14 +36,14 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::Barrier;
 
-use crate::authorized::test_pass;
-use crate::fake::settings;
+use crate::authorized::root_test_pass;
+use crate::fake::test_gateway_settings;
 
 /// A test cluster with a gateway, one user, and a bucket named `bucket`.
-pub struct Cluster {
+pub struct InMemoryCluster {
     pub gateway: Gateway,
     pub caller: Caller,
-    backend: Arc<Backend>,
+    backend: Arc<InMemoryBackend>,
 }
 
 /// An operation's response.
@@ -54,20 +54,20 @@ pub struct TestResponse {
     pub body: Bytes,
 }
 
-impl Cluster {
+impl InMemoryCluster {
     /// Adds the root user, whose keys are `RK` and `RS`.
     pub async fn with_root(self) -> Self {
         let user = UserRecord { root: true, ..UserRecord::new(UserId::random(), "root", "RK", "RS") };
-        self.gateway.submit_to_root(crate::test_pass(), RootCommand::SetRootUser { user }).await.unwrap().unwrap();
+        self.gateway.submit_to_root(crate::root_test_pass(), RootCommand::SetRootUser { user }).await.unwrap().unwrap();
         self.gateway.refresh_users().await;
         self
     }
 
     pub async fn new() -> Self {
-        Self::with(settings()).await
+        Self::with_settings(test_gateway_settings()).await
     }
 
-    pub async fn with(settings: Settings) -> Self {
+    pub async fn with_settings(settings: GatewaySettings) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut options = rocksdb::Options::default();
         options.create_if_missing(true);
@@ -75,11 +75,11 @@ impl Cluster {
         let families = column_families(&rocksdb::Cache::new_lru_cache(8 << 20));
         let db = Arc::new(rocksdb::DB::open_cf_with_opts(&options, dir.path(), families).unwrap());
         let groups = [ROOT_GROUP, GroupId(1), GroupId(2)].map(|id| GroupStore::open(db.clone(), id).unwrap());
-        let backend = Arc::new(Backend {
+        let backend = Arc::new(InMemoryBackend {
             groups,
-            log: Mutex::new(0),
+            last_log_index: Mutex::new(0),
             issued_ms: Mutex::new(0),
-            pause: Mutex::new(None),
+            command_pause: Mutex::new(None),
             query_pause: Mutex::new(None),
             disks: Default::default(),
             _directory: dir,
@@ -88,16 +88,16 @@ impl Cluster {
         let data = DataPath::new(client.clone(), DataSettings::default());
         let gateway = Gateway::new(client, data, settings);
 
-        let root = |command| gateway.client(test_pass()).command(ROOT_GROUP, Command::Root(command));
+        let submit_to_root = |command| gateway.client(root_test_pass()).command(ROOT_GROUP, Command::Root(command));
         let map = ClusterMap::clone(&backend.map());
-        root(RootCommand::FormCluster { map }).await.unwrap().unwrap();
+        submit_to_root(RootCommand::FormCluster { map }).await.unwrap().unwrap();
         for group in [ROOT_GROUP, GroupId(1), GroupId(2)] {
-            let raise = Command::SetLevel { level: Level::NEWEST };
-            gateway.client(test_pass()).command(group, raise).await.unwrap().unwrap();
+            let set_level = Command::SetLevel { level: ClusterLevel::NEWEST };
+            gateway.client(root_test_pass()).command(group, set_level).await.unwrap().unwrap();
         }
         let user = UserRecord { display_name: "Ann".into(), ..UserRecord::new(UserId::random(), "ann", "AK", "SK") };
-        root(RootCommand::AddUser { user: user.clone() }).await.unwrap().unwrap();
-        let cluster = Self { gateway, caller: Arc::new(Identity::from(&user)), backend };
+        submit_to_root(RootCommand::AddUser { user: user.clone() }).await.unwrap().unwrap();
+        let cluster = Self { gateway, caller: Arc::new(CallerIdentity::from(&user)), backend };
         cluster.send("PUT", "/bucket", &[], "").await.unwrap();
         cluster
     }
@@ -110,49 +110,49 @@ impl Cluster {
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
     ) -> Result<TestResponse, S3Error> {
-        let (row, request) = self.request(method, target, headers, body.into())?;
+        let (row, request) = self.build_request(method, target, headers, body.into())?;
         let (head, body) = dispatch(&self.gateway, row, request).await?.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         Ok(TestResponse { status: head.status, headers: head.headers, body })
     }
 
-    fn request(
+    fn build_request(
         &self,
         method: &str,
         target: &str,
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> Result<(&'static OperationSpec, Request), S3Error> {
+    ) -> Result<(&'static OperationSpec, GatewayRequest), S3Error> {
         let method: Method = method.parse().unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let host = headers.iter().find(|(name, _)| *name == "host").map_or("localhost", |(_, host)| *host);
-        let target = Target::parse(host, path, Some(query), &["s3.example".to_owned()]).unwrap();
-        let mut sent: HeaderMap = headers
+        let target = RequestTarget::parse(host, path, Some(query), &["s3.example".to_owned()]).unwrap();
+        let mut header_map: HeaderMap = headers
             .iter()
             .map(|(name, value)| (name.parse::<HeaderName>().unwrap(), HeaderValue::try_from(*value).unwrap()))
             .collect();
-        sent.insert("content-length", HeaderValue::from(body.len()));
-        let row = route(&method, &target, &sent)?;
-        let request = Request {
+        header_map.insert("content-length", HeaderValue::from(body.len()));
+        let row = route(&method, &target, &header_map)?;
+        let request = GatewayRequest {
             id: "0123456789ABCDEF".into(),
             bucket: target.bucket,
             key: target.key,
             query: target.query.into(),
             document_len: row.document_len,
             virtual_host: target.virtual_host,
-            ..Request::unsigned(self.caller.clone(), method, sent, Body::from(body))
+            ..GatewayRequest::new_internal(self.caller.clone(), method, header_map, Body::from(body))
         };
         Ok((row, request))
     }
 
-    /// Returns the test user's authorized `Access` to the bucket named `bucket`.
-    pub async fn access(&self) -> Access {
-        let (_, request) = self.request("PUT", "/bucket", &[], Bytes::new()).unwrap();
-        gate::admit_to_grants(&self.gateway, &request, "bucket").await.unwrap()
+    /// Returns the test user's authorized `BucketAccess` to the bucket named `bucket`.
+    pub async fn bucket_access(&self) -> BucketAccess {
+        let (_, request) = self.build_request("PUT", "/bucket", &[], Bytes::new()).unwrap();
+        gate::authorize_grants_request(&self.gateway, &request, "bucket").await.unwrap()
     }
 
     /// Returns the time at which the gateway issued the last metadata command, in Unix milliseconds.
-    pub fn issued_ms(&self) -> u64 {
+    pub fn last_command_issued_ms(&self) -> u64 {
         *self.backend.issued_ms.lock()
     }
 
@@ -160,7 +160,7 @@ impl Cluster {
     /// returns.
     pub fn pause_next_command(&self) -> Arc<Barrier> {
         let barrier = Arc::new(Barrier::new(2));
-        *self.backend.pause.lock() = Some(barrier.clone());
+        *self.backend.command_pause.lock() = Some(barrier.clone());
         barrier
     }
 
@@ -173,12 +173,18 @@ impl Cluster {
         self.backend.disks.iter().any(|disk| !disk.0.lock().is_empty())
     }
 
-    pub fn drop_all_chunks(&self) {
+    pub fn delete_all_chunks(&self) {
         self.backend.disks.iter().for_each(|disk| disk.0.lock().clear());
     }
 
     /// Runs an operation that must fail, as if the request had been authenticated. Returns the S3 error code.
-    pub async fn fail(&self, method: &str, target: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> String {
+    pub async fn send_expecting_error(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<Bytes>,
+    ) -> String {
         self.send(method, target, headers, body).await.unwrap_err().code.as_str().to_owned()
     }
 }
@@ -193,28 +199,28 @@ impl TestResponse {
     }
 
     /// Returns the text of the first XML element with this name, or an empty string if there is none.
-    pub fn element(&self, name: &str) -> &str {
+    pub fn xml_element(&self, name: &str) -> &str {
         let rest = self.text().split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
         rest.split_once(&format!("</{name}>")).map_or("", |(text, _)| text)
     }
 }
 
 /// The metadata groups and disks behind the gateway.
-struct Backend {
+struct InMemoryBackend {
     groups: [GroupStore; 3],
-    log: Mutex<u64>,
+    last_log_index: Mutex<u64>,
     issued_ms: Mutex<u64>,
-    pause: Mutex<Option<Arc<Barrier>>>,
+    command_pause: Mutex<Option<Arc<Barrier>>>,
     query_pause: Mutex<Option<Arc<Barrier>>>,
-    disks: [Arc<Disk>; 3],
+    disks: [Arc<InMemoryDisk>; 3],
     /// Dropped after the database, which background tasks may keep open for longer than the test.
     _directory: TempDir,
 }
 
 #[derive(Default)]
-struct Disk(Mutex<HashMap<ChunkId, Bytes>>);
+struct InMemoryDisk(Mutex<HashMap<ChunkId, Bytes>>);
 
-impl Backend {
+impl InMemoryBackend {
     fn group(&self, id: GroupId) -> &GroupStore {
         &self.groups[usize::try_from(id.0).unwrap()]
     }
@@ -231,23 +237,23 @@ async fn wait_twice(pause: Option<Arc<Barrier>>) {
     }
 }
 
-impl MetaService for Backend {
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        let mut log = self.log.lock();
-        *log += 1;
+impl MetaService for InMemoryBackend {
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        let mut log_index = self.last_log_index.lock();
+        *log_index += 1;
         *self.issued_ms.lock() = envelope.operation.issued_ms;
-        let entry = (*log, Batch { stamped_ms: now_ms(), envelopes: vec![envelope] });
+        let entry = (*log_index, CommandBatch { stamped_ms: now_ms(), envelopes: vec![envelope] });
         let result = self.group(group).apply(&[entry], b"").unwrap().remove(0).remove(0);
-        wait_twice(self.pause.lock().take()).map(|()| Ok(result)).boxed()
+        wait_twice(self.command_pause.lock().take()).map(|()| Ok(result)).boxed()
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
-        let answer = self.group(group).query(&query).unwrap();
-        wait_twice(self.query_pause.lock().take()).map(|()| Ok(answer)).boxed()
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
+        let response = self.group(group).query(&query).unwrap();
+        wait_twice(self.query_pause.lock().take()).map(|()| Ok(response)).boxed()
     }
 }
 
-impl Disks for Backend {
+impl ClusterDisks for InMemoryBackend {
     fn map(&self) -> Arc<ClusterMap> {
         let disk = |number| DiskEntry { id: disk_id(number), node: NodeId(1), weight: 1, state: DiskState::Active };
         let group = |number| GroupEntry::new(GroupId(number), Vec::new());
@@ -273,31 +279,31 @@ impl Disks for Backend {
         true
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
         std::future::ready(Err(ServiceError::Unavailable)).boxed()
     }
 }
 
-impl DiskService for Disk {
+impl DiskService for InMemoryDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
         self.0.lock().insert(id, data.concat().into());
         async { Ok(()) }.boxed()
     }
 
     fn get(&self, id: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
-        let found = self.0.lock().get(&id).map(|bytes| bytes.slice(range.start as usize..range.end as usize));
-        async { found.map(|bytes| vec![bytes]).ok_or(DiskError::NotFound) }.boxed()
+        let slice = self.0.lock().get(&id).map(|bytes| bytes.slice(range.start as usize..range.end as usize));
+        async { slice.map(|bytes| vec![bytes]).ok_or(DiskError::NotFound) }.boxed()
     }
 
     fn touch(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         let chunks = self.0.lock();
-        let there = ids.iter().map(|id| chunks.contains_key(id)).collect();
-        async { Ok(there) }.boxed()
+        let presence = ids.iter().map(|id| chunks.contains_key(id)).collect();
+        async { Ok(presence) }.boxed()
     }
 }
 
 /// Returns pseudorandom bytes, so that no two ranges of a body are equal.
-pub fn content(len: usize, seed: u8) -> Bytes {
+pub fn pseudorandom_bytes(len: usize, seed: u8) -> Bytes {
     let mut bytes = vec![0; len];
     blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut bytes);
     bytes.into()

@@ -8,23 +8,25 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_core::audit::Trail;
+use cairn_gateway_core::audit::AuditTrail;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Caller;
-use cairn_gateway_core::request::{Request, Unread};
-use cairn_gateway_core::settings::Settings;
+use cairn_gateway_core::request::{GatewayRequest, UnreadBody};
+use cairn_gateway_core::settings::GatewaySettings;
 use cairn_gateway_data::{DataPath, DataSettings};
-use cairn_gateway_protocol::auth::Payload;
-use cairn_gateway_protocol::operation::Version;
-use cairn_gateway_protocol::params::Params;
-use cairn_storage_api::client::{Client, CommandResult, DiskService, Disks, MetaService, RepairService, ServiceError};
+use cairn_gateway_protocol::auth::PayloadEncoding;
+use cairn_gateway_protocol::operation::RequestedVersion;
+use cairn_gateway_protocol::params::RequestParams;
+use cairn_storage_api::client::{
+    Client, ClusterDisks, CommandResult, DiskService, MetaService, RepairService, ServiceError,
+};
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting, UserRecord};
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState, UserRecord};
+use cairn_storage_api::meta::{Command, CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection, RootCommand};
 use cairn_storage_api::seal::Keyring;
-use cairn_storage_api::status::Overview;
+use cairn_storage_api::status::ClusterOverview;
 use cairn_storage_base::types::{
-    BucketId, ClusterMap, DiskId, Epoch, Generation, GroupEntry, GroupId, ROOT_GROUP, UserId,
+    BucketId, ClusterGeneration, ClusterMap, DiskId, Epoch, GroupEntry, GroupId, ROOT_GROUP, UserId,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -32,17 +34,17 @@ use parking_lot::Mutex;
 
 /// The state of the fake Raft groups.
 #[derive(Default)]
-pub struct State {
+pub struct FakeClusterState {
     pub users: Vec<UserRecord>,
     pub directory: BTreeMap<String, DirectoryEntry>,
     pub buckets: BTreeMap<BucketId, BucketRecord>,
     /// The user table's contents other than the user records.
     pub identities: UserTable,
-    pub settings: BTreeMap<(BucketId, Setting), Bytes>,
+    pub settings: BTreeMap<(BucketId, BucketSetting), Bytes>,
     /// The settings epoch of each bucket whose settings have changed.
-    pub epochs: BTreeMap<BucketId, u64>,
+    pub settings_epochs: BTreeMap<BucketId, u64>,
     /// Buckets that count as not empty, so that `SealBucket`, a step of deleting a bucket, rejects them.
-    pub full: Vec<BucketId>,
+    pub non_empty_buckets: Vec<BucketId>,
     /// The number of root group queries, excluding those for the user table.
     pub root_queries: usize,
     /// The number of user table queries. `tables_sent` counts those that returned the table.
@@ -51,53 +53,53 @@ pub struct State {
     /// Overrides the user table's epoch, which by default is a hash of its contents.
     pub user_epoch: Option<u64>,
     /// Releases a pending `Query::UserEpoch` long poll. Until it is notified, no change is pushed.
-    pub push: Arc<tokio::sync::Notify>,
+    pub user_change_available: Arc<tokio::sync::Notify>,
     /// Simulates a root group without a leader: its queries fail after five seconds.
     pub is_leaderless: bool,
-    pub generation: Generation,
+    pub generation: ClusterGeneration,
     /// The metadata group's latency per query.
-    pub delay: Duration,
+    pub query_latency: Duration,
     last_id: u64,
 }
 
 #[derive(Clone, Default)]
-pub struct Fake(pub Arc<Mutex<State>>);
+pub struct FakeCluster(pub Arc<Mutex<FakeClusterState>>);
 
 /// Builds a `GET /` request from `caller`.
-pub fn request_of(caller: Caller) -> Request {
-    Request {
+pub fn request_from(caller: Caller) -> GatewayRequest {
+    GatewayRequest {
         id: "0123456789ABCDEF".into(),
         caller,
         method: http::Method::GET,
         bucket: String::new(),
         key: String::new(),
-        query: Params::default().into(),
-        version: Version::Current,
+        query: RequestParams::default().into(),
+        version: RequestedVersion::Current,
         document_len: 0,
         virtual_host: false,
         headers: http::HeaderMap::new().into(),
         signature: None,
         peer: None,
-        trail: Trail::default(),
-        payload: Payload::Unsigned,
-        body: Unread::new(Body::empty()),
+        trail: AuditTrail::default(),
+        payload: PayloadEncoding::Unsigned,
+        body: UnreadBody::new(Body::empty()),
     }
 }
 
 /// Returns the default gateway settings, with a master key for tests.
-pub fn settings() -> Settings {
-    Settings { keyring: Keyring::new(["a master key for tests"]).unwrap(), ..Settings::default() }
+pub fn test_gateway_settings() -> GatewaySettings {
+    GatewaySettings { keyring: Keyring::new(["a master key for tests"]).unwrap(), ..GatewaySettings::default() }
 }
 
 /// The Raft group that holds all buckets of the fake cluster.
-pub const GROUP: GroupId = GroupId(1);
+pub const FAKE_GROUP: GroupId = GroupId(1);
 
-impl Fake {
+impl FakeCluster {
     pub fn gateway(&self) -> Gateway {
-        self.gateway_with(settings())
+        self.gateway_with_settings(test_gateway_settings())
     }
 
-    pub fn gateway_with(&self, settings: Settings) -> Gateway {
+    pub fn gateway_with_settings(&self, settings: GatewaySettings) -> Gateway {
         let client = Client::new(Arc::new(self.clone()), Arc::new(self.clone()));
         let data = DataPath::new(client.clone(), DataSettings::default());
         Gateway::new(client, data, settings)
@@ -118,136 +120,144 @@ impl Fake {
         state.last_id += 1;
         let id = BucketId(state.last_id);
         let record = BucketRecord::new(id, name, owner);
-        let entry = state.entry(name, id, owner, DirectoryState::Active);
+        let entry = state.directory_entry(name, id, owner, DirectoryState::Active);
         state.directory.insert(name.to_owned(), entry);
         state.buckets.insert(id, record);
         id
     }
 }
 
-impl State {
-    fn entry(&self, name: &str, id: BucketId, owner: UserId, state: DirectoryState) -> DirectoryEntry {
+impl FakeClusterState {
+    fn directory_entry(&self, name: &str, id: BucketId, owner: UserId, state: DirectoryState) -> DirectoryEntry {
         let (name, region) = (name.to_owned(), "us-east-1".to_owned());
-        DirectoryEntry { name, id, group: GROUP, owner, region, created_ms: 0, state }
+        DirectoryEntry { name, id, group: FAKE_GROUP, owner, region, created_ms: 0, state }
     }
 
-    fn root(&mut self, command: RootCommand) -> Result<Outcome, Rejection> {
+    fn apply_root_command(&mut self, command: RootCommand) -> Result<CommandOutcome, Rejection> {
         match command {
             RootCommand::ReserveBucket { name, owner, .. } => {
                 if let Some(entry) = self.directory.get(&name) {
                     return Err(Rejection::BucketTaken(Box::new(entry.clone())));
                 }
                 self.last_id += 1;
-                let entry = self.entry(&name, BucketId(self.last_id), owner, DirectoryState::Creating);
+                let entry = self.directory_entry(&name, BucketId(self.last_id), owner, DirectoryState::Creating);
                 self.directory.insert(name, entry.clone());
-                Ok(Outcome::Directory(entry))
+                Ok(CommandOutcome::Directory(entry))
             }
             RootCommand::ActivateBucket { name, bucket } => {
                 let entry = self.directory.get_mut(&name).filter(|entry| entry.id == bucket);
                 entry.ok_or(Rejection::Invalid)?.state = DirectoryState::Active;
-                Ok(Outcome::Done)
+                Ok(CommandOutcome::Done)
             }
             RootCommand::FreeBucket { name, bucket }
             | RootCommand::SettleBucket { entry: DirectoryEntry { name, id: bucket, .. }, keep: false } => {
                 if self.directory.get(&name).is_some_and(|entry| entry.id == bucket) {
                     self.directory.remove(&name);
                 }
-                Ok(Outcome::Done)
+                Ok(CommandOutcome::Done)
             }
             RootCommand::AddUser { user } => {
                 if self.users.iter().any(|known| known.name == user.name) {
                     return Err(Rejection::Exists);
                 }
                 self.users.push(user.clone());
-                Ok(Outcome::User(Box::new(user)))
+                Ok(CommandOutcome::User(Box::new(user)))
             }
             RootCommand::RemoveUser { name } => {
-                let at = self.users.iter().position(|user| user.name == name).ok_or(Rejection::NoSuchUser)?;
-                self.users.remove(at);
-                Ok(Outcome::Done)
+                let index = self.users.iter().position(|user| user.name == name).ok_or(Rejection::NoSuchUser)?;
+                self.users.remove(index);
+                Ok(CommandOutcome::Done)
             }
             _ => Err(Rejection::Invalid),
         }
     }
 
     /// Returns the epoch of a bucket's settings.
-    fn epoch(&self, bucket: BucketId) -> Option<u64> {
-        self.buckets.get(&bucket).map(|_| self.epochs.get(&bucket).copied().unwrap_or(0))
+    fn settings_epoch(&self, bucket: BucketId) -> Option<u64> {
+        self.buckets.get(&bucket).map(|_| self.settings_epochs.get(&bucket).copied().unwrap_or(0))
     }
 
     /// Changes a bucket setting, as another gateway would.
-    pub fn set(&mut self, bucket: BucketId, setting: Setting, value: Option<&str>) {
+    pub fn set_bucket_setting(&mut self, bucket: BucketId, setting: BucketSetting, value: Option<&str>) {
         let value = value.map(|value| Bytes::copy_from_slice(value.as_bytes()));
-        self.command(Command::SetBucketSetting { bucket, setting, value }).unwrap();
+        self.apply_command(Command::SetBucketSetting { bucket, setting, value }).unwrap();
     }
 
-    fn envelope(&mut self, envelope: Envelope) -> Result<Outcome, Rejection> {
-        let is_other = |(bucket, epoch): &(BucketId, u64)| self.epoch(*bucket).is_some_and(|known| known != *epoch);
-        match envelope.judged.iter().any(is_other) {
+    fn apply_envelope(&mut self, envelope: CommandEnvelope) -> Result<CommandOutcome, Rejection> {
+        let is_outdated =
+            |(bucket, epoch): &(BucketId, u64)| self.settings_epoch(*bucket).is_some_and(|known| known != *epoch);
+        match envelope.judged.iter().any(is_outdated) {
             true => Err(Rejection::SettingsChanged),
-            false => self.command(envelope.command),
+            false => self.apply_command(envelope.command),
         }
     }
 
-    fn command(&mut self, command: Command) -> Result<Outcome, Rejection> {
+    fn apply_command(&mut self, command: Command) -> Result<CommandOutcome, Rejection> {
         match command {
-            Command::Root(command) | Command::Iam { command, .. } => self.root(command),
+            Command::Root(command) | Command::Iam { command, .. } => self.apply_root_command(command),
             Command::CreateBucket { bucket } => {
                 self.buckets.insert(bucket.id, bucket.clone());
-                Ok(Outcome::Bucket(bucket))
+                Ok(CommandOutcome::Bucket(bucket))
             }
             Command::SetBucketSetting { bucket, setting, value } => {
-                self.epoch(bucket).ok_or(Rejection::UnknownBucket)?;
+                self.settings_epoch(bucket).ok_or(Rejection::UnknownBucket)?;
                 match value {
                     Some(value) => drop(self.settings.insert((bucket, setting), value)),
                     None => drop(self.settings.remove(&(bucket, setting))),
                 }
-                let epoch = self.epochs.entry(bucket).or_default();
+                let epoch = self.settings_epochs.entry(bucket).or_default();
                 *epoch += 1;
-                Ok(Outcome::Settings(*epoch))
+                Ok(CommandOutcome::Settings(*epoch))
             }
-            Command::SealBucket { bucket } if self.full.contains(&bucket) => Err(Rejection::BucketNotEmpty),
+            Command::SealBucket { bucket } if self.non_empty_buckets.contains(&bucket) => {
+                Err(Rejection::BucketNotEmpty)
+            }
             Command::SealBucket { bucket } => {
-                self.buckets.remove(&bucket).map(Outcome::Bucket).ok_or(Rejection::UnknownBucket)
+                self.buckets.remove(&bucket).map(CommandOutcome::Bucket).ok_or(Rejection::UnknownBucket)
             }
             _ => Err(Rejection::Invalid),
         }
     }
 
-    fn query(&mut self, query: Query) -> Answer {
+    fn run_query(&mut self, query: Query) -> QueryResponse {
         match query {
-            Query::Users => Answer::Users(self.users.clone()),
+            Query::Users => QueryResponse::Users(self.users.clone()),
             Query::UserTable { known } => {
-                let epoch = self.user_epoch.unwrap_or_else(|| epoch_of(&self.users, &self.identities));
+                let epoch = self.user_epoch.unwrap_or_else(|| user_table_epoch(&self.users, &self.identities));
                 let table = UserTable { users: self.users.clone(), ..self.identities.clone() };
                 let table = (epoch != known).then(|| Box::new(table));
                 self.tables_sent += usize::from(table.is_some());
-                Answer::UserTable { epoch, table }
+                QueryResponse::UserTable { epoch, table }
             }
-            Query::Directory { name } => Answer::Directory(self.directory.get(&name).cloned()),
+            Query::Directory { name } => QueryResponse::Directory(self.directory.get(&name).cloned()),
             Query::DirectoryList { owner, .. } => {
                 let owned = |entry: &&DirectoryEntry| owner.is_none_or(|owner| owner == entry.owner);
-                Answer::DirectoryList { entries: self.directory.values().filter(owned).cloned().collect(), more: false }
+                QueryResponse::DirectoryList {
+                    entries: self.directory.values().filter(owned).cloned().collect(),
+                    more: false,
+                }
             }
             Query::BucketSettings { bucket } => {
-                let of_bucket = self.settings.iter().filter(|((of, _), _)| *of == bucket);
-                let values = of_bucket.map(|((_, setting), value)| (*setting, value.clone())).collect();
-                Answer::BucketSettings { settings: self.epoch(bucket), values }
+                let bucket_settings = self.settings.iter().filter(|((owner_bucket, _), _)| *owner_bucket == bucket);
+                let values = bucket_settings.map(|((_, setting), value)| (*setting, value.clone())).collect();
+                QueryResponse::BucketSettings { settings: self.settings_epoch(bucket), values }
             }
-            Query::Bucket { bucket } => Answer::Bucket(self.buckets.get(&bucket).cloned().zip(self.epoch(bucket))),
+            Query::Bucket { bucket } => {
+                QueryResponse::Bucket(self.buckets.get(&bucket).cloned().zip(self.settings_epoch(bucket)))
+            }
             Query::List { bucket, .. } => {
-                Answer::List { settings: self.epoch(bucket), entries: Vec::new(), more: false }
+                QueryResponse::List { settings: self.settings_epoch(bucket), entries: Vec::new(), more: false }
             }
             Query::Versions { bucket, .. } => {
-                Answer::Versions { settings: self.epoch(bucket), entries: Vec::new(), more: false }
+                QueryResponse::Versions { settings: self.settings_epoch(bucket), entries: Vec::new(), more: false }
             }
-            _ => Answer::Invalid,
+            _ => QueryResponse::Invalid,
         }
     }
 }
 
 /// Derives an epoch that changes whenever the user table does.
-fn epoch_of(users: &[UserRecord], identities: &UserTable) -> u64 {
+fn user_table_epoch(users: &[UserRecord], identities: &UserTable) -> u64 {
     let mut hasher = DefaultHasher::new();
     format!("{identities:?}").hash(&mut hasher);
     for user in users {
@@ -256,19 +266,19 @@ fn epoch_of(users: &[UserRecord], identities: &UserTable) -> u64 {
     hasher.finish()
 }
 
-impl MetaService for Fake {
-    fn command(&self, _group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        let result = self.0.lock().envelope(envelope);
+impl MetaService for FakeCluster {
+    fn command(&self, _group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        let result = self.0.lock().apply_envelope(envelope);
         async move { Ok(result) }.boxed()
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         let mut state = self.0.lock();
         match query {
             Query::UserEpoch { known } => {
-                let push = state.push.clone();
-                let answer = Answer::UserTable { epoch: known.wrapping_add(1), table: None };
-                return async move { push.notified().map(|()| Ok(answer)).await }.boxed();
+                let change_available = state.user_change_available.clone();
+                let response = QueryResponse::UserTable { epoch: known.wrapping_add(1), table: None };
+                return async move { change_available.notified().map(|()| Ok(response)).await }.boxed();
             }
             Query::UserTable { .. } => state.user_queries += 1,
             _ if group == ROOT_GROUP => state.root_queries += 1,
@@ -281,22 +291,22 @@ impl MetaService for Fake {
             }
             .boxed();
         }
-        let answer = state.query(query);
-        let delay = if group == ROOT_GROUP { Duration::ZERO } else { state.delay };
+        let response = state.run_query(query);
+        let delay = if group == ROOT_GROUP { Duration::ZERO } else { state.query_latency };
         async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            Ok(answer)
+            Ok(response)
         }
         .boxed()
     }
 }
 
-impl Disks for Fake {
+impl ClusterDisks for FakeCluster {
     fn map(&self) -> Arc<ClusterMap> {
         let group = |id| GroupEntry::new(id, Vec::new());
-        let (groups, generation) = (vec![group(ROOT_GROUP), group(GROUP)], self.0.lock().generation.clone());
+        let (groups, generation) = (vec![group(ROOT_GROUP), group(FAKE_GROUP)], self.0.lock().generation.clone());
         Arc::new(ClusterMap { epoch: Epoch(1), groups, generation, ..ClusterMap::default() })
     }
 
@@ -312,7 +322,7 @@ impl Disks for Fake {
         false
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
         std::future::ready(Err(ServiceError::Unavailable)).boxed()
     }
 }

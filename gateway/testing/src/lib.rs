@@ -8,6 +8,6 @@ mod authorized;
 mod cluster;
 mod fake;
 
-pub use self::authorized::{bucket_with, plain_bucket, test_pass};
-pub use self::cluster::{Cluster, TestResponse, content};
-pub use self::fake::{Fake, GROUP, State, request_of, settings};
+pub use self::authorized::{bucket_with_settings, plain_bucket, root_test_pass};
+pub use self::cluster::{InMemoryCluster, TestResponse, pseudorandom_bytes};
+pub use self::fake::{FAKE_GROUP, FakeCluster, FakeClusterState, request_from, test_gateway_settings};

@@ -13,12 +13,12 @@ use cairn_storage::supervisor::tasks;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
-pub fn listen() -> io::Result<()> {
+pub fn handle_sighup() -> io::Result<()> {
     let signals = Arc::new(Mutex::new(signal(SignalKind::hangup())?));
-    let logs = [libc::STDOUT_FILENO, libc::STDERR_FILENO].map(LogFile::of);
+    let logs = [libc::STDOUT_FILENO, libc::STDERR_FILENO].map(RedirectedStream::from_fd);
     tasks::RELOAD.spawn((signals, logs), |(signals, logs)| async move {
         while signals.lock().await.recv().await.is_some() {
-            reload::request();
+            reload::request_reload();
             for log in logs.clone().into_iter().flatten() {
                 let path = log.path.clone();
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(move || log.reopen()).await {
@@ -33,21 +33,21 @@ pub fn listen() -> io::Result<()> {
 
 /// A standard stream that is a regular file, with its path at startup.
 #[derive(Clone)]
-struct LogFile {
+struct RedirectedStream {
     stream: RawFd,
     path: PathBuf,
 }
 
-impl LogFile {
-    fn of(stream: RawFd) -> Option<Self> {
-        let log = Self { stream, path: std::fs::read_link(link_to(stream)).ok()? };
+impl RedirectedStream {
+    fn from_fd(stream: RawFd) -> Option<Self> {
+        let log = Self { stream, path: std::fs::read_link(proc_fd_path(stream)).ok()? };
         (log.path.is_file() && log.is_current()).then_some(log)
     }
 
     /// Whether the path still names the open file.
     fn is_current(&self) -> bool {
         let inode = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-        inode(&self.path) == inode(&link_to(self.stream))
+        inode(&self.path) == inode(&proc_fd_path(self.stream))
     }
 
     #[expect(unsafe_code, reason = "the standard library cannot replace a standard stream")]
@@ -65,6 +65,6 @@ impl LogFile {
     }
 }
 
-fn link_to(stream: RawFd) -> PathBuf {
+fn proc_fd_path(stream: RawFd) -> PathBuf {
     format!("/proc/self/fd/{stream}").into()
 }

@@ -4,26 +4,26 @@ mod hangup;
 mod task_faults;
 
 use anyhow::{Context, Result};
-use cairn_cli_common::shutdown::{self, Shutdown};
+use cairn_cli_common::shutdown::{self, ShutdownSignal};
 use cairn_storage::supervisor;
 use cairn_storage::types::{EARLIEST_SET_CLOCK_MS, now_ms};
 use metrics_exporter_prometheus::PrometheusHandle;
 
 /// The exit status after the panic of an essential task: `EX_SOFTWARE` of sysexits.h.
-const PANIC_STATUS: u8 = 70;
+const PANIC_EXIT_STATUS: u8 = 70;
 
 /// Starts what all roles need. Must be called once, within the runtime.
 ///
 /// # Errors
 /// A thread or a signal handler cannot be set up.
-pub fn start() -> Result<(Shutdown, PrometheusHandle)> {
-    let shutdown = Shutdown::listen()?;
-    hangup::listen().context("failed to handle SIGHUP")?;
-    let recorded = crate::startup::metrics::record()?;
-    supervisor::start(|| shutdown::exit(PANIC_STATUS)).context("failed to start the supervisor")?;
+pub fn start() -> Result<(ShutdownSignal, PrometheusHandle)> {
+    let shutdown = ShutdownSignal::listen()?;
+    hangup::handle_sighup().context("failed to handle SIGHUP")?;
+    let metrics_handle = crate::startup::metrics::install_recorder()?;
+    supervisor::start_watchdog(|| shutdown::exit(PANIC_EXIT_STATUS)).context("failed to start the supervisor")?;
     task_faults::start();
     if now_ms() < EARLIEST_SET_CLOCK_MS {
         tracing::error!("the system clock is not set; writes and signed requests fail until it is");
     }
-    Ok((shutdown, recorded))
+    Ok((shutdown, metrics_handle))
 }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_storage::supervisor::faults::{self, Fault};
+use cairn_storage::supervisor::faults::{self, TaskFault};
 use cairn_storage::supervisor::tasks;
 use cairn_storage::text_file;
 
@@ -13,14 +13,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub fn start() {
     let Some(path) = std::env::var_os("CAIRN_TASK_FAULTS").map(PathBuf::from) else { return };
     tracing::warn!(path = %path.display(), "fault injection into background tasks is enabled; use it only for tests");
-    let mut done = 0;
+    let mut lines_read = 0;
     let mut poll = move || {
-        for line in text_file::read(&path).iter().flat_map(|text| text.lines()).skip(done) {
-            done += 1;
+        for line in text_file::read(&path).iter().flat_map(|text| text.lines()).skip(lines_read) {
+            lines_read += 1;
             match line.split_once(' ').filter(|(_, task)| tasks::NAMES.contains(task)) {
-                Some(("panic", task)) => faults::inject(task, Fault::Panic),
-                Some(("stall", task)) => faults::inject(task, Fault::Stall),
-                _ => tracing::error!(line = done, "invalid task fault; expected `panic TASK` or `stall TASK`"),
+                Some(("panic", task)) => faults::inject_fault(task, TaskFault::Panic),
+                Some(("stall", task)) => faults::inject_fault(task, TaskFault::Stall),
+                _ => tracing::error!(line = lines_read, "invalid task fault; expected `panic TASK` or `stall TASK`"),
             }
         }
     };

@@ -6,6 +6,7 @@
 
 pub mod client;
 pub mod cluster;
+mod deprecated;
 pub mod meta;
 pub mod seal;
 pub mod status;

@@ -1,92 +1,96 @@
 use std::sync::Arc;
 
 use cairn_storage_api::cluster::diagnosis::*;
-use cairn_storage_api::cluster::failure::FailureKind;
-use cairn_storage_api::cluster::report::{AddressConflict, DiskReport, NodeReport, Unreachable};
-use cairn_storage_api::status::{EndedNews, Overview};
+use cairn_storage_api::cluster::failure::DiskFailureKind;
+use cairn_storage_api::cluster::report::{AddressConflict, DiskReport, NodeReport, UnreachablePeer};
+use cairn_storage_api::status::{ClusterOverview, StoppedReplicaReport};
 use cairn_storage_base::types::{ClusterId, ClusterMap, DiskState, GroupId, NodeId, ReplicaId};
-use cairn_storage_testing::fixtures::{cluster, disk};
+use cairn_storage_testing::fixtures::{disk, healthy_cluster};
 
-fn join(problems: impl IntoIterator<Item = impl ToString>) -> String {
+fn join_problems(problems: impl IntoIterator<Item = impl ToString>) -> String {
     problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 /// Five nodes, numbered from 1, whose disks are at `/d1` to `/d5`.
-struct State {
-    overview: Overview,
+struct DiagnosisFixture {
+    overview: ClusterOverview,
     reports: Vec<NodeReport>,
     unavailable: Vec<GroupId>,
 }
 
-impl State {
+impl DiagnosisFixture {
     fn new() -> Self {
         let report = |number: u8| NodeReport {
             node: NodeId(number.into()),
             disks: vec![DiskReport { disk: Some(disk(number)), path: format!("/d{number}"), ..DiskReport::default() }],
             ..NodeReport::default()
         };
-        Self { overview: cluster(5), reports: (1..=5).map(report).collect(), unavailable: Vec::new() }
+        Self { overview: healthy_cluster(5), reports: (1..=5).map(report).collect(), unavailable: Vec::new() }
     }
 
     fn map(&mut self) -> &mut ClusterMap {
         Arc::make_mut(&mut self.overview.map)
     }
 
-    fn kill(&mut self, node: usize) -> &mut Self {
+    fn kill_node(&mut self, node: usize) -> &mut Self {
         self.overview.nodes[node - 1].up = false;
         self
     }
 
-    fn unreachable(&mut self, node: usize, failure: Unreachable) {
-        self.kill(node).reports[0].unreachable.push(Unreachable { address: format!("n{node}"), ..failure });
+    fn make_unreachable(&mut self, node: usize, failure: UnreachablePeer) {
+        self.kill_node(node).reports[0].unreachable.push(UnreachablePeer { address: format!("n{node}"), ..failure });
     }
 
-    fn fail(&mut self, node: usize, why: &str) -> &mut Self {
+    fn fail_disk(&mut self, node: usize, reason: &str) -> &mut Self {
         self.overview.nodes[node - 1].disks.clear();
-        self.reports[node - 1].disks[0].down = Some(why.to_owned());
+        self.reports[node - 1].disks[0].down = Some(reason.to_owned());
         self
     }
 
-    fn end_voters(&mut self, node: usize, broken: bool) -> &mut Self {
+    fn stop_voters(&mut self, node: usize, broken: bool) -> &mut Self {
         let replica = ReplicaId(node as u64);
-        let ended = |group| EndedNews { group: GroupId(group), replica, broken, why: "no record".to_owned() };
-        self.overview.nodes[node - 1].disks[0].ended = vec![ended(0), ended(1)];
+        let stopped =
+            |group| StoppedReplicaReport { group: GroupId(group), replica, broken, why: "no record".to_owned() };
+        self.overview.nodes[node - 1].disks[0].ended = vec![stopped(0), stopped(1)];
         self.reports[node - 1].lost_replicas = Some(vec![(GroupId(0), replica), (GroupId(1), replica)]);
         self
     }
 
-    fn stall(&mut self) {
+    fn stall_leader(&mut self) {
         self.unavailable = vec![GroupId(0), GroupId(1)];
     }
 
-    fn problems(&self) -> Vec<Problem> {
-        Facts { overview: &self.overview, reports: &self.reports, unavailable: &self.unavailable }.problems()
+    fn problems(&self) -> Vec<ClusterProblem> {
+        ClusterFacts { overview: &self.overview, reports: &self.reports, unavailable: &self.unavailable }.problems()
     }
 }
 
-const DAMAGED: &str = "the metadata at /d/meta cannot be opened: Corruption: bad block";
+const DAMAGED_REASON: &str = "the metadata at /d/meta cannot be opened: Corruption: bad block";
 
 /// The change, the kind of the first problem, parts of its text, and parts that no problem may have.
-type Case = (fn(&mut State), &'static str, &'static [&'static str], &'static [&'static str]);
+type DiagnosisCase = (fn(&mut DiagnosisFixture), &'static str, &'static [&'static str], &'static [&'static str]);
 
-const CASES: &[Case] = &[
-    (|it| _ = it.kill(2), "node-down", &["n2 (/d2)", "`cairn node remove 2 --force`"], &["recover"]),
+const CASES: &[DiagnosisCase] = &[
+    (|it| _ = it.kill_node(2), "node-down", &["n2 (/d2)", "`cairn node remove 2 --force`"], &["recover"]),
     (
-        |it| it.kill(2).map().disks[1].state = DiskState::Out,
+        |it| it.kill_node(2).map().disks[1].state = DiskState::Out,
         "node-down",
         &["`cairn node remove 2 --force`"],
         &["remove 2`"],
     ),
     (
         |it| {
-            it.unreachable(2, Unreachable { why: "clocks differ".to_owned(), unauthorized: true, ..Default::default() })
+            it.make_unreachable(
+                2,
+                UnreachablePeer { why: "clocks differ".to_owned(), unauthorized: true, ..Default::default() },
+            )
         },
         "node-refused",
         &["/d2", "clocks differ", "CAIRN_CLUSTER_SECRET"],
         &[],
     ),
     (
-        |it| it.unreachable(2, Unreachable { other_cluster: true, ..Default::default() }),
+        |it| it.make_unreachable(2, UnreachablePeer { other_cluster: true, ..Default::default() }),
         "wrong-cluster",
         &["/d2", "`--join n1`", "`cairn node remove 2 --force`"],
         &[],
@@ -102,33 +106,48 @@ const CASES: &[Case] = &[
         &[],
     ),
     (
-        |it| it.kill(2).map().nodes[4].address = "n2".to_owned(),
+        |it| it.kill_node(2).map().nodes[4].address = "n2".to_owned(),
         "node-replaced",
         &["/d2", "mount", "`cairn node remove 2 --force`"],
         &[],
     ),
     (
-        |it| _ = it.fail(2, "it is empty; is it mounted?"),
+        |it| _ = it.fail_disk(2, "it is empty; is it mounted?"),
         "disk-down",
         &["/d2 on n2", "it is empty", "Mount its volume", "`cairn disk remove 0202"],
         &[],
     ),
-    (|it| _ = it.fail(2, "Input/output error"), "disk-down", &["/d2 on n2", "Input/output", "restart the node"], &[]),
-    (|it| _ = it.fail(2, "it is full: 0 bytes are free"), "disk-down", &["/d2 on n2", "Free space"], &["remove"]),
-    (|it| _ = it.fail(2, DAMAGED), "disk-down", &["/d2 on n2", "Corruption", "rebuilt automatically"], &["remove"]),
     (
-        |it| it.fail(2, "its directory now holds disk 9").reports[1].disks[0].replaced_by = Some(disk(9)),
+        |it| _ = it.fail_disk(2, "Input/output error"),
+        "disk-down",
+        &["/d2 on n2", "Input/output", "restart the node"],
+        &[],
+    ),
+    (|it| _ = it.fail_disk(2, "it is full: 0 bytes are free"), "disk-down", &["/d2 on n2", "Free space"], &["remove"]),
+    (
+        |it| _ = it.fail_disk(2, DAMAGED_REASON),
+        "disk-down",
+        &["/d2 on n2", "Corruption", "rebuilt automatically"],
+        &["remove"],
+    ),
+    (
+        |it| it.fail_disk(2, "its directory now holds disk 9").reports[1].disks[0].replaced_by = Some(disk(9)),
         "disk-replaced",
         &["/d2 on n2", "mount it", "removed automatically"],
         &[],
     ),
     (|it| it.reports[1].disks[0].full = true, "disk-full", &["/d2 on n2", "free space"], &["gc run"]),
     (|it| it.map().disks[4].state = DiskState::Removed, "directory-unused", &["/d5 on n5", "undrain"], &["empty it"]),
-    (|it| _ = it.end_voters(2, false), "voter-lost", &["/d2 on n2", "groups 0, 1", "No action"], &[]),
-    (|it| it.end_voters(1, true).end_voters(2, true).stall(), "broken-group", &["/d1 on n1", "report"], &["recover"]),
+    (|it| _ = it.stop_voters(2, false), "voter-lost", &["/d2 on n2", "groups 0, 1", "No action"], &[]),
+    (
+        |it| it.stop_voters(1, true).stop_voters(2, true).stall_leader(),
+        "broken-group",
+        &["/d1 on n1", "report"],
+        &["recover"],
+    ),
     (
         |it| {
-            it.end_voters(1, false).end_voters(2, false).end_voters(3, false).stall();
+            it.stop_voters(1, false).stop_voters(2, false).stop_voters(3, false).stall_leader();
             it.reports.iter_mut().for_each(|report| report.lost_replicas = Some(Vec::new()));
         },
         "no-majority",
@@ -136,7 +155,7 @@ const CASES: &[Case] = &[
         &["backup", "recover"],
     ),
     (
-        |it| it.fail(2, DAMAGED).reports[1].disks[0].down_kind = Some(FailureKind::Full),
+        |it| it.fail_disk(2, DAMAGED_REASON).reports[1].disks[0].down_kind = Some(DiskFailureKind::Full),
         "disk-down",
         &["Free space"],
         &["rebuilt"],
@@ -147,15 +166,15 @@ const CASES: &[Case] = &[
         &["at n1", "from n2, n3", "firewall"],
         &["remove"],
     ),
-    (|it| it.stall(), "no-leader", &["groups 0, 1", "`cairn status`"], &["recover"]),
+    (|it| it.stall_leader(), "no-leader", &["groups 0, 1", "`cairn status`"], &["recover"]),
     (
-        |it| it.kill(1).kill(3).stall(),
+        |it| it.kill_node(1).kill_node(3).stall_leader(),
         "no-majority",
         &["/d1 on n1", "/d3 on n3", "Bring", "node at n2, run `cairn recover /d2`"],
         &["remove"],
     ),
     (
-        |it| it.end_voters(1, false).fail(2, DAMAGED).stall(),
+        |it| it.stop_voters(1, false).fail_disk(2, DAMAGED_REASON).stall_leader(),
         "no-majority",
         &["/d1 on n1", "/d2 on n2", "node at n3, run `cairn recover /d3`"],
         &["Bring", "No action"],
@@ -164,7 +183,7 @@ const CASES: &[Case] = &[
         |it| {
             it.map().groups[1].replicas[2].1 = disk(4);
             it.reports[3].disks[0].path = "/my disk".to_owned();
-            it.kill(1).kill(2).stall();
+            it.kill_node(1).kill_node(2).stall_leader();
         },
         "no-majority",
         &["n3, run `cairn recover /d3` there, and start it; then stop the node at n4, run `cairn recover '/my disk'`"],
@@ -173,15 +192,20 @@ const CASES: &[Case] = &[
     (
         |it| {
             it.map().groups.iter_mut().for_each(|group| group.replicas.push((ReplicaId(4), disk(4))));
-            it.kill(1).kill(2).stall();
+            it.kill_node(1).kill_node(2).stall_leader();
         },
         "no-majority",
         &["`cairn recover /d3`", "`cairn recover /d4`", "most complete log", "loses no acknowledged metadata"],
         &["latest writes"],
     ),
-    (|it| it.kill(1).kill(2).kill(3).stall(), "no-majority", &["/d3 on n3", "backup"], &["cairn recover"]),
     (
-        |it| it.end_voters(1, false).end_voters(2, false).end_voters(3, false).stall(),
+        |it| it.kill_node(1).kill_node(2).kill_node(3).stall_leader(),
+        "no-majority",
+        &["/d3 on n3", "backup"],
+        &["cairn recover"],
+    ),
+    (
+        |it| it.stop_voters(1, false).stop_voters(2, false).stop_voters(3, false).stall_leader(),
         "metadata-lost",
         &["/d1 on n1", "/d3 on n3", "backup"],
         &["cairn recover"],
@@ -198,9 +222,9 @@ const CASES: &[Case] = &[
 
 #[test]
 fn each_failure_is_named_with_its_cause_its_path_and_a_step_that_works() {
-    assert_eq!(State::new().problems(), []);
+    assert_eq!(DiagnosisFixture::new().problems(), []);
     for (number, (change, kind, named, never)) in CASES.iter().enumerate() {
-        let mut state = State::new();
+        let mut state = DiagnosisFixture::new();
         change(&mut state);
         let problems = state.problems();
         assert_eq!(problems.first().map(|problem| problem.kind), Some(*kind), "case {number}: {problems:#?}");
@@ -208,16 +232,16 @@ fn each_failure_is_named_with_its_cause_its_path_and_a_step_that_works() {
             assert!(problems[0].to_string().contains(part), "case {number} lacks {part:?}: {problems:#?}");
         }
         for part in *never {
-            assert!(!join(&problems).contains(part), "case {number} has {part:?}: {problems:#?}");
+            assert!(!join_problems(&problems).contains(part), "case {number} has {part:?}: {problems:#?}");
         }
     }
 }
 
 #[test]
 fn nodes_of_a_release_without_reports_are_diagnosed_without_paths() {
-    let mut state = State::new();
-    state.fail(1, "unknown").kill(3).stall();
+    let mut state = DiagnosisFixture::new();
+    state.fail_disk(1, "unknown").kill_node(3).stall_leader();
     state.reports.clear();
-    let text = join(state.problems());
+    let text = join_problems(state.problems());
     assert!(text.contains("n2, run `cairn recover DIR...`") && text.contains("the node's log"), "{text}");
 }

@@ -15,9 +15,12 @@ mod spread;
 mod table;
 mod topology;
 
-pub use layout::{initial, match_copies_to_parity, moved_by_ranges, plan, with_ranges, with_redundancy};
-pub use progress::{disks_with_work, refill_returned, step_interval};
-pub use scheme::{Refusal, check_scheme};
+pub use layout::{
+    estimate_moved_fraction, match_copies_to_parity, plan_placement_step, with_initial_tables, with_range_placement,
+    with_redundancy,
+};
+pub use progress::{disks_with_pending_moves, placement_step_interval, refill_returned_disks};
+pub use scheme::{RedundancyRefusal, check_scheme_fits};
 
 #[cfg(test)]
 mod tests;

@@ -2,168 +2,169 @@
 
 use std::collections::BTreeSet;
 
-use crate::share::{self, WHOLE};
-use crate::spread::Spread;
-use crate::topology::Disk;
+use crate::share::{self, WHOLE_SHARE};
+use crate::spread::SpreadRule;
+use crate::topology::TopologyDisk;
 
 /// Orders disks from the emptiest to the fullest: fullness, a pseudo-random number, and the disk's index. The second
 /// changes with every slot, so that equal disks meet in ever new combinations and a lost disk has many partners.
-pub type Rank = (u64, u64, usize);
+pub type FullnessRank = (u64, u64, usize);
 
 /// The slots of one disk.
-pub struct Load {
-    /// The disk's share of the slots, in units of 1/[`WHOLE`] slot.
-    target: u64,
-    /// The fewest and the most slots that cause no move. They are at least `target` rounded down and up, so a move from
+pub struct DiskLoad {
+    /// The disk's share of the slots, in units of 1/[`WHOLE_SHARE`] slot.
+    target_share: u64,
+    /// The fewest and the most slots that cause no move. They are at least `target_share` rounded down and up, so a move from
     /// above a target to below another never pushes a disk out of its range, and nothing moves back.
-    min: u64,
-    max: u64,
+    min_slots: u64,
+    max_slots: u64,
     seed: u64,
     slots: u64,
     /// The slots by their duty: the first of a row, other data shards, and the rest.
-    duties: [u64; 3],
+    slots_by_duty: [u64; 3],
 }
 
-impl Load {
+impl DiskLoad {
     pub fn is_above_share(&self) -> bool {
-        self.slots * WHOLE > self.target
+        self.slots * WHOLE_SHARE > self.target_share
     }
 
     pub fn is_below_share(&self) -> bool {
-        self.slots * WHOLE < self.target
+        self.slots * WHOLE_SHARE < self.target_share
     }
 
-    pub fn has_too_many(&self) -> bool {
-        self.slots > self.max
+    pub fn is_overloaded(&self) -> bool {
+        self.slots > self.max_slots
     }
 
-    pub fn has_too_few(&self) -> bool {
-        self.slots < self.min
+    pub fn is_underloaded(&self) -> bool {
+        self.slots < self.min_slots
     }
 }
 
 /// The loads of all disks that accept chunks.
-pub struct Loads {
-    disks: Vec<Load>,
+pub struct TableLoads {
+    disks: Vec<DiskLoad>,
     width: usize,
     /// How many slots at the start of a row serve the reads of a healthy cluster.
-    needed: usize,
-    all: BTreeSet<Rank>,
-    below_share: BTreeSet<Rank>,
-    too_few: BTreeSet<Rank>,
-    too_many: usize,
+    read_slots: usize,
+    ranking: BTreeSet<FullnessRank>,
+    below_share: BTreeSet<FullnessRank>,
+    underloaded: BTreeSet<FullnessRank>,
+    overloaded_count: usize,
 }
 
-impl Loads {
+impl TableLoads {
     /// Counts the slots in `rows`. A disk may be `slack_percent` off its share.
-    pub fn new(spread: &Spread, needed: usize, rows: &[Vec<Option<usize>>], slack_percent: u64) -> Self {
-        let load = |(share, disk): (u64, &Disk)| {
-            let target = share * rows.len() as u64;
-            let slack = target * slack_percent / 100;
-            Load {
-                target,
-                min: (target / WHOLE).min((target - slack).div_ceil(WHOLE)),
-                max: target.div_ceil(WHOLE).max((target + slack) / WHOLE),
-                seed: disk.id.0.iter().fold(spread.width as u64, |seed, byte| mix(seed ^ u64::from(*byte))),
+    pub fn new(spread: &SpreadRule, read_slots: usize, rows: &[Vec<Option<usize>>], slack_percent: u64) -> Self {
+        let load = |(share, disk): (u64, &TopologyDisk)| {
+            let target_share = share * rows.len() as u64;
+            let slack = target_share * slack_percent / 100;
+            DiskLoad {
+                target_share,
+                min_slots: (target_share / WHOLE_SHARE).min((target_share - slack).div_ceil(WHOLE_SHARE)),
+                max_slots: target_share.div_ceil(WHOLE_SHARE).max((target_share + slack) / WHOLE_SHARE),
+                seed: disk.id.0.iter().fold(spread.width as u64, |seed, byte| splitmix64(seed ^ u64::from(*byte))),
                 slots: 0,
-                duties: [0; 3],
+                slots_by_duty: [0; 3],
             }
         };
-        let disks = share::shares(spread).into_iter().zip(&spread.topology.disks).map(load).collect();
-        let [all, below_share, too_few] = Default::default();
-        let mut loads = Self { disks, width: spread.width, needed, all, below_share, too_few, too_many: 0 };
+        let disks = share::feasible_disk_shares(spread).into_iter().zip(&spread.topology.disks).map(load).collect();
+        let [ranking, below_share, underloaded] = Default::default();
+        let mut loads =
+            Self { disks, width: spread.width, read_slots, ranking, below_share, underloaded, overloaded_count: 0 };
         for (position, disk) in rows.iter().flat_map(|row| row.iter().enumerate()) {
             let Some(disk) = *disk else { continue };
-            let duty = loads.duty(position);
+            let duty = loads.duty_at(position);
             loads.disks[disk].slots += 1;
-            loads.disks[disk].duties[duty] += 1;
+            loads.disks[disk].slots_by_duty[duty] += 1;
         }
-        (0..loads.disks.len()).for_each(|disk| loads.list(disk));
+        (0..loads.disks.len()).for_each(|disk| loads.add_to_rankings(disk));
         loads
     }
 
-    pub fn of(&self, disk: usize) -> &Load {
+    pub fn disk_load(&self, disk: usize) -> &DiskLoad {
         &self.disks[disk]
     }
 
-    pub fn rank(&self, disk: usize) -> Rank {
+    pub fn fullness_rank(&self, disk: usize) -> FullnessRank {
         let load = &self.disks[disk];
-        (((2 * load.slots + 1) << 44) / load.target.max(1), mix(load.seed ^ load.slots), disk)
+        (((2 * load.slots + 1) << 44) / load.target_share.max(1), splitmix64(load.seed ^ load.slots), disk)
     }
 
     /// Whether no disk has too many or too few slots.
     pub fn is_balanced(&self) -> bool {
-        self.too_many == 0 && self.too_few.is_empty()
+        self.overloaded_count == 0 && self.underloaded.is_empty()
     }
 
     /// Returns all disks, the emptiest first.
-    pub fn emptiest(&self) -> impl Iterator<Item = usize> + '_ {
-        self.all.iter().map(|rank| rank.2)
+    pub fn emptiest_first(&self) -> impl Iterator<Item = usize> + '_ {
+        self.ranking.iter().map(|rank| rank.2)
     }
 
     /// Returns the disks below their share, or only those with too few slots, the emptiest first.
-    pub fn receivers(&self, only_too_few: bool) -> impl Iterator<Item = usize> + '_ {
-        let disks = if only_too_few { &self.too_few } else { &self.below_share };
+    pub fn receivers(&self, only_underloaded: bool) -> impl Iterator<Item = usize> + '_ {
+        let disks = if only_underloaded { &self.underloaded } else { &self.below_share };
         disks.iter().map(|rank| rank.2)
     }
 
     /// Returns how far the disk's slots with the duty of `position` exceed their even part, in 1/width slots.
     pub fn duty_surplus(&self, disk: usize, position: usize) -> i64 {
-        let (load, duty) = (&self.disks[disk], self.duty(position));
-        let positions = [1, self.needed - 1, self.width.saturating_sub(self.needed)][duty];
-        (load.duties[duty] * self.width as u64) as i64 - (load.slots * positions as u64) as i64
+        let (load, duty) = (&self.disks[disk], self.duty_at(position));
+        let positions = [1, self.read_slots - 1, self.width.saturating_sub(self.read_slots)][duty];
+        (load.slots_by_duty[duty] * self.width as u64) as i64 - (load.slots * positions as u64) as i64
     }
 
-    pub fn add(&mut self, disk: usize, position: usize) {
-        let duty = self.duty(position);
-        self.unlist(disk);
+    pub fn add_slot(&mut self, disk: usize, position: usize) {
+        let duty = self.duty_at(position);
+        self.remove_from_rankings(disk);
         self.disks[disk].slots += 1;
-        self.disks[disk].duties[duty] += 1;
-        self.list(disk);
+        self.disks[disk].slots_by_duty[duty] += 1;
+        self.add_to_rankings(disk);
     }
 
-    pub fn remove(&mut self, disk: usize, position: usize) {
-        let duty = self.duty(position);
-        self.unlist(disk);
+    pub fn remove_slot(&mut self, disk: usize, position: usize) {
+        let duty = self.duty_at(position);
+        self.remove_from_rankings(disk);
         self.disks[disk].slots -= 1;
-        self.disks[disk].duties[duty] -= 1;
-        self.list(disk);
+        self.disks[disk].slots_by_duty[duty] -= 1;
+        self.add_to_rankings(disk);
     }
 
     /// Records that a disk has another position in the same row.
-    pub fn shift(&mut self, disk: usize, from: usize, to: usize) {
-        let (from, to) = (self.duty(from), self.duty(to));
-        self.disks[disk].duties[from] -= 1;
-        self.disks[disk].duties[to] += 1;
+    pub fn move_slot(&mut self, disk: usize, from: usize, to: usize) {
+        let (from, to) = (self.duty_at(from), self.duty_at(to));
+        self.disks[disk].slots_by_duty[from] -= 1;
+        self.disks[disk].slots_by_duty[to] += 1;
     }
 
-    fn duty(&self, position: usize) -> usize {
-        usize::from(position > 0) + usize::from(position >= self.needed)
+    fn duty_at(&self, position: usize) -> usize {
+        usize::from(position > 0) + usize::from(position >= self.read_slots)
     }
 
-    fn list(&mut self, disk: usize) {
-        let (rank, load) = (self.rank(disk), &self.disks[disk]);
-        self.all.insert(rank);
+    fn add_to_rankings(&mut self, disk: usize) {
+        let (rank, load) = (self.fullness_rank(disk), &self.disks[disk]);
+        self.ranking.insert(rank);
         if load.is_below_share() {
             self.below_share.insert(rank);
         }
-        if load.has_too_few() {
-            self.too_few.insert(rank);
+        if load.is_underloaded() {
+            self.underloaded.insert(rank);
         }
-        self.too_many += usize::from(load.has_too_many());
+        self.overloaded_count += usize::from(load.is_overloaded());
     }
 
-    fn unlist(&mut self, disk: usize) {
-        let rank = self.rank(disk);
-        self.all.remove(&rank);
+    fn remove_from_rankings(&mut self, disk: usize) {
+        let rank = self.fullness_rank(disk);
+        self.ranking.remove(&rank);
         self.below_share.remove(&rank);
-        self.too_few.remove(&rank);
-        self.too_many -= usize::from(self.disks[disk].has_too_many());
+        self.underloaded.remove(&rank);
+        self.overloaded_count -= usize::from(self.disks[disk].is_overloaded());
     }
 }
 
 /// One step of splitmix64.
-fn mix(seed: u64) -> u64 {
+fn splitmix64(seed: u64) -> u64 {
     let x = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

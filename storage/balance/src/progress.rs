@@ -14,13 +14,13 @@ const STEP_INTERVAL: Duration = Duration::from_millis(250);
 const DISKS_PER_INTERVAL: usize = 100;
 
 /// Returns the time between two steps of the tables. It grows with the cluster, because every node fetches each map.
-pub fn step_interval(map: &ClusterMap) -> Duration {
+pub fn placement_step_interval(map: &ClusterMap) -> Duration {
     STEP_INTERVAL * map.disks.len().div_ceil(DISKS_PER_INTERVAL).clamp(1, 40) as u32
 }
 
 /// Returns the disks whose reports can change the map: those that fill or leave a row, and all while a scheme retires.
 /// Disks that are out or removed are left out.
-pub fn disks_with_work(map: &ClusterMap) -> Vec<DiskId> {
+pub fn disks_with_pending_moves(map: &ClusterMap) -> Vec<DiskId> {
     let (mut filling, mut leaving) = (HashSet::new(), HashSet::new());
     for row in map.layout.current_tables().flat_map(|(_, table)| table.rows()) {
         filling.extend(row.slots.iter().filter(|slot| slot.filling).map(|slot| slot.disk));
@@ -37,12 +37,12 @@ pub fn disks_with_work(map: &ClusterMap) -> Vec<DiskId> {
 
 /// Makes each disk that accepts chunks in `map`, but did not in `earlier`, fill the slots of shards that it has kept.
 /// It took no writes in between, so the rows get a new epoch, which voids its earlier reports.
-pub fn refill_returned(earlier: &ClusterMap, map: &mut ClusterMap) {
+pub fn refill_returned_disks(earlier: &ClusterMap, map: &mut ClusterMap) {
     let epoch = next_epoch(map);
     let Some(shards) = &mut map.layout.shards else { return };
-    let away: HashSet<DiskId> =
+    let unavailable: HashSet<DiskId> =
         earlier.disks.iter().filter(|disk| !disk.accepts_chunks()).map(|disk| disk.id).collect();
-    let returned = map.disks.iter().filter(|disk| disk.accepts_chunks() && away.contains(&disk.id));
+    let returned = map.disks.iter().filter(|disk| disk.accepts_chunks() && unavailable.contains(&disk.id));
     let returned: HashSet<DiskId> = returned.map(|disk| disk.id).collect();
     let has_returned = |slot: &Slot| returned.contains(&slot.disk);
     if returned.is_empty() || !shards.table.rows().iter().flat_map(|row| &row.slots).any(has_returned) {

@@ -6,40 +6,44 @@
 //!
 //! Every settled row has the best node tolerance that the disks allow.
 
-use cairn_storage_base::types::Scheme;
+use cairn_storage_base::types::ErasureScheme;
 
 use crate::topology::Topology;
 
 /// How many slots of one row a rack or a node may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct SlotBounds {
     pub min: usize,
     pub max: usize,
 }
 
 /// Narrows `bounds` to the most even distributions of `total` slots.
-fn even(bounds: &[Bounds], total: usize) -> Vec<Bounds> {
-    let holds = |level: &usize| bounds.iter().map(|one| (*level).clamp(one.min, one.max)).sum::<usize>() >= total;
-    let level = (0..total).find(holds).unwrap_or(total);
-    let narrow = |one: &Bounds| Bounds {
-        min: level.saturating_sub(1).clamp(one.min, one.max),
-        max: level.clamp(one.min, one.max),
+fn narrow_to_even(bounds: &[SlotBounds], total: usize) -> Vec<SlotBounds> {
+    let is_enough =
+        |level: &usize| bounds.iter().map(|bound| (*level).clamp(bound.min, bound.max)).sum::<usize>() >= total;
+    let level = (0..total).find(is_enough).unwrap_or(total);
+    let narrow = |bound: &SlotBounds| SlotBounds {
+        min: level.saturating_sub(1).clamp(bound.min, bound.max),
+        max: level.clamp(bound.min, bound.max),
     };
     bounds.iter().map(narrow).collect()
 }
 
-fn even_over_nodes(topology: &Topology, width: usize) -> Vec<Bounds> {
-    even(&topology.nodes.iter().map(|disks| Bounds { min: 0, max: disks.len() }).collect::<Vec<_>>(), width)
+fn even_node_bounds(topology: &Topology, width: usize) -> Vec<SlotBounds> {
+    narrow_to_even(
+        &topology.nodes.iter().map(|disks| SlotBounds { min: 0, max: disks.len() }).collect::<Vec<_>>(),
+        width,
+    )
 }
 
 /// Returns the most node failures that a row of `width` slots can survive, if it can lose `spare` of them.
 pub fn best_node_tolerance(topology: &Topology, width: usize, mut spare: usize) -> usize {
-    let bounds = even_over_nodes(topology, width);
+    let bounds = even_node_bounds(topology, width);
     let mut extra = width.saturating_sub(bounds.iter().map(|node| node.min).sum());
-    let size = |node: &Bounds| {
-        let more = extra.min(node.max - node.min);
-        extra -= more;
-        node.min + more
+    let size = |node: &SlotBounds| {
+        let added = extra.min(node.max - node.min);
+        extra -= added;
+        node.min + added
     };
     let mut sizes: Vec<usize> = bounds.iter().map(size).filter(|size| *size > 0).collect();
     sizes.sort_unstable_by(|left, right| right.cmp(left));
@@ -47,68 +51,80 @@ pub fn best_node_tolerance(topology: &Topology, width: usize, mut spare: usize) 
 }
 
 /// The bounds that spread a row over racks, then nodes, as evenly as the best node tolerance allows.
-pub struct Spread<'a> {
+pub struct SpreadRule<'a> {
     pub topology: &'a Topology,
     /// The number of slots that the disks can fill in each row.
     pub width: usize,
-    pub nodes: Vec<Bounds>,
-    pub racks: Vec<Bounds>,
+    pub node_bounds: Vec<SlotBounds>,
+    pub rack_bounds: Vec<SlotBounds>,
     /// For each rack, the sum of its nodes' lower bounds.
-    reserved: Vec<usize>,
+    reserved_for_nodes: Vec<usize>,
     /// The slots of a row that no rack's lower bound claims.
-    unclaimed: usize,
+    unreserved_slots: usize,
 }
 
-impl<'a> Spread<'a> {
+impl<'a> SpreadRule<'a> {
     /// Returns the rule for rows of up to `width` slots, of which `needed` restore a chunk.
     pub fn new(topology: &'a Topology, width: usize, needed: usize) -> Self {
         let width = width.min(topology.disks.len());
         let spare = width.saturating_sub(needed);
-        let mut nodes = even_over_nodes(topology, width);
+        let mut nodes = even_node_bounds(topology, width);
         // If the upper bounds alone guarantee the node tolerance, the racks may decide which nodes are used.
         let largest = nodes.iter().map(|node| node.max).fold(1, usize::max);
         if spare / largest >= best_node_tolerance(topology, width, spare) {
             nodes.iter_mut().for_each(|node| node.min = 0);
         }
-        let sum = |rack: &Vec<usize>| Bounds {
+        let sum = |rack: &Vec<usize>| SlotBounds {
             min: rack.iter().map(|node| nodes[*node].min).sum(),
             max: rack.iter().map(|node| nodes[*node].max).sum(),
         };
-        let racks = even(&topology.racks.iter().map(sum).collect::<Vec<_>>(), width);
+        let racks = narrow_to_even(&topology.racks.iter().map(sum).collect::<Vec<_>>(), width);
         let mut reserved = Vec::with_capacity(racks.len());
         for (members, rack) in topology.racks.iter().zip(&racks) {
-            let narrowed = even(&members.iter().map(|node| nodes[*node]).collect::<Vec<_>>(), rack.max);
+            let narrowed = narrow_to_even(&members.iter().map(|node| nodes[*node]).collect::<Vec<_>>(), rack.max);
             reserved.push(narrowed.iter().map(|node| node.min).sum());
             members.iter().zip(narrowed).for_each(|(node, bounds)| nodes[*node] = bounds);
         }
-        let unclaimed = width.saturating_sub(racks.iter().map(|rack| rack.min).sum());
-        Self { topology, width, nodes, racks, reserved, unclaimed }
+        let unreserved_slots = width.saturating_sub(racks.iter().map(|rack| rack.min).sum());
+        Self { topology, width, node_bounds: nodes, rack_bounds: racks, reserved_for_nodes: reserved, unreserved_slots }
     }
 
     /// Returns a largest subset of `disks` that can be part of a well-spread row.
-    pub fn draft(&self, disks: impl IntoIterator<Item = usize>) -> Draft {
-        let mut draft = Draft { members: [Member::default(); Scheme::MAX_WIDTH], len: 0, unclaimed: self.unclaimed };
-        disks.into_iter().for_each(|disk| self.add(&mut draft, disk));
+    pub fn draft_row(&self, disks: impl IntoIterator<Item = usize>) -> RowDraft {
+        let mut draft = RowDraft {
+            members: [DraftMember::default(); ErasureScheme::MAX_WIDTH],
+            len: 0,
+            unreserved_slots: self.unreserved_slots,
+        };
+        disks.into_iter().for_each(|disk| self.add_to_draft(&mut draft, disk));
         draft
     }
 
     /// Whether `draft` with `disk` can still be completed to a well-spread row.
-    pub fn admits(&self, draft: &Draft, disk: usize) -> bool {
-        self.claim(draft, disk).is_some()
+    pub fn can_add(&self, draft: &RowDraft, disk: usize) -> bool {
+        self.reservation_for(draft, disk).is_some()
     }
 
     /// Adds `disk` to `draft`, if that admits it.
-    pub fn add(&self, draft: &mut Draft, disk: usize) {
-        let (Some(claim), Some(member)) = (self.claim(draft, disk), draft.members.get_mut(draft.len)) else { return };
-        let place = &self.topology.disks[disk];
-        *member = Member { disk, node: place.node, rack: place.rack, is_reserved: claim == Claim::Node };
+    pub fn add_to_draft(&self, draft: &mut RowDraft, disk: usize) {
+        let (Some(reservation), Some(member)) = (self.reservation_for(draft, disk), draft.members.get_mut(draft.len))
+        else {
+            return;
+        };
+        let location = &self.topology.disks[disk];
+        *member = DraftMember {
+            disk,
+            node: location.node,
+            rack: location.rack,
+            is_reserved: reservation == SlotReservation::Node,
+        };
         draft.len += 1;
-        draft.unclaimed -= usize::from(claim == Claim::Row);
+        draft.unreserved_slots -= usize::from(reservation == SlotReservation::Row);
     }
 
-    fn claim(&self, draft: &Draft, disk: usize) -> Option<Claim> {
+    fn reservation_for(&self, draft: &RowDraft, disk: usize) -> Option<SlotReservation> {
         let (node, rack) = (self.topology.disks[disk].node, self.topology.disks[disk].rack);
-        let (mut on_node, mut in_rack) = (0, self.reserved[rack]);
+        let (mut on_node, mut in_rack) = (0, self.reserved_for_nodes[rack]);
         for member in &draft.members[..draft.len] {
             if member.disk == disk {
                 return None;
@@ -116,28 +132,28 @@ impl<'a> Spread<'a> {
             on_node += usize::from(member.node == node);
             in_rack += usize::from(member.rack == rack && !member.is_reserved);
         }
-        if on_node < self.nodes[node].min {
-            Some(Claim::Node)
-        } else if on_node >= self.nodes[node].max || in_rack >= self.racks[rack].max {
+        if on_node < self.node_bounds[node].min {
+            Some(SlotReservation::Node)
+        } else if on_node >= self.node_bounds[node].max || in_rack >= self.rack_bounds[rack].max {
             None
-        } else if in_rack < self.racks[rack].min {
-            Some(Claim::Rack)
+        } else if in_rack < self.rack_bounds[rack].min {
+            Some(SlotReservation::Rack)
         } else {
-            (draft.unclaimed > 0).then_some(Claim::Row)
+            (draft.unreserved_slots > 0).then_some(SlotReservation::Row)
         }
     }
 }
 
 /// Which slot a disk takes: one set aside for its node, one set aside for its rack, or one that is open to all.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Claim {
+enum SlotReservation {
     Node,
     Rack,
     Row,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Member {
+struct DraftMember {
     disk: usize,
     node: usize,
     rack: usize,
@@ -145,15 +161,15 @@ struct Member {
 }
 
 /// A part of a well-spread row.
-pub struct Draft {
-    members: [Member; Scheme::MAX_WIDTH],
+pub struct RowDraft {
+    members: [DraftMember; ErasureScheme::MAX_WIDTH],
     len: usize,
-    unclaimed: usize,
+    unreserved_slots: usize,
 }
 
-impl Draft {
+impl RowDraft {
     /// The number of disks.
-    pub fn size(&self) -> usize {
+    pub fn disk_count(&self) -> usize {
         self.len
     }
 }

@@ -6,7 +6,7 @@ use cairn_storage_base::types::{ClusterMap, DataLayout, DiskId, DiskState, NodeI
 
 /// What a disk can do for a row. Slots whose disks have a later role are replaced first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
+pub enum DiskRole {
     /// The disk accepts chunks, and has this index in [`Topology::disks`].
     Accepting(usize),
     Draining,
@@ -15,7 +15,7 @@ pub enum Role {
 }
 
 /// A disk that accepts chunks.
-pub struct Disk {
+pub struct TopologyDisk {
     pub id: DiskId,
     pub weight: u32,
     pub node: usize,
@@ -24,18 +24,18 @@ pub struct Disk {
 
 /// The disks that accept chunks, with their nodes and racks. The numbering does not depend on the order in the map.
 pub struct Topology {
-    pub disks: Vec<Disk>,
+    pub disks: Vec<TopologyDisk>,
     /// The disks of each node.
     pub nodes: Vec<Vec<usize>>,
     /// The nodes of each rack.
     pub racks: Vec<Vec<usize>>,
     /// The slots of a full row in the table of copies.
     pub copies: usize,
-    roles: HashMap<DiskId, Role>,
+    roles: HashMap<DiskId, DiskRole>,
 }
 
 impl Topology {
-    pub fn of(map: &ClusterMap) -> Self {
+    pub fn from_map(map: &ClusterMap) -> Self {
         let rack_of: HashMap<NodeId, &str> = map.nodes.iter().map(|node| (node.id, node.rack.as_str())).collect();
         let mut roles = HashMap::with_capacity(map.disks.len());
         let mut tree: BTreeMap<Option<&str>, BTreeMap<NodeId, BTreeMap<DiskId, u32>>> = BTreeMap::new();
@@ -50,9 +50,9 @@ impl Topology {
                     rack.entry(disk.node).or_default().insert(disk.id, disk.weight.saturating_mul(share.into()));
                     continue;
                 }
-                DiskState::Active | DiskState::Draining => Role::Draining,
-                DiskState::Out => Role::Out,
-                DiskState::Removed => Role::Removed,
+                DiskState::Active | DiskState::Draining => DiskRole::Draining,
+                DiskState::Out => DiskRole::Out,
+                DiskState::Removed => DiskRole::Removed,
             };
             roles.insert(disk.id, role);
         }
@@ -62,23 +62,23 @@ impl Topology {
             for node in rack.into_values() {
                 let first_disk = disks.len();
                 for (id, weight) in node {
-                    roles.insert(id, Role::Accepting(disks.len()));
-                    disks.push(Disk { id, weight, node: nodes.len(), rack: racks.len() });
+                    roles.insert(id, DiskRole::Accepting(disks.len()));
+                    disks.push(TopologyDisk { id, weight, node: nodes.len(), rack: racks.len() });
                 }
                 nodes.push((first_disk..disks.len()).collect());
             }
             racks.push((first_node..nodes.len()).collect());
         }
-        Self { disks, nodes, racks, copies: map.layout.wanted_copies(), roles }
+        Self { disks, nodes, racks, copies: map.layout.target_copy_count(), roles }
     }
 
     /// A disk that is not in the map counts as removed.
-    pub fn role(&self, disk: DiskId) -> Role {
-        self.roles.get(&disk).copied().unwrap_or(Role::Removed)
+    pub fn role(&self, disk: DiskId) -> DiskRole {
+        self.roles.get(&disk).copied().unwrap_or(DiskRole::Removed)
     }
 
     /// Returns the index of a disk that accepts chunks.
-    pub fn index(&self, disk: DiskId) -> Option<usize> {
-        if let Role::Accepting(index) = self.role(disk) { Some(index) } else { None }
+    pub fn disk_index(&self, disk: DiskId) -> Option<usize> {
+        if let DiskRole::Accepting(index) = self.role(disk) { Some(index) } else { None }
     }
 }

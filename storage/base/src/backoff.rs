@@ -17,13 +17,13 @@ impl Backoff {
     }
 
     /// Returns the delay that follows `previous`, which is zero before the first one.
-    pub fn after(self, previous: Duration) -> Duration {
+    pub fn next_delay(self, previous: Duration) -> Duration {
         previous.saturating_mul(self.factor).max(self.first).min(self.max)
     }
 
     /// Returns the delay that follows this many earlier ones.
-    pub fn nth(self, earlier: u32) -> Duration {
-        self.first.saturating_mul(self.factor.saturating_pow(earlier)).min(self.max)
+    pub fn nth_delay(self, retries: u32) -> Duration {
+        self.first.saturating_mul(self.factor.saturating_pow(retries)).min(self.max)
     }
 }
 
@@ -40,11 +40,11 @@ mod tests {
     fn delays_grow_to_their_limit_and_never_overflow() {
         let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
         let mut delay = Duration::ZERO;
-        for (earlier, seconds) in (0..).zip([1, 2, 4, 5, 5]) {
-            delay = backoff.after(delay);
-            assert_eq!((delay.as_secs(), backoff.nth(earlier)), (seconds, delay));
+        for (retries, seconds) in (0..).zip([1, 2, 4, 5, 5]) {
+            delay = backoff.next_delay(delay);
+            assert_eq!((delay.as_secs(), backoff.nth_delay(retries)), (seconds, delay));
             assert!((delay..=delay * 5 / 4).contains(&with_jitter(delay)));
         }
-        assert_eq!([backoff.after(Duration::MAX), backoff.nth(u32::MAX)], [backoff.max; 2]);
+        assert_eq!([backoff.next_delay(Duration::MAX), backoff.nth_delay(u32::MAX)], [backoff.max; 2]);
     }
 }

@@ -17,7 +17,7 @@ use rustix::fs::FallocateFlags;
 
 use crate::{durable, runtime};
 
-const FILE: &str = "ballast";
+const BALLAST_FILE: &str = "ballast";
 /// The temporary file that [`can_allocate`] creates and removes.
 const TRIAL_FILE: &str = "ballast.trial";
 /// The bytes by which [`can_allocate`] asks for less, because XFS keeps the last free blocks for the file's metadata.
@@ -25,7 +25,7 @@ const TRIAL_MARGIN: u64 = 256 << 10;
 /// The free inodes that a disk needs: enough for the files that opening it creates.
 const MIN_INODES: u64 = 32;
 /// The maximum ballast size in bytes, however large the reserve.
-const MAX_LEN: u64 = 64 << 20;
+const MAX_BALLAST_LEN: u64 = 64 << 20;
 /// The most random bytes that one call writes, so that a slow disk delays neither a start nor a measurement for long.
 const MAX_WRITE_LEN: u64 = 8 << 20;
 const WRITE_BUFFER_LEN: usize = 256 << 10;
@@ -48,40 +48,43 @@ pub struct Ballast {
 impl Ballast {
     /// Adopts an existing ballast file in `directory`, but does not create one. `reserve` is the bytes to keep free.
     pub fn new(directory: &Path, reserve: u64) -> Self {
-        remove(&directory.join(TRIAL_FILE));
-        let path = directory.join(FILE);
-        let is_usable = |file: fs::Metadata| file.len() <= len(reserve) && !is_sparse(&file);
+        remove_or_warn(&directory.join(TRIAL_FILE));
+        let path = directory.join(BALLAST_FILE);
+        let is_usable = |file: fs::Metadata| file.len() <= target_len(reserve) && !is_sparse(&file);
         if !fs::metadata(&path).is_ok_and(is_usable) {
             // The file is too long or is sparse.
-            remove(&path);
+            remove_or_warn(&path);
         }
         Self { path, reserve, may_grow: AtomicBool::new(true) }
     }
 
-    /// Keeps [`Self::keep`] from taking back the space that is released to reopen a failed disk.
+    /// Keeps [`Self::resize_for_free_space`] from taking back the space that is released to reopen a failed disk.
     pub fn stop_growing(&self) {
         self.may_grow.store(false, Ordering::Relaxed);
     }
 
-    /// Shrinks or grows the ballast file, given the file system's `free` bytes. Returns the usable free space, which
+    /// Shrinks or grows the ballast file, given the file system's `free_space` bytes. Returns the usable free space, which
     /// does not depend on the file's size, so that released space does not look like new space. Blocks the thread.
-    pub fn keep(&self, free: u64) -> u64 {
-        let len = len(self.reserve);
-        if len == 0 {
-            return free;
+    pub fn resize_for_free_space(&self, free_space: u64) -> u64 {
+        let full_len = target_len(self.reserve);
+        if full_len == 0 {
+            return free_space;
         }
-        let held = held(&self.path).min(len);
-        if free < len / 4 && held > len / 4 * 3 {
-            tracing::warn!(path = %self.path.display(), free, "disk is full; releasing a part of its ballast file");
-            shrink(&self.path, len / 4 * 3);
-        } else if held < len && free >= len / 2 + len / 8 && self.may_grow.load(Ordering::Relaxed) {
-            let wanted = len.min(held + (free - len / 2));
-            if let Err(error) = grow(&self.path, wanted, preallocate) {
+        let current_len = file_len(&self.path).min(full_len);
+        if free_space < full_len / 4 && current_len > full_len / 4 * 3 {
+            tracing::warn!(path = %self.path.display(), free = free_space, "disk is full; releasing a part of its ballast file");
+            shrink_file(&self.path, full_len / 4 * 3);
+        } else if current_len < full_len
+            && free_space >= full_len / 2 + full_len / 8
+            && self.may_grow.load(Ordering::Relaxed)
+        {
+            let new_len = full_len.min(current_len + (free_space - full_len / 2));
+            if let Err(error) = grow_file(&self.path, new_len, preallocate) {
                 tracing::warn!(path = %self.path.display(), %error, "failed to grow the ballast file");
-                shrink(&self.path, held);
+                shrink_file(&self.path, current_len);
             }
         }
-        free.saturating_sub(len - held)
+        free_space.saturating_sub(full_len - current_len)
     }
 }
 
@@ -89,30 +92,31 @@ impl Ballast {
 #[derive(Debug)]
 pub struct ReleaseTrial {
     path: PathBuf,
-    kept: u64,
-    released: u64,
+    remaining_len: u64,
+    released_len: u64,
 }
 
 impl ReleaseTrial {
     /// Releases a small part of the ballast in `directory`, unless less than `keep_bytes` would remain. Blocks the thread.
     pub fn begin(directory: &Path, reserve: u64, keep_bytes: u64) -> Option<Self> {
-        let path = directory.join(FILE);
-        let held = held(&path);
-        let released = (len(reserve) / 32).max(MIN_TRIAL_LEN).min(held);
-        let kept = held - released;
-        (kept >= keep_bytes).then(|| {
-            shrink(&path, kept);
-            Self { path, kept, released }
+        let path = directory.join(BALLAST_FILE);
+        let current_len = file_len(&path);
+        let released_len = (target_len(reserve) / 32).max(MIN_TRIAL_LEN).min(current_len);
+        let remaining_len = current_len - released_len;
+        (remaining_len >= keep_bytes).then(|| {
+            shrink_file(&path, remaining_len);
+            Self { path, remaining_len, released_len }
         })
     }
 
     /// Takes the space back, and returns whether at least half of it was still there. Unlike the free bytes, this also
     /// covers the blocks that ext4 reserves for root. Blocks the thread.
-    pub fn finish(self) -> bool {
-        [self.released, self.released / 2].into_iter().any(|bytes| {
-            let is_full = grow(&self.path, self.kept + bytes, preallocate).is_err_and(|error| lacks_space(&error));
+    pub fn reclaim(self) -> bool {
+        [self.released_len, self.released_len / 2].into_iter().any(|bytes| {
+            let is_full = grow_file(&self.path, self.remaining_len + bytes, preallocate)
+                .is_err_and(|error| is_space_error(&error));
             if is_full {
-                shrink(&self.path, self.kept);
+                shrink_file(&self.path, self.remaining_len);
             }
             !is_full
         })
@@ -122,111 +126,111 @@ impl ReleaseTrial {
 /// Whether not even a small file can be created in `directory` for lack of space. Blocks the thread.
 pub fn is_out_of_space_now(directory: &Path) -> bool {
     let path = directory.join(TRIAL_FILE);
-    let result = grow(&path, MIN_OPENING_LEN, preallocate);
-    remove(&path);
-    result.is_err_and(|error| lacks_space(&error))
+    let result = grow_file(&path, MIN_OPENING_LEN, preallocate);
+    remove_or_warn(&path);
+    result.is_err_and(|error| is_space_error(&error))
 }
 
-fn lacks_space(error: &io::Error) -> bool {
+fn is_space_error(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Returns the bytes that [`release_for_deletes`] can still free. Blocks the thread.
-pub fn left_for_deletes(directory: &Path, reserve: u64) -> u64 {
-    held(&directory.join(FILE)).saturating_sub(len(reserve) / 4)
+pub fn releasable_for_deletes(directory: &Path, reserve: u64) -> u64 {
+    file_len(&directory.join(BALLAST_FILE)).saturating_sub(target_len(reserve) / 4)
 }
 
 /// Frees up to `bytes` of the ballast in `directory`, but not the part that opening needs. Blocks the thread.
 pub fn release_for_deletes(directory: &Path, reserve: u64, bytes: u64) {
-    let (path, bytes) = (directory.join(FILE), bytes.min(left_for_deletes(directory, reserve)));
+    let (path, bytes) = (directory.join(BALLAST_FILE), bytes.min(releasable_for_deletes(directory, reserve)));
     if bytes > 0 {
         tracing::warn!(path = %path.display(), bytes, "disk is full; releasing a part of its ballast file for deletes");
-        shrink(&path, held(&path).saturating_sub(bytes));
+        shrink_file(&path, file_len(&path).saturating_sub(bytes));
     }
 }
 
 /// Returns the bytes that [`release_if_short`] can free when the disk is opened: the whole ballast. Blocks the thread.
-pub fn left_for_opening(directory: &Path) -> u64 {
-    held(&directory.join(FILE))
+pub fn releasable_for_opening(directory: &Path) -> u64 {
+    file_len(&directory.join(BALLAST_FILE))
 }
 
 /// Returns the free bytes with which a disk that has failed for lack of space is opened again.
 pub fn space_to_reopen(reserve: u64) -> u64 {
-    len(reserve) / 4
+    target_len(reserve) / 4
 }
 
-fn held(path: &Path) -> u64 {
+fn file_len(path: &Path) -> u64 {
     fs::metadata(path).map_or(0, |file| file.len())
 }
 
 /// Truncates the file, and syncs it because some file systems free the blocks only then.
-fn shrink(path: &Path, len: u64) {
-    let shrunk = OpenOptions::new().write(true).open(path).and_then(|file| {
+fn shrink_file(path: &Path, len: u64) {
+    let result = OpenOptions::new().write(true).open(path).and_then(|file| {
         file.set_len(len)?;
         durable::sync_data(&file)
     });
-    if let Err(error) = shrunk {
+    if let Err(error) = result {
         tracing::warn!(path = %path.display(), %error, "failed to shrink the ballast file");
     }
 }
 
 /// Deletes the ballast file before a disk is opened if less than half of the reserve is free, because opening may need
-/// that much. [`Ballast::keep`] takes back what was not needed. Returns the free bytes afterwards. Blocks the thread.
+/// that much. [`Ballast::resize_for_free_space`] takes back what was not needed. Returns the free bytes afterwards. Blocks the thread.
 ///
 /// # Errors
 /// The free space cannot be determined.
 pub fn release_if_short(directory: &Path, reserve: u64) -> io::Result<u64> {
-    let path = directory.join(FILE);
-    let before = free(directory)?;
+    let path = directory.join(BALLAST_FILE);
+    let before = free_bytes(directory)?;
     if before >= reserve / 2 || !path.exists() {
         return Ok(before);
     }
     tracing::warn!(path = %path.display(), free = before, "disk is too full to open; deleting its ballast file");
-    shrink(&path, 0);
-    remove(&path);
-    free(directory)
+    shrink_file(&path, 0);
+    remove_or_warn(&path);
+    free_bytes(directory)
 }
 
-fn len(reserve: u64) -> u64 {
-    MAX_LEN.min(reserve / 2)
+fn target_len(reserve: u64) -> u64 {
+    MAX_BALLAST_LEN.min(reserve / 2)
 }
 
 /// The bytes that are free on the file system of `directory`. Blocks the thread.
-pub fn free(directory: &Path) -> io::Result<u64> {
-    Ok(runtime::file_system(directory)?.free_bytes)
+pub fn free_bytes(directory: &Path) -> io::Result<u64> {
+    Ok(runtime::file_system_space(directory)?.free_bytes)
 }
 
 /// Whether files of `len` bytes can be created in `directory` now. Tries to allocate one, because a quota may be lower
 /// than the free space. Blocks the thread.
 pub fn can_allocate(directory: &Path, len: u64) -> bool {
-    let Ok(space) = runtime::file_system(directory) else { return false };
+    let Ok(space) = runtime::file_system_space(directory) else { return false };
     if space.free_bytes < len || space.free_inodes.is_some_and(|free| free < MIN_INODES) {
         return false;
     }
     let path = directory.join(TRIAL_FILE);
-    let result = grow(&path, len - TRIAL_MARGIN.min(len / 2), preallocate);
-    remove(&path);
+    let result = grow_file(&path, len - TRIAL_MARGIN.min(len / 2), preallocate);
+    remove_or_warn(&path);
     result.is_ok()
 }
 
 /// Grows the file to `len` bytes that occupy space, or by at most [`MAX_WRITE_LEN`] if they must be written.
-fn grow(path: &Path, len: u64, preallocate: fn(&File, u64) -> io::Result<()>) -> io::Result<()> {
+fn grow_file(path: &Path, len: u64, preallocate: fn(&File, u64) -> io::Result<()>) -> io::Result<()> {
     // Appending leaves no hole if a part of the file is released meanwhile.
-    let mut file = OpenOptions::new().append(true).create(true).mode(durable::PRIVATE).open(path)?;
-    let held = file.metadata()?.len();
+    let mut file = OpenOptions::new().append(true).create(true).mode(durable::PRIVATE_MODE).open(path)?;
+    let current_len = file.metadata()?.len();
     match preallocate(&file, len) {
         Ok(()) => {
             let grown = file.metadata()?;
             if grown.len() >= len && !is_sparse(&grown) {
                 return Ok(());
             }
-            file.set_len(held.min(grown.len()))?;
+            file.set_len(current_len.min(grown.len()))?;
         }
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
         Err(error) => return Err(error),
     }
     let mut buffer = vec![0u8; WRITE_BUFFER_LEN];
-    let mut remaining = len.saturating_sub(held).min(MAX_WRITE_LEN) as usize;
+    let mut remaining = len.saturating_sub(current_len).min(MAX_WRITE_LEN) as usize;
     while remaining > 0 {
         let bytes = &mut buffer[..remaining.min(WRITE_BUFFER_LEN)];
         rand::fill(&mut *bytes);
@@ -238,9 +242,9 @@ fn grow(path: &Path, len: u64, preallocate: fn(&File, u64) -> io::Result<()>) ->
 
 fn preallocate(file: &File, len: u64) -> io::Result<()> {
     // XFS needs free space for the whole range, even for its allocated part.
-    let held = file.metadata()?.len();
-    if len > held {
-        rustix::fs::fallocate(file, FallocateFlags::empty(), held, len - held)?;
+    let current_len = file.metadata()?.len();
+    if len > current_len {
+        rustix::fs::fallocate(file, FallocateFlags::empty(), current_len, len - current_len)?;
     }
     Ok(())
 }
@@ -249,17 +253,17 @@ fn is_sparse(file: &fs::Metadata) -> bool {
     file.blocks().saturating_mul(512) < file.len()
 }
 
-fn remove(path: &Path) {
-    if let Err(error) = durable::remove_if_there(path) {
+fn remove_or_warn(path: &Path) {
+    if let Err(error) = durable::remove_if_exists(path) {
         tracing::warn!(path = %path.display(), %error, "failed to remove the ballast file");
     }
 }
 
 /// Whether an error message reports a lack of space, rather than a broken disk.
-pub fn is_out_of_space(failure: &str) -> bool {
+pub fn reports_out_of_space(message: &str) -> bool {
     ["No space left on device", "no space left", "Disk quota exceeded", "os error 28", "os error 122"]
         .iter()
-        .any(|words| failure.contains(words))
+        .any(|words| message.contains(words))
 }
 
 #[cfg(test)]
@@ -270,42 +274,46 @@ mod tests {
     const RESERVE: u64 = 8 << 20;
     const LEN: u64 = 4 << 20;
 
-    fn file(directory: &Path) -> Option<fs::Metadata> {
-        fs::metadata(directory.join(FILE)).ok()
+    fn ballast_metadata(directory: &Path) -> Option<fs::Metadata> {
+        fs::metadata(directory.join(BALLAST_FILE)).ok()
     }
 
     #[test]
     fn the_ballast_is_released_in_parts_and_grows_again() {
         let directory = tempfile::tempdir().unwrap();
         let (path, ballast) = (directory.path(), Ballast::new(directory.path(), RESERVE));
-        let size = || file(path).map_or(0, |file| file.len());
-        assert_eq!(ballast.keep(RESERVE + LEN), RESERVE, "the ballast's size is not counted as free");
-        let made = file(path).unwrap();
-        assert!(made.len() == LEN && made.blocks() * 512 >= LEN, "the ballast's space is allocated");
-        assert_eq!(made.permissions().mode() & 0o777, durable::PRIVATE);
+        let size = || ballast_metadata(path).map_or(0, |file| file.len());
+        assert_eq!(ballast.resize_for_free_space(RESERVE + LEN), RESERVE, "the ballast's size is not counted as free");
+        let metadata = ballast_metadata(path).unwrap();
+        assert!(metadata.len() == LEN && metadata.blocks() * 512 >= LEN, "the ballast's space is allocated");
+        assert_eq!(metadata.permissions().mode() & 0o777, durable::PRIVATE_MODE);
 
-        assert_eq!((ballast.keep(LEN / 4), size()), (LEN / 4, LEN));
+        assert_eq!((ballast.resize_for_free_space(LEN / 4), size()), (LEN / 4, LEN));
         for _ in 0..3 {
-            assert_eq!((ballast.keep(0), size()), (0, LEN / 4 * 3), "another program takes what was released");
+            assert_eq!(
+                (ballast.resize_for_free_space(0), size()),
+                (0, LEN / 4 * 3),
+                "another program takes what was released"
+            );
         }
-        assert_eq!(ballast.keep(LEN / 2), LEN / 4, "the released space is not counted as free");
+        assert_eq!(ballast.resize_for_free_space(LEN / 2), LEN / 4, "the released space is not counted as free");
         release_for_deletes(path, RESERVE, LEN / 8);
-        assert_eq!(left_for_deletes(path, RESERVE), LEN / 8 * 3);
+        assert_eq!(releasable_for_deletes(path, RESERVE), LEN / 8 * 3);
         release_for_deletes(path, RESERVE, LEN);
-        assert_eq!((left_for_deletes(path, RESERVE), size()), (0, LEN / 4));
-        assert_eq!((ballast.keep(LEN), size()), (LEN / 4, LEN / 4 * 3));
+        assert_eq!((releasable_for_deletes(path, RESERVE), size()), (0, LEN / 4));
+        assert_eq!((ballast.resize_for_free_space(LEN), size()), (LEN / 4, LEN / 4 * 3));
     }
 
     #[test]
-    fn a_trial_risks_a_small_part_and_takes_it_back() {
+    fn a_trial_releases_a_small_part_and_reclaims_it() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
-        Ballast::new(path, RESERVE).keep(RESERVE + LEN);
+        Ballast::new(path, RESERVE).resize_for_free_space(RESERVE + LEN);
         assert!(ReleaseTrial::begin(path, RESERVE, LEN).is_none());
         let trial = ReleaseTrial::begin(path, RESERVE, LEN / 4).unwrap();
-        assert_eq!(left_for_opening(path), LEN - MIN_TRIAL_LEN);
-        assert!(trial.finish());
-        assert_eq!(left_for_opening(path), LEN);
+        assert_eq!(releasable_for_opening(path), LEN - MIN_TRIAL_LEN);
+        assert!(trial.reclaim());
+        assert_eq!(releasable_for_opening(path), LEN);
     }
 
     #[test]
@@ -314,10 +322,10 @@ mod tests {
             [File::set_len, |_, _| Ok(()), |_, _| Err(io::ErrorKind::Unsupported.into())];
         for mock in mocks {
             let directory = tempfile::tempdir().unwrap();
-            let (path, wanted) = (directory.path().join(FILE), MAX_WRITE_LEN + 5000);
-            for expected in [MAX_WRITE_LEN, wanted] {
-                grow(&path, wanted, mock).unwrap();
-                let grown = file(directory.path()).unwrap();
+            let (path, new_len) = (directory.path().join(BALLAST_FILE), MAX_WRITE_LEN + 5000);
+            for expected in [MAX_WRITE_LEN, new_len] {
+                grow_file(&path, new_len, mock).unwrap();
+                let grown = ballast_metadata(directory.path()).unwrap();
                 assert!(grown.len() == expected && grown.blocks() * 512 >= expected);
             }
             let bytes = fs::read(&path).unwrap();
@@ -329,16 +337,16 @@ mod tests {
     #[test]
     fn an_existing_ballast_is_adopted_unless_it_is_sparse() {
         let directory = tempfile::tempdir().unwrap();
-        Ballast::new(directory.path(), RESERVE).keep(RESERVE + LEN);
-        let again = Ballast::new(directory.path(), RESERVE);
-        assert_eq!(again.keep(RESERVE), RESERVE);
+        Ballast::new(directory.path(), RESERVE).resize_for_free_space(RESERVE + LEN);
+        let reopened = Ballast::new(directory.path(), RESERVE);
+        assert_eq!(reopened.resize_for_free_space(RESERVE), RESERVE);
         // A sparse copy has the right length but no allocated space.
-        let path = directory.path().join(FILE);
+        let path = directory.path().join(BALLAST_FILE);
         fs::remove_file(&path).unwrap();
         fs::File::create(&path).unwrap().set_len(LEN).unwrap();
         Ballast::new(directory.path(), RESERVE);
         assert!(!path.exists());
-        let none = Ballast::new(directory.path(), 0);
-        assert_eq!(none.keep(7), 7, "without a reserve there is nothing to hold");
+        let without_reserve = Ballast::new(directory.path(), 0);
+        assert_eq!(without_reserve.resize_for_free_space(7), 7, "without a reserve there is nothing to hold");
     }
 }

@@ -49,7 +49,7 @@ impl DatabaseErrorKind {
     pub fn from_status(status: impl AsRef<str>) -> Self {
         let status = status.as_ref();
         let is_missing = |suffix| status.contains(&format!("{suffix}: No such file or directory"));
-        let lacks_descriptors = descriptors::reports_exhaustion(status);
+        let lacks_descriptors = descriptors::reports_fd_exhaustion(status);
         match status_code(status) {
             Some("Corruption") if lacks_descriptors => Self::UnopenedFile,
             Some("Corruption") => Self::Corruption,

@@ -17,17 +17,17 @@ pub const ALIGNMENT: usize = 4096;
 const STAGING_LEN: usize = 1 << 20;
 
 /// A file whose reads bypass the page cache.
-pub struct Direct {
+pub struct DirectReader {
     file: File,
     /// False if the file system lacks direct I/O; cached pages are then evicted before each read.
     is_direct: AtomicBool,
 }
 
-impl Direct {
+impl DirectReader {
     pub fn open(path: &Path) -> io::Result<Self> {
         match open_for_reading(path) {
             Ok(file) => Ok(Self { file, is_direct: true.into() }),
-            Err(error) if is_refused(&error) => Ok(Self { file: File::open(path)?, is_direct: false.into() }),
+            Err(error) if is_unsupported(&error) => Ok(Self { file: File::open(path)?, is_direct: false.into() }),
             Err(error) => Err(error),
         }
     }
@@ -53,7 +53,7 @@ impl Direct {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) if filled % ALIGNMENT != 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 // The file system accepts `O_DIRECT` on open, but rejects direct reads.
-                Err(error) if is_refused(&error) => {
+                Err(error) if is_unsupported(&error) => {
                     fcntl_setfl(&self.file, fcntl_getfl(&self.file)? - OFlags::DIRECT)?;
                     self.is_direct.store(false, Ordering::Relaxed);
                     return self.read_exact_at(buffer, offset);
@@ -66,14 +66,14 @@ impl Direct {
     }
 }
 
-/// Opens a file for direct reads; see [`is_refused`].
+/// Opens a file for direct reads; see [`is_unsupported`].
 pub fn open_for_reading(path: &Path) -> io::Result<File> {
     let flags = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
     OpenOptions::new().read(true).custom_flags(flags).open(path)
 }
 
 /// Whether the error means that direct I/O is unsupported for this request, rather than that the disk failed.
-pub fn is_refused(error: &io::Error) -> bool {
+pub fn is_unsupported(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
@@ -95,8 +95,8 @@ impl DirectWriter {
 
     /// Writes the pieces in order, without an fsync. Fails with `InvalidInput` if the offset or total length is not a
     /// multiple of [`ALIGNMENT`], or if the file system needs another alignment; some bytes may then have been written.
-    pub fn write_all_at(&self, pieces: &[IoSlice<'_>], mut offset: u64) -> io::Result<()> {
-        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
+    pub fn write_all_at(&self, slices: &[IoSlice<'_>], mut offset: u64) -> io::Result<()> {
+        let len: usize = slices.iter().map(|slice| slice.len()).sum();
         if !offset.is_multiple_of(ALIGNMENT as u64) || !len.is_multiple_of(ALIGNMENT) {
             return Err(io::ErrorKind::InvalidInput.into());
         }
@@ -104,11 +104,11 @@ impl DirectWriter {
         staging.resize(STAGING_LEN + ALIGNMENT, 0);
         let start = staging.as_ptr().align_offset(ALIGNMENT);
         let staging = staging.get_mut(start..start + STAGING_LEN).ok_or(io::ErrorKind::OutOfMemory)?;
-        let mut rest = Remainder { now: &[], later: pieces.iter() };
+        let mut unwritten = UnwrittenSlices { current: &[], remaining: slices.iter() };
         let end = offset + len as u64;
         while offset < end {
-            let mut pages = rest.pages(staging);
-            let len: usize = pages.iter().map(|piece| piece.len()).sum();
+            let mut pages = unwritten.take_pages(staging);
+            let len: usize = pages.iter().map(|slice| slice.len()).sum();
             write_all_at(&self.file, &mut pages, offset)?;
             offset += len as u64;
         }
@@ -117,13 +117,13 @@ impl DirectWriter {
 }
 
 /// Writes all the pieces, one after the other, from `offset`.
-pub fn write_all_at(file: &File, mut pieces: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
-    IoSlice::advance_slices(&mut pieces, 0);
-    while !pieces.is_empty() {
-        match rustix::io::pwritev(file, pieces, offset) {
+pub fn write_all_at(file: &File, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
+    IoSlice::advance_slices(&mut slices, 0);
+    while !slices.is_empty() {
+        match rustix::io::pwritev(file, slices, offset) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(written) => {
-                IoSlice::advance_slices(&mut pieces, written);
+                IoSlice::advance_slices(&mut slices, written);
                 offset += written as u64;
             }
             Err(rustix::io::Errno::INTR) => {}
@@ -134,63 +134,63 @@ pub fn write_all_at(file: &File, mut pieces: &mut [IoSlice<'_>], mut offset: u64
 }
 
 /// The unwritten remainder of pieces whose total length is a whole number of pages.
-struct Remainder<'a> {
-    now: &'a [u8],
-    later: std::slice::Iter<'a, IoSlice<'a>>,
+struct UnwrittenSlices<'a> {
+    current: &'a [u8],
+    remaining: std::slice::Iter<'a, IoSlice<'a>>,
 }
 
-impl<'a> Remainder<'a> {
+impl<'a> UnwrittenSlices<'a> {
     /// Returns the next contiguous bytes; empty at the end.
-    fn next(&mut self) -> &'a [u8] {
-        while self.now.is_empty()
-            && let Some(piece) = self.later.next()
+    fn peek_contiguous(&mut self) -> &'a [u8] {
+        while self.current.is_empty()
+            && let Some(piece) = self.remaining.next()
         {
-            self.now = piece;
+            self.current = piece;
         }
-        self.now
+        self.current
     }
 
     /// Returns the next pages until `staging` is used up. Aligned pages are borrowed; the others are copied into
     /// `staging`.
-    fn pages<'b>(&mut self, mut staging: &'b mut [u8]) -> Vec<IoSlice<'b>>
+    fn take_pages<'b>(&mut self, mut staging: &'b mut [u8]) -> Vec<IoSlice<'b>>
     where
         'a: 'b,
     {
         let mut out = Vec::new();
         let mut copied = 0;
         loop {
-            let now = self.next();
-            let whole = now.len() - now.len() % ALIGNMENT;
-            let is_aligned = whole > 0 && now.as_ptr().addr().is_multiple_of(ALIGNMENT);
-            if !is_aligned && !now.is_empty() && copied < staging.len() {
-                self.copy(&mut staging[copied..copied + ALIGNMENT]);
+            let current = self.peek_contiguous();
+            let whole_len = current.len() - current.len() % ALIGNMENT;
+            let is_aligned = whole_len > 0 && current.as_ptr().addr().is_multiple_of(ALIGNMENT);
+            if !is_aligned && !current.is_empty() && copied < staging.len() {
+                self.copy_page(&mut staging[copied..copied + ALIGNMENT]);
                 copied += ALIGNMENT;
                 continue;
             }
             if copied > 0 {
-                let (pages, left) = std::mem::take(&mut staging).split_at_mut(std::mem::take(&mut copied));
+                let (pages, tail) = std::mem::take(&mut staging).split_at_mut(std::mem::take(&mut copied));
                 out.push(IoSlice::new(pages));
-                staging = left;
+                staging = tail;
             }
             if !is_aligned {
                 return out;
             }
-            out.push(IoSlice::new(&now[..whole]));
-            self.now = &now[whole..];
+            out.push(IoSlice::new(&current[..whole_len]));
+            self.current = &current[whole_len..];
         }
     }
 
     /// Fills `page` with the next bytes, and with zeros once the pieces end.
-    fn copy(&mut self, mut page: &mut [u8]) {
+    fn copy_page(&mut self, mut page: &mut [u8]) {
         while !page.is_empty() {
-            let now = self.next();
-            if now.is_empty() {
+            let current = self.peek_contiguous();
+            if current.is_empty() {
                 return page.fill(0);
             }
-            let len = now.len().min(page.len());
-            let (filled, left) = page.split_at_mut(len);
-            filled.copy_from_slice(&now[..len]);
-            (page, self.now) = (left, &now[len..]);
+            let len = current.len().min(page.len());
+            let (filled, tail) = page.split_at_mut(len);
+            filled.copy_from_slice(&current[..len]);
+            (page, self.current) = (tail, &current[len..]);
         }
     }
 }
@@ -202,13 +202,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_range_of_a_file_is_read_and_what_is_behind_its_end_is_not() {
+    fn any_range_within_a_file_is_read_and_reads_past_its_end_fail() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let bytes: Vec<u8> = (0..20_000u32).map(|at| (at % 251) as u8).collect();
         std::fs::write(&path, &bytes).unwrap();
-        let through_the_cache = Direct { file: File::open(&path).unwrap(), is_direct: false.into() };
-        for file in [Direct::open(&path).unwrap(), through_the_cache] {
+        let cached_reader = DirectReader { file: File::open(&path).unwrap(), is_direct: false.into() };
+        for file in [DirectReader::open(&path).unwrap(), cached_reader] {
             for (offset, len) in [(0, 1), (0, 4096), (4095, 2), (8192, 8192), (5, 19_995), (19_999, 1), (20_000, 0)] {
                 let mut buffer = vec![0; len];
                 file.read_exact_at(&mut buffer, offset as u64).unwrap();
@@ -221,10 +221,10 @@ mod tests {
         }
     }
 
-    /// Returns `len` bytes that start `place` bytes into a page.
-    fn placed(len: usize, place: usize) -> Bytes {
+    /// Returns `len` bytes that start `page_offset` bytes into a page.
+    fn bytes_at_page_offset(len: usize, page_offset: usize) -> Bytes {
         let staging: Vec<u8> = (0..len + 2 * ALIGNMENT).map(|at| (at * 31 % 253) as u8).collect();
-        let start = (ALIGNMENT + place - staging.as_ptr().addr() % ALIGNMENT) % ALIGNMENT;
+        let start = (ALIGNMENT + page_offset - staging.as_ptr().addr() % ALIGNMENT) % ALIGNMENT;
         Bytes::from(staging).slice(start..start + len)
     }
 
@@ -248,7 +248,8 @@ mod tests {
         ];
         let mut offset = ALIGNMENT as u64;
         for case in cases {
-            let pieces: Vec<Bytes> = case.iter().map(|(len, place)| placed(*len, *place)).collect();
+            let pieces: Vec<Bytes> =
+                case.iter().map(|(len, page_offset)| bytes_at_page_offset(*len, *page_offset)).collect();
             let slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
             file.write_all_at(&slices, offset).unwrap();
             let written = std::fs::read(&path).unwrap();
@@ -265,13 +266,18 @@ mod tests {
 
     #[test]
     fn only_the_boundary_pages_of_aligned_pieces_are_copied() {
-        let pieces = [placed(640, 0), placed(1 << 20, 640), placed(1 << 20, 640), placed(3456, 640)];
+        let pieces = [
+            bytes_at_page_offset(640, 0),
+            bytes_at_page_offset(1 << 20, 640),
+            bytes_at_page_offset(1 << 20, 640),
+            bytes_at_page_offset(3456, 640),
+        ];
         let slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
         let mut staging = vec![0; STAGING_LEN];
-        let pages = Remainder { now: &[], later: slices.iter() }.pages(&mut staging);
+        let pages = UnwrittenSlices { current: &[], remaining: slices.iter() }.take_pages(&mut staging);
         let lengths: Vec<usize> = pages.iter().map(|page| page.len()).collect();
-        let whole = (1 << 20) - ALIGNMENT;
-        assert_eq!(lengths, [ALIGNMENT, whole, ALIGNMENT, whole, ALIGNMENT]);
+        let whole_len = (1 << 20) - ALIGNMENT;
+        assert_eq!(lengths, [ALIGNMENT, whole_len, ALIGNMENT, whole_len, ALIGNMENT]);
         assert_eq!(pages[1].as_ptr(), pieces[1][ALIGNMENT - 640..].as_ptr());
         assert_eq!(pages[3].as_ptr(), pieces[2][ALIGNMENT - 640..].as_ptr());
     }

@@ -11,17 +11,17 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The mode of files that hold secrets or users' bytes: only the owner has access.
-pub const PRIVATE: u32 = 0o600;
+pub const PRIVATE_MODE: u32 = 0o600;
 
 /// Durably creates or replaces the file at `path` with `bytes`: writes and fsyncs a temporary file beside it, renames
 /// that to `path`, and fsyncs the directory. `mode` is the file's permissions, less the umask.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = temporary_beside(path)?;
+    let temporary = temporary_path_for(path)?;
     // A temporary file that a crash left behind may have another mode.
-    remove_if_there(&temporary)?;
+    remove_if_exists(&temporary)?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-    let written = file.write_all(bytes).and_then(|()| sync_all(&file));
-    if let Err(error) = written.and_then(|()| rename(&temporary, path)) {
+    let write_result = file.write_all(bytes).and_then(|()| sync_all(&file));
+    if let Err(error) = write_result.and_then(|()| rename(&temporary, path)) {
         // The temporary file is of no use to anybody; the first error is the one to report.
         let _ = fs::remove_file(&temporary);
         return Err(error);
@@ -76,7 +76,7 @@ pub fn sync_all(file: &File) -> io::Result<()> {
 }
 
 /// Removes a file, and succeeds if it does not exist. The removal is not fsynced.
-pub fn remove_if_there(path: &Path) -> io::Result<()> {
+pub fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -91,7 +91,7 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-fn temporary_beside(path: &Path) -> io::Result<PathBuf> {
+fn temporary_path_for(path: &Path) -> io::Result<PathBuf> {
     let name = path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not the path of a file"))?;
     let mut temporary = OsString::from(".");
     temporary.push(name);
@@ -108,10 +108,10 @@ mod tests {
     fn a_file_is_replaced_whole_and_nothing_is_left_beside_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("identity");
-        write_atomic(&path, b"a first, longer content", PRIVATE).unwrap();
-        write_atomic(&path, b"second", PRIVATE).unwrap();
+        write_atomic(&path, b"a first, longer content", PRIVATE_MODE).unwrap();
+        write_atomic(&path, b"second", PRIVATE_MODE).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"second");
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE_MODE);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
@@ -119,15 +119,15 @@ mod tests {
     fn a_partial_write_from_a_crash_is_invisible_and_blocks_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("identity");
-        write_atomic(&path, b"old", PRIVATE).unwrap();
+        write_atomic(&path, b"old", PRIVATE_MODE).unwrap();
         // A crash between the write and the rename leaves a torn temporary file, with whatever mode.
-        let temporary = temporary_beside(&path).unwrap();
+        let temporary = temporary_path_for(&path).unwrap();
         fs::write(&temporary, b"ne").unwrap();
         fs::set_permissions(&temporary, fs::Permissions::from_mode(0o644)).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"old");
-        write_atomic(&path, b"new", PRIVATE).unwrap();
+        write_atomic(&path, b"new", PRIVATE_MODE).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE_MODE);
     }
 
     #[test]
@@ -136,7 +136,7 @@ mod tests {
         let path = dir.path().join("taken");
         fs::create_dir(&path).unwrap();
         fs::write(path.join("inside"), b"x").unwrap();
-        assert!(write_atomic(&path, b"new", PRIVATE).is_err());
+        assert!(write_atomic(&path, b"new", PRIVATE_MODE).is_err());
         assert_eq!(fs::read(path.join("inside")).unwrap(), b"x");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }

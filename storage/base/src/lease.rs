@@ -4,17 +4,17 @@
 use std::time::{Duration, Instant, SystemTime};
 
 /// The longest time that a gateway uses a cached query result.
-pub const KEY_LEASE: Duration = Duration::from_millis(100);
+pub const KEY_LEASE_DURATION: Duration = Duration::from_millis(100);
 
 /// A reading of both the monotonic and the wall clock. Neither is enough alone: the monotonic clock stops during
 /// suspend, and the wall clock can be changed.
 #[derive(Debug, Clone, Copy)]
-pub struct Moment {
+pub struct DualClockInstant {
     pub monotonic: Instant,
     pub wall: SystemTime,
 }
 
-impl Moment {
+impl DualClockInstant {
     #[inline]
     pub fn now() -> Self {
         Self { monotonic: Instant::now(), wall: SystemTime::now() }
@@ -22,13 +22,13 @@ impl Moment {
 
     /// Returns the longer of the elapsed times on the two clocks, or `Duration::MAX` if either clock went backwards.
     #[inline]
-    pub fn since(self, earlier: Self) -> Duration {
+    pub fn duration_since(self, earlier: Self) -> Duration {
         let monotonic = self.monotonic.checked_duration_since(earlier.monotonic).unwrap_or(Duration::MAX);
         monotonic.max(self.wall.duration_since(earlier.wall).unwrap_or(Duration::MAX))
     }
 
-    /// This moment, advanced by `time` on both clocks.
-    pub fn after(self, time: Duration) -> Self {
-        Self { monotonic: self.monotonic + time, wall: self.wall + time }
+    /// This moment, advanced by `duration` on both clocks.
+    pub fn advanced_by(self, duration: Duration) -> Self {
+        Self { monotonic: self.monotonic + duration, wall: self.wall + duration }
     }
 }

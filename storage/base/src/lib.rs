@@ -5,12 +5,13 @@
 pub mod backoff;
 pub mod ballast;
 pub mod buffer;
-pub mod claims;
 pub mod database_error;
+mod deprecated;
 pub mod descriptors;
 pub mod direct;
 pub mod disk_share;
 pub mod durable;
+pub mod incremental_budget;
 pub mod layout;
 pub mod lease;
 pub mod memory;

@@ -7,53 +7,58 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::memory::Part;
-use crate::request_context::{Phase, Timer};
+use crate::memory::MemoryPart;
+use crate::request_context::{PhaseTimer, WaitPhase};
 
 /// The length from which a wait is reported.
-pub const LONG_WAIT: Duration = Duration::from_secs(2);
+pub const LONG_WAIT_THRESHOLD: Duration = Duration::from_secs(2);
 /// How long a wait stays reported after its end, so that a recurring shortage is reported without gaps.
 pub const REPORT_PERIOD: Duration = Duration::from_secs(30);
 
-static WAITS: [Mutex<Waits>; Part::ALL.len()] = [const { Mutex::new(Waits::new()) }; Part::ALL.len()];
+static WAITS: [Mutex<WaitTracker>; MemoryPart::ALL.len()] =
+    [const { Mutex::new(WaitTracker::new()) }; MemoryPart::ALL.len()];
 
 /// Counts one request as waiting for memory until it is dropped.
 #[derive(Debug)]
 #[must_use = "the wait ends when this is dropped"]
-pub struct Wait {
-    part: Part,
+pub struct MemoryWait {
+    part: MemoryPart,
     id: u64,
-    _timer: Timer,
+    _timer: PhaseTimer,
 }
 
-impl Wait {
+impl MemoryWait {
     /// Takes a process-wide lock, so a hot path should first try to get its memory without waiting.
-    pub fn begin(part: Part) -> Self {
-        Self { part, id: WAITS[part as usize].lock().begin(Instant::now()), _timer: Timer::start(Phase::Memory) }
+    pub fn begin(part: MemoryPart) -> Self {
+        Self {
+            part,
+            id: WAITS[part as usize].lock().begin(Instant::now()),
+            _timer: PhaseTimer::start(WaitPhase::Memory),
+        }
     }
 }
 
-impl Drop for Wait {
+impl Drop for MemoryWait {
     fn drop(&mut self) {
         WAITS[self.part as usize].lock().end(self.id, Instant::now());
     }
 }
 
-/// Returns the [names](Part::name) of the parts with a [`LONG_WAIT`], now or within the last [`REPORT_PERIOD`].
+/// Returns the [names](MemoryPart::name) of the parts with a [`LONG_WAIT_THRESHOLD`], now or within the last [`REPORT_PERIOD`].
 pub fn scarce_parts() -> Vec<String> {
-    let scarce = Part::ALL.into_iter().filter(|part| WAITS[*part as usize].lock().is_scarce(Instant::now()));
+    let scarce = MemoryPart::ALL.into_iter().filter(|part| WAITS[*part as usize].lock().is_scarce(Instant::now()));
     scarce.map(|part| part.name().to_owned()).collect()
 }
 
 /// The waits for one part.
-struct Waits {
+struct WaitTracker {
     next_id: u64,
     /// The start of each unfinished wait by id, and therefore oldest first.
     started: BTreeMap<u64, Instant>,
     last_long_end: Option<Instant>,
 }
 
-impl Waits {
+impl WaitTracker {
     const fn new() -> Self {
         Self { next_id: 0, started: BTreeMap::new(), last_long_end: None }
     }
@@ -66,13 +71,13 @@ impl Waits {
     }
 
     fn end(&mut self, id: u64, now: Instant) {
-        if self.started.remove(&id).is_some_and(|start| now - start >= LONG_WAIT) {
+        if self.started.remove(&id).is_some_and(|start| now - start >= LONG_WAIT_THRESHOLD) {
             self.last_long_end = Some(now);
         }
     }
 
     fn is_scarce(&self, now: Instant) -> bool {
-        self.started.values().next().is_some_and(|oldest| now - *oldest >= LONG_WAIT)
+        self.started.values().next().is_some_and(|oldest| now - *oldest >= LONG_WAIT_THRESHOLD)
             || self.last_long_end.is_some_and(|end| now - end < REPORT_PERIOD)
     }
 }
@@ -83,33 +88,33 @@ mod tests {
 
     #[test]
     fn short_waits_are_not_reported_even_if_the_queue_is_never_empty() {
-        let (mut waits, mut now) = (Waits::new(), Instant::now());
-        let mut previous = waits.begin(now);
+        let (mut tracker, mut now) = (WaitTracker::new(), Instant::now());
+        let mut previous = tracker.begin(now);
         for _ in 0..100 {
-            now += LONG_WAIT / 2;
-            let next = waits.begin(now);
-            assert!(!waits.is_scarce(now));
-            waits.end(std::mem::replace(&mut previous, next), now);
+            now += LONG_WAIT_THRESHOLD / 2;
+            let next = tracker.begin(now);
+            assert!(!tracker.is_scarce(now));
+            tracker.end(std::mem::replace(&mut previous, next), now);
         }
     }
 
     #[test]
     fn a_long_wait_is_reported_while_it_lasts_and_for_one_period_afterwards() {
-        let (mut waits, start) = (Waits::new(), Instant::now());
-        let (long, end) = (waits.begin(start), start + 2 * REPORT_PERIOD);
-        assert!(waits.is_scarce(start + LONG_WAIT));
-        let short = waits.begin(end);
-        assert!(waits.is_scarce(end));
-        waits.end(long, end);
-        waits.end(short, end + LONG_WAIT / 2);
-        assert!(waits.is_scarce(end + REPORT_PERIOD / 2));
-        assert!(!waits.is_scarce(end + REPORT_PERIOD));
+        let (mut tracker, start) = (WaitTracker::new(), Instant::now());
+        let (long, end) = (tracker.begin(start), start + 2 * REPORT_PERIOD);
+        assert!(tracker.is_scarce(start + LONG_WAIT_THRESHOLD));
+        let short = tracker.begin(end);
+        assert!(tracker.is_scarce(end));
+        tracker.end(long, end);
+        tracker.end(short, end + LONG_WAIT_THRESHOLD / 2);
+        assert!(tracker.is_scarce(end + REPORT_PERIOD / 2));
+        assert!(!tracker.is_scarce(end + REPORT_PERIOD));
     }
 
     #[test]
     fn dropping_a_wait_ends_it() {
-        let count = || WAITS[Part::RaftLog as usize].lock().started.len();
-        let wait = Wait::begin(Part::RaftLog);
+        let count = || WAITS[MemoryPart::RaftLog as usize].lock().started.len();
+        let wait = MemoryWait::begin(MemoryPart::RaftLog);
         assert_eq!(count(), 1);
         drop(wait);
         assert_eq!(count(), 0);

@@ -9,30 +9,30 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::direct::Direct;
+use crate::direct::DirectReader;
 use crate::{durable, runtime};
 
-const FILE: &str = "probe";
+const PROBE_FILE: &str = "probe";
 /// The minimum interval between probes. Well under a second, so that a call every second always probes, even if late.
-const MIN_INTERVAL: Duration = Duration::from_millis(500);
-const LEN: usize = 4096;
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const PROBE_LEN: usize = 4096;
 
 /// The probe of one disk.
-pub struct Probe {
+pub struct DiskProbe {
     path: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<ProbeState>,
 }
 
 #[derive(Default)]
-struct State {
-    files: Option<(File, Direct)>,
-    last: Option<Instant>,
+struct ProbeState {
+    files: Option<(File, DirectReader)>,
+    last_run: Option<Instant>,
     count: u64,
 }
 
-impl Probe {
+impl DiskProbe {
     pub fn new(directory: &Path) -> Self {
-        Self { path: directory.join(FILE), state: Mutex::default() }
+        Self { path: directory.join(PROBE_FILE), state: Mutex::default() }
     }
 
     /// Probes the disk, and blocks until the disk responds, which may be never. A full disk, or a probe file that
@@ -42,21 +42,21 @@ impl Probe {
     /// The write or read failed, or the data read back differs.
     pub fn run(&self) -> io::Result<()> {
         let mut state = self.state.lock();
-        if state.last.is_some_and(|last| last.elapsed() < MIN_INTERVAL) {
+        if state.last_run.is_some_and(|last| last.elapsed() < MIN_PROBE_INTERVAL) {
             return Ok(());
         }
-        state.last = Some(Instant::now());
+        state.last_run = Some(Instant::now());
         state.count += 1;
-        let page = state.count.to_be_bytes().repeat(LEN / 8);
+        let page = state.count.to_be_bytes().repeat(PROBE_LEN / 8);
         let files = match state.files.take() {
             Some(files) => files,
             // A failure to open says nothing about the disk's health.
-            None => match open(&self.path) {
+            None => match open_probe_files(&self.path) {
                 Ok(files) => files,
                 Err(_) => return Ok(()),
             },
         };
-        match runtime::simulate_sync(&self.path, LEN).and_then(|()| write_and_read(&files, &page)) {
+        match runtime::simulate_sync(&self.path, PROBE_LEN).and_then(|()| write_and_verify(&files, &page)) {
             Ok(()) => {
                 state.files = Some(files);
                 Ok(())
@@ -67,17 +67,21 @@ impl Probe {
     }
 }
 
-fn open(path: &Path) -> io::Result<(File, Direct)> {
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(durable::PRIVATE).open(path)?;
-    Ok((file, Direct::open(path)?))
+fn open_probe_files(path: &Path) -> io::Result<(File, DirectReader)> {
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(durable::PRIVATE_MODE).open(path)?;
+    Ok((file, DirectReader::open(path)?))
 }
 
-fn write_and_read((file, direct): &(File, Direct), page: &[u8]) -> io::Result<()> {
+fn write_and_verify((file, direct): &(File, DirectReader), page: &[u8]) -> io::Result<()> {
     file.write_all_at(page, 0)?;
     durable::sync_data(file)?;
-    let mut back = vec![0; page.len()];
-    direct.read_exact_at(&mut back, 0)?;
-    if back == page { Ok(()) } else { Err(io::Error::other("the disk probe read back different data than it wrote")) }
+    let mut read_back = vec![0; page.len()];
+    direct.read_exact_at(&mut read_back, 0)?;
+    if read_back == page {
+        Ok(())
+    } else {
+        Err(io::Error::other("the disk probe read back different data than it wrote"))
+    }
 }
 
 #[cfg(test)]
@@ -87,9 +91,9 @@ mod tests {
     #[test]
     fn the_probe_passes_on_a_working_disk_and_ignores_a_missing_directory() {
         let dir = tempfile::tempdir().unwrap();
-        let probe = Probe::new(dir.path());
+        let probe = DiskProbe::new(dir.path());
         probe.run().unwrap();
-        assert_eq!(std::fs::metadata(dir.path().join(FILE)).unwrap().len(), LEN as u64);
-        Probe::new(&dir.path().join("gone")).run().unwrap();
+        assert_eq!(std::fs::metadata(dir.path().join(PROBE_FILE)).unwrap().len(), PROBE_LEN as u64);
+        DiskProbe::new(&dir.path().join("gone")).run().unwrap();
     }
 }

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-static REQUESTS: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+static RELOAD_REQUESTS: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
-/// Ends the current or next wait of every [`PollTimer`].
-pub fn request() {
-    REQUESTS.send_replace(());
+/// Ends the current or next wait of every [`ReloadTimer`].
+pub fn request_reload() {
+    RELOAD_REQUESTS.send_replace(());
 }
 
 /// The pause between two polls of a file.
-pub struct PollTimer {
+pub struct ReloadTimer {
     interval: Duration,
     requests: watch::Receiver<()>,
 }
 
-impl PollTimer {
+impl ReloadTimer {
     pub fn new(interval: Duration) -> Self {
-        Self { interval, requests: REQUESTS.subscribe() }
+        Self { interval, requests: RELOAD_REQUESTS.subscribe() }
     }
 
     /// Waits until the next poll is due. Returns whether a reload was requested.

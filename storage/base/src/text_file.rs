@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The size limit, in bytes, for files that have no stricter one.
-pub const MAX_LEN: u64 = 16 << 20;
+pub const MAX_TEXT_FILE_LEN: u64 = 16 << 20;
 
 /// The byte order mark, as it appears in decoded text.
 pub const BOM: char = '\u{feff}';
 
 /// Why a file or a command's output is not usable text.
 #[derive(Debug, thiserror::Error)]
-pub enum Problem {
+pub enum TextProblem {
     #[error("{0}")]
     Io(io::Error),
     #[error("it is larger than {0} bytes")]
@@ -38,18 +38,18 @@ pub enum Problem {
     NotPem,
 }
 
-/// A [`Problem`] and the file that has it.
+/// A [`TextProblem`] and the file that has it.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {}: {problem}", path.display())]
-pub struct Error {
+pub struct TextFileError {
     pub path: PathBuf,
-    pub problem: Problem,
+    pub problem: TextProblem,
 }
 
-impl Error {
+impl TextFileError {
     /// Whether the file does not exist. This is the only error that a caller may treat as an absent file.
     pub fn is_not_found(&self) -> bool {
-        matches!(&self.problem, Problem::Io(error) if error.kind() == io::ErrorKind::NotFound)
+        matches!(&self.problem, TextProblem::Io(error) if error.kind() == io::ErrorKind::NotFound)
     }
 }
 
@@ -66,8 +66,8 @@ impl TextFile {
     ///
     /// # Errors
     /// The file cannot be read, or has more than `max_len` bytes.
-    pub fn open(path: &Path, max_len: u64) -> Result<Self, Error> {
-        let failed = |problem| Error { path: path.to_owned(), problem };
+    pub fn open(path: &Path, max_len: u64) -> Result<Self, TextFileError> {
+        let to_error = |problem| TextFileError { path: path.to_owned(), problem };
         let read = || {
             let file = File::open(path)?;
             let metadata = file.metadata()?;
@@ -77,21 +77,21 @@ impl TextFile {
             file.take(max_len.saturating_add(1)).read_to_end(&mut bytes)?;
             Ok(Self { path: path.to_owned(), bytes, mode: metadata.mode(), owner: metadata.uid() })
         };
-        let file = read().map_err(|error| failed(Problem::Io(error)))?;
-        if file.bytes.len() as u64 > max_len { Err(failed(Problem::TooLarge(max_len))) } else { Ok(file) }
+        let file = read().map_err(|error| to_error(TextProblem::Io(error)))?;
+        if file.bytes.len() as u64 > max_len { Err(to_error(TextProblem::TooLarge(max_len))) } else { Ok(file) }
     }
 
     /// Requires that only the owner has access to the file. If that is root, the file's group may also read it, which
     /// is how Kubernetes hands a Secret to an unprivileged process.
     ///
     /// # Errors
-    /// [`Problem::NotPrivate`].
-    pub fn private(self) -> Result<Self, Error> {
+    /// [`TextProblem::NotPrivate`].
+    pub fn require_private(self) -> Result<Self, TextFileError> {
         let forbidden = if self.owner == 0 { 0o037 } else { 0o077 };
-        if self.mode & forbidden == 0 { Ok(self) } else { Err(self.error(Problem::NotPrivate)) }
+        if self.mode & forbidden == 0 { Ok(self) } else { Err(self.error_for(TextProblem::NotPrivate)) }
     }
 
-    /// The file's type and permission bits, for callers with a rule other than [`Self::private`].
+    /// The file's type and permission bits, for callers with a rule other than [`Self::require_private`].
     pub fn mode(&self) -> u32 {
         self.mode
     }
@@ -105,88 +105,88 @@ impl TextFile {
     ///
     /// # Errors
     /// As [`decode`].
-    pub fn text(&self) -> Result<Zeroizing<String>, Error> {
-        decode(&self.bytes).map_err(|problem| self.error(problem))
+    pub fn decode_text(&self) -> Result<Zeroizing<String>, TextFileError> {
+        decode(&self.bytes).map_err(|problem| self.error_for(problem))
     }
 
     /// Returns the text for a PEM parser, which needs lines without indentation. Comments may be in any 8-bit encoding.
     ///
     /// # Errors
-    /// As [`decode`], or [`Problem::NotPem`].
-    pub fn pem(&self) -> Result<Zeroizing<String>, Error> {
+    /// As [`decode`], or [`TextProblem::NotPem`].
+    pub fn decode_pem(&self) -> Result<Zeroizing<String>, TextFileError> {
         let text = match decode(&self.bytes) {
-            Err(Problem::NotUtf8(_) | Problem::Nul(_)) => {
+            Err(TextProblem::NotUtf8(_) | TextProblem::Nul(_)) => {
                 let lossy = Zeroizing::new(String::from_utf8_lossy(&self.bytes).into_owned());
                 if !lossy.contains("-----BEGIN ") {
-                    return Err(self.error(Problem::NotPem));
+                    return Err(self.error_for(TextProblem::NotPem));
                 }
                 // A block that was appended in UTF-16 would otherwise be skipped like a comment.
                 if lossy.contains("-\0B\0E\0G\0I\0N\0") {
-                    return self.text();
+                    return self.decode_text();
                 }
                 normalize(&lossy)
             }
-            decoded => decoded.map_err(|problem| self.error(problem))?,
+            decoded => decoded.map_err(|problem| self.error_for(problem))?,
         };
         Ok(Zeroizing::new(text.split_inclusive('\n').map(|line| line.trim_start_matches([' ', '\t'])).collect()))
     }
 
-    fn error(&self, problem: Problem) -> Error {
-        Error { path: self.path.clone(), problem }
+    fn error_for(&self, problem: TextProblem) -> TextFileError {
+        TextFileError { path: self.path.clone(), problem }
     }
 }
 
-/// Reads and decodes a file of up to [`MAX_LEN`] bytes. Blocks the thread.
+/// Reads and decodes a file of up to [`MAX_TEXT_FILE_LEN`] bytes. Blocks the thread.
 ///
 /// # Errors
 /// As [`TextFile::open`] and [`decode`].
-pub fn read(path: &Path) -> Result<Zeroizing<String>, Error> {
-    TextFile::open(path, MAX_LEN)?.text()
+pub fn read(path: &Path) -> Result<Zeroizing<String>, TextFileError> {
+    TextFile::open(path, MAX_TEXT_FILE_LEN)?.decode_text()
 }
 
-/// Reads and decodes a PEM file of up to [`MAX_LEN`] bytes. Blocks the thread.
+/// Reads and decodes a PEM file of up to [`MAX_TEXT_FILE_LEN`] bytes. Blocks the thread.
 ///
 /// # Errors
-/// As [`TextFile::open`] and [`TextFile::pem`].
-pub fn read_pem(path: &Path) -> Result<Zeroizing<String>, Error> {
-    TextFile::open(path, MAX_LEN)?.pem()
+/// As [`TextFile::open`] and [`TextFile::decode_pem`].
+pub fn read_pem(path: &Path) -> Result<Zeroizing<String>, TextFileError> {
+    TextFile::open(path, MAX_TEXT_FILE_LEN)?.decode_pem()
 }
 
 /// Decodes UTF-8 or UTF-16 into text with `\n` line endings, no BOM and no trailing blanks. Line numbers are preserved.
 ///
 /// # Errors
 /// The bytes are binary or in another encoding.
-pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, Problem> {
+pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, TextProblem> {
     let line_at = |offset: usize, bytes: &[u8]| bytes.iter().take(offset).filter(|byte| **byte == b'\n').count() + 1;
-    let wide;
+    let from_utf16;
     let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(Problem::Utf32),
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextProblem::Utf32),
         // Without a BOM, UTF-16 is recognized by two leading Latin characters.
         [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0, ..] => {
-            wide = utf16(bytes, u16::from_le_bytes)?;
-            wide.as_str()
+            from_utf16 = decode_utf16(bytes, u16::from_le_bytes)?;
+            from_utf16.as_str()
         }
         [0xfe, 0xff, ..] | [0, 1..=255, 0, 1..=255, ..] => {
-            wide = utf16(bytes, u16::from_be_bytes)?;
-            wide.as_str()
+            from_utf16 = decode_utf16(bytes, u16::from_be_bytes)?;
+            from_utf16.as_str()
         }
-        _ => std::str::from_utf8(bytes).map_err(|error| Problem::NotUtf8(line_at(error.valid_up_to(), bytes)))?,
+        _ => std::str::from_utf8(bytes).map_err(|error| TextProblem::NotUtf8(line_at(error.valid_up_to(), bytes)))?,
     };
     match text.find('\0') {
-        Some(offset) => Err(Problem::Nul(line_at(offset, text.as_bytes()))),
+        Some(offset) => Err(TextProblem::Nul(line_at(offset, text.as_bytes()))),
         None => Ok(normalize(text)),
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Zeroizing<String>, Problem> {
-    let (pairs, []) = bytes.as_chunks::<2>() else { return Err(Problem::BrokenUtf16) };
+fn decode_utf16(bytes: &[u8], convert_unit: fn([u8; 2]) -> u16) -> Result<Zeroizing<String>, TextProblem> {
+    let (pairs, []) = bytes.as_chunks::<2>() else { return Err(TextProblem::BrokenUtf16) };
     // UTF-8 that was appended to UTF-16 decodes as a run of CJK characters; its final line feed gives it away.
     if pairs.last().is_some_and(|pair| matches!(pair, [b'\r' | b' '..=b'~', b'\n'])) {
-        return Err(Problem::BrokenUtf16);
+        return Err(TextProblem::BrokenUtf16);
     }
     let mut text = Zeroizing::new(String::with_capacity(pairs.len() * 3));
-    for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        text.push(character.map_err(|_| Problem::BrokenUtf16)?);
+    for character in char::decode_utf16(pairs.iter().copied().map(convert_unit)) {
+        text.push(character.map_err(|_| TextProblem::BrokenUtf16)?);
     }
     Ok(text)
 }
@@ -221,13 +221,13 @@ pub fn is_comment(line: &str) -> bool {
 }
 
 /// The trimmed lines of decoded text that are neither empty nor comments, numbered from 1.
-pub fn entries(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub fn content_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !is_comment(line))
 }
 
-/// Returns the secret in a text that holds a single secret: all [`entries`], joined by `\n`. Empty if there are none.
-pub fn secret(text: &str) -> Zeroizing<String> {
-    Zeroizing::new(entries(text).map(|(_, line)| line).collect::<Vec<_>>().join("\n"))
+/// Returns the secret in a text that holds a single secret: all [`content_lines`], joined by `\n`. Empty if there are none.
+pub fn extract_secret(text: &str) -> Zeroizing<String> {
+    Zeroizing::new(content_lines(text).map(|(_, line)| line).collect::<Vec<_>>().join("\n"))
 }
 
 #[cfg(test)]
@@ -239,11 +239,11 @@ mod tests {
     const CLEAN: &str = "first = 'ü'\n\n  second\n";
     const PEM: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
 
-    fn wide(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        text.encode_utf16().flat_map(unit).collect()
+    fn encode_utf16(text: &str, convert_unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(convert_unit).collect()
     }
 
-    fn saved(bytes: &[u8]) -> TextFile {
+    fn text_file_with(bytes: &[u8]) -> TextFile {
         TextFile { path: "file".into(), bytes: Zeroizing::new(bytes.to_vec()), mode: 0o600, owner: 1 }
     }
 
@@ -253,10 +253,10 @@ mod tests {
         for bytes in [
             CLEAN.into(),
             windows.clone().into_bytes(),
-            wide(&windows, u16::to_le_bytes),
-            wide(&windows, u16::to_be_bytes),
-            wide(CLEAN, u16::to_le_bytes),
-            wide(CLEAN, u16::to_be_bytes),
+            encode_utf16(&windows, u16::to_le_bytes),
+            encode_utf16(&windows, u16::to_be_bytes),
+            encode_utf16(CLEAN, u16::to_le_bytes),
+            encode_utf16(CLEAN, u16::to_be_bytes),
             CLEAN.replace('\n', "\r").replace("second\r", "second\n").into_bytes(),
             CLEAN.replace('\n', "\r\r\n").into_bytes(),
             CLEAN.replace('\n', " \t\u{a0}\u{200b}\n").into_bytes(),
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn other_encodings_are_errors_that_name_the_cause_and_quote_nothing() {
-        let utf16 = wide("\u{feff}secret\n", u16::to_le_bytes);
+        let utf16 = encode_utf16("\u{feff}secret\n", u16::to_le_bytes);
         for (bytes, cause) in [
             (b"secret\ngr\xfcn".to_vec(), "line 2 is not UTF-8"),
             ([&b"secret\n"[..], &utf16[2..]].concat(), "line 2 has a NUL"),
@@ -285,10 +285,10 @@ mod tests {
     #[test]
     fn pem_may_be_indented_concatenated_or_commented_in_latin_1() {
         let twice = format!("{BOM}{PEM}{BOM}  {}", PEM.replace('\n', "\r\n\t"));
-        assert_eq!(*saved(twice.as_bytes()).pem().unwrap(), PEM.repeat(2));
-        assert!(saved(&[b"# M\xfcller\n", PEM.as_bytes()].concat()).pem().unwrap().ends_with(PEM));
-        assert!(matches!(saved(b"\x30\x82\x01\x0a").pem().unwrap_err().problem, Problem::NotPem));
-        assert!(saved(&[PEM.as_bytes(), &wide(PEM, u16::to_le_bytes)].concat()).pem().is_err());
+        assert_eq!(*text_file_with(twice.as_bytes()).decode_pem().unwrap(), PEM.repeat(2));
+        assert!(text_file_with(&[b"# M\xfcller\n", PEM.as_bytes()].concat()).decode_pem().unwrap().ends_with(PEM));
+        assert!(matches!(text_file_with(b"\x30\x82\x01\x0a").decode_pem().unwrap_err().problem, TextProblem::NotPem));
+        assert!(text_file_with(&[PEM.as_bytes(), &encode_utf16(PEM, u16::to_le_bytes)].concat()).decode_pem().is_err());
     }
 
     #[test]
@@ -302,8 +302,8 @@ mod tests {
     }
 
     #[test]
-    fn comments_are_no_part_of_a_secret() {
-        assert_eq!(*secret("# made today\n; by me\n// here\n\n  //base64\n;more\n"), "//base64\n;more");
+    fn comments_are_not_part_of_a_secret() {
+        assert_eq!(*extract_secret("# made today\n; by me\n// here\n\n  //base64\n;more\n"), "//base64\n;more");
     }
 
     proptest! {

@@ -12,11 +12,11 @@ static ORIGIN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().in
 
 /// The time until the next multiple of `period`, counted from one instant for the whole process. At most `period`, and
 /// possibly almost zero, so do not use it for a backoff or for any wait that needs a minimum.
-pub fn until_next(period: Duration) -> Duration {
-    left_of(period, ORIGIN.elapsed())
+pub fn until_next_tick(period: Duration) -> Duration {
+    remaining_in_period(period, ORIGIN.elapsed())
 }
 
-fn left_of(period: Duration, elapsed: Duration) -> Duration {
+fn remaining_in_period(period: Duration, elapsed: Duration) -> Duration {
     let passed = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
     period.saturating_sub(Duration::from_nanos(passed as u64))
 }
@@ -28,8 +28,8 @@ mod tests {
     #[test]
     fn a_wait_ends_at_the_next_multiple_of_its_period() {
         let ms = Duration::from_millis;
-        for (period, elapsed, left) in [(200, 0, 200), (200, 400, 200), (200, 930, 70), (500, 930, 70), (0, 5, 0)] {
-            assert_eq!(left_of(ms(period), ms(elapsed)), ms(left));
+        for (period, elapsed, expected) in [(200, 0, 200), (200, 400, 200), (200, 930, 70), (500, 930, 70), (0, 5, 0)] {
+            assert_eq!(remaining_in_period(ms(period), ms(elapsed)), ms(expected));
         }
     }
 }

@@ -6,21 +6,23 @@
 use cairn_storage_api::client::DiskError;
 use cairn_storage_base::types::ChunkId;
 
-use crate::commit::Op;
+use crate::commit::CommitOp;
 use crate::store::ChunkStore;
 
 impl ChunkStore {
     pub async fn add_candidates(&self, added: Vec<ChunkId>) -> Result<(), DiskError> {
-        self.change(|answer| Op::Candidates { removed: Some(Vec::new()), added, answer }).await.map(drop)
+        self.submit_op(|responder| CommitOp::UpdateCandidates { removed: Some(Vec::new()), added, responder })
+            .await
+            .map(drop)
     }
 
     /// Keeps these candidates on disk, or all of them with `None`.
     pub async fn withdraw_candidates(&self, removed: Option<Vec<ChunkId>>) -> Result<(), DiskError> {
-        self.change(|answer| Op::Candidates { removed, added: Vec::new(), answer }).await.map(drop)
+        self.submit_op(|responder| CommitOp::UpdateCandidates { removed, added: Vec::new(), responder }).await.map(drop)
     }
 
     /// Durably deletes each piece that is still a candidate, and returns for each whether it did.
     pub async fn delete_candidates(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
-        self.change(|answer| Op::DeleteCandidates { ids, answer }).await
+        self.submit_op(|responder| CommitOp::DeleteCandidates { ids, responder }).await
     }
 }

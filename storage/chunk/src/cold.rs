@@ -11,17 +11,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_storage_base::buffer::{BUFFER, Buffer};
+use cairn_storage_base::buffer::{BUFFER_LEN, PooledBuffer};
 use cairn_storage_base::direct::{self, ALIGNMENT};
 use parking_lot::Mutex;
 use rustix::io::{Errno, ReadWriteFlags, preadv, preadv2};
 
 /// Direct reads are forgotten at this interval, so that scrubs and backups do not fill the page cache.
-const PERIOD: Duration = Duration::from_secs(600);
+const HISTORY_RESET_INTERVAL: Duration = Duration::from_secs(600);
 /// Limits a file's history. Beyond about 4 GiB, regions share their entries.
 const MAX_REGIONS: u64 = 16_381;
 
-/// How a region of [`BUFFER`] bytes was last read.
+/// How a region of [`BUFFER_LEN`] bytes was last read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LastRead {
     Unknown,
@@ -30,28 +30,32 @@ enum LastRead {
 }
 
 /// The recent long reads of one file. A range stands for the regions that begin in it, so adjacent ranges share none.
-struct History {
+struct ColdReadHistory {
     regions: Vec<LastRead>,
     period_began: Instant,
 }
 
-impl History {
-    fn indexes(offset: u64, len: usize) -> impl Iterator<Item = usize> {
-        let [first, end] = [offset, offset + len as u64].map(|at| at.div_ceil(BUFFER as u64));
+impl ColdReadHistory {
+    fn region_indexes(offset: u64, len: usize) -> impl Iterator<Item = usize> {
+        let [first, end] = [offset, offset + len as u64].map(|at| at.div_ceil(BUFFER_LEN as u64));
         (first..end).map(|region| (region % MAX_REGIONS) as usize)
     }
 
     /// Returns the state of the range's coldest region.
-    fn get(&mut self, offset: u64, len: usize, now: Instant) -> LastRead {
-        if now.duration_since(self.period_began) >= PERIOD {
+    fn coldest_state(&mut self, offset: u64, len: usize, now: Instant) -> LastRead {
+        if now.duration_since(self.period_began) >= HISTORY_RESET_INTERVAL {
             self.period_began = now;
             self.regions.iter_mut().filter(|it| **it == LastRead::Direct).for_each(|it| *it = LastRead::Unknown);
         }
-        Self::indexes(offset, len).map(|at| self.regions.get(at).copied()).min().flatten().unwrap_or(LastRead::Unknown)
+        Self::region_indexes(offset, len)
+            .map(|at| self.regions.get(at).copied())
+            .min()
+            .flatten()
+            .unwrap_or(LastRead::Unknown)
     }
 
-    fn set(&mut self, offset: u64, len: usize, state: LastRead) {
-        for at in Self::indexes(offset, len) {
+    fn set_state(&mut self, offset: u64, len: usize, state: LastRead) {
+        for at in Self::region_indexes(offset, len) {
             self.regions.resize(self.regions.len().max(at + 1), LastRead::Unknown);
             self.regions[at] = state;
         }
@@ -63,17 +67,17 @@ pub struct ColdReader {
     file: File,
     /// Set once a direct read has failed or is unsupported; no more are tried.
     has_failed: AtomicBool,
-    history: Mutex<History>,
+    history: Mutex<ColdReadHistory>,
 }
 
 impl ColdReader {
     /// Returns `None` if the file system lacks direct I/O, or the file cannot be opened.
     pub fn open(path: &Path) -> Option<Self> {
-        let history = Mutex::new(History { regions: Vec::new(), period_began: Instant::now() });
+        let history = Mutex::new(ColdReadHistory { regions: Vec::new(), period_began: Instant::now() });
         direct::open_for_reading(path).ok().map(|file| Self { file, has_failed: false.into(), history })
     }
 
-    /// Reads `len` bytes at `offset`, in pieces of [`BUFFER`] bytes. `cached` is a buffered handle to the same file.
+    /// Reads `len` bytes at `offset`, in pieces of [`BUFFER_LEN`] bytes. `cached` is a buffered handle to the same file.
     /// Returns `None` if the caller should read through `cached` instead, because the range was read recently, or
     /// direct I/O failed.
     pub fn read(&self, cached: &File, offset: u64, len: usize) -> Option<Vec<Bytes>> {
@@ -82,7 +86,7 @@ impl ColdReader {
         }
         self.read_if_cold(cached, offset, len).unwrap_or_else(|error| {
             // If the disk is at fault, the caller's buffered read reports the error.
-            if !self.has_failed.swap(true, Ordering::Relaxed) && !direct::is_refused(&error) {
+            if !self.has_failed.swap(true, Ordering::Relaxed) && !direct::is_unsupported(&error) {
                 tracing::warn!(%error, "direct read failed; reading this segment through the page cache");
             }
             None
@@ -90,7 +94,7 @@ impl ColdReader {
     }
 
     fn read_if_cold(&self, cached: &File, offset: u64, len: usize) -> io::Result<Option<Vec<Bytes>>> {
-        let last_read = self.history.lock().get(offset, len, Instant::now());
+        let last_read = self.history.lock().coldest_state(offset, len, Instant::now());
         let is_cold = match last_read {
             LastRead::Unknown => true,
             LastRead::Direct => false,
@@ -104,34 +108,35 @@ impl ColdReader {
                 }
             }
         };
-        self.history.lock().set(offset, len, if is_cold { LastRead::Direct } else { LastRead::Buffered });
-        if is_cold { self.read_pieces(offset, len) } else { Ok(None) }
+        self.history.lock().set_state(offset, len, if is_cold { LastRead::Direct } else { LastRead::Buffered });
+        if is_cold { self.read_direct(offset, len) } else { Ok(None) }
     }
 
     /// Reads the range as whole pages in one request; `None` on a short read. If `offset` is unaligned, each piece ends
     /// in the first page of the next buffer, so those bytes are copied to the spare page at the end of the piece's own
     /// buffer.
-    fn read_pieces(&self, offset: u64, len: usize) -> io::Result<Option<Vec<Bytes>>> {
+    fn read_direct(&self, offset: u64, len: usize) -> io::Result<Option<Vec<Bytes>>> {
         let skipped = (offset % ALIGNMENT as u64) as usize;
-        let mut buffers: Vec<Buffer> = (0..len.div_ceil(BUFFER)).map(|_| Buffer::take()).collect();
+        let mut buffers: Vec<PooledBuffer> = (0..len.div_ceil(BUFFER_LEN)).map(|_| PooledBuffer::from_pool()).collect();
         let Some((last, others)) = buffers.split_last_mut() else { return Ok(None) };
-        let last_len = (skipped + len - others.len() * BUFFER).next_multiple_of(ALIGNMENT);
-        let rooms =
-            others.iter_mut().map(|buffer| &mut buffer.as_mut()[..BUFFER]).chain([&mut last.as_mut()[..last_len]]);
-        let read = preadv(&self.file, &mut rooms.map(IoSliceMut::new).collect::<Vec<_>>(), offset - skipped as u64)?;
-        if read < skipped + len {
+        let last_len = (skipped + len - others.len() * BUFFER_LEN).next_multiple_of(ALIGNMENT);
+        let slices =
+            others.iter_mut().map(|buffer| &mut buffer.as_mut()[..BUFFER_LEN]).chain([&mut last.as_mut()[..last_len]]);
+        let read_len =
+            preadv(&self.file, &mut slices.map(IoSliceMut::new).collect::<Vec<_>>(), offset - skipped as u64)?;
+        if read_len < skipped + len {
             return Ok(None);
         }
-        let mut pieces = Vec::with_capacity(buffers.len());
+        let mut parts = Vec::with_capacity(buffers.len());
         let mut buffers = buffers.into_iter().peekable();
         while let Some(mut buffer) = buffers.next() {
             if let Some(next) = buffers.peek() {
-                buffer.as_mut()[BUFFER..][..skipped].copy_from_slice(&next.as_ref()[..skipped]);
+                buffer.as_mut()[BUFFER_LEN..][..skipped].copy_from_slice(&next.as_ref()[..skipped]);
             }
-            let piece_len = BUFFER.min(len - pieces.len() * BUFFER);
-            pieces.push(buffer.freeze().slice(skipped..skipped + piece_len));
+            let part_len = BUFFER_LEN.min(len - parts.len() * BUFFER_LEN);
+            parts.push(buffer.freeze().slice(skipped..skipped + part_len));
         }
-        Ok(Some(pieces))
+        Ok(Some(parts))
     }
 }
 

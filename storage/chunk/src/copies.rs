@@ -8,41 +8,41 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::layout::BLOCK;
+use cairn_storage_base::layout::CHECKSUM_BLOCK_LEN;
 use cairn_storage_base::types::ChunkId;
 use cairn_storage_base::{descriptors, runtime};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::commit::Op;
-use crate::damage::all_blocks;
-use crate::format::checksums;
-use crate::index::{Entry, Location};
+use crate::commit::CommitOp;
+use crate::damage::all_blocks_mask;
+use crate::format::block_checksums;
+use crate::index::{ChunkIndexEntry, RecordLocation};
 use crate::maintenance;
-use crate::read::{self, Fault, Verified};
-use crate::segments::Segments;
-use crate::shared::Shared;
+use crate::read::{self, ReadFault, VerifiedCopy};
+use crate::segments::SegmentTable;
+use crate::shared::ChunkStoreState;
 
 /// How many times a read looks up a chunk that keeps being deleted or replaced.
-const ROUNDS: usize = 4;
+const MAX_LOOKUP_ATTEMPTS: usize = 4;
 
 /// Access to the chunk copies on one disk, from a thread that may block.
-pub struct Copies {
-    pub shared: Arc<Shared>,
-    pub ops: mpsc::Sender<Op>,
+pub struct CopyReader {
+    pub shared: Arc<ChunkStoreState>,
+    pub ops: mpsc::Sender<CommitOp>,
 }
 
 /// The state of an existing copy that a put has found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Copy {
+pub enum ExistingCopy {
     /// The copy is intact and still indexed.
-    Good(Location),
+    Good(RecordLocation),
     /// The copy was deleted or replaced meanwhile.
     Gone,
     /// The copy is corrupt or unreadable. The put must replace it.
-    Bad(Location),
+    Bad(RecordLocation),
 }
 
-enum Failed {
+enum CopyReadError {
     /// The copy was deleted or replaced meanwhile.
     Gone,
     /// The copy's segment file was deleted, or is truncated before the copy.
@@ -53,70 +53,73 @@ enum Failed {
     Busy,
 }
 
-impl Copies {
+impl CopyReader {
     /// Reads and verifies a range of a chunk's bytes.
     pub fn read(&self, id: &ChunkId, range: Range<u32>) -> Result<Vec<Bytes>, DiskError> {
-        let read = |entry: &Entry| {
+        let read = |entry: &ChunkIndexEntry| {
             if range.start > range.end || range.end > entry.len {
                 return Err(DiskError::Refused(format!("invalid range: the chunk has {} bytes", entry.len)));
             }
-            let blocks = all_blocks(range.end) & !all_blocks(range.start - range.start % BLOCK as u32);
-            Ok(self.attempt(id, entry, blocks, |segments| read::read_range(segments, entry, range.clone())))
+            let blocks =
+                all_blocks_mask(range.end) & !all_blocks_mask(range.start - range.start % CHECKSUM_BLOCK_LEN as u32);
+            Ok(self.read_with_retry(id, entry, blocks, |segments| read::read_range(segments, entry, range.clone())))
         };
-        self.with_entry(id, read).map(|(_, pieces)| pieces)
+        self.read_current_copy(id, read).map(|(_, pieces)| pieces)
     }
 
     /// Fully verifies a chunk and returns its location. A copy that verifies no longer counts as corrupt.
-    pub fn verify(&self, id: &ChunkId) -> Result<(Location, Verified), DiskError> {
-        let verify = |entry: &Entry| {
+    pub fn verify(&self, id: &ChunkId) -> Result<(RecordLocation, VerifiedCopy), DiskError> {
+        let verify = |entry: &ChunkIndexEntry| {
             // Check the file first: one that was deleted but is still open reads correctly until the next restart.
             self.check_segment(id, entry)?;
-            self.attempt(id, entry, 0, |segments| read::verify(segments, id, entry))
+            self.read_with_retry(id, entry, 0, |segments| read::verify_copy(segments, id, entry))
         };
-        let (at, verified) = self.with_entry(id, |entry| Ok(verify(entry)))?;
-        if verified == Verified::Whole {
+        let (at, verified) = self.read_current_copy(id, |entry| Ok(verify(entry)))?;
+        if verified == VerifiedCopy::Intact {
             self.shared.segments.corrupt.remove(id, at);
         }
         Ok((at, verified))
     }
 
     /// Verifies the copy that `entry` describes against `data`, the chunk's bytes.
-    pub fn check(&self, id: &ChunkId, entry: &Entry, data: &[Bytes]) -> Copy {
-        maintenance::check_segment(&self.shared, entry.location.segment);
-        if self.shared.segments.damage(id, entry).is_some() || checksums(data) != entry.checksums {
-            return Copy::Bad(entry.location);
+    pub fn check_copy(&self, id: &ChunkId, entry: &ChunkIndexEntry, data: &[Bytes]) -> ExistingCopy {
+        maintenance::check_segment_file(&self.shared, entry.location.segment);
+        if self.shared.segments.known_damage(id, entry).is_some() || block_checksums(data) != entry.checksums {
+            return ExistingCopy::Bad(entry.location);
         }
-        match self.attempt(id, entry, 0, |segments| read::check(segments, entry)) {
-            Ok(()) => Copy::Good(entry.location),
-            Err(Failed::Gone) => Copy::Gone,
-            Err(Failed::Missing | Failed::Corrupt | Failed::Unreadable(_) | Failed::Busy) => Copy::Bad(entry.location),
+        match self.read_with_retry(id, entry, 0, |segments| read::verify_checksums(segments, entry)) {
+            Ok(()) => ExistingCopy::Good(entry.location),
+            Err(CopyReadError::Gone) => ExistingCopy::Gone,
+            Err(
+                CopyReadError::Missing | CopyReadError::Corrupt | CopyReadError::Unreadable(_) | CopyReadError::Busy,
+            ) => ExistingCopy::Bad(entry.location),
         }
     }
 
     /// Fails if the copy's segment was deleted, or ends before the copy does.
-    fn check_segment(&self, id: &ChunkId, entry: &Entry) -> Result<(), Failed> {
-        maintenance::check_segment(&self.shared, entry.location.segment);
-        match self.shared.segments.damage(id, entry) {
-            Some(damage) if damage.is_gone(entry.len) => Err(Failed::Missing),
-            Some(damage) if damage.lost_segment.is_some() => Err(Failed::Corrupt),
+    fn check_segment(&self, id: &ChunkId, entry: &ChunkIndexEntry) -> Result<(), CopyReadError> {
+        maintenance::check_segment_file(&self.shared, entry.location.segment);
+        match self.shared.segments.known_damage(id, entry) {
+            Some(damage) if damage.is_gone(entry.len) => Err(CopyReadError::Missing),
+            Some(damage) if damage.lost_segment.is_some() => Err(CopyReadError::Corrupt),
             _ => Ok(()),
         }
     }
 
-    fn with_entry<T>(
+    fn read_current_copy<T>(
         &self,
         id: &ChunkId,
-        read: impl Fn(&Entry) -> Result<Result<T, Failed>, DiskError>,
-    ) -> Result<(Location, T), DiskError> {
-        for _ in 0..ROUNDS {
+        read: impl Fn(&ChunkIndexEntry) -> Result<Result<T, CopyReadError>, DiskError>,
+    ) -> Result<(RecordLocation, T), DiskError> {
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
             let entry = self.shared.index.get(id)?.ok_or(DiskError::NotFound)?;
             match read(&entry)? {
-                Ok(found) => return Ok((entry.location, found)),
-                Err(Failed::Gone) => {}
-                Err(Failed::Missing) => return Err(DiskError::NotFound),
-                Err(Failed::Corrupt) => return Err(DiskError::Corrupt),
-                Err(Failed::Busy) => break,
-                Err(Failed::Unreadable(why)) => return Err(DiskError::Unreadable(why)),
+                Ok(value) => return Ok((entry.location, value)),
+                Err(CopyReadError::Gone) => {}
+                Err(CopyReadError::Missing) => return Err(DiskError::NotFound),
+                Err(CopyReadError::Corrupt) => return Err(DiskError::Corrupt),
+                Err(CopyReadError::Busy) => break,
+                Err(CopyReadError::Unreadable(reason)) => return Err(DiskError::Unreadable(reason)),
             }
         }
         Err(DiskError::Busy)
@@ -124,52 +127,64 @@ impl Copies {
 
     /// Reads a copy, with one retry. A copy that is still indexed and fails verification twice is recorded as corrupt.
     /// A failure in `blocks` that are already known to be bad is not retried.
-    fn attempt<T>(
+    fn read_with_retry<T>(
         &self,
         id: &ChunkId,
-        entry: &Entry,
+        entry: &ChunkIndexEntry,
         blocks: u128,
-        read: impl Fn(&Segments) -> Result<T, Fault>,
-    ) -> Result<T, Failed> {
+        read: impl Fn(&SegmentTable) -> Result<T, ReadFault>,
+    ) -> Result<T, CopyReadError> {
         let segments = &self.shared.segments;
-        if let Ok(found) = read(segments) {
-            return Ok(found);
+        if let Ok(value) = read(segments) {
+            return Ok(value);
         }
         // Garbage collection removes the entry before it punches the record, so a concurrent drop shows here.
         match self.shared.index.get(id) {
-            Ok(Some(now)) if now.location == entry.location => {}
-            Ok(_) => return Err(Failed::Gone),
-            Err(error) => return Err(Failed::Unreadable(error.to_string())),
+            Ok(Some(current)) if current.location == entry.location => {}
+            Ok(_) => return Err(CopyReadError::Gone),
+            Err(error) => return Err(CopyReadError::Unreadable(error.to_string())),
         }
         self.check_segment(id, entry)?;
-        if segments.corrupt.get(id, entry.location).is_some_and(|known| known & blocks != 0) {
-            return Err(Failed::Corrupt);
+        if segments.corrupt.get(id, entry.location).is_some_and(|known_bad| known_bad & blocks != 0) {
+            return Err(CopyReadError::Corrupt);
         }
         let exists = match read(segments) {
-            Ok(found) => return Ok(found),
-            Err(Fault::Corrupt) => self.mark_corrupt(id, entry.location, read::bad_blocks(segments, entry), None),
-            Err(Fault::WrongHash) => {
+            Ok(value) => return Ok(value),
+            Err(ReadFault::Corrupt) => {
+                self.mark_corrupt(id, entry.location, read::find_bad_blocks(segments, entry), None)
+            }
+            Err(ReadFault::WrongHash) => {
                 // Any block may be the wrong one. Inverting all checksums keeps every block from being served, even
                 // after a restart.
                 let inverted = entry.checksums.iter().map(|checksum| !checksum).collect();
-                self.mark_corrupt(id, entry.location, all_blocks(entry.len), Some(inverted))
+                self.mark_corrupt(id, entry.location, all_blocks_mask(entry.len), Some(inverted))
             }
-            Err(Fault::Unreadable(error)) if descriptors::is_exhaustion(&error) => return Err(Failed::Busy),
-            Err(Fault::Unreadable(error)) => {
+            Err(ReadFault::Unreadable(error)) if descriptors::is_fd_exhaustion(&error) => {
+                return Err(CopyReadError::Busy);
+            }
+            Err(ReadFault::Unreadable(error)) => {
                 self.shared.metrics.unreadable.increment(1);
                 tracing::warn!(disk = %self.shared.options.label, chunk = %id, %error, "failed to read a chunk");
-                return Err(Failed::Unreadable(error.to_string()));
+                return Err(CopyReadError::Unreadable(error.to_string()));
             }
         };
-        Err(if exists { Failed::Corrupt } else { Failed::Gone })
+        Err(if exists { CopyReadError::Corrupt } else { CopyReadError::Gone })
     }
 
     /// Records a corrupt copy. Returns false if it was deleted or replaced meanwhile.
-    pub fn mark_corrupt(&self, id: &ChunkId, at: Location, bad_blocks: u128, checksums: Option<Box<[u32]>>) -> bool {
-        let (answer, answered) = oneshot::channel();
-        if runtime::block_on(self.ops.send(Op::MarkCorrupt { id: *id, at, bad_blocks, checksums, answer })).is_err() {
+    pub fn mark_corrupt(
+        &self,
+        id: &ChunkId,
+        at: RecordLocation,
+        bad_blocks: u128,
+        checksums: Option<Box<[u32]>>,
+    ) -> bool {
+        let (responder, response) = oneshot::channel();
+        if runtime::block_on(self.ops.send(CommitOp::MarkCorrupt { id: *id, at, bad_blocks, checksums, responder }))
+            .is_err()
+        {
             return true;
         }
-        !matches!(runtime::block_on(answered), Ok(Ok(false)))
+        !matches!(runtime::block_on(response), Ok(Ok(false)))
     }
 }

@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::layout::PAGE;
+use cairn_storage_base::layout::SEGMENT_PAGE_LEN;
 use cairn_storage_base::types::{ChunkId, GroupId};
 use futures::future::join_all;
 use proptest::prelude::*;
 
 use crate::file::SegmentDir;
-use crate::index::{Entry, Location};
-use crate::sim::{self, Faults, SimDisk};
-use crate::{ChunkStore, Options, maintenance, rebuild_index};
+use crate::index::{ChunkIndexEntry, RecordLocation};
+use crate::sim::{self, SimDisk, SimDiskFaults};
+use crate::{ChunkStore, ChunkStoreOptions, maintenance, rebuild_index};
 
 const KEYS: u8 = 10;
 const GRACE_MS: u64 = 100;
@@ -30,10 +30,10 @@ enum Step {
     SpoilAndPut(u8),
     Get(u8, u16, u16),
     Touch(u8),
-    Condemn(u8),
-    Drop(u8),
+    MarkGarbage(u8),
+    Sweep(u8),
     Wait,
-    Reap,
+    ReclaimSpace,
     Checkpoint,
     /// Puts at the same time, and a power failure among them.
     PutAndCrash(Vec<u8>, u64, IndexLoss),
@@ -65,7 +65,7 @@ enum Presence {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Condemned {
+enum GarbageMark {
     No,
     Since(u64),
     /// A crash may have lost it, or it may never have been written.
@@ -73,9 +73,9 @@ enum Condemned {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Known {
-    there: Presence,
-    condemned: Condemned,
+struct ExpectedChunk {
+    presence: Presence,
+    mark: GarbageMark,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -91,10 +91,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => (1..KEYS).prop_map(Step::SpoilAndPut),
         4 => (0..KEYS, any::<u16>(), any::<u16>()).prop_map(|(key, from, to)| Step::Get(key, from, to)),
         3 => (0..KEYS).prop_map(Step::Touch),
-        5 => (0..KEYS).prop_map(Step::Condemn),
-        6 => (0..KEYS).prop_map(Step::Drop),
+        5 => (0..KEYS).prop_map(Step::MarkGarbage),
+        6 => (0..KEYS).prop_map(Step::Sweep),
         3 => Just(Step::Wait),
-        2 => Just(Step::Reap),
+        2 => Just(Step::ReclaimSpace),
         1 => Just(Step::Checkpoint),
         2 => (keys(), 0..14u64, loss.clone()).prop_map(|(keys, after, loss)| Step::PutAndCrash(keys, after, loss)),
         1 => loss.prop_map(Step::Crash),
@@ -112,29 +112,30 @@ fn content(key: u8) -> Vec<Bytes> {
     bytes.chunks(50_000).map(Bytes::copy_from_slice).collect()
 }
 
-fn whole(key: u8) -> Vec<u8> {
+fn content_bytes(key: u8) -> Vec<u8> {
     content(key).concat()
 }
 
-fn id(key: u8) -> ChunkId {
-    ChunkId::of(GroupId(1), &whole(key))
+fn chunk_id(key: u8) -> ChunkId {
+    ChunkId::from_content(GroupId(1), &content_bytes(key))
 }
 
-struct World {
+struct CrashHarness {
     dir: tempfile::TempDir,
     disk: SimDisk,
     store: Option<Arc<ChunkStore>>,
     clock: Arc<AtomicU64>,
-    known: HashMap<u8, Known>,
+    expected: HashMap<u8, ExpectedChunk>,
 }
 
-impl World {
+impl CrashHarness {
     fn new(seed: u64) -> Self {
         let dir = sim::tempdir();
         let (disk, clock) = (SimDisk::new(seed), Arc::new(AtomicU64::new(1000)));
         let store = ChunkStore::open(dir.path(), options(&disk, &clock)).unwrap();
-        let known = (0..KEYS).map(|key| (key, Known { there: Presence::No, condemned: Condemned::No })).collect();
-        Self { dir, disk, store: Some(store), clock, known }
+        let expected =
+            (0..KEYS).map(|key| (key, ExpectedChunk { presence: Presence::No, mark: GarbageMark::No })).collect();
+        Self { dir, disk, store: Some(store), clock, expected }
     }
 
     fn store(&self) -> Arc<ChunkStore> {
@@ -145,11 +146,11 @@ impl World {
         self.clock.load(Ordering::Relaxed)
     }
 
-    fn known(&mut self, key: u8) -> &mut Known {
-        self.known.get_mut(&key).unwrap()
+    fn expected_mut(&mut self, key: u8) -> &mut ExpectedChunk {
+        self.expected.get_mut(&key).unwrap()
     }
 
-    async fn run(&mut self, step: Step) {
+    async fn apply_step(&mut self, step: Step) {
         match step {
             Step::Put(keys) => {
                 for (key, result) in self.put(&keys).await {
@@ -157,8 +158,8 @@ impl World {
                 }
             }
             Step::SpoilAndPut(key) => {
-                let entry = self.store().shared.index.get(&id(key)).unwrap();
-                if let Some(Entry { location, .. }) = entry {
+                let entry = self.store().shared.index.get(&chunk_id(key)).unwrap();
+                if let Some(ChunkIndexEntry { location, .. }) = entry {
                     self.disk.make_unreadable(location.segment, location.offset);
                 }
                 self.put(&[key]).await.pop().unwrap().1.unwrap();
@@ -166,11 +167,13 @@ impl World {
             }
             Step::Get(key, from, to) => self.get(key, from, to).await,
             Step::Touch(key) => self.touch(key).await,
-            Step::Condemn(key) => self.condemn(key).await,
-            Step::Drop(key) => self.drop_condemned(key).await,
+            Step::MarkGarbage(key) => self.mark_garbage(key).await,
+            Step::Sweep(key) => self.sweep_marked(key).await,
             Step::Wait => drop(self.clock.fetch_add(GRACE_MS * 2 / 3, Ordering::Relaxed)),
-            Step::Reap => maintenance::reap(&self.store().shared).unwrap(),
-            Step::Checkpoint => maintenance::note_checkpoint(&self.store().shared, &mut Location::default()).unwrap(),
+            Step::ReclaimSpace => maintenance::reclaim_space(&self.store().shared).unwrap(),
+            Step::Checkpoint => {
+                maintenance::write_checkpoint(&self.store().shared, &mut RecordLocation::default()).unwrap()
+            }
             Step::PutAndCrash(keys, after, loss) => {
                 self.disk.crash_after(after);
                 let _ = self.put(&keys).await;
@@ -178,9 +181,9 @@ impl World {
             }
             Step::Crash(loss) => self.restart(true, loss).await,
             Step::PutUnsyncedAndKill(keys) => {
-                self.disk.set_faults(Faults { sync: true, ..Faults::default() });
+                self.disk.set_faults(SimDiskFaults { sync: true, ..SimDiskFaults::default() });
                 let _ = self.put(&keys).await;
-                self.disk.set_faults(Faults::default());
+                self.disk.set_faults(SimDiskFaults::default());
                 self.restart(false, IndexLoss::None).await;
             }
             Step::Kill => self.restart(false, IndexLoss::None).await,
@@ -193,7 +196,7 @@ impl World {
                 self.store = None;
                 let report = rebuild_index(self.dir.path(), options(&self.disk, &self.clock)).unwrap();
                 assert_eq!(report.unreadable_segments, Vec::<u64>::new());
-                self.forget();
+                self.mark_uncertain();
                 self.open();
             }
         }
@@ -201,81 +204,81 @@ impl World {
 
     async fn put(&mut self, keys: &[u8]) -> Vec<(u8, Result<(), DiskError>)> {
         let store = self.store();
-        let puts = keys.iter().map(|key| store.put(id(*key), content(*key)));
+        let puts = keys.iter().map(|key| store.put(chunk_id(*key), content(*key)));
         let results: Vec<_> = keys.iter().copied().zip(join_all(puts).await).collect();
         for (key, result) in &results {
-            let known = self.known(*key);
-            match (result, known.there) {
-                (Ok(()), _) => *known = Known { there: Presence::Yes, condemned: Condemned::No },
-                (Err(_), Presence::No) => known.there = Presence::Perhaps,
+            let expected = self.expected_mut(*key);
+            match (result, expected.presence) {
+                (Ok(()), _) => *expected = ExpectedChunk { presence: Presence::Yes, mark: GarbageMark::No },
+                (Err(_), Presence::No) => expected.presence = Presence::Perhaps,
                 (Err(_), _) => {}
             }
-            if let (Err(_), Condemned::Since(at)) = (result, known.condemned) {
-                known.condemned = Condemned::PerhapsSince(at);
+            if let (Err(_), GarbageMark::Since(at)) = (result, expected.mark) {
+                expected.mark = GarbageMark::PerhapsSince(at);
             }
         }
         results
     }
 
     async fn get(&mut self, key: u8, from: u16, to: u16) {
-        let len = whole(key).len() as u32;
-        let place = |part: u16| (u64::from(len) * u64::from(part) / u64::from(u16::MAX)) as u32;
-        let (from, to) = (place(from.min(to)), place(from.max(to)));
-        let result = self.store().get(id(key), from..to).await;
+        let len = content_bytes(key).len() as u32;
+        let scale_offset = |part: u16| (u64::from(len) * u64::from(part) / u64::from(u16::MAX)) as u32;
+        let (from, to) = (scale_offset(from.min(to)), scale_offset(from.max(to)));
+        let result = self.store().get(chunk_id(key), from..to).await;
         self.check_read(key, result, from as usize..to as usize);
     }
 
     fn check_read(&mut self, key: u8, result: Result<Vec<Bytes>, DiskError>, range: std::ops::Range<usize>) {
-        let known = self.known(key);
+        let expected = self.expected_mut(key);
         match result {
             Ok(pieces) => {
-                assert!(pieces.concat() == whole(key)[range], "key {key} reads back wrong");
-                assert_ne!(known.there, Presence::No, "key {key} was dropped");
+                assert!(pieces.concat() == content_bytes(key)[range], "key {key} reads back wrong");
+                assert_ne!(expected.presence, Presence::No, "key {key} was dropped");
             }
-            Err(DiskError::NotFound) => assert_ne!(known.there, Presence::Yes, "key {key} was acknowledged"),
+            Err(DiskError::NotFound) => assert_ne!(expected.presence, Presence::Yes, "key {key} was acknowledged"),
             Err(error) => panic!("key {key}: {error}"),
         }
     }
 
     async fn touch(&mut self, key: u8) {
-        let there = self.store().touch(vec![id(key)]).await.unwrap()[0];
-        let known = self.known(key);
-        assert_ne!(known.there, if there { Presence::No } else { Presence::Yes }, "key {key}");
-        known.there = if there { Presence::Yes } else { Presence::No };
-        known.condemned = Condemned::No;
+        let exists = self.store().touch(vec![chunk_id(key)]).await.unwrap()[0];
+        let expected = self.expected_mut(key);
+        assert_ne!(expected.presence, if exists { Presence::No } else { Presence::Yes }, "key {key}");
+        expected.presence = if exists { Presence::Yes } else { Presence::No };
+        expected.mark = GarbageMark::No;
     }
 
-    async fn condemn(&mut self, key: u8) {
+    async fn mark_garbage(&mut self, key: u8) {
         let now = self.now();
-        let there = self.store().condemn(vec![id(key)]).await.unwrap()[0];
-        let known = self.known(key);
-        assert_ne!(known.there, if there { Presence::No } else { Presence::Yes }, "key {key}");
-        known.there = if there { Presence::Yes } else { Presence::No };
-        if there && known.condemned == Condemned::No {
-            known.condemned = Condemned::Since(now);
+        let exists = self.store().mark_garbage(vec![chunk_id(key)]).await.unwrap()[0];
+        let expected = self.expected_mut(key);
+        assert_ne!(expected.presence, if exists { Presence::No } else { Presence::Yes }, "key {key}");
+        expected.presence = if exists { Presence::Yes } else { Presence::No };
+        if exists && expected.mark == GarbageMark::No {
+            expected.mark = GarbageMark::Since(now);
         }
     }
 
-    async fn drop_condemned(&mut self, key: u8) {
+    async fn sweep_marked(&mut self, key: u8) {
         let now = self.now();
-        let dropped = self.store().drop_condemned(id(key), GRACE_MS).await.unwrap();
-        let known = self.known(key);
-        match known.condemned {
-            Condemned::No => assert!(!dropped, "key {key} was not condemned"),
-            Condemned::Since(at) if known.there == Presence::Yes => {
+        let dropped = self.store().sweep_marked(chunk_id(key), GRACE_MS).await.unwrap();
+        let expected = self.expected_mut(key);
+        match expected.mark {
+            GarbageMark::No => assert!(!dropped, "key {key} was not condemned"),
+            GarbageMark::Since(at) if expected.presence == Presence::Yes => {
                 assert_eq!(dropped, now - at >= GRACE_MS, "key {key}")
             }
-            Condemned::Since(at) | Condemned::PerhapsSince(at) => assert!(!dropped || now - at >= GRACE_MS),
+            GarbageMark::Since(at) | GarbageMark::PerhapsSince(at) => assert!(!dropped || now - at >= GRACE_MS),
         }
         if dropped {
-            *known = Known { there: Presence::No, condemned: Condemned::No };
+            *expected = ExpectedChunk { presence: Presence::No, mark: GarbageMark::No };
         }
     }
 
     /// The process ends, with or without the machine, and starts again.
     async fn restart(&mut self, power: bool, loss: IndexLoss) {
-        self.store().stop().await;
-        let synced = self.store().shared.index.synced();
+        self.store().stop_threads().await;
+        let synced = self.store().shared.index.synced_log_lengths();
         if power {
             self.disk = self.disk.crash();
         }
@@ -285,27 +288,27 @@ impl World {
             IndexLoss::Unsynced(part) => {
                 for (path, len) in sim::log_lengths(&self.dir.path().join("chunks/index")) {
                     let synced = synced.get(&path).copied().unwrap_or(0);
-                    let kept = synced + (len - synced) * u64::from(part) / 256;
-                    OpenOptions::new().write(true).open(&path).unwrap().set_len(kept).unwrap();
+                    let surviving_len = synced + (len - synced) * u64::from(part) / 256;
+                    OpenOptions::new().write(true).open(&path).unwrap().set_len(surviving_len).unwrap();
                 }
             }
             IndexLoss::Whole => std::fs::remove_dir_all(self.dir.path().join("chunks/index")).unwrap(),
         }
         if power {
-            self.forget();
+            self.mark_uncertain();
         }
         self.open();
         self.check_all().await;
         // Recovery must not have relied on data that was only cached.
-        self.disk.evict();
+        self.disk.evict_clean_pages();
         self.check_all().await;
     }
 
     /// Checks that every acknowledged chunk is readable now, and that the usage counts match.
     async fn check_all(&mut self) {
         for key in 0..KEYS {
-            let result = self.store().get(id(key), 0..whole(key).len() as u32).await;
-            self.check_read(key, result, 0..whole(key).len());
+            let result = self.store().get(chunk_id(key), 0..content_bytes(key).len() as u32).await;
+            self.check_read(key, result, 0..content_bytes(key).len());
         }
         let (usage, list) = (self.store().usage(), self.store().list(None, 1000).unwrap());
         let bytes: u64 = list.iter().map(|(_, info)| u64::from(info.len)).sum();
@@ -313,37 +316,37 @@ impl World {
     }
 
     /// Checks that dropping all chunks frees all space, regardless of earlier crashes.
-    async fn end(mut self) {
+    async fn check_all_space_is_freed(mut self) {
         self.check_all().await;
         // A crash may lose the note that a spoiled record was replaced. It is then kept until a start can read it.
-        let is_unread = |segment: &u64| self.store().shared.index.unread(*segment).unwrap().is_some();
+        let is_unread = |segment: &u64| self.store().shared.index.unread_offset(*segment).unwrap().is_some();
         if self.disk.list().unwrap().iter().any(is_unread) {
             self.disk.clear_read_errors();
-            self.run(Step::Reopen).await;
+            self.apply_step(Step::Reopen).await;
         }
         for (id, _) in self.store().list(None, 1000).unwrap() {
-            self.store().condemn(vec![id]).await.unwrap();
+            self.store().mark_garbage(vec![id]).await.unwrap();
             self.clock.fetch_add(GRACE_MS, Ordering::Relaxed);
-            assert!(self.store().drop_condemned(id, GRACE_MS).await.unwrap());
+            assert!(self.store().sweep_marked(id, GRACE_MS).await.unwrap());
         }
         self.store().close().await.unwrap();
         self.open();
         // A segment with a spoiled record is seen to be empty only after that is punched out.
         for _ in 0..2 {
-            maintenance::reap(&self.store().shared).unwrap();
+            maintenance::reclaim_space(&self.store().shared).unwrap();
         }
-        assert_eq!(self.disk.occupied(), 0);
+        assert_eq!(self.disk.occupied_bytes(), 0);
         self.store().close().await.unwrap();
     }
 
     /// Marks as uncertain the facts that a crash or rebuild may have undone.
-    fn forget(&mut self) {
-        for known in self.known.values_mut() {
-            if known.there == Presence::No {
-                known.there = Presence::Perhaps;
+    fn mark_uncertain(&mut self) {
+        for expected in self.expected.values_mut() {
+            if expected.presence == Presence::No {
+                expected.presence = Presence::Perhaps;
             }
-            if let Condemned::Since(at) = known.condemned {
-                known.condemned = Condemned::PerhapsSince(at);
+            if let GarbageMark::Since(at) = expected.mark {
+                expected.mark = GarbageMark::PerhapsSince(at);
             }
         }
     }
@@ -354,25 +357,25 @@ impl World {
     }
 }
 
-fn options(disk: &SimDisk, clock: &Arc<AtomicU64>) -> Options {
+fn options(disk: &SimDisk, clock: &Arc<AtomicU64>) -> ChunkStoreOptions {
     let clock = clock.clone();
-    Options {
+    ChunkStoreOptions {
         segment_len: 600_000,
         reserve_bytes: 0,
         clock: Arc::new(move || clock.load(Ordering::Relaxed)),
         segments: Some(Arc::new(disk.clone())),
-        ..Options::default()
+        ..ChunkStoreOptions::default()
     }
 }
 
-fn run(seed: u64, steps: Vec<Step>) {
+fn run_steps(seed: u64, steps: Vec<Step>) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        let mut world = World::new(seed);
+        let mut harness = CrashHarness::new(seed);
         for step in steps {
-            world.run(step).await;
+            harness.apply_step(step).await;
         }
-        world.end().await;
+        harness.check_all_space_is_freed().await;
     });
 }
 
@@ -381,7 +384,7 @@ proptest! {
 
     #[test]
     fn acknowledged_chunks_survive_any_crash_and_no_read_is_wrong(seed: u64, steps in steps()) {
-        run(seed, steps);
+        run_steps(seed, steps);
     }
 }
 
@@ -390,19 +393,19 @@ fn an_acknowledged_touch_survives_a_crash() {
     let lost = Step::Crash(IndexLoss::Unsynced(0));
     let (touch, put) = (Step::Touch(5), Step::Put(vec![5]));
     for clear in [touch, put.clone()] {
-        let condemned = [put.clone(), Step::Condemn(5), Step::Checkpoint];
-        let after = [clear, lost.clone(), Step::Wait, Step::Wait, Step::Drop(5)];
-        run(1, condemned.into_iter().chain(after).collect());
+        let marked = [put.clone(), Step::MarkGarbage(5), Step::Checkpoint];
+        let after = [clear, lost.clone(), Step::Wait, Step::Wait, Step::Sweep(5)];
+        run_steps(1, marked.into_iter().chain(after).collect());
     }
 }
 
 #[test]
-fn a_record_is_not_punched_out_before_its_drop_is_durable() {
-    let dropped = [Step::Put(vec![5]), Step::Reopen, Step::Condemn(5), Step::Wait, Step::Wait, Step::Drop(5)];
-    let after = [Step::Reap, Step::Crash(IndexLoss::Unsynced(0))];
+fn a_record_is_not_punched_out_before_its_deletion_is_durable() {
+    let dropped = [Step::Put(vec![5]), Step::Reopen, Step::MarkGarbage(5), Step::Wait, Step::Wait, Step::Sweep(5)];
+    let after = [Step::ReclaimSpace, Step::Crash(IndexLoss::Unsynced(0))];
     let steps: Vec<Step> = dropped.into_iter().chain(after).collect();
     for seed in 0..8 {
-        run(seed, steps.clone());
+        run_steps(seed, steps.clone());
     }
 }
 
@@ -410,20 +413,20 @@ fn a_record_is_not_punched_out_before_its_drop_is_durable() {
 fn data_of_a_failed_fsync_is_not_trusted_after_a_restart() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        let mut world = World::new(1);
-        world.run(Step::Put(vec![3])).await;
-        world.disk.set_faults(Faults { sync: true, ..Faults::default() });
-        assert!(world.put(&[7]).await.iter().all(|(_, result)| result.is_err()));
-        world.disk.set_faults(Faults::default());
-        world.store().stop().await;
-        world.store = None;
-        world.open();
-        assert_eq!(world.store().list(None, 10).unwrap().len(), 1, "a chunk that is only cached must not be indexed");
+        let mut harness = CrashHarness::new(1);
+        harness.apply_step(Step::Put(vec![3])).await;
+        harness.disk.set_faults(SimDiskFaults { sync: true, ..SimDiskFaults::default() });
+        assert!(harness.put(&[7]).await.iter().all(|(_, result)| result.is_err()));
+        harness.disk.set_faults(SimDiskFaults::default());
+        harness.store().stop_threads().await;
+        harness.store = None;
+        harness.open();
+        assert_eq!(harness.store().list(None, 10).unwrap().len(), 1, "a chunk that is only cached must not be indexed");
         // After a second put the chunk is durable, whatever the kernel evicts.
-        assert!(world.put(&[7]).await.iter().all(|(_, result)| result.is_ok()));
-        world.disk.evict();
-        world.check_all().await;
-        world.end().await;
+        assert!(harness.put(&[7]).await.iter().all(|(_, result)| result.is_ok()));
+        harness.disk.evict_clean_pages();
+        harness.check_all().await;
+        harness.check_all_space_is_freed().await;
     });
 }
 
@@ -432,17 +435,19 @@ fn a_crash_after_punching_a_hole_leaks_no_space() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     for seed in 0..8 {
         runtime.block_on(async {
-            let mut world = World::new(seed);
-            world.run(Step::Put(vec![1])).await;
-            let kept = world.disk.occupied();
-            world.run(Step::Put(vec![6])).await;
-            for step in [Step::Condemn(6), Step::Wait, Step::Wait, Step::Drop(6), Step::Reap, Step::Checkpoint] {
-                world.run(step).await;
+            let mut harness = CrashHarness::new(seed);
+            harness.apply_step(Step::Put(vec![1])).await;
+            let occupied_before = harness.disk.occupied_bytes();
+            harness.apply_step(Step::Put(vec![6])).await;
+            for step in
+                [Step::MarkGarbage(6), Step::Wait, Step::Wait, Step::Sweep(6), Step::ReclaimSpace, Step::Checkpoint]
+            {
+                harness.apply_step(step).await;
             }
-            assert_eq!(world.disk.occupied(), kept);
-            world.run(Step::Crash(IndexLoss::None)).await;
-            maintenance::reap(&world.store().shared).unwrap();
-            assert_eq!(world.disk.occupied(), kept, "seed {seed}");
+            assert_eq!(harness.disk.occupied_bytes(), occupied_before);
+            harness.apply_step(Step::Crash(IndexLoss::None)).await;
+            maintenance::reclaim_space(&harness.store().shared).unwrap();
+            assert_eq!(harness.disk.occupied_bytes(), occupied_before, "seed {seed}");
         });
     }
 }
@@ -452,24 +457,24 @@ fn a_record_unreadable_at_one_start_is_recovered_at_a_later_one() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         for (at, pages) in [("segment's header", 0..2), ("record's header", 2..3), ("payload", 10..11)] {
-            let mut world = World::new(1);
-            world.run(Step::Put(vec![7])).await;
-            let segment = world.store().shared.index.get(&id(7)).unwrap().unwrap().location.segment;
-            world.store().close().await.unwrap();
-            world.store = None;
-            std::fs::remove_dir_all(world.dir.path().join("chunks/index")).unwrap();
-            pages.for_each(|page| world.disk.make_unreadable(segment, page * PAGE));
+            let mut harness = CrashHarness::new(1);
+            harness.apply_step(Step::Put(vec![7])).await;
+            let segment = harness.store().shared.index.get(&chunk_id(7)).unwrap().unwrap().location.segment;
+            harness.store().close().await.unwrap();
+            harness.store = None;
+            std::fs::remove_dir_all(harness.dir.path().join("chunks/index")).unwrap();
+            pages.for_each(|page| harness.disk.make_unreadable(segment, page * SEGMENT_PAGE_LEN));
             for _ in 0..2 {
-                world.open();
-                assert_eq!(world.store().list(None, 10).unwrap(), [], "{at}");
-                world.run(Step::Reap).await;
-                world.run(Step::Checkpoint).await;
-                world.store().close().await.unwrap();
+                harness.open();
+                assert_eq!(harness.store().list(None, 10).unwrap(), [], "{at}");
+                harness.apply_step(Step::ReclaimSpace).await;
+                harness.apply_step(Step::Checkpoint).await;
+                harness.store().close().await.unwrap();
             }
-            world.disk.clear_read_errors();
-            world.open();
-            world.check_all().await;
-            world.end().await;
+            harness.disk.clear_read_errors();
+            harness.open();
+            harness.check_all().await;
+            harness.check_all_space_is_freed().await;
         }
     });
 }
@@ -478,7 +483,7 @@ fn a_record_unreadable_at_one_start_is_recovered_at_a_later_one() {
 fn config() -> ProptestConfig {
     let mut config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
     if std::env::var_os("PROPTEST_CASES").is_none() {
-        config.cases = cairn_storage_testing::scaled(4, 32);
+        config.cases = cairn_storage_testing::default_or_full(4, 32);
     }
     if std::env::var_os("PROPTEST_RNG_SEED").is_none() {
         config.rng_seed = proptest::test_runner::RngSeed::Fixed(0x0ca1_2a00);

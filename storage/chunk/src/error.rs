@@ -38,10 +38,10 @@ impl ChunkError {
         }
     }
 
-    /// Returns a function that adds the context `what` to an I/O error.
-    pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
-        let what = what.into();
-        move |source| Self::Io { what, source }
+    /// Returns a function that adds the context `context` to an I/O error.
+    pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+        let context = context.into();
+        move |source| Self::Io { what: context, source }
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use cairn_storage_base::direct::{Direct, DirectWriter, is_refused, write_all_at};
+use cairn_storage_base::direct::{DirectReader, DirectWriter, is_unsupported, write_all_at};
 use cairn_storage_base::{durable, runtime};
 use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{ReadWriteFlags, preadv2};
@@ -18,7 +18,7 @@ use crate::holes;
 
 /// Writes of at least this many bytes use direct I/O, because the kernel's copy would cost more than waiting for the
 /// disk. Shorter writes are buffered and share an fsync.
-const DIRECT: usize = 256 << 10;
+const MIN_DIRECT_WRITE_BYTES: usize = 256 << 10;
 /// The file system type that `statfs` reports for Btrfs.
 const BTRFS_MAGIC: u32 = 0x9123_683e;
 
@@ -35,7 +35,7 @@ pub trait SegmentDir: Send + Sync + 'static {
     /// Fsyncs the directory's entries.
     fn sync(&self) -> io::Result<()>;
     /// Returns the file system's capacity and free space.
-    fn space(&self) -> io::Result<Space>;
+    fn space(&self) -> io::Result<FileSystemSpace>;
     /// Returns the length of the file now at the segment's path, or `None` if there is no such file.
     fn file_len(&self, number: u64) -> io::Result<Option<u64>> {
         match self.open(number) {
@@ -61,7 +61,7 @@ pub trait SegmentFile: Send + Sync + 'static {
         None
     }
     /// Writes all the pieces, one after the other, from `offset`.
-    fn write_at(&self, pieces: &mut [IoSlice<'_>], offset: u64) -> io::Result<()>;
+    fn write_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()>;
     /// Syncs the data (fdatasync). Must not be retried after a failure.
     fn sync(&self) -> io::Result<()>;
     /// Preallocates space without changing the file's length.
@@ -80,64 +80,64 @@ pub trait SegmentFile: Send + Sync + 'static {
 
 /// A file system's capacity and free space, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Space {
+pub struct FileSystemSpace {
     pub capacity: u64,
     /// The bytes that this process may still write.
     pub free: u64,
 }
 
-type OpenSegments = fn(&Path) -> Arc<dyn SegmentDir>;
+type OpenSegmentDir = fn(&Path) -> Arc<dyn SegmentDir>;
 
-static SIMULATED: OnceLock<OpenSegments> = OnceLock::new();
+static SIMULATED_SEGMENT_DIR: OnceLock<OpenSegmentDir> = OnceLock::new();
 
 /// Replaces all segment directories of this process, for a simulation. Only the first call has an effect.
-pub fn simulate_segments(open: OpenSegments) {
-    SIMULATED.get_or_init(|| open);
+pub fn simulate_segments(open: OpenSegmentDir) {
+    SIMULATED_SEGMENT_DIR.get_or_init(|| open);
 }
 
-pub fn segment_dir(path: PathBuf) -> Arc<dyn SegmentDir> {
-    match SIMULATED.get() {
+pub fn open_segment_dir(path: PathBuf) -> Arc<dyn SegmentDir> {
+    match SIMULATED_SEGMENT_DIR.get() {
         Some(open) => open(&path),
-        None => Arc::new(RealDir(path)),
+        None => Arc::new(RealSegmentDir(path)),
     }
 }
 
 /// A [`SegmentDir`] on a real file system.
-pub struct RealDir(pub PathBuf);
+pub struct RealSegmentDir(pub PathBuf);
 
-struct RealFile {
+struct RealSegmentFile {
     file: File,
     /// Set if all reads bypass the page cache.
-    direct: Option<Direct>,
+    direct_reader: Option<DirectReader>,
     /// The direct I/O handle for long reads. Not set for the active segment, where direct reads and writes would block
     /// each other.
-    cold: Option<ColdReader>,
+    cold_reader: Option<ColdReader>,
     /// The direct I/O handle for writing large records, if the file system supports direct I/O.
-    writer: Option<DirectWriter>,
+    direct_writer: Option<DirectWriter>,
     /// Whether a read may update the access time, and so wait for the file system's journal.
     updates_atime: bool,
 }
 
-impl RealFile {
+impl RealSegmentFile {
     fn new(file: File) -> Self {
         // Only the file's owner may set this flag.
         let updates_atime = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME).is_err();
-        Self { file, direct: None, cold: None, writer: None, updates_atime }
+        Self { file, direct_reader: None, cold_reader: None, direct_writer: None, updates_atime }
     }
 }
 
 /// The name of a segment's file.
-pub fn segment_name(number: u64) -> String {
+pub fn segment_file_name(number: u64) -> String {
     format!("{number:016x}.segment")
 }
 
-impl RealDir {
+impl RealSegmentDir {
     fn path(&self, number: u64) -> PathBuf {
-        self.0.join(segment_name(number))
+        self.0.join(segment_file_name(number))
     }
 }
 
-impl SegmentDir for RealDir {
+impl SegmentDir for RealSegmentDir {
     fn list(&self) -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(&self.0)? {
@@ -151,24 +151,30 @@ impl SegmentDir for RealDir {
 
     fn create(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(durable::PRIVATE);
+        options.read(true).write(true).create_new(true).mode(durable::PRIVATE_MODE);
         let file = options.open(self.path(number))?;
-        let writer = match DirectWriter::open(&self.path(number)) {
-            Err(error) if is_refused(&error) => None,
+        let direct_writer = match DirectWriter::open(&self.path(number)) {
+            Err(error) if is_unsupported(&error) => None,
             // The caller may try again with another number, so leave no empty file behind.
-            writer => Some(writer.inspect_err(|_| drop(self.remove(number)))?),
+            direct_writer => Some(direct_writer.inspect_err(|_| drop(self.remove(number)))?),
         };
-        Ok(Arc::new(RealFile { writer, ..RealFile::new(file) }))
+        Ok(Arc::new(RealSegmentFile { direct_writer, ..RealSegmentFile::new(file) }))
     }
 
     fn open(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(number))?;
-        Ok(Arc::new(RealFile { cold: ColdReader::open(&self.path(number)), ..RealFile::new(file) }))
+        Ok(Arc::new(RealSegmentFile {
+            cold_reader: ColdReader::open(&self.path(number)),
+            ..RealSegmentFile::new(file)
+        }))
     }
 
     fn open_direct(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(number))?;
-        Ok(Arc::new(RealFile { direct: Some(Direct::open(&self.path(number))?), ..RealFile::new(file) }))
+        Ok(Arc::new(RealSegmentFile {
+            direct_reader: Some(DirectReader::open(&self.path(number))?),
+            ..RealSegmentFile::new(file)
+        }))
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
@@ -179,9 +185,9 @@ impl SegmentDir for RealDir {
         durable::sync_dir(&self.0)
     }
 
-    fn space(&self) -> io::Result<Space> {
-        let space = runtime::file_system(&self.0)?;
-        Ok(Space { capacity: space.capacity_bytes, free: space.free_bytes })
+    fn space(&self) -> io::Result<FileSystemSpace> {
+        let space = runtime::file_system_space(&self.0)?;
+        Ok(FileSystemSpace { capacity: space.capacity_bytes, free: space.free_bytes })
     }
 
     fn file_len(&self, number: u64) -> io::Result<Option<u64>> {
@@ -194,13 +200,13 @@ impl SegmentDir for RealDir {
     }
 }
 
-impl SegmentFile for RealFile {
+impl SegmentFile for RealSegmentFile {
     fn end(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        match &self.direct {
+        match &self.direct_reader {
             Some(direct) => direct.read_exact_at(buffer, offset),
             None => self.file.read_exact_at(buffer, offset),
         }
@@ -208,26 +214,26 @@ impl SegmentFile for RealFile {
 
     fn read_cached(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let len = buffer.len();
-        let is_filled = self.direct.is_none()
+        let is_filled = self.direct_reader.is_none()
             && !self.updates_atime
             && preadv2(&self.file, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT)? == len;
         if is_filled { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) }
     }
 
     fn read_cold(&self, offset: u64, len: usize) -> Option<Vec<Bytes>> {
-        self.cold.as_ref()?.read(&self.file, offset, len)
+        self.cold_reader.as_ref()?.read(&self.file, offset, len)
     }
 
-    fn write_at(&self, pieces: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
-        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
-        if let Some(writer) = self.writer.as_ref().filter(|_| len >= DIRECT) {
-            match writer.write_all_at(pieces, offset) {
+    fn write_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
+        let len: usize = slices.iter().map(|slice| slice.len()).sum();
+        if let Some(writer) = self.direct_writer.as_ref().filter(|_| len >= MIN_DIRECT_WRITE_BYTES) {
+            match writer.write_all_at(slices, offset) {
                 // Fall back to a buffered write of the whole record.
-                Err(error) if is_refused(&error) => {}
+                Err(error) if is_unsupported(&error) => {}
                 written => return written,
             }
         }
-        write_all_at(&self.file, pieces, offset)
+        write_all_at(&self.file, slices, offset)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -247,7 +253,7 @@ impl SegmentFile for RealFile {
     }
 
     fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
-        holes::punch(&self.file, offset, len)
+        holes::punch_hole(&self.file, offset, len)
     }
 
     fn next_hole(&self, offset: u64) -> Option<u64> {
@@ -257,7 +263,7 @@ impl SegmentFile for RealFile {
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
         // The seek moves the file position, which is harmless because all reads and writes give an offset.
         match rustix::fs::seek(&self.file, SeekFrom::Data(offset)) {
-            Ok(found) => Ok(Some(found)),
+            Ok(data_offset) => Ok(Some(data_offset)),
             Err(rustix::io::Errno::NXIO) => Ok(None),
             // The file system does not report holes, so any offset may hold data.
             Err(rustix::io::Errno::INVAL | rustix::io::Errno::OPNOTSUPP) => Ok(Some(offset)),
@@ -272,7 +278,7 @@ mod tests {
 
     use super::*;
 
-    const PAGE: u64 = cairn_storage_base::layout::PAGE;
+    const PAGE: u64 = cairn_storage_base::layout::SEGMENT_PAGE_LEN;
 
     fn pages(from: u64, to: u64) -> Vec<u8> {
         let page =
@@ -282,8 +288,8 @@ mod tests {
 
     #[test]
     fn direct_and_buffered_writes_are_readable_both_ways_during_further_writes() {
-        let home = tempfile::tempdir().unwrap();
-        let dir = RealDir(home.path().to_owned());
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = RealSegmentDir(temp_dir.path().to_owned());
         let file = dir.create(1).unwrap();
         let written = AtomicU64::new(0);
         let write = || {
@@ -304,9 +310,9 @@ mod tests {
             let end = written.load(Ordering::Acquire);
             for from in (0..end).step_by(100) {
                 let to = end.min(from + 100);
-                let mut found = vec![0; ((to - from) * PAGE) as usize];
-                file.read_at(&mut found, from * PAGE).unwrap();
-                assert!(found == pages(from, to), "pages {from} to {to}");
+                let mut actual = vec![0; ((to - from) * PAGE) as usize];
+                file.read_at(&mut actual, from * PAGE).unwrap();
+                assert!(actual == pages(from, to), "pages {from} to {to}");
             }
         };
         let reader = dir.open(1).unwrap();

@@ -12,20 +12,20 @@ const TRIAL_FILE: &str = "holes.trial";
 const TRIAL_LEN: u64 = 256 << 10;
 
 /// Frees a range of the file, which then reads as zeros.
-pub fn punch(file: &File, offset: u64, len: u64) -> io::Result<()> {
+pub fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
     Ok(rustix::fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, len)?)
 }
 
 /// Whether holes take effect in `directory`, which the caller has locked. `None` if the test could not run, as on a full
 /// disk. Blocks the thread.
-pub fn can_punch(directory: &Path) -> Option<bool> {
-    check(directory, |file| punch(file, 0, TRIAL_LEN))
+pub fn can_punch_holes(directory: &Path) -> Option<bool> {
+    probe_with(directory, |file| punch_hole(file, 0, TRIAL_LEN))
 }
 
-fn check(directory: &Path, punch_all: fn(&File) -> io::Result<()>) -> Option<bool> {
+fn probe_with(directory: &Path, punch_all: fn(&File) -> io::Result<()>) -> Option<bool> {
     let path = directory.join(TRIAL_FILE);
     let attempt = || {
-        let result = trial(&path, punch_all);
+        let result = run_trial(&path, punch_all);
         // The next trial overwrites a file that is left behind.
         let _ = fs::remove_file(&path);
         result.map_or_else(|error| (error.kind() == io::ErrorKind::Unsupported).then_some(false), Some)
@@ -34,9 +34,14 @@ fn check(directory: &Path, punch_all: fn(&File) -> io::Result<()>) -> Option<boo
     Some(attempt()? || attempt()?)
 }
 
-fn trial(path: &Path, punch_all: fn(&File) -> io::Result<()>) -> io::Result<bool> {
-    let file =
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(durable::PRIVATE).open(path)?;
+fn run_trial(path: &Path, punch_all: fn(&File) -> io::Result<()>) -> io::Result<bool> {
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(durable::PRIVATE_MODE)
+        .open(path)?;
     // Random bytes occupy space even if the file system compresses them.
     let mut bytes = vec![0u8; TRIAL_LEN as usize];
     rand::fill(&mut bytes[..]);
@@ -56,12 +61,12 @@ mod tests {
     fn a_hole_counts_only_if_it_frees_space() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
-        assert_eq!(can_punch(path), Some(true));
-        assert_eq!(check(path, |_| Ok(())), Some(false), "the call is ignored");
+        assert_eq!(can_punch_holes(path), Some(true));
+        assert_eq!(probe_with(path, |_| Ok(())), Some(false), "the call is ignored");
         let write_zeros = |file: &File| file.write_all_at(&vec![0; TRIAL_LEN as usize], 0);
-        assert_eq!(check(path, write_zeros), Some(false), "the range is only cleared");
-        assert_eq!(check(path, |_| Err(io::ErrorKind::Unsupported.into())), Some(false));
-        assert_eq!(check(path, |_| Err(io::ErrorKind::StorageFull.into())), None);
+        assert_eq!(probe_with(path, write_zeros), Some(false), "the range is only cleared");
+        assert_eq!(probe_with(path, |_| Err(io::ErrorKind::Unsupported.into())), Some(false));
+        assert_eq!(probe_with(path, |_| Err(io::ErrorKind::StorageFull.into())), None);
         assert_eq!(fs::read_dir(path).unwrap().count(), 0);
     }
 }

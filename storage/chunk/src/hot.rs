@@ -13,42 +13,42 @@ use cairn_storage_base::types::ChunkId;
 use parking_lot::Mutex;
 
 use crate::read;
-use crate::shared::Shared;
+use crate::shared::ChunkStoreState;
 
 /// The most ranges that a disk remembers, at four bytes each.
-const SLOTS: usize = 1 << 14;
+const FINGERPRINT_SLOTS: usize = 1 << 14;
 /// All ranges are forgotten at this interval, in milliseconds.
-const PERIOD_MS: u64 = 30_000;
+const HISTORY_RESET_INTERVAL_MS: u64 = 30_000;
 
 /// The ranges that were recently read from one disk.
 pub struct HotReads {
     /// A hash table of fingerprints. A new range replaces the one in its slot.
     slots: Box<[AtomicU32]>,
     hasher: RandomState,
-    reading: Mutex<()>,
+    read_lock: Mutex<()>,
 }
 
 impl HotReads {
     pub fn new() -> Self {
-        let slots = (0..SLOTS).map(|_| AtomicU32::new(0)).collect();
-        Self { slots, hasher: RandomState::new(), reading: Mutex::new(()) }
+        let slots = (0..FINGERPRINT_SLOTS).map(|_| AtomicU32::new(0)).collect();
+        Self { slots, hasher: RandomState::new(), read_lock: Mutex::new(()) }
     }
 
     /// Records that a blocking read of this range has succeeded.
-    pub fn insert(&self, shared: &Shared, id: &ChunkId, range: &Range<u32>) {
-        if read::is_short(range) {
-            let (slot, fingerprint) = self.slot(shared, id, range);
+    pub fn record_read(&self, shared: &ChunkStoreState, id: &ChunkId, range: &Range<u32>) {
+        if read::is_short_range(range) {
+            let (slot, fingerprint) = self.slot_and_fingerprint(shared, id, range);
             slot.store(fingerprint, Ordering::Relaxed);
         }
     }
 
     /// Returns the verified range if it is in memory. Any failure is left for a blocking read to diagnose.
-    pub fn read(&self, shared: &Shared, id: &ChunkId, range: &Range<u32>) -> Option<Bytes> {
-        let (slot, fingerprint) = self.slot(shared, id, range);
+    pub fn read_if_hot(&self, shared: &ChunkStoreState, id: &ChunkId, range: &Range<u32>) -> Option<Bytes> {
+        let (slot, fingerprint) = self.slot_and_fingerprint(shared, id, range);
         if slot.load(Ordering::Relaxed) != fingerprint {
             return None;
         }
-        let _reading = self.reading.try_lock()?;
+        let _reading = self.read_lock.try_lock()?;
         let entry = shared.index.get_cached(id);
         let bytes = entry.and_then(|entry| read::read_cached(&shared.segments, &entry, range));
         if bytes.is_none() {
@@ -58,9 +58,9 @@ impl HotReads {
     }
 
     /// Returns the range's slot and its fingerprint, which is never zero.
-    fn slot(&self, shared: &Shared, id: &ChunkId, range: &Range<u32>) -> (&AtomicU32, u32) {
-        let hash = self.hasher.hash_one((id, range, shared.now_ms() / PERIOD_MS));
-        (&self.slots[hash as usize % SLOTS], (hash >> 32) as u32 | 1)
+    fn slot_and_fingerprint(&self, shared: &ChunkStoreState, id: &ChunkId, range: &Range<u32>) -> (&AtomicU32, u32) {
+        let hash = self.hasher.hash_one((id, range, shared.now_ms() / HISTORY_RESET_INTERVAL_MS));
+        (&self.slots[hash as usize % FINGERPRINT_SLOTS], (hash >> 32) as u32 | 1)
     }
 }
 

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::layout::header_len;
+use cairn_storage_base::layout::record_header_len;
 use cairn_storage_base::types::GroupId;
 use futures::FutureExt;
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use super::*;
-use crate::{ChunkStore, Options, segment_path};
+use crate::{ChunkStore, ChunkStoreOptions, segment_path};
 
 const LEN: u32 = 400_000;
 
@@ -25,7 +25,7 @@ struct Fixture {
     now_ms: Arc<AtomicU64>,
     segment: File,
     /// The offset of the chunk's first byte in `segment`.
-    payload: u64,
+    payload_offset: u64,
     _dir: tempfile::TempDir,
 }
 
@@ -34,9 +34,11 @@ impl Fixture {
         let (dir, now_ms) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(1)));
         let time = now_ms.clone();
         let clock = Arc::new(move || time.load(Ordering::Relaxed));
-        let store = ChunkStore::open(dir.path(), Options { clock, reserve_bytes: 0, ..Options::default() }).unwrap();
+        let store =
+            ChunkStore::open(dir.path(), ChunkStoreOptions { clock, reserve_bytes: 0, ..ChunkStoreOptions::default() })
+                .unwrap();
         let bytes: Bytes = (0..LEN).map(|at| (at % 251) as u8).collect();
-        let id = ChunkId::of(GroupId(1), &bytes);
+        let id = ChunkId::from_content(GroupId(1), &bytes);
         store.put(id, vec![bytes.clone()]).await.unwrap();
         let at = store.shared.index.get(&id).unwrap().unwrap().location;
         let segment = File::options().read(true).write(true).open(segment_path(dir.path(), at.segment)).unwrap();
@@ -44,53 +46,61 @@ impl Fixture {
             eprintln!("skipped: the file system does not support RWF_NOWAIT");
             return None;
         }
-        Some(Self { store, id, bytes, now_ms, segment, payload: at.offset + header_len(LEN) as u64, _dir: dir })
+        Some(Self {
+            store,
+            id,
+            bytes,
+            now_ms,
+            segment,
+            payload_offset: at.offset + record_header_len(LEN) as u64,
+            _dir: dir,
+        })
     }
 }
 
 #[tokio::test]
 async fn a_repeated_short_read_needs_no_other_thread() {
-    let Some(chunk) = Fixture::new().await else { return };
+    let Some(fixture) = Fixture::new().await else { return };
     for range in [0..1, 0..17 << 10, 65_535..65_537, 0..256 << 10, 200_000..LEN] {
-        chunk.store.get(chunk.id, range.clone()).await.unwrap();
+        fixture.store.get(fixture.id, range.clone()).await.unwrap();
         // Outside the runtime, a hand-off to its blocking pool would panic.
-        let read = || chunk.store.get(chunk.id, range.clone()).now_or_never();
+        let read = || fixture.store.get(fixture.id, range.clone()).now_or_never();
         let pieces = std::thread::scope(|scope| scope.spawn(read).join().unwrap()).unwrap().unwrap();
-        assert!(pieces.concat() == chunk.bytes[range.start as usize..range.end as usize], "{range:?}");
+        assert!(pieces.concat() == fixture.bytes[range.start as usize..range.end as usize], "{range:?}");
     }
 }
 
 #[tokio::test]
 async fn only_short_and_recently_read_ranges_are_tried_and_one_at_a_time() {
-    let Some(chunk) = Fixture::new().await else { return };
-    let (hot, shared) = (HotReads::new(), &*chunk.store.shared);
-    chunk.store.get(chunk.id, 0..LEN).await.unwrap();
-    let is_served = |range: Range<u32>| hot.read(shared, &chunk.id, &range).is_some();
+    let Some(fixture) = Fixture::new().await else { return };
+    let (hot, shared) = (HotReads::new(), &*fixture.store.shared);
+    fixture.store.get(fixture.id, 0..LEN).await.unwrap();
+    let is_served = |range: Range<u32>| hot.read_if_hot(shared, &fixture.id, &range).is_some();
     assert!(!is_served(0..10));
     for range in [0..LEN, LEN - 1..LEN + 1] {
-        hot.insert(shared, &chunk.id, &range);
+        hot.record_read(shared, &fixture.id, &range);
         assert!(!is_served(range));
     }
-    hot.insert(shared, &chunk.id, &(0..10));
-    let reading = hot.reading.lock();
+    hot.record_read(shared, &fixture.id, &(0..10));
+    let reading = hot.read_lock.lock();
     assert!(!is_served(0..10));
     drop(reading);
     assert!(is_served(0..10));
-    chunk.now_ms.fetch_add(PERIOD_MS, Ordering::Relaxed);
+    fixture.now_ms.fetch_add(HISTORY_RESET_INTERVAL_MS, Ordering::Relaxed);
     assert!(!is_served(0..10));
 }
 
 #[tokio::test]
 async fn a_repeated_read_detects_damage_and_deletion() {
-    let Some(chunk) = Fixture::new().await else { return };
-    let (store, id) = (&chunk.store, chunk.id);
+    let Some(fixture) = Fixture::new().await else { return };
+    let (store, id) = (&fixture.store, fixture.id);
     store.get(id, 0..10).await.unwrap();
-    chunk.segment.write_all_at(&[!chunk.bytes[5]], chunk.payload + 5).unwrap();
+    fixture.segment.write_all_at(&[!fixture.bytes[5]], fixture.payload_offset + 5).unwrap();
     assert!(matches!(store.get(id, 0..10).await, Err(DiskError::Corrupt)));
     assert_eq!(store.corrupt_copies(1), (1, vec![id]));
 
     store.get(id, LEN - 10..LEN).await.unwrap();
-    store.condemn(vec![id]).await.unwrap();
-    assert!(store.drop_condemned(id, 0).await.unwrap());
+    store.mark_garbage(vec![id]).await.unwrap();
+    assert!(store.sweep_marked(id, 0).await.unwrap());
     assert!(matches!(store.get(id, LEN - 10..LEN).await, Err(DiskError::NotFound)));
 }

@@ -53,6 +53,7 @@ mod cold;
 mod commit;
 mod copies;
 mod damage;
+mod deprecated;
 mod disk_order;
 mod error;
 mod file;
@@ -88,22 +89,22 @@ use std::sync::Arc;
 use cairn_storage_base::ballast::Ballast;
 use cairn_storage_base::types::UnixMillis;
 
-pub use damage::{Damage, LostSegments};
-pub use disk_order::{DiskCursor, DiskStep};
+pub use damage::{CopyDamage, LostSegments};
+pub use disk_order::{DiskOrderCursor, DiskOrderStep};
 pub use error::ChunkError;
-pub use file::{SegmentDir, SegmentFile, Space, simulate_segments};
-pub use index::{WorkItem, Worklist};
+pub use file::{FileSystemSpace, SegmentDir, SegmentFile, simulate_segments};
+pub use index::{Worklist, WorklistItem};
 pub use rebuild::{index_path, needs_index_rebuild, rebuild_index, rebuild_index_at};
-pub use recover::{Report, segment_path};
-pub use store::{ChunkInfo, ChunkStore, Usage, hashes_to};
+pub use recover::{ReplayReport, segment_path};
+pub use store::{ChunkStat, ChunkStore, ChunkStoreUsage, matches_chunk_id};
 pub use worklist::StoredPiece;
 
 /// The store's time source, in milliseconds since the Unix epoch.
-pub type Clock = Arc<dyn Fn() -> UnixMillis + Send + Sync>;
+pub type ChunkStoreClock = Arc<dyn Fn() -> UnixMillis + Send + Sync>;
 
 /// Configuration of a chunk store.
 #[derive(Clone)]
-pub struct Options {
+pub struct ChunkStoreOptions {
     /// The disk's name in logs and metrics.
     pub label: String,
     /// The size in bytes at which a segment is sealed and the next one begins. A small volume that cannot punch holes
@@ -120,12 +121,12 @@ pub struct Options {
     /// Limits the write buffers of all RocksDB instances of the process.
     pub write_buffer_manager: Option<rocksdb::WriteBufferManager>,
     /// The clock that dates when a chunk is written, marked as in use, or marked as garbage.
-    pub clock: Clock,
+    pub clock: ChunkStoreClock,
     /// Replaces the segment directory, for tests.
     pub segments: Option<Arc<dyn SegmentDir>>,
 }
 
-impl Default for Options {
+impl Default for ChunkStoreOptions {
     fn default() -> Self {
         Self {
             label: String::new(),

@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 
 use cairn_storage_base::durable;
 
-use crate::Options;
+use crate::ChunkStoreOptions;
 use crate::error::ChunkError;
-use crate::file::{RealDir, SegmentDir};
-use crate::holes::can_punch;
-use crate::index::Index;
-use crate::recover::{Payloads, Report, StoreDir, recover};
-use crate::segments::Segments;
+use crate::file::{RealSegmentDir, SegmentDir};
+use crate::holes::can_punch_holes;
+use crate::index::ChunkIndex;
+use crate::recover::{ChunkStoreDir, PayloadCheck, ReplayReport, replay_segments};
+use crate::segments::SegmentTable;
 
 /// A file in a partial index that was begun while the store had no index. It lists the segments.
-const RESUMABLE: &str = "RESUMABLE";
+const RESUME_MARKER_FILE: &str = "RESUMABLE";
 
 /// The default path of the chunk index of the disk at `disk`.
 pub fn index_path(disk: &Path) -> PathBuf {
@@ -31,48 +31,48 @@ pub fn index_path(disk: &Path) -> PathBuf {
 /// Whether the disk has segments but no index at `index`, so that opening its store takes a seek for every chunk.
 /// Returns false after an I/O error, which opening the store reports. Blocks the thread.
 pub fn needs_index_rebuild(disk: &Path, index: &Path) -> bool {
-    is_lost(index, &RealDir(disk.join("chunks/segments")))
+    is_index_missing(index, &RealSegmentDir(disk.join("chunks/segments")))
 }
 
-pub fn is_lost(index: &Path, segments: &dyn SegmentDir) -> bool {
+pub fn is_index_missing(index: &Path, segments: &dyn SegmentDir) -> bool {
     index.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         && segments.list().is_ok_and(|numbers| !numbers.is_empty())
 }
 
 /// Rebuilds the index from the segments. The store must not be in use. Deleted chunks may reappear, which is harmless:
 /// garbage collection deletes them again. All garbage marks are cleared.
-pub fn rebuild_index(disk: &Path, options: Options) -> Result<Report, ChunkError> {
+pub fn rebuild_index(disk: &Path, options: ChunkStoreOptions) -> Result<ReplayReport, ChunkError> {
     rebuild_index_at(disk, &index_path(disk), options)
 }
 
 /// Like [`rebuild_index`], for an index in the directory `index`, whose parent must exist.
-pub fn rebuild_index_at(disk: &Path, index: &Path, options: Options) -> Result<Report, ChunkError> {
+pub fn rebuild_index_at(disk: &Path, index: &Path, options: ChunkStoreOptions) -> Result<ReplayReport, ChunkError> {
     let root = disk.join("chunks");
     if !root.join("FORMAT").exists() {
         return Err(ChunkError::NotAStore { path: root, why: "there is no FORMAT file" });
     }
-    let store = StoreDir::take(disk)?;
-    require_parent(index)?;
-    discard_partial(index)?;
-    replace_index(&store, index, &store.segments(&options), &options)
+    let store = ChunkStoreDir::lock_or_create(disk)?;
+    require_parent_dir(index)?;
+    discard_partial_index(index)?;
+    replace_index(&store, index, &store.open_segments(&options), &options)
 }
 
 /// Fails if the directory that holds `index` is missing. RocksDB would create it, and so hide an unmounted device.
-pub fn require_parent(index: &Path) -> Result<(), ChunkError> {
+pub fn require_parent_dir(index: &Path) -> Result<(), ChunkError> {
     let parent = index.parent().unwrap_or(index);
     parent.metadata().map(drop).map_err(ChunkError::io(format!("failed to access {}", parent.display())))
 }
 
 /// Removes the partial index of an interrupted rebuild, which any use of the store would make stale.
-pub fn discard_partial(index: &Path) -> Result<(), ChunkError> {
+pub fn discard_partial_index(index: &Path) -> Result<(), ChunkError> {
     let partial = index.with_extension("new");
     // The marker goes first, so that a half-removed index is never resumed.
-    remove_marker(&partial)?;
-    remove_dir(&partial)
+    remove_resume_marker(&partial)?;
+    remove_dir_if_exists(&partial)
 }
 
-fn remove_marker(partial: &Path) -> Result<(), ChunkError> {
-    match std::fs::remove_file(partial.join(RESUMABLE)).and_then(|()| durable::sync_dir(partial)) {
+fn remove_resume_marker(partial: &Path) -> Result<(), ChunkError> {
+    match std::fs::remove_file(partial.join(RESUME_MARKER_FILE)).and_then(|()| durable::sync_dir(partial)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result.map_err(ChunkError::io(format!("failed to remove a file in {}", partial.display()))),
     }
@@ -81,34 +81,35 @@ fn remove_marker(partial: &Path) -> Result<(), ChunkError> {
 /// Builds a new index, and puts it in the place of the one at `path`, if any. The report of a resumed rebuild covers
 /// only the remaining segments.
 pub fn replace_index(
-    store: &StoreDir,
+    store: &ChunkStoreDir,
     path: &Path,
-    segments: &Segments,
-    options: &Options,
-) -> Result<Report, ChunkError> {
+    segments: &SegmentTable,
+    options: &ChunkStoreOptions,
+) -> Result<ReplayReport, ChunkError> {
     let (old, new) = (path.with_extension("old"), path.with_extension("new"));
-    remove_dir(&old)?;
+    remove_dir_if_exists(&old)?;
     let mut numbers = segments.dir().list().map_err(ChunkError::io("failed to list the segment directory"))?;
     numbers.sort_unstable();
     let marker: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
-    if !std::fs::read(new.join(RESUMABLE)).is_ok_and(|found| found == marker) {
-        discard_partial(path)?;
+    if !std::fs::read(new.join(RESUME_MARKER_FILE)).is_ok_and(|saved| saved == marker) {
+        discard_partial_index(path)?;
     }
     // Without hole punching, the torn records of earlier crashes remain in any segment.
-    let payloads = if can_punch(&store.root) == Some(true) { Payloads::Doubtful } else { Payloads::All };
-    let built = Index::open(&new, options).and_then(|index| {
+    let payload_check =
+        if can_punch_holes(&store.root) == Some(true) { PayloadCheck::PossiblyTorn } else { PayloadCheck::All };
+    let build_result = ChunkIndex::open(&new, options).and_then(|index| {
         if !path.exists() {
-            durable::write_atomic(&new.join(RESUMABLE), &marker, durable::PRIVATE)
+            durable::write_atomic(&new.join(RESUME_MARKER_FILE), &marker, durable::PRIVATE_MODE)
                 .map_err(ChunkError::io(format!("failed to create a file in {}", new.display())))?;
         }
-        let report = recover(&index, segments, options, payloads)?.0;
+        let report = replay_segments(&index, segments, options, payload_check)?.0;
         index.flush().map(|()| report)
     });
     // If the partial index itself has failed, the next attempt starts over.
-    if matches!(built, Ok(_) | Err(ChunkError::Index(_))) {
-        remove_marker(&new)?;
+    if matches!(build_result, Ok(_) | Err(ChunkError::Index(_))) {
+        remove_resume_marker(&new)?;
     }
-    let report = built?;
+    let report = build_result?;
     let swap =
         |from: &Path, to: &Path| durable::rename(from, to).map_err(ChunkError::io("failed to swap in the index"));
     if path.exists() {
@@ -116,11 +117,11 @@ pub fn replace_index(
         swap(path, &old)?;
     }
     swap(&new, path)?;
-    remove_dir(&old)?;
+    remove_dir_if_exists(&old)?;
     Ok(report)
 }
 
-fn remove_dir(path: &Path) -> Result<(), ChunkError> {
+fn remove_dir_if_exists(path: &Path) -> Result<(), ChunkError> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(ChunkError::io(format!("failed to remove {}", path.display()))(error))

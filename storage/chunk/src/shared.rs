@@ -13,51 +13,57 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::Options;
-use crate::file::Space;
-use crate::index::{Index, Location};
-use crate::segments::Segments;
+use crate::ChunkStoreOptions;
+use crate::file::FileSystemSpace;
+use crate::index::{ChunkIndex, RecordLocation};
+use crate::segments::SegmentTable;
 
 /// A disk with this much free space above its reserve cannot use that space up in two seconds of writing.
 const FAR_FROM_FULL_BYTES: u64 = 16 << 30;
 /// Without holes, one live chunk keeps its whole segment, so a volume is divided into at least this many.
 const MIN_SEGMENTS_WITHOUT_HOLES: u64 = 128;
 
-pub struct Shared {
-    pub index: Index,
-    pub segments: Segments,
-    pub options: Options,
-    pub room: FreeSpace,
-    pub metrics: Metrics,
+pub struct ChunkStoreState {
+    pub index: ChunkIndex,
+    pub segments: SegmentTable,
+    pub options: ChunkStoreOptions,
+    pub free_space: FreeSpaceTracker,
+    pub metrics: ChunkStoreMetrics,
     /// All segment records before this position are in the index, or will never be.
-    pub committed: Mutex<Location>,
-    pub bell: Wakeup,
+    pub committed: Mutex<RecordLocation>,
+    pub maintenance: MaintenanceSignal,
     /// Whether the file system can punch holes. If not, space is freed only when a whole segment is removed.
-    pub can_punch: AtomicBool,
-    /// The bytes freed by removing whole segments while `can_punch` is false.
+    pub can_punch_holes: AtomicBool,
+    /// The bytes freed by removing whole segments while `can_punch_holes` is false.
     pub removed_bytes: AtomicU64,
-    failure: OnceLock<Failure>,
+    failure: OnceLock<StoreFailure>,
     /// Cancelled once `failure` is set.
     pub failed: CancellationToken,
     /// Holds the lock on the directory for as long as anybody uses the store.
     _lock: File,
 }
 
-impl Shared {
-    pub fn new(index: Index, segments: Segments, options: Options, committed: Location, lock: File) -> Self {
+impl ChunkStoreState {
+    pub fn new(
+        index: ChunkIndex,
+        segments: SegmentTable,
+        options: ChunkStoreOptions,
+        committed: RecordLocation,
+        lock: File,
+    ) -> Self {
         Self {
             index,
             segments,
-            room: FreeSpace {
+            free_space: FreeSpaceTracker {
                 capacity: AtomicU64::new(0),
                 free: AtomicU64::new(0),
                 reserve: AtomicU64::new(options.reserve_bytes),
             },
-            metrics: Metrics::new(&options.label),
+            metrics: ChunkStoreMetrics::new(&options.label),
             options,
             committed: Mutex::new(committed),
-            bell: Wakeup::default(),
-            can_punch: AtomicBool::new(true),
+            maintenance: MaintenanceSignal::default(),
+            can_punch_holes: AtomicBool::new(true),
             removed_bytes: AtomicU64::new(0),
             failure: OnceLock::new(),
             failed: CancellationToken::new(),
@@ -67,17 +73,17 @@ impl Shared {
 
     /// Permanently marks the disk as failed, so that it rejects all writes. Nothing is retried, because the kernel may
     /// drop the pages of a failed fsync and then report success for the next one.
-    pub fn fail(&self, what: &str, error: &dyn std::fmt::Display) {
+    pub fn mark_failed(&self, what: &str, error: &dyn std::fmt::Display) {
         self.record_failure(what, error, None);
     }
 
-    /// Like [`Self::fail`], for an error of the index, which may be on another device than the segments.
-    pub fn fail_index(&self, what: &str, kind: DatabaseErrorKind, error: &dyn std::fmt::Display) {
+    /// Like [`Self::mark_failed`], for an error of the index, which may be on another device than the segments.
+    pub fn mark_index_failed(&self, what: &str, kind: DatabaseErrorKind, error: &dyn std::fmt::Display) {
         self.record_failure(what, error, Some(kind));
     }
 
     fn record_failure(&self, what: &str, error: &dyn std::fmt::Display, index_error: Option<DatabaseErrorKind>) {
-        if self.failure.set(Failure { why: format!("{what}: {error}"), index_error }).is_ok() {
+        if self.failure.set(StoreFailure { reason: format!("{what}: {error}"), index_error }).is_ok() {
             tracing::error!(disk = %self.options.label, what, %error, "the disk failed; it takes no more writes");
             self.metrics.failed.set(1.0);
             self.failed.cancel();
@@ -85,8 +91,8 @@ impl Shared {
     }
 
     /// Records that the file system cannot punch holes.
-    pub fn note_no_holes(&self) {
-        if self.can_punch.swap(false, Ordering::Relaxed) {
+    pub fn disable_hole_punching(&self) {
+        if self.can_punch_holes.swap(false, Ordering::Relaxed) {
             tracing::warn!(
                 disk = %self.options.label,
                 "the file system cannot punch holes, so deleted data frees its space only when a whole segment is unused; \
@@ -97,8 +103,8 @@ impl Shared {
 
     /// Returns the size in bytes at which a segment is sealed.
     pub fn segment_len(&self) -> u64 {
-        match self.room.now().capacity / MIN_SEGMENTS_WITHOUT_HOLES {
-            share if share > 0 && !self.can_punch.load(Ordering::Relaxed) => self.options.segment_len.min(share),
+        match self.free_space.current().capacity / MIN_SEGMENTS_WITHOUT_HOLES {
+            share if share > 0 && !self.can_punch_holes.load(Ordering::Relaxed) => self.options.segment_len.min(share),
             _ => self.options.segment_len,
         }
     }
@@ -108,7 +114,7 @@ impl Shared {
     }
 
     pub fn failure(&self) -> Option<&str> {
-        self.failure.get().map(|failure| failure.why.as_str())
+        self.failure.get().map(|failure| failure.reason.as_str())
     }
 
     pub fn has_index_failed(&self) -> bool {
@@ -120,10 +126,10 @@ impl Shared {
     }
 
     /// Returns an error if the disk has failed: `Full` if it ran out of space, otherwise `Unavailable`.
-    pub fn check(&self) -> Result<(), DiskError> {
+    pub fn require_healthy(&self) -> Result<(), DiskError> {
         match self.failure() {
-            Some(why) if ballast::is_out_of_space(why) => Err(DiskError::Full),
-            Some(why) => Err(DiskError::Unavailable(why.to_owned())),
+            Some(reason) if ballast::reports_out_of_space(reason) => Err(DiskError::Full),
+            Some(reason) => Err(DiskError::Unavailable(reason.to_owned())),
             None => Ok(()),
         }
     }
@@ -133,57 +139,57 @@ impl Shared {
     }
 }
 
-struct Failure {
-    why: String,
+struct StoreFailure {
+    reason: String,
     /// The kind of the error, if it is one of the index.
     index_error: Option<DatabaseErrorKind>,
 }
 
 /// The disk's free space: refreshed periodically from the file system, and counted down in between.
-pub struct FreeSpace {
+pub struct FreeSpaceTracker {
     capacity: AtomicU64,
     free: AtomicU64,
     pub reserve: AtomicU64,
 }
 
-impl FreeSpace {
+impl FreeSpaceTracker {
     /// Stores fresh values from the file system.
-    pub fn set(&self, space: Space) {
+    pub fn set(&self, space: FileSystemSpace) {
         self.capacity.store(space.capacity, Ordering::Relaxed);
         self.free.store(space.free, Ordering::Relaxed);
     }
 
     /// Deducts `len` bytes from the free space. Returns `false`, and deducts nothing, if less than the reserve would
     /// remain.
-    pub fn take(&self, len: u64) -> bool {
-        let take = |free: u64| free.checked_sub(len).filter(|left| *left >= self.reserve.load(Ordering::Relaxed));
-        self.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+    pub fn try_deduct(&self, len: u64) -> bool {
+        let deduct = |free: u64| free.checked_sub(len).filter(|left| *left >= self.reserve.load(Ordering::Relaxed));
+        self.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, deduct).is_ok()
     }
 
     /// Sets the free space to zero, after the file system has reported that it is full.
-    pub fn exhausted(&self) {
+    pub fn mark_exhausted(&self) {
         self.free.store(0, Ordering::Relaxed);
     }
 
     /// Whether the free space above the reserve would last for more than two seconds of writing.
     pub fn is_far_from_full(&self) -> bool {
-        self.above_reserve() >= FAR_FROM_FULL_BYTES
+        self.bytes_above_reserve() >= FAR_FROM_FULL_BYTES
     }
 
     /// Returns the bytes that puts may still use.
-    pub fn above_reserve(&self) -> u64 {
+    pub fn bytes_above_reserve(&self) -> u64 {
         self.free.load(Ordering::Relaxed).saturating_sub(self.reserve.load(Ordering::Relaxed))
     }
 
-    pub fn now(&self) -> Space {
-        Space { capacity: self.capacity.load(Ordering::Relaxed), free: self.free.load(Ordering::Relaxed) }
+    pub fn current(&self) -> FileSystemSpace {
+        FileSystemSpace { capacity: self.capacity.load(Ordering::Relaxed), free: self.free.load(Ordering::Relaxed) }
     }
 }
 
 /// Wakes the maintenance thread.
 #[derive(Default)]
-pub struct Wakeup {
-    rung: Mutex<WakeReasons>,
+pub struct MaintenanceSignal {
+    reasons: Mutex<WakeReasons>,
     changed: Condvar,
 }
 
@@ -191,39 +197,39 @@ pub struct Wakeup {
 #[derive(Default, Clone, Copy)]
 pub struct WakeReasons {
     /// Deleted or replaced chunks have left disk space to reclaim.
-    pub reap: bool,
+    pub reclaim: bool,
     pub stop: bool,
 }
 
-impl Wakeup {
-    pub fn signal_reap(&self) {
-        self.rung.lock().reap = true;
+impl MaintenanceSignal {
+    pub fn signal_reclaim(&self) {
+        self.reasons.lock().reclaim = true;
         self.changed.notify_one();
     }
 
     pub fn signal_stop(&self) {
-        self.rung.lock().stop = true;
+        self.reasons.lock().stop = true;
         self.changed.notify_one();
     }
 
     pub fn is_stopped(&self) -> bool {
-        self.rung.lock().stop
+        self.reasons.lock().stop
     }
 
-    /// Waits for a signal, at most for `most`. A stop signal stays set.
-    pub fn wait(&self, most: Duration) -> WakeReasons {
-        let mut rung = self.rung.lock();
-        if !rung.reap && !rung.stop {
-            self.changed.wait_for(&mut rung, most);
+    /// Waits for a signal, at most for `timeout`. A stop signal stays set.
+    pub fn wait(&self, timeout: Duration) -> WakeReasons {
+        let mut reasons = self.reasons.lock();
+        if !reasons.reclaim && !reasons.stop {
+            self.changed.wait_for(&mut reasons, timeout);
         }
-        let seen = *rung;
-        rung.reap = false;
-        seen
+        let received = *reasons;
+        reasons.reclaim = false;
+        received
     }
 }
 
 /// Metric handles of one disk. They are created once, so the recorder must be installed before the store is opened.
-pub struct Metrics {
+pub struct ChunkStoreMetrics {
     pub puts: Counter,
     pub put_bytes: Counter,
     pub gets: Counter,
@@ -242,7 +248,7 @@ pub struct Metrics {
     pub free_bytes: Gauge,
 }
 
-impl Metrics {
+impl ChunkStoreMetrics {
     fn new(label: &str) -> Self {
         let disk = label.to_owned();
         // An earlier store of the same disk may have failed.

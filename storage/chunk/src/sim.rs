@@ -9,15 +9,15 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_storage_base::layout::PAGE;
-use cairn_storage_chunk::{SegmentDir, SegmentFile, Space};
+use cairn_storage_base::layout::SEGMENT_PAGE_LEN;
+use cairn_storage_chunk::{FileSystemSpace, SegmentDir, SegmentFile};
 use parking_lot::{Condvar, Mutex};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-const PAGE_LEN: usize = PAGE as usize;
+const PAGE_LEN: usize = SEGMENT_PAGE_LEN as usize;
 /// The unit that a disk writes atomically, in bytes.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 type Pages = BTreeMap<u64, Arc<[u8]>>;
 
 /// Creates a temporary directory, in memory if possible, so that fsyncs are fast.
@@ -39,13 +39,13 @@ impl SyncedLog {
     }
 
     /// Records a write. With `synced`, the whole current log is durable.
-    pub fn note(&self, synced: bool) {
+    pub fn record_write(&self, synced: bool) {
         if synced {
             *self.lengths.lock() = log_lengths(&self.index);
         }
     }
 
-    pub fn get(&self) -> HashMap<PathBuf, u64> {
+    pub fn lengths(&self) -> HashMap<PathBuf, u64> {
         self.lengths.lock().clone()
     }
 }
@@ -60,50 +60,50 @@ pub fn log_lengths(index: &Path) -> HashMap<PathBuf, u64> {
 
 /// An in-memory segment directory with fault injection. Cheap to clone; all clones are the same disk.
 #[derive(Clone)]
-pub struct SimDisk(Arc<Inner>);
+pub struct SimDisk(Arc<SimDiskShared>);
 
-struct Inner {
-    state: Mutex<State>,
+struct SimDiskShared {
+    state: Mutex<SimDiskState>,
     changed: Condvar,
 }
 
-struct State {
-    files: BTreeMap<u64, File>,
+struct SimDiskState {
+    files: BTreeMap<u64, SimFileState>,
     /// The files whose directory entries are durable.
-    names: Vec<u64>,
+    durable_names: Vec<u64>,
     /// Removed files whose removal is not durable.
-    removed: BTreeMap<u64, File>,
+    removed: BTreeMap<u64, SimFileState>,
     /// The number of modifying operations so far.
     changes: u64,
     crash_at: Option<u64>,
     rng: StdRng,
     /// The disk's contents after a crash. Once it is set, all reads and writes fail.
-    image: Option<Image>,
-    space: Space,
-    faults: Faults,
+    crash_image: Option<CrashImage>,
+    space: FileSystemSpace,
+    faults: SimDiskFaults,
     syncs: u64,
     writes: u64,
 }
 
 #[derive(Clone, Default)]
-struct File {
+struct SimFileState {
     pages: Pages,
     len: u64,
     durable_pages: Pages,
     durable_len: u64,
     /// Pages that cannot be read.
-    spoiled: BTreeSet<u64>,
+    unreadable_pages: BTreeSet<u64>,
     /// Pages that an fsync failed to write. The kernel considers them clean and may evict them at any time.
-    forgotten: BTreeSet<u64>,
+    unwritten_pages: BTreeSet<u64>,
 }
 
-struct Image {
-    files: BTreeMap<u64, File>,
+struct CrashImage {
+    files: BTreeMap<u64, SimFileState>,
 }
 
 /// Faults to inject.
 #[derive(Clone, Default)]
-pub struct Faults {
+pub struct SimDiskFaults {
     pub write: Option<io::ErrorKind>,
     pub read: Option<io::ErrorKind>,
     pub sync: bool,
@@ -121,24 +121,24 @@ struct SimFile {
 
 impl SimDisk {
     pub fn new(seed: u64) -> Self {
-        Self::with(BTreeMap::new(), StdRng::seed_from_u64(seed))
+        Self::from_files(BTreeMap::new(), StdRng::seed_from_u64(seed))
     }
 
-    fn with(files: BTreeMap<u64, File>, rng: StdRng) -> Self {
-        let state = State {
-            names: files.keys().copied().collect(),
+    fn from_files(files: BTreeMap<u64, SimFileState>, rng: StdRng) -> Self {
+        let state = SimDiskState {
+            durable_names: files.keys().copied().collect(),
             files,
             removed: BTreeMap::new(),
             changes: 0,
             crash_at: None,
             rng,
-            image: None,
-            space: Space { capacity: 1 << 40, free: 1 << 40 },
-            faults: Faults::default(),
+            crash_image: None,
+            space: FileSystemSpace { capacity: 1 << 40, free: 1 << 40 },
+            faults: SimDiskFaults::default(),
             syncs: 0,
             writes: 0,
         };
-        Self(Arc::new(Inner { state: Mutex::new(state), changed: Condvar::new() }))
+        Self(Arc::new(SimDiskShared { state: Mutex::new(state), changed: Condvar::new() }))
     }
 
     /// Schedules a power failure after `changes` more changes. A write that it interrupts is partly applied.
@@ -152,51 +152,51 @@ impl SimDisk {
         let mut state = self.0.state.lock();
         state.fail_power();
         let rng = StdRng::seed_from_u64(state.rng.random());
-        let files = state.image.as_ref().map(|image| image.files.clone()).unwrap_or_default();
-        Self::with(files, rng)
+        let files = state.crash_image.as_ref().map(|image| image.files.clone()).unwrap_or_default();
+        Self::from_files(files, rng)
     }
 
-    pub fn set_faults(&self, faults: Faults) {
+    pub fn set_faults(&self, faults: SimDiskFaults) {
         self.0.state.lock().faults = faults;
         self.0.changed.notify_all();
     }
 
-    pub fn set_free(&self, free: u64) {
+    pub fn set_free_bytes(&self, free: u64) {
         self.0.state.lock().space.free = free;
     }
 
     /// Evicts the pages that the kernel considers clean.
-    pub fn evict(&self) {
-        self.0.state.lock().files.values_mut().for_each(File::evict);
+    pub fn evict_clean_pages(&self) {
+        self.0.state.lock().files.values_mut().for_each(SimFileState::evict_unwritten_pages);
     }
 
     /// From now on the page at `offset` cannot be read.
     pub fn make_unreadable(&self, number: u64, offset: u64) {
-        self.0.state.lock().file(number).unwrap().spoiled.insert(offset / PAGE);
+        self.0.state.lock().file(number).unwrap().unreadable_pages.insert(offset / SEGMENT_PAGE_LEN);
     }
 
     /// All pages can be read again.
     pub fn clear_read_errors(&self) {
-        self.0.state.lock().files.values_mut().for_each(|file| file.spoiled.clear());
+        self.0.state.lock().files.values_mut().for_each(|file| file.unreadable_pages.clear());
     }
 
     /// Returns the number of file fsyncs so far.
-    pub fn syncs(&self) -> u64 {
+    pub fn sync_count(&self) -> u64 {
         self.0.state.lock().syncs
     }
 
-    pub fn writes(&self) -> u64 {
+    pub fn write_count(&self) -> u64 {
         self.0.state.lock().writes
     }
 
     /// The bytes that the segments take up.
-    pub fn occupied(&self) -> u64 {
-        self.0.state.lock().files.values().map(|file| file.pages.len() as u64 * PAGE).sum()
+    pub fn occupied_bytes(&self) -> u64 {
+        self.0.state.lock().files.values().map(|file| file.pages.len() as u64 * SEGMENT_PAGE_LEN).sum()
     }
 
-    fn change<T>(&self, make: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    fn modify_state<T>(&self, modify: impl FnOnce(&mut SimDiskState) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.0.state.lock();
-        if state.image.is_some() {
+        if state.crash_image.is_some() {
             return Err(power_loss_error());
         }
         state.changes += 1;
@@ -204,50 +204,50 @@ impl SimDisk {
             state.fail_power();
             return Err(power_loss_error());
         }
-        let made = make(&mut state);
+        let result = modify(&mut state);
         self.0.changed.notify_all();
-        made
+        result
     }
 
-    fn look<T>(&self, look: impl FnOnce(&State) -> io::Result<T>) -> io::Result<T> {
+    fn read_state<T>(&self, read: impl FnOnce(&SimDiskState) -> io::Result<T>) -> io::Result<T> {
         let state = self.0.state.lock();
-        if state.image.is_some() { Err(power_loss_error()) } else { look(&state) }
+        if state.crash_image.is_some() { Err(power_loss_error()) } else { read(&state) }
     }
 }
 
-impl State {
+impl SimDiskState {
     fn fail_power(&mut self) {
-        if self.image.is_some() {
+        if self.crash_image.is_some() {
             return;
         }
         let mut files = BTreeMap::new();
         for (number, file) in &self.files {
-            if self.names.contains(number) || self.rng.random() {
+            if self.durable_names.contains(number) || self.rng.random() {
                 files.insert(*number, file.after_crash(&mut self.rng));
             }
         }
         for (number, file) in &self.removed {
-            if self.names.contains(number) && !files.contains_key(number) && self.rng.random() {
+            if self.durable_names.contains(number) && !files.contains_key(number) && self.rng.random() {
                 files.insert(*number, file.after_crash(&mut self.rng));
             }
         }
-        self.image = Some(Image { files });
+        self.crash_image = Some(CrashImage { files });
     }
 
-    fn file(&mut self, number: u64) -> io::Result<&mut File> {
+    fn file(&mut self, number: u64) -> io::Result<&mut SimFileState> {
         // An open file can be used after its name is gone.
-        let found = match self.files.get_mut(&number) {
+        let entry = match self.files.get_mut(&number) {
             Some(file) => Some(file),
             None => self.removed.get_mut(&number),
         };
-        found.ok_or_else(|| io::ErrorKind::NotFound.into())
+        entry.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
-impl File {
+impl SimFileState {
     /// Returns a page from memory, or from the disk for a direct read of a page whose fsync failed.
     fn page(&self, number: u64, direct: bool) -> Option<&Arc<[u8]>> {
-        let is_lost = direct && self.forgotten.contains(&number);
+        let is_lost = direct && self.unwritten_pages.contains(&number);
         if is_lost { self.durable_pages.get(&number) } else { self.pages.get(&number) }
     }
 
@@ -256,14 +256,14 @@ impl File {
     }
 
     /// Simulates a failed fsync: dirty pages are marked clean without being written.
-    fn forget_dirty(&mut self) {
+    fn fail_writeback(&mut self) {
         let dirty: Vec<u64> = self.pages.keys().copied().filter(|number| self.is_dirty(*number)).collect();
-        self.forgotten.extend(dirty);
+        self.unwritten_pages.extend(dirty);
     }
 
     /// Evicts the pages that a failed fsync marked clean without writing them, so that their changes are lost.
-    fn evict(&mut self) {
-        for number in std::mem::take(&mut self.forgotten) {
+    fn evict_unwritten_pages(&mut self) {
+        for number in std::mem::take(&mut self.unwritten_pages) {
             match self.durable_pages.get(&number) {
                 Some(page) => drop(self.pages.insert(number, page.clone())),
                 None => drop(self.pages.remove(&number)),
@@ -272,39 +272,40 @@ impl File {
     }
 
     fn sync(&mut self) {
-        let forgotten = &self.forgotten;
-        let keeps = |number: &u64| !forgotten.contains(number);
-        self.durable_pages.retain(|number, _| !keeps(number));
+        let unwritten_pages = &self.unwritten_pages;
+        let is_written = |number: &u64| !unwritten_pages.contains(number);
+        self.durable_pages.retain(|number, _| !is_written(number));
         self.durable_pages.extend(
-            self.pages.iter().filter(|(number, _)| keeps(number)).map(|(number, page)| (*number, page.clone())),
+            self.pages.iter().filter(|(number, _)| is_written(number)).map(|(number, page)| (*number, page.clone())),
         );
         self.durable_len = self.len;
     }
 
-    fn after_crash(&self, rng: &mut StdRng) -> File {
+    fn after_crash(&self, rng: &mut StdRng) -> SimFileState {
         let mut pages = Pages::new();
-        let keep = *[0.0, 0.5, 0.5, 0.95, 1.0].get(rng.random_range(0..5)).unwrap();
+        let survival_rate = *[0.0, 0.5, 0.5, 0.95, 1.0].get(rng.random_range(0..5)).unwrap();
         let all: BTreeSet<u64> = self.pages.keys().chain(self.durable_pages.keys()).copied().collect();
         for number in all {
             let new = self.pages.get(&number);
             let old = self.durable_pages.get(&number);
-            let may_be_new = !self.forgotten.contains(&number);
-            let chosen = if new == old || (rng.random_bool(keep) && may_be_new) { new } else { old };
-            let torn = new.filter(|_| new != old && may_be_new && rng.random_bool(keep.min(1.0 - keep) / 4.0));
-            let page = torn.map(|new| tear(new, old, rng)).or_else(|| chosen.cloned());
+            let may_be_new = !self.unwritten_pages.contains(&number);
+            let chosen = if new == old || (rng.random_bool(survival_rate) && may_be_new) { new } else { old };
+            let torn = new
+                .filter(|_| new != old && may_be_new && rng.random_bool(survival_rate.min(1.0 - survival_rate) / 4.0));
+            let page = torn.map(|new| tear_page(new, old, rng)).or_else(|| chosen.cloned());
             page.and_then(|page| pages.insert(number, page));
         }
         let len = if rng.random() { self.len } else { self.durable_len };
-        pages.retain(|number, _| number * PAGE < len);
-        let (spoiled, forgotten) = (self.spoiled.clone(), BTreeSet::new());
-        File { durable_pages: pages.clone(), pages, len, durable_len: len, spoiled, forgotten }
+        pages.retain(|number, _| number * SEGMENT_PAGE_LEN < len);
+        let (unreadable_pages, unwritten_pages) = (self.unreadable_pages.clone(), BTreeSet::new());
+        SimFileState { durable_pages: pages.clone(), pages, len, durable_len: len, unreadable_pages, unwritten_pages }
     }
 }
 
 /// Returns a torn page: each sector has either its new or its old contents.
-fn tear(new: &[u8], old: Option<&Arc<[u8]>>, rng: &mut StdRng) -> Arc<[u8]> {
+fn tear_page(new: &[u8], old: Option<&Arc<[u8]>>, rng: &mut StdRng) -> Arc<[u8]> {
     let mut torn = old.map_or_else(|| vec![0; PAGE_LEN], |old| old.to_vec());
-    for (torn, new) in torn.chunks_mut(SECTOR).zip(new.chunks(SECTOR)) {
+    for (torn, new) in torn.chunks_mut(SECTOR_BYTES).zip(new.chunks(SECTOR_BYTES)) {
         if rng.random() {
             torn.copy_from_slice(new);
         }
@@ -314,22 +315,22 @@ fn tear(new: &[u8], old: Option<&Arc<[u8]>>, rng: &mut StdRng) -> Arc<[u8]> {
 
 impl SegmentDir for SimDisk {
     fn list(&self) -> io::Result<Vec<u64>> {
-        self.look(|state| Ok(state.files.keys().copied().collect()))
+        self.read_state(|state| Ok(state.files.keys().copied().collect()))
     }
 
     fn create(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
-        self.change(|state| {
+        self.modify_state(|state| {
             if state.files.contains_key(&number) {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
-            state.files.insert(number, File::default());
+            state.files.insert(number, SimFileState::default());
             Ok(())
         })?;
         Ok(Arc::new(SimFile { disk: self.clone(), number, direct: false }))
     }
 
     fn open(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
-        self.look(|state| state.files.get(&number).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into()))?;
+        self.read_state(|state| state.files.get(&number).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into()))?;
         Ok(Arc::new(SimFile { disk: self.clone(), number, direct: false }))
     }
 
@@ -339,7 +340,7 @@ impl SegmentDir for SimDisk {
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
-        self.change(|state| {
+        self.modify_state(|state| {
             let file = state.files.remove(&number).ok_or(io::ErrorKind::NotFound)?;
             state.removed.insert(number, file);
             Ok(())
@@ -347,14 +348,14 @@ impl SegmentDir for SimDisk {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.change(|state| {
-            state.names = state.files.keys().copied().collect();
+        self.modify_state(|state| {
+            state.durable_names = state.files.keys().copied().collect();
             Ok(())
         })
     }
 
-    fn space(&self) -> io::Result<Space> {
-        self.look(|state| Ok(state.space))
+    fn space(&self) -> io::Result<FileSystemSpace> {
+        self.read_state(|state| Ok(state.space))
     }
 }
 
@@ -366,7 +367,7 @@ impl SegmentFile for SimFile {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut state = self.disk.0.state.lock();
-        if state.image.is_some() {
+        if state.crash_image.is_some() {
             return Err(power_loss_error());
         }
         if let Some(kind) = state.faults.read {
@@ -379,12 +380,12 @@ impl SegmentFile for SimFile {
         let mut done = 0;
         while done < buffer.len() {
             let at = offset + done as u64;
-            let within = (at % PAGE) as usize;
+            let within = (at % SEGMENT_PAGE_LEN) as usize;
             let len = (PAGE_LEN - within).min(buffer.len() - done);
-            if file.spoiled.contains(&(at / PAGE)) {
+            if file.unreadable_pages.contains(&(at / SEGMENT_PAGE_LEN)) {
                 return Err(io::Error::other("a bad sector"));
             }
-            match file.page(at / PAGE, self.direct) {
+            match file.page(at / SEGMENT_PAGE_LEN, self.direct) {
                 Some(page) => buffer[done..done + len].copy_from_slice(&page[within..within + len]),
                 None => buffer[done..done + len].fill(0),
             }
@@ -395,12 +396,12 @@ impl SegmentFile for SimFile {
 
     fn write_at(&self, pieces: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
         let bytes = pieces.iter().map(|piece| &**piece).collect::<Vec<_>>().concat();
-        assert_eq!((offset % PAGE, bytes.len() % PAGE_LEN), (0, 0), "records are whole pages");
-        let write = |state: &mut State| {
+        assert_eq!((offset % SEGMENT_PAGE_LEN, bytes.len() % PAGE_LEN), (0, 0), "records are whole pages");
+        let write = |state: &mut SimDiskState| {
             let file = state.file(self.number)?;
-            for (number, page) in (offset / PAGE..).zip(bytes.chunks(PAGE_LEN)) {
+            for (number, page) in (offset / SEGMENT_PAGE_LEN..).zip(bytes.chunks(PAGE_LEN)) {
                 file.pages.insert(number, page.into());
-                file.forgotten.remove(&number);
+                file.unwritten_pages.remove(&number);
             }
             file.len = file.len.max(offset + bytes.len() as u64);
             Ok(())
@@ -408,11 +409,11 @@ impl SegmentFile for SimFile {
         {
             // The write that the crash interrupts leaves unsynced pages like any other.
             let mut state = self.disk.0.state.lock();
-            if state.image.is_none() && state.crash_at.is_some_and(|at| state.changes == at) {
+            if state.crash_image.is_none() && state.crash_at.is_some_and(|at| state.changes == at) {
                 write(&mut state)?;
             }
         }
-        self.disk.change(|state| {
+        self.disk.modify_state(|state| {
             if let Some(kind) = state.faults.write {
                 return Err(kind.into());
             }
@@ -427,12 +428,12 @@ impl SegmentFile for SimFile {
             self.disk.0.changed.wait(&mut state);
         }
         drop(state);
-        self.disk.change(|state| {
+        self.disk.modify_state(|state| {
             state.syncs += 1;
             let fails = state.faults.sync;
             let file = state.file(self.number)?;
             if fails {
-                file.forget_dirty();
+                file.fail_writeback();
                 return Err(io::Error::other("the disk does not answer"));
             }
             file.sync();
@@ -445,25 +446,25 @@ impl SegmentFile for SimFile {
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.disk.change(|state| {
+        self.disk.modify_state(|state| {
             let file = state.file(self.number)?;
             file.len = len;
-            file.pages.retain(|number, _| number * PAGE < len);
-            file.forgotten.retain(|number| number * PAGE < len);
+            file.pages.retain(|number, _| number * SEGMENT_PAGE_LEN < len);
+            file.unwritten_pages.retain(|number| number * SEGMENT_PAGE_LEN < len);
             Ok(())
         })
     }
 
     fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.disk.change(|state| {
+        self.disk.modify_state(|state| {
             if state.faults.no_holes {
                 return Err(io::ErrorKind::Unsupported.into());
             }
             let file = state.file(self.number)?;
-            let is_within = |number: u64| (offset..offset + len).contains(&(number * PAGE));
+            let is_within = |number: u64| (offset..offset + len).contains(&(number * SEGMENT_PAGE_LEN));
             file.pages.retain(|number, _| !is_within(*number));
-            file.forgotten.retain(|number| !is_within(*number));
-            file.spoiled.retain(|number| !is_within(*number));
+            file.unwritten_pages.retain(|number| !is_within(*number));
+            file.unreadable_pages.retain(|number| !is_within(*number));
             Ok(())
         })
     }
@@ -471,14 +472,18 @@ impl SegmentFile for SimFile {
     fn next_hole(&self, offset: u64) -> Option<u64> {
         let mut state = self.disk.0.state.lock();
         let file = state.file(self.number).ok()?;
-        let hole = (offset..file.len).step_by(PAGE_LEN).find(|at| !file.pages.contains_key(&(at / PAGE)));
+        let hole = (offset..file.len).step_by(PAGE_LEN).find(|at| !file.pages.contains_key(&(at / SEGMENT_PAGE_LEN)));
         Some(hole.unwrap_or(file.len))
     }
 
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
         let mut state = self.disk.0.state.lock();
         let file = state.file(self.number)?;
-        Ok(file.pages.range(offset / PAGE..).next().map(|(number, _)| (number * PAGE).max(offset)))
+        Ok(file
+            .pages
+            .range(offset / SEGMENT_PAGE_LEN..)
+            .next()
+            .map(|(number, _)| (number * SEGMENT_PAGE_LEN).max(offset)))
     }
 }
 

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService};
 use cairn_storage_base::database_error::DatabaseErrorKind;
-use cairn_storage_base::disk_share::{DiskShare, Io, Priority};
-use cairn_storage_base::runtime::{self, Thread};
-use cairn_storage_base::supervisor::{StopDisk, Task, tasks};
+use cairn_storage_base::disk_share::{DiskIo, DiskScheduler, IoPriority};
+use cairn_storage_base::runtime::{self, ThreadHandle};
+use cairn_storage_base::supervisor::{StopDisk, SupervisedTask, tasks};
 use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, UnixMillis};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,29 +18,29 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use crate::commit::{self, Op, Put};
-use crate::copies::{Copies, Copy};
-use crate::damage::{Damage, LostSegments};
+use crate::commit::{self, CommitOp, PutOutcome};
+use crate::copies::{CopyReader, ExistingCopy};
+use crate::damage::{CopyDamage, LostSegments};
 use crate::error::ChunkError;
 use crate::hot::HotReads;
-use crate::index::{Entry, Index, Location};
-use crate::read::Verified;
-use crate::recover::{Payloads, StoreDir, recover};
-use crate::shared::Shared;
-use crate::writer::{Job, PutJob, Writer};
-use crate::{Options, maintenance, rebuild};
+use crate::index::{ChunkIndex, ChunkIndexEntry, RecordLocation};
+use crate::read::VerifiedCopy;
+use crate::recover::{ChunkStoreDir, PayloadCheck, replay_segments};
+use crate::shared::ChunkStoreState;
+use crate::writer::{PutJob, SegmentWriter, WriterJob};
+use crate::{ChunkStoreOptions, maintenance, rebuild};
 
 /// The maximum number of queued index changes, and of queued puts (half in the writer's channel). Further requests fail
 /// with `Busy`.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 /// The maximum number of queued or running reads. Further reads fail with `Busy`.
-const READS: usize = 4096;
+const MAX_PENDING_READS: usize = 4096;
 /// How many times an operation restarts because the chunk was concurrently deleted or replaced.
-const ROUNDS: usize = 4;
+const MAX_PUT_ATTEMPTS: usize = 4;
 
 /// A stored chunk's length and timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ChunkInfo {
+pub struct ChunkStat {
     /// The chunk's length, in bytes.
     pub len: u32,
     /// When the chunk's record was written, by this disk's clock.
@@ -53,7 +53,7 @@ pub struct ChunkInfo {
 
 /// A disk's space usage, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Usage {
+pub struct ChunkStoreUsage {
     /// The size of the disk's file system.
     pub capacity: u64,
     /// The free space, including the reserve that puts must leave, but not the ballast file. At most about one second
@@ -68,24 +68,24 @@ pub struct Usage {
 /// The chunks of one disk.
 ///
 /// A put does not verify that the bytes match the id. Code that receives a chunk from the network must check it with
-/// [`hashes_to`]; a gateway in the same process has just computed the id.
+/// [`matches_chunk_id`]; a gateway in the same process has just computed the id.
 pub struct ChunkStore {
-    pub(crate) shared: Arc<Shared>,
-    jobs: mpsc::Sender<Job>,
-    ops: mpsc::Sender<Op>,
+    pub(crate) shared: Arc<ChunkStoreState>,
+    jobs: mpsc::Sender<WriterJob>,
+    ops: mpsc::Sender<CommitOp>,
     /// Limits the number of running reads.
-    readers: Arc<Semaphore>,
+    running_reads: Arc<Semaphore>,
     /// Limits the total number of waiting and running reads.
-    reads: Arc<Semaphore>,
-    hot: HotReads,
-    share: Arc<DiskShare>,
-    threads: Mutex<Option<Threads>>,
+    pending_reads: Arc<Semaphore>,
+    hot_reads: HotReads,
+    scheduler: Arc<DiskScheduler>,
+    threads: Mutex<Option<StoreThreads>>,
 }
 
-struct Threads {
-    writer: Thread,
-    committer: Thread,
-    keeper: Thread,
+struct StoreThreads {
+    writer: ThreadHandle,
+    committer: ThreadHandle,
+    maintenance: ThreadHandle,
 }
 
 impl ChunkStore {
@@ -94,24 +94,24 @@ impl ChunkStore {
     /// the store creates its metric handles only once.
     ///
     /// Fails without changing anything if the store has a newer format or is in use, or `dir` holds something else.
-    pub fn open(dir: &Path, options: Options) -> Result<Arc<Self>, ChunkError> {
+    pub fn open(dir: &Path, options: ChunkStoreOptions) -> Result<Arc<Self>, ChunkError> {
         Self::open_with_index(dir, &rebuild::index_path(dir), options)
     }
 
     /// Like [`ChunkStore::open`], with the index in the directory `index`, whose parent must exist. Either function
     /// first rebuilds a missing index; see [`needs_index_rebuild`](crate::needs_index_rebuild).
-    pub fn open_with_index(dir: &Path, index: &Path, options: Options) -> Result<Arc<Self>, ChunkError> {
-        let home = StoreDir::take(dir)?;
-        rebuild::require_parent(index)?;
-        let segments = home.segments(&options);
-        if rebuild::is_lost(index, segments.dir()) {
+    pub fn open_with_index(dir: &Path, index: &Path, options: ChunkStoreOptions) -> Result<Arc<Self>, ChunkError> {
+        let store_dir = ChunkStoreDir::lock_or_create(dir)?;
+        rebuild::require_parent_dir(index)?;
+        let segments = store_dir.open_segments(&options);
+        if rebuild::is_index_missing(index, segments.dir()) {
             tracing::warn!(disk = %options.label, path = %index.display(), "rebuilding a missing chunk index");
-            let report = rebuild::replace_index(&home, index, &segments, &options)?;
+            let report = rebuild::replace_index(&store_dir, index, &segments, &options)?;
             tracing::info!(disk = %options.label, records = report.records, torn = report.torn, "rebuilt the chunk index");
         }
-        rebuild::discard_partial(index)?;
-        let index = Index::open(index, &options)?;
-        let (report, next) = recover(&index, &segments, &options, Payloads::All)?;
+        rebuild::discard_partial_index(index)?;
+        let index = ChunkIndex::open(index, &options)?;
+        let (report, next_segment) = replay_segments(&index, &segments, &options, PayloadCheck::All)?;
         let summary = format!(
             "replayed {} records ({} bytes) from {} segments; {} torn records, {} unreadable segments",
             report.records,
@@ -125,24 +125,35 @@ impl ChunkStore {
         } else {
             tracing::debug!(disk = %options.label, "the chunk store is open");
         }
-        let committed = Location { segment: next, offset: 0 };
-        let readers = Arc::new(Semaphore::new(options.readers));
-        let shared = Arc::new(Shared::new(index, segments, options, committed, home.lock));
-        let untested = Some(home.root).filter(|root| !maintenance::test_holes(&shared, root));
-        maintenance::check_segments(&shared, 0, usize::MAX);
-        maintenance::check_disk(&shared);
+        let committed = RecordLocation { segment: next_segment, offset: 0 };
+        let running_reads = Arc::new(Semaphore::new(options.readers));
+        let shared = Arc::new(ChunkStoreState::new(index, segments, options, committed, store_dir.lock));
+        let unprobed_dir = Some(store_dir.root).filter(|root| !maintenance::probe_hole_punching(&shared, root));
+        maintenance::check_segment_files(&shared, 0, usize::MAX);
+        maintenance::refresh_disk_status(&shared);
 
-        let (jobs, job_queue) = mpsc::channel(QUEUE / 2);
-        let (ops, op_queue) = mpsc::channel(QUEUE);
-        let writer = Writer::new(shared.clone(), ops.clone(), next);
-        let (for_commit, for_keeper) = (shared.clone(), shared.clone());
-        let threads = Threads {
-            writer: spawn(tasks::CHUNK_WRITE, &shared, move || writer.run(job_queue))?,
-            committer: spawn(tasks::CHUNK_COMMIT, &shared, move || commit::run(&for_commit, op_queue))?,
-            keeper: spawn(tasks::CHUNK_KEEP, &shared, move || maintenance::run(&for_keeper, untested))?,
+        let (jobs, job_queue) = mpsc::channel(QUEUE_CAPACITY / 2);
+        let (ops, op_queue) = mpsc::channel(QUEUE_CAPACITY);
+        let writer = SegmentWriter::new(shared.clone(), ops.clone(), next_segment);
+        let (for_commit, for_maintenance) = (shared.clone(), shared.clone());
+        let threads = StoreThreads {
+            writer: spawn_store_thread(tasks::CHUNK_WRITE, &shared, move || writer.run(job_queue))?,
+            committer: spawn_store_thread(tasks::CHUNK_COMMIT, &shared, move || commit::run(&for_commit, op_queue))?,
+            maintenance: spawn_store_thread(tasks::CHUNK_KEEP, &shared, move || {
+                maintenance::run(&for_maintenance, unprobed_dir)
+            })?,
         };
-        let (reads, threads) = (Arc::new(Semaphore::new(READS)), Mutex::new(Some(threads)));
-        Ok(Arc::new(Self { shared, jobs, ops, readers, reads, hot: HotReads::new(), share: Arc::default(), threads }))
+        let (pending_reads, threads) = (Arc::new(Semaphore::new(MAX_PENDING_READS)), Mutex::new(Some(threads)));
+        Ok(Arc::new(Self {
+            shared,
+            jobs,
+            ops,
+            running_reads,
+            pending_reads,
+            hot_reads: HotReads::new(),
+            scheduler: Arc::default(),
+            threads,
+        }))
     }
 
     /// Stores the concatenation of `data`, at most 8 MiB, and returns once it is durable. An existing chunk is verified
@@ -154,11 +165,11 @@ impl ChunkStore {
             return Err(DiskError::Refused(format!("a chunk is at most 8 MiB, not {len} bytes")));
         }
         let mut replaces = None;
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_PUT_ATTEMPTS {
             let entry = match self.append(id, data, replaces).await? {
-                Put::Stored => return Ok(()),
-                Put::Exists(entry, back) => {
-                    data = back;
+                PutOutcome::Stored => return Ok(()),
+                PutOutcome::Exists(entry, returned_data) => {
+                    data = returned_data;
                     entry
                 }
             };
@@ -166,45 +177,52 @@ impl ChunkStore {
                 return Err(DiskError::Refused(format!("chunk {id} already exists with a different length")));
             }
             let bytes = data.clone();
-            match self.blocking(move |copies| Ok(copies.check(&id, &entry, &bytes))).await? {
-                Copy::Good(at) if self.touch_at(vec![id], Some(at)).await? == [true] => return Ok(()),
-                Copy::Good(_) | Copy::Gone => replaces = None,
-                Copy::Bad(at) => replaces = Some(at),
+            match self.run_blocking_read(move |reader| Ok(reader.check_copy(&id, &entry, &bytes))).await? {
+                ExistingCopy::Good(at) if self.touch_at(vec![id], Some(at)).await? == [true] => return Ok(()),
+                ExistingCopy::Good(_) | ExistingCopy::Gone => replaces = None,
+                ExistingCopy::Bad(at) => replaces = Some(at),
             }
         }
         Err(DiskError::Busy)
     }
 
-    async fn append(&self, id: ChunkId, data: Vec<Bytes>, replaces: Option<Location>) -> Result<Put, DiskError> {
-        let (io, is_background) = (Io::Write(data.iter().map(Bytes::len).sum()), Priority::current().is_some());
+    async fn append(
+        &self,
+        id: ChunkId,
+        data: Vec<Bytes>,
+        replaces: Option<RecordLocation>,
+    ) -> Result<PutOutcome, DiskError> {
+        let (io, is_background) = (DiskIo::Write(data.iter().map(Bytes::len).sum()), IoPriority::current().is_some());
         let write = || async move {
-            let (answer, answered) = oneshot::channel();
-            self.jobs.try_send(Job::Put(PutJob { id, data, replaces, is_background, answer })).map_err(refused)?;
-            answered.await.map_err(|_| closed())?
+            let (responder, response) = oneshot::channel();
+            self.jobs
+                .try_send(WriterJob::Put(PutJob { id, data, replaces, is_background, responder }))
+                .map_err(send_error)?;
+            response.await.map_err(|_| closed_error())?
         };
-        self.share.run(io, write).await?
+        self.scheduler.run_io(io, write).await?
     }
 
     /// The scheduler of the disk's time. Puts, reads and verifications pass through it.
-    pub fn share(&self) -> &Arc<DiskShare> {
-        &self.share
+    pub fn scheduler(&self) -> &Arc<DiskScheduler> {
+        &self.scheduler
     }
 
     /// Reads and verifies a range of a chunk's bytes, in pieces of up to 256 KiB. The good blocks of a damaged copy are
     /// served too.
     pub async fn get(&self, id: ChunkId, range: Range<u32>) -> Result<Vec<Bytes>, DiskError> {
-        let pieces = if let Some(bytes) = self.hot.read(&self.shared, &id, &range) {
+        let parts = if let Some(bytes) = self.hot_reads.read_if_hot(&self.shared, &id, &range) {
             vec![bytes]
         } else {
             let requested = range.clone();
-            let read = || self.blocking(move |copies| copies.read(&id, requested));
-            let pieces = self.share.run(Io::Read(range.len()), read).await??;
-            self.hot.insert(&self.shared, &id, &range);
-            pieces
+            let read = || self.run_blocking_read(move |reader| reader.read(&id, requested));
+            let parts = self.scheduler.run_io(DiskIo::Read(range.len()), read).await??;
+            self.hot_reads.record_read(&self.shared, &id, &range);
+            parts
         };
         self.shared.metrics.gets.increment(1);
-        self.shared.metrics.get_bytes.increment(pieces.iter().map(|piece| piece.len() as u64).sum());
-        Ok(pieces)
+        self.shared.metrics.get_bytes.increment(parts.iter().map(|part| part.len() as u64).sum());
+        Ok(parts)
     }
 
     /// Marks chunks as in use and durably clears their garbage marks. Returns for each whether it exists and is not
@@ -213,49 +231,49 @@ impl ChunkStore {
         self.touch_at(ids, None).await
     }
 
-    async fn touch_at(&self, ids: Vec<ChunkId>, at: Option<Location>) -> Result<Vec<bool>, DiskError> {
-        bounded(&ids)?;
-        self.change(|answer| Op::Touch { ids, at, answer }).await
+    async fn touch_at(&self, ids: Vec<ChunkId>, at: Option<RecordLocation>) -> Result<Vec<bool>, DiskError> {
+        check_id_count(&ids)?;
+        self.submit_op(|responder| CommitOp::Touch { ids, at, responder }).await
     }
 
     /// Marks chunks as garbage, keeping the time of an earlier mark. Returns for each whether it exists. A crash may
     /// lose the marks.
-    pub async fn condemn(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
-        bounded(&ids)?;
-        self.change(|answer| Op::Condemn { ids, answer }).await
+    pub async fn mark_garbage(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
+        check_id_count(&ids)?;
+        self.submit_op(|responder| CommitOp::MarkGarbage { ids, responder }).await
     }
 
     /// Durably deletes a chunk if it has been marked as garbage for at least `grace_ms` by this disk's clock, and
     /// returns whether it did. A concurrent touch or put either comes first and keeps the chunk, or comes later and
     /// does not find it. Concurrent calls share an fsync. The space is reclaimed shortly afterwards.
-    pub async fn drop_condemned(&self, id: ChunkId, grace_ms: u64) -> Result<bool, DiskError> {
-        self.change(|answer| Op::Drop { id, grace_ms, answer }).await
+    pub async fn sweep_marked(&self, id: ChunkId, grace_ms: u64) -> Result<bool, DiskError> {
+        self.submit_op(|responder| CommitOp::Sweep { id, grace_ms, responder }).await
     }
 
-    pub(crate) async fn change<T>(
+    pub(crate) async fn submit_op<T>(
         &self,
-        op: impl FnOnce(oneshot::Sender<Result<T, DiskError>>) -> Op,
+        op: impl FnOnce(oneshot::Sender<Result<T, DiskError>>) -> CommitOp,
     ) -> Result<T, DiskError> {
-        let (answer, answered) = oneshot::channel();
-        self.ops.try_send(op(answer)).map_err(refused)?;
-        answered.await.map_err(|_| closed())?
+        let (responder, response) = oneshot::channel();
+        self.ops.try_send(op(responder)).map_err(send_error)?;
+        response.await.map_err(|_| closed_error())?
     }
 
     /// Looks up a chunk without reading it. Blocks, for microseconds if the index is cached.
-    pub fn stat(&self, id: &ChunkId) -> Result<Option<ChunkInfo>, DiskError> {
-        Ok(self.shared.index.get(id)?.map(ChunkInfo::from))
+    pub fn stat(&self, id: &ChunkId) -> Result<Option<ChunkStat>, DiskError> {
+        Ok(self.shared.index.get(id)?.map(ChunkStat::from))
     }
 
     /// Lists up to `limit` chunks in id order, starting after the id `after`. Blocking.
-    pub fn list(&self, after: Option<ChunkId>, limit: usize) -> Result<Vec<(ChunkId, ChunkInfo)>, DiskError> {
-        let found = self.shared.index.list(after.as_ref(), limit)?;
-        Ok(found.into_iter().map(|(id, entry)| (id, entry.into())).collect())
+    pub fn list(&self, after: Option<ChunkId>, limit: usize) -> Result<Vec<(ChunkId, ChunkStat)>, DiskError> {
+        let entries = self.shared.index.list(after.as_ref(), limit)?;
+        Ok(entries.into_iter().map(|(id, entry)| (id, entry.into())).collect())
     }
 
     /// Looks up a chunk without reading it, as [`ChunkStore::stat`] does, and also returns the copy's known damage.
-    pub fn stat_with_damage(&self, id: &ChunkId) -> Result<Option<(ChunkInfo, Option<Damage>)>, DiskError> {
+    pub fn stat_with_damage(&self, id: &ChunkId) -> Result<Option<(ChunkStat, Option<CopyDamage>)>, DiskError> {
         let entry = self.shared.index.get(id)?;
-        let damage = entry.as_ref().and_then(|entry| self.shared.segments.damage(id, entry));
+        let damage = entry.as_ref().and_then(|entry| self.shared.segments.known_damage(id, entry));
         Ok(entry.map(|entry| (entry.into(), damage)))
     }
 
@@ -264,9 +282,9 @@ impl ChunkStore {
         &self,
         after: Option<ChunkId>,
         limit: usize,
-    ) -> Result<Vec<(ChunkId, ChunkInfo, Option<Damage>)>, DiskError> {
-        let describe = |(id, entry): (ChunkId, Entry)| {
-            let damage = self.shared.segments.damage(&id, &entry);
+    ) -> Result<Vec<(ChunkId, ChunkStat, Option<CopyDamage>)>, DiskError> {
+        let describe = |(id, entry): (ChunkId, ChunkIndexEntry)| {
+            let damage = self.shared.segments.known_damage(&id, &entry);
             (id, entry.into(), damage)
         };
         Ok(self.shared.index.list(after.as_ref(), limit)?.into_iter().map(describe).collect())
@@ -274,7 +292,7 @@ impl ChunkStore {
 
     /// Returns the number of copies known to be corrupt, and up to `limit` of their ids.
     pub fn corrupt_copies(&self, limit: usize) -> (u64, Vec<ChunkId>) {
-        self.shared.segments.corrupt.sample(limit)
+        self.shared.segments.corrupt.count_and_sample(limit)
     }
 
     /// The segments whose files were deleted or truncated.
@@ -284,8 +302,8 @@ impl ChunkStore {
 
     /// Whether the file system can punch holes, so that deleting a chunk frees its space. If not, see
     /// [`ChunkStore::removed_bytes`].
-    pub fn can_punch(&self) -> bool {
-        self.shared.can_punch.load(Ordering::Relaxed)
+    pub fn can_punch_holes(&self) -> bool {
+        self.shared.can_punch_holes.load(Ordering::Relaxed)
     }
 
     /// The bytes freed since opening by removing whole segments from a file system that cannot punch holes.
@@ -295,22 +313,24 @@ impl ChunkStore {
 
     /// Verifies a chunk's blocks and hash without writing. Unlike in [`ChunkStore::verify`], a record with a damaged
     /// header is `Corrupt` until a put replaces it.
-    pub async fn inspect(&self, id: ChunkId) -> Result<(), DiskError> {
-        let inspect = move |copies: Copies| match copies.verify(&id)? {
-            (at, Verified::HeaderLost(_)) if copies.mark_corrupt(&id, at, 0, None) => Err(DiskError::Corrupt),
+    pub async fn verify_read_only(&self, id: ChunkId) -> Result<(), DiskError> {
+        let inspect = move |reader: CopyReader| match reader.verify(&id)? {
+            (at, VerifiedCopy::HeaderDamaged(_)) if reader.mark_corrupt(&id, at, 0, None) => Err(DiskError::Corrupt),
             _ => Ok(()),
         };
-        self.share.run(self.verification(&id), || self.blocking(inspect)).await?
+        self.scheduler.run_io(self.verification_io(&id), || self.run_blocking_read(inspect)).await?
     }
 
     /// Verifies a chunk's blocks and hash. Returns `Corrupt` on a mismatch, and keeps the copy. Rewrites a record if
     /// only its header is damaged.
     pub async fn verify(&self, id: ChunkId) -> Result<(), DiskError> {
-        let (at, verified) =
-            self.share.run(self.verification(&id), || self.blocking(move |copies| copies.verify(&id))).await??;
+        let (at, verified) = self
+            .scheduler
+            .run_io(self.verification_io(&id), || self.run_blocking_read(move |reader| reader.verify(&id)))
+            .await??;
         match verified {
-            Verified::Whole => Ok(()),
-            Verified::HeaderLost(data) => {
+            VerifiedCopy::Intact => Ok(()),
+            VerifiedCopy::HeaderDamaged(data) => {
                 tracing::warn!(disk = %self.shared.options.label, chunk = %id, "rewriting a damaged record header");
                 self.append(id, data, Some(at)).await.map(drop)
             }
@@ -318,30 +338,30 @@ impl ChunkStore {
     }
 
     /// Returns the longest read that verifying a piece needs. Most callers have just looked the piece up.
-    fn verification(&self, id: &ChunkId) -> Io {
+    fn verification_io(&self, id: &ChunkId) -> DiskIo {
         // The cache's contents depend on RocksDB's threads, which a simulation does not control.
         let entry = self.shared.index.get_cached(id).filter(|_| !runtime::is_simulated());
         let len = entry.map_or(usize::MAX, |entry| entry.len as usize);
-        Io::Read(len.min(crate::read::VERIFY_STRIDE))
+        DiskIo::Read(len.min(crate::read::VERIFY_READ_BYTES))
     }
 
-    pub fn usage(&self) -> Usage {
-        let (space, total) = (self.shared.room.now(), self.shared.segments.total());
-        Usage { capacity: space.capacity, free: space.free, chunks: total.chunks, bytes: total.bytes }
+    pub fn usage(&self) -> ChunkStoreUsage {
+        let (space, total) = (self.shared.free_space.current(), self.shared.segments.overall_totals());
+        ChunkStoreUsage { capacity: space.capacity, free: space.free, chunks: total.chunks, bytes: total.bytes }
     }
 
-    /// Changes the free space that puts must leave, which starts as [`Options::reserve_bytes`].
+    /// Changes the free space that puts must leave, which starts as [`ChunkStoreOptions::reserve_bytes`].
     pub fn set_reserve(&self, bytes: u64) {
-        self.shared.room.reserve.store(bytes, Ordering::Relaxed);
+        self.shared.free_space.reserve.store(bytes, Ordering::Relaxed);
     }
 
-    /// Stops growing [`Options::ballast`] for as long as the store is open.
+    /// Stops growing [`ChunkStoreOptions::ballast`] for as long as the store is open.
     pub fn stop_growing_ballast(&self) {
         self.shared.options.ballast.iter().for_each(|ballast| ballast.stop_growing());
     }
 
     /// Whether the disk has failed. A failed store accepts no more writes.
-    pub fn failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         self.shared.has_failed()
     }
 
@@ -362,33 +382,33 @@ impl ChunkStore {
 
     /// Marks the store as failed if a lookup has found the index corrupt. Only a rebuild from the segments repairs the
     /// index.
-    pub fn check_index(&self) {
-        if let Some((kind, message)) = self.shared.index.damage() {
-            self.shared.fail_index("the chunk index is damaged", *kind, message);
+    pub fn fail_if_index_corrupt(&self) {
+        if let Some((kind, message)) = self.shared.index.corruption() {
+            self.shared.mark_index_failed("the chunk index is damaged", *kind, message);
         }
     }
 
     /// Waits until the disk has failed.
-    pub async fn until_failed(&self) {
+    pub async fn wait_for_failure(&self) {
         self.shared.failed.cancelled().await;
     }
 
     /// Whether the disk has so much free space that checking it once per second is enough, assuming that the disk
     /// writes at most 8 GiB per second.
     pub fn is_far_from_full(&self) -> bool {
-        self.shared.room.is_far_from_full()
+        self.shared.free_space.is_far_from_full()
     }
 
     /// Completes pending work, makes the index durable, and stops the store's threads. Later changes fail with
     /// `Unavailable`.
     pub async fn close(&self) -> Result<(), ChunkError> {
-        self.stop().await;
+        self.stop_threads().await;
         let shared = self.shared.clone();
         let flush = move || {
             if shared.has_failed() {
                 return Ok(());
             }
-            maintenance::note_checkpoint(&shared, &mut Location::default())?;
+            maintenance::write_checkpoint(&shared, &mut RecordLocation::default())?;
             shared.index.flush()
         };
         let flushed = runtime::spawn_blocking(flush).await;
@@ -396,19 +416,19 @@ impl ChunkStore {
     }
 
     /// Stops the threads, the writer first, so that its pending records are still committed.
-    pub(crate) async fn stop(&self) {
+    pub(crate) async fn stop_threads(&self) {
         let Some(threads) = self.threads.lock().take() else { return };
         let (jobs, ops, shared) = (self.jobs.clone(), self.ops.clone(), self.shared.clone());
         let stop = move || {
             // A send fails only if the thread has already exited, so errors are ignored.
-            let _ = runtime::block_on(jobs.send(Job::Stop));
-            let wrote = threads.writer.join();
-            let _ = runtime::block_on(ops.send(Op::Stop));
-            let committed = threads.committer.join();
-            shared.bell.signal_stop();
-            let kept = threads.keeper.join();
-            if wrote.is_err() || committed.is_err() || kept.is_err() {
-                shared.fail("stopping", &"a thread of the chunk store panicked");
+            let _ = runtime::block_on(jobs.send(WriterJob::Stop));
+            let writer_exit = threads.writer.join();
+            let _ = runtime::block_on(ops.send(CommitOp::Stop));
+            let committer_exit = threads.committer.join();
+            shared.maintenance.signal_stop();
+            let maintenance_exit = threads.maintenance.join();
+            if writer_exit.is_err() || committer_exit.is_err() || maintenance_exit.is_err() {
+                shared.mark_failed("stopping", &"a thread of the chunk store panicked");
             }
         };
         if let Err(error) = runtime::spawn_blocking(stop).await {
@@ -417,27 +437,27 @@ impl ChunkStore {
     }
 
     /// Runs a disk read on the blocking pool, with limited concurrency.
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking_read<T: Send + 'static>(
         &self,
-        work: impl FnOnce(Copies) -> Result<T, DiskError> + Send + 'static,
+        work: impl FnOnce(CopyReader) -> Result<T, DiskError> + Send + 'static,
     ) -> Result<T, DiskError> {
-        let place = self.reads.clone().try_acquire_owned().map_err(|_| DiskError::Busy)?;
-        let turn = self.readers.clone().acquire_owned().await.map_err(|_| closed())?;
-        let copies = Copies { shared: self.shared.clone(), ops: self.ops.clone() };
+        let queue_permit = self.pending_reads.clone().try_acquire_owned().map_err(|_| DiskError::Busy)?;
+        let read_permit = self.running_reads.clone().acquire_owned().await.map_err(|_| closed_error())?;
+        let reader = CopyReader { shared: self.shared.clone(), ops: self.ops.clone() };
         let work = move || {
             // Hold the permits until the work ends, even if the caller has stopped waiting.
-            let _held = (place, turn);
-            work(copies)
+            let _held = (queue_permit, read_permit);
+            work(reader)
         };
-        let done = runtime::spawn_blocking(work).await;
-        done.unwrap_or_else(|error| Err(DiskError::Unavailable(error.to_string())))
+        let result = runtime::spawn_blocking(work).await;
+        result.unwrap_or_else(|error| Err(DiskError::Unavailable(error.to_string())))
     }
 }
 
 impl Drop for ChunkStore {
     /// Signals the maintenance thread to stop. The writer and committer exit when their queues close and drain.
     fn drop(&mut self) {
-        self.shared.bell.signal_stop();
+        self.shared.maintenance.signal_stop();
     }
 }
 
@@ -455,43 +475,45 @@ impl DiskService for ChunkStore {
     }
 }
 
-impl From<Entry> for ChunkInfo {
-    fn from(entry: Entry) -> Self {
-        let Entry { len, stored_ms, touched_ms, condemned_ms, .. } = entry;
+impl From<ChunkIndexEntry> for ChunkStat {
+    fn from(entry: ChunkIndexEntry) -> Self {
+        let ChunkIndexEntry { len, stored_ms, touched_ms, marked_ms: condemned_ms, .. } = entry;
         Self { len, stored_ms, touched_ms, condemned_ms }
     }
 }
 
 /// Whether the concatenated bytes hash to the chunk's id or, for a shard, to the hash that ends it. Takes milliseconds
 /// of CPU time for 8 MiB.
-pub fn hashes_to(id: &ChunkId, data: &[Bytes]) -> bool {
-    cairn_storage_base::shard::is_intact(id, data)
+pub fn matches_chunk_id(id: &ChunkId, data: &[Bytes]) -> bool {
+    cairn_storage_base::shard::is_piece_intact(id, data)
 }
 
-fn spawn(
-    task: Task<StopDisk>,
-    shared: &Arc<Shared>,
+fn spawn_store_thread(
+    task: SupervisedTask<StopDisk>,
+    shared: &Arc<ChunkStoreState>,
     body: impl FnOnce() + Send + 'static,
-) -> Result<Thread, ChunkError> {
+) -> Result<ThreadHandle, ChunkError> {
     let shared = shared.clone();
-    task.start_thread(shared.options.label.clone(), body, move |panicked| shared.fail("internal error", &panicked))
-        .map_err(ChunkError::io("failed to start a thread"))
+    task.start_thread(shared.options.label.clone(), body, move |panicked| {
+        shared.mark_failed("internal error", &panicked)
+    })
+    .map_err(ChunkError::io("failed to start a thread"))
 }
 
-fn bounded(ids: &[ChunkId]) -> Result<(), DiskError> {
+fn check_id_count(ids: &[ChunkId]) -> Result<(), DiskError> {
     if ids.len() > MAX_CHUNKS_PER_BODY {
         return Err(DiskError::Refused(format!("too many chunks in one request (limit {MAX_CHUNKS_PER_BODY})")));
     }
     Ok(())
 }
 
-fn refused<T>(error: TrySendError<T>) -> DiskError {
+fn send_error<T>(error: TrySendError<T>) -> DiskError {
     match error {
         TrySendError::Full(_) => DiskError::Busy,
-        TrySendError::Closed(_) => closed(),
+        TrySendError::Closed(_) => closed_error(),
     }
 }
 
-fn closed() -> DiskError {
+fn closed_error() -> DiskError {
     DiskError::Unavailable("the chunk store is closed".into())
 }

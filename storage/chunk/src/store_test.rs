@@ -9,22 +9,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::layout::{BLOCK, PAGE, header_len};
+use cairn_storage_base::layout::{CHECKSUM_BLOCK_LEN, SEGMENT_PAGE_LEN, record_header_len};
 use cairn_storage_base::types::{ChunkId, GroupId, MAX_CHUNK_LEN};
 use futures::future::join_all;
 
 use super::*;
-use crate::format::{FIRST_RECORD, RecordHeader, SegmentHeader, checksums, record_len};
-use crate::index::Entry;
-use crate::sim::{Faults, SimDisk};
+use crate::format::{FIRST_RECORD_OFFSET, RecordHeader, SegmentHeader, block_checksums, record_len};
+use crate::index::ChunkIndexEntry;
+use crate::sim::{SimDisk, SimDiskFaults};
 
-fn bytes(len: usize, seed: u8) -> Vec<u8> {
+fn sample_bytes(len: usize, seed: u8) -> Vec<u8> {
     (0..len).map(|i| ((i * 31 + i / 251) as u8) ^ seed).collect()
 }
 
 fn chunk(len: usize, seed: u8) -> (ChunkId, Vec<Bytes>) {
-    let data = bytes(len, seed);
-    (ChunkId::of(GroupId(1), &data), data.chunks(60_000).map(Bytes::copy_from_slice).collect())
+    let data = sample_bytes(len, seed);
+    (ChunkId::from_content(GroupId(1), &data), data.chunks(60_000).map(Bytes::copy_from_slice).collect())
 }
 
 /// A store on the real file system, with a clock that is set by hand.
@@ -38,41 +38,41 @@ impl Fixture {
         Self { dir: sim::tempdir(), clock: Arc::new(AtomicU64::new(1)) }
     }
 
-    fn options(&self) -> Options {
+    fn options(&self) -> ChunkStoreOptions {
         let clock = self.clock.clone();
-        let clock: Clock = Arc::new(move || clock.load(Ordering::Relaxed));
-        Options { reserve_bytes: 0, clock, ..Options::default() }
+        let clock: ChunkStoreClock = Arc::new(move || clock.load(Ordering::Relaxed));
+        ChunkStoreOptions { reserve_bytes: 0, clock, ..ChunkStoreOptions::default() }
     }
 
-    fn on(&self, disk: &SimDisk) -> Options {
-        Options { segments: Some(Arc::new(disk.clone())), ..self.options() }
+    fn options_on(&self, disk: &SimDisk) -> ChunkStoreOptions {
+        ChunkStoreOptions { segments: Some(Arc::new(disk.clone())), ..self.options() }
     }
 
     fn open(&self) -> Arc<ChunkStore> {
         self.open_with(self.options())
     }
 
-    fn open_with(&self, options: Options) -> Arc<ChunkStore> {
+    fn open_with(&self, options: ChunkStoreOptions) -> Arc<ChunkStore> {
         ChunkStore::open(self.dir.path(), options).unwrap()
     }
 
-    fn segments(&self) -> Vec<PathBuf> {
+    fn segment_paths(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.dir.path().join("chunks/segments")).unwrap();
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
         paths.sort();
         paths
     }
 
-    fn write(&self, offset: u64, bytes: &[u8]) {
-        let file = std::fs::OpenOptions::new().write(true).open(&self.segments()[0]).unwrap();
+    fn overwrite_segment(&self, offset: u64, bytes: &[u8]) {
+        let file = std::fs::OpenOptions::new().write(true).open(&self.segment_paths()[0]).unwrap();
         file.write_all_at(bytes, offset).unwrap();
     }
 
-    fn flip(&self, offset: u64) {
-        let file = std::fs::File::open(&self.segments()[0]).unwrap();
+    fn flip_byte(&self, offset: u64) {
+        let file = std::fs::File::open(&self.segment_paths()[0]).unwrap();
         let mut byte = [0];
         file.read_exact_at(&mut byte, offset).unwrap();
-        self.write(offset, &[byte[0] ^ 0x10]);
+        self.overwrite_segment(offset, &[byte[0] ^ 0x10]);
     }
 
     fn remove_index(&self) {
@@ -84,19 +84,30 @@ async fn read(store: &ChunkStore, id: ChunkId, len: usize) -> Result<Vec<u8>, Di
     Ok(store.get(id, 0..len as u32).await?.concat())
 }
 
-fn entry(store: &ChunkStore, id: &ChunkId) -> Entry {
+fn entry(store: &ChunkStore, id: &ChunkId) -> ChunkIndexEntry {
     store.shared.index.get(id).unwrap().unwrap()
 }
 
-fn entries(store: &ChunkStore) -> HashMap<ChunkId, Entry> {
+fn entries(store: &ChunkStore) -> HashMap<ChunkId, ChunkIndexEntry> {
     let all = store.shared.index.list(None, usize::MAX).unwrap();
-    all.into_iter().map(|(id, entry)| (id, Entry { touched_ms: 0, condemned_ms: None, ..entry })).collect()
+    all.into_iter().map(|(id, entry)| (id, ChunkIndexEntry { touched_ms: 0, marked_ms: None, ..entry })).collect()
 }
 
 #[tokio::test]
 async fn chunks_of_all_lengths_read_back_before_and_after_a_restart() {
     let fixture = Fixture::new();
-    let lengths = [0, 1, 4095, 4096, BLOCK - 1, BLOCK, BLOCK + 1, 300_000, 1 << 20, MAX_CHUNK_LEN];
+    let lengths = [
+        0,
+        1,
+        4095,
+        4096,
+        CHECKSUM_BLOCK_LEN - 1,
+        CHECKSUM_BLOCK_LEN,
+        CHECKSUM_BLOCK_LEN + 1,
+        300_000,
+        1 << 20,
+        MAX_CHUNK_LEN,
+    ];
     let store = fixture.open();
     for (seed, len) in lengths.into_iter().enumerate() {
         let (id, data) = chunk(len, seed as u8);
@@ -110,7 +121,7 @@ async fn chunks_of_all_lengths_read_back_before_and_after_a_restart() {
             assert_eq!(store.stat(&id).unwrap().unwrap().len as usize, len);
         }
         if round == 0 {
-            store.stop().await;
+            store.stop_threads().await;
         }
     }
     drop(store);
@@ -123,18 +134,30 @@ async fn chunks_of_all_lengths_read_back_before_and_after_a_restart() {
 }
 
 #[tokio::test]
-async fn ranges_at_every_kind_of_border_read_back() {
+async fn ranges_at_every_kind_of_boundary_read_back() {
     let fixture = Fixture::new();
     let store = fixture.open();
-    let len = 5 * BLOCK + 100;
+    let len = 5 * CHECKSUM_BLOCK_LEN + 100;
     let (id, data) = chunk(len, 7);
     store.put(id, data.clone()).await.unwrap();
     let data = data.concat();
-    let borders = [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 3 * BLOCK, 4 * BLOCK, 4 * BLOCK + 1, 5 * BLOCK, len - 1, len];
-    for from in borders {
-        for to in borders.into_iter().filter(|to| *to >= from) {
-            let found = store.get(id, from as u32..to as u32).await.unwrap().concat();
-            assert!(found == data[from..to], "{from}..{to}");
+    let boundaries = [
+        0,
+        1,
+        CHECKSUM_BLOCK_LEN - 1,
+        CHECKSUM_BLOCK_LEN,
+        CHECKSUM_BLOCK_LEN + 1,
+        3 * CHECKSUM_BLOCK_LEN,
+        4 * CHECKSUM_BLOCK_LEN,
+        4 * CHECKSUM_BLOCK_LEN + 1,
+        5 * CHECKSUM_BLOCK_LEN,
+        len - 1,
+        len,
+    ];
+    for from in boundaries {
+        for to in boundaries.into_iter().filter(|to| *to >= from) {
+            let actual = store.get(id, from as u32..to as u32).await.unwrap().concat();
+            assert!(actual == data[from..to], "{from}..{to}");
         }
     }
     for bad in [0..len as u32 + 1, len as u32 + 1..len as u32 + 2] {
@@ -147,16 +170,19 @@ async fn ranges_at_every_kind_of_border_read_back() {
 async fn a_flipped_byte_is_detected_on_read_and_a_put_repairs_it() {
     let fixture = Fixture::new();
     let store = fixture.open();
-    let (id, data) = chunk(3 * BLOCK, 1);
+    let (id, data) = chunk(3 * CHECKSUM_BLOCK_LEN, 1);
     store.put(id, data.clone()).await.unwrap();
-    let at = entry(&store, &id).location.offset + header_len(3 * BLOCK as u32) as u64 + BLOCK as u64 + 5;
-    fixture.flip(at);
+    let at = entry(&store, &id).location.offset
+        + record_header_len(3 * CHECKSUM_BLOCK_LEN as u32) as u64
+        + CHECKSUM_BLOCK_LEN as u64
+        + 5;
+    fixture.flip_byte(at);
     // Only the blocks that are asked for are read.
-    store.get(id, 0..BLOCK as u32).await.unwrap();
-    assert!(matches!(read(&store, id, 3 * BLOCK).await, Err(DiskError::Corrupt)));
+    store.get(id, 0..CHECKSUM_BLOCK_LEN as u32).await.unwrap();
+    assert!(matches!(read(&store, id, 3 * CHECKSUM_BLOCK_LEN).await, Err(DiskError::Corrupt)));
     assert_eq!(store.touch(vec![id]).await.unwrap(), [false]);
     store.put(id, data.clone()).await.unwrap();
-    assert_eq!(read(&store, id, 3 * BLOCK).await.unwrap(), data.concat());
+    assert_eq!(read(&store, id, 3 * CHECKSUM_BLOCK_LEN).await.unwrap(), data.concat());
 }
 
 #[tokio::test]
@@ -165,7 +191,7 @@ async fn a_put_replaces_a_corrupt_copy() {
     let store = fixture.open();
     let (id, data) = chunk(1000, 1);
     store.put(id, data.clone()).await.unwrap();
-    fixture.flip(entry(&store, &id).location.offset + header_len(1000) as u64 + 5);
+    fixture.flip_byte(entry(&store, &id).location.offset + record_header_len(1000) as u64 + 5);
     store.put(id, data.clone()).await.unwrap();
     assert_eq!(read(&store, id, 1000).await.unwrap(), data.concat());
     assert_eq!(store.usage().chunks, 1);
@@ -174,18 +200,18 @@ async fn a_put_replaces_a_corrupt_copy() {
 #[tokio::test]
 async fn a_copy_that_cannot_be_read_is_kept_until_it_is_put_again() {
     let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
-    let store = fixture.open_with(fixture.on(&disk));
+    let store = fixture.open_with(fixture.options_on(&disk));
     let (id, data) = chunk(1000, 1);
     store.put(id, data.clone()).await.unwrap();
     let before = entry(&store, &id).location;
-    disk.set_faults(Faults { read: Some(io::ErrorKind::Other), ..Faults::default() });
+    disk.set_faults(SimDiskFaults { read: Some(io::ErrorKind::Other), ..SimDiskFaults::default() });
     assert!(matches!(read(&store, id, 1000).await, Err(DiskError::Unreadable(_))));
     assert!(matches!(store.verify(id).await, Err(DiskError::Unreadable(_))));
     store.put(id, data.clone()).await.unwrap();
-    disk.set_faults(Faults::default());
+    disk.set_faults(SimDiskFaults::default());
     assert_ne!(entry(&store, &id).location, before);
     assert_eq!(read(&store, id, 1000).await.unwrap(), data.concat());
-    assert!(!store.failed());
+    assert!(!store.has_failed());
 }
 
 #[tokio::test]
@@ -194,9 +220,9 @@ async fn verify_rewrites_a_damaged_record_header() {
     let store = fixture.open();
     let (id, data) = chunk(5000, 1);
     store.put(id, data.clone()).await.unwrap();
-    fixture.flip(entry(&store, &id).location.offset + 20);
+    fixture.flip_byte(entry(&store, &id).location.offset + 20);
     store.verify(id).await.unwrap();
-    assert_eq!(entry(&store, &id).location.offset, FIRST_RECORD + record_len(5000));
+    assert_eq!(entry(&store, &id).location.offset, FIRST_RECORD_OFFSET + record_len(5000));
     store.close().await.unwrap();
     drop(store);
     fixture.remove_index();
@@ -206,42 +232,42 @@ async fn verify_rewrites_a_damaged_record_header() {
 #[tokio::test]
 async fn a_copy_with_an_unreadable_segment_header_is_rewritten() {
     let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
-    let store = fixture.open_with(fixture.on(&disk));
+    let store = fixture.open_with(fixture.options_on(&disk));
     let (id, data) = chunk(5000, 1);
     store.put(id, data.clone()).await.unwrap();
     let before = entry(&store, &id).location;
-    (0..FIRST_RECORD).step_by(4096).for_each(|offset| disk.make_unreadable(before.segment, offset));
+    (0..FIRST_RECORD_OFFSET).step_by(4096).for_each(|offset| disk.make_unreadable(before.segment, offset));
     store.verify(id).await.unwrap();
     assert_ne!(entry(&store, &id).location, before);
     assert_eq!(read(&store, id, 5000).await.unwrap(), data.concat());
 }
 
 #[tokio::test]
-async fn bytes_that_are_not_those_of_the_id_are_found_by_verify() {
+async fn verify_detects_bytes_that_do_not_match_the_id() {
     let fixture = Fixture::new();
     let store = fixture.open();
     let (id, _) = chunk(5000, 1);
     let (_, other) = chunk(5000, 2);
-    assert!(!hashes_to(&id, &other));
+    assert!(!matches_chunk_id(&id, &other));
     store.put(id, other).await.unwrap();
     assert!(matches!(store.verify(id).await, Err(DiskError::Corrupt)));
     assert!(matches!(read(&store, id, 5000).await, Err(DiskError::Corrupt)));
 }
 
 #[tokio::test]
-async fn a_torn_record_in_the_middle_is_stepped_over() {
+async fn a_torn_record_in_the_middle_is_skipped() {
     let fixture = Fixture::new();
     let store = fixture.open();
     let chunks: Vec<_> = (0..4).map(|seed| chunk(200_000, seed)).collect();
     for (id, data) in &chunks {
         store.put(*id, data.clone()).await.unwrap();
     }
-    let place = |i: usize| entry(&store, &chunks[i].0).location.offset;
-    let (header_gone, payload_gone) = (place(1), place(2) + 100_000);
-    store.stop().await;
+    let record_offset = |i: usize| entry(&store, &chunks[i].0).location.offset;
+    let (header_gone, payload_gone) = (record_offset(1), record_offset(2) + 100_000);
+    store.stop_threads().await;
     drop(store);
-    fixture.write(header_gone, &[0; PAGE as usize]);
-    fixture.write(payload_gone, &[0; PAGE as usize]);
+    fixture.overwrite_segment(header_gone, &[0; SEGMENT_PAGE_LEN as usize]);
+    fixture.overwrite_segment(payload_gone, &[0; SEGMENT_PAGE_LEN as usize]);
     // As if neither had been acknowledged: the index does not know them.
     fixture.remove_index();
     let store = fixture.open();
@@ -259,63 +285,64 @@ async fn user_bytes_that_look_like_a_record_do_not_pass_for_one() {
     let store = fixture.open();
     // A record within a chunk, page-aligned, right in all but the salt, which nobody knows.
     let (forged, payload) = chunk(1000, 9);
-    let len = 5 * PAGE as usize;
-    let place = FIRST_RECORD + PAGE;
-    let header = RecordHeader { id: forged, len: 1000, stored_ms: 1, checksums: checksums(&payload) };
-    let mut data = bytes(len, 3);
-    let at = PAGE as usize - header_len(len as u32);
-    let record = [header.encode(&SegmentHeader::new(1).salt, place), payload.concat()].concat();
+    let len = 5 * SEGMENT_PAGE_LEN as usize;
+    let record_offset = FIRST_RECORD_OFFSET + SEGMENT_PAGE_LEN;
+    let header = RecordHeader { id: forged, len: 1000, stored_ms: 1, checksums: block_checksums(&payload) };
+    let mut data = sample_bytes(len, 3);
+    let at = SEGMENT_PAGE_LEN as usize - record_header_len(len as u32);
+    let record = [header.encode(&SegmentHeader::new(1).salt, record_offset), payload.concat()].concat();
     data[at..at + record.len()].copy_from_slice(&record);
-    let id = ChunkId::of(GroupId(1), &data);
+    let id = ChunkId::from_content(GroupId(1), &data);
     store.put(id, vec![data.into()]).await.unwrap();
     let (genuine, data) = chunk(1000, 1);
     store.put(genuine, data).await.unwrap();
-    store.stop().await;
+    store.stop_threads().await;
     drop(store);
     // The chunk's own header is lost, so that the scan comes upon the bytes; and a record that was moved from its
     // place is no record either.
-    let mut raw = vec![0; (FIRST_RECORD + record_len(len as u32)) as usize];
-    std::fs::File::open(&fixture.segments()[0]).unwrap().read_exact_at(&mut raw, 0).unwrap();
-    fixture.write(FIRST_RECORD + 9 * PAGE, &raw[FIRST_RECORD as usize..]);
-    fixture.write(FIRST_RECORD, &[0; 64]);
+    let mut raw = vec![0; (FIRST_RECORD_OFFSET + record_len(len as u32)) as usize];
+    std::fs::File::open(&fixture.segment_paths()[0]).unwrap().read_exact_at(&mut raw, 0).unwrap();
+    fixture.overwrite_segment(FIRST_RECORD_OFFSET + 9 * SEGMENT_PAGE_LEN, &raw[FIRST_RECORD_OFFSET as usize..]);
+    fixture.overwrite_segment(FIRST_RECORD_OFFSET, &[0; 64]);
     fixture.remove_index();
     let store = fixture.open();
-    let found = |store: &ChunkStore| store.list(None, 10).unwrap().into_iter().map(|(id, _)| id).collect::<Vec<_>>();
-    assert_eq!(found(&store), [genuine]);
+    let listed_ids =
+        |store: &ChunkStore| store.list(None, 10).unwrap().into_iter().map(|(id, _)| id).collect::<Vec<_>>();
+    assert_eq!(listed_ids(&store), [genuine]);
     // Control: with the right salt, the forged record is accepted.
     let salt = SegmentHeader::decode(&raw).unwrap().salt;
     store.close().await.unwrap();
     drop(store);
-    fixture.write(place, &[header.encode(&salt, place), payload.concat()].concat());
+    fixture.overwrite_segment(record_offset, &[header.encode(&salt, record_offset), payload.concat()].concat());
     fixture.remove_index();
-    assert!(found(&fixture.open()).contains(&forged));
+    assert!(listed_ids(&fixture.open()).contains(&forged));
 }
 
 #[tokio::test]
-async fn dropping_chunks_frees_their_space() {
+async fn sweeping_chunks_frees_their_space() {
     let fixture = Fixture::new();
-    let store = fixture.open_with(Options { segment_len: 4 << 20, ..fixture.options() });
+    let store = fixture.open_with(ChunkStoreOptions { segment_len: 4 << 20, ..fixture.options() });
     let chunks: Vec<_> = (0..6).map(|seed| chunk(1 << 20, seed)).collect();
     for (id, data) in &chunks {
         store.put(*id, data.clone()).await.unwrap();
     }
     let occupied =
-        || fixture.segments().iter().map(|path| std::fs::metadata(path).unwrap().blocks() * 512).sum::<u64>();
-    let drop_one = async |id: ChunkId| {
-        assert_eq!(store.condemn(vec![id]).await.unwrap(), [true]);
-        assert!(store.drop_condemned(id, 0).await.unwrap());
+        || fixture.segment_paths().iter().map(|path| std::fs::metadata(path).unwrap().blocks() * 512).sum::<u64>();
+    let sweep_one = async |id: ChunkId| {
+        assert_eq!(store.mark_garbage(vec![id]).await.unwrap(), [true]);
+        assert!(store.sweep_marked(id, 0).await.unwrap());
     };
-    drop_one(chunks[1].0).await;
-    maintenance::reap(&store.shared).unwrap();
+    sweep_one(chunks[1].0).await;
+    maintenance::reclaim_space(&store.shared).unwrap();
     let before = occupied();
-    drop_one(chunks[0].0).await;
-    maintenance::reap(&store.shared).unwrap();
+    sweep_one(chunks[0].0).await;
+    maintenance::reclaim_space(&store.shared).unwrap();
     assert!(before - occupied() >= 1 << 20, "{before} to {}", occupied());
-    assert_eq!(fixture.segments().len(), 2);
+    assert_eq!(fixture.segment_paths().len(), 2);
     // Nothing is left of the first segment, and it is sealed.
-    drop_one(chunks[2].0).await;
-    maintenance::reap(&store.shared).unwrap();
-    assert_eq!(fixture.segments().len(), 1);
+    sweep_one(chunks[2].0).await;
+    maintenance::reclaim_space(&store.shared).unwrap();
+    assert_eq!(fixture.segment_paths().len(), 1);
     for (id, data) in &chunks[3..] {
         assert!(read(&store, *id, 1 << 20).await.unwrap() == data.concat());
     }
@@ -323,60 +350,60 @@ async fn dropping_chunks_frees_their_space() {
 }
 
 #[tokio::test]
-async fn only_chunks_marked_for_the_grace_period_are_dropped() {
+async fn only_chunks_marked_for_the_grace_period_are_swept() {
     let fixture = Fixture::new();
     let store = fixture.open();
     let (id, data) = chunk(1000, 1);
-    assert_eq!(store.condemn(vec![id]).await.unwrap(), [false]);
+    assert_eq!(store.mark_garbage(vec![id]).await.unwrap(), [false]);
     store.put(id, data.clone()).await.unwrap();
-    assert!(!store.drop_condemned(id, 0).await.unwrap(), "it is not condemned");
+    assert!(!store.sweep_marked(id, 0).await.unwrap(), "it is not condemned");
     fixture.clock.store(100, Ordering::Relaxed);
-    store.condemn(vec![id]).await.unwrap();
+    store.mark_garbage(vec![id]).await.unwrap();
     fixture.clock.store(150, Ordering::Relaxed);
-    store.condemn(vec![id]).await.unwrap();
+    store.mark_garbage(vec![id]).await.unwrap();
     assert_eq!(store.stat(&id).unwrap().unwrap().condemned_ms, Some(100));
-    assert!(!store.drop_condemned(id, 51).await.unwrap(), "not long enough");
+    assert!(!store.sweep_marked(id, 51).await.unwrap(), "not long enough");
     // A put of the same bytes clears it, durably.
     store.put(id, data).await.unwrap();
-    assert!(!store.drop_condemned(id, 0).await.unwrap());
+    assert!(!store.sweep_marked(id, 0).await.unwrap());
     assert_eq!(store.stat(&id).unwrap().unwrap().touched_ms, 150);
-    store.condemn(vec![id]).await.unwrap();
+    store.mark_garbage(vec![id]).await.unwrap();
     assert_eq!(store.touch(vec![id]).await.unwrap(), [true]);
-    assert!(!store.drop_condemned(id, 0).await.unwrap());
-    store.condemn(vec![id]).await.unwrap();
+    assert!(!store.sweep_marked(id, 0).await.unwrap());
+    store.mark_garbage(vec![id]).await.unwrap();
     fixture.clock.store(90, Ordering::Relaxed);
-    assert!(!store.drop_condemned(id, 0).await.unwrap(), "a clock that went back keeps it");
+    assert!(!store.sweep_marked(id, 0).await.unwrap(), "a clock that went back keeps it");
     store.touch(vec![id]).await.unwrap();
-    let found = store.stat(&id).unwrap().unwrap();
-    assert_eq!((found.touched_ms, found.condemned_ms), (90, None), "a touch uses the current clock");
-    store.condemn(vec![id]).await.unwrap();
+    let stat = store.stat(&id).unwrap().unwrap();
+    assert_eq!((stat.touched_ms, stat.condemned_ms), (90, None), "a touch uses the current clock");
+    store.mark_garbage(vec![id]).await.unwrap();
     fixture.clock.store(300, Ordering::Relaxed);
-    assert!(store.drop_condemned(id, 150).await.unwrap());
+    assert!(store.sweep_marked(id, 150).await.unwrap());
     assert_eq!(store.touch(vec![id]).await.unwrap(), [false]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_a_touch_and_a_drop_that_race_one_wins() {
+async fn exactly_one_of_a_racing_touch_and_sweep_wins() {
     let fixture = Fixture::new();
     let store = fixture.open();
     let (id, data) = chunk(1000, 1);
     for round in 0..200 {
         store.put(id, data.clone()).await.unwrap();
-        store.condemn(vec![id]).await.unwrap();
+        store.mark_garbage(vec![id]).await.unwrap();
         let (toucher, dropper) = (store.clone(), store.clone());
         let touch = tokio::spawn(async move { toucher.touch(vec![id]).await.unwrap()[0] });
-        let drop = tokio::spawn(async move { dropper.drop_condemned(id, 0).await.unwrap() });
+        let drop = tokio::spawn(async move { dropper.sweep_marked(id, 0).await.unwrap() });
         let (touched, dropped) = (touch.await.unwrap(), drop.await.unwrap());
         assert_ne!(touched, dropped, "round {round}");
-        let there = store.stat(&id).unwrap();
-        assert_eq!(there.map(|info| info.condemned_ms), touched.then_some(None));
+        let stat = store.stat(&id).unwrap();
+        assert_eq!(stat.map(|info| info.condemned_ms), touched.then_some(None));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn reads_that_race_with_drops_find_the_chunk_or_do_not_but_never_call_it_corrupt() {
+async fn reads_that_race_with_sweeps_never_report_corruption() {
     let fixture = Fixture::new();
-    let store = fixture.open_with(Options { segment_len: 1 << 20, ..fixture.options() });
+    let store = fixture.open_with(ChunkStoreOptions { segment_len: 1 << 20, ..fixture.options() });
     let (id, data) = chunk(400_000, 1);
     let reader = {
         let (store, whole) = (store.clone(), data.concat());
@@ -392,55 +419,55 @@ async fn reads_that_race_with_drops_find_the_chunk_or_do_not_but_never_call_it_c
     };
     while !reader.is_finished() {
         store.put(id, data.clone()).await.unwrap();
-        store.condemn(vec![id]).await.unwrap();
-        store.drop_condemned(id, 0).await.unwrap();
-        maintenance::reap(&store.shared).unwrap();
+        store.mark_garbage(vec![id]).await.unwrap();
+        store.sweep_marked(id, 0).await.unwrap();
+        maintenance::reclaim_space(&store.shared).unwrap();
     }
     reader.await.unwrap();
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_puts_and_does_all_else() {
+async fn a_full_disk_rejects_only_puts() {
     let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
-    let store = fixture.open_with(Options { reserve_bytes: 1 << 20, ..fixture.on(&disk) });
+    let store = fixture.open_with(ChunkStoreOptions { reserve_bytes: 1 << 20, ..fixture.options_on(&disk) });
     let ((old, data), (new, more)) = (chunk(1000, 1), chunk(1000, 2));
     store.put(old, data.clone()).await.unwrap();
-    disk.set_free((1 << 20) + 100);
-    maintenance::check_disk(&store.shared);
+    disk.set_free_bytes((1 << 20) + 100);
+    maintenance::refresh_disk_status(&store.shared);
     assert!(matches!(store.put(new, more.clone()).await, Err(DiskError::Full)));
     assert_eq!(read(&store, old, 1000).await.unwrap(), data.concat());
     // A put of an existing chunk needs no space.
     store.put(old, data).await.unwrap();
-    store.condemn(vec![old]).await.unwrap();
-    assert!(store.drop_condemned(old, 0).await.unwrap());
-    maintenance::reap(&store.shared).unwrap();
-    disk.set_free(2 << 20);
-    maintenance::check_disk(&store.shared);
+    store.mark_garbage(vec![old]).await.unwrap();
+    assert!(store.sweep_marked(old, 0).await.unwrap());
+    maintenance::reclaim_space(&store.shared).unwrap();
+    disk.set_free_bytes(2 << 20);
+    maintenance::refresh_disk_status(&store.shared);
     store.put(new, more).await.unwrap();
     // The file system may report being full before the store's count does.
-    disk.set_faults(Faults { write: Some(io::ErrorKind::StorageFull), ..Faults::default() });
+    disk.set_faults(SimDiskFaults { write: Some(io::ErrorKind::StorageFull), ..SimDiskFaults::default() });
     assert!(matches!(store.put(old, vec![]).await, Err(DiskError::Full)));
-    assert!(!store.failed());
-    disk.set_faults(Faults::default());
-    maintenance::check_disk(&store.shared);
+    assert!(!store.has_failed());
+    disk.set_faults(SimDiskFaults::default());
+    maintenance::refresh_disk_status(&store.shared);
     let (id, data) = chunk(3000, 3);
     store.put(id, data).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_failed_fsync_fails_the_disk_for_good() {
+async fn a_failed_fsync_fails_the_disk_permanently() {
     let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
-    let store = fixture.open_with(fixture.on(&disk));
+    let store = fixture.open_with(fixture.options_on(&disk));
     let ((old, data), (new, more)) = (chunk(1000, 1), chunk(1000, 2));
     store.put(old, data.clone()).await.unwrap();
-    disk.set_faults(Faults { sync: true, ..Faults::default() });
+    disk.set_faults(SimDiskFaults { sync: true, ..SimDiskFaults::default() });
     assert!(matches!(store.put(new, more.clone()).await, Err(DiskError::Unavailable(_))));
-    assert!(store.failed());
-    disk.set_faults(Faults::default());
-    let syncs = disk.syncs();
+    assert!(store.has_failed());
+    disk.set_faults(SimDiskFaults::default());
+    let syncs = disk.sync_count();
     assert!(matches!(store.put(new, more).await, Err(DiskError::Unavailable(_))));
     assert!(matches!(store.touch(vec![old]).await, Err(DiskError::Unavailable(_))));
-    assert_eq!(disk.syncs(), syncs, "a failed fsync is not tried again");
+    assert_eq!(disk.sync_count(), syncs, "a failed fsync is not tried again");
     assert_eq!(read(&store, old, 1000).await.unwrap(), data.concat());
     assert!(matches!(read(&store, new, 1000).await, Err(DiskError::NotFound)));
 }
@@ -453,8 +480,8 @@ async fn a_directory_that_is_moved_away_fails_the_disk() {
     store.put(id, data.clone()).await.unwrap();
     let chunks = fixture.dir.path().join("chunks");
     cairn_storage_base::durable::rename(&chunks, &fixture.dir.path().join("away")).unwrap();
-    maintenance::check_disk(&store.shared);
-    assert!(store.failed());
+    maintenance::refresh_disk_status(&store.shared);
+    assert!(store.has_failed());
     assert!(matches!(store.touch(vec![id]).await, Err(DiskError::Unavailable(_))));
     assert_eq!(read(&store, id, 1000).await.unwrap(), data.concat());
 }
@@ -462,27 +489,27 @@ async fn a_directory_that_is_moved_away_fails_the_disk() {
 #[tokio::test]
 async fn a_thousand_small_puts_share_fsyncs() {
     let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
-    let store = fixture.open_with(fixture.on(&disk));
+    let store = fixture.open_with(fixture.options_on(&disk));
     let (first, data) = chunk(10, 255);
     store.put(first, data).await.unwrap();
-    let (syncs, writes) = (disk.syncs(), disk.writes());
+    let (syncs, writes) = (disk.sync_count(), disk.write_count());
     // The next fsync takes as long as all the writes.
-    disk.set_faults(Faults { sync_after_writes: writes + 1000, ..Faults::default() });
+    disk.set_faults(SimDiskFaults { sync_after_writes: writes + 1000, ..SimDiskFaults::default() });
     let puts = (0..1000u32).map(|i| {
         let data = Bytes::copy_from_slice(&i.to_le_bytes());
-        store.put(ChunkId::of(GroupId(1), &data), vec![data])
+        store.put(ChunkId::from_content(GroupId(1), &data), vec![data])
     });
     for result in join_all(puts).await {
         result.unwrap();
     }
-    assert!(disk.syncs() - syncs <= 3, "{} fsyncs", disk.syncs() - syncs);
+    assert!(disk.sync_count() - syncs <= 3, "{} fsyncs", disk.sync_count() - syncs);
     assert_eq!(store.usage().chunks, 1001);
 }
 
 #[tokio::test]
 async fn a_rebuilt_index_equals_the_original() {
     let fixture = Fixture::new();
-    let options = || Options { segment_len: 1 << 20, ..fixture.options() };
+    let options = || ChunkStoreOptions { segment_len: 1 << 20, ..fixture.options() };
     let store = fixture.open_with(options());
     for i in 0..40 {
         let (id, data) = chunk(10_000 * i, i as u8);
@@ -490,10 +517,10 @@ async fn a_rebuilt_index_equals_the_original() {
     }
     for i in (0..40).step_by(3) {
         let (id, _) = chunk(10_000 * i, i as u8);
-        store.condemn(vec![id]).await.unwrap();
-        assert!(store.drop_condemned(id, 0).await.unwrap());
+        store.mark_garbage(vec![id]).await.unwrap();
+        assert!(store.sweep_marked(id, 0).await.unwrap());
     }
-    maintenance::reap(&store.shared).unwrap();
+    maintenance::reclaim_space(&store.shared).unwrap();
     let (before, usage) = (entries(&store), store.usage());
     assert!(matches!(rebuild_index(fixture.dir.path(), options()), Err(ChunkError::InUse { .. })));
     store.close().await.unwrap();
@@ -513,16 +540,16 @@ async fn puts_of_the_same_chunk_at_once_leave_one_copy() {
     for result in join_all((0..20).map(|_| store.put(id, data.clone()))).await {
         result.unwrap();
     }
-    maintenance::reap(&store.shared).unwrap();
+    maintenance::reclaim_space(&store.shared).unwrap();
     assert_eq!(store.usage().chunks, 1);
     assert!(read(&store, id, 100_000).await.unwrap() == data.concat());
     store.close().await.unwrap();
-    let blocks = std::fs::metadata(&fixture.segments()[0]).unwrap().blocks() * 512;
-    assert!(blocks < 2 * record_len(100_000) + FIRST_RECORD, "{blocks}");
+    let blocks = std::fs::metadata(&fixture.segment_paths()[0]).unwrap().blocks() * 512;
+    assert!(blocks < 2 * record_len(100_000) + FIRST_RECORD_OFFSET, "{blocks}");
 }
 
 #[tokio::test]
-async fn a_put_whose_caller_went_away_is_finished() {
+async fn a_cancelled_put_still_completes() {
     let fixture = Fixture::new();
     let store = fixture.open();
     let (id, data) = chunk(100_000, 1);
@@ -543,7 +570,7 @@ async fn a_list_goes_through_all_chunks_in_order() {
     let mut ids = Vec::new();
     for i in 0..25u8 {
         let (_, data) = chunk(100, i);
-        let id = ChunkId::of(GroupId(u32::from(i % 3)), &data.concat());
+        let id = ChunkId::from_content(GroupId(u32::from(i % 3)), &data.concat());
         store.put(id, data).await.unwrap();
         ids.push(id);
     }
@@ -560,7 +587,7 @@ async fn a_list_goes_through_all_chunks_in_order() {
 }
 
 #[test]
-fn a_store_of_a_newer_format_or_of_somebody_else_is_refused_untouched() {
+fn a_newer_or_foreign_store_is_refused_and_left_unchanged() {
     let fixture = Fixture::new();
     drop(fixture.open());
     let chunks = fixture.dir.path().join("chunks");
@@ -589,7 +616,7 @@ fn no_index_is_created_where_there_is_no_store() {
 }
 
 #[test]
-fn a_store_is_opened_once_at_a_time() {
+fn an_open_store_cannot_be_opened_again() {
     let fixture = Fixture::new();
     let store = fixture.open();
     assert!(matches!(ChunkStore::open(fixture.dir.path(), fixture.options()), Err(ChunkError::InUse { .. })));

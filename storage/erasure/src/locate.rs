@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cairn_storage_api::client::{Client, DiskError, MAX_PIECES};
-use cairn_storage_api::status::PieceInfo;
-use cairn_storage_base::request_context::Timer;
+use cairn_storage_api::client::{Client, DiskError, MAX_PIECES_PER_CALL};
+use cairn_storage_api::status::PieceStat;
+use cairn_storage_base::request_context::PhaseTimer;
 use cairn_storage_base::runtime;
-use cairn_storage_base::shard::is_intact;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form, Scheme};
+use cairn_storage_base::shard::is_piece_intact;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, ErasureScheme, StorageForm};
 use futures::StreamExt;
 
 use crate::stripe;
@@ -19,7 +19,7 @@ const CONCURRENT_DISKS: usize = 16;
 
 /// Which disks to query for a chunk's pieces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Search {
+pub enum SearchScope {
     /// The disks that the placement tables list for the chunk, including the tables of retiring erasure schemes.
     Rows,
     /// All disks, for a copy and for every shard of each current or retiring erasure scheme. Costly in a large cluster:
@@ -29,70 +29,77 @@ pub enum Search {
 
 /// The undamaged pieces of one chunk.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Located {
+pub struct LocatedPieces {
     /// In id order, so copies come first, and data shards before parity shards.
-    pub pieces: Vec<(DiskId, PieceInfo)>,
+    pub pieces: Vec<(DiskId, PieceStat)>,
     /// The disks that may have a piece but are down or did not respond. Excludes removed disks.
     pub unreachable: Vec<DiskId>,
 }
 
-impl Located {
+impl LocatedPieces {
     /// Returns the pieces of one form: the copies, or the shards of one scheme.
-    pub fn of(&self, form: Form) -> impl Iterator<Item = &(DiskId, PieceInfo)> {
+    pub fn pieces_in_form(&self, form: StorageForm) -> impl Iterator<Item = &(DiskId, PieceStat)> {
         self.pieces.iter().filter(move |(_, piece)| piece.id.form() == form)
     }
 
     /// Returns the piece `id` on `disk`.
-    pub fn on(&self, disk: DiskId, id: ChunkId) -> Option<&PieceInfo> {
-        self.pieces.iter().find(|(on, piece)| (*on, piece.id) == (disk, id)).map(|(_, piece)| piece)
+    pub fn piece_on(&self, disk: DiskId, id: ChunkId) -> Option<&PieceStat> {
+        self.pieces.iter().find(|(holder, piece)| (*holder, piece.id) == (disk, id)).map(|(_, piece)| piece)
     }
 
     /// Returns the forms that have enough pieces to read the chunk, copies first. Pieces of different forms cannot be
     /// combined.
-    pub fn readable_forms(&self) -> Vec<Form> {
+    pub fn readable_forms(&self) -> Vec<StorageForm> {
         let mut ids: Vec<ChunkId> = self.pieces.iter().map(|(_, piece)| piece.id).collect();
         ids.sort_unstable();
         ids.dedup();
         let readable = ids.chunk_by(|left, right| left.form() == right.form()).filter_map(|ids| {
             let form = ids.first()?.form();
-            (!matches!(form, Form::Shards(scheme) if ids.len() < scheme.data())).then_some(form)
+            (!matches!(form, StorageForm::Shards(scheme) if ids.len() < scheme.data_shards())).then_some(form)
         });
         readable.collect()
     }
 }
 
 /// Returns the pieces of each of `chunks`, with one batch of lookups for each disk.
-pub async fn locate(client: &Client, map: &ClusterMap, chunks: &[ChunkId], search: Search) -> Vec<Located> {
-    let mut wanted: BTreeMap<DiskId, Vec<(usize, ChunkId)>> = BTreeMap::new();
-    for (at, chunk) in chunks.iter().enumerate() {
+pub async fn locate_pieces(
+    client: &Client,
+    map: &ClusterMap,
+    chunks: &[ChunkId],
+    scope: SearchScope,
+) -> Vec<LocatedPieces> {
+    let mut lookups_by_disk: BTreeMap<DiskId, Vec<(usize, ChunkId)>> = BTreeMap::new();
+    for (index, chunk) in chunks.iter().enumerate() {
         for (form, table) in map.layout.tables() {
-            let positions = if let Form::Shards(scheme) = form { scheme.width() } else { 1 };
-            let mut holders: Vec<(DiskId, usize)> = match search {
-                Search::Rows => table.row_of(chunk).holders().map(|(disk, at)| (disk, at % positions)).collect(),
-                Search::Everywhere => {
+            let positions = if let StorageForm::Shards(scheme) = form { scheme.width() } else { 1 };
+            let mut holders: Vec<(DiskId, usize)> = match scope {
+                SearchScope::Rows => {
+                    table.row_of(chunk).holders().map(|(disk, index)| (disk, index % positions)).collect()
+                }
+                SearchScope::Everywhere => {
                     map.disks.iter().flat_map(|disk| (0..positions).map(|position| (disk.id, position))).collect()
                 }
             };
             holders.sort_unstable();
             holders.dedup();
             for (disk, position) in holders {
-                wanted.entry(disk).or_default().extend(chunk.piece(form, position).map(|id| (at, id)));
+                lookups_by_disk.entry(disk).or_default().extend(chunk.piece_id(form, position).map(|id| (index, id)));
             }
         }
     }
-    wanted.retain(|disk, _| map.disk(*disk).is_some_and(|entry| entry.state != DiskState::Removed));
-    let mut responses = futures::stream::iter(wanted)
-        .map(|(disk, pieces)| async move { (disk, lookup(client, disk, &pieces).await, pieces) })
+    lookups_by_disk.retain(|disk, _| map.disk(*disk).is_some_and(|entry| entry.state != DiskState::Removed));
+    let mut responses = futures::stream::iter(lookups_by_disk)
+        .map(|(disk, pieces)| async move { (disk, look_up_on_disk(client, disk, &pieces).await, pieces) })
         .buffered(CONCURRENT_DISKS);
-    let mut located = vec![Located::default(); chunks.len()];
-    while let Some((disk, found, pieces)) = responses.next().await {
-        match found {
-            Ok(found) => {
-                for ((at, _), piece) in pieces.into_iter().zip(found) {
-                    located[at].pieces.extend(piece.map(|piece| (disk, piece)));
+    let mut located = vec![LocatedPieces::default(); chunks.len()];
+    while let Some((disk, result, pieces)) = responses.next().await {
+        match result {
+            Ok(result) => {
+                for ((index, _), piece) in pieces.into_iter().zip(result) {
+                    located[index].pieces.extend(piece.map(|piece| (disk, piece)));
                 }
             }
-            Err(_) => pieces.into_iter().for_each(|(at, _)| located[at].unreachable.push(disk)),
+            Err(_) => pieces.into_iter().for_each(|(index, _)| located[index].unreachable.push(disk)),
         }
     }
     for located in &mut located {
@@ -102,41 +109,41 @@ pub async fn locate(client: &Client, map: &ClusterMap, chunks: &[ChunkId], searc
     located
 }
 
-async fn lookup(
+async fn look_up_on_disk(
     client: &Client,
     disk: DiskId,
     pieces: &[(usize, ChunkId)],
-) -> Result<Vec<Option<PieceInfo>>, DiskError> {
-    let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or_else(down)?;
-    let (mut found, _timer) = (Vec::with_capacity(pieces.len()), Timer::disk(disk));
-    for batch in pieces.chunks(MAX_PIECES) {
-        found.extend(service.ranges()?.lookup(batch.iter().map(|(_, id)| *id).collect()).await?);
+) -> Result<Vec<Option<PieceStat>>, DiskError> {
+    let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or_else(disk_down_error)?;
+    let (mut results, _timer) = (Vec::with_capacity(pieces.len()), PhaseTimer::start_disk_call(disk));
+    for batch in pieces.chunks(MAX_PIECES_PER_CALL) {
+        results.extend(service.ranges()?.lookup(batch.iter().map(|(_, id)| *id).collect()).await?);
     }
-    Ok(found)
+    Ok(results)
 }
 
-fn down() -> DiskError {
+fn disk_down_error() -> DiskError {
     DiskError::Unavailable("the disk is down".to_owned())
 }
 
 /// Reads a whole copy or shard, and checks its hash.
-pub async fn read_piece(client: &Client, disk: DiskId, piece: &PieceInfo) -> Result<Vec<Bytes>, DiskError> {
+pub async fn read_piece(client: &Client, disk: DiskId, piece: &PieceStat) -> Result<Vec<Bytes>, DiskError> {
     let id = piece.id;
-    let data = client.repair_disk(disk).ok_or_else(down)?.get(id, 0..piece.len).await?;
-    off_thread(move || is_intact(&id, &data).then_some(data)).await?.ok_or(DiskError::Corrupt)
+    let data = client.repair_disk(disk).ok_or_else(disk_down_error)?.get(id, 0..piece.len).await?;
+    run_blocking(move || is_piece_intact(&id, &data).then_some(data)).await?.ok_or(DiskError::Corrupt)
 }
 
 /// Reads a whole chunk in any form that `located` has enough pieces of, and checks its hash.
 ///
 /// # Errors
 /// `NotFound` if no form has enough pieces, or else the error of the last form tried.
-pub async fn read_chunk(client: &Client, chunk: ChunkId, located: &Located) -> Result<Vec<Bytes>, DiskError> {
+pub async fn read_chunk(client: &Client, chunk: ChunkId, located: &LocatedPieces) -> Result<Vec<Bytes>, DiskError> {
     let mut result = Err(DiskError::NotFound);
     for form in located.readable_forms() {
-        if let Form::Shards(scheme) = form {
-            result = read_stripe(client, chunk, scheme, located.of(form).copied().collect()).await;
+        if let StorageForm::Shards(scheme) = form {
+            result = read_stripe(client, chunk, scheme, located.pieces_in_form(form).copied().collect()).await;
         } else {
-            for (disk, piece) in located.of(form) {
+            for (disk, piece) in located.pieces_in_form(form) {
                 result = read_piece(client, *disk, piece).await;
                 if result.is_ok() {
                     break;
@@ -155,19 +162,20 @@ pub async fn read_chunk(client: &Client, chunk: ChunkId, located: &Located) -> R
 pub async fn read_stripe(
     client: &Client,
     chunk: ChunkId,
-    scheme: Scheme,
-    mut shards: Vec<(DiskId, PieceInfo)>,
+    scheme: ErasureScheme,
+    mut shards: Vec<(DiskId, PieceStat)>,
 ) -> Result<Vec<Bytes>, DiskError> {
-    let (mut read, mut failure) = (Vec::new(), DiskError::NotFound);
-    while read.len() < scheme.data() {
-        let mut round: Vec<(usize, DiskId, PieceInfo)> = Vec::new();
+    let (mut loaded, mut failure) = (Vec::new(), DiskError::NotFound);
+    while loaded.len() < scheme.data_shards() {
+        let mut round: Vec<(usize, DiskId, PieceStat)> = Vec::new();
         shards.retain(|(disk, piece)| {
             let Some(index) = piece.id.shard().map(|shard| shard.index()) else { return false };
-            let waits = read.len() + round.len() == scheme.data() || round.iter().any(|(other, ..)| *other == index);
-            if !waits && read.iter().all(|(other, _)| *other != index) {
+            let is_deferred =
+                loaded.len() + round.len() == scheme.data_shards() || round.iter().any(|(other, ..)| *other == index);
+            if !is_deferred && loaded.iter().all(|(other, _)| *other != index) {
                 round.push((index, *disk, *piece));
             }
-            waits
+            is_deferred
         });
         if round.is_empty() {
             return Err(failure);
@@ -177,15 +185,15 @@ pub async fn read_stripe(
         });
         for result in futures::future::join_all(reads).await {
             match result {
-                Ok(shard) => read.push(shard),
+                Ok(shard) => loaded.push(shard),
                 Err(error) => failure = error,
             }
         }
     }
-    off_thread(move || stripe::decode(chunk, scheme, &read)).await?.map_err(|_| DiskError::Corrupt)
+    run_blocking(move || stripe::decode_chunk(chunk, scheme, &loaded)).await?.map_err(|_| DiskError::Corrupt)
 }
 
 /// Runs CPU-heavy work on the blocking pool.
-pub async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, DiskError> {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, DiskError> {
     runtime::spawn_blocking(work).await.map_err(|error| DiskError::Unavailable(error.to_string()))
 }

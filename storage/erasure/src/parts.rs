@@ -5,28 +5,28 @@ use std::ops::Range;
 use bytes::Bytes;
 
 /// Returns the total length of `parts`.
-pub(crate) fn len(parts: &[Bytes]) -> usize {
+pub(crate) fn total_len(parts: &[Bytes]) -> usize {
     parts.iter().map(Bytes::len).sum()
 }
 
 /// Returns a range of the concatenation of `parts`, without copying. The result is shorter if the parts end early.
 pub(crate) fn slice(parts: &[Bytes], range: Range<usize>) -> Vec<Bytes> {
-    let mut at = 0;
+    let mut offset = 0;
     let slices = parts.iter().filter_map(|part| {
-        let [from, to] = [range.start, range.end].map(|end| end.saturating_sub(at).min(part.len()));
-        at += part.len();
+        let [from, to] = [range.start, range.end].map(|end| end.saturating_sub(offset).min(part.len()));
+        offset += part.len();
         (from < to).then(|| part.slice(from..to))
     });
     slices.collect()
 }
 
 /// Reads the concatenation of several buffers from front to back.
-pub(crate) struct Cursor<'a> {
+pub(crate) struct PartsCursor<'a> {
     current: &'a [u8],
     rest: std::slice::Iter<'a, Bytes>,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> PartsCursor<'a> {
     pub(crate) fn new(parts: &'a [Bytes]) -> Self {
         Self { current: &[], rest: parts.iter() }
     }
@@ -46,7 +46,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the next `len` bytes. They are copied into `scratch` only if they span several buffers.
-    pub(crate) fn next<'b>(&mut self, len: usize, scratch: &'b mut Vec<u8>) -> &'b [u8]
+    pub(crate) fn read_next<'b>(&mut self, len: usize, scratch: &'b mut Vec<u8>) -> &'b [u8]
     where
         'a: 'b,
     {

@@ -1,7 +1,7 @@
 //! Has disks read and verify their own pieces. No data leaves the nodes.
 
 use cairn_storage_api::client::{Client, DiskError};
-use cairn_storage_base::disk_share::Priority;
+use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::types::{ChunkId, DiskId};
 use futures::future::join_all;
 
@@ -9,10 +9,10 @@ use futures::future::join_all;
 const BUSY_ATTEMPTS: u32 = 5;
 
 /// A piece on a disk, and the result of its verification.
-pub type Verification = ((DiskId, ChunkId), Result<(), DiskError>);
+pub type PieceVerification = ((DiskId, ChunkId), Result<(), DiskError>);
 
 /// Verifies pieces on all their disks at once, and one at a time on each, which spares a hard disk its seeks.
-pub async fn verify_pieces(client: &Client, mut pieces: Vec<(DiskId, ChunkId)>) -> Vec<Verification> {
+pub async fn verify_pieces(client: &Client, mut pieces: Vec<(DiskId, ChunkId)>) -> Vec<PieceVerification> {
     pieces.sort_unstable();
     let by_disk = pieces.chunk_by(|left, right| left.0 == right.0);
     let disks: Vec<_> = by_disk.map(|pieces| verify_on_disk(client, pieces)).collect();
@@ -20,15 +20,15 @@ pub async fn verify_pieces(client: &Client, mut pieces: Vec<(DiskId, ChunkId)>) 
 }
 
 /// Once the disk is unavailable, its other pieces get the same error instead of waiting for a timeout each.
-async fn verify_on_disk(client: &Client, pieces: &[(DiskId, ChunkId)]) -> Vec<Verification> {
-    let (mut verified, mut result) = (Vec::with_capacity(pieces.len()), Ok(()));
+async fn verify_on_disk(client: &Client, pieces: &[(DiskId, ChunkId)]) -> Vec<PieceVerification> {
+    let (mut results, mut result) = (Vec::with_capacity(pieces.len()), Ok(()));
     for &(disk, id) in pieces {
         if matches!(result, Ok(()) | Err(DiskError::NotFound | DiskError::Corrupt | DiskError::Unreadable(_))) {
             result = verify_piece(client, disk, id).await;
         }
-        verified.push(((disk, id), result.clone()));
+        results.push(((disk, id), result.clone()));
     }
-    verified
+    results
 }
 
 async fn verify_piece(client: &Client, disk: DiskId, id: ChunkId) -> Result<(), DiskError> {
@@ -40,5 +40,5 @@ async fn verify_piece(client: &Client, disk: DiskId, id: ChunkId) -> Result<(), 
         }
     }
     // A background read times out on a slow bad sector, which would make the disk seem down.
-    Priority::scope_if(None, async { service.verify(id).await }).await
+    IoPriority::scope_optional(None, async { service.verify(id).await }).await
 }

@@ -31,7 +31,7 @@ pub enum MetaError {
 
 impl MetaError {
     /// Whether a memory-only read failed because it needs disk I/O.
-    pub(crate) fn needs_disk(&self) -> bool {
+    pub(crate) fn needs_disk_read(&self) -> bool {
         matches!(self, Self::Database(error) if error.kind() == rocksdb::ErrorKind::Incomplete)
     }
 
@@ -47,9 +47,9 @@ impl MetaError {
         std::io::Error::from(std::io::ErrorKind::Interrupted).into()
     }
 
-    /// Returns the error for a `what` at `key` that cannot be decoded.
-    pub(crate) fn corrupt(what: &'static str, key: &[u8]) -> Self {
-        Self::Corrupt { what, key: hex::encode(key) }
+    /// Returns the error for a `record_kind` at `key` that cannot be decoded.
+    pub(crate) fn corrupt(record_kind: &'static str, key: &[u8]) -> Self {
+        Self::Corrupt { what: record_kind, key: hex::encode(key) }
     }
 }
 

@@ -1,35 +1,41 @@
 //! Fuzz targets for the state machine's stored values, keys and snapshot frames.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::history::{Schedule, Snapshot, SnapshotKind};
+use cairn_storage_api::meta::history::{BucketSnapshot, SnapshotKind, SnapshotSchedule};
 use cairn_storage_api::meta::record::{
-    AccessKey, Body, ChunkEntry, CompletedUpload, DirectoryEntry, Event, EventQueue, Feed, Group, NamedDetails,
-    NamedPolicy, OidcProvider, PartRecord, UploadRecord, UserRecord, UserRights, VersionRecord, Versioning,
+    AccessKey, BucketEvent, ChunkEntry, CompletedUpload, DirectoryEntry, EventFeed, EventQueue, IamGroup,
+    NamedEntityDetails, NamedPolicy, OidcProvider, PartRecord, StoredBody, UploadRecord, UserRecord, UserRights,
+    VersionRecord, Versioning,
 };
 use cairn_storage_base::types::{BucketId, ClusterMap, GroupId, ManifestId, UploadId, UserId, VersionId};
-use cairn_storage_testing::holds;
+use cairn_storage_testing::check_round_trip;
 use cairn_storage_testing::samples::{self, BUCKET, DISK, MANIFEST, OWNER};
 
-use crate::schema::history::{Mark, indexed, row_key, row_mark};
+use crate::schema::history::{HistoryMark, parse_row_index_entry, parse_row_key, parse_row_mark};
 use crate::schema::{
-    Cf, Keys, PREFIX_LEN, PagePlace, SCHEMA, current_key, name_after, page_place, referenced_hash, referring_manifest,
-    sealed_id, timed, upload_key,
+    KEY_PREFIX_LEN, KeyBuilder, MetaCf, PagePosition, SCHEMA_VERSION, parse_bucket_id, parse_current_key,
+    parse_page_position, parse_referenced_hash, parse_referring_manifest, parse_time_and_id, parse_trailing_name,
+    parse_upload_key,
 };
-use crate::snapshot::Frame;
-use crate::stored::history::{DefaultWindow, History, Pass, Schedules, StoredSnapshot};
+use crate::snapshot::SnapshotFrame;
+use crate::stored::history::{BucketHistory, DefaultWindow, HistorySweepPass, StoredSchedules, StoredSnapshot};
 use crate::stored::{
-    self, Attachment, ChunkPage, Flag, GroupState, IdentityTotals, InlineBody, Kept, KeySuffix, ManifestHeader,
-    ManifestKind, Marker, PartEntry, PartPage, Pointer, Stored, StoredBucket, StoredRepair, StoredSetting,
-    UploadHandle, UserEpoch, VersionHead,
+    self, AppliedMarker, ChunkPage, GenerationPointer, GroupState, IdentityTotals, InlineBody, KeySuffix,
+    ManifestHeader, ManifestKind, PartEntry, PartPage, PolicyAttachment, PresenceFlag, StoredBucket, StoredRepair,
+    StoredResult, StoredSetting, StoredValue, UploadHandle, UserEpoch, VersionHead,
 };
 
-fn value<T: Stored + std::fmt::Debug>(bytes: &[u8]) -> bool {
-    holds(bytes, |bytes| stored::decode::<T>(bytes, b"key").ok(), |value| stored::encode(value).unwrap_or_default())
+fn check_value_round_trip<T: StoredValue + std::fmt::Debug>(bytes: &[u8]) -> bool {
+    check_round_trip(
+        bytes,
+        |bytes| stored::decode::<T>(bytes, b"key").ok(),
+        |value| stored::encode(value).unwrap_or_default(),
+    )
 }
 
 /// Checks that decoding and re-encoding preserve a value that consists of a version byte and arbitrary bytes.
 #[allow(clippy::expect_used, reason = "this is a test")]
-fn raw<T: Stored>(bytes: &[u8]) -> bool {
+fn check_raw_round_trip<T: StoredValue>(bytes: &[u8]) -> bool {
     stored::decode::<T>(bytes, b"key").is_ok_and(|value| {
         assert_eq!(stored::encode(&value).expect("any bytes"), bytes);
         true
@@ -43,16 +49,16 @@ macro_rules! kinds {
         pub fn meta_value(data: &[u8]) -> bool {
             let Some((kind, bytes)) = data.split_first() else { return false };
             match kind {
-                $($number => value::<$type>(bytes),)*
+                $($number => check_value_round_trip::<$type>(bytes),)*
                 100 => {
                     // A version's head decodes without its attributes, and matches the full record.
                     let Ok(record) = stored::decode::<VersionRecord>(bytes, b"key") else { return false };
                     let head: VersionHead = stored::decode(bytes, b"key").expect("a valid record has a valid head");
-                    assert_eq!(head.with(record.attributes.clone()), record);
-                    value::<VersionRecord>(bytes)
+                    assert_eq!(head.into_record(record.attributes.clone()), record);
+                    check_value_round_trip::<VersionRecord>(bytes)
                 }
-                101 => raw::<InlineBody>(bytes),
-                102 => raw::<StoredSetting>(bytes),
+                101 => check_raw_round_trip::<InlineBody>(bytes),
+                102 => check_raw_round_trip::<StoredSetting>(bytes),
                 _ => false,
             }
         }
@@ -60,19 +66,19 @@ macro_rules! kinds {
 }
 
 kinds! {
-    0 Pointer,
-    1 Marker,
+    0 GenerationPointer,
+    1 AppliedMarker,
     2 StoredBucket,
     3 ManifestHeader,
     4 ChunkPage,
     5 PartPage,
-    6 Kept,
+    6 StoredResult,
     7 UploadHandle,
     8 UploadRecord,
     9 PartRecord,
     10 CompletedUpload,
     11 KeySuffix,
-    12 Flag,
+    12 PresenceFlag,
     13 StoredRepair,
     14 UserRecord,
     15 UserId,
@@ -81,30 +87,31 @@ kinds! {
     18 GroupState,
     19 UserRights,
     20 AccessKey,
-    21 Group,
+    21 IamGroup,
     22 NamedPolicy,
-    23 Attachment,
+    23 PolicyAttachment,
     24 IdentityTotals,
     25 UserEpoch,
-    26 Event,
+    26 BucketEvent,
     27 EventQueue,
-    40 Feed,
-    28 NamedDetails,
+    40 EventFeed,
+    28 NamedEntityDetails,
     29 OidcProvider,
-    50 History,
+    50 BucketHistory,
     51 DefaultWindow,
     52 StoredSnapshot,
-    53 Schedules,
-    54 Pass,
+    53 StoredSchedules,
+    54 HistorySweepPass,
 }
 
 pub fn value_seeds() -> Vec<Vec<u8>> {
-    fn seed<T: Stored>(kind: u8, value: &T) -> Vec<u8> {
+    fn seed<T: StoredValue>(kind: u8, value: &T) -> Vec<u8> {
         [vec![kind], stored::encode(value).unwrap_or_default()].concat()
     }
-    let place = PagePlace { offset: 1 << 33, entry: 256 };
+    let page_position = PagePosition { offset: 1 << 33, entry: 256 };
     let header = |kind| ManifestHeader { holders: 2, size: 1 << 40, kind, digests: None };
-    let entry = PartEntry { number: 300, size: 6, body: Body::Manifest(MANIFEST), checksum: Some(samples::checksum()) };
+    let entry =
+        PartEntry { number: 300, size: 6, body: StoredBody::Manifest(MANIFEST), checksum: Some(samples::checksum()) };
     // As release 0.1.0 wrote it: no generation, no settings.
     let map_v1 = {
         let map = samples::changing_map();
@@ -113,25 +120,25 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
     };
     // The bucket format from before settings existed.
     let bucket_v1 = postcard::to_extend(&samples::bucket(), vec![2, 1, 0]).unwrap_or_default();
-    let (mark, name) = (Mark { tick: 1 << 31, serial: 300 }, || "daily".to_owned());
+    let (mark, name) = (HistoryMark { tick: 1 << 31, serial: 300 }, || "daily".to_owned());
     let (id, kind) = (VersionId::default(), SnapshotKind::Scheduled(name()));
-    let snapshot = Snapshot { name: name(), at_ms: 1 << 40, id, kind, expires_ms: Some(5) };
+    let snapshot = BucketSnapshot { name: name(), at_ms: 1 << 40, id, kind, expires_ms: Some(5) };
     let mut seeds = vec![
-        seed(0, &Pointer { schema: SCHEMA, generation: 300 }),
-        seed(1, &Marker(Bytes::from_static(b"marker"))),
+        seed(0, &GenerationPointer { schema: SCHEMA_VERSION, generation: 300 }),
+        seed(1, &AppliedMarker(Bytes::from_static(b"marker"))),
         seed(2, &StoredBucket::Kept { record: samples::bucket(), epoch: 300, versioning: Versioning::Enabled }),
         seed(2, &StoredBucket::Purged),
         bucket_v1,
         seed(3, &header(ManifestKind::Chunks)),
-        seed(3, &header(ManifestKind::Parts { count: 300, index: vec![(1, place)] })),
+        seed(3, &header(ManifestKind::Parts { count: 300, index: vec![(1, page_position)] })),
         seed(4, &ChunkPage(vec![ChunkEntry::new([8; 32], 8 << 20); 2])),
         seed(5, &PartPage(vec![entry])),
         seed(7, &UploadHandle { initiated_ms: 1 << 40 }),
         seed(8, &samples::upload()),
         seed(9, &samples::part()),
-        seed(10, &samples::completed()),
+        seed(10, &samples::completed_upload()),
         seed(11, &KeySuffix(Bytes::from_static(b"key\0\xff"))),
-        seed(12, &Flag),
+        seed(12, &PresenceFlag),
         seed(13, &StoredRepair { queued_ms: 5, known: vec![DISK] }),
         seed(14, &samples::user()),
         seed(15, &OWNER),
@@ -148,20 +155,20 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
         seed(22, &samples::policy()),
         seed(28, &samples::details()),
         seed(29, &samples::provider()),
-        seed(23, &Attachment { builtin: true }),
+        seed(23, &PolicyAttachment { builtin: true }),
         seed(24, &IdentityTotals { bytes: 300, policies: 1, groups: 2, users: Some(300) }),
         seed(25, &UserEpoch(1 << 48 | 7)),
         seed(26, &samples::event()),
         seed(27, &samples::event_queue()),
         seed(40, &samples::feed()),
-        seed(50, &History { shifts: vec![(5, 300)], sweep: Some((mark, name())), ..History::default() }),
+        seed(50, &BucketHistory { shifts: vec![(5, 300)], sweep: Some((mark, name())), ..BucketHistory::default() }),
         seed(51, &DefaultWindow { window_ms: 1000, since_s: 1 << 31, generation: 1 }),
         seed(52, &StoredSnapshot { mark, snapshot }),
-        seed(53, &Schedules(vec![(Schedule { name: name(), every_ms: 1000, keep: 7 }, Some(5))])),
-        seed(54, &Pass { next: BUCKET, is_behind: true }),
+        seed(53, &StoredSchedules(vec![(SnapshotSchedule { name: name(), every_ms: 1000, keep: 7 }, Some(5))])),
+        seed(54, &HistorySweepPass { next: BUCKET, is_behind: true }),
         seed(102, &StoredSetting(Bytes::from_static(b"{}"))),
     ];
-    seeds.extend(samples::results().into_iter().map(|result| seed(6, &Kept(result))));
+    seeds.extend(samples::results().into_iter().map(|result| seed(6, &StoredResult(result))));
     seeds
 }
 
@@ -184,17 +191,21 @@ pub fn key_seeds() -> Vec<Vec<u8>> {
 pub fn meta_key(data: &[u8]) -> bool {
     let Some((len, rest)) = data.split_first() else { return false };
     let (one, other) = rest.split_at(usize::from(*len).min(rest.len()));
-    let keys = Keys::new(GroupId(5), 1);
+    let keys = KeyBuilder::new(GroupId(5), 1);
 
-    let current = |key: &[u8]| keys.current(BUCKET, key).bytes;
-    assert_eq!(current_key(&current(one)).as_deref(), Some(one));
+    let current = |key: &[u8]| keys.current_version(BUCKET, key).bytes;
+    assert_eq!(parse_current_key(&current(one)).as_deref(), Some(one));
     let upload = |key: &[u8], id: u8| keys.upload(BUCKET, key, u64::from_be_bytes([id; 8]), UploadId([id; 16])).bytes;
     for id in [0, 1, 0xff] {
-        assert_eq!(upload_key(&upload(one, id)).as_deref(), Some(one));
+        assert_eq!(parse_upload_key(&upload(one, id)).as_deref(), Some(one));
     }
-    let version = |key: &[u8], log_index| keys.version(BUCKET, key, VersionId { log_index, position: 0 }).bytes;
-    let row = |key: &[u8], tick| keys.row(BUCKET, key, Mark::start_of(tick)).bytes;
-    assert_eq!((row_key(&row(one, 7)).as_deref(), row_mark(&row(one, 7))), (Some(one), Some(Mark::start_of(7))));
+    let version =
+        |key: &[u8], log_index| keys.noncurrent_version(BUCKET, key, VersionId { log_index, position: 0 }).bytes;
+    let row = |key: &[u8], tick| keys.history_row(BUCKET, key, HistoryMark::start_of_tick(tick)).bytes;
+    assert_eq!(
+        (parse_row_key(&row(one, 7)).as_deref(), parse_row_mark(&row(one, 7))),
+        (Some(one), Some(HistoryMark::start_of_tick(7)))
+    );
     if one != other {
         for ids in [(0, 0xff), (0xff, 0)] {
             assert_eq!(upload(one, ids.0) < upload(other, ids.1), one < other);
@@ -206,64 +217,69 @@ pub fn meta_key(data: &[u8]) -> bool {
         assert!(version(one, 9) < version(one, 8));
     }
     let starts = one.starts_with(other);
-    let (uploads, currents) = (keys.uploads_of(BUCKET, other), keys.current_of(BUCKET, other));
+    let (uploads, currents) = (keys.uploads_with_prefix(BUCKET, other), keys.current_with_prefix(BUCKET, other));
     assert_eq!((uploads.from..uploads.to).contains(&upload(one, 7)), starts);
     assert_eq!((currents.from..currents.to).contains(&current(one)), starts);
-    let exact = keys.uploads_to(BUCKET, other);
+    let exact = keys.uploads_for_key(BUCKET, other);
     assert_eq!((exact.from..exact.to).contains(&upload(one, 7)), one == other);
 
     // Parse arbitrary bytes as a key of each table.
-    let raw = keys.with_suffix(Cf::General, rest).bytes;
-    let tail = |skip: usize| raw.get(PREFIX_LEN + skip..).unwrap_or_default();
-    if let Some((time, id)) = timed::<16>(&raw) {
-        assert_eq!(keys.garbage(time, ManifestId(id)).bytes[PREFIX_LEN + 1..], *tail(1));
+    let raw = keys.with_suffix(MetaCf::General, rest).bytes;
+    let tail = |skip: usize| raw.get(KEY_PREFIX_LEN + skip..).unwrap_or_default();
+    if let Some((time, id)) = parse_time_and_id::<16>(&raw) {
+        assert_eq!(keys.garbage_entry(time, ManifestId(id)).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
-    if let Some((time, hash)) = timed::<32>(&raw) {
-        assert_eq!(keys.repair_order(time, &hash).bytes[PREFIX_LEN + 1..], *tail(1));
+    if let Some((time, hash)) = parse_time_and_id::<32>(&raw) {
+        assert_eq!(keys.repair_order(time, &hash).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
-    if let (Some(hash), Some(manifest)) = (referenced_hash(&raw), referring_manifest(&raw)) {
-        assert_eq!(keys.reference(&hash, manifest).bytes, raw);
+    if let (Some(hash), Some(manifest)) = (parse_referenced_hash(&raw), parse_referring_manifest(&raw)) {
+        assert_eq!(keys.chunk_reference(&hash, manifest).bytes, raw);
     }
-    if let Some((mark, key)) = indexed(&raw) {
-        assert_eq!(keys.row_index(BUCKET, mark, key.as_bytes()).bytes[PREFIX_LEN + 10..], *tail(10));
+    if let Some((mark, key)) = parse_row_index_entry(&raw) {
+        assert_eq!(keys.row_index_entry(BUCKET, mark, key.as_bytes()).bytes[KEY_PREFIX_LEN + 10..], *tail(10));
     }
-    if let Some(bucket) = sealed_id(&raw) {
-        assert_eq!(keys.sealed_bucket(bucket).bytes[PREFIX_LEN + 1..], *tail(1));
+    if let Some(bucket) = parse_bucket_id(&raw) {
+        assert_eq!(keys.bucket_to_purge(bucket).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
-    if let Some(place) = page_place(&raw) {
+    if let Some(page_position) = parse_page_position(&raw) {
         let id = tail(0).first_chunk().copied().expect("the id comes before the place");
-        assert_eq!(keys.page(ManifestId(id), place).bytes, raw);
+        assert_eq!(keys.manifest_page(ManifestId(id), page_position).bytes, raw);
     }
-    if let Some(name) = name_after(&raw, 0) {
-        assert_eq!(keys.directory(name).bytes[PREFIX_LEN + 1..], *tail(1));
+    if let Some(name) = parse_trailing_name(&raw, 0) {
+        assert_eq!(keys.directory_entry(name).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
-    if let Some(name) = name_after(&raw, 16) {
+    if let Some(name) = parse_trailing_name(&raw, 16) {
         let id = tail(1).first_chunk().copied().expect("the owner comes before the name");
-        assert_eq!(keys.directory_by_owner(UserId(id), name).bytes[PREFIX_LEN + 1..], *tail(1));
+        assert_eq!(keys.directory_by_owner(UserId(id), name).bytes[KEY_PREFIX_LEN + 1..], *tail(1));
     }
     // A parsed upload key re-encodes to a prefix of the raw key.
-    if let Some(key) = upload_key(&raw) {
+    if let Some(key) = parse_upload_key(&raw) {
         let bucket = tail(1).first_chunk().map(|bytes| BucketId(u64::from_be_bytes(*bytes))).expect("a bucket");
-        let range = keys.uploads_to(bucket, &key);
-        assert!(raw[PREFIX_LEN + 1..].starts_with(&range.from[PREFIX_LEN + 1..]));
+        let range = keys.uploads_for_key(bucket, &key);
+        assert!(raw[KEY_PREFIX_LEN + 1..].starts_with(&range.from[KEY_PREFIX_LEN + 1..]));
     }
     !one.is_empty() && !other.is_empty()
 }
 
 pub fn frame_seeds() -> Vec<Vec<u8>> {
-    let record = |cf: Cf, value: &'static [u8]| (cf as u8, Bytes::from_static(b"suffix"), Bytes::from_static(value));
+    let record =
+        |cf: MetaCf, value: &'static [u8]| (cf as u8, Bytes::from_static(b"suffix"), Bytes::from_static(value));
     let frames = [
-        Frame::Head { schema: SCHEMA, group: GroupId(3) },
-        Frame::Records(vec![record(Cf::Current, b"value"), record(Cf::General, b""), record(Cf::Inline, &[7; 300])]),
-        Frame::Records(Vec::new()),
-        Frame::End { records: 300, digest: [7; 32] },
+        SnapshotFrame::Head { schema: SCHEMA_VERSION, group: GroupId(3) },
+        SnapshotFrame::Records(vec![
+            record(MetaCf::Current, b"value"),
+            record(MetaCf::General, b""),
+            record(MetaCf::Inline, &[7; 300]),
+        ]),
+        SnapshotFrame::Records(Vec::new()),
+        SnapshotFrame::End { records: 300, digest: [7; 32] },
     ];
     frames.iter().filter_map(|frame| frame.encode().ok()).collect()
 }
 
 /// Fuzzes the decoding of a snapshot frame.
 pub fn snapshot_frame(data: &[u8]) -> bool {
-    holds(data, |bytes| Frame::decode(bytes).ok(), |frame| frame.encode().unwrap_or_default())
+    check_round_trip(data, |bytes| SnapshotFrame::decode(bytes).ok(), |frame| frame.encode().unwrap_or_default())
 }
 
 cairn_storage_testing::fuzz_tests! {

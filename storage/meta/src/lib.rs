@@ -9,6 +9,7 @@ pub mod archive;
 mod check;
 #[cfg(test)]
 mod churn_test;
+mod deprecated;
 mod due;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -41,5 +42,5 @@ use cairn_storage_schema as schema;
 
 pub use error::MetaError;
 pub use schema::column_families;
-pub use snapshot::{FRAME_LEN, SnapshotReader};
+pub use snapshot::{SnapshotReader, TARGET_FRAME_LEN};
 pub use store::{EntryResults, GroupStore};

@@ -2,11 +2,11 @@ use std::collections::BTreeMap;
 
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::query::Query;
-use cairn_storage_api::meta::record::Attributes;
+use cairn_storage_api::meta::record::ObjectAttributes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::testing::{BUCKET, Rig, create_upload, nasty_key, put};
+use crate::testing::{BUCKET, GroupRig, create_upload_command, nasty_key, put_command};
 
 #[derive(Debug, Clone)]
 struct ListParams {
@@ -16,7 +16,7 @@ struct ListParams {
     limit: u32,
 }
 
-fn ask() -> impl Strategy<Value = ListParams> {
+fn any_list_params() -> impl Strategy<Value = ListParams> {
     let prefix = prop_oneof![3 => Just(String::new()), 4 => nasty_key()];
     let delimiter = prop_oneof![
         2 => Just(None),
@@ -40,53 +40,57 @@ fn ask() -> impl Strategy<Value = ListParams> {
 
 /// An entry of the reference listing: an item or a common prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Plain<T> {
+enum ReferenceEntry<T> {
     Item(T),
     CommonPrefix(String),
 }
 
-fn plain<T: Clone>(items: &[(String, T)], ask: &ListParams, after: impl Fn(&str, &T) -> bool) -> (Vec<Plain<T>>, bool) {
-    let mut out: Vec<Plain<T>> = Vec::new();
+fn reference_listing<T: Clone>(
+    items: &[(String, T)],
+    params: &ListParams,
+    after: impl Fn(&str, &T) -> bool,
+) -> (Vec<ReferenceEntry<T>>, bool) {
+    let mut out: Vec<ReferenceEntry<T>> = Vec::new();
     let mut more = false;
     for (key, item) in items {
-        if !key.starts_with(&ask.prefix) || !after(key, item) {
+        if !key.starts_with(&params.prefix) || !after(key, item) {
             continue;
         }
-        let common = ask.delimiter.as_ref().filter(|delimiter| !delimiter.is_empty()).and_then(|delimiter| {
-            let rest = &key[ask.prefix.len()..];
-            rest.find(delimiter.as_str()).map(|at| key[..ask.prefix.len() + at + delimiter.len()].to_owned())
+        let common = params.delimiter.as_ref().filter(|delimiter| !delimiter.is_empty()).and_then(|delimiter| {
+            let rest = &key[params.prefix.len()..];
+            rest.find(delimiter.as_str()).map(|at| key[..params.prefix.len() + at + delimiter.len()].to_owned())
         });
-        if let (Some(common), Some(Plain::CommonPrefix(last))) = (&common, out.last())
+        if let (Some(common), Some(ReferenceEntry::CommonPrefix(last))) = (&common, out.last())
             && common == last
         {
             continue;
         }
-        if out.len() == ask.limit as usize {
-            more = ask.limit > 0;
+        if out.len() == params.limit as usize {
+            more = params.limit > 0;
             break;
         }
-        out.push(common.map_or_else(|| Plain::Item(item.clone()), Plain::CommonPrefix));
+        out.push(common.map_or_else(|| ReferenceEntry::Item(item.clone()), ReferenceEntry::CommonPrefix));
     }
     (out, more)
 }
 
-fn list(rig: &Rig, ask: &ListParams) -> (Vec<Plain<(String, u64)>>, bool) {
+fn list(rig: &GroupRig, params: &ListParams) -> (Vec<ReferenceEntry<(String, u64)>>, bool) {
     let query = Query::List {
         bucket: BUCKET,
-        prefix: ask.prefix.clone(),
-        delimiter: ask.delimiter.clone(),
-        from: ask.from.clone(),
-        limit: ask.limit,
+        prefix: params.prefix.clone(),
+        delimiter: params.delimiter.clone(),
+        from: params.from.clone(),
+        limit: params.limit,
     };
-    let Answer::List { settings: Some(_), entries, more } = rig.ask(query) else { panic!() };
-    let plain = |entry| match entry {
+    let QueryResponse::List { settings: Some(_), entries, more } = rig.query(query) else { panic!() };
+    let to_reference = |entry| match entry {
         ListEntry::Key(key, record) => {
-            assert_eq!(record.attributes, Attributes::default());
-            Plain::Item((key, record.version.log_index))
+            assert_eq!(record.attributes, ObjectAttributes::default());
+            ReferenceEntry::Item((key, record.version.log_index))
         }
-        ListEntry::CommonPrefix(prefix) => Plain::CommonPrefix(prefix),
+        ListEntry::CommonPrefix(prefix) => ReferenceEntry::CommonPrefix(prefix),
     };
-    (entries.into_iter().map(plain).collect(), more)
+    (entries.into_iter().map(to_reference).collect(), more)
 }
 
 proptest! {
@@ -96,51 +100,51 @@ proptest! {
     fn an_object_listing_matches_a_sorted_map(
         keys in prop::collection::btree_set(nasty_key(), 0..40),
         gone in prop::collection::vec(nasty_key(), 0..10),
-        asks in prop::collection::vec(ask(), 1..30),
+        asks in prop::collection::vec(any_list_params(), 1..30),
     ) {
-        let mut rig = Rig::with_bucket();
+        let mut rig = GroupRig::with_bucket();
         let mut model: BTreeMap<String, u64> = BTreeMap::new();
         for key in &keys {
-            rig.put(key, NewBody::Empty, 0).unwrap();
+            rig.put_object(key, NewBody::Empty, 0).unwrap();
             model.insert(key.clone(), rig.log.len() as u64);
         }
         for key in &gone {
-            rig.delete(key).unwrap();
+            rig.delete_object(key).unwrap();
             model.remove(key);
         }
         let items: Vec<_> = model.into_iter().map(|(key, index)| (key.clone(), (key, index))).collect();
-        for ask in &asks {
-            let after = |key: &str, _: &_| match &ask.from {
+        for params in &asks {
+            let after = |key: &str, _: &_| match &params.from {
                 ListFrom::Start => true,
                 ListFrom::AfterKey(from) => key > from.as_str(),
                 ListFrom::AfterPrefix(prefix) => key > prefix.as_str() && !key.starts_with(prefix.as_str()),
             };
-            prop_assert_eq!(list(&rig, ask), plain(&items, ask, after), "{:?}", ask);
+            prop_assert_eq!(list(&rig, params), reference_listing(&items, params, after), "{:?}", params);
         }
     }
 
     #[test]
     fn an_upload_listing_matches_a_sorted_map(
         uploads in prop::collection::vec((nasty_key(), 0..3u64), 0..30),
-        asks in prop::collection::vec((ask(), any::<Option<prop::sample::Index>>()), 1..30),
+        asks in prop::collection::vec((any_list_params(), any::<Option<prop::sample::Index>>()), 1..30),
     ) {
-        let mut rig = Rig::with_bucket();
+        let mut rig = GroupRig::with_bucket();
         let mut model = BTreeMap::new();
         for (key, later) in &uploads {
             rig.now += later;
-            let upload = rig.create_upload(key);
+            let upload = rig.start_upload(key);
             model.insert((key.clone(), rig.now, upload), ());
         }
         let items: Vec<_> = model.keys().map(|(key, time, id)| (key.clone(), (key.clone(), *time, *id))).collect();
-        for (ask, marker) in asks {
-            let mut ask = ask;
+        for (params, marker) in asks {
+            let mut params = params;
             let mut after_upload = None;
             if let (Some(marker), false) = (marker, items.is_empty()) {
                 let (key, item) = &items[marker.index(items.len())];
-                ask.from = ListFrom::AfterKey(key.clone());
+                params.from = ListFrom::AfterKey(key.clone());
                 after_upload = Some(item.clone());
             }
-            let after = |key: &str, item: &(String, u64, UploadId)| match (&ask.from, &after_upload) {
+            let after = |key: &str, item: &(String, u64, UploadId)| match (&params.from, &after_upload) {
                 (_, Some(marker)) => item > marker,
                 (ListFrom::Start, _) => true,
                 (ListFrom::AfterKey(from), _) => key > from.as_str(),
@@ -148,54 +152,54 @@ proptest! {
             };
             let query = Query::Uploads {
                 bucket: BUCKET,
-                prefix: ask.prefix.clone(),
-                delimiter: ask.delimiter.clone(),
-                from: ask.from.clone(),
+                prefix: params.prefix.clone(),
+                delimiter: params.delimiter.clone(),
+                from: params.from.clone(),
                 after_upload: after_upload.as_ref().map(|(_, _, id)| *id),
-                limit: ask.limit,
+                limit: params.limit,
             };
-            let Answer::Uploads { entries, more, .. } = rig.ask(query) else { panic!() };
-            let got: Vec<_> = entries
+            let QueryResponse::Uploads { entries, more, .. } = rig.query(query) else { panic!() };
+            let actual: Vec<_> = entries
                 .into_iter()
                 .map(|entry| match entry {
-                    UploadEntry::Upload(record) => Plain::Item((record.key, record.initiated_ms, record.id)),
-                    UploadEntry::CommonPrefix(prefix) => Plain::CommonPrefix(prefix),
+                    UploadEntry::Upload(record) => ReferenceEntry::Item((record.key, record.initiated_ms, record.id)),
+                    UploadEntry::CommonPrefix(prefix) => ReferenceEntry::CommonPrefix(prefix),
                 })
                 .collect();
-            prop_assert_eq!((got, more), plain(&items, &ask, after), "{:?} {:?}", ask, after_upload);
+            prop_assert_eq!((actual, more), reference_listing(&items, &params, after), "{:?} {:?}", params, after_upload);
         }
     }
 }
 
 #[test]
 fn keys_are_flat_bytes() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     let keys = ["a", "a\0", "a/", "a//b", "a/b", "a0", "ÿ", "\u{10ffff}"];
     for key in keys.iter().rev() {
         rig.put_bytes(key, b"x");
     }
-    assert_eq!(rig.keys(), keys);
+    assert_eq!(rig.list_keys(), keys);
 }
 
 #[test]
 fn a_listing_resumes_after_a_common_prefix() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     for key in ["a/1", "a/2", "a/3", "a/4", "a/5", "a/6", "a/7", "b", "c/1"] {
         rig.put_bytes(key, b"x");
     }
-    let ask = |from| ListParams { prefix: String::new(), delimiter: Some("/".to_owned()), from, limit: 1 };
-    let prefix = |text: &str| vec![Plain::CommonPrefix(text.to_owned())];
-    assert_eq!(list(&rig, &ask(ListFrom::Start)), (prefix("a/"), true));
-    assert_eq!(list(&rig, &ask(ListFrom::AfterKey("a/3".to_owned()))), (prefix("a/"), true));
-    let (entries, more) = list(&rig, &ask(ListFrom::AfterPrefix("a/".to_owned())));
-    assert!(matches!(&entries[..], [Plain::Item((key, _))] if key == "b") && more);
-    assert_eq!(list(&rig, &ask(ListFrom::AfterKey("b".to_owned()))), (prefix("c/"), false));
+    let params_from = |from| ListParams { prefix: String::new(), delimiter: Some("/".to_owned()), from, limit: 1 };
+    let prefix = |text: &str| vec![ReferenceEntry::CommonPrefix(text.to_owned())];
+    assert_eq!(list(&rig, &params_from(ListFrom::Start)), (prefix("a/"), true));
+    assert_eq!(list(&rig, &params_from(ListFrom::AfterKey("a/3".to_owned()))), (prefix("a/"), true));
+    let (entries, more) = list(&rig, &params_from(ListFrom::AfterPrefix("a/".to_owned())));
+    assert!(matches!(&entries[..], [ReferenceEntry::Item((key, _))] if key == "b") && more);
+    assert_eq!(list(&rig, &params_from(ListFrom::AfterKey("b".to_owned()))), (prefix("c/"), false));
 }
 
 #[test]
 fn a_deleted_upload_marker_skips_no_other_upload() {
-    let mut rig = Rig::with_bucket();
-    let uploads: Vec<_> = (0..3).map(|_| rig.create_upload("k")).collect();
+    let mut rig = GroupRig::with_bucket();
+    let uploads: Vec<_> = (0..3).map(|_| rig.start_upload("k")).collect();
     let abort =
         cairn_storage_api::meta::Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload: uploads[0] };
     rig.run(abort).unwrap();
@@ -207,16 +211,17 @@ fn a_deleted_upload_marker_skips_no_other_upload() {
         after_upload: Some(uploads[0]),
         limit: 10,
     };
-    let Answer::Uploads { entries, .. } = rig.ask(query) else { panic!() };
+    let QueryResponse::Uploads { entries, .. } = rig.query(query) else { panic!() };
     assert_eq!(entries.len(), 2);
 }
 
 #[test]
 fn in_full_a_hundred_thousand_keys_are_listed_in_about_a_second() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     for batch in 0..100 {
-        let envelopes = (0..1000)
-            .map(|key| rig.envelope(put(&format!("dir-{:02}/key-{batch:03}-{key:04}", key % 10), NewBody::Empty, 0)));
+        let envelopes = (0..1000).map(|key| {
+            rig.envelope(put_command(&format!("dir-{:02}/key-{batch:03}-{key:04}", key % 10), NewBody::Empty, 0))
+        });
         let envelopes: Vec<_> = envelopes.collect();
         rig.apply(envelopes);
     }
@@ -225,7 +230,7 @@ fn in_full_a_hundred_thousand_keys_are_listed_in_about_a_second() {
     let mut count = 0;
     loop {
         let query = Query::List { bucket: BUCKET, prefix: String::new(), delimiter: None, from, limit: 1000 };
-        let Answer::List { entries, more, .. } = rig.ask(query) else { panic!() };
+        let QueryResponse::List { entries, more, .. } = rig.query(query) else { panic!() };
         count += entries.len();
         let Some(ListEntry::Key(last, _)) = entries.last() else { panic!() };
         from = ListFrom::AfterKey(last.clone());
@@ -237,19 +242,20 @@ fn in_full_a_hundred_thousand_keys_are_listed_in_about_a_second() {
     assert_eq!(count, 100_000);
 
     let started = std::time::Instant::now();
-    let ask = ListParams { prefix: String::new(), delimiter: Some("/".to_owned()), from: ListFrom::Start, limit: 1000 };
-    let (entries, more) = list(&rig, &ask);
+    let params =
+        ListParams { prefix: String::new(), delimiter: Some("/".to_owned()), from: ListFrom::Start, limit: 1000 };
+    let (entries, more) = list(&rig, &params);
     eprintln!("ten common prefixes in {:?}", started.elapsed());
     assert_eq!((entries.len(), more), (10, false));
 }
 
 #[test]
 fn uploads_of_one_key_come_in_the_order_of_their_initiation() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     let mut ids = Vec::new();
     for first_byte in [9, 5, 1] {
         let upload = UploadId([first_byte; 16]);
-        rig.run(create_upload("k", upload)).unwrap();
+        rig.run(create_upload_command("k", upload)).unwrap();
         rig.now += 1;
         ids.push(upload);
     }
@@ -261,7 +267,7 @@ fn uploads_of_one_key_come_in_the_order_of_their_initiation() {
         after_upload: None,
         limit: 10,
     };
-    let Answer::Uploads { entries, .. } = rig.ask(query) else { panic!() };
+    let QueryResponse::Uploads { entries, .. } = rig.query(query) else { panic!() };
     let listed: Vec<_> = entries
         .into_iter()
         .filter_map(|entry| match entry {

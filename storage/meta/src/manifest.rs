@@ -6,44 +6,44 @@
 
 use cairn_storage_api::meta::record::ChunkEntry;
 
-use crate::schema::PagePlace;
+use crate::schema::PagePosition;
 use crate::stored::PartEntry;
 
 /// Entries per page: small enough that a range read decodes little, large enough that a body of gigabytes has few
 /// pages.
-pub(crate) const PAGE_ENTRIES: usize = 256;
+pub(crate) const ENTRIES_PER_PAGE: usize = 256;
 
 /// An entry of a manifest's page: a chunk or a part.
-pub(crate) trait Entry: Clone {
+pub(crate) trait ManifestEntry: Clone {
     /// The number of body bytes that the entry covers.
     fn size(&self) -> u64;
 }
 
-impl Entry for ChunkEntry {
+impl ManifestEntry for ChunkEntry {
     fn size(&self) -> u64 {
         u64::from(self.len)
     }
 }
 
-impl Entry for PartEntry {
+impl ManifestEntry for PartEntry {
     fn size(&self) -> u64 {
         self.size
     }
 }
 
 /// Splits `entries` into pages, each with its position.
-pub(crate) fn pages<E: Entry>(entries: &[E]) -> impl Iterator<Item = (PagePlace, &[E])> {
-    let mut next = PagePlace { offset: 0, entry: 0 };
-    entries.chunks(PAGE_ENTRIES).map(move |page| {
-        let place = next;
+pub(crate) fn split_into_pages<E: ManifestEntry>(entries: &[E]) -> impl Iterator<Item = (PagePosition, &[E])> {
+    let mut next = PagePosition { offset: 0, entry: 0 };
+    entries.chunks(ENTRIES_PER_PAGE).map(move |page| {
+        let position = next;
         next.offset = page.iter().fold(next.offset, |offset, entry| offset.saturating_add(entry.size()));
         next.entry = next.entry.saturating_add(u32::try_from(page.len()).unwrap_or(u32::MAX));
-        (place, page)
+        (position, page)
     })
 }
 
 /// Pairs each entry of a page with the offset of its first byte, given the page's offset `start`.
-pub(crate) fn placed<E: Entry>(start: u64, page: Vec<E>) -> impl Iterator<Item = (u64, E)> {
+pub(crate) fn with_offsets<E: ManifestEntry>(start: u64, page: Vec<E>) -> impl Iterator<Item = (u64, E)> {
     let mut next = start;
     page.into_iter().map(move |entry| {
         let offset = next;
@@ -53,7 +53,7 @@ pub(crate) fn placed<E: Entry>(start: u64, page: Vec<E>) -> impl Iterator<Item =
 }
 
 /// Returns the position of the page that would contain part `number`, if any.
-pub(crate) fn page_of_part(index: &[(u16, PagePlace)], number: u16) -> Option<PagePlace> {
+pub(crate) fn find_page_for_part(index: &[(u16, PagePosition)], number: u16) -> Option<PagePosition> {
     let after = index.partition_point(|(first, _)| *first <= number);
-    index.get(after.checked_sub(1)?).map(|(_, place)| *place)
+    index.get(after.checked_sub(1)?).map(|(_, position)| *position)
 }

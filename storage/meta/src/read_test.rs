@@ -4,143 +4,148 @@ use cairn_storage_base::types::MAX_CHUNK_LEN;
 use rocksdb::perf::{PerfContext, PerfMetric};
 
 use super::*;
-use crate::check::check;
-use crate::testing::{BUCKET, Rig, hash};
+use crate::check::check_invariants;
+use crate::testing::{BUCKET, GroupRig, chunk_hash};
 
 const MIB: u32 = 1 << 20;
 
 /// Returns the position of each chunk in a body with these chunk lengths.
-fn layout(parts: &[(ManifestId, Vec<u32>)]) -> Vec<ChunkSpan> {
+fn expected_spans(parts: &[(ManifestId, Vec<u32>)]) -> Vec<ChunkSpan> {
     let mut offset = 0;
     let mut out = Vec::new();
     for (id, lens) in parts {
-        for (place, len) in lens.iter().enumerate() {
-            out.push(ChunkSpan { offset, hash: hash(*id, place), len: *len, compressed_len: None });
+        for (index, len) in lens.iter().enumerate() {
+            out.push(ChunkSpan { offset, hash: chunk_hash(*id, index), len: *len, compressed_len: None });
             offset += u64::from(*len);
         }
     }
     out
 }
 
-fn overlapping(layout: &[ChunkSpan], first: u64, last: u64) -> Vec<ChunkSpan> {
+fn spans_overlapping(layout: &[ChunkSpan], first: u64, last: u64) -> Vec<ChunkSpan> {
     let overlaps = |span: &&ChunkSpan| span.offset <= last && span.offset + u64::from(span.len) > first;
     layout.iter().filter(overlaps).cloned().collect()
 }
 
-fn chunks_from(rig: &Rig, manifest: ManifestId, offset: u64, limit: u32) -> Vec<ChunkSpan> {
-    match rig.ask(Query::Chunks { manifest, offset, limit }) {
-        Answer::Chunks(spans) => spans,
+fn chunks_from(rig: &GroupRig, manifest: ManifestId, offset: u64, limit: u32) -> Vec<ChunkSpan> {
+    match rig.query(Query::Chunks { manifest, offset, limit }) {
+        QueryResponse::Chunks(spans) => spans,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn every_form_of_a_range_gives_the_bytes_that_it_names() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_bytes("k", b"0123456789");
-    let range = |wanted| match rig.read("k", wanted, 10).unwrap().1 {
-        WantedBytes::Inline { bytes, first, last, part } => {
+    let range = |requested| match rig.read_object("k", requested, 10).unwrap().1 {
+        LocatedBytes::Inline { bytes, first, last, part } => {
             assert_eq!((&bytes[..], part), (&b"0123456789"[..], None));
             Some((first, last))
         }
-        WantedBytes::Unsatisfiable => None,
+        LocatedBytes::Unsatisfiable => None,
         other => panic!("{other:?}"),
     };
-    assert_eq!(range(Wanted::All), Some((0, 9)));
-    assert_eq!(range(Wanted::From(0)), Some((0, 9)));
-    assert_eq!(range(Wanted::From(9)), Some((9, 9)));
-    assert_eq!(range(Wanted::From(10)), None);
-    assert_eq!(range(Wanted::Between(2, 4)), Some((2, 4)));
-    assert_eq!(range(Wanted::Between(2, u64::MAX)), Some((2, 9)));
-    assert_eq!(range(Wanted::Between(4, 2)), None);
-    assert_eq!(range(Wanted::Between(10, 12)), None);
-    assert_eq!(range(Wanted::Suffix(3)), Some((7, 9)));
-    assert_eq!(range(Wanted::Suffix(u64::MAX)), Some((0, 9)));
-    assert_eq!(range(Wanted::Suffix(0)), None);
-    assert_eq!(range(Wanted::Part(1)), Some((0, 9)));
-    assert_eq!(range(Wanted::Part(2)), None);
-    assert_eq!(rig.read("k", Wanted::Nothing, 10).unwrap().1, WantedBytes::Nothing);
-    assert!(rig.read("other", Wanted::All, 10).is_none());
-    let head = rig.read("k", Wanted::PartHead(1), 10).unwrap().1;
-    assert_eq!(head, WantedBytes::Chunks { spans: Vec::new(), first: 0, last: 9, part: None });
+    assert_eq!(range(ByteSelection::All), Some((0, 9)));
+    assert_eq!(range(ByteSelection::From(0)), Some((0, 9)));
+    assert_eq!(range(ByteSelection::From(9)), Some((9, 9)));
+    assert_eq!(range(ByteSelection::From(10)), None);
+    assert_eq!(range(ByteSelection::Between(2, 4)), Some((2, 4)));
+    assert_eq!(range(ByteSelection::Between(2, u64::MAX)), Some((2, 9)));
+    assert_eq!(range(ByteSelection::Between(4, 2)), None);
+    assert_eq!(range(ByteSelection::Between(10, 12)), None);
+    assert_eq!(range(ByteSelection::Suffix(3)), Some((7, 9)));
+    assert_eq!(range(ByteSelection::Suffix(u64::MAX)), Some((0, 9)));
+    assert_eq!(range(ByteSelection::Suffix(0)), None);
+    assert_eq!(range(ByteSelection::Part(1)), Some((0, 9)));
+    assert_eq!(range(ByteSelection::Part(2)), None);
+    assert_eq!(rig.read_object("k", ByteSelection::Nothing, 10).unwrap().1, LocatedBytes::Nothing);
+    assert!(rig.read_object("other", ByteSelection::All, 10).is_none());
+    let head = rig.read_object("k", ByteSelection::PartHead(1), 10).unwrap().1;
+    assert_eq!(head, LocatedBytes::Chunks { spans: Vec::new(), first: 0, last: 9, part: None });
 }
 
 #[test]
 fn an_empty_object_can_only_be_read_whole() {
-    let mut rig = Rig::with_bucket();
-    rig.put("k", NewBody::Empty, 0).unwrap();
-    let whole = rig.read("k", Wanted::All, 10).unwrap().1;
-    assert_eq!(whole, WantedBytes::Inline { bytes: bytes::Bytes::new(), first: 1, last: 0, part: None });
-    for wanted in [Wanted::From(0), Wanted::Between(0, 0), Wanted::Suffix(1)] {
-        assert_eq!(rig.read("k", wanted, 10).unwrap().1, WantedBytes::Unsatisfiable);
+    let mut rig = GroupRig::with_bucket();
+    rig.put_object("k", NewBody::Empty, 0).unwrap();
+    let whole = rig.read_object("k", ByteSelection::All, 10).unwrap().1;
+    assert_eq!(whole, LocatedBytes::Inline { bytes: bytes::Bytes::new(), first: 1, last: 0, part: None });
+    for expected in [ByteSelection::From(0), ByteSelection::Between(0, 0), ByteSelection::Suffix(1)] {
+        assert_eq!(rig.read_object("k", expected, 10).unwrap().1, LocatedBytes::Unsatisfiable);
     }
 }
 
 #[test]
 fn ranges_of_a_body_of_several_pages_are_found_from_any_offset() {
-    let mut rig = Rig::with_bucket();
-    let lens: Vec<u32> = (0..1000).map(|place| 1 + place % 7).collect();
+    let mut rig = GroupRig::with_bucket();
+    let lens: Vec<u32> = (0..1000).map(|index| 1 + index % 7).collect();
     let id = rig.put_chunks("k", &lens);
-    let layout = layout(&[(id, lens)]);
+    let layout = expected_spans(&[(id, lens)]);
     let size = layout.last().map(|span| span.offset + u64::from(span.len)).unwrap();
     for first in (0..size).step_by(61) {
         for length in [1, 5, 300, size] {
             let last = (first + length - 1).min(size - 1);
-            let spans = rig.spans("k", Wanted::Between(first, last), 10_000);
-            assert_eq!(spans, overlapping(&layout, first, last));
+            let spans = rig.read_spans("k", ByteSelection::Between(first, last), 10_000);
+            assert_eq!(spans, spans_overlapping(&layout, first, last));
         }
-        let wanted = overlapping(&layout, first, size);
-        assert_eq!(chunks_from(&rig, id, first, 3), wanted[..wanted.len().min(3)]);
+        let expected = spans_overlapping(&layout, first, size);
+        assert_eq!(chunks_from(&rig, id, first, 3), expected[..expected.len().min(3)]);
     }
     assert_eq!(chunks_from(&rig, id, size, 3), []);
     assert_eq!(chunks_from(&rig, ManifestId([0xee; 16]), 0, 3), []);
-    assert_eq!(check(&rig.store), 1000);
+    assert_eq!(check_invariants(&rig.store), 1000);
 }
 
 #[test]
 fn an_object_made_of_parts_reads_as_one() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
     let parts: Vec<(u16, Vec<u32>)> =
-        vec![(2, vec![10, 20, 30]), (3, vec![]), (5, (0..300).map(|place| 1 + place % 3).collect()), (900, vec![7])];
-    let named: Vec<_> = parts.iter().map(|(number, lens)| rig.put_part("k", upload, *number, lens)).collect();
-    rig.put_part("k", upload, 4, &[5, 5]);
-    let layout = layout(&named.iter().zip(&parts).map(|(part, (_, lens))| (part.id, lens.clone())).collect::<Vec<_>>());
+        vec![(2, vec![10, 20, 30]), (3, vec![]), (5, (0..300).map(|index| 1 + index % 3).collect()), (900, vec![7])];
+    let part_refs: Vec<_> = parts.iter().map(|(number, lens)| rig.upload_part("k", upload, *number, lens)).collect();
+    rig.upload_part("k", upload, 4, &[5, 5]);
+    let layout = expected_spans(
+        &part_refs.iter().zip(&parts).map(|(part, (_, lens))| (part.id, lens.clone())).collect::<Vec<_>>(),
+    );
     let size = layout.last().map(|span| span.offset + u64::from(span.len)).unwrap();
-    rig.complete("k", upload, named, size).unwrap();
-    check(&rig.store);
+    rig.complete_upload("k", upload, part_refs, size).unwrap();
+    check_invariants(&rig.store);
 
     for first in 0..size {
         for length in [1, 25, 90, size] {
             let last = (first + length - 1).min(size - 1);
-            assert_eq!(rig.spans("k", Wanted::Between(first, last), 10_000), overlapping(&layout, first, last));
+            assert_eq!(
+                rig.read_spans("k", ByteSelection::Between(first, last), 10_000),
+                spans_overlapping(&layout, first, last)
+            );
         }
-        let wanted = overlapping(&layout, first, size);
-        assert_eq!(rig.spans("k", Wanted::From(first), 2), wanted[..wanted.len().min(2)]);
+        let expected = spans_overlapping(&layout, first, size);
+        assert_eq!(rig.read_spans("k", ByteSelection::From(first), 2), expected[..expected.len().min(2)]);
     }
 
     let mut offset = 0;
     for (number, lens) in &parts {
         let length: u64 = lens.iter().map(|len| u64::from(*len)).sum();
-        let (_, bytes) = rig.read("k", Wanted::Part(*number), 10_000).unwrap();
-        let WantedBytes::Chunks { spans, first, last, part } = bytes else { panic!() };
-        assert_eq!(part, Some(PartOfObject { number: *number, count: 4, checksum: None }));
+        let (_, bytes) = rig.read_object("k", ByteSelection::Part(*number), 10_000).unwrap();
+        let LocatedBytes::Chunks { spans, first, last, part } = bytes else { panic!() };
+        assert_eq!(part, Some(SelectedPart { number: *number, count: 4, checksum: None }));
         assert_eq!((first, last + 1), (offset, offset + length));
         assert_eq!(spans.len(), lens.len());
         offset += length;
     }
     for number in [0, 1, 4, 899, 901] {
-        assert_eq!(rig.read("k", Wanted::Part(number), 10).unwrap().1, WantedBytes::Unsatisfiable);
+        assert_eq!(rig.read_object("k", ByteSelection::Part(number), 10).unwrap().1, LocatedBytes::Unsatisfiable);
     }
 
-    let list = |after, limit| match rig.ask(Query::ObjectParts {
+    let list = |after, limit| match rig.query(Query::ObjectParts {
         bucket: BUCKET,
         key: "k".to_owned(),
         which: VersionSelector::Current,
         after,
         limit,
     }) {
-        Answer::ObjectParts { settings: Some(0), record: Some(_), parts, more, total: 4 } => {
+        QueryResponse::ObjectParts { settings: Some(0), record: Some(_), parts, more, total: 4 } => {
             (parts.iter().map(|part| part.number).collect::<Vec<_>>(), more)
         }
         other => panic!("{other:?}"),
@@ -153,61 +158,66 @@ fn an_object_made_of_parts_reads_as_one() {
 
 #[test]
 fn in_full_ten_thousand_parts_are_completed_at_a_linear_cost() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
-    let mut named = Vec::new();
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
+    let mut part_refs = Vec::new();
     for hundred in 0..100u16 {
         let envelopes: Vec<_> = (1..=100)
             .map(|number| {
-                let (number, id) = (hundred * 100 + number, rig.id());
-                named.push(cairn_storage_api::meta::command::NamedPart { number, id });
+                let (number, id) = (hundred * 100 + number, rig.next_manifest_id());
+                part_refs.push(cairn_storage_api::meta::command::CompletedPartRef { number, id });
                 let lens = [MAX_CHUNK_LEN as u32, MIB];
-                rig.envelope(crate::testing::put_part("k", upload, number, id, &lens))
+                rig.envelope(crate::testing::put_part_command("k", upload, number, id, &lens))
             })
             .collect();
         assert!(rig.apply(envelopes).iter().all(Result::is_ok));
     }
     let size = 10_000 * 9 * u64::from(MIB);
-    let cost = crate::testing::comparisons(|| drop(rig.complete("k", upload, named.clone(), size).unwrap()));
+    let cost = crate::testing::count_key_comparisons(|| {
+        drop(rig.complete_upload("k", upload, part_refs.clone(), size).unwrap())
+    });
     assert!(cost < 10_000 * 1_000);
-    assert_eq!(check(&rig.store), 20_000);
+    assert_eq!(check_invariants(&rig.store), 20_000);
 
-    let layout = layout(&named.iter().map(|part| (part.id, vec![8 * MIB, MIB])).collect::<Vec<_>>());
+    let layout = expected_spans(&part_refs.iter().map(|part| (part.id, vec![8 * MIB, MIB])).collect::<Vec<_>>());
     let started = std::time::Instant::now();
     for first in [0, 1, 8 * u64::from(MIB), 4_711 * 9 * u64::from(MIB) + 17, size - 1] {
         let last = (first + 100 * u64::from(MIB)).min(size - 1);
-        assert_eq!(rig.spans("k", Wanted::Between(first, last), 1000), overlapping(&layout, first, last));
+        assert_eq!(
+            rig.read_spans("k", ByteSelection::Between(first, last), 1000),
+            spans_overlapping(&layout, first, last)
+        );
     }
     eprintln!("five ranges in {:?}", started.elapsed());
     for number in [1, 256, 257, 9_999, 10_000] {
-        let (_, bytes) = rig.read("k", Wanted::PartHead(number), 1).unwrap();
-        let WantedBytes::Chunks { first, part: Some(part), .. } = bytes else { panic!() };
+        let (_, bytes) = rig.read_object("k", ByteSelection::PartHead(number), 1).unwrap();
+        let LocatedBytes::Chunks { first, part: Some(part), .. } = bytes else { panic!() };
         assert_eq!((first, part.number, part.count), (u64::from(number - 1) * 9 * u64::from(MIB), number, 10_000));
     }
 
-    rig.delete("k").unwrap();
+    rig.delete_object("k").unwrap();
     rig.now += 1000;
-    let steps = rig.collect_all(5_000, 1000);
+    let steps = rig.collect_all_garbage(5_000, 1000);
     assert!(steps >= 6);
-    assert_eq!(check(&rig.store), 0);
+    assert_eq!(check_invariants(&rig.store), 0);
     assert_eq!(rig.statistics().manifests, 0);
 }
 
 #[test]
 fn a_partly_collected_manifest_never_returns_wrong_offsets() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     let lens = vec![10; 600];
     let id = rig.put_chunks("k", &lens);
-    let layout = layout(&[(id, lens)]);
-    rig.delete("k").unwrap();
+    let layout = expected_spans(&[(id, lens)]);
+    rig.delete_object("k").unwrap();
     for _ in 0..7 {
         rig.run(Command::CollectGarbage { limit: 100, grace_ms: 0 }).unwrap();
         for offset in [0, 990, 1000, 2550, 2560, 5990] {
             let spans = chunks_from(&rig, id, offset, 1000);
-            let whole = overlapping(&layout, offset, 6000);
+            let whole = spans_overlapping(&layout, offset, 6000);
             assert_eq!(spans, whole[..spans.len()]);
         }
-        check(&rig.store);
+        check_invariants(&rig.store);
     }
     assert_eq!(rig.statistics().manifests, 0);
 }
@@ -223,20 +233,20 @@ fn tombstones_skipped(read: impl FnOnce()) -> u64 {
 #[test]
 fn lookups_do_not_step_over_the_tombstones_of_other_objects() {
     const DELETED: usize = 100;
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     let mut deleted = Vec::new();
     for number in 0..DELETED {
         if number == DELETED / 2 {
             rig.put_chunks("kept", &[MIB, MIB]);
         }
-        deleted.push(hash(rig.put_chunks("deleted", &[MIB]), 0));
+        deleted.push(chunk_hash(rig.put_chunks("deleted", &[MIB]), 0));
     }
-    rig.delete("deleted").unwrap();
+    rig.delete_object("deleted").unwrap();
     rig.now += 1;
-    rig.collect_all(100, 0);
+    rig.collect_all_garbage(100, 0);
 
-    let read = tombstones_skipped(|| assert_eq!(rig.spans("kept", Wanted::All, 10).len(), 2));
-    let unreferenced = Answer::Referenced(vec![false; DELETED]);
-    let check = tombstones_skipped(|| assert_eq!(rig.ask(Query::Referenced { hashes: deleted }), unreferenced));
+    let read = tombstones_skipped(|| assert_eq!(rig.read_spans("kept", ByteSelection::All, 10).len(), 2));
+    let unreferenced = QueryResponse::Referenced(vec![false; DELETED]);
+    let check = tombstones_skipped(|| assert_eq!(rig.query(Query::Referenced { hashes: deleted }), unreferenced));
     assert_eq!((read, check), (0, DELETED as u64));
 }

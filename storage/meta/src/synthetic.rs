@@ -1,45 +1,45 @@
 //! Seeded synthetic load that resembles a gateway's, for tests and benchmarks of a store or a whole group.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::command::{Batch, Command, Envelope, NewBody, WriteCondition};
-use cairn_storage_api::meta::record::{Attributes, BucketRecord, ChunkEntry, ETag};
+use cairn_storage_api::meta::command::{Command, CommandBatch, CommandEnvelope, NewBody, WriteCondition};
+use cairn_storage_api::meta::record::{BucketRecord, ChunkEntry, ETag, ObjectAttributes};
 use cairn_storage_base::types::{BucketId, DiskId, MAX_INLINE_LEN, ManifestId, OperationId, UnixMillis, UserId};
 
 /// An endless log of small-object puts. The same seed yields the same log.
 #[derive(Debug, Clone)]
-pub struct Load {
+pub struct SyntheticLoad {
     bucket: BucketId,
     seed: u64,
-    next: u64,
+    next_number: u64,
     time_ms: UnixMillis,
 }
 
-impl Load {
+impl SyntheticLoad {
     pub fn new(bucket: BucketId, seed: u64) -> Self {
-        Self { bucket, seed, next: 0, time_ms: 1_700_000_000_000 }
+        Self { bucket, seed, next_number: 0, time_ms: 1_700_000_000_000 }
     }
 
     /// Returns the log entry that creates the bucket. It must be applied before all others.
-    pub fn first(&mut self) -> Batch {
+    pub fn create_bucket_batch(&mut self) -> CommandBatch {
         let bucket = BucketRecord::new(self.bucket, format!("load-{}", self.bucket), UserId([1; 16]));
         let envelopes = vec![self.envelope(Command::CreateBucket { bucket })];
-        Batch { stamped_ms: self.time_ms, envelopes }
+        CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
     /// Returns an entry of `count` puts of `len` bytes each, at most 16 KiB. Every tenth overwrites an earlier key.
-    pub fn batch(&mut self, count: usize, len: usize) -> Batch {
+    pub fn inline_put_batch(&mut self, count: usize, len: usize) -> CommandBatch {
         self.time_ms += 1;
-        let envelopes = (0..count).map(|_| self.put(len.min(MAX_INLINE_LEN))).collect();
-        Batch { stamped_ms: self.time_ms, envelopes }
+        let envelopes = (0..count).map(|_| self.inline_put(len.min(MAX_INLINE_LEN))).collect();
+        CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
-    fn put(&mut self, len: usize) -> Envelope {
-        let place = self.next;
-        let random = self.random(place);
-        let key = if place % 10 == 9 { self.random(random % place) } else { random };
+    fn inline_put(&mut self, len: usize) -> CommandEnvelope {
+        let sequence = self.next_number;
+        let random = self.derive_random(sequence);
+        let key = if sequence % 10 == 9 { self.derive_random(random % sequence) } else { random };
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.seed.to_be_bytes());
-        id[8..].copy_from_slice(&place.to_be_bytes());
+        id[8..].copy_from_slice(&sequence.to_be_bytes());
         let body = match len {
             0 => NewBody::Empty,
             _ => {
@@ -47,26 +47,26 @@ impl Load {
                 NewBody::Inline { id: ManifestId(id), bytes: words.take(len).collect::<Bytes>() }
             }
         };
-        self.write(format!("{:02x}/{key:016x}", key % 256), len as u64, id, body)
+        self.put_envelope(format!("{:02x}/{key:016x}", key % 256), len as u64, id, body)
     }
 
     /// Returns a log entry of `count` puts of objects of 64 MiB in eight chunks, under ten prefixes; see
-    /// [`Load::object_key`].
-    pub fn batch_of_objects(&mut self, count: usize) -> Batch {
+    /// [`SyntheticLoad::object_key`].
+    pub fn chunked_put_batch(&mut self, count: usize) -> CommandBatch {
         self.time_ms += 1;
-        let envelopes = (0..count).map(|_| self.put_object()).collect();
-        Batch { stamped_ms: self.time_ms, envelopes }
+        let envelopes = (0..count).map(|_| self.chunked_put()).collect();
+        CommandBatch { stamped_ms: self.time_ms, envelopes }
     }
 
-    fn put_object(&mut self) -> Envelope {
-        let place = self.next;
+    fn chunked_put(&mut self) -> CommandEnvelope {
+        let sequence = self.next_number;
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.seed.to_be_bytes());
-        id[8..].copy_from_slice(&place.to_be_bytes());
+        id[8..].copy_from_slice(&sequence.to_be_bytes());
         let chunk = |number: u64| {
             let mut hash = [0; 32];
             for (word, bytes) in hash.chunks_exact_mut(8).enumerate() {
-                bytes.copy_from_slice(&self.random((place << 8) + (number << 3) + word as u64).to_be_bytes());
+                bytes.copy_from_slice(&self.derive_random((sequence << 8) + (number << 3) + word as u64).to_be_bytes());
             }
             ChunkEntry::new(hash, 8 << 20)
         };
@@ -80,12 +80,14 @@ impl Load {
             round: 0,
             is_pending: false,
         };
-        self.write(self.object_key(place), 64 << 20, id, body)
+        self.put_envelope(self.object_key(sequence), 64 << 20, id, body)
     }
 
-    fn write(&mut self, key: String, size: u64, md5: [u8; 16], body: NewBody) -> Envelope {
-        let attributes =
-            Attributes { content_type: Some("application/octet-stream".to_owned()), ..Attributes::default() };
+    fn put_envelope(&mut self, key: String, size: u64, md5: [u8; 16], body: NewBody) -> CommandEnvelope {
+        let attributes = ObjectAttributes {
+            content_type: Some("application/octet-stream".to_owned()),
+            ..ObjectAttributes::default()
+        };
         let (bucket, condition, owner) = (self.bucket, WriteCondition::Always, UserId([1; 16]));
         let etag = ETag { md5, parts: None };
         self.envelope(Command::PutObject {
@@ -101,26 +103,26 @@ impl Load {
         })
     }
 
-    /// Returns the key of the `place`th object, counting from 1.
-    pub fn object_key(&self, place: u64) -> String {
-        let random = self.random(place);
+    /// Returns the key of the `sequence`th object, counting from 1.
+    pub fn object_key(&self, sequence: u64) -> String {
+        let random = self.derive_random(sequence);
         format!("prefix-{}/{random:016x}", random % 10)
     }
 
-    fn envelope(&mut self, command: Command) -> Envelope {
-        self.next += 1;
-        Envelope {
-            operation: OperationId { issued_ms: self.time_ms, random: self.random(!self.next) },
+    fn envelope(&mut self, command: Command) -> CommandEnvelope {
+        self.next_number += 1;
+        CommandEnvelope {
+            operation: OperationId { issued_ms: self.time_ms, random: self.derive_random(!self.next_number) },
             command,
             judged: Vec::new(),
             author: None,
         }
     }
 
-    /// Derives a pseudo-random number from the seed and `of`, with SplitMix64 (Steele, Lea and Flood, "Fast splittable
+    /// Derives a pseudo-random number from the seed and `input`, with SplitMix64 (Steele, Lea and Flood, "Fast splittable
     /// pseudorandom number generators", 2014).
-    fn random(&self, of: u64) -> u64 {
-        let mut word = self.seed.wrapping_add(of.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    fn derive_random(&self, input: u64) -> u64 {
+        let mut word = self.seed.wrapping_add(input.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         word ^ (word >> 31)

@@ -7,11 +7,12 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
-    Batch, Command, Envelope, NamedPart, NewBody, Outcome, Rejection, WriteCondition,
+    Command, CommandBatch, CommandEnvelope, CommandOutcome, CompletedPartRef, NewBody, Rejection, WriteCondition,
 };
-use cairn_storage_api::meta::query::{Answer, ListEntry, ListFrom, Query, Wanted, WantedBytes};
+use cairn_storage_api::meta::query::{ByteSelection, ListEntry, ListFrom, LocatedBytes, Query, QueryResponse};
 use cairn_storage_api::meta::record::{
-    Attributes, BucketRecord, ChunkEntry, ChunkSpan, ETag, Setting, UserRecord, VersionRecord, VersionSelector,
+    BucketRecord, BucketSetting, ChunkEntry, ChunkSpan, ETag, ObjectAttributes, UserRecord, VersionRecord,
+    VersionSelector,
 };
 use cairn_storage_base::types::{
     BucketId, DiskId, GroupId, ManifestId, OperationId, ROOT_GROUP, UnixMillis, UploadId, UserId, VersionId,
@@ -19,7 +20,7 @@ use cairn_storage_base::types::{
 use rocksdb::{Cache, DB, Options};
 use tempfile::TempDir;
 
-use crate::schema::{Cf, PREFIX_LEN};
+use crate::schema::{KEY_PREFIX_LEN, MetaCf};
 use crate::store::GroupStore;
 
 /// When the tests' logs begin.
@@ -60,14 +61,14 @@ pub(crate) fn fresh_store() -> GroupStore {
 }
 
 /// All records of a group, without the group and generation prefix.
-pub(crate) type Dump = BTreeMap<(u8, Vec<u8>), Vec<u8>>;
+pub(crate) type RecordDump = BTreeMap<(u8, Vec<u8>), Vec<u8>>;
 
-pub(crate) fn dump(store: &GroupStore) -> Dump {
+pub(crate) fn dump_records(store: &GroupStore) -> RecordDump {
     let view = store.view();
-    let mut out = Dump::new();
-    for cf in Cf::ALL {
-        view.scan(&view.keys.all(cf), usize::MAX, |key, value| {
-            out.insert((cf as u8, key[PREFIX_LEN..].to_vec()), value.to_vec());
+    let mut out = RecordDump::new();
+    for cf in MetaCf::ALL {
+        view.scan(&view.keys.whole_family(cf), usize::MAX, |key, value| {
+            out.insert((cf as u8, key[KEY_PREFIX_LEN..].to_vec()), value.to_vec());
             Ok(())
         })
         .unwrap();
@@ -76,66 +77,66 @@ pub(crate) fn dump(store: &GroupStore) -> Dump {
 }
 
 /// A store and the log that it has applied.
-pub(crate) struct Rig {
+pub(crate) struct GroupRig {
     pub store: GroupStore,
     pub now: UnixMillis,
-    pub log: Vec<(u64, Batch)>,
+    pub log: Vec<(u64, CommandBatch)>,
     /// The leader timestamp of the last entry.
-    stamped: UnixMillis,
+    last_stamped_ms: UnixMillis,
     pub next_id: u64,
 }
 
-impl Rig {
+impl GroupRig {
     pub fn new() -> Self {
-        Self::over(fresh_store())
+        Self::from_store(fresh_store())
     }
 
     /// Creates a rig whose store already has the bucket [`BUCKET`].
     pub fn with_bucket() -> Self {
         let mut rig = Self::new();
-        rig.run(create_bucket(BUCKET)).unwrap();
+        rig.run(create_bucket_command(BUCKET)).unwrap();
         rig
     }
 
     /// Creates a rig for a root group, with a separate database in `dir`.
-    pub fn root(dir: &std::path::Path) -> Self {
-        Self::over(GroupStore::open(open_db(dir), ROOT_GROUP).unwrap())
+    pub fn for_root_group(dir: &std::path::Path) -> Self {
+        Self::from_store(GroupStore::open(open_db(dir), ROOT_GROUP).unwrap())
     }
 
-    pub fn over(store: GroupStore) -> Self {
-        Self { store, now: START_MS, log: Vec::new(), stamped: START_MS, next_id: 1 }
+    pub fn from_store(store: GroupStore) -> Self {
+        Self { store, now: START_MS, log: Vec::new(), last_stamped_ms: START_MS, next_id: 1 }
     }
 
     /// Returns a new unique id.
-    pub fn id(&mut self) -> ManifestId {
+    pub fn next_manifest_id(&mut self) -> ManifestId {
         self.next_id += 1;
         ManifestId(u128::from(self.next_id).to_be_bytes())
     }
 
-    pub fn upload_id(&mut self) -> UploadId {
-        UploadId(self.id().0)
+    pub fn next_upload_id(&mut self) -> UploadId {
+        UploadId(self.next_manifest_id().0)
     }
 
-    pub fn operation(&mut self) -> OperationId {
+    pub fn next_operation_id(&mut self) -> OperationId {
         self.next_id += 1;
         OperationId { issued_ms: self.now, random: self.next_id }
     }
 
-    pub fn envelope(&mut self, command: Command) -> Envelope {
-        Envelope { operation: self.operation(), command, judged: Vec::new(), author: None }
+    pub fn envelope(&mut self, command: Command) -> CommandEnvelope {
+        CommandEnvelope { operation: self.next_operation_id(), command, judged: Vec::new(), author: None }
     }
 
     /// Applies one command, as one entry.
-    pub fn run(&mut self, command: Command) -> Result<Outcome, Rejection> {
+    pub fn run(&mut self, command: Command) -> Result<CommandOutcome, Rejection> {
         let envelope = self.envelope(command);
         self.apply(vec![envelope]).remove(0)
     }
 
     /// Applies one entry, preceded by one empty entry per elapsed minute, as in a real group.
-    pub fn apply(&mut self, envelopes: Vec<Envelope>) -> Vec<Result<Outcome, Rejection>> {
+    pub fn apply(&mut self, envelopes: Vec<CommandEnvelope>) -> Vec<Result<CommandOutcome, Rejection>> {
         const MINUTE_MS: u64 = 60 * 1000;
-        while self.now > self.stamped + MINUTE_MS {
-            self.apply_stamped(self.stamped + MINUTE_MS, Vec::new());
+        while self.now > self.last_stamped_ms + MINUTE_MS {
+            self.apply_stamped(self.last_stamped_ms + MINUTE_MS, Vec::new());
         }
         self.apply_stamped(self.now, envelopes)
     }
@@ -144,99 +145,104 @@ impl Rig {
     pub fn apply_stamped(
         &mut self,
         stamped_ms: UnixMillis,
-        envelopes: Vec<Envelope>,
-    ) -> Vec<Result<Outcome, Rejection>> {
-        self.stamped = stamped_ms;
+        envelopes: Vec<CommandEnvelope>,
+    ) -> Vec<Result<CommandOutcome, Rejection>> {
+        self.last_stamped_ms = stamped_ms;
         let index = self.log.len() as u64 + 1;
-        let entry = (index, Batch { stamped_ms, envelopes });
+        let entry = (index, CommandBatch { stamped_ms, envelopes });
         let results = self.store.apply(std::slice::from_ref(&entry), &index.to_be_bytes()).unwrap();
         self.log.push(entry);
         results.into_iter().next().unwrap()
     }
 
-    pub fn ask(&self, query: Query) -> Answer {
+    pub fn query(&self, query: Query) -> QueryResponse {
         self.store.query(&query).unwrap()
     }
 
-    pub fn put(&mut self, key: &str, body: NewBody, size: u64) -> Result<Outcome, Rejection> {
-        self.run(put(key, body, size))
+    pub fn put_object(&mut self, key: &str, body: NewBody, size: u64) -> Result<CommandOutcome, Rejection> {
+        self.run(put_command(key, body, size))
     }
 
     /// Puts an inline body.
     pub fn put_bytes(&mut self, key: &str, bytes: &'static [u8]) {
-        let body = NewBody::Inline { id: self.id(), bytes: Bytes::from_static(bytes) };
-        self.put(key, body, bytes.len() as u64).unwrap();
+        let body = NewBody::Inline { id: self.next_manifest_id(), bytes: Bytes::from_static(bytes) };
+        self.put_object(key, body, bytes.len() as u64).unwrap();
     }
 
     /// Puts a body made of distinct chunks with these lengths.
     pub fn put_chunks(&mut self, key: &str, lens: &[u32]) -> ManifestId {
-        let id = self.id();
-        let (body, size) = chunks(id, lens);
-        self.put(key, body, size).unwrap();
+        let id = self.next_manifest_id();
+        let (body, size) = chunked_body(id, lens);
+        self.put_object(key, body, size).unwrap();
         id
     }
 
-    pub fn delete(&mut self, key: &str) -> Result<Outcome, Rejection> {
-        self.run(delete(&[key]))
+    pub fn delete_object(&mut self, key: &str) -> Result<CommandOutcome, Rejection> {
+        self.run(delete_objects_command(&[key]))
     }
 
     /// Sets or removes a bucket setting without an epoch check. Returns the new epoch.
-    pub fn set(&mut self, setting: Setting, value: Option<&[u8]>) -> Result<u64, Rejection> {
-        match self.run(set(setting, value)) {
-            Ok(Outcome::Settings(epoch)) => Ok(epoch),
+    pub fn set_setting(&mut self, setting: BucketSetting, value: Option<&[u8]>) -> Result<u64, Rejection> {
+        match self.run(setting_command(setting, value)) {
+            Ok(CommandOutcome::Settings(epoch)) => Ok(epoch),
             Ok(other) => panic!("{other:?}"),
             Err(rejection) => Err(rejection),
         }
     }
 
-    pub fn create_upload(&mut self, key: &str) -> UploadId {
-        let upload = self.upload_id();
-        self.run(create_upload(key, upload)).unwrap();
+    pub fn start_upload(&mut self, key: &str) -> UploadId {
+        let upload = self.next_upload_id();
+        self.run(create_upload_command(key, upload)).unwrap();
         upload
     }
 
     /// Puts a part made of chunks with these lengths, or an empty part if there are none.
-    pub fn put_part(&mut self, key: &str, upload: UploadId, number: u16, lens: &[u32]) -> NamedPart {
-        let id = self.id();
-        self.run(put_part(key, upload, number, id, lens)).unwrap();
-        NamedPart { number, id }
+    pub fn upload_part(&mut self, key: &str, upload: UploadId, number: u16, lens: &[u32]) -> CompletedPartRef {
+        let id = self.next_manifest_id();
+        self.run(put_part_command(key, upload, number, id, lens)).unwrap();
+        CompletedPartRef { number, id }
     }
 
-    pub fn complete(
+    pub fn complete_upload(
         &mut self,
         key: &str,
         upload: UploadId,
-        parts: Vec<NamedPart>,
+        parts: Vec<CompletedPartRef>,
         size: u64,
-    ) -> Result<Outcome, Rejection> {
-        let manifest = self.id();
-        self.run(complete(key, upload, parts, manifest, size))
+    ) -> Result<CommandOutcome, Rejection> {
+        let manifest = self.next_manifest_id();
+        self.run(complete_upload_command(key, upload, parts, manifest, size))
     }
 
-    /// Reads the `wanted` bytes of a key's current version.
-    pub fn read(&self, key: &str, wanted: Wanted, limit: u32) -> Option<(VersionRecord, WantedBytes)> {
-        match self.ask(Query::Object {
+    /// Reads the `requested` bytes of a key's current version.
+    pub fn read_object(
+        &self,
+        key: &str,
+        requested: ByteSelection,
+        limit: u32,
+    ) -> Option<(VersionRecord, LocatedBytes)> {
+        match self.query(Query::Object {
             bucket: BUCKET,
             key: key.to_owned(),
             which: VersionSelector::Current,
-            wanted,
+            wanted: requested,
             limit,
         }) {
-            Answer::Object { object, .. } => object.map(|object| (object.record, object.bytes)),
+            QueryResponse::Object { object, .. } => object.map(|object| (object.record, object.bytes)),
             other => panic!("{other:?}"),
         }
     }
 
-    /// Returns the chunks that hold the `wanted` bytes of an object.
-    pub fn spans(&self, key: &str, wanted: Wanted, limit: u32) -> Vec<ChunkSpan> {
-        match self.read(key, wanted, limit) {
-            Some((_, WantedBytes::Chunks { spans, .. })) => spans,
+    /// Returns the chunks that hold the `requested` bytes of an object.
+    pub fn read_spans(&self, key: &str, requested: ByteSelection, limit: u32) -> Vec<ChunkSpan> {
+        match self.read_object(key, requested, limit) {
+            Some((_, LocatedBytes::Chunks { spans, .. })) => spans,
             other => panic!("{other:?}"),
         }
     }
 
     /// Lists the object keys in [`BUCKET`].
-    pub fn keys(&self) -> Vec<String> {
+    pub fn list_keys(&self) -> Vec<String> {
         let query = Query::List {
             bucket: BUCKET,
             prefix: String::new(),
@@ -244,8 +250,8 @@ impl Rig {
             from: ListFrom::Start,
             limit: u32::MAX,
         };
-        match self.ask(query) {
-            Answer::List { entries, .. } => entries
+        match self.query(query) {
+            QueryResponse::List { entries, .. } => entries
                 .into_iter()
                 .map(|entry| match entry {
                     ListEntry::Key(key, _) => key,
@@ -257,19 +263,19 @@ impl Rig {
     }
 
     pub fn statistics(&self) -> cairn_storage_api::meta::query::GroupStatistics {
-        match self.ask(Query::Statistics) {
-            Answer::Statistics(statistics) => statistics,
+        match self.query(Query::Statistics) {
+            QueryResponse::Statistics(statistics) => statistics,
             other => panic!("{other:?}"),
         }
     }
 
     /// Collects garbage until none is left. Returns the number of steps.
-    pub fn collect_all(&mut self, limit: u32, grace_ms: u64) -> u32 {
+    pub fn collect_all_garbage(&mut self, limit: u32, grace_ms: u64) -> u32 {
         let mut steps = 0;
         loop {
             steps += 1;
             match self.run(Command::CollectGarbage { limit, grace_ms }).unwrap() {
-                Outcome::Progress { taken, more } => {
+                CommandOutcome::Progress { taken, more } => {
                     assert!(taken <= limit);
                     if !more {
                         return steps;
@@ -281,21 +287,22 @@ impl Rig {
     }
 }
 
-pub(crate) fn etag(of: u64) -> ETag {
-    ETag { md5: u128::from(of).to_be_bytes(), parts: None }
+pub(crate) fn etag(seed: u64) -> ETag {
+    ETag { md5: u128::from(seed).to_be_bytes(), parts: None }
 }
 
-/// The hash of chunk `place` of manifest `id`.
-pub(crate) fn hash(id: ManifestId, place: usize) -> [u8; 32] {
+/// The hash of chunk `index` of manifest `id`.
+pub(crate) fn chunk_hash(id: ManifestId, index: usize) -> [u8; 32] {
     let mut hash = [0; 32];
     hash[..16].copy_from_slice(&id.0);
-    hash[24..].copy_from_slice(&(place as u64).to_be_bytes());
+    hash[24..].copy_from_slice(&(index as u64).to_be_bytes());
     hash
 }
 
 /// Returns a body of chunks with these lengths, acknowledged by all three assigned disks, and its size.
-pub(crate) fn chunks(id: ManifestId, lens: &[u32]) -> (NewBody, u64) {
-    let chunks: Vec<_> = lens.iter().enumerate().map(|(place, len)| ChunkEntry::new(hash(id, place), *len)).collect();
+pub(crate) fn chunked_body(id: ManifestId, lens: &[u32]) -> (NewBody, u64) {
+    let chunks: Vec<_> =
+        lens.iter().enumerate().map(|(index, len)| ChunkEntry::new(chunk_hash(id, index), *len)).collect();
     let body = NewBody::Chunks {
         id,
         acknowledged: vec![0b111; chunks.len()],
@@ -309,12 +316,12 @@ pub(crate) fn chunks(id: ManifestId, lens: &[u32]) -> (NewBody, u64) {
     (body, lens.iter().map(|len| u64::from(*len)).sum())
 }
 
-pub(crate) fn create_bucket(id: BucketId) -> Command {
+pub(crate) fn create_bucket_command(id: BucketId) -> Command {
     let bucket = BucketRecord::new(id, format!("bucket-{id}"), UserId([9; 16]));
     Command::CreateBucket { bucket }
 }
 
-pub(crate) fn put(key: &str, body: NewBody, size: u64) -> Command {
+pub(crate) fn put_command(key: &str, body: NewBody, size: u64) -> Command {
     Command::PutObject {
         bucket: BUCKET,
         key: key.to_owned(),
@@ -323,12 +330,17 @@ pub(crate) fn put(key: &str, body: NewBody, size: u64) -> Command {
         size,
         etag: etag(size),
         checksum: None,
-        attributes: Attributes::default(),
+        attributes: ObjectAttributes::default(),
         body,
     }
 }
 
-pub(crate) fn copy(source: (&str, VersionId), key: &str, owner: UserId, inline_id: ManifestId) -> Command {
+pub(crate) fn copy_object_command(
+    source: (&str, VersionId),
+    key: &str,
+    owner: UserId,
+    inline_id: ManifestId,
+) -> Command {
     Command::CopyObject {
         source_bucket: BUCKET,
         source_key: source.0.to_owned(),
@@ -344,7 +356,7 @@ pub(crate) fn copy(source: (&str, VersionId), key: &str, owner: UserId, inline_i
     }
 }
 
-pub(crate) fn delete(keys: &[&str]) -> Command {
+pub(crate) fn delete_objects_command(keys: &[&str]) -> Command {
     let target = |key: &&str| cairn_storage_api::meta::command::DeleteTarget {
         key: (*key).to_owned(),
         condition: WriteCondition::Always,
@@ -354,27 +366,33 @@ pub(crate) fn delete(keys: &[&str]) -> Command {
     Command::DeleteObjects { bucket: BUCKET, targets: keys.iter().map(target).collect() }
 }
 
-pub(crate) fn set(setting: Setting, value: Option<&[u8]>) -> Command {
+pub(crate) fn setting_command(setting: BucketSetting, value: Option<&[u8]>) -> Command {
     Command::SetBucketSetting { bucket: BUCKET, setting, value: value.map(Bytes::copy_from_slice) }
 }
 
-pub(crate) fn create_upload(key: &str, upload: UploadId) -> Command {
+pub(crate) fn create_upload_command(key: &str, upload: UploadId) -> Command {
     Command::CreateUpload {
         bucket: BUCKET,
         key: key.to_owned(),
         upload,
         owner: UserId([9; 16]),
-        attributes: Attributes::default(),
+        attributes: ObjectAttributes::default(),
         checksum: None,
     }
 }
 
-pub(crate) fn put_part(key: &str, upload: UploadId, number: u16, id: ManifestId, lens: &[u32]) -> Command {
-    let (body, size) = if lens.is_empty() { (NewBody::Empty, 0) } else { chunks(id, lens) };
+pub(crate) fn put_part_command(key: &str, upload: UploadId, number: u16, id: ManifestId, lens: &[u32]) -> Command {
+    let (body, size) = if lens.is_empty() { (NewBody::Empty, 0) } else { chunked_body(id, lens) };
     Command::PutPart { bucket: BUCKET, key: key.to_owned(), upload, number, id, size, md5: id.0, checksum: None, body }
 }
 
-pub(crate) fn complete(key: &str, upload: UploadId, parts: Vec<NamedPart>, manifest: ManifestId, size: u64) -> Command {
+pub(crate) fn complete_upload_command(
+    key: &str,
+    upload: UploadId,
+    parts: Vec<CompletedPartRef>,
+    manifest: ManifestId,
+    size: u64,
+) -> Command {
     Command::CompleteUpload {
         bucket: BUCKET,
         key: key.to_owned(),
@@ -390,7 +408,7 @@ pub(crate) fn complete(key: &str, upload: UploadId, parts: Vec<NamedPart>, manif
 }
 
 /// Counts RocksDB's key comparisons on this thread during `work`: a cost measure unaffected by machine load.
-pub(crate) fn comparisons(work: impl FnOnce()) -> u64 {
+pub(crate) fn count_key_comparisons(work: impl FnOnce()) -> u64 {
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut context = PerfContext::default();
@@ -402,7 +420,7 @@ pub(crate) fn comparisons(work: impl FnOnce()) -> u64 {
     count
 }
 
-pub(crate) fn user(name: &str) -> UserRecord {
+pub(crate) fn test_user(name: &str) -> UserRecord {
     let mut id = [0; 16];
     id[..name.len()].copy_from_slice(name.as_bytes());
     UserRecord {

@@ -11,12 +11,12 @@ use parking_lot::RwLock;
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions, ReadTier, Snapshot};
 
 use crate::error::MetaError;
-use crate::overlay::{Overlay, Read, check_cancelled, handle};
-use crate::schema::{Key, KeyRange, Keys};
-use crate::stored::{self, Stored, StoredBucket};
+use crate::overlay::{StateReader, WriteOverlay, cf_handle, check_cancelled};
+use crate::schema::{DbKey, KeyBuilder, KeyRange};
+use crate::stored::{self, StoredBucket, StoredValue};
 
 /// A RocksDB iterator that fails at its next move once its view is cancelled.
-pub(crate) struct Iter<'a> {
+pub(crate) struct CancellableIter<'a> {
     /// `None` after that failure.
     raw: Option<RawIter<'a>>,
     cancelled: Option<&'a AtomicBool>,
@@ -24,7 +24,7 @@ pub(crate) struct Iter<'a> {
 
 type RawIter<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
-impl<'a> Iter<'a> {
+impl<'a> CancellableIter<'a> {
     fn step(&mut self, step: impl FnOnce(&mut RawIter<'a>)) {
         match &mut self.raw {
             Some(raw) if check_cancelled(self.cancelled).is_ok() => step(raw),
@@ -59,42 +59,42 @@ impl<'a> Iter<'a> {
 
 /// A cache of buckets' settings epochs. Views share it only if no bucket changed between their creation, so an entry is
 /// valid for all of them.
-pub(crate) type Epochs = Arc<RwLock<BTreeMap<BucketId, u64>>>;
+pub(crate) type SettingsEpochCache = Arc<RwLock<BTreeMap<BucketId, u64>>>;
 
-/// The most buckets in [`Epochs`]; the epochs of further buckets are read from the database each time.
-const MAX_EPOCHS: usize = 4_096;
+/// The most buckets in [`SettingsEpochCache`]; the epochs of further buckets are read from the database each time.
+const MAX_CACHED_EPOCHS: usize = 4_096;
 
-pub(crate) struct View<'a> {
+pub(crate) struct StateView<'a> {
     db: &'a DB,
     snapshot: Snapshot<'a>,
-    /// Whether a read that needs the disk fails instead; see [`MetaError::needs_disk`].
+    /// Whether a read that needs the disk fails instead; see [`MetaError::needs_disk_read`].
     in_memory: bool,
     cancelled: Option<&'a AtomicBool>,
-    epochs: Option<Epochs>,
-    pub(crate) keys: Keys,
+    epoch_cache: Option<SettingsEpochCache>,
+    pub(crate) keys: KeyBuilder,
 }
 
-impl<'a> View<'a> {
-    pub(crate) fn new(db: &'a DB, keys: Keys, epochs: Option<Epochs>) -> Self {
-        Self { db, snapshot: db.snapshot(), in_memory: false, cancelled: None, epochs, keys }
+impl<'a> StateView<'a> {
+    pub(crate) fn new(db: &'a DB, keys: KeyBuilder, epoch_cache: Option<SettingsEpochCache>) -> Self {
+        Self { db, snapshot: db.snapshot(), in_memory: false, cancelled: None, epoch_cache, keys }
     }
 
-    pub(crate) fn in_memory(self) -> Self {
+    pub(crate) fn memory_only(self) -> Self {
         // The cache depends on the timing of RocksDB's threads, which a seed cannot reproduce.
         Self { in_memory: !runtime::is_simulated(), ..self }
     }
 
     /// Makes every read fail once `cancelled` is set.
-    pub(crate) fn until(self, cancelled: &'a AtomicBool) -> Self {
+    pub(crate) fn with_cancellation(self, cancelled: &'a AtomicBool) -> Self {
         Self { cancelled: Some(cancelled), ..self }
     }
 
     /// Returns an overlay on this view, for writes that will be discarded.
-    pub(crate) fn overlay(&self) -> Overlay<'_> {
-        Overlay::new(self.db).at(&self.snapshot, self.cancelled, self.in_memory)
+    pub(crate) fn scratch_overlay(&self) -> WriteOverlay<'_> {
+        WriteOverlay::new(self.db).with_snapshot(&self.snapshot, self.cancelled, self.in_memory)
     }
 
-    fn options(&self) -> Result<ReadOptions, MetaError> {
+    fn read_options(&self) -> Result<ReadOptions, MetaError> {
         check_cancelled(self.cancelled)?;
         let mut options = ReadOptions::default();
         if self.in_memory {
@@ -106,20 +106,20 @@ impl<'a> View<'a> {
     /// Returns an iterator at the start of `range`. The caller may seek with it, but it never passes the range's end.
     ///
     /// Keep the range narrow: every seek steps over all tombstones up to the next live key or that end.
-    pub(crate) fn iter(&self, range: &KeyRange) -> Result<Iter<'_>, MetaError> {
-        let mut options = self.options()?;
+    pub(crate) fn iter(&self, range: &KeyRange) -> Result<CancellableIter<'_>, MetaError> {
+        let mut options = self.read_options()?;
         options.set_iterate_upper_bound(range.to.clone());
-        let mut iter = self.snapshot.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
+        let mut iter = self.snapshot.raw_iterator_cf_opt(&cf_handle(self.db, range.cf)?, options);
         iter.seek(&range.from);
-        Ok(Iter { raw: Some(iter), cancelled: self.cancelled })
+        Ok(CancellableIter { raw: Some(iter), cancelled: self.cancelled })
     }
 
-    /// Passes the first `limit` pairs of `range` to `each`. Returns whether there are more.
+    /// Passes the first `limit` pairs of `range` to `visit`. Returns whether there are more.
     pub(crate) fn scan(
         &self,
         range: &KeyRange,
         limit: usize,
-        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), MetaError>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), MetaError>,
     ) -> Result<bool, MetaError> {
         let mut iter = self.iter(range)?;
         let mut count = 0;
@@ -127,7 +127,7 @@ impl<'a> View<'a> {
             if count == limit {
                 return Ok(true);
             }
-            each(key, value)?;
+            visit(key, value)?;
             count += 1;
             iter.next();
         }
@@ -135,21 +135,21 @@ impl<'a> View<'a> {
         Ok(false)
     }
 
-    /// Passes the pairs of `range` to `each` in descending order, until it returns false.
+    /// Passes the pairs of `range` to `visit` in descending order, until it returns false.
     pub(crate) fn scan_back(
         &self,
         range: &KeyRange,
-        mut each: impl FnMut(&[u8], &[u8]) -> Result<bool, MetaError>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, MetaError>,
     ) -> Result<(), MetaError> {
         if range.from >= range.to {
             return Ok(());
         }
-        let mut options = self.options()?;
+        let mut options = self.read_options()?;
         options.set_iterate_range(range.from.clone()..range.to.clone());
-        let mut iter = self.snapshot.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
+        let mut iter = self.snapshot.raw_iterator_cf_opt(&cf_handle(self.db, range.cf)?, options);
         iter.seek_to_last();
         while let Some((key, value)) = iter.item()
-            && each(key, value)?
+            && visit(key, value)?
         {
             check_cancelled(self.cancelled)?;
             iter.prev();
@@ -158,7 +158,11 @@ impl<'a> View<'a> {
     }
 
     /// Returns the first `limit` values of `range`, decoded, and whether there are more.
-    pub(crate) fn load_range<T: Stored>(&self, range: &KeyRange, limit: usize) -> Result<(Vec<T>, bool), MetaError> {
+    pub(crate) fn load_range<T: StoredValue>(
+        &self,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<(Vec<T>, bool), MetaError> {
         let mut out = Vec::new();
         let more = self.scan(range, limit, |key, value| {
             out.push(stored::decode(value, key)?);
@@ -169,26 +173,26 @@ impl<'a> View<'a> {
 
     /// Returns a bucket's settings epoch (its count of settings changes), or `None` if the bucket is unknown or
     /// deleted.
-    pub(crate) fn settings(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
-        Ok(self.bucket(bucket)?.map(|(_, epoch)| epoch))
+    pub(crate) fn settings_epoch(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
+        Ok(self.load_live_bucket(bucket)?.map(|(_, epoch)| epoch))
     }
 
     /// Returns a bucket's settings epoch, as `settings` does, using the cache shared with other views.
-    pub(crate) fn cached_settings(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
-        let Some(epochs) = &self.epochs else { return self.settings(bucket) };
+    pub(crate) fn cached_settings_epoch(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
+        let Some(epochs) = &self.epoch_cache else { return self.settings_epoch(bucket) };
         if let Some(epoch) = epochs.read().get(&bucket) {
             return Ok(Some(*epoch));
         }
-        let Some(epoch) = self.settings(bucket)? else { return Ok(None) };
+        let Some(epoch) = self.settings_epoch(bucket)? else { return Ok(None) };
         let mut epochs = epochs.write();
-        if epochs.len() < MAX_EPOCHS {
+        if epochs.len() < MAX_CACHED_EPOCHS {
             epochs.insert(bucket, epoch);
         }
         Ok(Some(epoch))
     }
 
     /// Returns a bucket and its settings epoch, or `None` if the bucket is unknown or deleted.
-    pub(crate) fn bucket(&self, bucket: BucketId) -> Result<Option<(BucketRecord, u64)>, MetaError> {
+    pub(crate) fn load_live_bucket(&self, bucket: BucketId) -> Result<Option<(BucketRecord, u64)>, MetaError> {
         Ok(match self.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Kept { record, epoch, .. }) if !record.sealed => Some((record, epoch)),
             _ => None,
@@ -202,19 +206,19 @@ impl<'a> View<'a> {
     }
 
     /// Loads a value that another record refers to. Its absence is corruption.
-    pub(crate) fn expect<T: Stored>(&self, key: &Key) -> Result<T, MetaError> {
+    pub(crate) fn load_required<T: StoredValue>(&self, key: &DbKey) -> Result<T, MetaError> {
         self.load(key)?.ok_or_else(|| MetaError::corrupt(T::TYPE_NAME, &key.bytes))
     }
 }
 
-impl Read for View<'_> {
-    fn get(&self, key: &Key) -> Result<Option<Vec<u8>>, MetaError> {
-        Ok(self.snapshot.get_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options()?)?)
+impl StateReader for StateView<'_> {
+    fn get(&self, key: &DbKey) -> Result<Option<Vec<u8>>, MetaError> {
+        Ok(self.snapshot.get_cf_opt(&cf_handle(self.db, key.cf)?, &key.bytes, self.read_options()?)?)
     }
 
     /// Decodes directly from RocksDB's pinned buffer, without a copy.
-    fn load<T: Stored>(&self, key: &Key) -> Result<Option<T>, MetaError> {
-        let found = self.snapshot.get_pinned_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options()?)?;
-        found.map(|bytes| stored::decode(&bytes, &key.bytes)).transpose()
+    fn load<T: StoredValue>(&self, key: &DbKey) -> Result<Option<T>, MetaError> {
+        let pinned = self.snapshot.get_pinned_cf_opt(&cf_handle(self.db, key.cf)?, &key.bytes, self.read_options()?)?;
+        pinned.map(|bytes| stored::decode(&bytes, &key.bytes)).transpose()
     }
 }

@@ -3,36 +3,39 @@
 use std::sync::Arc;
 
 use cairn_storage_api::client::ServiceError;
-use cairn_storage_api::cluster::Secret;
+use cairn_storage_api::cluster::ClusterSecret;
 use cairn_storage_api::meta::query::{
-    GroupStatistics, ListEntry, ListFrom, ObjectAnswer, ObjectQuery, PartOfObject, UploadEntry, UploadState, UserTable,
-    Wanted, WantedBytes,
+    ByteSelection, GroupStatistics, ListEntry, ListFrom, LocatedBytes, LocatedObject, ObjectQuery, SelectedPart,
+    UploadEntry, UploadState, UserTable,
 };
-use cairn_storage_api::meta::record::{ChunkSpan, RepairEntry, Setting, VersionSelector};
-use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection};
+use cairn_storage_api::meta::record::{BucketSetting, ChunkSpan, RepairEntry, VersionSelector};
+use cairn_storage_api::meta::{CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection};
 use cairn_storage_api::status::{
-    DiskNews, EndedNews, Listed, NodeNews, Overview, PieceInfo, RefusedNode, Release, ScrubStatus, Stat, WalkStatus,
+    ChunkCopyStat, ClusterOverview, DiskHeartbeatState, ListedChunk, NodeHeartbeatState, PieceRelease, PieceStat,
+    RefusedNode, ScanStatus, ScrubStatus, StoppedReplicaReport,
 };
 use cairn_storage_base::types::{
-    ChunkId, ClusterMap, Epoch, GroupId, Incarnation, Leaver, NodeId, ReplicaId, Row, Scheme, ShardTable, Slot, Stamp,
-    Table,
+    ChunkId, ClusterMap, Epoch, ErasureScheme, GenerationStamp, GroupId, Incarnation, Leaver, NodeId, PlacementRow,
+    PlacementTable, ReplicaId, ShardTable, Slot,
 };
-use cairn_storage_testing::holds;
-use cairn_storage_testing::inputs::edit;
+use cairn_storage_testing::check_round_trip;
+use cairn_storage_testing::inputs::apply_edit_script;
 use cairn_storage_testing::samples::{self, BUCKET, CLUSTER, DISK, MANIFEST, OWNER, UPLOAD};
 use cairn_storage_testing::{level4, level5, level6};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::wire::auth::SignedBody;
-use crate::wire::beat::{Beat, Counters, Feed, FeedEntry, Summary};
-use crate::wire::map_delta::{Freshness, MapDelta, MapRequest, MapUpdate, Routes, ViewRequest, ViewUpdate, digest};
-use crate::wire::message::{Hello, LookedUp, Place, View};
-use crate::wire::{AuthError, Context, Signer, Verifier, decode, encode};
+use crate::wire::beat::{DeltaHeartbeat, HeartbeatDiskCounters, NodeSummary, RelayFeed, RelayFeedEntry};
+use crate::wire::map_delta::{
+    DiskRoutes, MapDelta, MapFreshness, MapRequest, MapUpdate, ViewRequest, ViewUpdate, digest_and_len,
+};
+use crate::wire::message::{DiskLocation, FullHeartbeat, ObjectLookupResult, RoutingView};
+use crate::wire::{RpcAuthError, RpcContext, RpcSigner, RpcVerifier, decode, encode};
 
 type ListRequest = (Option<ChunkId>, u32);
-type Held = (Epoch, ChunkId);
-type Touched = Vec<Option<Stat>>;
-type Applied = Result<Outcome, Rejection>;
+type HoldRequest = (Epoch, ChunkId);
+type StatResponse = Vec<Option<ChunkCopyStat>>;
+type CommandResponse = Result<CommandOutcome, Rejection>;
 
 macro_rules! kinds {
     ($($number:literal $type:ty,)*) => {
@@ -40,7 +43,7 @@ macro_rules! kinds {
         pub fn wire_message(data: &[u8]) -> bool {
             let Some((kind, bytes)) = data.split_first() else { return false };
             match kind {
-                $($number => holds::<$type>(bytes, |bytes| decode(bytes).ok(), |value| encode(value).unwrap_or_default()),)*
+                $($number => check_round_trip::<$type>(bytes, |bytes| decode(bytes).ok(), |value| encode(value).unwrap_or_default()),)*
                 _ => false,
             }
         }
@@ -48,42 +51,42 @@ macro_rules! kinds {
 }
 
 kinds! {
-    0 View,
-    1 Hello,
-    2 Overview,
-    3 Context,
+    0 RoutingView,
+    1 FullHeartbeat,
+    2 ClusterOverview,
+    3 RpcContext,
     4 ScrubStatus,
     5 Vec<ChunkId>,
     6 ListRequest,
-    7 Held,
-    8 Touched,
-    9 Vec<Listed>,
-    10 Envelope,
-    11 Applied,
+    7 HoldRequest,
+    8 StatResponse,
+    9 Vec<ListedChunk>,
+    10 CommandEnvelope,
+    11 CommandResponse,
     12 Query,
-    13 Answer,
+    13 QueryResponse,
     14 String,
-    15 WalkStatus,
+    15 ScanStatus,
     16 Vec<ObjectQuery>,
-    17 Vec<LookedUp>,
-    18 Beat,
+    17 Vec<ObjectLookupResult>,
+    18 DeltaHeartbeat,
     19 ViewRequest,
     20 ViewUpdate,
     21 MapUpdate,
-    22 Vec<Release>,
-    23 Vec<Option<PieceInfo>>,
+    22 Vec<PieceRelease>,
+    23 Vec<Option<PieceStat>>,
 }
 
-fn place() -> Place {
+fn sample_location() -> DiskLocation {
     let life = Incarnation { incarnation: 300, instance: u64::MAX };
-    Place { disk: DISK, node: NodeId(3), address: "h:1".to_owned(), life, synced: 9 }
+    DiskLocation { disk: DISK, node: NodeId(3), address: "h:1".to_owned(), life, synced: 9 }
 }
 
-fn disk() -> DiskNews {
+fn sample_disk_report() -> DiskHeartbeatState {
     let why = "it is lost".to_owned();
-    DiskNews {
+    DiskHeartbeatState {
         id: DISK,
-        lives: vec![Incarnation { incarnation: 1, instance: 0 }, place().life],
+        lives: vec![Incarnation { incarnation: 1, instance: 0 }, sample_location().life],
         began: 1,
         synced: 2,
         up: true,
@@ -92,16 +95,16 @@ fn disk() -> DiskNews {
         chunks: 3,
         misplaced: 4,
         settled: false,
-        ended: vec![EndedNews { group: GroupId(1), replica: ReplicaId(2), broken: true, why }],
+        ended: vec![StoppedReplicaReport { group: GroupId(1), replica: ReplicaId(2), broken: true, why }],
     }
 }
 
-fn context() -> Context {
-    let life = place().life;
-    Context { cluster: Some((CLUSTER, Stamp { number: 1, id: 300 })), from: Some((DISK, life)), to: None }
+fn sample_context() -> RpcContext {
+    let life = sample_location().life;
+    RpcContext { cluster: Some((CLUSTER, GenerationStamp { number: 1, id: 300 })), from: Some((DISK, life)), to: None }
 }
 
-fn queries() -> Vec<Query> {
+fn sample_queries() -> Vec<Query> {
     let (bucket, key) = (BUCKET, "a/b".to_owned());
     vec![
         Query::Map,
@@ -110,7 +113,7 @@ fn queries() -> Vec<Query> {
             bucket,
             key: key.clone(),
             which: VersionSelector::Null,
-            wanted: Wanted::Between(5, u64::MAX),
+            wanted: ByteSelection::Between(5, u64::MAX),
             limit: 16,
         },
         Query::List {
@@ -127,35 +130,38 @@ fn queries() -> Vec<Query> {
     ]
 }
 
-fn answers() -> Vec<Answer> {
+fn sample_responses() -> Vec<QueryResponse> {
     let settings = Some(300);
-    let part = PartOfObject { number: 1, count: 2, checksum: Some(samples::checksum()) };
+    let part = SelectedPart { number: 1, count: 2, checksum: Some(samples::checksum()) };
     let spans = vec![ChunkSpan { offset: 1 << 33, hash: [8; 32], len: 8 << 20, compressed_len: None }];
-    let bytes = WantedBytes::Chunks { spans, first: 1, last: 2, part: Some(part) };
-    let object = ObjectAnswer { record: samples::version(), bytes };
+    let bytes = LocatedBytes::Chunks { spans, first: 1, last: 2, part: Some(part) };
+    let object = LocatedObject { record: samples::version(), bytes };
     let key = ListEntry::Key("k".to_owned(), samples::version());
     vec![
-        Answer::Map(Some(Box::new(samples::map()))),
-        Answer::Users(vec![samples::user()]),
-        Answer::Directory(Some(samples::directory_entry())),
-        Answer::Bucket(Some((samples::bucket(), 300))),
-        Answer::Object { settings, object: Some(Box::new(object)), marker: None },
-        Answer::List { settings, entries: vec![key, ListEntry::CommonPrefix("p/".to_owned())], more: true },
-        Answer::Parts {
+        QueryResponse::Map(Some(Box::new(samples::map()))),
+        QueryResponse::Users(vec![samples::user()]),
+        QueryResponse::Directory(Some(samples::directory_entry())),
+        QueryResponse::Bucket(Some((samples::bucket(), 300))),
+        QueryResponse::Object { settings, object: Some(Box::new(object)), marker: None },
+        QueryResponse::List { settings, entries: vec![key, ListEntry::CommonPrefix("p/".to_owned())], more: true },
+        QueryResponse::Parts {
             settings,
-            upload: UploadState::Completed(Box::new(samples::completed())),
+            upload: UploadState::Completed(Box::new(samples::completed_upload())),
             parts: vec![samples::part()],
             more: false,
         },
-        Answer::Uploads { settings, entries: vec![UploadEntry::Upload(samples::upload())], more: false },
-        Answer::Repairs(vec![RepairEntry { hash: [8; 32], queued_ms: 5, known: vec![DISK] }]),
-        Answer::Statistics(GroupStatistics::default()),
-        Answer::Referrers([MANIFEST].into()),
-        Answer::Collectable { referenced: vec![true, false], grace_ms: 300 },
-        Answer::BucketSettings { settings, values: vec![(Setting::Policy, bytes::Bytes::from_static(b"{}"))] },
-        Answer::UserTable { epoch: 300, table: None },
-        Answer::UserTable { epoch: 300, table: Some(Box::new(user_table())) },
-        Answer::TooLarge,
+        QueryResponse::Uploads { settings, entries: vec![UploadEntry::Upload(samples::upload())], more: false },
+        QueryResponse::Repairs(vec![RepairEntry { hash: [8; 32], queued_ms: 5, known: vec![DISK] }]),
+        QueryResponse::Statistics(GroupStatistics::default()),
+        QueryResponse::Referrers([MANIFEST].into()),
+        QueryResponse::Collectable { referenced: vec![true, false], grace_ms: 300 },
+        QueryResponse::BucketSettings {
+            settings,
+            values: vec![(BucketSetting::Policy, bytes::Bytes::from_static(b"{}"))],
+        },
+        QueryResponse::UserTable { epoch: 300, table: None },
+        QueryResponse::UserTable { epoch: 300, table: Some(Box::new(user_table())) },
+        QueryResponse::TooLarge,
     ]
 }
 
@@ -175,16 +181,18 @@ fn user_table() -> UserTable {
 /// Returns a map with placement tables of `rows` rows.
 fn map_with_tables(rows: usize) -> ClusterMap {
     let (slots, leaving) = (vec![Slot { disk: DISK, filling: true }], vec![Leaver { disk: DISK, position: 0 }]);
-    let table = Table::new(vec![Row { epoch: Epoch(2), slots, leaving }; rows]).map(Arc::new);
+    let table = PlacementTable::new(vec![PlacementRow { epoch: Epoch(2), slots, leaving }; rows]).map(Arc::new);
     let mut map = samples::changing_map();
-    map.layout.shards = Scheme::new(4, 2).ok().zip(table.clone()).map(|(scheme, table)| ShardTable { scheme, table });
+    map.layout.shards =
+        ErasureScheme::new(4, 2).ok().zip(table.clone()).map(|(scheme, table)| ShardTable { scheme, table });
     map.layout.copies = table;
     map
 }
 
 fn map_updates() -> [MapUpdate; 3] {
     let new = map_with_tables(4);
-    let changes = MapUpdate::Changes(vec![Arc::new(MapDelta::between(&map_with_tables(2), &new))], digest(&new).0);
+    let changes =
+        MapUpdate::Changes(vec![Arc::new(MapDelta::between(&map_with_tables(2), &new))], digest_and_len(&new).0);
     [changes, MapUpdate::Whole(Arc::new(new)), MapUpdate::Unchanged]
 }
 
@@ -197,29 +205,29 @@ pub fn map_update(data: &[u8]) -> bool {
     let Ok(update) = decode::<MapUpdate>(data) else { return false };
     let expected = if let MapUpdate::Changes(_, expected) = &update { Some(*expected) } else { None };
     if let Some(map) = update.apply(&Arc::new(map_with_tables(2))) {
-        assert!(expected.is_none_or(|expected| digest(&*map).0 == expected));
+        assert!(expected.is_none_or(|expected| digest_and_len(&*map).0 == expected));
         assert_eq!(encode(&map).and_then(|bytes| decode(&bytes)), Ok(map));
     }
     true
 }
 
-fn beat(hello: &Hello) -> Beat {
-    let summary = Summary::of(hello, None);
+fn sample_delta_heartbeat(hello: &FullHeartbeat) -> DeltaHeartbeat {
+    let summary = NodeSummary::from_heartbeat(hello, None);
     let version = summary.version();
-    let entries = vec![FeedEntry { summary: summary.clone(), up: true, rejected: vec![DISK] }];
-    Beat {
+    let entries = vec![RelayFeedEntry { summary: summary.clone(), up: true, rejected: vec![DISK] }];
+    DeltaHeartbeat {
         cluster: CLUSTER,
         generation: hello.generation,
         node: hello.node.clone(),
         epoch: hello.epoch,
         version,
         summary: Some(summary),
-        counters: hello.disks.iter().map(Counters::of).collect(),
+        counters: hello.disks.iter().map(HeartbeatDiskCounters::from_report).collect(),
         settled_per_minute: 1,
         acknowledged: Some(version),
-        corrections: vec![place()],
+        corrections: vec![sample_location()],
         cursor: Some(version),
-        feed: Some(Feed { cursor: version, is_full: true, is_complete: false, entries }),
+        feed: Some(RelayFeed { cursor: version, is_full: true, is_complete: false, entries }),
     }
 }
 
@@ -229,21 +237,21 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     }
     let map = Arc::new(samples::changing_map());
     let chunk = ChunkId { group: GroupId(1), hash: [7; 32] };
-    let (node, place, disk) = (map.nodes[0].clone(), place(), disk());
-    let hello = Hello {
+    let (node, place, disk) = (map.nodes[0].clone(), sample_location(), sample_disk_report());
+    let hello = FullHeartbeat {
         cluster: CLUSTER,
         node: node.clone(),
         session: u64::MAX,
         version: "0.1.0".to_owned(),
         epoch: Epoch(2),
-        generation: Stamp { number: 1, id: 300 },
+        generation: GenerationStamp { number: 1, id: 300 },
         disks: vec![disk.clone()],
         old_copies: vec!["/d".to_owned()],
         places: vec![place.clone()],
         settled_per_minute: 1,
-        leads: vec![crate::wire::Lead { group: GroupId(1), term: 3, replica: ReplicaId(2), disk: DISK }],
+        leads: vec![crate::wire::LeaderClaim { group: GroupId(1), term: 3, replica: ReplicaId(2), disk: DISK }],
     };
-    let news = NodeNews {
+    let node_report = NodeHeartbeatState {
         id: node.id,
         up: true,
         version: "0.1.0".to_owned(),
@@ -253,35 +261,35 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     };
     let refused = RefusedNode { node: node.id, address: node.address.clone(), why: "another cluster's".to_owned() };
     let leaders = vec![(GroupId(1), ReplicaId(2), DISK)];
-    let overview = Overview { map: map.clone(), nodes: vec![news], leaders, refused: vec![refused] };
+    let overview = ClusterOverview { map: map.clone(), nodes: vec![node_report], leaders, refused: vec![refused] };
     let lookup = ObjectQuery {
         bucket: BUCKET,
         key: "a/b".to_owned(),
         which: VersionSelector::Null,
-        wanted: Wanted::All,
+        wanted: ByteSelection::All,
         limit: 64,
     };
-    let absent = Answer::Object { settings: Some(300), object: None, marker: None };
-    let routes = Routes { up: vec![DISK], places: vec![place.clone()] };
-    let request = MapRequest { known: Some(Epoch(2)), freshness: Freshness::Refreshed };
+    let absent = QueryResponse::Object { settings: Some(300), object: None, marker: None };
+    let routes = DiskRoutes { up: vec![DISK], places: vec![place.clone()] };
+    let request = MapRequest { known: Some(Epoch(2)), freshness: MapFreshness::Refreshed };
     let mut seeds = vec![
-        seed(0, &View { map: Arc::new(map_with_tables(2)), up: Vec::new(), places: Vec::new() }),
-        seed(18, &beat(&hello)),
-        seed(19, &ViewRequest { map: request, routes: Some(digest(&routes).0) }),
+        seed(0, &RoutingView { map: Arc::new(map_with_tables(2)), up: Vec::new(), places: Vec::new() }),
+        seed(18, &sample_delta_heartbeat(&hello)),
+        seed(19, &ViewRequest { map: request, routes: Some(digest_and_len(&routes).0) }),
         seed(20, &ViewUpdate { map: MapUpdate::Unchanged, routes: Some(routes) }),
-        seed(22, &vec![Release { id: chunk, epoch: Epoch(2), touched_ms: 5 }]),
-        seed(23, &vec![None, Some(PieceInfo { id: chunk, len: 1, stored_ms: 5, touched_ms: 6, is_marked: true })]),
-        seed(0, &View { map, up: vec![DISK], places: vec![place] }),
+        seed(22, &vec![PieceRelease { id: chunk, epoch: Epoch(2), touched_ms: 5 }]),
+        seed(23, &vec![None, Some(PieceStat { id: chunk, len: 1, stored_ms: 5, touched_ms: 6, is_marked: true })]),
+        seed(0, &RoutingView { map, up: vec![DISK], places: vec![place] }),
         seed(1, &hello),
         seed(2, &overview),
-        seed(3, &context()),
-        seed(15, &WalkStatus { finished_ms: Some(5), chunks: 300, ..WalkStatus::default() }),
+        seed(3, &sample_context()),
+        seed(15, &ScanStatus { finished_ms: Some(5), chunks: 300, ..ScanStatus::default() }),
         seed(4, &ScrubStatus { started_ms: Some(5), finished_ms: None, checked: 6, corrupt: 7, chunks: 300 }),
         seed(5, &vec![chunk, chunk]),
         seed(6, &(Some(chunk), 1_000u32)),
         seed(7, &(Epoch(2), chunk)),
-        seed(8, &vec![None, Some(Stat { len: 8 << 20, stored_ms: 5 })]),
-        seed(9, &vec![Listed { id: chunk, len: 1, touched_ms: 5, condemned_ms: Some(6) }]),
+        seed(8, &vec![None, Some(ChunkCopyStat { len: 8 << 20, stored_ms: 5 })]),
+        seed(9, &vec![ListedChunk { id: chunk, len: 1, touched_ms: 5, condemned_ms: Some(6) }]),
         seed(14, &"why not"),
         seed(16, &vec![lookup; 2]),
         seed(17, &vec![Ok(absent), Err(ServiceError::Busy), Err(ServiceError::Refused("why".to_owned()))]),
@@ -290,10 +298,10 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     seeds.extend(samples::envelopes().iter().map(|envelope| seed(10, envelope)));
     let results = [samples::results(), level4::results(), level5::results(), level6::results()];
     seeds.extend(results.iter().flatten().map(|result| seed(11, result)));
-    let queries = [queries(), level4::queries(), level5::queries(), level6::queries()];
+    let queries = [sample_queries(), level4::queries(), level5::queries(), level6::queries()];
     seeds.extend(queries.iter().flatten().map(|query| seed(12, query)));
-    let answers = [answers(), level4::answers(), level5::answers(), level6::answers()];
-    seeds.extend(answers.iter().flatten().map(|answer| seed(13, answer)));
+    let responses = [sample_responses(), level4::responses(), level5::responses(), level6::responses()];
+    seeds.extend(responses.iter().flatten().map(|response| seed(13, response)));
     seeds
 }
 
@@ -309,26 +317,26 @@ pub fn proof_seeds() -> Vec<Vec<u8>> {
 /// Checks that any request that still verifies equals the signed one.
 pub fn wire_proof(data: &[u8]) -> bool {
     let Some((kind, script)) = data.split_first() else { return false };
-    let Ok(secret) = Secret::new("a secret of the cluster") else { return false };
+    let Ok(secret) = ClusterSecret::new("a secret of the cluster") else { return false };
     let method = if kind % 2 == 0 { Method::POST } else { Method::PUT };
     let body = if kind % 4 < 2 { SignedBody::Chunk } else { SignedBody::Small(b"body") };
-    let (target, context) = ("/v1/disks/1/chunks/2?start=0&end=1", context());
+    let (target, context) = ("/v1/disks/1/chunks/2?start=0&end=1", sample_context());
     let mut headers = HeaderMap::new();
-    Signer::new(&secret, [7; 16]).sign(&mut headers, &method, target, body, &context, NOW_MS);
+    RpcSigner::new(&secret, [7; 16]).sign(&mut headers, &method, target, body, &context, NOW_MS);
     let verify = |method: &Method, target: &str, headers: &HeaderMap, now: u64| {
-        let said = Verifier::with_challenge(&secret, [7; 16]).verify(headers, method, target, now)?;
-        said.check(body).map(|()| said.context)
+        let claims = RpcVerifier::with_challenge(&secret, [7; 16]).verify(headers, method, target, now)?;
+        claims.check_body(body).map(|()| claims.context)
     };
     assert_eq!(verify(&method, target, &headers, NOW_MS + 1), Ok(context));
-    assert_eq!(verify(&method, target, &headers, NOW_MS + (1 << 30)), Err(AuthError::Skewed));
+    assert_eq!(verify(&method, target, &headers, NOW_MS + (1 << 30)), Err(RpcAuthError::Skewed));
 
     let mut lines = vec![format!("{method} {target}")];
     lines.extend(headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap_or_default())));
     let mut text = lines.join("\n").into_bytes();
-    edit(&mut text, script);
-    let Some((other_method, other_target, other)) = read(&text) else { return false };
-    if let Ok(said) = verify(&other_method, &other_target, &other, NOW_MS) {
-        assert_eq!((other_method.as_str(), other_target.as_str(), said), (method.as_str(), target, context));
+    apply_edit_script(&mut text, script);
+    let Some((other_method, other_target, other)) = parse_request_text(&text) else { return false };
+    if let Ok(claims) = verify(&other_method, &other_target, &other, NOW_MS) {
+        assert_eq!((other_method.as_str(), other_target.as_str(), claims), (method.as_str(), target, context));
         for name in ["x-cairn-time", "x-cairn-nonce", "x-cairn-challenge"] {
             assert_eq!(other.get(name), headers.get(name));
         }
@@ -336,7 +344,7 @@ pub fn wire_proof(data: &[u8]) -> bool {
     true
 }
 
-fn read(text: &[u8]) -> Option<(Method, String, HeaderMap)> {
+fn parse_request_text(text: &[u8]) -> Option<(Method, String, HeaderMap)> {
     let mut lines = std::str::from_utf8(text).ok()?.split('\n');
     let (method, target) = lines.next()?.split_once(' ')?;
     let mut headers = HeaderMap::new();

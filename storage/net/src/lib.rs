@@ -5,6 +5,7 @@
 //! database.
 
 pub mod cluster;
+mod deprecated;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;

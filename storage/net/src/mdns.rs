@@ -9,22 +9,22 @@ use mdns_sd::{Error, ServiceDaemon, ServiceEvent, ServiceInfo};
 use parking_lot::Mutex;
 
 /// The `--join` value that stands for the nodes on the LAN.
-pub const NAME: &str = "mdns";
-const SERVICE: &str = "_cairn._tcp.local.";
+pub const MDNS_JOIN_KEYWORD: &str = "mdns";
+const SERVICE_TYPE: &str = "_cairn._tcp.local.";
 /// The mDNS property that holds the node's address, `host:port`.
-const ADDRESS: &str = "address";
+const ADDRESS_PROPERTY: &str = "address";
 /// Maximum number of announced nodes that are remembered.
-const MAX_NODES: usize = 1000;
+const MAX_DISCOVERED_NODES: usize = 1000;
 
-/// Whether the `--join` addresses include [`NAME`], which requests discovery on the LAN.
-pub fn is_among(addresses: &[String]) -> bool {
-    addresses.iter().any(|address| address == NAME)
+/// Whether the `--join` addresses include [`MDNS_JOIN_KEYWORD`], which requests discovery on the LAN.
+pub fn is_requested(addresses: &[String]) -> bool {
+    addresses.iter().any(|address| address == MDNS_JOIN_KEYWORD)
 }
 
 /// Announces a node over mDNS until this value is dropped.
-pub struct Announcement(ServiceDaemon);
+pub struct MdnsAnnouncement(ServiceDaemon);
 
-impl Announcement {
+impl MdnsAnnouncement {
     /// Announces a node that is reached at `address` (`host:port`).
     ///
     /// # Errors
@@ -34,10 +34,10 @@ impl Announcement {
         let name = format!("cairn-{:016x}", rand::random::<u64>());
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let port = port.parse().unwrap_or(0);
-        let properties = [(ADDRESS, address)];
+        let properties = [(ADDRESS_PROPERTY, address)];
         let info = match host.parse::<std::net::IpAddr>() {
-            Ok(ip) => ServiceInfo::new(SERVICE, &name, &format!("{name}.local."), ip, port, &properties[..])?,
-            Err(_) => ServiceInfo::new(SERVICE, &name, &format!("{name}.local."), "", port, &properties[..])?
+            Ok(ip) => ServiceInfo::new(SERVICE_TYPE, &name, &format!("{name}.local."), ip, port, &properties[..])?,
+            Err(_) => ServiceInfo::new(SERVICE_TYPE, &name, &format!("{name}.local."), "", port, &properties[..])?
                 .enable_addr_auto(),
         };
         daemon.register(info)?;
@@ -45,7 +45,7 @@ impl Announcement {
     }
 }
 
-impl Drop for Announcement {
+impl Drop for MdnsAnnouncement {
     fn drop(&mut self) {
         // Sends an mDNS goodbye without waiting for it.
         let _ = self.0.shutdown();
@@ -53,36 +53,37 @@ impl Drop for Announcement {
 }
 
 /// Returns the node addresses currently announced on the LAN. The first call starts listening, so it returns none.
-pub fn announced() -> Vec<String> {
+pub fn discovered_addresses() -> Vec<String> {
     static DISCOVERED: OnceLock<Mutex<BTreeMap<String, String>>> = OnceLock::new();
-    let mut begins = false;
-    let heard = DISCOVERED.get_or_init(|| {
-        begins = true;
+    let mut is_first_call = false;
+    let discovered = DISCOVERED.get_or_init(|| {
+        is_first_call = true;
         Mutex::default()
     });
-    if begins && let Err(error) = listen(heard) {
+    if is_first_call && let Err(error) = start_discovery(discovered) {
         tracing::warn!(%error, "failed to start mDNS discovery");
     }
-    heard.lock().values().cloned().collect()
+    discovered.lock().values().cloned().collect()
 }
 
-fn listen(heard: &'static Mutex<BTreeMap<String, String>>) -> Result<(), Error> {
+fn start_discovery(discovered: &'static Mutex<BTreeMap<String, String>>) -> Result<(), Error> {
     let daemon = ServiceDaemon::new()?;
-    let events = daemon.browse(SERVICE)?;
+    let events = daemon.browse(SERVICE_TYPE)?;
     tasks::MDNS.spawn((daemon, events), move |(daemon, events)| async move {
         // The daemon ends when it is dropped.
         let _daemon = daemon;
         while let Ok(event) = events.recv_async().await {
-            let mut heard = heard.lock();
+            let mut discovered = discovered.lock();
             match event {
                 ServiceEvent::ServiceResolved(service) => {
-                    let address = service.get_property_val_str(ADDRESS).filter(|address| is_plain(address));
-                    if let Some(address) = address.filter(|_| heard.len() < MAX_NODES) {
-                        heard.insert(service.fullname.clone(), address.to_owned());
+                    let address =
+                        service.get_property_val_str(ADDRESS_PROPERTY).filter(|address| is_host_and_port(address));
+                    if let Some(address) = address.filter(|_| discovered.len() < MAX_DISCOVERED_NODES) {
+                        discovered.insert(service.fullname.clone(), address.to_owned());
                     }
                 }
                 ServiceEvent::ServiceRemoved(_, name) => {
-                    heard.remove(&name);
+                    discovered.remove(&name);
                 }
                 _ => {}
             }
@@ -92,10 +93,11 @@ fn listen(heard: &'static Mutex<BTreeMap<String, String>>) -> Result<(), Error> 
 }
 
 /// Whether an untrusted announced address has the form `host:port`.
-fn is_plain(address: &str) -> bool {
-    let named = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && host.len() <= 253);
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b':' | b'[' | b']');
-    named.is_some_and(|(host, port)| host.bytes().all(plain) && port.parse::<u16>().is_ok_and(|port| port > 0))
+fn is_host_and_port(address: &str) -> bool {
+    let host_and_port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && host.len() <= 253);
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b':' | b'[' | b']');
+    host_and_port
+        .is_some_and(|(host, port)| host.bytes().all(is_host_byte) && port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
 #[cfg(test)]
@@ -105,10 +107,10 @@ mod tests {
     #[test]
     fn only_well_formed_addresses_are_accepted() {
         for good in ["10.0.0.1:9001", "host-1.lan:1", "[fe80::1]:9001"] {
-            assert!(is_plain(good), "{good}");
+            assert!(is_host_and_port(good), "{good}");
         }
         for bad in ["", ":9001", "host", "host:0", "host:70000", "a/b:1", "user@host:1", "a b:1"] {
-            assert!(!is_plain(bad), "{bad}");
+            assert!(!is_host_and_port(bad), "{bad}");
         }
     }
 }

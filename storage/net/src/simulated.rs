@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use http::{Extensions, Request, Response};
 
 /// The network, as the calling process sees it.
-pub trait Network: Sync {
+pub trait SimulatedNetwork: Sync {
     /// Serves `router` until the future is dropped. `identify` adds the caller's address to a request.
     fn listen(
         &self,
@@ -19,24 +19,24 @@ pub trait Network: Sync {
         router: Router,
         identify: fn(&mut Extensions, IpAddr),
     ) -> BoxFuture<'static, ()>;
-    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Connection>>>;
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn SimulatedConnection>>>;
 }
 
 /// A connection that carries concurrent requests.
-pub trait Connection: Send + Sync {
+pub trait SimulatedConnection: Send + Sync {
     /// After an error, the request may have arrived.
     fn send(&self, request: Request<Body>) -> BoxFuture<'_, io::Result<Response<Body>>>;
     fn is_closed(&self) -> bool;
 }
 
-pub(crate) static NETWORK: OnceLock<&'static dyn Network> = OnceLock::new();
+pub(crate) static SIMULATED_NETWORK: OnceLock<&'static dyn SimulatedNetwork> = OnceLock::new();
 
 /// Returns the network that a simulation has installed.
-pub fn installed() -> Option<&'static dyn Network> {
-    NETWORK.get().copied()
+pub fn installed_network() -> Option<&'static dyn SimulatedNetwork> {
+    SIMULATED_NETWORK.get().copied()
 }
 
 /// Replaces the network of this process. Only the first call has an effect.
-pub fn install(network: &'static dyn Network) {
-    NETWORK.get_or_init(|| network);
+pub fn install_network(network: &'static dyn SimulatedNetwork) {
+    SIMULATED_NETWORK.get_or_init(|| network);
 }

@@ -13,64 +13,64 @@ pub(super) const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Decides which log entries a state machine may apply now, by holding back those after a pause.
 #[derive(Default)]
 pub(crate) struct ApplyGate {
-    state: Mutex<State>,
+    state: Mutex<ApplyGateState>,
     changed: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct ApplyGateState {
     /// The index of the last entry that was allowed to be applied.
-    admitted: u64,
-    repair: Option<Pause>,
-    export: Option<Pause>,
+    last_allowed: u64,
+    repair: Option<ApplyPause>,
+    export: Option<ApplyPause>,
 }
 
-struct Pause {
+struct ApplyPause {
     holder: u64,
     /// The index of the last entry that may be applied during the pause.
     limit: u64,
-    until: Instant,
+    expires_at: Instant,
 }
 
 impl ApplyGate {
     /// Allows the entry at `index` to be applied, or returns the expiry time of the pause that blocks it.
-    pub(crate) fn try_admit(&self, index: u64) -> Result<(), Instant> {
+    pub(crate) fn try_enter(&self, index: u64) -> Result<(), Instant> {
         let mut state = self.state.lock();
         let mut pauses = state.repair.iter().chain(&state.export);
-        if let Some(pause) = pauses.find(|pause| index > pause.limit && Instant::now() < pause.until) {
-            return Err(pause.until);
+        if let Some(pause) = pauses.find(|pause| index > pause.limit && Instant::now() < pause.expires_at) {
+            return Err(pause.expires_at);
         }
-        state.admitted = index;
+        state.last_allowed = index;
         Ok(())
     }
 
     /// Waits until the entry may be applied.
-    pub(crate) async fn admit(&self, index: u64) {
+    pub(crate) async fn wait_to_enter(&self, index: u64) {
         loop {
             let changed = self.changed.notified();
-            let Err(until) = self.try_admit(index) else { return };
-            let _ = tokio::time::timeout_at(until, changed).await;
+            let Err(expires_at) = self.try_enter(index) else { return };
+            let _ = tokio::time::timeout_at(expires_at, changed).await;
         }
     }
 
     /// Starts or renews a pause after entry `limit`, or after the last admitted entry if that is later. `holder`
     /// identifies the repair that needs the pause. Returns the index of the last entry to be applied, or `None` while
     /// another holder has a pause.
-    pub(super) fn pause_after(&self, holder: u64, limit: u64) -> Option<u64> {
+    pub(super) fn pause_for_repair(&self, holder: u64, limit: u64) -> Option<u64> {
         let mut state = self.state.lock();
-        let limit = limit.max(state.admitted);
-        self.start(&mut state.repair, Pause { holder, limit, until: Instant::now() + PAUSE_TIMEOUT })
+        let limit = limit.max(state.last_allowed);
+        self.start_pause(&mut state.repair, ApplyPause { holder, limit, expires_at: Instant::now() + PAUSE_TIMEOUT })
     }
 
-    /// Starts or renews the pause of an export, as [`Self::pause_after`] does that of a repair.
+    /// Starts or renews the pause of an export, as [`Self::pause_for_repair`] does that of a repair.
     pub(crate) fn pause_for_export(&self, holder: u64, limit: u64, timeout: Duration) -> Option<u64> {
         let mut state = self.state.lock();
-        let limit = limit.max(state.admitted);
-        self.start(&mut state.export, Pause { holder, limit, until: Instant::now() + timeout })
+        let limit = limit.max(state.last_allowed);
+        self.start_pause(&mut state.export, ApplyPause { holder, limit, expires_at: Instant::now() + timeout })
     }
 
-    fn start(&self, slot: &mut Option<Pause>, new: Pause) -> Option<u64> {
-        if slot.as_ref().is_some_and(|pause| pause.holder != new.holder && Instant::now() < pause.until) {
+    fn start_pause(&self, slot: &mut Option<ApplyPause>, new: ApplyPause) -> Option<u64> {
+        if slot.as_ref().is_some_and(|pause| pause.holder != new.holder && Instant::now() < pause.expires_at) {
             return None;
         }
         let limit = slot.insert(new).limit;
@@ -80,7 +80,7 @@ impl ApplyGate {
 
     /// Whether an entry after `index` was allowed to be applied.
     pub(crate) fn has_passed(&self, index: u64) -> bool {
-        self.state.lock().admitted > index
+        self.state.lock().last_allowed > index
     }
 
     /// Ends the pause that the export `holder` started.
@@ -105,34 +105,34 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pause_has_one_holder_can_be_moved_and_expires() {
         let gate = ApplyGate::default();
-        gate.admit(5).await;
-        assert_eq!((gate.pause_after(1, 0), gate.pause_after(2, 0)), (Some(5), None));
-        assert!(gate.try_admit(6).is_err());
-        assert_eq!(gate.pause_after(1, 6), Some(6));
+        gate.wait_to_enter(5).await;
+        assert_eq!((gate.pause_for_repair(1, 0), gate.pause_for_repair(2, 0)), (Some(5), None));
+        assert!(gate.try_enter(6).is_err());
+        assert_eq!(gate.pause_for_repair(1, 6), Some(6));
         gate.resume(Some(2));
-        assert!(gate.try_admit(6).is_ok() && gate.try_admit(7).is_err());
+        assert!(gate.try_enter(6).is_ok() && gate.try_enter(7).is_err());
         let paused = Instant::now();
-        gate.admit(7).await;
+        gate.wait_to_enter(7).await;
         assert!(paused.elapsed() >= PAUSE_TIMEOUT);
-        assert_eq!(gate.pause_after(2, 0), Some(7));
+        assert_eq!(gate.pause_for_repair(2, 0), Some(7));
         gate.resume(Some(2));
-        assert!(gate.try_admit(8).is_ok());
+        assert!(gate.try_enter(8).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_pauses_of_a_repair_and_an_export_neither_refuse_nor_end_each_other() {
         let (gate, timeout) = (ApplyGate::default(), Duration::from_secs(1));
-        gate.admit(5).await;
-        assert_eq!((gate.pause_after(1, 6), gate.pause_for_export(1, 0, timeout)), (Some(6), Some(5)));
+        gate.wait_to_enter(5).await;
+        assert_eq!((gate.pause_for_repair(1, 6), gate.pause_for_export(1, 0, timeout)), (Some(6), Some(5)));
         assert_eq!(gate.pause_for_export(2, 0, timeout), None);
         gate.resume(Some(1));
         gate.resume_after_export(2);
-        assert!(gate.try_admit(6).is_err() && !gate.has_passed(5));
-        assert_eq!(gate.pause_after(1, 6), Some(6));
+        assert!(gate.try_enter(6).is_err() && !gate.has_passed(5));
+        assert_eq!(gate.pause_for_repair(1, 6), Some(6));
         gate.resume_after_export(1);
-        assert!(gate.try_admit(6).is_ok() && gate.try_admit(7).is_err() && gate.has_passed(5));
+        assert!(gate.try_enter(6).is_ok() && gate.try_enter(7).is_err() && gate.has_passed(5));
         assert_eq!(gate.pause_for_export(2, 0, timeout), Some(6));
         gate.resume(None);
-        assert!(gate.try_admit(7).is_ok());
+        assert!(gate.try_enter(7).is_ok());
     }
 }

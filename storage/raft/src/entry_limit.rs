@@ -8,45 +8,49 @@ use cairn_storage_base::runtime;
 use rocksdb::perf::{PerfContext, PerfMetric};
 
 /// How long an entry should take to apply.
-const TARGET: Duration = Duration::from_millis(100);
+const TARGET_APPLY_TIME: Duration = Duration::from_millis(100);
 /// With fewer commands, the entries' fsyncs would take much of the disk's time.
 const MIN_COMMANDS: usize = 16;
 /// The most time that is attributed to one block read. Any more was spent on the CPU, or waiting for it.
 const MAX_READ_TIME: Duration = Duration::from_millis(20);
 
-/// The number of commands that a replica can apply in about [`TARGET`].
-pub(crate) struct EntryLimit(AtomicUsize);
+/// The number of commands that a replica can apply in about [`TARGET_APPLY_TIME`].
+pub(crate) struct EntryCommandLimit(AtomicUsize);
 
-impl Default for EntryLimit {
+impl Default for EntryCommandLimit {
     fn default() -> Self {
         Self(AtomicUsize::new(usize::MAX))
     }
 }
 
-impl EntryLimit {
-    pub(crate) fn commands(&self) -> usize {
+impl EntryCommandLimit {
+    pub(crate) fn max_commands(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Applies `commands` commands on this thread, and adjusts the limit.
-    pub(crate) fn measure<T>(&self, commands: usize, apply: impl FnOnce() -> T) -> T {
+    pub(crate) fn measure_apply<T>(&self, commands: usize, apply: impl FnOnce() -> T) -> T {
         // The cache depends on the timing of RocksDB's threads, which a seed cannot reproduce.
         if commands == 0 || runtime::is_simulated() {
             return apply();
         }
-        let (counters, begun) = (PerfContext::default(), Instant::now());
+        let (counters, started) = (PerfContext::default(), Instant::now());
         let before = counters.metric(PerfMetric::BlockReadCount);
         let result = apply();
-        self.record(commands, counters.metric(PerfMetric::BlockReadCount).saturating_sub(before), begun.elapsed());
+        self.record_apply(
+            commands,
+            counters.metric(PerfMetric::BlockReadCount).saturating_sub(before),
+            started.elapsed(),
+        );
         result
     }
 
-    fn record(&self, commands: usize, block_reads: u64, elapsed: Duration) {
+    fn record_apply(&self, commands: usize, block_reads: u64, elapsed: Duration) {
         let reading_us = elapsed.as_micros().min(MAX_READ_TIME.as_micros() * u128::from(block_reads));
-        let fitting = (TARGET.as_micros() * commands as u128).checked_div(reading_us);
+        let fitting = (TARGET_APPLY_TIME.as_micros() * commands as u128).checked_div(reading_us);
         let fitting = fitting.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
         // One cached entry says little about the next, so the limit rises gradually.
-        self.0.store(fitting.clamp(MIN_COMMANDS, self.commands().saturating_mul(2)), Ordering::Relaxed);
+        self.0.store(fitting.clamp(MIN_COMMANDS, self.max_commands().saturating_mul(2)), Ordering::Relaxed);
     }
 }
 
@@ -56,10 +60,10 @@ mod tests {
 
     #[test]
     fn only_slow_reads_shrink_entries() {
-        let limit = EntryLimit::default();
+        let limit = EntryCommandLimit::default();
         let after = |commands, reads, ms| {
-            limit.record(commands, reads, Duration::from_millis(ms));
-            limit.commands()
+            limit.record_apply(commands, reads, Duration::from_millis(ms));
+            limit.max_commands()
         };
         assert_eq!(after(1, 0, 500), usize::MAX, "a busy CPU");
         assert_eq!(after(100, 100, 10), 1000, "an SSD");

@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
-use crate::round_trips::MIN_PIPELINED;
+use crate::round_trips::MIN_PIPELINED_ROUND_TRIP;
 
 /// The most entries beyond `Settings::entries_in_flight`.
 const MAX_EXTRA_ENTRIES: u32 = 16;
@@ -24,9 +24,9 @@ pub(crate) struct EntrySize {
 
 pub(crate) struct EntryWindow {
     /// The number of entries that may always be in flight.
-    base: usize,
-    writes: FuturesUnordered<BoxFuture<'static, (EntrySize, Duration)>>,
-    total: EntrySize,
+    base_entries: usize,
+    in_flight: FuturesUnordered<BoxFuture<'static, (EntrySize, Duration)>>,
+    in_flight_size: EntrySize,
     last_proposed: Instant,
     /// A moving average of the time to commit and apply an entry.
     commit_time: Duration,
@@ -34,50 +34,52 @@ pub(crate) struct EntryWindow {
 
 impl EntryWindow {
     pub(crate) fn new(base: usize) -> Self {
-        let (writes, total, commit_time) = Default::default();
-        Self { base: base.max(1), writes, total, last_proposed: Instant::now(), commit_time }
+        let (in_flight, in_flight_size, commit_time) = Default::default();
+        Self { base_entries: base.max(1), in_flight, in_flight_size, last_proposed: Instant::now(), commit_time }
     }
 
     /// Adds an entry, which is in flight until `write` completes.
     pub(crate) fn push(&mut self, size: EntrySize, write: impl Future<Output = ()> + Send + 'static) {
         let now = Instant::now();
         self.last_proposed = now;
-        self.total.commands += size.commands;
-        self.total.bytes += size.bytes;
-        self.writes.push(write.map(move |()| (size, now.elapsed())).boxed());
+        self.in_flight_size.commands += size.commands;
+        self.in_flight_size.bytes += size.bytes;
+        self.in_flight.push(write.map(move |()| (size, now.elapsed())).boxed());
     }
 
     /// Drives the writes until one completes. Returns `None` if there is none. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Option<()> {
-        let (size, took) = self.writes.next().await?;
-        self.total.commands -= size.commands;
-        self.total.bytes -= size.bytes;
-        self.commit_time = (3 * self.commit_time + took) / 4;
+    pub(crate) async fn wait_for_completion(&mut self) -> Option<()> {
+        let (size, elapsed) = self.in_flight.next().await?;
+        self.in_flight_size.commands -= size.commands;
+        self.in_flight_size.bytes -= size.bytes;
+        self.commit_time = (3 * self.commit_time + elapsed) / 4;
         Some(())
     }
 
-    /// Drives the writes until another entry may be proposed. `full` is the largest size of an entry, and `round_trip`
+    /// Drives the writes until another entry may be proposed. `max_size` is the largest size of an entry, and `round_trip`
     /// returns the network's share of the commit time.
-    pub(crate) async fn ready(&mut self, full: EntrySize, round_trip: impl Fn() -> Option<Duration>) {
-        while self.writes.len() >= self.base {
-            match round_trip().and_then(|round_trip| self.extra_entry_due(full, round_trip)) {
+    pub(crate) async fn wait_until_ready(&mut self, max_size: EntrySize, round_trip: impl Fn() -> Option<Duration>) {
+        while self.in_flight.len() >= self.base_entries {
+            match round_trip().and_then(|round_trip| self.extra_entry_due(max_size, round_trip)) {
                 Some(due) if due <= Instant::now() => return,
-                Some(due) => _ = tokio::time::timeout_at(due, self.next()).await,
-                None => _ = self.next().await,
+                Some(due) => _ = tokio::time::timeout_at(due, self.wait_for_completion()).await,
+                None => _ = self.wait_for_completion().await,
             }
         }
     }
 
     /// Returns when an entry beyond `base` may be proposed, or `None` if another must complete first.
-    fn extra_entry_due(&self, full: EntrySize, round_trip: Duration) -> Option<Instant> {
+    fn extra_entry_due(&self, max_size: EntrySize, round_trip: Duration) -> Option<Instant> {
         let work = self.commit_time.saturating_sub(round_trip);
-        let is_full = self.total.bytes / self.base >= full.bytes || self.total.commands / self.base >= full.commands;
-        if is_full || round_trip < work.max(MIN_PIPELINED) {
+        let is_full = self.in_flight_size.bytes / self.base_entries >= max_size.bytes
+            || self.in_flight_size.commands / self.base_entries >= max_size.commands;
+        if is_full || round_trip < work.max(MIN_PIPELINED_ROUND_TRIP) {
             return None;
         }
         // At this pace, disks and CPUs work on `base` entries at a time, and the others are on the network.
-        let interval = work.div_f64(self.base as f64).max(round_trip / MAX_EXTRA_ENTRIES).max(MIN_PIPELINED);
-        let extra = u32::try_from(self.writes.len() - self.base).ok()?;
+        let interval =
+            work.div_f64(self.base_entries as f64).max(round_trip / MAX_EXTRA_ENTRIES).max(MIN_PIPELINED_ROUND_TRIP);
+        let extra = u32::try_from(self.in_flight.len() - self.base_entries).ok()?;
         (extra < MAX_EXTRA_ENTRIES && interval * extra < round_trip).then(|| self.last_proposed + interval)
     }
 }
@@ -92,16 +94,17 @@ mod tests {
 
     /// Proposes entries as fast as allowed. Returns the most in flight and the longest wait, after a warm-up.
     async fn saturate(size: EntrySize, round_trip: Duration, work: Duration) -> (usize, Duration) {
-        let (mut window, mut most, mut longest) = (EntryWindow::new(2), 0, Duration::ZERO);
+        let (mut window, mut max_in_flight, mut longest_wait) = (EntryWindow::new(2), 0, Duration::ZERO);
         for number in 0..200 {
-            let begun = Instant::now();
-            window.ready(FULL, || Some(round_trip)).await;
+            let started = Instant::now();
+            window.wait_until_ready(FULL, || Some(round_trip)).await;
             window.push(size, tokio::time::sleep(round_trip + work));
             if number >= 100 {
-                (most, longest) = (most.max(window.writes.len()), longest.max(begun.elapsed()));
+                (max_in_flight, longest_wait) =
+                    (max_in_flight.max(window.in_flight.len()), longest_wait.max(started.elapsed()));
             }
         }
-        (most, longest)
+        (max_in_flight, longest_wait)
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,16 +2,16 @@
 
 /// A key range of a column family that contains unreadable records: from `from`, inclusive, to `to`, exclusive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hole {
+pub struct UnreadableRange {
     pub family: &'static str,
     pub from: Vec<u8>,
     pub to: Vec<u8>,
 }
 
-impl Hole {
+impl UnreadableRange {
     /// Returns the part of the hole whose keys start with `prefix`, with the prefix stripped from both bounds. An upper
     /// bound of `None` means that the hole extends past the last such key.
-    pub(crate) fn within(&self, prefix: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
+    pub(crate) fn within_prefix(&self, prefix: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
         let from = match self.from.strip_prefix(prefix) {
             Some(suffix) => suffix.to_vec(),
             None if self.from.as_slice() < prefix => Vec::new(),

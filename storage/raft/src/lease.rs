@@ -1,9 +1,9 @@
 //! Read leases, which let a leader serve reads without a ReadIndex round, and a gateway serve them without the leader.
-//! [`Ledger`] makes the decisions from the times passed to it; [`Leases`] reads the clocks and waits. Leases are never
+//! [`LeaseLedger`] makes the decisions from the times passed to it; [`ReadLeases`] reads the clocks and waits. Leases are never
 //! persisted or revoked.
 //!
-//! **Assumptions.** No monotonic clock runs more than [`MAX_DRIFT`] times as fast as a lease holder's time, which is
-//! the faster of its two clocks ([`Moment`]). A process may pause at any point, so a lease counts from before it was
+//! **Assumptions.** No monotonic clock runs more than [`MAX_CLOCK_DRIFT`] times as fast as a lease holder's time, which is
+//! the faster of its two clocks ([`DualClockInstant`]). A process may pause at any point, so a lease counts from before it was
 //! requested and is checked after the read has arrived. Leases are unsafe on a machine where both clocks stop and later
 //! resume from the same value, or where the monotonic clock jumps ahead.
 //!
@@ -12,10 +12,10 @@
 //! confirmed that round. That voter did not vote while the lease was in use:
 //!
 //! 1. After an append, a follower rejects votes for `election_max_ms`, and waits even longer before it campaigns.
-//!    `Replicas::new` rejects election timeouts below [`LEADER_LEASE`], so nodes may use different timeouts. Cairn
+//!    `LocalReplicas::new` rejects election timeouts below [`LEADER_LEASE`], so nodes may use different timeouts. Cairn
 //!    triggers an election only in case 7, and with a pre-vote, which honors that guarantee.
 //! 2. openraft forgets that guarantee on restart. So a restarted voter waits a full lease before it saves a vote for
-//!    another candidate ([`Leases::before_vote`]); no vote counts until it is saved. It campaigns after
+//!    another candidate ([`ReadLeases::wait_before_vote`]); no vote counts until it is saved. It campaigns after
 //!    `election_min_ms` at the earliest.
 //! 3. The leader is part of its own majority, and openraft lets it adopt any higher vote that it sees in a reply. So it
 //!    *surrenders* before it saves a vote: it ends its lease, invalidates the round in progress, and waits for key
@@ -33,10 +33,10 @@
 //!
 //! **A key lease** lets a gateway reuse a response about one object key. It never outlasts the leader lease, so no
 //! other leader commits while it is valid. This leader does not invalidate the response either. A command is registered
-//! under its [`Scope`]s from before it is proposed until it is applied or leadership is lost, even if its sender stops
+//! under its [`CacheScope`]s from before it is proposed until it is applied or leadership is lost, even if its sender stops
 //! waiting. If it was registered before the lease request, then either no lease is granted, or the command is already
 //! applied and the response, which is read after the grant, reflects it. If it is registered later, it waits until
-//! `MAX_DRIFT` times the lease duration has passed since the grant.
+//! `MAX_CLOCK_DRIFT` times the lease duration has passed since the grant.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -44,8 +44,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_storage_api::meta::{Command, Scope};
-use cairn_storage_base::lease::{KEY_LEASE, Moment};
+use cairn_storage_api::meta::{CacheScope, Command};
+use cairn_storage_base::lease::{DualClockInstant, KEY_LEASE_DURATION};
 use cairn_storage_base::types::BucketId;
 use parking_lot::Mutex;
 
@@ -54,97 +54,99 @@ use parking_lot::Mutex;
 pub const LEADER_LEASE: Duration = Duration::from_millis(if cfg!(test) { 300 } else { 600 });
 
 /// The maximum factor by which the rates of two clocks may differ.
-pub(crate) const MAX_DRIFT: u32 = 2;
+pub(crate) const MAX_CLOCK_DRIFT: u32 = 2;
 
 /// After a write, a previously leased scope (a bucket or an object key) gets no lease for this long, so that a frequent
 /// writer waits only once.
-const QUIET: Duration = Duration::from_secs(2);
+const WRITE_COOLDOWN: Duration = Duration::from_secs(2);
 
 /// The maximum number of scopes (buckets and object keys) tracked per Raft group. Beyond it, no new scope is leased.
 const MAX_SCOPES: usize = 16_384;
 
 /// The start of a ReadIndex round, from which a leader lease counts if a majority confirms the round.
 #[derive(Clone, Copy)]
-pub(crate) struct Round {
-    began: Moment,
+pub(crate) struct ReadRoundStart {
+    started_at: DualClockInstant,
     surrenders: u64,
 }
 
 #[derive(Default)]
-struct Tracked {
+struct ScopeState {
     /// The number of pending commands that may change this scope (a bucket or an object key).
     writers: usize,
     /// The time by which this scope's leases have expired at every gateway.
     leased_until: Option<Instant>,
-    written: Option<Instant>,
+    written_at: Option<Instant>,
 }
 
 /// The leases that one replica holds and has granted. A method that returns an `Instant` requires the caller to wait
 /// until then.
 #[derive(Default)]
-struct Ledger {
+struct LeaseLedger {
     /// When the replica restarted, unless no leader lease from before then can remain.
-    restarted: Option<Instant>,
+    restarted_at: Option<Instant>,
     /// A time by which the replica's previous run had stopped, and so had granted its last object key lease.
     stopped_by: Option<Instant>,
     /// When the last ReadIndex round that a majority confirmed began.
-    confirmed: Option<Moment>,
+    confirmed_at: Option<DualClockInstant>,
     is_renewing: bool,
     surrenders: u64,
     /// The state of each leased or written scope, by its hash. A collision only causes an unnecessary wait.
-    scopes: HashMap<u64, Tracked>,
+    scopes: HashMap<u64, ScopeState>,
     /// The time by which the leases of all scopes have expired.
     leased_until: Option<Instant>,
-    swept: Option<Instant>,
+    pruned_at: Option<Instant>,
 }
 
-fn is_recent(then: Option<Instant>, now: Instant) -> bool {
-    then.is_some_and(|then| now < then + QUIET)
+fn is_recent(time: Option<Instant>, now: Instant) -> bool {
+    time.is_some_and(|time| now < time + WRITE_COOLDOWN)
 }
 
-impl Ledger {
-    fn begin_round(&self, now: Moment) -> Round {
-        Round { began: now, surrenders: self.surrenders }
+impl LeaseLedger {
+    fn begin_round(&self, now: DualClockInstant) -> ReadRoundStart {
+        ReadRoundStart { started_at: now, surrenders: self.surrenders }
     }
 
-    fn confirm(&mut self, round: Round) {
+    fn confirm_round(&mut self, round: ReadRoundStart) {
         if round.surrenders == self.surrenders {
-            (self.confirmed, self.is_renewing) = (Some(round.began), false);
+            (self.confirmed_at, self.is_renewing) = (Some(round.started_at), false);
         }
     }
 
     /// Returns the remaining time of the leader lease.
-    fn left(&self, now: Moment) -> Option<Duration> {
-        (LEADER_LEASE / MAX_DRIFT).checked_sub(now.since(self.confirmed?)).filter(|left| !left.is_zero())
+    fn leader_lease_remaining(&self, now: DualClockInstant) -> Option<Duration> {
+        (LEADER_LEASE / MAX_CLOCK_DRIFT)
+            .checked_sub(now.duration_since(self.confirmed_at?))
+            .filter(|remaining| !remaining.is_zero())
     }
 
     fn relinquish(&mut self) -> Option<Instant> {
-        self.confirmed = None;
+        self.confirmed_at = None;
         self.surrenders += 1;
         self.leased_until
     }
 
-    fn vote(&mut self, elects_another: bool) -> Option<Instant> {
-        self.relinquish().max(self.restarted.filter(|_| elects_another).map(|at| at + LEADER_LEASE))
+    fn relinquish_for_vote(&mut self, elects_another: bool) -> Option<Instant> {
+        self.relinquish().max(self.restarted_at.filter(|_| elects_another).map(|at| at + LEADER_LEASE))
     }
 
     /// Returns the time by which object key leases granted before the restart have expired.
-    fn inherited(&self) -> Option<Instant> {
-        self.stopped_by.map(|at| at + KEY_LEASE * MAX_DRIFT)
+    fn inherited_leases_expiry(&self) -> Option<Instant> {
+        self.stopped_by.map(|at| at + KEY_LEASE_DURATION * MAX_CLOCK_DRIFT)
     }
 
-    fn grant(&mut self, scopes: [u64; 2], now: Moment) -> Option<Duration> {
-        let (lease, now) = (self.left(now)?.min(KEY_LEASE), now.monotonic);
-        let is_written = |scope: &Tracked| scope.writers > 0 || is_recent(scope.written, now);
-        if !is_recent(self.swept, now) {
+    fn grant_key_lease(&mut self, scopes: [u64; 2], now: DualClockInstant) -> Option<Duration> {
+        let (lease, now) = (self.leader_lease_remaining(now)?.min(KEY_LEASE_DURATION), now.monotonic);
+        let is_written = |scope: &ScopeState| scope.writers > 0 || is_recent(scope.written_at, now);
+        if !is_recent(self.pruned_at, now) {
             self.scopes.retain(|_, scope| is_written(scope) || is_recent(scope.leased_until, now));
-            self.swept = Some(now);
+            self.pruned_at = Some(now);
         }
         let is_full = self.scopes.len() >= MAX_SCOPES;
         if scopes.iter().any(|scope| self.scopes.get(scope).map_or(is_full, is_written)) {
             return None;
         }
-        let until = Some(now + lease * MAX_DRIFT);
+        let until = Some(now + lease * MAX_CLOCK_DRIFT);
         for scope in scopes {
             let scope = self.scopes.entry(scope).or_default();
             scope.leased_until = scope.leased_until.max(until);
@@ -154,7 +156,7 @@ impl Ledger {
     }
 
     fn begin_write(&mut self, scopes: &[u64]) -> Option<Instant> {
-        let mut until = self.inherited().filter(|_| !scopes.is_empty());
+        let mut until = self.inherited_leases_expiry().filter(|_| !scopes.is_empty());
         for scope in scopes {
             let scope = self.scopes.entry(*scope).or_default();
             scope.writers += 1;
@@ -167,7 +169,7 @@ impl Ledger {
         for scope in scopes {
             let Entry::Occupied(mut entry) = self.scopes.entry(*scope) else { continue };
             let scope = entry.get_mut();
-            (scope.writers, scope.written) = (scope.writers - 1, Some(now));
+            (scope.writers, scope.written_at) = (scope.writers - 1, Some(now));
             if scope.writers == 0 && scope.leased_until.is_none() {
                 entry.remove();
             }
@@ -177,67 +179,67 @@ impl Ledger {
 
 /// The leases of one replica.
 #[derive(Default)]
-pub(crate) struct Leases {
-    ledger: Mutex<Ledger>,
+pub(crate) struct ReadLeases {
+    ledger: Mutex<LeaseLedger>,
     hasher: RandomState,
 }
 
 /// Marks a command as pending. No lease is granted on the buckets and object keys that it may change until this is
 /// dropped.
-pub(crate) struct WriteGuard {
-    leases: Arc<Leases>,
+pub(crate) struct PendingWriteGuard {
+    leases: Arc<ReadLeases>,
     scopes: Vec<u64>,
 }
 
-impl Drop for WriteGuard {
+impl Drop for PendingWriteGuard {
     fn drop(&mut self) {
         self.leases.ledger.lock().end_write(&self.scopes, Instant::now());
     }
 }
 
 /// Sleeps until `until`. Returns whether it had to wait.
-async fn wait(until: Option<Instant>) -> bool {
+async fn sleep_if_future(until: Option<Instant>) -> bool {
     let Some(until) = until.filter(|until| *until > Instant::now()) else { return false };
     tokio::time::sleep_until(until.into()).await;
     true
 }
 
-impl Leases {
+impl ReadLeases {
     /// Records that the replica has just restarted, and has not run since `stopped_by`. Votes and writes then wait
     /// until any lease that it supported or granted before the restart has expired.
-    pub(crate) fn note_restart(&self, stopped_by: Instant) {
+    pub(crate) fn record_restart(&self, stopped_by: Instant) {
         let mut ledger = self.ledger.lock();
-        (ledger.restarted, ledger.stopped_by) = (Some(Instant::now()), Some(stopped_by));
+        (ledger.restarted_at, ledger.stopped_by) = (Some(Instant::now()), Some(stopped_by));
     }
 
     /// Records that these replicas are all the members of a group, and that all have restarted. Their votes no longer
     /// wait for an earlier leader lease. Their writes wait for the key leases of whichever member stopped last.
-    pub(crate) fn note_group_restart(members: &[&Self]) {
+    pub(crate) fn record_group_restart(members: &[&Self]) {
         let stopped_by = members.iter().filter_map(|member| member.ledger.lock().stopped_by).max();
         for member in members {
             member.ledger.lock().stopped_by = stopped_by;
         }
         // Only now may any of them be elected early.
         for member in members {
-            member.ledger.lock().restarted = None;
+            member.ledger.lock().restarted_at = None;
         }
     }
 
-    pub(crate) fn begin_round(&self) -> Round {
-        self.ledger.lock().begin_round(Moment::now())
+    pub(crate) fn begin_round(&self) -> ReadRoundStart {
+        self.ledger.lock().begin_round(DualClockInstant::now())
     }
 
     /// Starts or renews the leader lease from the start of `round`, which a majority has confirmed. Does nothing if the
     /// replica gave up its lease during the round.
-    pub(crate) fn confirm(&self, round: Round) {
-        self.ledger.lock().confirm(round);
+    pub(crate) fn confirm_round(&self, round: ReadRoundStart) {
+        self.ledger.lock().confirm_round(round);
     }
 
     /// Returns whether the leader lease is valid. Calls `renew` once when more than half of it has elapsed.
-    pub(crate) fn holds(&self, renew: impl FnOnce()) -> bool {
+    pub(crate) fn has_leader_lease(&self, renew: impl FnOnce()) -> bool {
         let mut ledger = self.ledger.lock();
-        let Some(left) = ledger.left(Moment::now()) else { return false };
-        if left < LEADER_LEASE / MAX_DRIFT / 2 && !std::mem::replace(&mut ledger.is_renewing, true) {
+        let Some(remaining) = ledger.leader_lease_remaining(DualClockInstant::now()) else { return false };
+        if remaining < LEADER_LEASE / MAX_CLOCK_DRIFT / 2 && !std::mem::replace(&mut ledger.is_renewing, true) {
             renew();
         }
         true
@@ -247,35 +249,36 @@ impl Leases {
     pub(crate) async fn relinquish(&self) {
         let until = {
             let mut ledger = self.ledger.lock();
-            ledger.relinquish().max(ledger.inherited())
+            ledger.relinquish().max(ledger.inherited_leases_expiry())
         };
-        wait(until).await;
+        sleep_if_future(until).await;
     }
 
     /// Ends the leader lease, then waits until saving a new vote cannot violate any lease.
-    pub(crate) async fn before_vote(&self, elects_another: bool) {
-        let until = self.ledger.lock().vote(elects_another);
-        wait(until).await;
+    pub(crate) async fn wait_before_vote(&self, elects_another: bool) {
+        let until = self.ledger.lock().relinquish_for_vote(elects_another);
+        sleep_if_future(until).await;
     }
 
     /// Grants a gateway a lease on a response about the object key, and returns its duration. Returns `None` if no
     /// lease can be granted now. The response must be read after this call, so that it reflects every write that the
     /// lease does not delay.
-    pub(crate) fn grant(&self, bucket: BucketId, key: &str) -> Option<Duration> {
-        let scopes = [Scope::Bucket(bucket), Scope::Key(bucket, key)].map(|scope| self.hasher.hash_one(scope));
-        self.ledger.lock().grant(scopes, Moment::now())
+    pub(crate) fn grant_key_lease(&self, bucket: BucketId, key: &str) -> Option<Duration> {
+        let scopes =
+            [CacheScope::Bucket(bucket), CacheScope::Key(bucket, key)].map(|scope| self.hasher.hash_one(scope));
+        self.ledger.lock().grant_key_lease(scopes, DualClockInstant::now())
     }
 
     /// Registers a command as pending, and waits until no gateway holds a lease on a response that the command may
     /// change.
-    pub(crate) async fn before_write(self: &Arc<Self>, command: &Command) -> WriteGuard {
-        let scopes: Vec<_> = command.scopes().into_iter().map(|scope| self.hasher.hash_one(scope)).collect();
+    pub(crate) async fn wait_before_write(self: &Arc<Self>, command: &Command) -> PendingWriteGuard {
+        let scopes: Vec<_> = command.affected_scopes().into_iter().map(|scope| self.hasher.hash_one(scope)).collect();
         let until = self.ledger.lock().begin_write(&scopes);
-        let writing = WriteGuard { leases: self.clone(), scopes };
-        if wait(until).await {
+        let guard = PendingWriteGuard { leases: self.clone(), scopes };
+        if sleep_if_future(until).await {
             metrics::counter!("cairn_raft_lease_waits_total").increment(1);
         }
-        writing
+        guard
     }
 }
 

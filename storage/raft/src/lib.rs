@@ -3,7 +3,7 @@
 //! A group is a state machine replicated across several disks. Each disk holds one replica: a log, a vote and the
 //! state. This crate orders commands, makes them durable on a majority, applies them, and serves linearizable queries.
 //! It does not interpret commands (see `cairn-storage-meta`) and knows nothing of addresses or HTTP: messages to other
-//! processes leave through [`RemoteTransport`] and arrive through [`Replicas::handle`].
+//! processes leave through [`RaftTransport`] and arrive through [`LocalReplicas::handle_message`].
 //!
 //! The path of a command: `service` finds the leader; `proposer` batches the command into a log entry; openraft passes
 //! the entry to `log_store` and, through `network`, to the followers; each disk's `writer` fsyncs it; and
@@ -42,23 +42,23 @@ mod store;
 mod testing;
 mod transfer;
 
-pub use consensus::Applied;
+pub use consensus::AppliedResults;
 pub use consensus::codec::{FormatError, ReplicaRecord};
 #[allow(deprecated, reason = "a released name")]
 pub use deprecated::is_corruption;
-pub use disk_db::damage::{Patch, classify_io_error, is_marked_damaged, rebuild};
-pub use disk_db::salvage::Salvaged;
+pub use disk_db::damage::{RepairPatch, classify_io_error, is_marked_damaged, rebuild_damaged_families};
+pub use disk_db::salvage::SalvagedDatabase;
 pub use disk_db::writer::WriterStatistics;
-pub use disk_db::{DiskDb, DiskDbOptions, OpenError};
-pub use group::network::{RemoteTransport, TransportError};
-pub use group::repair::PreparedRepair;
-pub use group::replica::{Ended, ReplicaStatus};
-pub use group::replicas::{ChangeError, Origin, Replicas, StartError};
-pub use group::space::{Reclaimed, SpaceLevel, Urgency};
-pub use hole::Hole;
+pub use disk_db::{DiskDb, DiskDbOpenError, DiskDbOptions};
+pub use group::network::{RaftTransport, RaftTransportError};
+pub use group::repair::PreparedMetadataRepair;
+pub use group::replica::{ReplicaStatus, StoppedLocalReplica};
+pub use group::replicas::{LocalReplicas, MembershipChangeError, ReplicaOrigin, ReplicaStartError};
+pub use group::space::{ReclaimProgress, ReclaimUrgency, SpaceLevel};
+pub use hole::UnreadableRange;
 pub use lease::LEADER_LEASE;
-pub use settings::Settings;
+pub use settings::RaftSettings;
 pub use sole_voter::{
-    AloneError, ReplicaView, is_below_recovery_floor, knowledge, make_only_voter, remote_log_position,
+    OfflineReplicaView, SoleVoterError, fetch_log_position, is_below_recovery_floor, make_only_voter, read_replica_view,
 };
-pub use store::{SnapshotFrames, StateMachineStore, Stores};
+pub use store::{SnapshotFrames, StateMachineFactory, StateMachineStore};

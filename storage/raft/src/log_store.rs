@@ -17,32 +17,32 @@ use parking_lot::Mutex;
 use rocksdb::ReadOptions;
 
 use crate::consensus::codec::{self, FormatError};
-use crate::consensus::{Consensus, Entry, LogId, Payload, Vote};
-use crate::disk_db::writer::Change;
+use crate::consensus::{Entry, LogId, Payload, RaftTypes, Vote};
+use crate::disk_db::writer::RaftDbChange;
 use crate::disk_db::{DiskDb, keys};
-use crate::lease::Leases;
-use crate::log_cache::{LogCache, LogSize};
+use crate::lease::ReadLeases;
+use crate::log_cache::{LogCache, LogSizeTracker};
 use crate::retention::LogHolds;
-use crate::settings::Settings;
+use crate::settings::RaftSettings;
 
 /// A replica's log. Clones share the same state.
 #[derive(Clone)]
-pub struct Log {
-    shared: Arc<Shared>,
+pub struct RaftLogStore {
+    shared: Arc<SharedLogStore>,
 }
 
-struct Shared {
-    disk: Arc<DiskDb>,
+struct SharedLogStore {
+    db: Arc<DiskDb>,
     group: GroupId,
     replica: ReplicaId,
-    append_bytes: u64,
-    state: Mutex<State>,
-    leases: Arc<Leases>,
+    max_append_bytes: u64,
+    state: Mutex<LogStoreState>,
+    leases: Arc<ReadLeases>,
     holds: Arc<LogHolds>,
 }
 
 /// The log's state, including changes that are not yet on disk.
-struct State {
+struct LogStoreState {
     vote: Option<Vote>,
     /// Whether `vote` was saved since the replica started, rather than loaded from disk.
     vote_is_new: bool,
@@ -51,28 +51,28 @@ struct State {
     committed_changed: bool,
     purged: Option<LogId>,
     /// The index of the first entry, or of the first that will be appended.
-    first: u64,
+    first_index: u64,
     last: Option<LogId>,
-    flushed: Option<u64>,
+    flushed_index: Option<u64>,
     /// The index of the newest membership entry that was appended since startup and not truncated.
-    membership: Option<u64>,
+    membership_index: Option<u64>,
     cache: LogCache,
-    size: LogSize,
+    size: LogSizeTracker,
     /// The number of truncations and purges so far.
-    cuts: u64,
+    removal_count: u64,
     is_damaged: bool,
 }
 
 /// A consistent snapshot of the log state that a linearizable read needs.
-pub(crate) struct LogSnapshot {
+pub(crate) struct LogReadState {
     /// The vote, if it was saved since the replica started.
     new_vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
     /// The index of the newest membership entry that was appended since startup and not truncated.
-    pub(crate) membership: Option<u64>,
+    pub(crate) membership_index: Option<u64>,
 }
 
-impl LogSnapshot {
+impl LogReadState {
     /// Returns the vote that made `replica` the leader. `None` if the newest vote is for another replica, is not yet
     /// granted by a majority, or was saved before the last restart.
     pub(crate) fn elected_vote(&self, replica: ReplicaId) -> Option<Vote> {
@@ -84,35 +84,40 @@ fn next_index(id: Option<&LogId>) -> u64 {
     id.map_or(0, |id| id.index() + 1)
 }
 
-impl Log {
+impl RaftLogStore {
     /// Opens a replica's log, and checks that it has no gaps and ends at the recorded last entry. Blocks the thread.
     ///
     /// A log that fails the check must not be used: the replica would have lost entries that it acknowledged, and could
     /// help elect a leader that lacks committed entries.
-    pub(crate) fn open(disk: Arc<DiskDb>, group: GroupId, replica: ReplicaId, settings: &Settings) -> io::Result<Self> {
-        let read = |kind| disk.state(&keys::state(group, replica, kind));
+    pub(crate) fn open(
+        db: Arc<DiskDb>,
+        group: GroupId,
+        replica: ReplicaId,
+        settings: &RaftSettings,
+    ) -> io::Result<Self> {
+        let read = |kind| db.read_state_record(&keys::state_key(group, replica, kind));
         let log_id = |kind| -> io::Result<Option<LogId>> {
             Ok(read(kind)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()?.flatten())
         };
         let purged = log_id(keys::PURGED)?;
-        let mut state = State {
+        let mut state = LogStoreState {
             vote: read(keys::VOTE)?.map(|bytes| codec::decode_vote(&bytes)).transpose()?,
             vote_is_new: false,
             committed: log_id(keys::COMMITTED)?,
             committed_changed: false,
-            first: next_index(purged.as_ref()),
+            first_index: next_index(purged.as_ref()),
             last: purged,
             purged,
-            flushed: None,
-            membership: None,
+            flushed_index: None,
+            membership_index: None,
             cache: LogCache::new(settings.log_cache_bytes),
-            size: LogSize::new(settings.log_bytes),
-            cuts: 0,
+            size: LogSizeTracker::new(settings.log_bytes),
+            removal_count: 0,
             is_damaged: false,
         };
-        let promised = log_id(keys::PROMISED)?;
-        let first = state.first;
-        scan(&disk, group, replica, first..u64::MAX, |index, bytes| {
+        let promised = log_id(keys::LAST_LOG_ID)?;
+        let first = state.first_index;
+        scan_entries(&db, group, replica, first..u64::MAX, |index, bytes| {
             let expected = next_index(state.last.as_ref());
             if index != expected {
                 return Err(FormatError::new(
@@ -122,7 +127,7 @@ impl Log {
                 .into());
             }
             state.last = Some(codec::decode_entry_id(bytes)?);
-            state.flushed = Some(index);
+            state.flushed_index = Some(index);
             state.size.add(index, bytes.len() as u64);
             Ok(true)
         })?;
@@ -133,11 +138,11 @@ impl Log {
             let why = format_args!("{promised} Raft log entries were acknowledged, but {last} were found on disk");
             return Err(FormatError::new("the log", why).into());
         }
-        let shared = Shared {
-            disk,
+        let shared = SharedLogStore {
+            db,
             group,
             replica,
-            append_bytes: settings.append_bytes,
+            max_append_bytes: settings.append_bytes,
             state: Mutex::new(state),
             leases: Arc::default(),
             holds: Arc::default(),
@@ -146,7 +151,7 @@ impl Log {
     }
 
     /// Returns the replica's leases. The log owns them because it sees every vote and membership before any peer does.
-    pub(crate) fn leases(&self) -> &Arc<Leases> {
+    pub(crate) fn leases(&self) -> &Arc<ReadLeases> {
         &self.shared.leases
     }
 
@@ -166,10 +171,10 @@ impl Log {
         self.shared.state.lock().is_damaged
     }
 
-    pub(crate) fn standing(&self) -> LogSnapshot {
+    pub(crate) fn read_state(&self) -> LogReadState {
         let state = self.shared.state.lock();
         let new_vote = state.vote.filter(|_| state.vote_is_new);
-        LogSnapshot { new_vote, committed: state.committed, membership: state.membership }
+        LogReadState { new_vote, committed: state.committed, membership_index: state.membership_index }
     }
 
     /// Returns the latest vote. It is updated before any response that mentions it is sent.
@@ -183,24 +188,24 @@ impl Log {
     }
 
     /// The id of the last entry that was appended or purged, durable or not.
-    pub(crate) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
         self.shared.state.lock().last
     }
 
     /// Runs the cache's periodic maintenance.
     pub(crate) fn age_cache(&self) {
         let state = &mut *self.shared.state.lock();
-        state.cache.age(state.flushed);
+        state.cache.count_idle_round(state.flushed_index);
     }
 
     /// Bytes of the entries in the log, to within a mebibyte.
-    pub fn bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         self.shared.state.lock().size.bytes()
     }
 
     /// Returns the last index to purge so that the log shrinks to no less than half of its size and entry limits, or
     /// `None` if no purge is due.
-    pub(crate) fn purge_index(&self, settings: &Settings) -> Option<u64> {
+    pub(crate) fn purge_index(&self, settings: &RaftSettings) -> Option<u64> {
         let state = self.shared.state.lock();
         let next = next_index(state.last.as_ref());
         let entries = next - next_index(state.purged.as_ref());
@@ -215,23 +220,27 @@ impl Log {
     }
 
     fn state_key(&self, kind: u8) -> [u8; 13] {
-        keys::state(self.shared.group, self.shared.replica, kind)
+        keys::state_key(self.shared.group, self.shared.replica, kind)
     }
 
     fn entry_key(&self, index: u64) -> [u8; 20] {
-        keys::entry(self.shared.group, self.shared.replica, index)
+        keys::log_entry_key(self.shared.group, self.shared.replica, index)
     }
 
-    fn promise(&self, last: Option<&LogId>) -> Result<Change, FormatError> {
-        Ok(Change::PutState { key: self.state_key(keys::PROMISED), value: codec::encode_log_id(last)? })
+    fn last_log_id_change(&self, last: Option<&LogId>) -> Result<RaftDbChange, FormatError> {
+        Ok(RaftDbChange::PutState { key: self.state_key(keys::LAST_LOG_ID), value: codec::encode_log_id(last)? })
     }
 
     /// Adds the committed index to a batch of changes that is written anyway. The index needs no fsync of its own,
     /// because the state machine's last applied entry, in the same write-ahead log, is known to be committed.
-    fn add_committed(&self, state: &mut State, changes: &mut Vec<Change>) -> Result<(), FormatError> {
+    fn push_committed_change(
+        &self,
+        state: &mut LogStoreState,
+        changes: &mut Vec<RaftDbChange>,
+    ) -> Result<(), FormatError> {
         if std::mem::take(&mut state.committed_changed) {
             let value = codec::encode_log_id(state.committed.as_ref())?;
-            changes.push(Change::PutState { key: self.state_key(keys::COMMITTED), value });
+            changes.push(RaftDbChange::PutState { key: self.state_key(keys::COMMITTED), value });
         }
         Ok(())
     }
@@ -240,35 +249,35 @@ impl Log {
     ///
     /// Entries that have left the cache are fsynced. They may be truncated or purged during the read, because openraft
     /// does not wait for a deposed leader's replication to finish. The read then restarts.
-    async fn read(&self, start: u64, end: u64, limit: u64) -> io::Result<Vec<Entry>> {
+    async fn read_entries(&self, start: u64, end: u64, limit: u64) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
-        let (mut taken, mut cuts) = (0, 0);
+        let (mut read_bytes, mut removal_count) = (0, 0);
         loop {
             let (next, end) = {
                 let state = self.shared.state.lock();
-                if state.cuts != cuts {
-                    (entries, taken, cuts) = (Vec::new(), 0, state.cuts);
+                if state.removal_count != removal_count {
+                    (entries, read_bytes, removal_count) = (Vec::new(), 0, state.removal_count);
                 }
                 let next = match entries.last() {
                     Some(entry) => entry.log_id.index() + 1,
-                    None => start.max(state.first),
+                    None => start.max(state.first_index),
                 };
                 let end = end.min(next_index(state.last.as_ref()));
-                if next >= end || taken >= limit {
+                if next >= end || read_bytes >= limit {
                     return Ok(entries);
                 }
-                if next >= state.cache.first() {
-                    state.cache.copy(next, end, taken, limit, &mut entries);
+                if next >= state.cache.first_index() {
+                    state.cache.copy_entries(next, end, read_bytes, limit, &mut entries);
                     return Ok(entries);
                 }
-                (next, end.min(state.cache.first()))
+                (next, end.min(state.cache.first_index()))
             };
             let log = self.clone();
-            let scanned = runtime::spawn_blocking(move || log.scan_into(entries, taken, next..end, limit)).await;
+            let scanned = runtime::spawn_blocking(move || log.scan_into(entries, read_bytes, next..end, limit)).await;
             let mut state = self.shared.state.lock();
-            (entries, taken) = match scanned.map_err(io::Error::other)? {
-                Ok(so_far) => so_far,
-                Err(_) if state.cuts != cuts => (Vec::new(), 0),
+            (entries, read_bytes) = match scanned.map_err(io::Error::other)? {
+                Ok(progress) => progress,
+                Err(_) if state.removal_count != removal_count => (Vec::new(), 0),
                 Err(error) => {
                     state.is_damaged |= error.kind() == io::ErrorKind::InvalidData;
                     return Err(error);
@@ -277,50 +286,50 @@ impl Log {
         }
     }
 
-    /// Appends the stored entries in `range` to `entries`, until `taken` reaches `limit` bytes. A missing entry is an
+    /// Appends the stored entries in `range` to `entries`, until `read_bytes` reaches `limit` bytes. A missing entry is an
     /// error. Blocks the thread.
     fn scan_into(
         &self,
         mut entries: Vec<Entry>,
-        mut taken: u64,
+        mut read_bytes: u64,
         range: Range<u64>,
         limit: u64,
     ) -> io::Result<(Vec<Entry>, u64)> {
         let missing = |index| FormatError::new("the log", format_args!("entry {index} is missing"));
         let mut expected = range.start;
-        scan(&self.shared.disk, self.shared.group, self.shared.replica, range.clone(), |index, bytes| {
+        scan_entries(&self.shared.db, self.shared.group, self.shared.replica, range.clone(), |index, bytes| {
             if index != expected {
                 return Err(missing(expected).into());
             }
             expected += 1;
-            taken += bytes.len() as u64;
+            read_bytes += bytes.len() as u64;
             entries.push(codec::decode_entry(&Bytes::copy_from_slice(bytes))?);
-            Ok(taken < limit)
+            Ok(read_bytes < limit)
         })?;
-        if expected < range.end && taken < limit {
+        if expected < range.end && read_bytes < limit {
             return Err(missing(expected).into());
         }
-        Ok((entries, taken))
+        Ok((entries, read_bytes))
     }
 }
 
-/// Calls `each` with the stored entries in `range` until it returns `false`. Blocks the thread.
-fn scan(
-    disk: &DiskDb,
+/// Calls `visit` with the stored entries in `range` until it returns `false`. Blocks the thread.
+fn scan_entries(
+    db: &DiskDb,
     group: GroupId,
     replica: ReplicaId,
     range: Range<u64>,
-    mut each: impl FnMut(u64, &[u8]) -> io::Result<bool>,
+    mut visit: impl FnMut(u64, &[u8]) -> io::Result<bool>,
 ) -> io::Result<()> {
     let mut options = ReadOptions::default();
-    options.set_iterate_upper_bound(keys::entry(group, replica, range.end));
-    let from = keys::entry(group, replica, range.start);
-    let family = disk.log_family()?;
-    let mut iterator = disk.database().raw_iterator_cf_opt(&family, options);
+    options.set_iterate_upper_bound(keys::log_entry_key(group, replica, range.end));
+    let from = keys::log_entry_key(group, replica, range.start);
+    let family = db.log_family()?;
+    let mut iterator = db.database().raw_iterator_cf_opt(&family, options);
     iterator.seek(from);
     while let Some((key, value)) = iterator.item() {
-        let index = keys::index(key).ok_or_else(|| FormatError::new("the log", "a key is damaged"))?;
-        if !each(index, value)? {
+        let index = keys::parse_log_index(key).ok_or_else(|| FormatError::new("the log", "a key is damaged"))?;
+        if !visit(index, value)? {
             break;
         }
         iterator.next();
@@ -328,15 +337,15 @@ fn scan(
     let status = iterator.status();
     if let Err(error) = &status {
         let kind = DatabaseErrorKind::from_status(error);
-        if disk.record_if_damage(kind, error.as_ref()) {
+        if db.record_if_damage(kind, error.as_ref()) {
             // The log is rebuilt when the disk is opened again.
-            disk.fail_with_kind(kind, error.as_ref());
+            db.fail_with_kind(kind, error.as_ref());
         }
     }
     status.map_err(io::Error::other)
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn to_start_and_end(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(start) => start.saturating_add(1),
@@ -350,23 +359,23 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (start, end)
 }
 
-impl RaftLogReader<Consensus> for Log {
+impl RaftLogReader<RaftTypes> for RaftLogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
-        let (start, end) = bounds(&range);
-        self.read(start, end, u64::MAX).await
+        let (start, end) = to_start_and_end(&range);
+        self.read_entries(start, end, u64::MAX).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let mut entries = self.read(start, end, self.shared.append_bytes).await?;
+        let mut entries = self.read_entries(start, end, self.shared.max_append_bytes).await?;
         let commands_len = |entry: &Entry| match &entry.payload {
             Payload::Normal(proposal) => proposal.encoded().len() as u64,
             Payload::Blank | Payload::Membership(_) => 0,
         };
         // `read` includes the entry that crosses the limit.
-        if entries.len() > 1 && entries.iter().map(commands_len).sum::<u64>() > self.shared.append_bytes {
+        if entries.len() > 1 && entries.iter().map(commands_len).sum::<u64>() > self.shared.max_append_bytes {
             entries.pop();
         }
         Ok(entries)
@@ -377,20 +386,20 @@ impl RaftLogReader<Consensus> for Log {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = bounds(&range);
+        let (start, end) = to_start_and_end(&range);
         let log = self.clone();
-        let runs = stream::try_unfold(start, move |next| {
+        let batches = stream::try_unfold(start, move |next| {
             let log = log.clone();
             async move {
-                let run = log.read(next, end, log.shared.append_bytes).await?;
-                let Some(last) = run.last() else { return io::Result::Ok(None) };
+                let batch = log.read_entries(next, end, log.shared.max_append_bytes).await?;
+                let Some(last) = batch.last() else { return io::Result::Ok(None) };
                 let after = last.log_id.index() + 1;
-                Ok(Some((run, after)))
+                Ok(Some((batch, after)))
             }
         });
-        let entries = runs.flat_map(|run| {
-            let entries: Vec<io::Result<Entry>> = match run {
-                Ok(run) => run.into_iter().map(Ok).collect(),
+        let entries = batches.flat_map(|batch| {
+            let entries: Vec<io::Result<Entry>> = match batch {
+                Ok(batch) => batch.into_iter().map(Ok).collect(),
                 Err(error) => vec![Err(error)],
             };
             stream::iter(entries)
@@ -403,10 +412,10 @@ impl RaftLogReader<Consensus> for Log {
     }
 }
 
-impl RaftLogStorage<Consensus> for Log {
+impl RaftLogStorage<RaftTypes> for RaftLogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Consensus>, io::Error> {
+    async fn get_log_state(&mut self) -> Result<LogState<RaftTypes>, io::Error> {
         let state = self.shared.state.lock();
         Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
     }
@@ -416,16 +425,17 @@ impl RaftLogStorage<Consensus> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.leases().before_vote(!vote.committed && vote.leader_id.node_id != self.shared.replica).await;
-        let mut changes = vec![Change::PutState { key: self.state_key(keys::VOTE), value: codec::encode_vote(vote)? }];
-        let done = {
+        self.leases().wait_before_vote(!vote.committed && vote.leader_id.node_id != self.shared.replica).await;
+        let mut changes =
+            vec![RaftDbChange::PutState { key: self.state_key(keys::VOTE), value: codec::encode_vote(vote)? }];
+        let write = {
             let mut state = self.shared.state.lock();
             state.vote = Some(*vote);
             state.vote_is_new = true;
-            self.add_committed(&mut state, &mut changes)?;
-            self.shared.disk.writer().write(changes, true)
+            self.push_committed_change(&mut state, &mut changes)?;
+            self.shared.db.writer().write(changes, true)
         };
-        done.await
+        write.await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -439,12 +449,12 @@ impl RaftLogStorage<Consensus> for Log {
         Ok(self.shared.state.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Consensus>) -> Result<(), io::Error>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<RaftTypes>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.shared.disk.writer().wait_for_capacity().await;
+        self.shared.db.writer().wait_for_capacity().await;
         let mut encoded = Vec::new();
         for entry in entries {
             encoded.push((codec::encode_entry_parts(&entry)?, entry));
@@ -458,33 +468,33 @@ impl RaftLogStorage<Consensus> for Log {
         }
         let mut changes = Vec::with_capacity(encoded.len() + 2);
         let mut state = self.shared.state.lock();
-        if next_index(state.last.as_ref()) <= state.first {
+        if next_index(state.last.as_ref()) <= state.first_index {
             // The log is empty. openraft appends right after the purged entry, but its interface allows a gap.
-            state.first = encoded.first().map_or(state.first, |(_, entry)| entry.log_id.index());
+            state.first_index = encoded.first().map_or(state.first_index, |(_, entry)| entry.log_id.index());
         }
         for ((head, commands), entry) in encoded {
             let index = entry.log_id.index();
             let len = (head.len() + commands.len()) as u64;
             if matches!(entry.payload, Payload::Membership(_)) {
-                state.membership = Some(index);
+                state.membership_index = Some(index);
             }
-            changes.push(Change::PutEntry { key: self.entry_key(index), head, commands });
+            changes.push(RaftDbChange::PutEntry { key: self.entry_key(index), head, commands });
             state.size.add(index, len);
             state.cache.push(entry, len);
         }
         state.last = Some(last);
-        changes.push(self.promise(Some(&last))?);
-        self.add_committed(&mut state, &mut changes)?;
+        changes.push(self.last_log_id_change(Some(&last))?);
+        self.push_committed_change(&mut state, &mut changes)?;
         let shared = self.shared.clone();
         // Submit under the lock, so that the writer's queue has the same order as the log in memory.
-        self.shared.disk.writer().submit(changes, true, move |result| {
+        self.shared.db.writer().submit(changes, true, move |result| {
             if result.is_ok() {
                 let mut state = shared.state.lock();
                 // The entries may have been truncated in the meantime. Count only those that remain.
                 let flushed = state.last.map(|end| end.index().min(last.index()));
-                state.flushed = state.flushed.max(flushed);
-                let flushed = state.flushed;
-                state.cache.shrink(flushed);
+                state.flushed_index = state.flushed_index.max(flushed);
+                let flushed = state.flushed_index;
+                state.cache.evict_excess(flushed);
             }
             // Release the log first: the callback's receiver may close the disk.
             drop(shared);
@@ -496,53 +506,54 @@ impl RaftLogStorage<Consensus> for Log {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let from = next_index(last_log_id.as_ref());
         let mut changes = vec![
-            Change::DeleteEntries { from: self.entry_key(from), to: self.entry_key(u64::MAX) },
-            self.promise(last_log_id.as_ref())?,
+            RaftDbChange::DeleteEntries { from: self.entry_key(from), to: self.entry_key(u64::MAX) },
+            self.last_log_id_change(last_log_id.as_ref())?,
         ];
-        let done = {
+        let write = {
             let mut state = self.shared.state.lock();
             if next_index(state.last.as_ref()) <= from {
                 return Ok(());
             }
             state.last = last_log_id;
-            state.flushed = state.flushed.and_then(|flushed| flushed.min(from).checked_sub(u64::from(flushed >= from)));
-            state.membership = state.membership.filter(|index| *index < from);
-            state.cuts += 1;
+            state.flushed_index =
+                state.flushed_index.and_then(|flushed| flushed.min(from).checked_sub(u64::from(flushed >= from)));
+            state.membership_index = state.membership_index.filter(|index| *index < from);
+            state.removal_count += 1;
             state.cache.truncate(from);
             state.size.truncate(from);
-            self.add_committed(&mut state, &mut changes)?;
-            self.shared.disk.writer().write(changes, true)
+            self.push_committed_change(&mut state, &mut changes)?;
+            self.shared.db.writer().write(changes, true)
         };
-        done.await
+        write.await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let index = log_id.index();
         let mut changes = vec![
-            Change::PutState { key: self.state_key(keys::PURGED), value: codec::encode_log_id(Some(&log_id))? },
-            Change::DeleteEntries { from: self.entry_key(0), to: self.entry_key(index + 1) },
+            RaftDbChange::PutState { key: self.state_key(keys::PURGED), value: codec::encode_log_id(Some(&log_id))? },
+            RaftDbChange::DeleteEntries { from: self.entry_key(0), to: self.entry_key(index + 1) },
         ];
-        let done = {
+        let write = {
             let mut state = self.shared.state.lock();
             if next_index(state.purged.as_ref()) > index {
                 return Ok(());
             }
             state.purged = Some(log_id);
-            state.first = index + 1;
-            state.cuts += 1;
+            state.first_index = index + 1;
+            state.removal_count += 1;
             state.cache.purge(index);
             if next_index(state.last.as_ref()) <= index + 1 {
                 // The purge covers the whole log, as after installing a snapshot that is ahead of it.
                 state.last = Some(log_id);
                 state.size.clear();
-                changes.push(self.promise(Some(&log_id))?);
+                changes.push(self.last_log_id_change(Some(&log_id))?);
             } else {
                 state.size.purge(index);
             }
-            self.add_committed(&mut state, &mut changes)?;
-            self.shared.disk.writer().write(changes, false)
+            self.push_committed_change(&mut state, &mut changes)?;
+            self.shared.db.writer().write(changes, false)
         };
-        done.await
+        write.await
     }
 }
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_storage_api::meta::command::PREFETCH_WAIT;
-use cairn_storage_api::meta::{Answer, Batch, Envelope, Query, StoreError};
+use cairn_storage_api::meta::command::PREFETCH_TIMEOUT;
+use cairn_storage_api::meta::{CommandBatch, CommandEnvelope, Query, QueryResponse, StoreError};
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::{OperationId, now_ms};
 use futures::FutureExt;
@@ -19,15 +19,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::disk_db::DiskDb;
-use crate::proposer::RequestFailure;
+use crate::proposer::GroupRequestError;
 use crate::store::StateMachineStore;
 
-/// A prefetch that takes longer becomes a [`Job`]. Commands on cached rows therefore never queue behind slow ones.
-const QUICK_PREFETCH: Duration = Duration::from_millis(100);
+/// A prefetch that takes longer becomes a [`PrefetchJob`]. Commands on cached rows therefore never queue behind slow ones.
+const QUICK_PREFETCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// A job is cancelled this long after the last request for it arrived.
 const JOB_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a job runs before it first yields to the waiting ones.
-const FIRST_TURN: Duration = Duration::from_secs(3);
+const FIRST_TIME_SLICE: Duration = Duration::from_secs(3);
 /// The most jobs that exist, and that run. Each holds a copy of its command.
 const MAX_JOBS: usize = 64;
 const MAX_RUNNING_JOBS: usize = 2;
@@ -35,22 +35,22 @@ const MAX_RUNNING_JOBS: usize = 2;
 const MAX_REFERENCE_QUERIES: usize = 4;
 
 /// The result of a read; `None` if it was cancelled, or was a prefetch.
-type ReadResult = Result<Option<Answer>, StoreError>;
-type Read = Box<dyn FnOnce(&dyn StateMachineStore, &AtomicBool) -> ReadResult + Send>;
+type StoreReadResult = Result<Option<QueryResponse>, StoreError>;
+type StoreRead = Box<dyn FnOnce(&dyn StateMachineStore, &AtomicBool) -> StoreReadResult + Send>;
 
-pub(crate) struct Reader {
-    disk: Arc<DiskDb>,
+pub(crate) struct StoreReader {
+    db: Arc<DiskDb>,
     store: Arc<dyn StateMachineStore>,
-    jobs: Mutex<BTreeMap<OperationId, Arc<Job>>>,
+    jobs: Mutex<BTreeMap<OperationId, Arc<PrefetchJob>>>,
     running_jobs: Semaphore,
     reference_queries: Semaphore,
 }
 
 /// A slow prefetch, which all requests for its operation share.
 #[derive(Default)]
-struct Job {
+struct PrefetchJob {
     requested: Notify,
-    ended: CancellationToken,
+    finished: CancellationToken,
 }
 
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -61,15 +61,15 @@ impl Drop for CancelOnDrop {
     }
 }
 
-impl Reader {
-    pub(crate) fn new(disk: Arc<DiskDb>, store: Arc<dyn StateMachineStore>) -> Arc<Self> {
+impl StoreReader {
+    pub(crate) fn new(db: Arc<DiskDb>, store: Arc<dyn StateMachineStore>) -> Arc<Self> {
         let (running_jobs, reference_queries) =
             (Semaphore::new(MAX_RUNNING_JOBS), Semaphore::new(MAX_REFERENCE_QUERIES));
-        Arc::new(Self { disk, store, jobs: Mutex::default(), running_jobs, reference_queries })
+        Arc::new(Self { db, store, jobs: Mutex::default(), running_jobs, reference_queries })
     }
 
     /// Serves a query. Dropping the future stops it before its next row.
-    pub(crate) async fn query(&self, query: Query) -> ReadResult {
+    pub(crate) async fn query(&self, query: Query) -> StoreReadResult {
         let _permit = match query {
             Query::Collectable { .. }
             | Query::Referenced { .. }
@@ -78,7 +78,7 @@ impl Reader {
             | Query::Referrers { .. } => self.reference_queries.acquire().await.ok(),
             _ => None,
         };
-        self.run(Box::new(move |store, cancelled| {
+        self.run_blocking(Box::new(move |store, cancelled| {
             let result = store.query_until(&query, cancelled);
             if matches!(result, Ok(None)) {
                 metrics::counter!("cairn_raft_cancelled_queries_total").increment(1);
@@ -88,23 +88,27 @@ impl Reader {
         .await
     }
 
-    /// Loads the rows of a command into the caches. `Busy` if that is unfinished after [`PREFETCH_WAIT`]; a repeated
+    /// Loads the rows of a command into the caches. `Busy` if that is unfinished after [`PREFETCH_TIMEOUT`]; a repeated
     /// call then waits for the same prefetch.
-    pub(crate) async fn prefetch(self: &Arc<Self>, envelope: &Envelope) -> Result<(), RequestFailure> {
+    pub(crate) async fn prefetch(self: &Arc<Self>, envelope: &CommandEnvelope) -> Result<(), GroupRequestError> {
         let prefetch = async {
-            let known = self.jobs.lock().get(&envelope.operation).cloned();
-            if known.is_none() && timeout(QUICK_PREFETCH, self.dry_run(envelope.clone())).await.is_ok() {
+            let existing_job = self.jobs.lock().get(&envelope.operation).cloned();
+            if existing_job.is_none()
+                && timeout(QUICK_PREFETCH_TIMEOUT, self.prefetch_once(envelope.clone())).await.is_ok()
+            {
                 return;
             }
             // Without a job, wait all the same, so that the sender repeats its request.
-            let Some(job) = known.or_else(|| self.start_job(envelope)) else { return std::future::pending().await };
+            let Some(job) = existing_job.or_else(|| self.start_job(envelope)) else {
+                return std::future::pending().await;
+            };
             job.requested.notify_one();
-            job.ended.cancelled().await;
+            job.finished.cancelled().await;
         };
-        timeout(PREFETCH_WAIT, prefetch).await.map_err(|_| RequestFailure::Busy)
+        timeout(PREFETCH_TIMEOUT, prefetch).await.map_err(|_| GroupRequestError::Busy)
     }
 
-    fn start_job(self: &Arc<Self>, envelope: &Envelope) -> Option<Arc<Job>> {
+    fn start_job(self: &Arc<Self>, envelope: &CommandEnvelope) -> Option<Arc<PrefetchJob>> {
         let (mut jobs, operation) = (self.jobs.lock(), envelope.operation);
         if !jobs.contains_key(&operation) && jobs.len() < MAX_JOBS {
             metrics::counter!("cairn_raft_slow_prefetches_total").increment(1);
@@ -114,46 +118,46 @@ impl Reader {
         jobs.get(&operation).cloned()
     }
 
-    async fn run_job(self: Arc<Self>, job: Arc<Job>, envelope: Envelope) {
+    async fn run_job(self: Arc<Self>, job: Arc<PrefetchJob>, envelope: CommandEnvelope) {
         let operation = envelope.operation;
         let abandoned = async { while timeout(JOB_IDLE_TIMEOUT, job.requested.notified()).await.is_ok() {} };
         let prefetch = async {
             // Each turn starts over on cached rows. The turns grow, so that a job ends even if its rows were evicted.
-            let mut turn = FIRST_TURN;
+            let mut time_slice = FIRST_TIME_SLICE;
             loop {
                 let _permit = self.running_jobs.acquire().await;
-                if timeout(turn, self.dry_run(envelope.clone())).await.is_ok() {
+                if timeout(time_slice, self.prefetch_once(envelope.clone())).await.is_ok() {
                     break;
                 }
-                turn += FIRST_TURN / 4;
+                time_slice += FIRST_TIME_SLICE / 4;
             }
         };
         tokio::select! {
             biased;
-            () = prefetch => job.ended.cancel(),
+            () = prefetch => job.finished.cancel(),
             () = abandoned => {}
         }
         self.jobs.lock().remove(&operation);
     }
 
-    async fn dry_run(&self, envelope: Envelope) {
-        let batch = Batch { stamped_ms: now_ms(), envelopes: vec![envelope] };
-        let read: Read = Box::new(move |store, cancelled| {
+    async fn prefetch_once(&self, envelope: CommandEnvelope) {
+        let batch = CommandBatch { stamped_ms: now_ms(), envelopes: vec![envelope] };
+        let read: StoreRead = Box::new(move |store, cancelled| {
             store.prefetch(&batch, cancelled);
             Ok(None)
         });
         // The apply meets the same failure, and handles it.
-        let _ = self.run(read).await;
+        let _ = self.run_blocking(read).await;
     }
 
     /// Each disk has a limited share of the blocking pool, so that a hung disk cannot starve the others.
-    async fn run(&self, read: Read) -> ReadResult {
-        let Ok(permit) = self.disk.readers().clone().acquire_owned().await else { return Ok(None) };
+    async fn run_blocking(&self, read: StoreRead) -> StoreReadResult {
+        let Ok(permit) = self.db.reader_permits().clone().acquire_owned().await else { return Ok(None) };
         let guard = CancelOnDrop(Arc::default());
-        let (disk, store, cancelled) = (self.disk.clone(), self.store.clone(), guard.0.clone());
+        let (db, store, cancelled) = (self.db.clone(), self.store.clone(), guard.0.clone());
         let task = runtime::spawn_blocking(move || {
             let _permit = permit;
-            disk.count_tombstones(|| read(&*store, &cancelled))
+            db.with_tombstone_count(|| read(&*store, &cancelled))
         });
         task.await.unwrap_or_else(|error| Err(StoreError::State(error.to_string())))
     }

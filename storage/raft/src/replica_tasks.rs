@@ -2,20 +2,20 @@
 
 use std::sync::{Arc, OnceLock};
 
-use cairn_storage_base::supervisor::{Panicked, StopReplica, Task};
+use cairn_storage_base::supervisor::{StopReplica, SupervisedTask, TaskPanic};
 use futures::future::BoxFuture;
 
 /// Remembers the first panic among a replica's tasks. `group::upkeep` then stops the replica.
 #[derive(Default)]
-pub(crate) struct ReplicaTasks(Arc<OnceLock<Panicked>>);
+pub(crate) struct ReplicaTasks(Arc<OnceLock<TaskPanic>>);
 
 impl ReplicaTasks {
-    pub(crate) fn spawn(&self, task: Task<StopReplica>, body: BoxFuture<'static, ()>) {
-        let first = self.0.clone();
-        task.spawn(body, move |panicked| drop(first.set(panicked)));
+    pub(crate) fn spawn(&self, task: SupervisedTask<StopReplica>, body: BoxFuture<'static, ()>) {
+        let first_panic = self.0.clone();
+        task.spawn(body, move |panicked| drop(first_panic.set(panicked)));
     }
 
-    pub(crate) fn panicked(&self) -> Option<&Panicked> {
+    pub(crate) fn first_panic(&self) -> Option<&TaskPanic> {
         self.0.get()
     }
 }

@@ -13,30 +13,30 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A receiver that makes no progress for this long has to start over.
-pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// Replaces [`STALL_TIMEOUT`] while the log is so long that commands are throttled, or its disk is short of space.
+pub(crate) const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// Replaces [`SNAPSHOT_STALL_TIMEOUT`] while the log is so long that commands are throttled, or its disk is short of space.
 const SHORT_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The holds on one replica's log.
 #[derive(Default)]
-pub(crate) struct LogHolds(Mutex<State>);
+pub(crate) struct LogHolds(Mutex<LogHoldsState>);
 
 #[derive(Default)]
-struct State {
-    holds: Vec<Hold>,
+struct LogHoldsState {
+    holds: Vec<LogHold>,
     last_id: u64,
     /// The bytes by which the log may exceed its usual limit.
-    allowance: u64,
+    extra_bytes: u64,
 }
 
-struct Hold {
+struct LogHold {
     id: u64,
     receiver: ReplicaId,
     /// The last entry that the receiver does not need.
     index: u64,
     /// The bytes of the snapshot that have arrived.
-    delivered: u64,
-    progressed: Instant,
+    delivered_bytes: u64,
+    progressed_at: Instant,
     is_installed: bool,
 }
 
@@ -53,45 +53,57 @@ pub(crate) struct LogUsage {
 
 impl LogHolds {
     /// Retains the entries after `index` for `receiver`, in place of any earlier hold for it.
-    pub(crate) fn begin(self: &Arc<Self>, receiver: ReplicaId, index: u64) -> HoldGuard {
+    pub(crate) fn add_hold(self: &Arc<Self>, receiver: ReplicaId, index: u64) -> LogHoldGuard {
         let mut state = self.0.lock();
         state.last_id += 1;
         let id = state.last_id;
         state.holds.retain(|hold| hold.receiver != receiver);
-        state.holds.push(Hold { id, receiver, index, delivered: 0, progressed: Instant::now(), is_installed: false });
-        HoldGuard { holds: self.clone(), id }
+        state.holds.push(LogHold {
+            id,
+            receiver,
+            index,
+            delivered_bytes: 0,
+            progressed_at: Instant::now(),
+            is_installed: false,
+        });
+        LogHoldGuard { holds: self.clone(), id }
     }
 
     /// Returns the log size at which all holds end. Commands are throttled from half of it.
-    pub(crate) fn limit(&self, base_limit: u64) -> u64 {
-        base_limit.saturating_add(self.0.lock().allowance)
+    pub(crate) fn size_limit(&self, base_limit: u64) -> u64 {
+        base_limit.saturating_add(self.0.lock().extra_bytes)
     }
 
     /// Whether a receiver has part of a snapshot, and has not caught up yet.
     pub(crate) fn has_receiver(&self) -> bool {
-        self.0.lock().holds.iter().any(|hold| hold.delivered > 0)
+        self.0.lock().holds.iter().any(|hold| hold.delivered_bytes > 0)
     }
 
     /// Advances and ends holds, and returns the last entry that may be purged now. `matched` returns the last entry that
     /// a replica has stored, or `None` if the log is no longer replicated to it.
-    pub(crate) fn review(&self, log: LogUsage, matched: &dyn Fn(ReplicaId) -> Option<u64>) -> Option<u64> {
+    pub(crate) fn update_and_limit_purge(
+        &self,
+        log: LogUsage,
+        matched: &dyn Fn(ReplicaId) -> Option<u64>,
+    ) -> Option<u64> {
         let state = &mut *self.0.lock();
         // Throttling thus begins when the log has outgrown the snapshot, and a new snapshot would be the shorter way.
-        let largest = state.holds.iter().map(|hold| hold.delivered).max().unwrap_or(0);
-        state.allowance = if log.is_disk_short { 0 } else { largest.saturating_mul(2) };
-        let limit = log.base_limit.saturating_add(state.allowance);
-        let timeout = if log.is_disk_short || log.bytes > limit / 2 { SHORT_STALL_TIMEOUT } else { STALL_TIMEOUT };
+        let largest = state.holds.iter().map(|hold| hold.delivered_bytes).max().unwrap_or(0);
+        state.extra_bytes = if log.is_disk_short { 0 } else { largest.saturating_mul(2) };
+        let limit = log.base_limit.saturating_add(state.extra_bytes);
+        let timeout =
+            if log.is_disk_short || log.bytes > limit / 2 { SHORT_STALL_TIMEOUT } else { SNAPSHOT_STALL_TIMEOUT };
         state.holds.retain_mut(|hold| {
             if hold.is_installed {
                 let Some(matched) = matched(hold.receiver) else { return false };
                 if matched > hold.index {
-                    (hold.index, hold.progressed) = (matched, Instant::now());
+                    (hold.index, hold.progressed_at) = (matched, Instant::now());
                 }
                 if Some(hold.index) >= log.purge_index {
                     return false;
                 }
             }
-            let stalled = hold.progressed.elapsed();
+            let stalled = hold.progressed_at.elapsed();
             let remains = log.bytes <= limit && stalled < timeout;
             if !remains {
                 tracing::warn!(
@@ -106,33 +118,35 @@ impl LogHolds {
 }
 
 /// A sender's handle to its hold. Dropping it ends the hold, unless the snapshot was installed.
-pub(crate) struct HoldGuard {
+pub(crate) struct LogHoldGuard {
     holds: Arc<LogHolds>,
     id: u64,
 }
 
-impl HoldGuard {
-    fn with<T>(&self, action: impl FnOnce(&mut Hold) -> T) -> Option<T> {
+impl LogHoldGuard {
+    fn with_hold<T>(&self, action: impl FnOnce(&mut LogHold) -> T) -> Option<T> {
         self.holds.0.lock().holds.iter_mut().find(|hold| hold.id == self.id).map(action)
     }
 
     /// Whether the transfer is still worth finishing.
     pub(crate) fn is_active(&self) -> bool {
-        self.with(|hold| hold.progressed.elapsed() < STALL_TIMEOUT) == Some(true)
+        self.with_hold(|hold| hold.progressed_at.elapsed() < SNAPSHOT_STALL_TIMEOUT) == Some(true)
     }
 
     /// Records that the receiver is at work, and has got `bytes` more of the snapshot.
-    pub(crate) fn note_progress(&self, bytes: u64) {
-        self.with(|hold| (hold.delivered, hold.progressed) = (hold.delivered + bytes, Instant::now()));
+    pub(crate) fn record_progress(&self, bytes: u64) {
+        self.with_hold(|hold| {
+            (hold.delivered_bytes, hold.progressed_at) = (hold.delivered_bytes + bytes, Instant::now())
+        });
     }
 
     /// Leaves the hold in place until the receiver has caught up with the log.
-    pub(crate) fn note_installed(&self) {
-        self.with(|hold| (hold.is_installed, hold.progressed) = (true, Instant::now()));
+    pub(crate) fn record_installed(&self) {
+        self.with_hold(|hold| (hold.is_installed, hold.progressed_at) = (true, Instant::now()));
     }
 }
 
-impl Drop for HoldGuard {
+impl Drop for LogHoldGuard {
     fn drop(&mut self) {
         self.holds.0.lock().holds.retain(|hold| hold.id != self.id || hold.is_installed);
     }
@@ -144,50 +158,50 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn log(gibibytes: u64) -> LogUsage {
+    fn log_usage(gibibytes: u64) -> LogUsage {
         LogUsage { bytes: gibibytes * GIB, base_limit: GIB, purge_index: Some(1_000), is_disk_short: false }
     }
 
     /// Returns a hold after entry 7, whose receiver has got 100 GiB.
-    fn large_hold() -> (Arc<LogHolds>, HoldGuard) {
+    fn large_hold() -> (Arc<LogHolds>, LogHoldGuard) {
         let holds = Arc::new(LogHolds::default());
-        let guard = holds.begin(ReplicaId(2), 7);
+        let guard = holds.add_hold(ReplicaId(2), 7);
         assert!(!holds.has_receiver());
-        guard.note_progress(100 * GIB);
+        guard.record_progress(100 * GIB);
         (holds, guard)
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_log_after_a_large_snapshot_is_retained_until_the_receiver_has_it() {
         let (holds, guard) = large_hold();
-        assert_eq!(holds.review(log(60), &|_| Some(0)), Some(7));
-        assert_eq!(holds.limit(GIB), 201 * GIB);
-        guard.note_installed();
+        assert_eq!(holds.update_and_limit_purge(log_usage(60), &|_| Some(0)), Some(7));
+        assert_eq!(holds.size_limit(GIB), 201 * GIB);
+        guard.record_installed();
         drop(guard);
         for matched in [8, 500, 999, 1_000] {
             assert!(holds.has_receiver());
-            tokio::time::advance(STALL_TIMEOUT / 2).await;
-            assert_eq!(holds.review(log(60), &|_| Some(matched)), Some(matched));
+            tokio::time::advance(SNAPSHOT_STALL_TIMEOUT / 2).await;
+            assert_eq!(holds.update_and_limit_purge(log_usage(60), &|_| Some(matched)), Some(matched));
         }
-        holds.review(log(0), &|_| None);
-        assert_eq!((holds.has_receiver(), holds.limit(GIB)), (false, GIB));
+        holds.update_and_limit_purge(log_usage(0), &|_| None);
+        assert_eq!((holds.has_receiver(), holds.size_limit(GIB)), (false, GIB));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_hold_for_a_snapshot_is_bounded_in_size_and_time() {
         for (log, stalled) in [
-            (log(202), Duration::ZERO),
-            (LogUsage { is_disk_short: true, ..log(2) }, Duration::ZERO),
-            (log(101), SHORT_STALL_TIMEOUT),
-            (log(0), STALL_TIMEOUT),
+            (log_usage(202), Duration::ZERO),
+            (LogUsage { is_disk_short: true, ..log_usage(2) }, Duration::ZERO),
+            (log_usage(101), SHORT_STALL_TIMEOUT),
+            (log_usage(0), SNAPSHOT_STALL_TIMEOUT),
         ] {
             for is_installed in [false, true] {
                 let (holds, guard) = large_hold();
                 if is_installed {
-                    guard.note_installed();
+                    guard.record_installed();
                 }
                 tokio::time::advance(stalled).await;
-                assert_eq!(holds.review(log, &|_| Some(7)), Some(1_000));
+                assert_eq!(holds.update_and_limit_purge(log, &|_| Some(7)), Some(1_000));
                 assert!(!guard.is_active());
             }
         }
@@ -196,10 +210,10 @@ mod tests {
     #[test]
     fn a_hold_ends_when_its_snapshot_fails_or_its_receiver_leaves() {
         let (holds, first) = large_hold();
-        holds.begin(ReplicaId(3), 9).note_installed();
-        assert_eq!(holds.review(log(0), &|_| Some(0)), Some(7));
+        holds.add_hold(ReplicaId(3), 9).record_installed();
+        assert_eq!(holds.update_and_limit_purge(log_usage(0), &|_| Some(0)), Some(7));
         drop(first);
-        assert_eq!(holds.review(log(0), &|_| Some(0)), Some(9));
-        assert_eq!(holds.review(log(0), &|_| None), Some(1_000));
+        assert_eq!(holds.update_and_limit_purge(log_usage(0), &|_| Some(0)), Some(9));
+        assert_eq!(holds.update_and_limit_purge(log_usage(0), &|_| None), Some(1_000));
     }
 }

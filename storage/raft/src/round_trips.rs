@@ -11,38 +11,43 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Below this round-trip time, neither entries nor appends are pipelined.
-pub(crate) const MIN_PIPELINED: Duration = Duration::from_millis(1);
+pub(crate) const MIN_PIPELINED_ROUND_TRIP: Duration = Duration::from_millis(1);
 /// A sample counts for one to two such periods: long enough for a busy follower to respond promptly once.
-const PERIOD: Duration = Duration::from_secs(60);
+const SAMPLE_PERIOD: Duration = Duration::from_secs(60);
 /// A follower that has been silent for this long has no estimate.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// The round-trip times from one replica to the others of its group.
 #[derive(Default)]
-pub(crate) struct RoundTrips(Mutex<BTreeMap<ReplicaId, Samples>>);
+pub(crate) struct RoundTripEstimator(Mutex<BTreeMap<ReplicaId, RoundTripSamples>>);
 
-struct Samples {
+struct RoundTripSamples {
     /// The minimum of the previous period, and of the current one.
     fastest: (Duration, Duration),
     period_start: Instant,
-    latest: Instant,
+    latest_at: Instant,
 }
 
-impl RoundTrips {
-    /// Records that `follower` responded to a small request after the time `took`.
-    pub(crate) fn record(&self, follower: ReplicaId, took: Duration, now: Instant) {
-        let mut all = self.0.lock();
-        all.retain(|_, samples| now - samples.latest < PERIOD);
-        let samples = all.entry(follower).or_insert(Samples { fastest: (took, took), period_start: now, latest: now });
-        if now - samples.period_start >= PERIOD {
-            (samples.fastest, samples.period_start) = ((samples.fastest.1, took), now);
+impl RoundTripEstimator {
+    /// Records that `follower` responded to a small request after the time `elapsed`.
+    pub(crate) fn record(&self, follower: ReplicaId, elapsed: Duration, now: Instant) {
+        let mut by_follower = self.0.lock();
+        by_follower.retain(|_, samples| now - samples.latest_at < SAMPLE_PERIOD);
+        let samples = by_follower.entry(follower).or_insert(RoundTripSamples {
+            fastest: (elapsed, elapsed),
+            period_start: now,
+            latest_at: now,
+        });
+        if now - samples.period_start >= SAMPLE_PERIOD {
+            (samples.fastest, samples.period_start) = ((samples.fastest.1, elapsed), now);
         }
-        (samples.fastest.1, samples.latest) = (samples.fastest.1.min(took), now);
+        (samples.fastest.1, samples.latest_at) = (samples.fastest.1.min(elapsed), now);
     }
 
     pub(crate) fn to_follower(&self, follower: ReplicaId, now: Instant) -> Option<Duration> {
-        let all = self.0.lock();
-        let (previous, current) = all.get(&follower).filter(|samples| now - samples.latest < MAX_SILENCE)?.fastest;
+        let by_follower = self.0.lock();
+        let (previous, current) =
+            by_follower.get(&follower).filter(|samples| now - samples.latest_at < MAX_SILENCE)?.fastest;
         Some(previous.min(current))
     }
 
@@ -63,10 +68,10 @@ mod tests {
 
     #[test]
     fn only_a_lasting_delay_raises_the_estimate() {
-        let (times, start, follower) = (RoundTrips::default(), Instant::now(), ReplicaId(2));
+        let (times, start, follower) = (RoundTripEstimator::default(), Instant::now(), ReplicaId(2));
         times.record(follower, MS, start);
         let estimates = [1, 2, 3, 4].map(|step| {
-            let now = start + step * PERIOD / 2;
+            let now = start + step * SAMPLE_PERIOD / 2;
             times.record(follower, 30 * MS, now);
             times.to_follower(follower, now).unwrap()
         });
@@ -75,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_nearest_voters_that_respond_form_the_majority() {
-        let (times, now, voters) = (RoundTrips::default(), Instant::now(), [1, 2, 3, 4, 5].map(ReplicaId));
+        let (times, now, voters) = (RoundTripEstimator::default(), Instant::now(), [1, 2, 3, 4, 5].map(ReplicaId));
         times.record(voters[1], MS, now);
         times.record(voters[2], 30 * MS, now);
         assert_eq!([1, 3, 5].map(|count| times.to_majority(&voters[..count], now)), [None, Some(MS), Some(30 * MS)]);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 /// Timeouts and size limits for the Raft replicas of a process. The defaults are meant for production.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct RaftSettings {
     /// The heartbeat interval in milliseconds. An idle group whose members all run in this process sends no heartbeats
     /// (see `group::heartbeat`).
     pub heartbeat_ms: u64,
-    /// Lower bound of openraft's election timeout, in milliseconds; see `consensus::config` for what it means.
+    /// Lower bound of openraft's election timeout, in milliseconds; see `consensus::openraft_config` for what it means.
     pub election_min_ms: u64,
     /// Upper bound of openraft's election timeout, in milliseconds; followers refuse votes for this long after an
     /// append.
@@ -46,7 +46,7 @@ pub struct Settings {
     pub upkeep_every: Duration,
 }
 
-impl Default for Settings {
+impl Default for RaftSettings {
     fn default() -> Self {
         Self {
             heartbeat_ms: 200,

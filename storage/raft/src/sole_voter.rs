@@ -20,14 +20,14 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::vote::RaftLeaderId;
 
-use crate::consensus::{Consensus, Entry, LeaderId, LogId, Membership, Payload, Vote, codec};
+use crate::consensus::{Entry, LeaderId, LogId, Membership, Payload, RaftTypes, Vote, codec};
 use crate::disk_db::DiskDb;
 use crate::disk_db::damage::classify_io_error;
-use crate::group::message::{Address, Body, Message, Reply};
-use crate::group::network::RemoteTransport;
-use crate::log_store::Log;
-use crate::settings::Settings;
-use crate::store::Stores;
+use crate::group::message::{RaftMessage, RaftMessageBody, RaftReply, ReplicaAddress};
+use crate::group::network::RaftTransport;
+use crate::log_store::RaftLogStore;
+use crate::settings::RaftSettings;
+use crate::store::StateMachineFactory;
 
 /// How many terms the sole voter skips. Another survivor may have been elected in a term that this one never saw, and
 /// must not be able to overwrite the new membership.
@@ -35,37 +35,37 @@ const TERM_GAP: u64 = 1 << 10;
 
 /// Failure to inspect a stopped replica or to make it the only voter.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to read or update replica {replica} of group {group}: {why}")]
-pub struct AloneError {
+#[error("failed to read or update replica {replica} of group {group}: {reason}")]
+pub struct SoleVoterError {
     group: GroupId,
     replica: ReplicaId,
-    why: String,
+    reason: String,
     is_damage: bool,
 }
 
-impl AloneError {
+impl SoleVoterError {
     /// Whether the replica's data is known to be damaged. After any other failure it may be intact.
     pub fn is_damage(&self) -> bool {
         self.is_damage
     }
 
-    fn of_io(group: GroupId, replica: ReplicaId, error: &io::Error) -> Self {
+    fn from_io(group: GroupId, replica: ReplicaId, error: &io::Error) -> Self {
         let is_damage = error.kind() == io::ErrorKind::InvalidData || classify_io_error(error).is_damage();
-        Self { group, replica, why: error.to_string(), is_damage }
+        Self { group, replica, reason: error.to_string(), is_damage }
     }
 
-    fn of_store(group: GroupId, replica: ReplicaId, error: StoreError) -> Self {
+    fn from_store(group: GroupId, replica: ReplicaId, error: StoreError) -> Self {
         let kind = error.database_error_kind();
         match error {
-            StoreError::Disk(why) => Self { group, replica, is_damage: kind.is_damage(), why },
-            StoreError::State(why) => Self { group, replica, is_damage: true, why },
+            StoreError::Disk(reason) => Self { group, replica, is_damage: kind.is_damage(), reason },
+            StoreError::State(reason) => Self { group, replica, is_damage: true, reason },
         }
     }
 }
 
 /// A stopped replica's view of its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReplicaView {
+pub struct OfflineReplicaView {
     /// The voters and their disks, from the newest membership in the log. Includes both sets during a joint change.
     pub voters: BTreeMap<ReplicaId, DiskId>,
     /// Whether that membership is a joint one.
@@ -81,25 +81,25 @@ pub struct ReplicaView {
 ///
 /// # Errors
 /// The disk cannot be read.
-pub async fn knowledge(
+pub async fn read_replica_view(
     db: Arc<DiskDb>,
-    stores: &dyn Stores,
+    stores: &dyn StateMachineFactory,
     group: GroupId,
     replica: ReplicaId,
-) -> Result<ReplicaView, AloneError> {
-    let io = |error: io::Error| AloneError::of_io(group, replica, &error);
-    let mut log = Log::open(db.clone(), group, replica, &Settings::default()).map_err(io)?;
-    let last = log.get_log_state().await.map_err(io)?.last_log_id;
+) -> Result<OfflineReplicaView, SoleVoterError> {
+    let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
+    let mut log = RaftLogStore::open(db.clone(), group, replica, &RaftSettings::default()).map_err(io_error)?;
+    let last = log.get_log_state().await.map_err(io_error)?.last_log_id;
     let applied = stores.open(db.database().clone(), group).and_then(|store| store.applied());
-    let mut membership = match applied.map_err(|error| AloneError::of_store(group, replica, error))? {
-        Some(marker) => codec::decode_marker(&marker).map_err(|error| io(error.into()))?.1.membership().clone(),
+    let mut membership = match applied.map_err(|error| SoleVoterError::from_store(group, replica, error))? {
+        Some(marker) => codec::decode_marker(&marker).map_err(|error| io_error(error.into()))?.1.membership().clone(),
         None => Membership::default(),
     };
     let mut reader = log.get_log_reader().await;
     let mut entries = pin!(reader.entries_stream(0..u64::MAX).await);
     let mut last_write_ms = None;
     while let Some(entry) = entries.next().await {
-        match entry.map_err(io)?.payload {
+        match entry.map_err(io_error)?.payload {
             Payload::Membership(newer) => membership = newer,
             Payload::Normal(proposal) => last_write_ms = Some(proposal.batch().stamped_ms),
             Payload::Blank => {}
@@ -107,7 +107,12 @@ pub async fn knowledge(
     }
     let disk = |voter: &ReplicaId| membership.get_node(voter).copied();
     let voters = membership.voter_ids().filter_map(|voter| Some((voter, disk(&voter)?))).collect();
-    Ok(ReplicaView { voters, is_joint: membership.get_joint_config().len() > 1, last: position(last), last_write_ms })
+    Ok(OfflineReplicaView {
+        voters,
+        is_joint: membership.get_joint_config().len() > 1,
+        last: term_and_index(last),
+        last_write_ms,
+    })
 }
 
 /// Whether early garbage collection has gone on without a stopped replica, which lacked the space for the entries. Its
@@ -115,30 +120,33 @@ pub async fn knowledge(
 ///
 /// # Errors
 /// The disk cannot be read.
-pub fn is_below_recovery_floor(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<bool, AloneError> {
-    let io = |error: io::Error| AloneError::of_io(group, replica, &error);
-    let Some(floor) = db.recovery_floor(group, replica).map_err(io)? else { return Ok(false) };
-    Ok(Log::open(db, group, replica, &Settings::default()).map_err(io)?.last() < Some(floor))
+pub fn is_below_recovery_floor(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<bool, SoleVoterError> {
+    let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
+    let Some(floor) = db.recovery_floor(group, replica).map_err(io_error)? else { return Ok(false) };
+    Ok(RaftLogStore::open(db, group, replica, &RaftSettings::default()).map_err(io_error)?.last_log_id() < Some(floor))
 }
 
-fn position(last: Option<LogId>) -> (u64, u64) {
+fn term_and_index(last: Option<LogId>) -> (u64, u64) {
     last.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()))
 }
 
 /// Asks a replica that runs in another process for the term and index of its last log entry, as in
-/// [`ReplicaView::last`]. Returns `None` if the replica does not respond.
-pub async fn remote_log_position(
-    transport: &dyn RemoteTransport,
+/// [`OfflineReplicaView::last`]. Returns `None` if the replica does not respond.
+pub async fn fetch_log_position(
+    transport: &dyn RaftTransport,
     (cluster, group): (ClusterId, GroupId),
     (replica, disk): (ReplicaId, DiskId),
     timeout: Duration,
 ) -> Option<(u64, u64)> {
     // A pre-vote changes nothing at the receiver, and every release replies to it with its last entry.
-    let request = VoteRequest::<Consensus>::new(Vote::new(0, replica), None);
-    let message = Message { to: Address { cluster, group, replica }, body: Body::PreVote((&request).into()) };
+    let request = VoteRequest::<RaftTypes>::new(Vote::new(0, replica), None);
+    let message = RaftMessage {
+        to: ReplicaAddress { cluster, group, replica },
+        body: RaftMessageBody::PreVote((&request).into()),
+    };
     let reply = transport.send(None, disk, message.encode().ok()?, timeout).await.ok()?;
-    let Reply::Vote(reply) = Reply::decode(&reply).ok()? else { return None };
-    Some(position(VoteResponse::<Consensus>::from(reply).last_log_id))
+    let RaftReply::Vote(reply) = RaftReply::decode(&reply).ok()? else { return None };
+    Some(term_and_index(VoteResponse::<RaftTypes>::from(reply).last_log_id))
 }
 
 /// Durably makes a stopped replica the only voter of its group. Safe to repeat.
@@ -150,28 +158,31 @@ pub fn make_only_voter(
     db: Arc<DiskDb>,
     group: GroupId,
     replica: ReplicaId,
-) -> BoxFuture<'static, Result<(), AloneError>> {
+) -> BoxFuture<'static, Result<(), SoleVoterError>> {
     Box::pin(make_only_voter_unboxed(db, group, replica))
 }
 
-async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<(), AloneError> {
-    let io = |error: io::Error| AloneError::of_io(group, replica, &error);
-    let mut log = Log::open(db.clone(), group, replica, &Settings::default()).map_err(io)?;
-    let state = log.get_log_state().await.map_err(io)?;
+async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<(), SoleVoterError> {
+    let io_error = |error: io::Error| SoleVoterError::from_io(group, replica, &error);
+    let mut log = RaftLogStore::open(db.clone(), group, replica, &RaftSettings::default()).map_err(io_error)?;
+    let state = log.get_log_state().await.map_err(io_error)?;
 
     let last_term = state.last_log_id.map_or(0, |id| id.committed_leader_id().term);
     let term = log.vote().map_or(0, |vote| vote.leader_id.term).max(last_term) + TERM_GAP;
     let vote = Vote::new(term, replica);
     let members = BTreeMap::from([(replica, db.disk())]);
-    let alone =
-        Membership::new(vec![BTreeSet::from([replica])], members).map_err(|error| io(io::Error::other(error)))?;
+    let sole_membership =
+        Membership::new(vec![BTreeSet::from([replica])], members).map_err(|error| io_error(io::Error::other(error)))?;
     let index = state.last_log_id.map_or(0, |id| id.index() + 1);
-    let entry = Entry { log_id: LogId::new(LeaderId::new(term, replica), index), payload: Payload::Membership(alone) };
+    let entry = Entry {
+        log_id: LogId::new(LeaderId::new(term, replica), index),
+        payload: Payload::Membership(sole_membership),
+    };
     // Save the vote first: no entry may have a later term than the vote.
-    log.save_vote(&vote).await.map_err(io)?;
-    log.append([entry], IOFlushed::noop()).await.map_err(io)?;
+    log.save_vote(&vote).await.map_err(io_error)?;
+    log.append([entry], IOFlushed::noop()).await.map_err(io_error)?;
     // The writer preserves order, so fsyncing the vote again also fsyncs the entry.
-    log.save_vote(&vote).await.map_err(io)
+    log.save_vote(&vote).await.map_err(io_error)
 }
 
 #[cfg(test)]
@@ -181,7 +192,7 @@ mod tests {
 
     #[test]
     fn an_unknown_error_is_not_damage() {
-        let is_damage = |error: io::Error| AloneError::of_io(GroupId(0), ReplicaId(1), &error).is_damage();
+        let is_damage = |error: io::Error| SoleVoterError::from_io(GroupId(0), ReplicaId(1), &error).is_damage();
         assert!(is_damage(FormatError::new("the log", "a key is damaged").into()));
         assert!(!is_damage(io::Error::other("Resource busy")) && !is_damage(io::ErrorKind::OutOfMemory.into()));
     }

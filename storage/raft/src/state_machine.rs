@@ -18,124 +18,137 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use tokio::sync::watch;
 
 use crate::apply_gate::ApplyGate;
-use crate::consensus::{Applied, Consensus, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership, codec};
+use crate::consensus::{
+    AppliedResults, LogId, Payload, ProposedBatch, RaftTypes, Snapshot, SnapshotMeta, StoredMembership, codec,
+};
 use crate::disk_db::DiskDb;
-use crate::entry_limit::EntryLimit;
+use crate::entry_limit::EntryCommandLimit;
 use crate::store::{SnapshotFrames, StateMachineStore};
 
 /// The openraft instance of one replica.
-pub(crate) type Raft = openraft::Raft<Consensus, StateMachine>;
+pub(crate) type Raft = openraft::Raft<RaftTypes, StateMachineAdapter>;
 
 /// The contents of a snapshot, for both sender and receiver.
 pub type SnapshotData = Box<dyn SnapshotFrames>;
 
 /// Limits on the log entries that are applied in one database write.
-const RUN_ENTRIES: usize = 256;
-const RUN_BYTES: usize = 4 << 20;
+const MAX_BATCH_ENTRIES: usize = 256;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// Adapts a [`StateMachineStore`] to openraft's state machine interface.
-pub struct StateMachine {
-    disk: Arc<DiskDb>,
+pub struct StateMachineAdapter {
+    db: Arc<DiskDb>,
     store: Arc<dyn StateMachineStore>,
     applied: Option<LogId>,
     membership: StoredMembership,
     /// The index after the last applied entry.
-    next: watch::Sender<u64>,
+    next_apply_index: watch::Sender<u64>,
     /// How many snapshots were installed.
-    installed: Arc<AtomicU64>,
-    broken: Broken,
-    gate: Arc<ApplyGate>,
-    entry_limit: Arc<EntryLimit>,
+    installed_snapshots: Arc<AtomicU64>,
+    state_error: StateErrorCell,
+    apply_gate: Arc<ApplyGate>,
+    entry_limit: Arc<EntryCommandLimit>,
     /// The index of the last entry whose commands may have been rejected because of damage on this disk; 0 if none. A
     /// new replica would accept those commands, so it must not replay the log up to this index.
-    unrepeatable: Arc<AtomicU64>,
+    unrepeatable_index: Arc<AtomicU64>,
 }
 
 /// Holds the error once a command or query fails because of the state's contents, rather than the disk.
-pub(crate) type Broken = Arc<OnceLock<String>>;
+pub(crate) type StateErrorCell = Arc<OnceLock<String>>;
 
-impl StateMachine {
+impl StateMachineAdapter {
     /// Opens the state machine at the last entry that the store has applied. Blocks the thread.
-    pub(crate) fn open(disk: Arc<DiskDb>, store: Arc<dyn StateMachineStore>) -> Result<Self, StoreError> {
-        disk.register_store(&store);
+    pub(crate) fn open(db: Arc<DiskDb>, store: Arc<dyn StateMachineStore>) -> Result<Self, StoreError> {
+        db.register_store(&store);
         let marker = store.applied()?;
         let (applied, membership) = match marker {
             Some(marker) => codec::decode_marker(&marker).map_err(|error| StoreError::State(error.to_string()))?,
             None => Default::default(),
         };
-        let next = watch::Sender::new(applied.map_or(0, |id| id.index() + 1));
-        let (installed, broken, gate, entry_limit) = Default::default();
+        let next_apply_index = watch::Sender::new(applied.map_or(0, |id| id.index() + 1));
+        let (installed_snapshots, state_error, apply_gate, entry_limit) = Default::default();
         // Before the restart, commands may have been rejected for damage without their entries being purged.
-        let may_have_skipped = applied.filter(|_| disk.is_damaged() && is_only_member(&membership, &disk));
-        let unrepeatable = Arc::new(AtomicU64::new(may_have_skipped.map_or(0, |id| id.index())));
-        Ok(Self { disk, store, applied, membership, next, installed, broken, gate, entry_limit, unrepeatable })
+        let may_have_skipped = applied.filter(|_| db.is_damaged() && is_only_member(&membership, &db));
+        let unrepeatable_index = Arc::new(AtomicU64::new(may_have_skipped.map_or(0, |id| id.index())));
+        Ok(Self {
+            db,
+            store,
+            applied,
+            membership,
+            next_apply_index,
+            installed_snapshots,
+            state_error,
+            apply_gate,
+            entry_limit,
+            unrepeatable_index,
+        })
     }
 
     /// Subscribes to the index after the last applied entry.
-    pub(crate) fn next(&self) -> watch::Receiver<u64> {
-        self.next.subscribe()
+    pub(crate) fn watch_next_apply_index(&self) -> watch::Receiver<u64> {
+        self.next_apply_index.subscribe()
     }
 
     /// Returns the shared counter of installed snapshots.
-    pub(crate) fn installed(&self) -> Arc<AtomicU64> {
-        self.installed.clone()
+    pub(crate) fn installed_snapshots(&self) -> Arc<AtomicU64> {
+        self.installed_snapshots.clone()
     }
 
-    pub(crate) fn broken(&self) -> Broken {
-        self.broken.clone()
+    pub(crate) fn state_error(&self) -> StateErrorCell {
+        self.state_error.clone()
     }
 
-    pub(crate) fn gate(&self) -> Arc<ApplyGate> {
-        self.gate.clone()
+    pub(crate) fn apply_gate(&self) -> Arc<ApplyGate> {
+        self.apply_gate.clone()
     }
 
-    pub(crate) fn entry_limit(&self) -> Arc<EntryLimit> {
+    pub(crate) fn entry_limit(&self) -> Arc<EntryCommandLimit> {
         self.entry_limit.clone()
     }
 
-    pub(crate) fn unrepeatable(&self) -> Arc<AtomicU64> {
-        self.unrepeatable.clone()
+    pub(crate) fn unrepeatable_index(&self) -> Arc<AtomicU64> {
+        self.unrepeatable_index.clone()
     }
 
     /// Runs `work` on the blocking pool. A panic is reported as a state error.
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn StateMachineStore) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let store = self.store.clone();
         match runtime::spawn_blocking(move || work(&*store)).await {
-            Ok(done) => done,
+            Ok(result) => result,
             Err(error) => Err(StoreError::State(error.to_string())),
         }
     }
 
     /// Marks the whole disk as failed after a database error, because nothing on it can be trusted any more.
-    fn fail_disk(&self, error: &StoreError) {
+    fn fail_disk_on_disk_error(&self, error: &StoreError) {
         if let StoreError::Disk(why) = error {
-            self.disk.fail_with_kind(error.database_error_kind(), &format!("a state machine failed: {why}"));
+            self.db.fail_with_kind(error.database_error_kind(), &format!("a state machine failed: {why}"));
         }
     }
 
-    async fn apply_run(&mut self, run: &mut Run) -> io::Result<()> {
-        let Some(applied) = run.last else { return Ok(()) };
-        let is_alone = run.membership.is_none() && is_only_member(&self.membership, &self.disk);
-        let (disk, unrepeatable, limit) = (self.disk.clone(), self.unrepeatable.clone(), self.entry_limit());
-        if let Some(membership) = run.membership.take() {
+    async fn apply_batch(&mut self, pending: &mut ApplyBatch) -> io::Result<()> {
+        let Some(applied) = pending.last else { return Ok(()) };
+        let is_sole_member = pending.membership.is_none() && is_only_member(&self.membership, &self.db);
+        let (db, unrepeatable_index, limit) = (self.db.clone(), self.unrepeatable_index.clone(), self.entry_limit());
+        if let Some(membership) = pending.membership.take() {
             self.membership = membership;
         }
         let marker = codec::encode_marker(Some(&applied), &self.membership)?;
-        let entries = std::mem::take(&mut run.entries);
+        let entries = std::mem::take(&mut pending.entries);
         let results = self
-            .blocking(move |store| {
+            .run_blocking(move |store| {
                 let entries: Vec<_> = entries.iter().map(|(index, proposal)| (*index, &**proposal.batch())).collect();
                 let commands = entries.iter().map(|(_, batch)| batch.envelopes.len()).sum();
-                match limit.measure(commands, || disk.count_tombstones(|| store.apply(&entries, &marker))) {
+                match limit.measure_apply(commands, || db.with_tombstone_count(|| store.apply(&entries, &marker))) {
                     // Reject the command instead: no other replica can take over, and a restart would hit it again.
                     Err(ref error @ StoreError::Disk(ref why))
-                        if is_alone && disk.record_if_damage(error.database_error_kind(), why) =>
+                        if is_sole_member && db.record_if_damage(error.database_error_kind(), why) =>
                     {
-                        tracing::error!(disk = %disk.disk(), %why, "rejecting commands that need damaged metadata");
-                        unrepeatable.store(applied.index(), Ordering::Release);
+                        tracing::error!(disk = %db.disk(), %why, "rejecting commands that need damaged metadata");
+                        unrepeatable_index.store(applied.index(), Ordering::Release);
                         store.apply_around_damage(&entries, &marker)
                     }
                     result => result,
@@ -143,23 +156,23 @@ impl StateMachine {
             })
             .await
             .map_err(|error| {
-                self.fail_disk(&error);
+                self.fail_disk_on_disk_error(&error);
                 if let StoreError::State(why) = &error {
-                    tracing::error!(disk = %self.disk.disk(), %why, "failed to apply a command; the group's state machine stops");
+                    tracing::error!(disk = %self.db.disk(), %why, "failed to apply a command; the group's state machine stops");
                     metrics::counter!("cairn_raft_broken_total").increment(1);
-                    let _ = self.broken.set(why.clone());
+                    let _ = self.state_error.set(why.clone());
                 }
                 io::Error::other(error)
             })?;
         self.applied = Some(applied);
         // Update readers first: once a caller gets its response, it may immediately read what it changed.
-        self.next.send_replace(applied.index() + 1);
-        run.respond(results);
-        *run = Run::default();
+        self.next_apply_index.send_replace(applied.index() + 1);
+        pending.respond(results);
+        *pending = ApplyBatch::default();
         Ok(())
     }
 
-    fn view(&self) -> io::Result<Snapshot<SnapshotData>> {
+    fn current_snapshot(&self) -> io::Result<Snapshot<SnapshotData>> {
         let frames = self.store.snapshot().map_err(io::Error::other)?;
         let (last_log_id, last_membership) = match frames.marker() {
             Some(marker) => codec::decode_marker(marker)?,
@@ -169,25 +182,25 @@ impl StateMachine {
     }
 }
 
-/// Whether the replica on `disk` is the group's only member. False for a new replica that replays entries from a time
+/// Whether the replica on `db` is the group's only member. False for a new replica that replays entries from a time
 /// when another replica was the only member.
-fn is_only_member(membership: &StoredMembership, disk: &DiskDb) -> bool {
-    membership.nodes().map(|(_, member)| *member).eq([disk.disk()])
+fn is_only_member(membership: &StoredMembership, db: &DiskDb) -> bool {
+    membership.nodes().map(|(_, member)| *member).eq([db.disk()])
 }
 
 /// Log entries that are applied in one database write.
 #[derive(Default)]
-struct Run {
-    entries: Vec<(u64, Proposal)>,
+struct ApplyBatch {
+    entries: Vec<(u64, ProposedBatch)>,
     bytes: usize,
     last: Option<LogId>,
     membership: Option<StoredMembership>,
     /// One responder per log entry, in log order, each with whether its entry has commands and so is in `entries`.
-    responders: Vec<(bool, Option<ApplyResponder<Consensus>>)>,
+    responders: Vec<(bool, Option<ApplyResponder<RaftTypes>>)>,
 }
 
-impl Run {
-    fn push(&mut self, (entry, responder): EntryResponder<Consensus>) {
+impl ApplyBatch {
+    fn push(&mut self, (entry, responder): EntryResponder<RaftTypes>) {
         self.last = Some(entry.log_id);
         let mut has_commands = false;
         match entry.payload {
@@ -205,13 +218,13 @@ impl Run {
     }
 
     fn is_full(&self) -> bool {
-        self.responders.len() >= RUN_ENTRIES || self.bytes >= RUN_BYTES
+        self.responders.len() >= MAX_BATCH_ENTRIES || self.bytes >= MAX_BATCH_BYTES
     }
 
-    fn respond(&mut self, results: Vec<Applied>) {
+    fn respond(&mut self, results: Vec<AppliedResults>) {
         let mut results = results.into_iter();
         for (has_commands, responder) in self.responders.drain(..) {
-            let result = if has_commands { results.next().unwrap_or_default() } else { Applied::new() };
+            let result = if has_commands { results.next().unwrap_or_default() } else { AppliedResults::new() };
             if let Some(responder) = responder {
                 responder.send(result);
             }
@@ -219,9 +232,9 @@ impl Run {
     }
 }
 
-impl RaftStateMachine<Consensus> for StateMachine {
+impl RaftStateMachine<RaftTypes> for StateMachineAdapter {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Marker;
+    type SnapshotBuilder = MarkerSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok((self.applied, self.membership.clone()))
@@ -229,53 +242,53 @@ impl RaftStateMachine<Consensus> for StateMachine {
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
     where
-        S: Stream<Item = Result<EntryResponder<Consensus>, io::Error>> + Unpin + OptionalSend,
+        S: Stream<Item = Result<EntryResponder<RaftTypes>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut run = Run::default();
+        let mut pending = ApplyBatch::default();
         while let Some(entry) = entries.next().await {
             let entry = entry?;
             let index = entry.0.log_id.index();
-            if self.gate.try_admit(index).is_err() {
-                self.apply_run(&mut run).await?;
-                self.gate.admit(index).await;
+            if self.apply_gate.try_enter(index).is_err() {
+                self.apply_batch(&mut pending).await?;
+                self.apply_gate.wait_to_enter(index).await;
             }
-            run.push(entry);
-            if run.is_full() {
-                self.apply_run(&mut run).await?;
+            pending.push(entry);
+            if pending.is_full() {
+                self.apply_batch(&mut pending).await?;
             }
         }
-        self.apply_run(&mut run).await
+        self.apply_batch(&mut pending).await
     }
 
-    async fn get_snapshot_builder(&mut self) -> Marker {
-        Marker(SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() })
+    async fn get_snapshot_builder(&mut self) -> MarkerSnapshotBuilder {
+        MarkerSnapshotBuilder(SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() })
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, mut snapshot: SnapshotData) -> Result<(), io::Error> {
         let marker = codec::encode_marker(meta.last_log_id.as_ref(), &meta.last_membership)?;
-        self.blocking(move |store| store.install(&mut *snapshot, &marker)).await.map_err(|error| {
-            self.fail_disk(&error);
+        self.run_blocking(move |store| store.install(&mut *snapshot, &marker)).await.map_err(|error| {
+            self.fail_disk_on_disk_error(&error);
             io::Error::other(error)
         })?;
-        self.disk.note_dropped_state();
+        self.db.record_dropped_state();
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.next.send_replace(self.applied.map_or(0, |id| id.index() + 1));
-        self.installed.fetch_add(1, Ordering::Relaxed);
+        self.next_apply_index.send_replace(self.applied.map_or(0, |id| id.index() + 1));
+        self.installed_snapshots.fetch_add(1, Ordering::Relaxed);
         metrics::counter!("cairn_raft_snapshots_installed_total").increment(1);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<SnapshotData>>, io::Error> {
-        Ok(Some(self.view()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
+        Ok(Some(self.current_snapshot()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }
 
 /// The snapshot that openraft builds before it purges the log. The state is already in the database, so this holds only
 /// the last applied log id and membership.
-pub struct Marker(SnapshotMeta);
+pub struct MarkerSnapshotBuilder(SnapshotMeta);
 
-impl RaftSnapshotBuilder<Consensus> for Marker {
+impl RaftSnapshotBuilder<RaftTypes> for MarkerSnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<SnapshotData>, io::Error> {

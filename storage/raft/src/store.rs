@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use cairn_storage_api::meta::{Answer, Batch, Command, Query, StoreError};
+use cairn_storage_api::meta::{Command, CommandBatch, Query, QueryResponse, StoreError};
 use cairn_storage_base::types::GroupId;
 use rocksdb::DB;
 
-use crate::consensus::Applied;
-use crate::hole::Hole;
+use crate::consensus::AppliedResults;
+use crate::hole::UnreadableRange;
 
 /// The state of one Raft group on one disk. It is stored with a *marker*: opaque bytes that encode the last applied log
 /// entry and the membership. All calls block, for microseconds unless stated otherwise.
@@ -19,11 +19,15 @@ pub trait StateMachineStore: Send + Sync + 'static {
 
     /// Applies the commands of the given log entries and stores the marker, in one write without an fsync. With no
     /// entries, stores only the marker. Returns the command results of each entry.
-    fn apply(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError>;
+    fn apply(&self, entries: &[(u64, &CommandBatch)], marker: &[u8]) -> Result<Vec<AppliedResults>, StoreError>;
 
     /// Applies log entries as [`StateMachineStore::apply`] does, but a command that hits damaged records is rejected
     /// and changes nothing. Other replicas would apply that command, so this is only for a group with a single replica.
-    fn apply_around_damage(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError> {
+    fn apply_around_damage(
+        &self,
+        entries: &[(u64, &CommandBatch)],
+        marker: &[u8],
+    ) -> Result<Vec<AppliedResults>, StoreError> {
         self.apply(entries, marker)
     }
 
@@ -39,15 +43,15 @@ pub trait StateMachineStore: Send + Sync + 'static {
     }
 
     /// Returns the names of up to `limit` S3 objects whose bodies lie in the unreadable key ranges. Blocks the thread.
-    fn objects_in(&self, _holes: &[Hole], _limit: usize) -> Vec<String> {
+    fn objects_in(&self, _holes: &[UnreadableRange], _limit: usize) -> Vec<String> {
         Vec::new()
     }
 
     /// Serves a query from the current state. Blocks for as long as the disk takes.
-    fn query(&self, query: &Query) -> Result<Answer, StoreError>;
+    fn query(&self, query: &Query) -> Result<QueryResponse, StoreError>;
 
     /// Like [`StateMachineStore::query`], but may stop and return `None` once `cancelled` is set.
-    fn query_until(&self, query: &Query, _cancelled: &AtomicBool) -> Result<Option<Answer>, StoreError> {
+    fn query_until(&self, query: &Query, _cancelled: &AtomicBool) -> Result<Option<QueryResponse>, StoreError> {
         self.query(query).map(Some)
     }
 
@@ -58,10 +62,10 @@ pub trait StateMachineStore: Send + Sync + 'static {
 
     /// Caches the rows that applying `batch` would read, and changes nothing. Blocks for as long as the disk takes, or
     /// until `cancelled` is set.
-    fn prefetch(&self, _batch: &Batch, _cancelled: &AtomicBool) {}
+    fn prefetch(&self, _batch: &CommandBatch, _cancelled: &AtomicBool) {}
 
     /// Serves a query from memory, or returns `None` if it needs the disk or may take long. Does not block.
-    fn query_in_memory(&self, query: &Query) -> Result<Option<Answer>, StoreError>;
+    fn query_in_memory(&self, query: &Query) -> Result<Option<QueryResponse>, StoreError>;
 
     /// Returns a point-in-time view of the whole state and its marker. The view costs nothing until it is read.
     fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError>;
@@ -89,12 +93,12 @@ pub trait SnapshotFrames: Send + 'static {
 }
 
 /// Opens the stores of groups in a disk's database.
-pub trait Stores: Send + Sync + 'static {
+pub trait StateMachineFactory: Send + Sync + 'static {
     /// Opens the store of `group`. Blocks the thread.
     fn open(&self, db: Arc<DB>, group: GroupId) -> Result<Arc<dyn StateMachineStore>, StoreError>;
 }
 
-impl<F> Stores for F
+impl<F> StateMachineFactory for F
 where
     F: Fn(Arc<DB>, GroupId) -> Result<Arc<dyn StateMachineStore>, StoreError> + Send + Sync + 'static,
 {

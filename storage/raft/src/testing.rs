@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::MetaService;
-use cairn_storage_api::meta::backup::{BackupStatus, Hold};
+use cairn_storage_api::meta::backup::{BackupHold, BackupStatus};
 use cairn_storage_api::meta::query::GroupStatistics;
-use cairn_storage_api::meta::{Answer, Batch, Command, Envelope, Outcome, Query, StoreError};
+use cairn_storage_api::meta::{
+    Command, CommandBatch, CommandEnvelope, CommandOutcome, Query, QueryResponse, StoreError,
+};
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, OperationId, ReplicaId, now_ms};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -20,29 +22,29 @@ use crate::group::message;
 
 pub(crate) const GROUP: GroupId = GroupId(7);
 
-/// Operation numbers that make the toy state machine fail (`BREAKS`) or panic (`PANICS`).
-pub(crate) const BREAKS: u64 = 0xbbbb_0001;
-pub(crate) const PANICS: u64 = 0xbbbb_0002;
+/// Operation numbers that make the toy state machine fail (`FAILING_OPERATION`) or panic (`PANICKING_OPERATION`).
+pub(crate) const FAILING_OPERATION: u64 = 0xbbbb_0001;
+pub(crate) const PANICKING_OPERATION: u64 = 0xbbbb_0002;
 /// The number of an operation that makes the toy's exports hit a damaged block.
-pub(crate) const DAMAGES_EXPORTS: u64 = 0xbbbb_0003;
+pub(crate) const EXPORT_DAMAGING_OPERATION: u64 = 0xbbbb_0003;
 
 /// A toy state machine that records the operations that it has applied. `Query::Referenced` looks up single operations,
 /// and `Query::Statistics` counts them. It fails on `Query::Users` and panics on `Query::Map`. Each
 /// operation also counts as the hold of the backup with its number.
-pub(crate) struct Toy {
+pub(crate) struct ToyStore {
     db: Arc<DB>,
     group: GroupId,
 }
 
-pub(crate) const TOY: &str = "toy";
+pub(crate) const TOY_FAMILY: &str = "toy";
 
-impl Toy {
+impl ToyStore {
     fn key(&self, kind: u8, rest: &[u8]) -> Vec<u8> {
         [&self.group.0.to_be_bytes()[..], &[kind], rest].concat()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let family = self.db.cf_handle(TOY).expect("the toy's column family");
+        let family = self.db.cf_handle(TOY_FAMILY).expect("the toy's column family");
         self.db.get_cf(&family, key).map_err(|error| StoreError::Disk(error.to_string()))
     }
 
@@ -51,7 +53,7 @@ impl Toy {
     }
 
     fn operations(&self) -> Vec<Vec<u8>> {
-        let family = self.db.cf_handle(TOY).expect("the toy's column family");
+        let family = self.db.cf_handle(TOY_FAMILY).expect("the toy's column family");
         let prefix = self.key(b'o', b"");
         self.db
             .iterator_cf(&family, IteratorMode::From(&prefix, rocksdb::Direction::Forward))
@@ -62,55 +64,56 @@ impl Toy {
     }
 }
 
-impl StateMachineStore for Toy {
+impl StateMachineStore for ToyStore {
     fn applied(&self) -> Result<Option<Vec<u8>>, StoreError> {
         self.get(&self.key(b'm', b""))
     }
 
-    fn apply(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError> {
-        let family = self.db.cf_handle(TOY).expect("the toy's column family");
+    fn apply(&self, entries: &[(u64, &CommandBatch)], marker: &[u8]) -> Result<Vec<AppliedResults>, StoreError> {
+        let family = self.db.cf_handle(TOY_FAMILY).expect("the toy's column family");
         let mut batch = WriteBatch::default();
         batch.put_cf(&family, self.key(b'm', b""), marker);
         let mut results = Vec::new();
         for (index, entry) in entries {
             for envelope in &entry.envelopes {
                 match envelope.operation.random {
-                    BREAKS => return Err(StoreError::State("a corrupt toy".to_owned())),
-                    PANICS => panic!("a toy that panics"),
+                    FAILING_OPERATION => return Err(StoreError::State("a corrupt toy".to_owned())),
+                    PANICKING_OPERATION => panic!("a toy that panics"),
                     _ => {}
                 }
                 let key = self.key(b'o', &envelope.operation.random.to_be_bytes());
                 batch.put_cf(&family, key, index.to_be_bytes());
             }
-            results.push(vec![Ok(Outcome::Done); entry.envelopes.len()]);
+            results.push(vec![Ok(CommandOutcome::Done); entry.envelopes.len()]);
         }
         self.write(batch)?;
         Ok(results)
     }
 
-    fn query(&self, query: &Query) -> Result<Answer, StoreError> {
+    fn query(&self, query: &Query) -> Result<QueryResponse, StoreError> {
         match query {
             Query::Referenced { hashes } => hashes
                 .iter()
                 .map(|hash| Ok(self.get(&self.key(b'o', &hash[..8]))?.is_some()))
                 .collect::<Result<_, _>>()
-                .map(Answer::Referenced),
+                .map(QueryResponse::Referenced),
             Query::Statistics => {
                 let objects = self.operations().len() as u64;
-                Ok(Answer::Statistics(GroupStatistics { objects, ..Default::default() }))
+                Ok(QueryResponse::Statistics(GroupStatistics { objects, ..Default::default() }))
             }
             Query::Backup => {
-                let hold = |id: Vec<u8>| Hold { id: u64::from_be_bytes(id.try_into().unwrap()), until_ms: u64::MAX };
+                let hold =
+                    |id: Vec<u8>| BackupHold { id: u64::from_be_bytes(id.try_into().unwrap()), until_ms: u64::MAX };
                 let holds = self.operations().into_iter().map(hold).collect();
-                Ok(Answer::Backup(Box::new(BackupStatus { holds, last_completed: None })))
+                Ok(QueryResponse::Backup(Box::new(BackupStatus { holds, last_completed: None })))
             }
             Query::Users => Err(StoreError::State("a corrupt toy".to_owned())),
             Query::Map => panic!("a toy that panics"),
-            _ => Ok(Answer::Invalid),
+            _ => Ok(QueryResponse::Invalid),
         }
     }
 
-    fn query_in_memory(&self, query: &Query) -> Result<Option<Answer>, StoreError> {
+    fn query_in_memory(&self, query: &Query) -> Result<Option<QueryResponse>, StoreError> {
         // Exercise the failures on the in-memory path too.
         match query {
             Query::Users | Query::Map if self.group != GROUP => self.query(query).map(Some),
@@ -124,7 +127,7 @@ impl StateMachineStore for Toy {
     }
 
     fn export(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
-        match self.get(&self.key(b'o', &DAMAGES_EXPORTS.to_be_bytes()))? {
+        match self.get(&self.key(b'o', &EXPORT_DAMAGING_OPERATION.to_be_bytes()))? {
             Some(_) => Ok(Box::new(DamagedFrames)),
             None => self.snapshot(),
         }
@@ -135,7 +138,7 @@ impl StateMachineStore for Toy {
         // Take longer than the sender waits for one response.
         #[allow(clippy::disallowed_methods, reason = "stores may block")]
         std::thread::sleep(4 * crate::group::snapshot::receive::INSTALL_RESPONSE_TIMEOUT);
-        let family = self.db.cf_handle(TOY).expect("the toy's column family");
+        let family = self.db.cf_handle(TOY_FAMILY).expect("the toy's column family");
         let mut batch = WriteBatch::default();
         while let Some(frame) = frames.next_frame()? {
             for operation in frame.chunks(8) {
@@ -147,7 +150,7 @@ impl StateMachineStore for Toy {
     }
 
     fn wipe(&self) -> Result<(), StoreError> {
-        let family = self.db.cf_handle(TOY).expect("the toy's column family");
+        let family = self.db.cf_handle(TOY_FAMILY).expect("the toy's column family");
         let mut batch = WriteBatch::default();
         batch.delete_range_cf(&family, self.key(0, b""), self.key(255, b""));
         self.write(batch)
@@ -181,14 +184,14 @@ impl SnapshotFrames for DamagedFrames {
     }
 }
 
-pub(crate) fn toys() -> Arc<dyn Stores> {
-    Arc::new(|db: Arc<DB>, group: GroupId| Ok(Arc::new(Toy { db, group }) as Arc<dyn StateMachineStore>))
+pub(crate) fn toy_store_factory() -> Arc<dyn StateMachineFactory> {
+    Arc::new(|db: Arc<DB>, group: GroupId| Ok(Arc::new(ToyStore { db, group }) as Arc<dyn StateMachineStore>))
 }
 
-pub(crate) fn try_open(disk: DiskId, path: &Path) -> Result<Arc<DiskDb>, OpenError> {
+pub(crate) fn try_open_db(disk: DiskId, path: &Path) -> Result<Arc<DiskDb>, DiskDbOpenError> {
     let cache = Cache::new_lru_cache(4 << 20);
     let write_buffers = WriteBufferManager::new_write_buffer_manager(64 << 20, false);
-    let column_families = vec![(TOY, Options::default())];
+    let column_families = vec![(TOY_FAMILY, Options::default())];
     DiskDb::open(
         disk,
         path,
@@ -197,35 +200,37 @@ pub(crate) fn try_open(disk: DiskId, path: &Path) -> Result<Arc<DiskDb>, OpenErr
 }
 
 /// Opens a disk's database, retrying while its previous user is still closing it.
-pub(crate) async fn open(disk: DiskId, path: &Path) -> Arc<DiskDb> {
-    let mut tries = 0;
+pub(crate) async fn open_db(disk: DiskId, path: &Path) -> Arc<DiskDb> {
+    let mut attempts = 0;
     loop {
-        match try_open(disk, path) {
+        match try_open_db(disk, path) {
             Ok(db) => return db,
-            Err(OpenError::Database { .. }) if tries < 1000 => tokio::time::sleep(Duration::from_millis(10)).await,
+            Err(DiskDbOpenError::Database { .. }) if attempts < 1000 => {
+                tokio::time::sleep(Duration::from_millis(10)).await
+            }
             Err(error) => panic!("{error}"),
         }
-        tries += 1;
+        attempts += 1;
     }
 }
 
 /// Returns settings with shorter timeouts than in production, so that tests wait less for elections.
-pub(crate) fn settings() -> Settings {
-    Settings {
+pub(crate) fn test_settings() -> RaftSettings {
+    RaftSettings {
         heartbeat_ms: 100,
         election_min_ms: 300,
         election_max_ms: 500,
         upkeep_every: Duration::from_millis(50),
         retry_for: Duration::from_secs(30),
-        ..Settings::default()
+        ..RaftSettings::default()
     }
 }
 
 /// A process with three disks, and a replica of `GROUP` on each: replica n on disk n.
-pub(crate) struct Process {
+pub(crate) struct RaftTestProcess {
     pub(crate) cluster: ClusterId,
     pub(crate) dir: tempfile::TempDir,
-    pub(crate) replicas: Replicas,
+    pub(crate) replicas: LocalReplicas,
     pub(crate) dbs: BTreeMap<u64, Arc<DiskDb>>,
 }
 
@@ -237,31 +242,31 @@ pub(crate) fn members(numbers: &[u64]) -> BTreeMap<ReplicaId, DiskId> {
     numbers.iter().map(|number| (ReplicaId(*number), disk(*number))).collect()
 }
 
-impl Process {
+impl RaftTestProcess {
     /// A process without replicas.
-    pub(crate) fn empty(settings: Settings) -> Self {
+    pub(crate) fn empty(settings: RaftSettings) -> Self {
         let cluster = ClusterId::random();
-        Self::of(cluster, tempfile::tempdir().expect("a temporary directory"), None, settings)
+        Self::new(cluster, tempfile::tempdir().expect("a temporary directory"), None, settings)
     }
 
-    pub(crate) fn of(
+    pub(crate) fn new(
         cluster: ClusterId,
         dir: tempfile::TempDir,
-        transport: Option<Arc<dyn RemoteTransport>>,
-        settings: Settings,
+        transport: Option<Arc<dyn RaftTransport>>,
+        settings: RaftSettings,
     ) -> Self {
-        let replicas = Replicas::new(cluster, transport, settings, toys()).expect("good settings");
+        let replicas = LocalReplicas::new(cluster, transport, settings, toy_store_factory()).expect("good settings");
         Self { cluster, dir, replicas, dbs: BTreeMap::new() }
     }
 
     /// Starts and initializes a group of these voters, and waits for a leader.
-    pub(crate) async fn formed(numbers: &[u64], settings: Settings) -> Self {
+    pub(crate) async fn with_group(numbers: &[u64], settings: RaftSettings) -> Self {
         let mut process = Self::empty(settings);
         for number in numbers {
-            process.start(*number, Origin::New).await;
+            process.start_replica(*number, ReplicaOrigin::New).await;
         }
-        process.replicas.initialize(GROUP, members(numbers)).await.expect("a new group");
-        process.until("a leader", |process| process.replicas.ready(GROUP)).await;
+        process.replicas.initialize_group(GROUP, members(numbers)).await.expect("a new group");
+        process.wait_until("a leader", |process| process.replicas.has_leader(GROUP)).await;
         process
     }
 
@@ -269,36 +274,36 @@ impl Process {
         self.dir.path().join(number.to_string())
     }
 
-    pub(crate) async fn start(&mut self, number: u64, origin: Origin) {
-        let db = open(disk(number), &self.path(number)).await;
+    pub(crate) async fn start_replica(&mut self, number: u64, origin: ReplicaOrigin) {
+        let db = open_db(disk(number), &self.path(number)).await;
         self.dbs.insert(number, db.clone());
         self.replicas.start_replica(db, GROUP, ReplicaId(number), origin).await.expect("a replica that starts");
     }
 
     /// Removes a disk, as if it were unplugged.
-    pub(crate) async fn remove(&mut self, number: u64) {
+    pub(crate) async fn remove_disk(&mut self, number: u64) {
         self.dbs.remove(&number);
         self.replicas.remove_disk(disk(number)).await;
     }
 
-    pub(crate) async fn until(&self, what: &str, condition: impl Fn(&Self) -> bool) {
+    pub(crate) async fn wait_until(&self, description: &str, condition: impl Fn(&Self) -> bool) {
         for _ in 0..6000 {
             if condition(self) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("timed out waiting for {what}; {:#?}", self.replicas.local_replicas());
+        panic!("timed out waiting for {description}; {:#?}", self.replicas.replica_statuses());
     }
 
     /// Waits until the replica has applied every entry that any local replica has committed.
-    pub(crate) async fn until_caught_up(&self, number: u64) {
-        let index = self.replicas.local_replicas().iter().filter_map(|status| status.committed_index).max();
-        self.until("the replica to catch up", |process| process.status(number).applied_index >= index).await;
+    pub(crate) async fn wait_until_caught_up(&self, number: u64) {
+        let index = self.replicas.replica_statuses().iter().filter_map(|status| status.committed_index).max();
+        self.wait_until("the replica to catch up", |process| process.status(number).applied_index >= index).await;
     }
 
     pub(crate) fn status(&self, number: u64) -> ReplicaStatus {
-        let all = self.replicas.local_replicas();
+        let all = self.replicas.replica_statuses();
         all.into_iter().find(|status| status.replica == ReplicaId(number)).expect("a replica that runs")
     }
 
@@ -306,27 +311,27 @@ impl Process {
         self.replicas.leader(GROUP).map(|(replica, _)| replica.0)
     }
 
-    pub(crate) async fn put(&self, number: u64) {
-        put(&self.replicas, number).await;
+    pub(crate) async fn submit_operation(&self, number: u64) {
+        submit_operation(&self.replicas, number).await;
     }
 
-    pub(crate) async fn holds(&self, number: u64) -> bool {
-        holds(&self.replicas, number).await
+    pub(crate) async fn has_operation(&self, number: u64) -> bool {
+        has_operation(&self.replicas, number).await
     }
 
     /// Counts the operations in the replica's own store, without going through the leader.
-    pub(crate) fn count_on(&self, number: u64) -> u64 {
-        let toy = Toy { db: self.dbs[&number].database().clone(), group: GROUP };
+    pub(crate) fn operation_count_on(&self, number: u64) -> u64 {
+        let toy = ToyStore { db: self.dbs[&number].database().clone(), group: GROUP };
         toy.operations().len() as u64
     }
 }
 
-pub(crate) fn envelope(number: u64, padding: usize) -> Envelope {
+pub(crate) fn envelope(number: u64, padding: usize) -> CommandEnvelope {
     let command = match padding {
         0 => Command::Nothing,
         _ => Command::QueueRepair { hashes: vec![[9; 32]; padding / 32], known: Vec::new() },
     };
-    Envelope {
+    CommandEnvelope {
         operation: OperationId { issued_ms: now_ms(), random: number },
         command,
         judged: Vec::new(),
@@ -334,16 +339,16 @@ pub(crate) fn envelope(number: u64, padding: usize) -> Envelope {
     }
 }
 
-pub(crate) async fn put(service: &dyn MetaService, number: u64) {
+pub(crate) async fn submit_operation(service: &dyn MetaService, number: u64) {
     let result = service.command(GROUP, envelope(number, 0)).await;
-    assert_eq!(result.expect("an answer"), Ok(Outcome::Done));
+    assert_eq!(result.expect("an answer"), Ok(CommandOutcome::Done));
 }
 
-pub(crate) async fn holds(service: &dyn MetaService, number: u64) -> bool {
+pub(crate) async fn has_operation(service: &dyn MetaService, number: u64) -> bool {
     let mut hash = [0; 32];
     hash[..8].copy_from_slice(&number.to_be_bytes());
     match service.query(GROUP, Query::Referenced { hashes: vec![hash] }).await {
-        Ok(Answer::Referenced(found)) => found == [true],
+        Ok(QueryResponse::Referenced(referenced)) => referenced == [true],
         other => panic!("{other:?}"),
     }
 }
@@ -351,48 +356,50 @@ pub(crate) async fn holds(service: &dyn MetaService, number: u64) -> bool {
 /// Processes that reach each other by messages, as over a network.
 #[derive(Default)]
 pub(crate) struct TestNetwork {
-    ends: parking_lot::Mutex<BTreeMap<DiskId, Replicas>>,
+    endpoints: parking_lot::Mutex<BTreeMap<DiskId, LocalReplicas>>,
     /// How many commands and queries were sent.
     pub(crate) requests: std::sync::atomic::AtomicUsize,
     /// Queries to this disk hang forever, regardless of their timeout.
-    pub(crate) swallows_queries: parking_lot::Mutex<Option<DiskId>>,
+    pub(crate) hung_query_disk: parking_lot::Mutex<Option<DiskId>>,
     /// The delay for each snapshot frame.
-    pub(crate) snapshot_pause: parking_lot::Mutex<Duration>,
+    pub(crate) snapshot_frame_delay: parking_lot::Mutex<Duration>,
 }
 
 impl TestNetwork {
-    pub(crate) fn connect(&self, disk: DiskId, replicas: &Replicas) {
-        self.ends.lock().insert(disk, replicas.clone());
+    pub(crate) fn connect(&self, disk: DiskId, replicas: &LocalReplicas) {
+        self.endpoints.lock().insert(disk, replicas.clone());
     }
 
-    pub(crate) fn cut(&self, disk: DiskId) -> Option<Replicas> {
-        self.ends.lock().remove(&disk)
+    pub(crate) fn disconnect(&self, disk: DiskId) -> Option<LocalReplicas> {
+        self.endpoints.lock().remove(&disk)
     }
 }
 
-impl RemoteTransport for TestNetwork {
+impl RaftTransport for TestNetwork {
     fn send(
         &self,
         _from: Option<DiskId>,
         disk: DiskId,
         message: Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Bytes, TransportError>> {
+    ) -> BoxFuture<'_, Result<Bytes, RaftTransportError>> {
         async move {
-            let body = message::Message::decode(&message).expect("a message of ours").body;
-            if matches!(body, message::Body::Command(_) | message::Body::Query(_)) {
+            let body = message::RaftMessage::decode(&message).expect("a message of ours").body;
+            if matches!(body, message::RaftMessageBody::Command(_) | message::RaftMessageBody::Query(_)) {
                 self.requests.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             }
-            if matches!(body, message::Body::Query(_)) && *self.swallows_queries.lock() == Some(disk) {
+            if matches!(body, message::RaftMessageBody::Query(_)) && *self.hung_query_disk.lock() == Some(disk) {
                 return std::future::pending().await;
             }
-            let end = self.ends.lock().get(&disk).cloned();
-            let end = end.ok_or_else(|| TransportError("cut".to_owned()))?;
-            if matches!(body, message::Body::SnapshotFrame { .. }) {
-                let pause = *self.snapshot_pause.lock();
-                tokio::time::sleep(pause).await;
+            let endpoint = self.endpoints.lock().get(&disk).cloned();
+            let endpoint = endpoint.ok_or_else(|| RaftTransportError("cut".to_owned()))?;
+            if matches!(body, message::RaftMessageBody::SnapshotFrame { .. }) {
+                let delay = *self.snapshot_frame_delay.lock();
+                tokio::time::sleep(delay).await;
             }
-            tokio::time::timeout(timeout, end.handle(message)).await.map_err(|_| TransportError("late".to_owned()))
+            tokio::time::timeout(timeout, endpoint.handle_message(message))
+                .await
+                .map_err(|_| RaftTransportError("late".to_owned()))
         }
         .boxed()
     }

@@ -17,59 +17,59 @@ use serde::{Deserialize, Serialize};
 use crate::store::SnapshotFrames;
 
 /// The maximum frame size, in bytes.
-const MAX_FRAME: u32 = 16 << 20;
+const MAX_FRAME_BYTES: u32 = 16 << 20;
 /// The bytes of the length that precedes each frame. Offsets include them, so this is part of the protocol.
-const HEADER_LEN: u64 = 4;
+const FRAME_HEADER_LEN: u64 = 4;
 /// How far beyond the first missing byte a frame may start. This allows 550 MB/s at a round trip of 30 ms.
-pub(crate) const MAX_WINDOW: u64 = 16 << 20;
+pub(crate) const MAX_SNAPSHOT_WINDOW: u64 = 16 << 20;
 /// The maximum number of frames beyond the first missing one.
 const MAX_FRAMES_AHEAD: usize = 4096;
 /// The spool is flushed, and later freed, in steps of this many bytes.
-const STEP_BYTES: u64 = 16 << 20;
+const SPOOL_STEP_BYTES: u64 = 16 << 20;
 
 /// Returns the distance from a frame's offset to that of the next.
 pub(crate) fn spooled_len(frame: &[u8]) -> u64 {
-    HEADER_LEN + frame.len() as u64
+    FRAME_HEADER_LEN + frame.len() as u64
 }
 
 /// The frames that a receiver has, by their offsets.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct SpoolProgress {
     first_missing: u64,
     ahead: BTreeSet<u64>,
 }
 
-impl Progress {
+impl SpoolProgress {
     pub(crate) fn contains(&self, offset: u64) -> bool {
         offset < self.first_missing || self.ahead.contains(&offset)
     }
 }
 
 /// A snapshot that is being received.
-pub(crate) struct Incoming {
+pub(crate) struct SnapshotSpool {
     transfer: u64,
     path: PathBuf,
     file: File,
-    progress: Progress,
+    progress: SpoolProgress,
     /// The number and the digest of the frames before the first missing one.
     frames: u64,
-    digest: Digest,
-    unflushed: u64,
-    written: Instant,
+    digest: SnapshotHasher,
+    unflushed_bytes: u64,
+    written_at: Instant,
 }
 
 /// The frame count and digest that the receiver must have at the end of a snapshot transfer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sent {
+pub(crate) struct SnapshotTotals {
     pub(crate) frames: u64,
     pub(crate) digest: [u8; 32],
 }
 
 /// BLAKE3 of a snapshot's frames and their lengths.
 #[derive(Default)]
-pub(crate) struct Digest(Box<blake3::Hasher>);
+pub(crate) struct SnapshotHasher(Box<blake3::Hasher>);
 
-impl Digest {
+impl SnapshotHasher {
     pub(crate) fn update(&mut self, frame: &[u8]) {
         self.0.update(&(frame.len() as u64).to_le_bytes()).update(frame);
     }
@@ -79,21 +79,21 @@ impl Digest {
     }
 }
 
-impl Incoming {
+impl SnapshotSpool {
     /// Creates the file at `path` that buffers the frames of a transfer. Blocks the thread.
     pub(crate) fn create(path: PathBuf, transfer: u64) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create_new(true).open(&path)?;
         let (progress, digest) = Default::default();
-        Ok(Self { transfer, path, file, progress, frames: 0, digest, unflushed: 0, written: Instant::now() })
+        Ok(Self { transfer, path, file, progress, frames: 0, digest, unflushed_bytes: 0, written_at: Instant::now() })
     }
 
     /// Whether this is the given transfer, with exactly `frames` frames received.
-    pub(crate) fn is_at(&self, transfer: u64, frames: u64) -> bool {
+    pub(crate) fn has_frame_count(&self, transfer: u64, frames: u64) -> bool {
         self.transfer == transfer && self.frames == frames
     }
 
     /// Returns the frames received, if this is the given transfer.
-    pub(crate) fn progress(&self, transfer: u64) -> Option<&Progress> {
+    pub(crate) fn progress(&self, transfer: u64) -> Option<&SpoolProgress> {
         (self.transfer == transfer).then_some(&self.progress)
     }
 
@@ -103,38 +103,39 @@ impl Incoming {
 
     /// Returns the time since the last new frame.
     pub(crate) fn idle_for(&self) -> Duration {
-        self.written.elapsed()
+        self.written_at.elapsed()
     }
 
     /// Writes a frame, unless it has arrived before. After an error, the spool must be dropped. Blocks the thread.
-    pub(crate) fn write(&mut self, offset: u64, frame: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_frame(&mut self, offset: u64, frame: &[u8]) -> io::Result<()> {
         if self.progress.contains(offset) {
             return Ok(());
         }
-        if offset - self.first_missing() > MAX_WINDOW || self.progress.ahead.len() > MAX_FRAMES_AHEAD {
+        if offset - self.first_missing() > MAX_SNAPSHOT_WINDOW || self.progress.ahead.len() > MAX_FRAMES_AHEAD {
             return Err(io::Error::other("a snapshot frame is too far ahead of a missing one"));
         }
-        let len = u32::try_from(frame.len()).ok().filter(|len| *len <= MAX_FRAME);
-        let len =
-            len.ok_or_else(|| io::Error::other(format!("a snapshot frame is too large (limit {MAX_FRAME} bytes)")))?;
+        let len = u32::try_from(frame.len()).ok().filter(|len| *len <= MAX_FRAME_BYTES);
+        let len = len.ok_or_else(|| {
+            io::Error::other(format!("a snapshot frame is too large (limit {MAX_FRAME_BYTES} bytes)"))
+        })?;
         self.file.write_all_at(&len.to_le_bytes(), offset)?;
-        self.file.write_all_at(frame, offset + HEADER_LEN)?;
+        self.file.write_all_at(frame, offset + FRAME_HEADER_LEN)?;
         if offset == self.first_missing() {
             self.advance(frame);
         } else {
             self.progress.ahead.insert(offset);
         }
         while self.progress.ahead.remove(&self.progress.first_missing) {
-            let next = self.read(self.first_missing())?;
+            let next = self.read_frame(self.first_missing())?;
             self.advance(&next);
         }
-        self.unflushed += spooled_len(frame);
-        if self.unflushed >= STEP_BYTES {
+        self.unflushed_bytes += spooled_len(frame);
+        if self.unflushed_bytes >= SPOOL_STEP_BYTES {
             // Not for durability: a link that outruns the disk would pile up dirty pages, and stall the log's fsyncs.
             durable::sync_data(&self.file)?;
-            self.unflushed = 0;
+            self.unflushed_bytes = 0;
         }
-        self.written = Instant::now();
+        self.written_at = Instant::now();
         metrics::counter!("cairn_raft_snapshot_received_bytes_total").increment(spooled_len(frame));
         Ok(())
     }
@@ -145,24 +146,24 @@ impl Incoming {
         self.progress.first_missing += spooled_len(frame);
     }
 
-    fn read(&self, offset: u64) -> io::Result<Vec<u8>> {
+    fn read_frame(&self, offset: u64) -> io::Result<Vec<u8>> {
         let mut len = [0; 4];
         self.file.read_exact_at(&mut len, offset)?;
-        let mut frame = vec![0; u32::from_le_bytes(len).min(MAX_FRAME) as usize];
-        self.file.read_exact_at(&mut frame, offset + HEADER_LEN)?;
+        let mut frame = vec![0; u32::from_le_bytes(len).min(MAX_FRAME_BYTES) as usize];
+        self.file.read_exact_at(&mut frame, offset + FRAME_HEADER_LEN)?;
         Ok(frame)
     }
 
     /// Verifies the digest and returns a reader for the received frames. Blocks the thread.
-    pub(crate) fn finish(self, digest: [u8; 32]) -> io::Result<Received> {
+    pub(crate) fn finish(self, digest: [u8; 32]) -> io::Result<ReceivedSnapshot> {
         if self.digest.finish() != digest {
             return Err(io::Error::other("the received snapshot does not match the sender's digest"));
         }
-        Ok(Received { incoming: self, offset: 0, freed: 0 })
+        Ok(ReceivedSnapshot { spool: self, offset: 0, freed_bytes: 0 })
     }
 }
 
-impl Drop for Incoming {
+impl Drop for SnapshotSpool {
     fn drop(&mut self) {
         // A leftover file is removed at the next start.
         let _ = fs::remove_file(&self.path);
@@ -171,25 +172,25 @@ impl Drop for Incoming {
 
 /// A completely received snapshot, whose frames are read back from its file. The file shrinks meanwhile, so that the
 /// disk need not hold the snapshot twice.
-pub(crate) struct Received {
-    incoming: Incoming,
+pub(crate) struct ReceivedSnapshot {
+    spool: SnapshotSpool,
     offset: u64,
-    freed: u64,
+    freed_bytes: u64,
 }
 
-impl SnapshotFrames for Received {
+impl SnapshotFrames for ReceivedSnapshot {
     fn next_frame(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
-        if self.offset >= self.incoming.first_missing() {
+        if self.offset >= self.spool.first_missing() {
             return Ok(None);
         }
-        let frame = self.incoming.read(self.offset);
+        let frame = self.spool.read_frame(self.offset);
         let frame = frame.map_err(|error| StoreError::Disk(format!("a received snapshot cannot be read: {error}")))?;
         self.offset += spooled_len(&frame);
-        if self.offset - self.freed >= STEP_BYTES {
+        if self.offset - self.freed_bytes >= SPOOL_STEP_BYTES {
             // On a file system without holes, the space returns when the file is removed.
             let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            let _ = fallocate(&self.incoming.file, punch, self.freed, STEP_BYTES);
-            self.freed += STEP_BYTES;
+            let _ = fallocate(&self.spool.file, punch, self.freed_bytes, SPOOL_STEP_BYTES);
+            self.freed_bytes += SPOOL_STEP_BYTES;
         }
         Ok(Some(frame))
     }
@@ -208,15 +209,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("1-2");
         let (sent, offsets) = ([&b"one"[..], b"", b"three"], [0, 7, 11]);
-        let mut digest = Digest::default();
+        let mut digest = SnapshotHasher::default();
         sent.iter().for_each(|frame| digest.update(frame));
         for order in [&[0, 1, 2][..], &[2, 1, 0], &[0, 2, 2, 0, 1, 1]] {
-            let mut incoming = Incoming::create(path.clone(), 7).unwrap();
+            let mut spool = SnapshotSpool::create(path.clone(), 7).unwrap();
             for number in order {
-                incoming.write(offsets[*number], sent[*number]).unwrap();
+                spool.write_frame(offsets[*number], sent[*number]).unwrap();
             }
-            assert!(incoming.is_at(7, 3) && !incoming.is_at(7, 2) && !incoming.is_at(8, 3));
-            let mut received = incoming.finish(digest.finish()).unwrap();
+            assert!(spool.has_frame_count(7, 3) && !spool.has_frame_count(7, 2) && !spool.has_frame_count(8, 3));
+            let mut received = spool.finish(digest.finish()).unwrap();
             assert!(std::iter::from_fn(|| received.next_frame().unwrap()).eq(sent));
             drop(received);
             assert!(!path.exists());
@@ -226,8 +227,10 @@ mod tests {
     #[test]
     fn a_snapshot_frame_beyond_the_window_and_a_wrong_digest_are_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let mut incoming = Incoming::create(dir.path().join("1-2"), 7).unwrap();
-        assert!(incoming.write(MAX_WINDOW + 1, b"far").is_err() && incoming.write(u64::MAX, b"far").is_err());
-        assert!(incoming.finish([0; 32]).is_err());
+        let mut spool = SnapshotSpool::create(dir.path().join("1-2"), 7).unwrap();
+        assert!(
+            spool.write_frame(MAX_SNAPSHOT_WINDOW + 1, b"far").is_err() && spool.write_frame(u64::MAX, b"far").is_err()
+        );
+        assert!(spool.finish([0; 32]).is_err());
     }
 }

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::ServiceError;
-use cairn_storage_api::meta::commands::Progress;
+use cairn_storage_api::meta::commands::StepProgress;
 use cairn_storage_api::meta::{Command, Rejection, commands, queries};
-use cairn_storage_base::types::{Grace, GroupId, now_ms};
+use cairn_storage_base::types::{GcGrace, GroupId, now_ms};
 
 use crate::group_gauges::GroupGauges;
-use crate::hints::Hints;
-use crate::pressure::grace;
-use crate::step_size::StepSize;
-use crate::{World, early};
+use crate::hints::GarbageHintSender;
+use crate::pressure::cached_grace;
+use crate::step_size::GcBatchSize;
+use crate::{MaintenanceNode, early};
 
 /// Pause between two garbage collection commands.
-const PAUSE: Duration = Duration::from_millis(20);
+const COMMAND_DELAY: Duration = Duration::from_millis(20);
 /// The longest pause while a disk is nearly full. Released history becomes garbage only in the next pass.
 const FULL_DISK_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of commands before moving on to the next Raft group or deleted bucket.
@@ -28,35 +28,41 @@ const MAX_STEPS: usize = 300;
 /// Hints also cover the manifests that become due within this many milliseconds, while the command is on its way.
 const HINT_AHEAD_MS: u64 = 5_000;
 
-type Response = Result<Result<Progress, Rejection>, ServiceError>;
+type CollectResult = Result<Result<StepProgress, Rejection>, ServiceError>;
 
-pub async fn run(world: Arc<dyn World>) {
-    let hints = Hints::default();
-    tokio::join!(collect_groups(world.clone(), &hints), early::lead(&*world, &hints), hints.retry(&*world));
+pub async fn run_garbage_collection(node: Arc<dyn MaintenanceNode>) {
+    let hints = GarbageHintSender::default();
+    tokio::join!(
+        collect_groups(node.clone(), &hints),
+        early::lead_early_collection(&*node, &hints),
+        hints.retry_pending(&*node)
+    );
 }
 
-async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
+async fn collect_groups(node: Arc<dyn MaintenanceNode>, hints: &GarbageHintSender) {
     let mut gauges = GroupGauges::default();
     let mut is_behind = false;
     loop {
-        let rest = match is_behind {
-            true => PAUSE,
-            false if early::needs_space(&*world) => grace(&*world).collect_every().min(FULL_DISK_INTERVAL),
-            false => grace(&*world).collect_every(),
+        let delay = match is_behind {
+            true => COMMAND_DELAY,
+            false if early::is_any_disk_nearly_full(&*node) => {
+                cached_grace(&*node).collect_interval().min(FULL_DISK_INTERVAL)
+            }
+            false => cached_grace(&*node).collect_interval(),
         };
-        tokio::time::sleep(rest).await;
+        tokio::time::sleep(delay).await;
         is_behind = false;
-        let map = world.client().map();
+        let map = node.client().map();
         for group in map.metadata_groups() {
-            if !world.leads(group) {
+            if !node.leads(group) {
                 gauges.remove(group);
                 continue;
             }
-            match collect(&*world, hints, group, grace(&*world)).await {
-                Ok(more) => is_behind |= more,
+            match collect_group(&*node, hints, group, cached_grace(&*node)).await {
+                Ok(has_more) => is_behind |= has_more,
                 Err(error) => tracing::debug!(%group, %error, "garbage collection failed; will retry"),
             }
-            if let Err(error) = gauges.refresh(&world, group).await {
+            if let Err(error) = gauges.refresh(&node, group).await {
                 tracing::debug!(%group, %error, "failed to read a metadata group's statistics");
             }
         }
@@ -64,65 +70,71 @@ async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
 }
 
 /// Runs one round of garbage collection in a Raft group. Returns whether more garbage can be collected right away.
-async fn collect(world: &dyn World, hints: &Hints, group: GroupId, grace: Grace) -> Result<bool, ServiceError> {
-    let grace_ms = grace.chunks_ms();
+async fn collect_group(
+    node: &dyn MaintenanceNode,
+    hints: &GarbageHintSender,
+    group: GroupId,
+    grace: GcGrace,
+) -> Result<bool, ServiceError> {
+    let grace_ms = grace.chunk_grace_ms();
     // The node that changed the grace time may have failed to update this group.
-    let (_, known) = world.client().read(group, queries::Clock {}).await?;
-    if known != grace_ms {
+    let (_, current_ms) = node.client().read(group, queries::Clock {}).await?;
+    if current_ms != grace_ms {
         tracing::info!(%group, grace_ms, "changing a metadata group's garbage collection grace time");
-        drop(world.client().submit(group, Command::SetGrace { grace_ms }).await?);
+        drop(node.client().submit(group, Command::SetGrace { grace_ms }).await?);
     }
-    let mut more =
-        repeat_until_done(group, |limit| collect_step(world, hints, group, grace.manifests_ms(), limit)).await?;
-    for bucket in world.client().read(group, queries::SealedBuckets {}).await? {
-        more |= repeat_until_done(group, |limit| world.client().submit(group, commands::PurgeBucket { bucket, limit }))
-            .await?;
+    let mut has_more =
+        repeat_until_done(group, |limit| collect_step(node, hints, group, grace.manifest_grace_ms(), limit)).await?;
+    for bucket in node.client().read(group, queries::SealedBuckets {}).await? {
+        has_more |=
+            repeat_until_done(group, |limit| node.client().submit(group, commands::PurgeBucket { bucket, limit }))
+                .await?;
     }
-    Ok(more)
+    Ok(has_more)
 }
 
 /// Sends one garbage collection command, and the hints for the chunks whose references it removes.
 pub(crate) async fn collect_step(
-    world: &dyn World,
-    hints: &Hints,
+    node: &dyn MaintenanceNode,
+    hints: &GarbageHintSender,
     group: GroupId,
     grace_ms: u64,
     limit: u32,
-) -> Response {
-    let client = world.client();
+) -> CollectResult {
+    let client = node.client();
     if !client.map().layout.uses_ranges() {
         return client.submit(group, commands::CollectGarbage { limit, grace_ms }).await;
     }
-    while hints.is_congested(world) {
-        tokio::time::sleep(PAUSE).await;
+    while hints.is_congested(node) {
+        tokio::time::sleep(COMMAND_DELAY).await;
     }
-    let _collecting = hints.collecting.lock().await;
-    let begun = Instant::now();
+    let _collecting = hints.collection_lock.lock().await;
+    let started = Instant::now();
     let query = queries::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit };
     let (hashes, limit) = client.read(group, query).await?;
-    hints.send(world, group, &hashes).await;
+    hints.send_for_chunks(node, group, &hashes).await;
     // Leave the manifests that became due after the query to the next command.
-    let grace_ms = grace_ms.saturating_add(begun.elapsed().as_millis() as u64);
+    let grace_ms = grace_ms.saturating_add(started.elapsed().as_millis() as u64);
     let response = client.submit(group, commands::CollectGarbage { limit, grace_ms }).await;
-    if !matches!(response, Ok(Ok(Progress { taken: 0, .. }))) {
-        hints.send(world, group, &hashes).await;
+    if !matches!(response, Ok(Ok(StepProgress { taken: 0, .. }))) {
+        hints.send_for_chunks(node, group, &hashes).await;
     }
     response
 }
 
 /// Repeats a command until it reports no more work, at most [`MAX_STEPS`] times. Returns whether work remains.
-async fn repeat_until_done<F: Future<Output = Response>>(
+async fn repeat_until_done<F: Future<Output = CollectResult>>(
     group: GroupId,
     command: impl Fn(u32) -> F,
 ) -> Result<bool, ServiceError> {
-    let mut size = StepSize::default();
+    let mut size = GcBatchSize::default();
     for _ in 0..MAX_STEPS {
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         match command(size.0).await? {
-            Ok(Progress { taken, more }) => {
+            Ok(StepProgress { taken, more: has_more }) => {
                 metrics::counter!("cairn_garbage_collected_total", "group" => group.to_string())
                     .increment(u64::from(taken));
-                if !more {
+                if !has_more {
                     return Ok(false);
                 }
             }
@@ -132,8 +144,8 @@ async fn repeat_until_done<F: Future<Output = Response>>(
                 return Ok(false);
             }
         }
-        size = size.after(begun.elapsed());
-        tokio::time::sleep(PAUSE).await;
+        size = size.adjusted_for(started.elapsed());
+        tokio::time::sleep(COMMAND_DELAY).await;
     }
     Ok(true)
 }
@@ -151,7 +163,7 @@ mod tests {
             let command = |limit: u32| async move {
                 largest.set(largest.get().max(limit));
                 tokio::time::sleep(Duration::from_micros(micros_per_record) * limit).await;
-                Ok(Ok(Progress { taken: limit, more: true }))
+                Ok(Ok(StepProgress { taken: limit, more: true }))
             };
             assert!(repeat_until_done(GroupId(1), command).await.unwrap());
             assert_eq!(largest.get(), expected);

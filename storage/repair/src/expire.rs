@@ -11,39 +11,43 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::command::{DeleteTarget, MAX_PROPOSED_DELETES, WriteCondition};
-use cairn_storage_api::meta::lifecycle::{self, Bookmark, Calendar, DueExpiration, Rule, Walk};
-use cairn_storage_api::meta::queries::Page;
-use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry, Wanted};
-use cairn_storage_api::meta::record::{Author, Label, Origin, Setting, VersionRecord, VersionSelector, Versioning};
+use cairn_storage_api::meta::lifecycle::{
+    self, DueExpiration, LifecycleBookmark, LifecycleClock, LifecycleEvaluator, LifecycleRule,
+};
+use cairn_storage_api::meta::queries::ListingPage;
+use cairn_storage_api::meta::query::{ByteSelection, ListFrom, UploadEntry, VersionEntry};
+use cairn_storage_api::meta::record::{
+    BucketSetting, EventAuthor, EventOrigin, VersionLabel, VersionRecord, VersionSelector, Versioning,
+};
 use cairn_storage_api::meta::{Command, Rejection, TypedCommand, commands, queries};
 use cairn_storage_base::types::{BucketId, GroupId, UserId, VersionId};
 use futures::future::try_join_all;
 
-use crate::{RepairOptions, World};
+use crate::{MaintenanceNode, RepairOptions};
 
 /// Versions or uploads per query.
-const PAGE: u32 = 500;
+const PAGE_LEN: u32 = 500;
 /// Maximum number of concurrent storage class transitions or tag lookups.
 const CONCURRENT_REQUESTS: usize = 32;
 /// Pause between two pages of versions or uploads.
-const PAUSE: Duration = Duration::from_millis(20);
+const PAGE_DELAY: Duration = Duration::from_millis(20);
 
-pub async fn run(world: Arc<dyn World>, options: RepairOptions) {
+pub async fn run_lifecycle(node: Arc<dyn MaintenanceNode>, options: RepairOptions) {
     // For each bucket, the day of its last scan and the `fingerprint` of its settings then.
-    let mut done: HashMap<BucketId, (u64, u64)> = HashMap::new();
-    let every = (options.lifecycle_day / 24).clamp(Duration::from_millis(250), Duration::from_secs(600));
+    let mut last_scans: HashMap<BucketId, (u64, u64)> = HashMap::new();
+    let interval = (options.lifecycle_day / 24).clamp(Duration::from_millis(250), Duration::from_secs(600));
     // Run sooner after a restart, which may have interrupted a scan.
-    let soon = every.min(Duration::from_secs(1));
-    let mut rest = soon;
+    let min_delay = interval.min(Duration::from_secs(1));
+    let mut delay = min_delay;
     loop {
-        tokio::time::sleep(rest).await;
-        rest = every.min(rest * 3 / 2);
-        for group in world.client().map().metadata_groups() {
-            if !world.leads(group) {
+        tokio::time::sleep(delay).await;
+        delay = interval.min(delay * 3 / 2);
+        for group in node.client().map().metadata_groups() {
+            if !node.leads(group) {
                 continue;
             }
-            match expire(&*world, group, options.lifecycle_day, &mut done).await {
-                Ok(true) => rest = soon,
+            match apply_group_lifecycles(&*node, group, options.lifecycle_day, &mut last_scans).await {
+                Ok(true) => delay = min_delay,
                 Ok(false) => {}
                 Err(error) => tracing::debug!(%group, %error, "failed to apply a group's lifecycle rules; will retry"),
             }
@@ -53,7 +57,7 @@ pub async fn run(world: Arc<dyn World>, options: RepairOptions) {
 
 /// Hashes the bucket settings that a lifecycle scan depends on, to detect changes. The settings' epoch (version number)
 /// is unsuitable for that, because every event listener changes it.
-fn fingerprint(settings: [Option<&Bytes>; 2]) -> u64 {
+fn settings_fingerprint(settings: [Option<&Bytes>; 2]) -> u64 {
     let mut hasher = blake3::Hasher::new();
     for setting in settings {
         hasher.update(blake3::hash(setting.map_or(&[], |value| &value[..])).as_bytes());
@@ -65,14 +69,14 @@ fn fingerprint(settings: [Option<&Bytes>; 2]) -> u64 {
 
 /// Applies the lifecycle rules of a Raft group's buckets. Returns whether a change of bucket settings interrupted a
 /// scan.
-async fn expire(
-    world: &dyn World,
+async fn apply_group_lifecycles(
+    node: &dyn MaintenanceNode,
     group: GroupId,
     day: Duration,
-    done: &mut HashMap<BucketId, (u64, u64)>,
+    last_scans: &mut HashMap<BucketId, (u64, u64)>,
 ) -> Result<bool, ServiceError> {
-    let client = world.client();
-    let buckets = client.read(group, queries::BucketsWith { setting: Setting::Lifecycle }).await?;
+    let client = node.client();
+    let buckets = client.read(group, queries::BucketsWith { setting: BucketSetting::Lifecycle }).await?;
     if buckets.is_empty() {
         return Ok(false);
     }
@@ -80,30 +84,50 @@ async fn expire(
     drop(client.submit(group, Command::Nothing).await?);
     let (time_ms, _) = client.read(group, queries::Clock {}).await?;
     let day_ms = u64::try_from(day.as_millis()).unwrap_or(u64::MAX).max(1);
-    let calendar = Calendar { now_ms: time_ms, day_ms };
+    let calendar = LifecycleClock { now_ms: time_ms, day_ms };
     let mut is_interrupted = false;
     for bucket in buckets {
         let settings = client.read(group, queries::BucketSettings { bucket }).await?;
-        let Some(epoch) = settings.epoch else { continue };
-        let of = |wanted| settings.get(wanted);
-        let today = (time_ms / day_ms, fingerprint([Setting::Lifecycle, Setting::Versioning].map(of)));
-        if done.get(&bucket) == Some(&today) {
+        let Some(settings_epoch) = settings.epoch else { continue };
+        let setting_value = |kind| settings.get(kind);
+        let today = (
+            time_ms / day_ms,
+            settings_fingerprint([BucketSetting::Lifecycle, BucketSetting::Versioning].map(setting_value)),
+        );
+        if last_scans.get(&bucket) == Some(&today) {
             continue;
         }
-        let Some(rules) = of(Setting::Lifecycle).and_then(|value| lifecycle::decode(value)) else {
+        let Some(rules) =
+            setting_value(BucketSetting::Lifecycle).and_then(|value| lifecycle::decode_lifecycle_rules(value))
+        else {
             tracing::error!(%bucket, "failed to decode a bucket's lifecycle configuration; its rules are not applied");
             continue;
         };
-        let versioning = of(Setting::Versioning).and_then(|value| Versioning::named(value)).unwrap_or_default();
+        let versioning = setting_value(BucketSetting::Versioning)
+            .and_then(|value| Versioning::from_setting(value))
+            .unwrap_or_default();
         let Some((record, _)) = client.read(group, queries::Bucket { bucket }).await? else { continue };
-        let names_author = [Setting::Notification, Setting::Listened, Setting::Replication].map(of) != [None; 3];
-        let pass = Pass { world, group, bucket, owner: record.owner, epoch, names_author, rules: &rules, calendar };
-        let walk = async { Ok::<_, ServiceError>(pass.versions(versioning, today).await? && pass.uploads().await?) };
-        match walk.await {
-            Ok(true) => drop(done.insert(bucket, today)),
+        let reports_author = [BucketSetting::Notification, BucketSetting::Listened, BucketSetting::Replication]
+            .map(setting_value)
+            != [None; 3];
+        let scan = LifecycleScan {
+            node,
+            group,
+            bucket,
+            owner: record.owner,
+            settings_epoch,
+            reports_author,
+            rules: &rules,
+            calendar,
+        };
+        let scan_bucket = async {
+            Ok::<_, ServiceError>(scan.scan_versions(versioning, today).await? && scan.abort_expired_uploads().await?)
+        };
+        match scan_bucket.await {
+            Ok(true) => drop(last_scans.insert(bucket, today)),
             Ok(false) => {
-                let now = client.read(group, queries::Bucket { bucket }).await;
-                is_interrupted |= matches!(now, Ok(Some((_, now))) if now != epoch);
+                let current = client.read(group, queries::Bucket { bucket }).await;
+                is_interrupted |= matches!(current, Ok(Some((_, current))) if current != settings_epoch);
             }
             Err(error) => tracing::debug!(%bucket, %error, "failed to apply a bucket's lifecycle rules; will retry"),
         }
@@ -113,94 +137,95 @@ async fn expire(
 
 /// An object version that expires only if its tags match: the deletion target, the version id that was listed, and the
 /// rules' tag sets. The version must have all tags of one set.
-type Candidate = ((DeleteTarget, VersionSelector), VersionId, Vec<Vec<lifecycle::Tag>>);
+type TaggedExpiration = ((DeleteTarget, VersionSelector), VersionId, Vec<Vec<lifecycle::TagPair>>);
 
 /// One lifecycle scan of a bucket.
-struct Pass<'a> {
-    world: &'a dyn World,
+struct LifecycleScan<'a> {
+    node: &'a dyn MaintenanceNode,
     group: GroupId,
     bucket: BucketId,
     /// The owner of new delete markers.
     owner: UserId,
-    epoch: u64,
+    settings_epoch: u64,
     /// Whether commands say that a lifecycle sent them. Events report that, and in a replicated bucket the state machine
     /// then spares versions that are not sent yet, and does not replicate the new delete markers.
-    names_author: bool,
-    rules: &'a [Rule],
-    calendar: Calendar,
+    reports_author: bool,
+    rules: &'a [LifecycleRule],
+    calendar: LifecycleClock,
 }
 
-impl Pass<'_> {
+impl LifecycleScan<'_> {
     /// Expires and transitions the bucket's object versions, resuming the last scan if it had the same rules. Returns
     /// `false` if the bucket settings changed meanwhile.
-    async fn versions(&self, versioning: Versioning, today: (u64, u64)) -> Result<bool, ServiceError> {
-        let left = match self.world.client().read(self.group, queries::Bookmark { bucket: self.bucket }).await? {
-            Some(left) if left.of.1 == today.1 => left,
+    async fn scan_versions(&self, versioning: Versioning, today: (u64, u64)) -> Result<bool, ServiceError> {
+        let bookmark = match self.node.client().read(self.group, queries::Bookmark { bucket: self.bucket }).await? {
+            Some(bookmark) if bookmark.of.1 == today.1 => bookmark,
             _ => return self.scan_range(versioning, today, ListFrom::Start, None).await,
         };
         tracing::info!(bucket = %self.bucket, "resuming an interrupted lifecycle scan");
         // On a new day the keys before the bookmark are due again. They come second, or scans that are interrupted
         // daily would never reach the last keys. Until then bookmarks keep the old day, which marks those keys as
         // pending.
-        Ok(self.scan_range(versioning, left.of, ListFrom::AfterKey(left.after.clone()), None).await?
-            && (left.of == today || self.scan_range(versioning, today, ListFrom::Start, Some(&left.after)).await?))
+        Ok(self.scan_range(versioning, bookmark.of, ListFrom::AfterKey(bookmark.after.clone()), None).await?
+            && (bookmark.of == today
+                || self.scan_range(versioning, today, ListFrom::Start, Some(&bookmark.after)).await?))
     }
 
     /// Scans the object versions from `from` to the last key, or to the page that finishes the key `until`. Saves its
-    /// progress in bookmarks labelled with `of`, the scan's day and settings fingerprint. Returns `false` if the bucket
+    /// progress in bookmarks labelled with `scan_id`, the scan's day and settings fingerprint. Returns `false` if the bucket
     /// settings changed meanwhile.
     async fn scan_range(
         &self,
         versioning: Versioning,
-        of: (u64, u64),
+        scan_id: (u64, u64),
         mut from: ListFrom,
         until: Option<&str>,
     ) -> Result<bool, ServiceError> {
-        let Some(prefix) = lifecycle::common_prefix(self.rules) else { return Ok(true) };
-        let mut walk = Walk::new(self.rules, versioning, self.calendar);
+        let Some(prefix) = lifecycle::common_rule_prefix(self.rules) else { return Ok(true) };
+        let mut evaluator = LifecycleEvaluator::new(self.rules, versioning, self.calendar);
         let mut after = None;
         // Hold one version back: only the next one shows whether it is the last of its key.
-        let mut held: Option<(String, Box<VersionRecord>, bool)> = None;
+        let mut held_back: Option<(String, Box<VersionRecord>, bool)> = None;
         loop {
             let (bucket, prefix, delimiter) = (self.bucket, prefix.to_owned(), None);
-            let query = queries::Versions { bucket, prefix, delimiter, from, after, limit: PAGE };
-            let Page { entries, more } = self.world.client().read(self.group, query).await?;
-            let (mut ended, mut tagged, mut moved) = (Vec::new(), Vec::new(), Vec::new());
+            let query = queries::Versions { bucket, prefix, delimiter, from, after, limit: PAGE_LEN };
+            let ListingPage { entries, more } = self.node.client().read(self.group, query).await?;
+            let (mut expired, mut tagged, mut transitions) = (Vec::new(), Vec::new(), Vec::new());
             let mut decide = |(key, record, is_latest): (String, Box<VersionRecord>, bool), is_last| {
-                let classes = walk.transitions(&key, &record, is_latest);
+                let classes = evaluator.due_transitions(&key, &record, is_latest);
                 if !classes.is_empty() {
-                    moved.push(self.transition(key.clone(), record.clone(), classes));
+                    transitions.push(self.transition_version(key.clone(), record.clone(), classes));
                 }
-                let ending = walk.step(&key, &record, is_latest, is_last);
-                let Some(DueExpiration { which, tags }) = ending else { return };
-                let target = (target(key, &record, which), which);
+                let expiration = evaluator.evaluate_next(&key, &record, is_latest, is_last);
+                let Some(DueExpiration { which, tags }) = expiration else { return };
+                let target = (delete_target(key, &record, which), which);
                 match tags.is_empty() {
-                    true => ended.push(target),
+                    true => expired.push(target),
                     false => tagged.push((target, record.version, tags)),
                 }
             };
-            let mut finished = None;
+            let mut last_complete_key = None;
             for entry in entries {
                 let VersionEntry::Version { key, record, is_latest } = entry else { continue };
-                if let Some(before) = held.replace((key, record, is_latest)) {
-                    let is_last = held.as_ref().is_some_and(|(key, ..)| *key != before.0);
+                if let Some(previous) = held_back.replace((key, record, is_latest)) {
+                    let is_last = held_back.as_ref().is_some_and(|(key, ..)| *key != previous.0);
                     if is_last {
-                        finished = Some(before.0.clone());
+                        last_complete_key = Some(previous.0.clone());
                     }
-                    decide(before, is_last);
+                    decide(previous, is_last);
                 }
             }
-            let next = held.as_ref().filter(|_| more).map(|(key, record, _)| (key.clone(), record.version));
+            let next = held_back.as_ref().filter(|_| more).map(|(key, record, _)| (key.clone(), record.version));
             if next.is_none()
-                && let Some(last) = held.take()
+                && let Some(last) = held_back.take()
             {
                 decide(last, true);
             }
-            if !self.delete(ended).await? || !self.delete_tagged(tagged).await? {
+            if !self.delete_versions(expired).await? || !self.delete_tagged(tagged).await? {
                 return Ok(false);
             }
-            while !moved.is_empty() {
-                if try_join_all(moved.split_off(moved.len().saturating_sub(CONCURRENT_REQUESTS)))
+            while !transitions.is_empty() {
+                if try_join_all(transitions.split_off(transitions.len().saturating_sub(CONCURRENT_REQUESTS)))
                     .await?
                     .contains(&false)
                 {
@@ -208,8 +233,14 @@ impl Pass<'_> {
                 }
             }
             let Some((key, version)) = next else { return Ok(true) };
-            if let Some(after) = finished
-                && self.send(Command::SetBookmark { bucket, bookmark: Bookmark { of, after } }).await?.is_err()
+            if let Some(after) = last_complete_key
+                && self
+                    .submit_if_unchanged(Command::SetBookmark {
+                        bucket,
+                        bookmark: LifecycleBookmark { of: scan_id, after },
+                    })
+                    .await?
+                    .is_err()
             {
                 return Ok(false);
             }
@@ -217,14 +248,17 @@ impl Pass<'_> {
                 return Ok(true);
             }
             (from, after) = (ListFrom::AfterKey(key), Some(VersionSelector::Id(version)));
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PAGE_DELAY).await;
         }
     }
 
-    async fn delete(&self, targets: Vec<(DeleteTarget, VersionSelector)>) -> Result<bool, ServiceError> {
+    async fn delete_versions(&self, targets: Vec<(DeleteTarget, VersionSelector)>) -> Result<bool, ServiceError> {
         let (bucket, owner) = (self.bucket, self.owner);
         for batch in targets.chunks(MAX_PROPOSED_DELETES) {
-            if !self.expire(commands::DeleteVersions { bucket, owner, targets: batch.to_vec(), bypass: false }).await? {
+            if !self
+                .submit_deletions(commands::DeleteVersions { bucket, owner, targets: batch.to_vec(), bypass: false })
+                .await?
+            {
                 return Ok(false);
             }
         }
@@ -233,26 +267,26 @@ impl Pass<'_> {
 
     /// Expires versions that match a rule's tags. Listings omit tags, so each version is fetched, and its deletion is
     /// conditional on the tags being unchanged.
-    async fn delete_tagged(&self, candidates: Vec<Candidate>) -> Result<bool, ServiceError> {
+    async fn delete_tagged(&self, candidates: Vec<TaggedExpiration>) -> Result<bool, ServiceError> {
         let (bucket, owner) = (self.bucket, self.owner);
         let mut targets = Vec::new();
         for batch in candidates.chunks(CONCURRENT_REQUESTS) {
             let mut lookups = Vec::new();
             for ((target, _), version, _) in batch {
                 let (key, which) = (target.key.clone(), VersionSelector::Id(*version));
-                let query = queries::Object { bucket, key, which, wanted: Wanted::Nothing, limit: 0 };
-                lookups.push(self.world.client().read(self.group, query));
+                let query = queries::Object { bucket, key, which, wanted: ByteSelection::Nothing, limit: 0 };
+                lookups.push(self.node.client().read(self.group, query));
             }
-            for (found, ((target, which), _, tags)) in try_join_all(lookups).await?.into_iter().zip(batch) {
-                let Some(object) = found.object else { continue };
-                let label = object.record.attributes.label(Label::Tags);
-                if tags.iter().any(|tags| lifecycle::has_tags(label, tags)) {
+            for (lookup, ((target, which), _, tags)) in try_join_all(lookups).await?.into_iter().zip(batch) {
+                let Some(object) = lookup.object else { continue };
+                let label = object.record.attributes.label(VersionLabel::Tags);
+                if tags.iter().any(|tags| lifecycle::has_all_tags(label, tags)) {
                     targets.push((target.clone(), *which, label.cloned()));
                 }
             }
         }
         for batch in targets.chunks(MAX_PROPOSED_DELETES) {
-            if !self.expire(commands::ExpireVersions { bucket, owner, targets: batch.to_vec() }).await? {
+            if !self.submit_deletions(commands::ExpireVersions { bucket, owner, targets: batch.to_vec() }).await? {
                 return Ok(false);
             }
         }
@@ -261,27 +295,28 @@ impl Pass<'_> {
 
     /// Moves a listed version to the first storage class in `classes` whose required tags the version has. Returns
     /// `false` if the bucket settings changed meanwhile.
-    async fn transition(
+    async fn transition_version(
         &self,
         key: String,
         listed: Box<VersionRecord>,
-        classes: Vec<(&str, &[lifecycle::Tag])>,
+        classes: Vec<(&str, &[lifecycle::TagPair])>,
     ) -> Result<bool, ServiceError> {
-        let (bucket, version, label) = (self.bucket, listed.version, Label::StorageClass);
+        let (bucket, version, label) = (self.bucket, listed.version, VersionLabel::StorageClass);
         let query = queries::Object {
             bucket,
             key: key.clone(),
             which: VersionSelector::Id(version),
-            wanted: Wanted::Nothing,
+            wanted: ByteSelection::Nothing,
             limit: 0,
         };
-        let Some(object) = self.world.client().read(self.group, query).await?.object else { return Ok(true) };
-        let tags = object.record.attributes.label(Label::Tags);
-        let Some((class, _)) = classes.iter().find(|(_, needed)| lifecycle::has_tags(tags, needed)) else {
+        let Some(object) = self.node.client().read(self.group, query).await?.object else { return Ok(true) };
+        let tags = object.record.attributes.label(VersionLabel::Tags);
+        let Some((class, _)) = classes.iter().find(|(_, required_tags)| lifecycle::has_all_tags(tags, required_tags))
+        else {
             return Ok(true);
         };
         let (expected, value) = (listed.attributes.label(label).cloned(), Some(class.as_bytes().to_vec().into()));
-        match self.send(Command::SetLabel { bucket, key, version, label, expected, value }).await {
+        match self.submit_if_unchanged(Command::SetLabel { bucket, key, version, label, expected, value }).await {
             Ok(Err(Rejection::SettingsChanged)) => Ok(false),
             // Continue on full disks: expirations free space.
             Ok(_) | Err(ServiceError::Full) => Ok(true),
@@ -290,8 +325,11 @@ impl Pass<'_> {
     }
 
     /// Sends a command that deletes versions. Returns `false` if it was rejected.
-    async fn expire(&self, command: impl TypedCommand<Response = commands::Deletions>) -> Result<bool, ServiceError> {
-        let Ok(deletions) = self.send(command).await? else { return Ok(false) };
+    async fn submit_deletions(
+        &self,
+        command: impl TypedCommand<Response = commands::DeleteResults>,
+    ) -> Result<bool, ServiceError> {
+        let Ok(deletions) = self.submit_if_unchanged(command).await? else { return Ok(false) };
         let count = deletions.iter().filter(|deletion| deletion.is_ok()).count();
         metrics::counter!("cairn_lifecycle_expired_total").increment(count as u64);
         tracing::debug!(bucket = %self.bucket, count, "lifecycle rules expired versions");
@@ -299,47 +337,55 @@ impl Pass<'_> {
     }
 
     /// Sends a command that applies only if the bucket settings are unchanged.
-    async fn send<C: TypedCommand>(&self, command: C) -> Result<Result<C::Response, Rejection>, ServiceError> {
-        let judged = vec![(self.bucket, self.epoch)];
+    async fn submit_if_unchanged<C: TypedCommand>(
+        &self,
+        command: C,
+    ) -> Result<Result<C::Response, Rejection>, ServiceError> {
+        let settings_epochs = vec![(self.bucket, self.settings_epoch)];
         // The principal that S3 reports for its own actions.
-        let itself = || "s3.amazonaws.com".to_owned();
-        let author = || Author { way: Origin::Lifecycle, user: itself(), address: itself(), request: String::new() };
-        let author = self.names_author.then(|| Box::new(author()));
-        self.world.client().submit_as(author, judged, self.group, command).await
+        let s3_principal = || "s3.amazonaws.com".to_owned();
+        let author = || EventAuthor {
+            way: EventOrigin::Lifecycle,
+            user: s3_principal(),
+            address: s3_principal(),
+            request: String::new(),
+        };
+        let author = self.reports_author.then(|| Box::new(author()));
+        self.node.client().submit_authorized(author, settings_epochs, self.group, command).await
     }
 
     /// Aborts expired multipart uploads. Returns `false` if the bucket settings changed meanwhile.
-    async fn uploads(&self) -> Result<bool, ServiceError> {
+    async fn abort_expired_uploads(&self) -> Result<bool, ServiceError> {
         if self.rules.iter().all(|rule| rule.abort_after_days.is_none()) {
             return Ok(true);
         }
         let (mut from, mut after_upload) = (ListFrom::Start, None);
         loop {
             let (bucket, prefix, delimiter) = (self.bucket, String::new(), None);
-            let query = queries::Uploads { bucket, prefix, delimiter, from, after_upload, limit: PAGE };
-            let Page { entries, more } = self.world.client().read(self.group, query).await?;
+            let query = queries::Uploads { bucket, prefix, delimiter, from, after_upload, limit: PAGE_LEN };
+            let ListingPage { entries, more } = self.node.client().read(self.group, query).await?;
             let mut last = None;
             for entry in entries {
                 let UploadEntry::Upload(upload) = entry else { continue };
                 last = Some((upload.key.clone(), upload.id));
-                if self.rules.iter().any(|rule| rule.aborts(&upload.key, upload.initiated_ms, self.calendar)) {
+                if self.rules.iter().any(|rule| rule.is_abort_due(&upload.key, upload.initiated_ms, self.calendar)) {
                     let command = Command::AbortUpload { bucket, key: upload.key, upload: upload.id };
                     // Ignore other rejections: an upload that was completed or aborted meanwhile is gone too.
-                    if matches!(self.send(command).await?, Err(Rejection::SettingsChanged)) {
+                    if matches!(self.submit_if_unchanged(command).await?, Err(Rejection::SettingsChanged)) {
                         return Ok(false);
                     }
                 }
             }
             let Some((key, upload)) = last.filter(|_| more) else { return Ok(true) };
             (from, after_upload) = (ListFrom::AfterKey(key), Some(upload));
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PAGE_DELAY).await;
         }
     }
 }
 
 /// Builds the deletion target for a version. The current version is deleted only if it is still the version that was
 /// listed.
-fn target(key: String, record: &VersionRecord, which: VersionSelector) -> DeleteTarget {
+fn delete_target(key: String, record: &VersionRecord, which: VersionSelector) -> DeleteTarget {
     match which {
         VersionSelector::Current => DeleteTarget {
             key,

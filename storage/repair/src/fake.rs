@@ -10,36 +10,37 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use cairn_storage_api::client::blocks::BLOCK_LEN;
 use cairn_storage_api::client::{
-    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
+    Client, ClusterDisks, CommandResult, DiskError, DiskService, MetaService, RangeService, RepairService, ServiceError,
 };
 use cairn_storage_api::meta::backup::UnfinishedRestore;
 use cairn_storage_api::meta::garbage::{GarbageCommand, GarbageQuery, GarbageState};
 use cairn_storage_api::meta::record::RepairEntry;
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
+use cairn_storage_api::meta::{Command, CommandEnvelope, CommandOutcome, Query, QueryResponse};
 use cairn_storage_api::status::{
-    DamagedCopy, Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus,
+    ChunkCopyStat, ClusterOverview, DamagedCopy, ListedChunk, PieceRelease, PieceStat, RangeReport, ScanStatus,
+    ScrubStatus,
 };
-use cairn_storage_base::disk_share::Io;
+use cairn_storage_base::disk_share::DiskIo;
 use cairn_storage_base::types::{
-    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Leaver, NodeEntry, NodeId, Pressure,
-    Row, Scheme, ShardTable, Slot, Table,
+    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, ErasureScheme, GroupEntry, GroupId, Leaver, NodeEntry,
+    NodeId, PlacementRow, PlacementTable, ShardTable, Slot, SpacePressure,
 };
 use cairn_storage_erasure::stripe;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
-use crate::hard_disk_test::HardDisk;
-use crate::{Pace, World};
+use crate::hard_disk_test::TimedHardDisk;
+use crate::{MaintenanceNode, RepairLimiter};
 
 pub const GRACE_MS: u64 = 2;
 
 #[derive(Default)]
-pub struct Disk {
+pub struct FakeRepairDisk {
     pub chunks: Mutex<BTreeMap<ChunkId, Bytes>>,
     /// If set, successful gets and puts take time.
-    pub timing: OnceLock<HardDisk>,
-    pub is_silent: Mutex<bool>,
+    pub timing: OnceLock<TimedHardDisk>,
+    pub is_unresponsive: Mutex<bool>,
     pub is_full: Mutex<bool>,
     /// Copies that appear to exist, but give an I/O error when read, until they are stored again.
     pub unreadable: Mutex<HashSet<ChunkId>>,
@@ -59,36 +60,36 @@ pub struct Disk {
 }
 
 #[derive(Default)]
-pub struct Cluster {
+pub struct FakeRepairCluster {
     map: Mutex<Arc<ClusterMap>>,
     pub down: Mutex<HashSet<DiskId>>,
-    pub disks: HashMap<DiskId, Arc<Disk>>,
-    pub silent_groups: Mutex<HashSet<GroupId>>,
+    pub disks: HashMap<DiskId, Arc<FakeRepairDisk>>,
+    pub unresponsive_groups: Mutex<HashSet<GroupId>>,
     pub referenced: Arc<Mutex<HashSet<[u8; 32]>>>,
     /// The referenced chunks that no object needs, until garbage collection removes their references.
     pub deleted: Mutex<HashSet<[u8; 32]>>,
     pub restore: Mutex<Option<UnfinishedRestore>>,
     /// The chunks that the restore awaits, if the groups list them.
     pub awaited: Mutex<Option<Vec<[u8; 32]>>>,
-    pub pressure: Mutex<Pressure>,
+    pub pressure: Mutex<SpacePressure>,
     pub garbage: Mutex<GarbageState>,
     /// The number of hashes in each query for references.
-    pub lookups: Mutex<Vec<usize>>,
+    pub lookup_sizes: Mutex<Vec<usize>>,
     /// The chunks that a listing of references returns.
     pub references: Mutex<std::collections::BTreeSet<ChunkId>>,
-    pub queue: Mutex<Vec<RepairEntry>>,
+    pub repair_queue: Mutex<Vec<RepairEntry>>,
     /// The hashes of all chunks that were queued for repair as damaged.
-    pub damaged: Mutex<Vec<[u8; 32]>>,
+    pub queued_as_damaged: Mutex<Vec<[u8; 32]>>,
     /// Whether the Raft groups' clock lags, and whether the groups have noticed. They notice when they apply a command.
-    pub lags: Mutex<bool>,
-    knows_of_lag: Mutex<bool>,
+    pub clock_lags: Mutex<bool>,
+    has_noticed_lag: Mutex<bool>,
 }
 
-pub struct Fake {
+pub struct FakeRepairNode {
     client: Client,
-    pub cluster: Arc<Cluster>,
-    pub pace: Pace,
-    pressure: Mutex<Pressure>,
+    pub cluster: Arc<FakeRepairCluster>,
+    pub limiter: RepairLimiter,
+    pressure: Mutex<SpacePressure>,
 }
 
 pub fn disk_id(number: u8) -> DiskId {
@@ -96,8 +97,8 @@ pub fn disk_id(number: u8) -> DiskId {
 }
 
 /// Returns a row with these disks, of which `filling` are filling. Each leaver comes with its former slot.
-pub fn row(slots: &[u8], filling: &[u8], leaving: &[(u8, u8)]) -> Row {
-    Row {
+pub fn placement_row(slots: &[u8], filling: &[u8], leaving: &[(u8, u8)]) -> PlacementRow {
+    PlacementRow {
         epoch: Epoch(1),
         slots: slots.iter().map(|disk| Slot { disk: disk_id(*disk), filling: filling.contains(disk) }).collect(),
         leaving: leaving.iter().map(|&(disk, position)| Leaver { disk: disk_id(disk), position }).collect(),
@@ -105,16 +106,19 @@ pub fn row(slots: &[u8], filling: &[u8], leaving: &[(u8, u8)]) -> Row {
 }
 
 /// Returns a table of one row.
-pub fn table(epoch: u64, disks: &[u8], filling: &[u8]) -> Arc<Table> {
-    Arc::new(Table::new(vec![Row { epoch: Epoch(epoch), ..row(disks, filling, &[]) }]).unwrap())
+pub fn one_row_table(epoch: u64, disks: &[u8], filling: &[u8]) -> Arc<PlacementTable> {
+    Arc::new(
+        PlacementTable::new(vec![PlacementRow { epoch: Epoch(epoch), ..placement_row(disks, filling, &[]) }]).unwrap(),
+    )
 }
 
-impl Fake {
+impl FakeRepairNode {
     /// Creates a cluster of five disks, with all copies on the first three.
     pub fn with_one_row() -> Arc<Self> {
         let fake = Self::new(5);
         fake.change_map(|map| {
-            (map.epoch, map.layout.epoch, map.layout.copies) = (Epoch(1), Epoch(1), Some(table(1, &[1, 2, 3], &[])));
+            (map.epoch, map.layout.epoch, map.layout.copies) =
+                (Epoch(1), Epoch(1), Some(one_row_table(1, &[1, 2, 3], &[])));
             // The shortest `walk_every`, and a scheduled scan every 84 seconds.
             map.settings.gc_grace_ms = Some(1_000);
         });
@@ -144,16 +148,26 @@ impl Fake {
         };
         let referenced = Arc::default();
         let disks = numbers
-            .map(|number| (disk_id(number), Disk { referenced: Arc::clone(&referenced), ..Disk::default() }.into()))
+            .map(|number| {
+                (
+                    disk_id(number),
+                    FakeRepairDisk { referenced: Arc::clone(&referenced), ..FakeRepairDisk::default() }.into(),
+                )
+            })
             .collect();
-        let cluster = Arc::new(Cluster { map: Mutex::new(Arc::new(map)), disks, referenced, ..Cluster::default() });
+        let cluster = Arc::new(FakeRepairCluster {
+            map: Mutex::new(Arc::new(map)),
+            disks,
+            referenced,
+            ..FakeRepairCluster::default()
+        });
         let client = Client::new(cluster.clone(), cluster.clone());
-        Arc::new(Self { client, cluster, pace: Pace::new(1 << 30, 1 << 30), pressure: Mutex::default() })
+        Arc::new(Self { client, cluster, limiter: RepairLimiter::new(1 << 30, 1 << 30), pressure: Mutex::default() })
     }
 
     /// Creates a cluster whose tables each have 256 equal rows.
-    pub fn with_ranges(disks: u8, copies: Row, shards: Option<(Scheme, Row)>) -> Arc<Self> {
-        let table = |row: Row| Arc::new(Table::new(vec![row; 256]).unwrap());
+    pub fn with_ranges(disks: u8, copies: PlacementRow, shards: Option<(ErasureScheme, PlacementRow)>) -> Arc<Self> {
+        let table = |row: PlacementRow| Arc::new(PlacementTable::new(vec![row; 256]).unwrap());
         let fake = Self::new(disks);
         fake.change_map(|map| {
             map.layout.copies = Some(table(copies));
@@ -175,84 +189,86 @@ impl Fake {
     }
 
     /// Stores shard `i` of a referenced [`Self::long_chunk`] on `disks[i]`, unless that is 0. Returns all shards.
-    pub fn stripe(&self, seed: u8, scheme: Scheme, disks: &[u8]) -> (ChunkId, Vec<Bytes>) {
+    pub fn store_stripe(&self, seed: u8, scheme: ErasureScheme, disks: &[u8]) -> (ChunkId, Vec<Bytes>) {
         let data = Self::long_chunk(seed);
-        let chunk = ChunkId::of(GroupId(1), &data);
-        let shards = stripe::encode(chunk, scheme, &[data]).unwrap();
+        let chunk = ChunkId::from_content(GroupId(1), &data);
+        let shards = stripe::encode_shards(chunk, scheme, &[data]).unwrap();
         let shards: Vec<Bytes> = shards.into_iter().map(|parts| parts.concat().into()).collect();
         for ((shard, data), disk) in scheme.shards().zip(&shards).zip(disks).filter(|(_, disk)| **disk != 0) {
-            self.store(*disk, chunk.with_shard(shard), data.clone());
+            self.store_piece(*disk, chunk.with_shard(shard), data.clone());
         }
         self.cluster.referenced.lock().insert(chunk.hash);
         self.cluster.references.lock().insert(chunk);
         (chunk, shards)
     }
 
-    pub fn store(&self, disk: u8, id: ChunkId, data: impl Into<Bytes>) {
+    pub fn store_piece(&self, disk: u8, id: ChunkId, data: impl Into<Bytes>) {
         self.disk(disk_id(disk)).chunks.lock().insert(id, data.into());
     }
 
-    pub fn disk(&self, id: DiskId) -> &Disk {
+    pub fn disk(&self, id: DiskId) -> &FakeRepairDisk {
         &self.cluster.disks[&id]
     }
 }
 
-impl MetaService for Cluster {
-    fn command(&self, _: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        *self.knows_of_lag.lock() = *self.lags.lock();
+impl MetaService for FakeRepairCluster {
+    fn command(&self, _: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        *self.has_noticed_lag.lock() = *self.clock_lags.lock();
         match envelope.command {
-            Command::QueueRepair { hashes, known } if known.is_empty() => self.damaged.lock().extend(hashes),
+            Command::QueueRepair { hashes, known } if known.is_empty() => self.queued_as_damaged.lock().extend(hashes),
             Command::FinishRepair { done } => {
-                self.queue.lock().retain(|entry| !done.contains(&(entry.hash, entry.queued_ms)));
+                self.repair_queue.lock().retain(|entry| !done.contains(&(entry.hash, entry.queued_ms)));
             }
             Command::Garbage(GarbageCommand::RequestRounds) => {
-                return ready(Ok(Ok(Outcome::Round(self.garbage.lock().rounds.current)))).boxed();
+                return ready(Ok(Ok(CommandOutcome::Round(self.garbage.lock().rounds.current)))).boxed();
             }
             Command::CollectGarbage { .. } => {
                 let deleted = std::mem::take(&mut *self.deleted.lock());
                 self.referenced.lock().retain(|hash| !deleted.contains(hash));
-                return ready(Ok(Ok(Outcome::Progress { taken: deleted.len() as _, more: false }))).boxed();
+                return ready(Ok(Ok(CommandOutcome::Progress { taken: deleted.len() as _, more: false }))).boxed();
             }
             _ => {}
         }
-        ready(Ok(Ok(Outcome::Done))).boxed()
+        ready(Ok(Ok(CommandOutcome::Done))).boxed()
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
-        if self.silent_groups.lock().contains(&group) {
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
+        if self.unresponsive_groups.lock().contains(&group) {
             return ready(Err(ServiceError::Unavailable)).boxed();
         }
         let (known, deleted) = (self.referenced.lock(), self.deleted.lock());
         let referenced = |hashes: Vec<[u8; 32]>| {
-            self.lookups.lock().push(hashes.len());
+            self.lookup_sizes.lock().push(hashes.len());
             hashes.iter().map(|hash| known.contains(hash)).collect()
         };
-        let grace_ms = if *self.knows_of_lag.lock() { u64::MAX } else { GRACE_MS };
-        let answer = match query {
-            Query::Collectable { hashes } => Answer::Collectable { referenced: referenced(hashes), grace_ms },
-            Query::Referenced { hashes } => Answer::Referenced(referenced(hashes)),
-            Query::Needed { hashes } => {
-                Answer::Referenced(hashes.iter().map(|hash| known.contains(hash) && !deleted.contains(hash)).collect())
+        let grace_ms = if *self.has_noticed_lag.lock() { u64::MAX } else { GRACE_MS };
+        let response = match query {
+            Query::Collectable { hashes } => QueryResponse::Collectable { referenced: referenced(hashes), grace_ms },
+            Query::Referenced { hashes } => QueryResponse::Referenced(referenced(hashes)),
+            Query::Needed { hashes } => QueryResponse::Referenced(
+                hashes.iter().map(|hash| known.contains(hash) && !deleted.contains(hash)).collect(),
+            ),
+            Query::DueGarbage { limit, .. } => {
+                QueryResponse::DueGarbage { hashes: deleted.iter().copied().collect(), limit }
             }
-            Query::DueGarbage { limit, .. } => Answer::DueGarbage { hashes: deleted.iter().copied().collect(), limit },
-            Query::Garbage(GarbageQuery::State { .. }) => Answer::Garbage(Box::new(self.garbage.lock().clone())),
-            Query::UnfinishedRestore => Answer::UnfinishedRestore(self.restore.lock().clone()),
-            Query::AwaitedChunks { .. } => Answer::AwaitedChunks(self.awaited.lock().clone()),
-            Query::PendingWrites => Answer::PendingWrites(0),
-            Query::Pressure => Answer::Pressure(*self.pressure.lock()),
+            Query::Garbage(GarbageQuery::State { .. }) => QueryResponse::Garbage(Box::new(self.garbage.lock().clone())),
+            Query::UnfinishedRestore => QueryResponse::UnfinishedRestore(self.restore.lock().clone()),
+            Query::AwaitedChunks { .. } => QueryResponse::AwaitedChunks(self.awaited.lock().clone()),
+            Query::PendingWrites => QueryResponse::PendingWrites(0),
+            Query::Pressure => QueryResponse::Pressure(*self.pressure.lock()),
             Query::References { after, limit } => {
                 let listed = self.references.lock();
                 let hashes = listed.iter().filter(|chunk| chunk.group == group && Some(chunk.hash) > after);
-                Answer::References(hashes.take(limit as usize).map(|chunk| chunk.hash).collect())
+                QueryResponse::References(hashes.take(limit as usize).map(|chunk| chunk.hash).collect())
             }
-            Query::Repairs { .. } => Answer::Repairs(self.queue.lock().clone()),
+            Query::Repairs { .. } => QueryResponse::Repairs(self.repair_queue.lock().clone()),
             other => panic!("{other:?}"),
         };
-        ready(Ok(answer)).boxed()
+        ready(Ok(response)).boxed()
     }
 }
 
-impl Disks for Cluster {
+impl ClusterDisks for FakeRepairCluster {
     fn map(&self) -> Arc<ClusterMap> {
         self.map.lock().clone()
     }
@@ -269,31 +285,34 @@ impl Disks for Cluster {
         !self.down.lock().contains(&id)
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
         ready(Err(ServiceError::Unavailable)).boxed()
     }
 }
 
-impl Disk {
-    fn after<'a, T: 'a>(
+impl FakeRepairDisk {
+    fn after_io_delay<'a, T: 'a>(
         &'a self,
-        io: Io,
+        io: DiskIo,
         response: BoxFuture<'a, Result<T, DiskError>>,
     ) -> BoxFuture<'a, Result<T, DiskError>> {
         let Some(timing) = self.timing.get() else { return response };
         Box::pin(async move {
-            timing.perform(io).await?;
+            timing.perform_io(io).await?;
             response.await
         })
     }
 
-    fn respond<T: Send + 'static>(&self, what: impl FnOnce(&Self) -> T) -> BoxFuture<'static, Result<T, DiskError>> {
-        let silent = || DiskError::Unavailable("it is silent".to_owned());
-        ready(if *self.is_silent.lock() { Err(silent()) } else { Ok(what(self)) }).boxed()
+    fn respond<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&Self) -> T,
+    ) -> BoxFuture<'static, Result<T, DiskError>> {
+        let unresponsive = || DiskError::Unavailable("it is silent".to_owned());
+        ready(if *self.is_unresponsive.lock() { Err(unresponsive()) } else { Ok(operation(self)) }).boxed()
     }
 
-    fn info(&self, id: ChunkId, data: &Bytes) -> PieceInfo {
-        PieceInfo {
+    fn piece_info(&self, id: ChunkId, data: &Bytes) -> PieceStat {
+        PieceStat {
             id,
             len: data.len() as u32,
             stored_ms: 0,
@@ -302,20 +321,20 @@ impl Disk {
         }
     }
 
-    pub fn has(&self, chunk: &ChunkId) -> bool {
+    pub fn has_piece(&self, chunk: &ChunkId) -> bool {
         self.chunks.lock().contains_key(chunk)
     }
 }
 
-impl DiskService for Disk {
+impl DiskService for FakeRepairDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
         if *self.is_full.lock() {
             return ready(Err(DiskError::Full)).boxed();
         }
         self.unreadable.lock().remove(&id);
         self.bad_blocks.lock().remove(&id);
-        let io = Io::Write(data.iter().map(Bytes::len).sum());
-        self.after(io, self.respond(|disk| drop(disk.chunks.lock().insert(id, data.concat().into()))))
+        let io = DiskIo::Write(data.iter().map(Bytes::len).sum());
+        self.after_io_delay(io, self.respond(|disk| drop(disk.chunks.lock().insert(id, data.concat().into()))))
     }
 
     fn get(&self, id: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
@@ -327,34 +346,37 @@ impl DiskService for Disk {
         if (range.start / BLOCK_LEN..range.end.div_ceil(BLOCK_LEN)).any(|block| bad >> block & 1 == 1) {
             return ready(Err(DiskError::Corrupt)).boxed();
         }
-        let found = self.chunks.lock().get(&id).map(|data| data.slice(range.start as usize..range.end as usize));
-        self.after(Io::Read(range.len()), ready(found.map(|piece| vec![piece]).ok_or(DiskError::NotFound)).boxed())
+        let slice = self.chunks.lock().get(&id).map(|data| data.slice(range.start as usize..range.end as usize));
+        self.after_io_delay(
+            DiskIo::Read(range.len()),
+            ready(slice.map(|piece| vec![piece]).ok_or(DiskError::NotFound)).boxed(),
+        )
     }
 
     fn touch(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        self.respond(|disk| ids.iter().map(|id| disk.has(id)).collect())
+        self.respond(|disk| ids.iter().map(|id| disk.has_piece(id)).collect())
     }
 }
 
-impl RangeService for Disk {
+impl RangeService for FakeRepairDisk {
     fn list_spans(
         &self,
         spans: Vec<RangeInclusive<ChunkId>>,
         limit: u32,
-    ) -> BoxFuture<'_, Result<Vec<PieceInfo>, DiskError>> {
+    ) -> BoxFuture<'_, Result<Vec<PieceStat>, DiskError>> {
         self.respond(|disk| {
             let chunks = disk.chunks.lock();
             let pieces = spans.into_iter().flat_map(|span| chunks.range(span)).take(limit as usize);
-            let pieces: Vec<_> = pieces.map(|(id, data)| disk.info(*id, data)).collect();
+            let pieces: Vec<_> = pieces.map(|(id, data)| disk.piece_info(*id, data)).collect();
             disk.listings.fetch_add(1, Ordering::Relaxed);
             disk.listed_pieces.fetch_add(pieces.len(), Ordering::Relaxed);
             pieces
         })
     }
 
-    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceInfo>>, DiskError>> {
+    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceStat>>, DiskError>> {
         let is_intact = |id: &ChunkId| !self.bad_blocks.lock().contains_key(id);
-        let info = |id: &ChunkId| Some(self.info(*id, self.chunks.lock().get(id).filter(|_| is_intact(id))?));
+        let info = |id: &ChunkId| Some(self.piece_info(*id, self.chunks.lock().get(id).filter(|_| is_intact(id))?));
         self.respond(|_| ids.iter().map(info).collect())
     }
 
@@ -368,7 +390,7 @@ impl RangeService for Disk {
         self.touch(pieces.into_iter().map(|(id, _)| id).collect())
     }
 
-    fn release(&self, pieces: Vec<Release>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
+    fn release(&self, pieces: Vec<PieceRelease>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         self.respond(|disk| pieces.iter().map(|piece| disk.chunks.lock().remove(&piece.id).is_some()).collect())
     }
 
@@ -384,17 +406,17 @@ impl RangeService for Disk {
     }
 }
 
-impl RepairService for Disk {
+impl RepairService for FakeRepairDisk {
     fn ranges(&self) -> Result<&dyn RangeService, DiskError> {
         Ok(self)
     }
 
-    fn list(&self, _: Option<ChunkId>, _: u32) -> BoxFuture<'_, Result<Vec<Listed>, DiskError>> {
+    fn list(&self, _: Option<ChunkId>, _: u32) -> BoxFuture<'_, Result<Vec<ListedChunk>, DiskError>> {
         self.respond(|_| Vec::new())
     }
 
-    fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<Stat>>, DiskError>> {
-        let stat = |data: &Bytes| Stat { len: data.len() as u32, stored_ms: u64::MAX };
+    fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<ChunkCopyStat>>, DiskError>> {
+        let stat = |data: &Bytes| ChunkCopyStat { len: data.len() as u32, stored_ms: u64::MAX };
         self.respond(|disk| ids.iter().map(|id| disk.chunks.lock().get(id).map(stat)).collect())
     }
 
@@ -410,8 +432,8 @@ impl RepairService for Disk {
         self.respond(|_| ScrubStatus::default())
     }
 
-    fn walk(&self, _: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>> {
-        self.respond(|_| WalkStatus::default())
+    fn walk(&self, _: bool) -> BoxFuture<'_, Result<ScanStatus, DiskError>> {
+        self.respond(|_| ScanStatus::default())
     }
 
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
@@ -426,12 +448,12 @@ impl RepairService for Disk {
         if self.unreadable.lock().contains(&id) {
             return self.verify(id);
         }
-        let held = self.has(&id);
-        ready(if held { Ok(()) } else { Err(DiskError::NotFound) }).boxed()
+        let is_present = self.has_piece(&id);
+        ready(if is_present { Ok(()) } else { Err(DiskError::NotFound) }).boxed()
     }
 }
 
-impl World for Fake {
+impl MaintenanceNode for FakeRepairNode {
     fn client(&self) -> &Client {
         &self.client
     }
@@ -454,12 +476,12 @@ impl World for Fake {
         true
     }
 
-    fn pressure(&self) -> &Mutex<Pressure> {
+    fn pressure(&self) -> &Mutex<SpacePressure> {
         &self.pressure
     }
 
-    fn pace(&self) -> &Pace {
-        &self.pace
+    fn pace(&self) -> &RepairLimiter {
+        &self.limiter
     }
 
     fn generation(&self) -> u64 {

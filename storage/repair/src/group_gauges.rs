@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::queries;
-use cairn_storage_base::scrape::Collector;
+use cairn_storage_base::scrape::GaugeCollector;
 use cairn_storage_base::types::GroupId;
 
-use crate::World;
+use crate::MaintenanceNode;
 
 #[derive(Default)]
 pub(crate) struct GroupGauges {
-    collectors: HashMap<GroupId, Collector>,
+    collectors: HashMap<GroupId, GaugeCollector>,
     /// The last seen count of lost events, per group and target.
     lost_events: HashMap<(GroupId, String), u64>,
 }
@@ -21,20 +21,24 @@ pub(crate) struct GroupGauges {
 impl GroupGauges {
     /// Reads the group's statistics, and exports them while this process leads it. Logs an error if an event queue has
     /// dropped more undelivered events.
-    pub(crate) async fn refresh(&mut self, world: &Arc<dyn World>, group: GroupId) -> Result<(), ServiceError> {
-        let statistics = world.client().read(group, queries::Statistics {}).await?;
-        let queues = world.client().read(group, queries::EventQueues {}).await?;
+    pub(crate) async fn refresh(
+        &mut self,
+        node: &Arc<dyn MaintenanceNode>,
+        group: GroupId,
+    ) -> Result<(), ServiceError> {
+        let statistics = node.client().read(group, queries::Statistics {}).await?;
+        let queues = node.client().read(group, queries::EventQueues {}).await?;
         for (target, queue) in &queues {
-            let before = self.lost_events.insert((group, target.clone()), queue.lost);
+            let previous = self.lost_events.insert((group, target.clone()), queue.lost);
             // Losses from before this process's first poll were logged at the time.
-            if before.is_some_and(|before| queue.lost > before) {
+            if previous.is_some_and(|previous| queue.lost > previous) {
                 tracing::error!(%group, target, lost = queue.lost, "events were dropped, because their queue was full or the target refused them");
             }
         }
-        let world = world.clone();
-        let collector = Collector::register(move |scrape| {
+        let node = node.clone();
+        let collector = GaugeCollector::register(move |gauges| {
             // Leadership can move long before the next refresh, and a sum must not count a group twice.
-            if !world.leads(group) {
+            if !node.leads(group) {
                 return;
             }
             for (name, value) in [
@@ -46,12 +50,12 @@ impl GroupGauges {
                 ("cairn_garbage_manifests", statistics.garbage_manifests),
                 ("cairn_repair_queue", statistics.queued_repairs),
             ] {
-                scrape.gauge(name, &[("group", &group)], value as f64);
+                gauges.set_gauge(name, &[("group", &group)], value as f64);
             }
             for (target, queue) in &queues {
                 let labels: [(&str, &dyn Display); 2] = [("group", &group), ("target", target)];
-                scrape.gauge("cairn_events_waiting", &labels, queue.waiting() as f64);
-                scrape.gauge("cairn_events_lost", &labels, queue.lost as f64);
+                gauges.set_gauge("cairn_events_waiting", &labels, queue.waiting_count() as f64);
+                gauges.set_gauge("cairn_events_lost", &labels, queue.lost as f64);
             }
         });
         self.collectors.insert(group, collector);

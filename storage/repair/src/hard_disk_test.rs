@@ -5,30 +5,30 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::disk_share::{DiskShare, Io};
+use cairn_storage_base::disk_share::{DiskIo, DiskScheduler};
 use tokio::sync::Mutex;
 
 pub const BYTES_PER_SECOND: f64 = 150e6;
-const SEEK: Duration = Duration::from_millis(8);
+const SEEK_TIME: Duration = Duration::from_millis(8);
 
 #[derive(Default)]
-pub struct HardDisk {
-    share: DiskShare,
+pub struct TimedHardDisk {
+    scheduler: DiskScheduler,
     head: Mutex<()>,
     /// The bytes written, and those of them that are durable.
     written: AtomicUsize,
     synced: Mutex<usize>,
 }
 
-impl HardDisk {
-    pub async fn perform(&self, io: Io) -> Result<(), DiskError> {
+impl TimedHardDisk {
+    pub async fn perform_io(&self, io: DiskIo) -> Result<(), DiskError> {
         let work = || async move {
             match io {
-                Io::Read(len) => self.occupy(1, len).await,
-                Io::Write(len) => self.write(len).await,
+                DiskIo::Read(len) => self.occupy_head(1, len).await,
+                DiskIo::Write(len) => self.write(len).await,
             }
         };
-        Ok(self.share.run(io, work).await?)
+        Ok(self.scheduler.run_io(io, work).await?)
     }
 
     async fn write(&self, len: usize) {
@@ -38,13 +38,13 @@ impl HardDisk {
         let mut synced = self.synced.lock().await;
         if *synced < end {
             let dirty = self.written.load(Relaxed) - *synced;
-            self.occupy(2, dirty).await;
+            self.occupy_head(2, dirty).await;
             *synced += dirty;
         }
     }
 
-    async fn occupy(&self, seeks: u32, len: usize) {
+    async fn occupy_head(&self, seeks: u32, len: usize) {
         let _head = self.head.lock().await;
-        tokio::time::sleep(SEEK * seeks + Duration::from_secs_f64(len as f64 / BYTES_PER_SECOND)).await;
+        tokio::time::sleep(SEEK_TIME * seeks + Duration::from_secs_f64(len as f64 / BYTES_PER_SECOND)).await;
     }
 }

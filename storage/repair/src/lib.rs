@@ -6,6 +6,7 @@
 
 pub mod buckets;
 mod collect;
+mod deprecated;
 mod early;
 mod expire;
 #[cfg(test)]
@@ -15,13 +16,15 @@ mod group_gauges;
 mod hard_disk_test;
 mod heal;
 mod hints;
+mod limiter;
+mod node;
 mod options;
-mod pace;
 mod plan;
 mod pressure;
 mod progress;
 mod ranges;
 mod rebuild;
+mod scan;
 mod scrub;
 mod scrub_schedule;
 #[cfg(test)]
@@ -30,36 +33,34 @@ mod scrub_schedule;
 mod sim;
 mod step_size;
 mod sweep;
-mod walk;
-mod window;
-mod world;
+mod transfer_budget;
 
 use std::sync::Arc;
 
 use cairn_storage_base::supervisor::tasks;
 use tokio_util::sync::CancellationToken;
 
-pub use early::sweep_early;
+pub use early::run_early_sweep;
+pub use limiter::RepairLimiter;
+pub use node::MaintenanceNode;
 pub use options::RepairOptions;
-pub use pace::Pace;
 pub use pressure::fetch_grace;
-pub use progress::WalkProgress;
+pub use progress::ScanProgress;
 pub use ranges::{RangeDisk, RangeProgress, audit_all_references, maintain_ranges};
-pub use scrub::{Scrub, scrub_disk};
-pub use walk::walk_disk;
-pub use world::World;
+pub use scan::run_disk_scans;
+pub use scrub::{DiskScrubber, scrub_disk};
 
-/// Starts the per-node tasks. The per-disk tasks are [`scrub_disk`], [`sweep_early`], and [`maintain_ranges`] or, under
-/// rendezvous hashing, [`walk_disk`].
-pub fn start(world: &Arc<dyn World>, options: &RepairOptions, stop: &CancellationToken) {
-    let state = || (world.clone(), options.clone());
+/// Starts the per-node tasks. The per-disk tasks are [`scrub_disk`], [`run_early_sweep`], and [`maintain_ranges`] or, under
+/// rendezvous hashing, [`run_disk_scans`].
+pub fn start_maintenance(node: &Arc<dyn MaintenanceNode>, options: &RepairOptions, shutdown: &CancellationToken) {
+    let state = || (node.clone(), options.clone());
     for task in [
-        tasks::SPACE_PRESSURE.run(world.clone(), pressure::run),
-        tasks::GARBAGE_COLLECTION.run(world.clone(), collect::run),
-        tasks::BUCKET_CLEANUP.run(state(), |(world, options)| buckets::run(world, options)),
-        tasks::LIFECYCLE.run(state(), |(world, options)| expire::run(world, options)),
-        tasks::REPAIR.run(state(), |(world, options)| heal::run(world, options)),
+        tasks::SPACE_PRESSURE.run(node.clone(), pressure::track_space_pressure),
+        tasks::GARBAGE_COLLECTION.run(node.clone(), collect::run_garbage_collection),
+        tasks::BUCKET_CLEANUP.run(state(), |(node, options)| buckets::run_bucket_cleanup(node, options)),
+        tasks::LIFECYCLE.run(state(), |(node, options)| expire::run_lifecycle(node, options)),
+        tasks::REPAIR.run(state(), |(node, options)| heal::run_repair_queues(node, options)),
     ] {
-        tokio::spawn(stop.clone().run_until_cancelled_owned(task));
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(task));
     }
 }

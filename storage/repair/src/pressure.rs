@@ -8,17 +8,17 @@ use std::time::Duration;
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::{Command, RootCommand, queries};
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{DiskState, Grace, Pressure, PressureChange, ROOT_GROUP};
+use cairn_storage_base::types::{DiskState, GcGrace, PressureChange, ROOT_GROUP, SpacePressure};
 
-use crate::World;
+use crate::MaintenanceNode;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns the time within which deleted data is freed, which is shortened while a disk is nearly full. Uses this
 /// node's cached state.
-pub fn grace(world: &dyn World) -> Grace {
-    let pressure = *world.pressure().lock();
-    Grace::of(&world.client().map().settings, &pressure)
+pub fn cached_grace(node: &dyn MaintenanceNode) -> GcGrace {
+    let pressure = *node.pressure().lock();
+    GcGrace::effective(&node.client().map().settings, &pressure)
 }
 
 /// Refreshes the cached space pressure (whether a disk is nearly full) from the root group, and returns the resulting
@@ -26,39 +26,44 @@ pub fn grace(world: &dyn World) -> Grace {
 ///
 /// # Errors
 /// The root group does not respond.
-pub async fn fetch_grace(world: &dyn World) -> Result<Grace, ServiceError> {
-    let pressure = world.client().read(ROOT_GROUP, queries::Pressure {}).await?;
-    *world.pressure().lock() = pressure;
-    Ok(grace(world))
+pub async fn fetch_grace(node: &dyn MaintenanceNode) -> Result<GcGrace, ServiceError> {
+    let pressure = node.client().read(ROOT_GROUP, queries::Pressure {}).await?;
+    *node.pressure().lock() = pressure;
+    Ok(cached_grace(node))
 }
 
-pub async fn run(world: Arc<dyn World>) {
+pub async fn track_space_pressure(node: Arc<dyn MaintenanceNode>) {
     loop {
-        if let Err(error) = refresh(&*world).await {
+        if let Err(error) = refresh_pressure(&*node).await {
             tracing::debug!(
                 %error,
                 "failed to refresh space pressure (whether a disk is nearly full); keeping the last value"
             );
         }
-        tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
+        tokio::time::sleep(timer::until_next_tick(POLL_INTERVAL)).await;
     }
 }
 
-async fn refresh(world: &dyn World) -> Result<(), ServiceError> {
-    fetch_grace(world).await?;
-    let pressure = *world.pressure().lock();
+async fn refresh_pressure(node: &dyn MaintenanceNode) -> Result<(), ServiceError> {
+    fetch_grace(node).await?;
+    let pressure = *node.pressure().lock();
     metrics::gauge!("cairn_gc_pressure").set(u8::from(pressure.active));
-    if !world.leads(ROOT_GROUP) {
+    if !node.leads(ROOT_GROUP) {
         return Ok(());
     }
-    let overview = world.client().overview().await?;
+    let overview = node.client().overview().await?;
     let takes_chunks = |disk| overview.map.disk(disk).is_some_and(|entry| entry.state == DiskState::Active);
-    let active = (overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks))
-        .any(|disk| takes_chunks(disk.id) && causes(pressure, disk.capacity, disk.free, world.reserve(disk.capacity)));
+    let active =
+        (overview.nodes.iter().filter(|node_status| node_status.up).flat_map(|node_status| &node_status.disks)).any(
+            |disk| {
+                takes_chunks(disk.id)
+                    && triggers_pressure(pressure, disk.capacity, disk.free, node.reserve(disk.capacity))
+            },
+        );
     if active != pressure.active {
         let change = RootCommand::ChangePressure(PressureChange::Active(active));
-        drop(world.client().submit(ROOT_GROUP, Command::Root(change)).await?);
-        let Grace(grace_ms) = fetch_grace(world).await?;
+        drop(node.client().submit(ROOT_GROUP, Command::Root(change)).await?);
+        let GcGrace(grace_ms) = fetch_grace(node).await?;
         tracing::warn!(
             active,
             grace_ms,
@@ -70,8 +75,8 @@ async fn refresh(world: &dyn World) -> Result<(), ServiceError> {
 
 /// Whether a disk starts or prolongs pressure. As in `df`, usage is a share of the space outside the reserve. Otherwise a
 /// disk with a large reserve would refuse writes before it reached the threshold.
-fn causes(pressure: Pressure, capacity: u64, free: u64, reserve: u64) -> bool {
-    capacity > 0 && pressure.is_caused_by(capacity.saturating_sub(reserve).max(1), free.saturating_sub(reserve))
+fn triggers_pressure(pressure: SpacePressure, capacity: u64, free: u64, reserve: u64) -> bool {
+    capacity > 0 && pressure.is_triggered_by(capacity.saturating_sub(reserve).max(1), free.saturating_sub(reserve))
 }
 
 #[cfg(test)]
@@ -80,11 +85,11 @@ mod tests {
 
     #[test]
     fn pressure_starts_before_the_reserve_is_reached() {
-        let idle = Pressure::default();
-        assert_eq!([1101, 1100].map(|free| causes(idle, 2000, free, 1000)), [false, true]);
-        let active = Pressure { active: true, ..idle };
-        assert_eq!([1151, 1150].map(|free| causes(active, 2000, free, 1000)), [false, true]);
-        assert!(causes(idle, 500, 500, 1000), "the reserve exceeds the disk");
-        assert!(!causes(idle, 0, 0, 1000), "the capacity is unknown");
+        let idle = SpacePressure::default();
+        assert_eq!([1101, 1100].map(|free| triggers_pressure(idle, 2000, free, 1000)), [false, true]);
+        let active = SpacePressure { active: true, ..idle };
+        assert_eq!([1151, 1150].map(|free| triggers_pressure(active, 2000, free, 1000)), [false, true]);
+        assert!(triggers_pressure(idle, 500, 500, 1000), "the reserve exceeds the disk");
+        assert!(!triggers_pressure(idle, 0, 0, 1000), "the capacity is unknown");
     }
 }

@@ -8,16 +8,19 @@ use cairn_storage_api::client::{DiskError, RepairService};
 use cairn_storage_api::status::DamagedCopy;
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::ChunkId;
-use cairn_storage_chunk::hashes_to;
+use cairn_storage_chunk::matches_chunk_id;
 
 /// Assembles a chunk from the good blocks of its copies on `disks`, and checks the result against the chunk's hash.
 ///
 /// # Errors
 /// `NotFound` if none of `disks` has a copy, `Corrupt` if some block has no good copy, or a disk's error.
-pub async fn rebuild(disks: Vec<Arc<dyn RepairService>>, chunk: ChunkId) -> Result<Vec<Bytes>, DiskError> {
+pub async fn rebuild_from_damaged_copies(
+    disks: Vec<Arc<dyn RepairService>>,
+    chunk: ChunkId,
+) -> Result<Vec<Bytes>, DiskError> {
     let (mut sources, mut copies) = (Vec::new(), Vec::new());
     for disk in disks {
-        if let Some(copy) = usable_copy(&*disk, chunk).await {
+        if let Some(copy) = inspect_copy(&*disk, chunk).await {
             sources.push(disk);
             copies.push(copy);
         }
@@ -28,22 +31,23 @@ pub async fn rebuild(disks: Vec<Arc<dyn RepairService>>, chunk: ChunkId) -> Resu
     if !can_rebuild(copies.iter().map(|copy| copy.bad_blocks)) {
         return Err(DiskError::Corrupt);
     }
-    let places: Vec<usize> = (0..sources.len()).collect();
-    let data = read_by_block(0..len, places, |place, range| sources[place].get(chunk, range)).await?;
-    let data = checked(chunk, data).await?;
+    let source_indexes: Vec<usize> = (0..sources.len()).collect();
+    let data =
+        read_by_block(0..len, source_indexes, |source_index, range| sources[source_index].get(chunk, range)).await?;
+    let data = verify_chunk_hash(chunk, data).await?;
     metrics::counter!("cairn_chunks_rebuilt_total").increment(1);
     tracing::info!(%chunk, "a chunk was rebuilt from the good blocks of its damaged copies");
     Ok(data)
 }
 
 /// Returns `data` if it has the chunk's hash, and `Corrupt` otherwise.
-pub async fn checked(chunk: ChunkId, data: Vec<Bytes>) -> Result<Vec<Bytes>, DiskError> {
-    let checked = runtime::spawn_blocking(move || hashes_to(&chunk, &data).then_some(data)).await;
-    checked.map_err(|error| DiskError::Unavailable(error.to_string()))?.ok_or(DiskError::Corrupt)
+pub async fn verify_chunk_hash(chunk: ChunkId, data: Vec<Bytes>) -> Result<Vec<Bytes>, DiskError> {
+    let result = runtime::spawn_blocking(move || matches_chunk_id(&chunk, &data).then_some(data)).await;
+    result.map_err(|error| DiskError::Unavailable(error.to_string()))?.ok_or(DiskError::Corrupt)
 }
 
 /// Returns the length and the known bad blocks of the disk's copy of a chunk, if the disk has a copy.
-async fn usable_copy(disk: &dyn RepairService, chunk: ChunkId) -> Option<DamagedCopy> {
+async fn inspect_copy(disk: &dyn RepairService, chunk: ChunkId) -> Option<DamagedCopy> {
     if let Some(stat) = disk.stat(vec![chunk]).await.ok()?.pop()? {
         // Verification exposes a copy whose blocks match their checksums and are wrong all the same.
         if !matches!(disk.verify(chunk).await, Err(DiskError::Corrupt)) {

@@ -11,22 +11,22 @@ use std::time::Duration;
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::status::ScrubStatus;
-use cairn_storage_base::disk_share::Priority;
-use cairn_storage_base::types::{ChunkId, DiskId, Form, Scheme, UnixMillis, now_ms};
+use cairn_storage_base::disk_share::IoPriority;
+use cairn_storage_base::types::{ChunkId, DiskId, ErasureScheme, StorageForm, UnixMillis, now_ms};
 use cairn_storage_base::{durable, runtime};
-use cairn_storage_chunk::{ChunkInfo, ChunkStore, DiskCursor, DiskStep};
-use cairn_storage_erasure::locate::{Search, locate, read_stripe};
+use cairn_storage_chunk::{ChunkStat, ChunkStore, DiskOrderCursor, DiskOrderStep};
+use cairn_storage_erasure::locate::{SearchScope, locate_pieces, read_stripe};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::World;
-use crate::scrub_schedule::Schedule;
+use crate::MaintenanceNode;
+use crate::scrub_schedule::ScrubSchedule;
 
 /// The file in the disk's directory that saves the scrub's progress.
-const FILE: &str = "scrub.json";
+const PROGRESS_FILE: &str = "scrub.json";
 /// How often a waiting scrub checks its schedule, which changes with the disk's contents and the wall clock.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The read rate of a scrub started on request, in bytes per second. It also leaves bandwidth for clients.
@@ -36,26 +36,26 @@ const SKIP_BYTES: f64 = 4096.0;
 /// How often progress is saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after an error.
-const PAUSE: Duration = Duration::from_secs(10);
-/// After this many unreadable copies in a row the whole disk is probably faulty, so the scrub waits for [`PAUSE`] after
+const ERROR_DELAY: Duration = Duration::from_secs(10);
+/// After this many unreadable copies in a row the whole disk is probably faulty, so the scrub waits for [`ERROR_DELAY`] after
 /// each further one.
-const MAX_STREAK: u32 = 8;
+const MAX_UNREADABLE_STREAK: u32 = 8;
 /// Attempts to queue a bad copy for repair in its Raft group before leaving it to the disk's next scrub.
 const REPORT_ATTEMPTS: u32 = 6;
 /// A round decodes one in this many stripes.
-const STRIPE_SAMPLE: u64 = 16;
+const STRIPE_SAMPLE_RATIO: u64 = 16;
 
 /// The saved progress of a scrub.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Progress {
+struct ScrubProgress {
     /// When the current round (one scrub of the whole disk) began.
     started_ms: Option<UnixMillis>,
     /// When the last scrub of the whole disk ended.
     finished_ms: Option<UnixMillis>,
     /// The position in the current round. Releases that scrub in id order save `after` instead. Each kind ignores the
     /// other's position, and repeats the round.
-    cursor: Option<DiskCursor>,
+    cursor: Option<DiskOrderCursor>,
     /// The bytes that the disk held when the round began, less those checked since. Older releases do not save it.
     unread_bytes: Option<u64>,
     /// Number of copies checked and found corrupt in the current round, or in the last round if none is running.
@@ -66,49 +66,54 @@ struct Progress {
 }
 
 /// A disk's scrub state, shared by its task and by the callers that control it.
-pub struct Scrub {
+pub struct DiskScrubber {
     path: PathBuf,
-    progress: Mutex<Progress>,
-    asked: Notify,
-    metadata: Option<Box<ScanMetadata>>,
+    progress: Mutex<ScrubProgress>,
+    round_requested: Notify,
+    scan_metadata: Option<Box<ScanMetadata>>,
 }
 
 /// A callback that reads all metadata of a disk, and counts the damaged ranges of database keys.
 type ScanMetadata = dyn Fn() -> BoxFuture<'static, Result<u64, String>> + Send + Sync;
 
-impl Scrub {
+impl DiskScrubber {
     /// Loads the scrub progress saved in `directory`. If the file is unreadable, the disk is treated as new.
     /// Blocks the thread.
     pub fn open(directory: &std::path::Path) -> Self {
-        let path = directory.join(FILE);
-        let kept = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let path = directory.join(PROGRESS_FILE);
+        let saved = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         // A new disk's data was just written, so it counts as scrubbed. Save the time, or restarts would postpone
         // the first round forever.
-        let begun = Progress { finished_ms: Some(now_ms()), ..Progress::default() };
-        let is_new = kept.is_none();
-        let scrub = Self { path, progress: Mutex::new(kept.unwrap_or(begun)), asked: Notify::new(), metadata: None };
+        let initial = ScrubProgress { finished_ms: Some(now_ms()), ..ScrubProgress::default() };
+        let is_new = saved.is_none();
+        let scrubber = Self {
+            path,
+            progress: Mutex::new(saved.unwrap_or(initial)),
+            round_requested: Notify::new(),
+            scan_metadata: None,
+        };
         if is_new {
-            scrub.save();
+            scrubber.save_progress();
         }
-        scrub
+        scrubber
     }
 
     /// Makes each round end with `scan`, which reads all metadata of the disk and counts the damaged ranges of database
     /// keys.
-    pub fn with_metadata(
+    pub fn with_metadata_scan(
         self,
         scan: impl Fn() -> BoxFuture<'static, Result<u64, String>> + Send + Sync + 'static,
     ) -> Self {
-        Self { metadata: Some(Box::new(scan)), ..self }
+        Self { scan_metadata: Some(Box::new(scan)), ..self }
     }
 
     /// Begins a new scrub of the whole disk immediately.
-    pub fn start(&self) {
+    pub fn request_round(&self) {
         let mut progress = self.progress.lock();
         let finished_ms = progress.finished_ms;
-        *progress = Progress { started_ms: Some(now_ms()), finished_ms, asked: true, ..Progress::default() };
+        *progress = ScrubProgress { started_ms: Some(now_ms()), finished_ms, asked: true, ..ScrubProgress::default() };
         drop(progress);
-        self.asked.notify_one();
+        self.round_requested.notify_one();
     }
 
     pub fn status(&self, chunks: u64) -> ScrubStatus {
@@ -122,80 +127,92 @@ impl Scrub {
         }
     }
 
-    fn save(&self) {
+    fn save_progress(&self) {
         let progress = self.progress.lock().clone();
-        let kept = serde_json::to_vec(&progress).map_err(std::io::Error::other);
-        if let Err(error) = kept.and_then(|bytes| durable::write_atomic(&self.path, &bytes, durable::PRIVATE)) {
+        let encoded = serde_json::to_vec(&progress).map_err(std::io::Error::other);
+        if let Err(error) = encoded.and_then(|bytes| durable::write_atomic(&self.path, &bytes, durable::PRIVATE_MODE)) {
             tracing::warn!(path = %self.path.display(), %error, "failed to save scrub progress");
         }
     }
 }
 
 /// Scrubs the disk until cancelled.
-pub async fn scrub_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStore>, scrub: Arc<Scrub>) {
-    let mut streak = 0;
+pub async fn scrub_disk(
+    node: Arc<dyn MaintenanceNode>,
+    disk: DiskId,
+    store: Arc<ChunkStore>,
+    scrubber: Arc<DiskScrubber>,
+) {
+    let mut unreadable_streak = 0;
     loop {
-        let round = wait_for_round(&scrub, &store).await;
-        let result = Priority::Low.scope(step(&*world, disk, &store, &scrub, round, &mut streak)).await;
+        let round_started_ms = wait_for_round(&scrubber, &store).await;
+        let result = IoPriority::Low
+            .scope(scrub_until_save(&*node, disk, &store, &scrubber, round_started_ms, &mut unreadable_streak))
+            .await;
         // A busy disk may end every step early, after some progress.
         if matches!(result, Ok(_) | Err(DiskError::Busy)) {
-            let scrub = scrub.clone();
-            let _ = runtime::spawn_blocking(move || scrub.save()).await;
+            let scrubber = scrubber.clone();
+            let _ = runtime::spawn_blocking(move || scrubber.save_progress()).await;
         }
         if let Err(error) = result {
             tracing::debug!(%disk, %error, "scrub step failed; will retry");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ERROR_DELAY).await;
         }
     }
 }
 
 /// Waits until a scrub round is due or requested, and returns the round's start time.
-async fn wait_for_round(scrub: &Scrub, store: &ChunkStore) -> UnixMillis {
+async fn wait_for_round(scrubber: &DiskScrubber, store: &ChunkStore) -> UnixMillis {
     loop {
         let delay = {
-            let (stored, mut progress) = (store.usage().bytes, scrub.progress.lock());
+            let (stored_bytes, mut progress) = (store.usage().bytes, scrubber.progress.lock());
             if let Some(started) = progress.started_ms {
                 return started;
             }
             let (finished_ms, now) = (progress.finished_ms, now_ms());
-            let delay = Schedule::new(finished_ms, now, stored).delay();
+            let delay = ScrubSchedule::new(finished_ms, now, stored_bytes).delay_until_round();
             if delay.is_zero() {
-                *progress = Progress { started_ms: Some(now), finished_ms, ..Progress::default() };
+                *progress = ScrubProgress { started_ms: Some(now), finished_ms, ..ScrubProgress::default() };
                 return now;
             }
             delay
         };
-        let _ = tokio::time::timeout(delay.min(SCHEDULE_INTERVAL), scrub.asked.notified()).await;
+        let _ = tokio::time::timeout(delay.min(SCHEDULE_INTERVAL), scrubber.round_requested.notified()).await;
     }
 }
 
 /// Queues a chunk for repair with no copy marked as good. Gives up after [`REPORT_ATTEMPTS`] attempts.
-async fn report(world: &dyn World, id: ChunkId) {
+async fn queue_for_repair(node: &dyn MaintenanceNode, id: ChunkId) {
     for attempt in 0..REPORT_ATTEMPTS {
         if attempt > 0 {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ERROR_DELAY).await;
         }
         let command = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
-        if matches!(world.client().submit(id.chunk().group, command).await, Ok(Ok(_))) {
+        if matches!(node.client().submit(id.chunk_id().group, command).await, Ok(Ok(_))) {
             return;
         }
     }
     tracing::warn!(chunk = %id, "a chunk's bad copy could not be queued for repair");
 }
 
-/// Returns the scheme of the piece `id` if the round that began at `round` decodes its stripe. Only the disk with the
+/// Returns the scheme of the piece `id` if the round that began at `round_started_ms` decodes its stripe. Only the disk with the
 /// first parity shard does so, and the sample differs between rounds.
-fn sampled_scheme(id: ChunkId, round: UnixMillis) -> Option<Scheme> {
-    let shard = id.shard().filter(|shard| shard.index() == shard.scheme().data())?;
-    (u64::from(id.hash[31]) % STRIPE_SAMPLE == round % STRIPE_SAMPLE).then_some(shard.scheme())
+fn sampled_scheme(id: ChunkId, round_started_ms: UnixMillis) -> Option<ErasureScheme> {
+    let shard = id.shard().filter(|shard| shard.index() == shard.scheme().data_shards())?;
+    (u64::from(id.hash[31]) % STRIPE_SAMPLE_RATIO == round_started_ms % STRIPE_SAMPLE_RATIO).then_some(shard.scheme())
 }
 
 /// Decodes a chunk from its parity shards and as few data shards as possible. Returns whether that showed a mismatch,
 /// which is then reported. A stripe of which too few shards can be reached is skipped.
-pub(crate) async fn has_stripe_mismatch(world: &dyn World, disk: DiskId, chunk: ChunkId, scheme: Scheme) -> bool {
-    let client = world.client();
-    let located = locate(client, &client.map(), &[chunk], Search::Rows).await.pop().unwrap_or_default();
-    let mut shards: Vec<_> = located.of(Form::Shards(scheme)).copied().collect();
+pub(crate) async fn has_stripe_mismatch(
+    node: &dyn MaintenanceNode,
+    disk: DiskId,
+    chunk: ChunkId,
+    scheme: ErasureScheme,
+) -> bool {
+    let client = node.client();
+    let located = locate_pieces(client, &client.map(), &[chunk], SearchScope::Rows).await.pop().unwrap_or_default();
+    let mut shards: Vec<_> = located.pieces_in_form(StorageForm::Shards(scheme)).copied().collect();
     shards.reverse();
     match read_stripe(client, chunk, scheme, shards).await {
         Ok(_) => {
@@ -205,7 +222,7 @@ pub(crate) async fn has_stripe_mismatch(world: &dyn World, disk: DiskId, chunk: 
         Err(DiskError::Corrupt) => {
             tracing::error!(%disk, %chunk, %scheme, "scrub found shards that do not decode to their chunk; its parity cannot be relied on");
             metrics::counter!("cairn_scrub_stripe_mismatches_total", "disk" => disk.to_string()).increment(1);
-            report(world, chunk).await;
+            queue_for_repair(node, chunk).await;
             true
         }
         Err(error) => {
@@ -216,183 +233,194 @@ pub(crate) async fn has_stripe_mismatch(world: &dyn World, disk: DiskId, chunk: 
 }
 
 /// Verifies one copy, and queues a bad one for repair. Returns whether it is bad, and the number of bytes read.
-async fn check(
-    world: &dyn World,
+async fn scrub_piece(
+    node: &dyn MaintenanceNode,
     disk: DiskId,
     store: &ChunkStore,
-    (id, info): (ChunkId, ChunkInfo),
-    round: UnixMillis,
-    streak: &mut u32,
+    (id, info): (ChunkId, ChunkStat),
+    round_started_ms: UnixMillis,
+    unreadable_streak: &mut u32,
 ) -> Result<(bool, f64), DiskError> {
     let result = match store.verify(id).await {
         // A background read times out, which on a slow bad sector would stop the round at this copy forever.
-        Err(DiskError::Busy) => Priority::scope_if(None, store.verify(id)).await,
+        Err(DiskError::Busy) => IoPriority::scope_optional(None, store.verify(id)).await,
         result => result,
     };
     let damage = match result {
         Ok(()) | Err(DiskError::NotFound) => None,
         Err(error @ DiskError::Corrupt) => Some(error),
         // A disk that has failed takes no new copy.
-        Err(error @ DiskError::Unreadable(_)) if !store.failed() => Some(error),
+        Err(error @ DiskError::Unreadable(_)) if !store.has_failed() => Some(error),
         Err(error) => return Err(error),
     };
     let is_unreadable = matches!(damage, Some(DiskError::Unreadable(_)));
-    *streak = if is_unreadable { streak.saturating_add(1) } else { 0 };
+    *unreadable_streak = if is_unreadable { unreadable_streak.saturating_add(1) } else { 0 };
     if let Some(error) = &damage {
         tracing::warn!(%disk, chunk = %id, %error, "scrub found a corrupt or unreadable copy");
         metrics::counter!("cairn_scrub_corrupt_total", "disk" => disk.to_string()).increment(1);
-        report(world, id).await;
+        queue_for_repair(node, id).await;
     }
     let (mut is_corrupt, mut bytes_read) = (damage.is_some(), f64::from(info.len));
-    if let Some(scheme) = sampled_scheme(id, round).filter(|_| !is_corrupt && info.condemned_ms.is_none()) {
-        is_corrupt = has_stripe_mismatch(world, disk, id.chunk(), scheme).await;
-        bytes_read += f64::from(info.len) * scheme.data() as f64;
+    if let Some(scheme) = sampled_scheme(id, round_started_ms).filter(|_| !is_corrupt && info.condemned_ms.is_none()) {
+        is_corrupt = has_stripe_mismatch(node, disk, id.chunk_id(), scheme).await;
+        bytes_read += f64::from(info.len) * scheme.data_shards() as f64;
     }
     metrics::counter!("cairn_scrub_bytes_total", "disk" => disk.to_string()).increment(u64::from(info.len));
     Ok((is_corrupt, bytes_read))
 }
 
-/// Continues the scrub that began at `round` until its progress should be saved. Returns whether chunks remain.
-/// `streak` counts unreadable copies in a row.
-async fn step(
-    world: &dyn World,
+/// Continues the scrub that began at `round_started_ms` until its progress should be saved. Returns whether chunks remain.
+/// `unreadable_streak` counts unreadable copies in a row.
+async fn scrub_until_save(
+    node: &dyn MaintenanceNode,
     disk: DiskId,
     store: &Arc<ChunkStore>,
-    scrub: &Scrub,
-    round: UnixMillis,
-    streak: &mut u32,
+    scrubber: &DiskScrubber,
+    round_started_ms: UnixMillis,
+    unreadable_streak: &mut u32,
 ) -> Result<bool, DiskError> {
     let save_at = Instant::now() + SAVE_INTERVAL;
     while Instant::now() < save_at {
-        let (begun, listing) = (Instant::now(), store.clone());
+        let (started, listing_store) = (Instant::now(), store.clone());
         let mut cursor = {
-            let mut progress = scrub.progress.lock();
+            let mut progress = scrubber.progress.lock();
             if progress.cursor.is_none() {
                 (progress.checked, progress.corrupt) = (0, 0);
             }
-            progress.cursor.get_or_insert_with(|| store.disk_cursor()).clone()
+            progress.cursor.get_or_insert_with(|| store.disk_order_cursor()).clone()
         };
-        let (next, cursor) = runtime::spawn_blocking(move || (listing.next_on_disk(&mut cursor), cursor))
+        let (next, cursor) = runtime::spawn_blocking(move || (listing_store.next_in_disk_order(&mut cursor), cursor))
             .await
             .map_err(|error| DiskError::Unavailable(error.to_string()))?;
-        let (checked, len) = match next? {
-            DiskStep::Chunk(id, info) => (Some(check(world, disk, store, (id, info), round, streak).await?), info.len),
-            DiskStep::Skipped => (None, 0),
-            DiskStep::Finished => {
-                finish(disk, scrub, round).await;
+        let (scrub_result, len) = match next? {
+            DiskOrderStep::Chunk(id, info) => {
+                (Some(scrub_piece(node, disk, store, (id, info), round_started_ms, unreadable_streak).await?), info.len)
+            }
+            DiskOrderStep::Skipped => (None, 0),
+            DiskOrderStep::Finished => {
+                finish_round(disk, scrubber, round_started_ms).await;
                 return Ok(false);
             }
         };
-        let (is_corrupt, bytes_read) = checked.unwrap_or((false, SKIP_BYTES));
+        let (is_corrupt, bytes_read) = scrub_result.unwrap_or((false, SKIP_BYTES));
         let rate = {
-            let mut progress = scrub.progress.lock();
-            if progress.started_ms != Some(round) {
+            let mut progress = scrubber.progress.lock();
+            if progress.started_ms != Some(round_started_ms) {
                 // A new round was requested.
                 return Ok(true);
             }
-            progress.checked += u64::from(checked.is_some());
+            progress.checked += u64::from(scrub_result.is_some());
             progress.corrupt += u64::from(is_corrupt);
             progress.cursor = Some(cursor);
-            let stored = store.usage().bytes;
-            let unread = progress.unread_bytes.unwrap_or(stored).saturating_sub(len.into());
+            let stored_bytes = store.usage().bytes;
+            let unread = progress.unread_bytes.unwrap_or(stored_bytes).saturating_sub(len.into());
             progress.unread_bytes = Some(unread);
-            let scheduled = Schedule::new(progress.finished_ms, now_ms(), stored).rate(unread);
+            let scheduled = ScrubSchedule::new(progress.finished_ms, now_ms(), stored_bytes).read_rate(unread);
             if progress.asked { scheduled.max(REQUESTED_RATE) } else { scheduled }
         };
-        let rest = Duration::from_secs_f64(bytes_read / rate).saturating_sub(begun.elapsed());
-        let rest = if is_corrupt && *streak > MAX_STREAK { rest.max(PAUSE) } else { rest };
-        let _ = tokio::time::timeout(rest, scrub.asked.notified()).await;
+        let delay = Duration::from_secs_f64(bytes_read / rate).saturating_sub(started.elapsed());
+        let delay =
+            if is_corrupt && *unreadable_streak > MAX_UNREADABLE_STREAK { delay.max(ERROR_DELAY) } else { delay };
+        let _ = tokio::time::timeout(delay, scrubber.round_requested.notified()).await;
     }
     Ok(true)
 }
 
-/// Scans the disk's metadata, and ends the scrub that began at `round`.
-async fn finish(disk: DiskId, scrub: &Scrub, round: UnixMillis) {
-    let damaged_ranges = match &scrub.metadata {
+/// Scans the disk's metadata, and ends the scrub that began at `round_started_ms`.
+async fn finish_round(disk: DiskId, scrubber: &DiskScrubber, round_started_ms: UnixMillis) {
+    let damaged_ranges = match &scrubber.scan_metadata {
         Some(scan) => scan().await.unwrap_or_else(|error| {
             tracing::error!(%disk, %error, "the scrub failed to read the metadata");
             1
         }),
         None => 0,
     };
-    let mut progress = scrub.progress.lock();
-    if progress.started_ms == Some(round) {
+    let mut progress = scrubber.progress.lock();
+    if progress.started_ms == Some(round_started_ms) {
         let (checked, corrupt) = (progress.checked, progress.corrupt + damaged_ranges);
-        *progress = Progress { finished_ms: Some(now_ms()), checked, corrupt, ..Progress::default() };
+        *progress = ScrubProgress { finished_ms: Some(now_ms()), checked, corrupt, ..ScrubProgress::default() };
         tracing::info!(%disk, checked, corrupt, "scrub finished");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::{Faults, SimDisk};
+    use crate::sim::{SimDisk, SimDiskFaults};
     use bytes::Bytes;
     use cairn_storage_base::types::GroupId;
-    use cairn_storage_chunk::Options;
+    use cairn_storage_chunk::ChunkStoreOptions;
 
     use super::*;
-    use crate::fake::{Fake, StoreDirectory, disk_id};
+    use crate::fake::{FakeRepairNode, StoreDirectory, disk_id};
 
     const CHUNKS: u8 = 20;
 
-    /// Scrubs a disk after applying `harm`. Returns the reported chunks and the time elapsed on the paused clock.
-    async fn scrub_after(harm: impl FnOnce(&SimDisk)) -> (Vec<[u8; 32]>, Duration) {
-        let (dir, disk, world) = (StoreDirectory::new(), SimDisk::new(1), Fake::new(1));
-        let options = Options { reserve_bytes: 0, segments: Some(Arc::new(disk.clone())), ..Options::default() };
+    /// Scrubs a disk after applying `inject_damage`. Returns the reported chunks and the time elapsed on the paused clock.
+    async fn scrub_after_damage(inject_damage: impl FnOnce(&SimDisk)) -> (Vec<[u8; 32]>, Duration) {
+        let (dir, disk, node) = (StoreDirectory::new(), SimDisk::new(1), FakeRepairNode::new(1));
+        let options = ChunkStoreOptions {
+            reserve_bytes: 0,
+            segments: Some(Arc::new(disk.clone())),
+            ..ChunkStoreOptions::default()
+        };
         let store = ChunkStore::open(dir.path(), options).unwrap();
         for number in 0..CHUNKS {
-            store.put(ChunkId::of(GroupId(1), &[number]), vec![Bytes::from(vec![number])]).await.unwrap();
+            store.put(ChunkId::from_content(GroupId(1), &[number]), vec![Bytes::from(vec![number])]).await.unwrap();
         }
-        harm(&disk);
-        let scrub = Scrub::open(dir.path());
-        scrub.start();
-        let (round, begun) = (wait_for_round(&scrub, &store).await, Instant::now());
-        let mut streak = 0;
-        while step(&*world, disk_id(1), &store, &scrub, round, &mut streak).await.unwrap() {}
-        let (rested, status) = (begun.elapsed(), scrub.status(0));
-        let damaged = world.cluster.damaged.lock().clone();
+        inject_damage(&disk);
+        let scrubber = DiskScrubber::open(dir.path());
+        scrubber.request_round();
+        let (round_started_ms, started) = (wait_for_round(&scrubber, &store).await, Instant::now());
+        let mut unreadable_streak = 0;
+        while scrub_until_save(&*node, disk_id(1), &store, &scrubber, round_started_ms, &mut unreadable_streak)
+            .await
+            .unwrap()
+        {}
+        let (elapsed, status) = (started.elapsed(), scrubber.status(0));
+        let damaged = node.cluster.queued_as_damaged.lock().clone();
         assert_eq!(
             (status.started_ms, status.checked, status.corrupt),
             (None, u64::from(CHUNKS), damaged.len() as u64)
         );
         assert_eq!(store.list(None, 256).unwrap().len(), usize::from(CHUNKS), "nothing is dropped");
         store.close().await.unwrap();
-        (damaged, rested)
+        (damaged, elapsed)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_copy_on_a_bad_sector_is_reported_and_kept_and_the_scrub_goes_on() {
         // The first record follows the two pages of the segment's header.
-        let (damaged, rested) = scrub_after(|disk| disk.make_unreadable(1, 2 * 4096)).await;
-        assert_eq!(damaged, [ChunkId::of(GroupId(1), &[0]).hash]);
-        assert!(rested < PAUSE);
+        let (damaged, elapsed) = scrub_after_damage(|disk| disk.make_unreadable(1, 2 * 4096)).await;
+        assert_eq!(damaged, [ChunkId::from_content(GroupId(1), &[0]).hash]);
+        assert!(elapsed < ERROR_DELAY);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_disk_that_reads_nothing_is_reported_slowly() {
-        let faults = Faults { read: Some(std::io::ErrorKind::Other), ..Faults::default() };
-        let (damaged, rested) = scrub_after(|disk| disk.set_faults(faults)).await;
+    async fn an_entirely_unreadable_disk_is_reported_at_a_limited_rate() {
+        let faults = SimDiskFaults { read: Some(std::io::ErrorKind::Other), ..SimDiskFaults::default() };
+        let (damaged, elapsed) = scrub_after_damage(|disk| disk.set_faults(faults)).await;
         assert_eq!(damaged.len(), usize::from(CHUNKS));
-        assert!(rested >= PAUSE * (u32::from(CHUNKS) - MAX_STREAK));
+        assert!(elapsed >= ERROR_DELAY * (u32::from(CHUNKS) - MAX_UNREADABLE_STREAK));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_scrub_finishes_although_it_restarts_every_few_chunks() {
-        let (dir, disk, world) = (StoreDirectory::new(), SimDisk::new(1), Fake::new(1));
-        let options = Options { reserve_bytes: 0, segments: Some(Arc::new(disk)), ..Options::default() };
+        let (dir, disk, node) = (StoreDirectory::new(), SimDisk::new(1), FakeRepairNode::new(1));
+        let options =
+            ChunkStoreOptions { reserve_bytes: 0, segments: Some(Arc::new(disk)), ..ChunkStoreOptions::default() };
         let store = ChunkStore::open(dir.path(), options).unwrap();
         // Each takes four seconds at the minimum rate.
         for number in 0..CHUNKS {
             let data = Bytes::from(vec![number; 1 << 20]);
-            store.put(ChunkId::of(GroupId(1), &data), vec![data]).await.unwrap();
+            store.put(ChunkId::from_content(GroupId(1), &data), vec![data]).await.unwrap();
         }
-        let scrub = Scrub::open(dir.path());
-        scrub.progress.lock().started_ms = Some(now_ms());
-        scrub.save();
+        let scrubber = DiskScrubber::open(dir.path());
+        scrubber.progress.lock().started_ms = Some(now_ms());
+        scrubber.save_progress();
         for is_finished in [false, true] {
-            let run = scrub_disk(world.clone(), disk_id(1), store.clone(), Arc::new(Scrub::open(dir.path())));
-            tokio::time::timeout(SAVE_INTERVAL + PAUSE, run).await.unwrap_err();
-            let saved = Scrub::open(dir.path()).status(0);
+            let run = scrub_disk(node.clone(), disk_id(1), store.clone(), Arc::new(DiskScrubber::open(dir.path())));
+            tokio::time::timeout(SAVE_INTERVAL + ERROR_DELAY, run).await.unwrap_err();
+            let saved = DiskScrubber::open(dir.path()).status(0);
             assert_eq!((saved.started_ms.is_none(), saved.checked == u64::from(CHUNKS)), (is_finished, is_finished));
         }
         store.close().await.unwrap();
@@ -400,28 +428,28 @@ mod tests {
 
     #[test]
     fn each_stripe_is_decoded_by_one_shard_in_one_of_sixteen_rounds() {
-        let (scheme, chunk) = (Scheme::new(4, 2).unwrap(), ChunkId::of(GroupId(1), b"x"));
+        let (scheme, chunk) = (ErasureScheme::new(4, 2).unwrap(), ChunkId::from_content(GroupId(1), b"x"));
         let pieces: Vec<_> = scheme.shards().map(|shard| chunk.with_shard(shard)).chain([chunk]).collect();
-        let rounds =
-            (0..STRIPE_SAMPLE).flat_map(|round| pieces.iter().filter_map(move |id| sampled_scheme(*id, round)));
+        let rounds = (0..STRIPE_SAMPLE_RATIO)
+            .flat_map(|round_started_ms| pieces.iter().filter_map(move |id| sampled_scheme(*id, round_started_ms)));
         assert_eq!(rounds.collect::<Vec<_>>(), [scheme]);
     }
 
     #[test]
     fn a_scrub_resumes_and_restarts_if_its_file_is_corrupt() {
         let dir = tempfile::tempdir().unwrap();
-        let scrub = Scrub::open(dir.path());
-        let begun = scrub.status(7);
-        assert_eq!((begun.started_ms, begun.chunks, begun.finished_ms.is_some()), (None, 7, true));
-        assert_eq!(Scrub::open(dir.path()).status(7), begun, "a restart does not put it off");
-        scrub.start();
-        scrub.progress.lock().checked = 5;
-        scrub.progress.lock().cursor = Some(DiskCursor::default());
-        scrub.save();
-        let again = Scrub::open(dir.path());
-        assert_eq!(*again.progress.lock(), *scrub.progress.lock());
-        assert!(again.progress.lock().asked && again.status(7).started_ms.is_some());
-        std::fs::write(dir.path().join(FILE), b"{").unwrap();
-        assert_eq!(Scrub::open(dir.path()).status(7).started_ms, None);
+        let scrubber = DiskScrubber::open(dir.path());
+        let initial = scrubber.status(7);
+        assert_eq!((initial.started_ms, initial.chunks, initial.finished_ms.is_some()), (None, 7, true));
+        assert_eq!(DiskScrubber::open(dir.path()).status(7), initial, "a restart does not put it off");
+        scrubber.request_round();
+        scrubber.progress.lock().checked = 5;
+        scrubber.progress.lock().cursor = Some(DiskOrderCursor::default());
+        scrubber.save_progress();
+        let reopened = DiskScrubber::open(dir.path());
+        assert_eq!(*reopened.progress.lock(), *scrubber.progress.lock());
+        assert!(reopened.progress.lock().asked && reopened.status(7).started_ms.is_some());
+        std::fs::write(dir.path().join(PROGRESS_FILE), b"{").unwrap();
+        assert_eq!(DiskScrubber::open(dir.path()).status(7).started_ms, None);
     }
 }

@@ -9,36 +9,40 @@ use cairn_storage_base::types::UnixMillis;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The planned time between the ends of two rounds. It leaves one day of the four weeks for late delays.
-const PERIOD: Duration = DAY.saturating_mul(27);
+const SCRUB_PERIOD: Duration = DAY.saturating_mul(27);
 /// The minimum read rate, in bytes per second.
 const MIN_RATE: f64 = 256.0 * 1024.0;
 /// A round that is behind reads at most this many times as fast as usual.
-const MAX_CATCH_UP: f64 = 3.0;
+const MAX_CATCH_UP_FACTOR: f64 = 3.0;
 
 /// A disk's schedule at one moment.
-pub struct Schedule {
+pub struct ScrubSchedule {
     /// The time until the current or next round should end.
     time_left: Duration,
     stored_bytes: f64,
 }
 
-impl Schedule {
+impl ScrubSchedule {
     /// `finished_ms` is the end of the last round. If it is far in the future, a clock was wrong, and a round is due.
     pub fn new(finished_ms: Option<UnixMillis>, now_ms: UnixMillis, stored_bytes: u64) -> Self {
-        let deadline = Duration::from_millis(finished_ms.unwrap_or(0)) + PERIOD;
-        let left = deadline.saturating_sub(Duration::from_millis(now_ms));
-        Self { time_left: if left > PERIOD + DAY { Duration::ZERO } else { left }, stored_bytes: stored_bytes as f64 }
+        let deadline = Duration::from_millis(finished_ms.unwrap_or(0)) + SCRUB_PERIOD;
+        let remaining = deadline.saturating_sub(Duration::from_millis(now_ms));
+        Self {
+            time_left: if remaining > SCRUB_PERIOD + DAY { Duration::ZERO } else { remaining },
+            stored_bytes: stored_bytes as f64,
+        }
     }
 
     /// Returns the time until the next round must begin.
-    pub fn delay(&self) -> Duration {
+    pub fn delay_until_round(&self) -> Duration {
         self.time_left.saturating_sub(Duration::from_secs_f64(self.stored_bytes / MIN_RATE))
     }
 
     /// Returns the read rate in bytes per second. It rises to make up for time lost to downtime or to clients.
-    pub fn rate(&self, unread_bytes: u64) -> f64 {
-        let usual = (self.stored_bytes / PERIOD.as_secs_f64()).max(MIN_RATE);
-        (unread_bytes as f64 / self.time_left.as_secs_f64().max(1.0)).clamp(usual, usual * MAX_CATCH_UP)
+    pub fn read_rate(&self, unread_bytes: u64) -> f64 {
+        let usual_rate = (self.stored_bytes / SCRUB_PERIOD.as_secs_f64()).max(MIN_RATE);
+        (unread_bytes as f64 / self.time_left.as_secs_f64().max(1.0))
+            .clamp(usual_rate, usual_rate * MAX_CATCH_UP_FACTOR)
     }
 }
 
@@ -52,15 +56,15 @@ mod tests {
 
     /// Returns the hours between the ends of the rounds of 52 weeks. `achieved` maps an hour to the fraction of the
     /// planned rate that the scrub gets in it.
-    fn intervals(stored: u64, achieved: fn(u64) -> f64) -> Vec<u64> {
+    fn round_intervals(stored: u64, achieved: fn(u64) -> f64) -> Vec<u64> {
         let (mut finished, mut unread, mut intervals) = (0, 0u64, Vec::new());
         for hour in 0..13 * FOUR_WEEKS_HOURS {
-            let schedule = Schedule::new(Some(finished * HOUR_MS), hour * HOUR_MS, stored);
-            if unread == 0 && schedule.delay().is_zero() {
+            let schedule = ScrubSchedule::new(Some(finished * HOUR_MS), hour * HOUR_MS, stored);
+            if unread == 0 && schedule.delay_until_round().is_zero() {
                 unread = stored;
             }
             if unread > 0 {
-                unread = unread.saturating_sub((schedule.rate(unread) * achieved(hour) * 3600.0) as u64);
+                unread = unread.saturating_sub((schedule.read_rate(unread) * achieved(hour) * 3600.0) as u64);
                 if unread == 0 {
                     intervals.push(hour + 1 - finished);
                     finished = hour + 1;
@@ -83,7 +87,7 @@ mod tests {
         ];
         for stored in [1000, TB / 10, TB, 20 * TB, 100 * TB] {
             for achieved in conditions {
-                let intervals = intervals(stored, achieved);
+                let intervals = round_intervals(stored, achieved);
                 assert_eq!(intervals.len(), 13, "{stored}: {intervals:?}");
                 assert!(intervals.iter().all(|hours| *hours <= FOUR_WEEKS_HOURS), "{stored}: {intervals:?}");
             }
@@ -92,13 +96,13 @@ mod tests {
 
     #[test]
     fn an_overdue_round_has_a_bounded_rate() {
-        let rate = |now_ms| Schedule::new(Some(0), now_ms, 20 * TB).rate(20 * TB) as u64 / 1000;
+        let rate = |now_ms| ScrubSchedule::new(Some(0), now_ms, 20 * TB).read_rate(20 * TB) as u64 / 1000;
         assert_eq!([rate(0), rate(u64::MAX)], [8573, 25_720]);
     }
 
     #[test]
     fn a_clock_that_was_ahead_does_not_postpone_the_scrub() {
-        assert!(Schedule::new(Some(u64::MAX), HOUR_MS, 1000).delay().is_zero());
-        assert!(!Schedule::new(Some(2 * HOUR_MS), HOUR_MS, 1000).delay().is_zero());
+        assert!(ScrubSchedule::new(Some(u64::MAX), HOUR_MS, 1000).delay_until_round().is_zero());
+        assert!(!ScrubSchedule::new(Some(2 * HOUR_MS), HOUR_MS, 1000).delay_until_round().is_zero());
     }
 }

@@ -4,26 +4,26 @@
 use std::time::Duration;
 
 /// A step that takes longer halves the next one. A step that takes under half as long doubles it.
-const TARGET: Duration = Duration::from_secs(1);
+const TARGET_DURATION: Duration = Duration::from_secs(1);
 const MIN_RECORDS: u32 = 64;
 const MAX_RECORDS: u32 = 1000;
 
 /// How many chunk references or other records the next command removes.
 #[derive(Clone, Copy)]
-pub struct StepSize(pub u32);
+pub struct GcBatchSize(pub u32);
 
-impl Default for StepSize {
+impl Default for GcBatchSize {
     fn default() -> Self {
         Self(2 * MIN_RECORDS)
     }
 }
 
-impl StepSize {
+impl GcBatchSize {
     /// Returns the size that follows a full step of this duration.
-    pub fn after(self, took: Duration) -> Self {
-        match took {
-            _ if took > TARGET => Self(MIN_RECORDS.max(self.0 / 2)),
-            _ if took < TARGET / 2 => Self(MAX_RECORDS.min(self.0 * 2)),
+    pub fn adjusted_for(self, elapsed: Duration) -> Self {
+        match elapsed {
+            _ if elapsed > TARGET_DURATION => Self(MIN_RECORDS.max(self.0 / 2)),
+            _ if elapsed < TARGET_DURATION / 2 => Self(MAX_RECORDS.min(self.0 * 2)),
             _ => self,
         }
     }

@@ -1,79 +1,81 @@
 //! Database keys of backups and restores, and the choice of the records that a backup carries.
 
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 
-use super::{Cf, Key, KeyRange, Keys, Table};
+use super::{DbKey, KeyBuilder, KeyRange, MetaCf, MetaTable};
 
 /// The tables that describe one cluster's disks, logs, clocks and clients rather than its contents. The garbage queue
 /// is among them, because a backup omits the manifests in it.
-const LOCAL: [Table; 19] = [
-    Table::Pointer,
-    Table::State,
-    Table::Marker,
-    Table::Level,
-    Table::Garbage,
-    Table::Rounds,
-    Table::ReadHold,
-    Table::Repair,
-    Table::RepairOrder,
-    Table::PendingWrite,
-    Table::PendingCounts,
-    Table::Map,
-    Table::Pressure,
-    Table::Feed,
-    Table::FeedEvent,
-    Table::BackupHold,
-    Table::Loading,
-    Table::VersionBase,
-    Table::Backup,
+const CLUSTER_LOCAL_TABLES: [MetaTable; 19] = [
+    MetaTable::Pointer,
+    MetaTable::State,
+    MetaTable::Marker,
+    MetaTable::Level,
+    MetaTable::Garbage,
+    MetaTable::Rounds,
+    MetaTable::ReadHold,
+    MetaTable::Repair,
+    MetaTable::RepairOrder,
+    MetaTable::PendingWrite,
+    MetaTable::PendingCounts,
+    MetaTable::Map,
+    MetaTable::Pressure,
+    MetaTable::Feed,
+    MetaTable::FeedEvent,
+    MetaTable::BackupHold,
+    MetaTable::Loading,
+    MetaTable::VersionBase,
+    MetaTable::Backup,
 ];
 
 /// Whether a record belongs in a backup. `suffix` is its key without the group and generation prefix.
-pub fn is_portable(cf: Cf, suffix: &[u8]) -> bool {
+pub fn belongs_in_backup(cf: MetaCf, suffix: &[u8]) -> bool {
     match (cf, suffix) {
-        (Cf::Operations, _) | (_, []) => false,
+        (MetaCf::Operations, _) | (_, []) => false,
         // Only the expiry of a feed would remove this setting.
-        (Cf::General, [table, .., setting]) if *table == Table::Setting as u8 => *setting != Setting::Listened.tag(),
-        (Cf::General, [table, ..]) => LOCAL.iter().all(|local| *local as u8 != *table),
+        (MetaCf::General, [table, .., setting]) if *table == MetaTable::Setting as u8 => {
+            *setting != BucketSetting::Listened.tag()
+        }
+        (MetaCf::General, [table, ..]) => CLUSTER_LOCAL_TABLES.iter().all(|local| *local as u8 != *table),
         _ => true,
     }
 }
 
-impl Keys {
-    pub fn backup_holds(&self) -> Key {
-        self.general(Table::BackupHold, &[])
+impl KeyBuilder {
+    pub fn backup_holds(&self) -> DbKey {
+        self.table_key(MetaTable::BackupHold, &[])
     }
 
-    pub fn loading(&self) -> Key {
-        self.general(Table::Loading, &[])
+    pub fn load_progress(&self) -> DbKey {
+        self.table_key(MetaTable::Loading, &[])
     }
 
-    pub fn version_base(&self) -> Key {
-        self.general(Table::VersionBase, &[])
+    pub fn version_base(&self) -> DbKey {
+        self.table_key(MetaTable::VersionBase, &[])
     }
 
-    pub fn backup_destinations(&self) -> Key {
-        self.general(Table::Backup, &[&[1]])
+    pub fn backup_destinations(&self) -> DbKey {
+        self.table_key(MetaTable::Backup, &[&[1]])
     }
 
-    pub fn unfinished_restore(&self) -> Key {
-        self.general(Table::Backup, &[&[2]])
+    pub fn unfinished_restore(&self) -> DbKey {
+        self.table_key(MetaTable::Backup, &[&[2]])
     }
 
     /// Present while the group lists the chunks that a restore awaits.
-    pub fn tracks_awaited_chunks(&self) -> Key {
-        self.general(Table::Backup, &[&[3]])
+    pub fn awaited_tracking_flag(&self) -> DbKey {
+        self.table_key(MetaTable::Backup, &[&[3]])
     }
 
-    pub fn awaited_chunk(&self, hash: &[u8; 32]) -> Key {
-        self.general(Table::Backup, &[&[4], hash])
+    pub fn awaited_chunk(&self, hash: &[u8; 32]) -> DbKey {
+        self.table_key(MetaTable::Backup, &[&[4], hash])
     }
 
     pub fn awaited_chunks(&self) -> KeyRange {
-        self.table(Table::Backup, &[&[4]])
+        self.table_range(MetaTable::Backup, &[&[4]])
     }
 
-    pub fn last_backup(&self) -> Key {
-        self.general(Table::Backup, &[&[0]])
+    pub fn last_backup(&self) -> DbKey {
+        self.table_key(MetaTable::Backup, &[&[0]])
     }
 }

@@ -1,45 +1,45 @@
 //! Parses the components of raw database keys.
 
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 use cairn_storage_base::types::{BucketId, ManifestId};
 
-use super::{PREFIX_LEN, PagePlace};
+use super::{KEY_PREFIX_LEN, PagePosition};
 
-/// Extracts the chunk hash from a database key of `Cf::References`.
-pub fn referenced_hash(raw: &[u8]) -> Option<[u8; 32]> {
-    raw.get(PREFIX_LEN..)?.first_chunk().copied()
+/// Extracts the chunk hash from a database key of `MetaCf::References`.
+pub fn parse_referenced_hash(raw: &[u8]) -> Option<[u8; 32]> {
+    raw.get(KEY_PREFIX_LEN..)?.first_chunk().copied()
 }
 
-/// Extracts the manifest id from a database key of `Cf::References`.
-pub fn referring_manifest(raw: &[u8]) -> Option<ManifestId> {
-    Some(ManifestId(raw.get(PREFIX_LEN + 32..)?.try_into().ok()?))
+/// Extracts the manifest id from a database key of `MetaCf::References`.
+pub fn parse_referring_manifest(raw: &[u8]) -> Option<ManifestId> {
+    Some(ManifestId(raw.get(KEY_PREFIX_LEN + 32..)?.try_into().ok()?))
 }
 
 /// Extracts the bucket id from a database key of the `SealedBucket` or `Uncounted` table.
-pub fn sealed_id(raw: &[u8]) -> Option<BucketId> {
-    Some(BucketId(u64::from_be_bytes(raw.get(PREFIX_LEN + 1..)?.try_into().ok()?)))
+pub fn parse_bucket_id(raw: &[u8]) -> Option<BucketId> {
+    Some(BucketId(u64::from_be_bytes(raw.get(KEY_PREFIX_LEN + 1..)?.try_into().ok()?)))
 }
 
-/// Extracts the bucket id from a database key of the `Setting` table.
-pub fn bucket_in_setting_key(raw: &[u8]) -> Option<BucketId> {
-    Some(BucketId(u64::from_be_bytes(raw.get(PREFIX_LEN + 1..)?.first_chunk().copied()?)))
+/// Extracts the bucket id from a database key of the `BucketSetting` table.
+pub fn parse_setting_bucket(raw: &[u8]) -> Option<BucketId> {
+    Some(BucketId(u64::from_be_bytes(raw.get(KEY_PREFIX_LEN + 1..)?.first_chunk().copied()?)))
 }
 
-/// Extracts the kind of setting from a database key of the `Setting` table.
-pub fn setting_in(raw: &[u8]) -> Option<Setting> {
-    match raw.get(PREFIX_LEN + 1 + 8..)? {
-        [tag] => Setting::from_tag(*tag),
+/// Extracts the kind of setting from a database key of the `BucketSetting` table.
+pub fn parse_setting_kind(raw: &[u8]) -> Option<BucketSetting> {
+    match raw.get(KEY_PREFIX_LEN + 1 + 8..)? {
+        [tag] => BucketSetting::from_tag(*tag),
         _ => None,
     }
 }
 
 /// Extracts the name that ends a database key, starting `skip` bytes after the table's tag.
-pub fn name_after(raw: &[u8], skip: usize) -> Option<&str> {
-    std::str::from_utf8(raw.get(PREFIX_LEN + 1 + skip..)?).ok()
+pub fn parse_trailing_name(raw: &[u8], skip: usize) -> Option<&str> {
+    std::str::from_utf8(raw.get(KEY_PREFIX_LEN + 1 + skip..)?).ok()
 }
 
-/// Extracts a page's position from a database key of `Cf::Manifests`; `None` for a manifest's header.
-pub fn page_place(raw: &[u8]) -> Option<PagePlace> {
-    let (offset, entry) = raw.get(PREFIX_LEN + 16..)?.split_first_chunk::<8>()?;
-    Some(PagePlace { offset: u64::from_be_bytes(*offset), entry: u32::from_be_bytes(entry.try_into().ok()?) })
+/// Extracts a page's position from a database key of `MetaCf::Manifests`; `None` for a manifest's header.
+pub fn parse_page_position(raw: &[u8]) -> Option<PagePosition> {
+    let (offset, entry) = raw.get(KEY_PREFIX_LEN + 16..)?.split_first_chunk::<8>()?;
+    Some(PagePosition { offset: u64::from_be_bytes(*offset), entry: u32::from_be_bytes(entry.try_into().ok()?) })
 }

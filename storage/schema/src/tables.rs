@@ -1,15 +1,15 @@
 //! The tags of the tables that share one column family.
 
-/// The tables of `Cf::General`. Never reuse a tag.
+/// The tables of `MetaCf::General`. Never reuse a tag.
 #[derive(Debug, Clone, Copy)]
 #[repr(u8)]
-pub enum Table {
+pub enum MetaTable {
     Pointer = 0x01,
     State = 0x02,
     Marker = 0x03,
     Level = 0x04,
     Bucket = 0x10,
-    SealedBucket = 0x11,
+    BucketToPurge = 0x11,
     Setting = 0x12,
     NullVersion = 0x13,
     Usage = 0x14,

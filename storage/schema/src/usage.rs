@@ -2,75 +2,75 @@
 
 use cairn_storage_base::types::{BucketId, ManifestId, UserId, VersionId};
 
-use super::{Key, KeyRange, Keys, Table};
+use super::{DbKey, KeyBuilder, KeyRange, MetaTable};
 
-impl Keys {
-    pub fn pressure(&self) -> Key {
-        self.general(Table::Pressure, &[])
+impl KeyBuilder {
+    pub fn pressure(&self) -> DbKey {
+        self.table_key(MetaTable::Pressure, &[])
     }
 
-    pub fn bookmark(&self, bucket: BucketId) -> Key {
-        self.general(Table::Bookmark, &[&bucket.0.to_be_bytes()])
+    pub fn lifecycle_bookmark(&self, bucket: BucketId) -> DbKey {
+        self.table_key(MetaTable::Bookmark, &[&bucket.0.to_be_bytes()])
     }
 
-    pub fn share(&self, user: UserId) -> Key {
-        self.general(Table::Share, &[&user.0])
+    pub fn quota_share(&self, user: UserId) -> DbKey {
+        self.table_key(MetaTable::Share, &[&user.0])
     }
 
     pub fn all_buckets(&self) -> KeyRange {
-        self.table(Table::Bucket, &[])
+        self.table_range(MetaTable::Bucket, &[])
     }
 
     pub fn all_parts(&self) -> KeyRange {
-        self.table(Table::Part, &[])
+        self.table_range(MetaTable::Part, &[])
     }
 
-    pub fn usage(&self, bucket: BucketId) -> Key {
-        self.general(Table::Usage, &[&bucket.0.to_be_bytes()])
+    pub fn bucket_usage(&self, bucket: BucketId) -> DbKey {
+        self.table_key(MetaTable::Usage, &[&bucket.0.to_be_bytes()])
     }
 
     pub fn all_usages(&self) -> KeyRange {
-        self.table(Table::Usage, &[])
+        self.table_range(MetaTable::Usage, &[])
     }
 
     /// The database key that is present if the bucket's usage is counted with a ledger.
-    pub fn has_ledger(&self, bucket: BucketId) -> Key {
-        self.general(Table::Ledger, &[&bucket.0.to_be_bytes()])
+    pub fn ledger_flag(&self, bucket: BucketId) -> DbKey {
+        self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes()])
     }
 
-    pub fn ledger_of(&self, bucket: BucketId) -> KeyRange {
-        self.table(Table::Ledger, &[&bucket.0.to_be_bytes()])
+    pub fn ledger_range(&self, bucket: BucketId) -> KeyRange {
+        self.table_range(MetaTable::Ledger, &[&bucket.0.to_be_bytes()])
     }
 
-    pub fn ledger_inline(&self, bucket: BucketId, id: ManifestId) -> Key {
-        self.general(Table::Ledger, &[&bucket.0.to_be_bytes(), &[1], &id.0])
+    pub fn ledger_inline(&self, bucket: BucketId, id: ManifestId) -> DbKey {
+        self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[1], &id.0])
     }
 
-    pub fn ledger_part(&self, bucket: BucketId, id: ManifestId) -> Key {
-        self.general(Table::Ledger, &[&bucket.0.to_be_bytes(), &[2], &id.0])
+    pub fn ledger_part(&self, bucket: BucketId, id: ManifestId) -> DbKey {
+        self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[2], &id.0])
     }
 
-    pub fn ledger_set(&self, bucket: BucketId, set: VersionId) -> Key {
+    pub fn ledger_annotation_set(&self, bucket: BucketId, set: VersionId) -> DbKey {
         let (index, position) = (set.log_index.to_be_bytes(), set.position.to_be_bytes());
-        self.general(Table::Ledger, &[&bucket.0.to_be_bytes(), &[3], &index, &position])
+        self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[3], &index, &position])
     }
 
     /// The database key that counts the object keys with a version of a manifest.
-    pub fn ledger_keys(&self, bucket: BucketId, id: ManifestId) -> Key {
-        self.ledger_versions(bucket, id, "")
+    pub fn ledger_key_count(&self, bucket: BucketId, id: ManifestId) -> DbKey {
+        self.ledger_version_count(bucket, id, "")
     }
 
     /// The database key that counts one object key's versions of a manifest.
-    pub fn ledger_versions(&self, bucket: BucketId, id: ManifestId, key: &str) -> Key {
-        self.general(Table::Ledger, &[&bucket.0.to_be_bytes(), &[4], &id.0, key.as_bytes()])
+    pub fn ledger_version_count(&self, bucket: BucketId, id: ManifestId, key: &str) -> DbKey {
+        self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[4], &id.0, key.as_bytes()])
     }
 
     /// The database key that is present until all of the bucket's existing objects are counted toward its quota.
-    pub fn uncounted(&self, bucket: BucketId) -> Key {
-        self.general(Table::Uncounted, &[&bucket.0.to_be_bytes()])
+    pub fn uncounted_flag(&self, bucket: BucketId) -> DbKey {
+        self.table_key(MetaTable::Uncounted, &[&bucket.0.to_be_bytes()])
     }
 
     pub fn all_uncounted(&self) -> KeyRange {
-        self.table(Table::Uncounted, &[])
+        self.table_range(MetaTable::Uncounted, &[])
     }
 }

@@ -4,56 +4,68 @@ use std::sync::Arc;
 
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
-use cairn_storage_api::meta::query::{ObjectQuery, Wanted};
-use cairn_storage_api::meta::record::{Attributes, Body, ETag, VersionRecord, VersionSelector};
-use cairn_storage_api::status::{DiskNews, NodeNews, Overview};
+use cairn_storage_api::meta::query::{ByteSelection, ObjectQuery};
+use cairn_storage_api::meta::record::{ETag, ObjectAttributes, StoredBody, VersionRecord, VersionSelector};
+use cairn_storage_api::status::{ClusterOverview, DiskHeartbeatState, NodeHeartbeatState};
 use cairn_storage_base::types::{
-    BucketId, ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Epoch, Form, GroupEntry, GroupId, NodeEntry,
-    NodeId, ReplicaId, Row, Scheme, ShardTable, Slot, Table, UserId, VersionId,
+    BucketId, ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Epoch, ErasureScheme, GroupEntry, GroupId,
+    NodeEntry, NodeId, PlacementRow, PlacementTable, ReplicaId, ShardTable, Slot, StorageForm, UserId, VersionId,
 };
 
 /// Returns a Raft group id and a lookup query for the object whose key is `number`.
-pub fn key(number: usize) -> (GroupId, ObjectQuery) {
+pub fn object_query(number: usize) -> (GroupId, ObjectQuery) {
     let (bucket, key) = (BucketId(1), number.to_string());
-    (GroupId(1), ObjectQuery { bucket, key, which: VersionSelector::Current, wanted: Wanted::All, limit: 1 })
+    (GroupId(1), ObjectQuery { bucket, key, which: VersionSelector::Current, wanted: ByteSelection::All, limit: 1 })
 }
 
 const ETAG: ETag = ETag { md5: [0; 16], parts: None };
 
 /// Returns a null version without attributes.
-pub fn version(size: u64, body: Body) -> VersionRecord {
-    let (version, owner, attributes) = (VersionId::default(), UserId::default(), Attributes::default());
+pub fn null_version(size: u64, body: StoredBody) -> VersionRecord {
+    let (version, owner, attributes) = (VersionId::default(), UserId::default(), ObjectAttributes::default());
     VersionRecord { version, modified_ms: 0, size, etag: ETAG, checksum: None, owner, attributes, body, null: true }
 }
 
 /// Returns an unconditional write of an object without attributes.
-pub fn put(bucket: BucketId, key: impl Into<String>, size: u64, body: NewBody) -> Command {
+pub fn put_command(bucket: BucketId, key: impl Into<String>, size: u64, body: NewBody) -> Command {
     let (key, condition, owner) = (key.into(), WriteCondition::Always, UserId::default());
-    let attributes = Attributes::default();
+    let attributes = ObjectAttributes::default();
     Command::PutObject { bucket, key, condition, owner, size, etag: ETAG, checksum: None, attributes, body }
 }
 
 /// Returns the heartbeat of a disk that is up, with five chunks that are in place.
-pub fn disk_news(id: DiskId, capacity: u64, free: u64) -> DiskNews {
+pub fn disk_heartbeat_state(id: DiskId, capacity: u64, free: u64) -> DiskHeartbeatState {
     let (lives, ended) = (Vec::new(), Vec::new());
-    DiskNews { id, lives, began: 0, synced: 0, up: true, capacity, free, chunks: 5, misplaced: 0, settled: true, ended }
+    DiskHeartbeatState {
+        id,
+        lives,
+        began: 0,
+        synced: 0,
+        up: true,
+        capacity,
+        free,
+        chunks: 5,
+        misplaced: 0,
+        settled: true,
+        ended,
+    }
 }
 
 /// Returns pseudorandom bytes, so that no two ranges of them are equal.
-pub fn noise(len: usize, seed: u8) -> Vec<u8> {
+pub fn pseudorandom_bytes(len: usize, seed: u8) -> Vec<u8> {
     let mut bytes = vec![0; len];
     blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut bytes);
     bytes
 }
 
-/// Returns the id of the disk of node `number` in [`cluster`].
+/// Returns the id of the disk of node `number` in [`healthy_cluster`].
 pub fn disk(number: u8) -> DiskId {
     DiskId([number; 16])
 }
 
 /// Returns the overview of a healthy cluster with the nodes `n1`, `n2`, … and one disk each. The first three nodes are
 /// the voters of Raft groups 0 and 1.
-pub fn cluster(nodes: u8) -> Overview {
+pub fn healthy_cluster(nodes: u8) -> ClusterOverview {
     let id = |number: u8| NodeId(number.into());
     let node = |number| NodeEntry { id: id(number), address: format!("n{number}"), rack: String::new() };
     let entry = |number| DiskEntry { id: disk(number), node: id(number), weight: 1, state: DiskState::Active };
@@ -65,31 +77,31 @@ pub fn cluster(nodes: u8) -> Overview {
         groups: (0..2).map(|group| GroupEntry::new(GroupId(group), voters())).collect(),
         ..ClusterMap::default()
     };
-    let news = |number| NodeNews {
+    let status = |number| NodeHeartbeatState {
         id: id(number),
         up: true,
         version: String::new(),
         epoch: map.epoch,
         settled_per_minute: 0,
-        disks: vec![disk_news(disk(number), 10, 5)],
+        disks: vec![disk_heartbeat_state(disk(number), 10, 5)],
     };
-    let nodes = (1..=nodes).map(news).collect();
-    Overview { map: Arc::new(map), nodes, leaders: Vec::new(), refused: Vec::new() }
+    let nodes = (1..=nodes).map(status).collect();
+    ClusterOverview { map: Arc::new(map), nodes, leaders: Vec::new(), refused: Vec::new() }
 }
 
 /// Returns one node with disks 0 to 5, at 4+2. Each table has one row, in which disk `n` has slot `n`.
-pub fn coded_map() -> ClusterMap {
+pub fn erasure_coded_map() -> ClusterMap {
     let table = |width: u8| {
         let slots = (0..width).map(|number| Slot { disk: disk(number), filling: false }).collect();
-        Arc::new(Table::new(vec![Row { slots, ..Row::default() }]).unwrap())
+        Arc::new(PlacementTable::new(vec![PlacementRow { slots, ..PlacementRow::default() }]).unwrap())
     };
-    let scheme = Scheme::new(4, 2).unwrap();
+    let scheme = ErasureScheme::new(4, 2).unwrap();
     let entry = |number| DiskEntry { id: disk(number), node: NodeId(1), weight: 1, state: DiskState::Active };
     ClusterMap {
         nodes: vec![NodeEntry { id: NodeId(1), address: String::new(), rack: String::new() }],
         disks: (0..6).map(entry).collect(),
         layout: DataLayout {
-            redundancy: Form::Shards(scheme),
+            redundancy: StorageForm::Shards(scheme),
             copies: Some(table(3)),
             shards: Some(ShardTable { scheme, table: table(6) }),
             ..DataLayout::default()

@@ -9,16 +9,16 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 /// How many inputs a target gets in the full suite. The default suite uses a tenth, and `CAIRN_FUZZ_INPUTS` overrides both.
-const INPUTS: u64 = 20_000;
+const FULL_SUITE_INPUTS: u64 = 20_000;
 
 /// Maximum length of a generated input, in bytes.
-const MAX_LEN: usize = 16 << 10;
+const MAX_INPUT_LEN: usize = 16 << 10;
 
 /// How many inputs are kept for further mutation, besides the seeds.
 const MAX_CORPUS_INPUTS: usize = 256;
 
 /// A fuzz target: a function that parses bytes.
-pub struct Target {
+pub struct FuzzTarget {
     pub name: &'static str,
     /// Returns whether the input was valid. Panics if a property is violated.
     pub run: fn(&[u8]) -> bool,
@@ -34,32 +34,33 @@ pub struct Target {
 /// # Panics
 /// If the target panics (after printing the input), if all or almost no inputs are valid (the run would prove nothing),
 /// or if one of the numeric environment variables is not a number.
-pub fn run(target: &Target) {
-    let variable = |name| std::env::var_os(name).map(|text| number(name, &text));
-    let inputs = variable("CAIRN_FUZZ_INPUTS").unwrap_or(crate::scaled(INPUTS / 10, INPUTS));
+pub fn run_fuzz_target(target: &FuzzTarget) {
+    let variable = |name| std::env::var_os(name).map(|text| parse_env_number(name, &text));
+    let inputs =
+        variable("CAIRN_FUZZ_INPUTS").unwrap_or(crate::default_or_full(FULL_SUITE_INPUTS / 10, FULL_SUITE_INPUTS));
     if let Some(corpus) = std::env::var_os("CAIRN_FUZZ_CORPUS") {
         let written = write_seeds(target, &Path::new(&corpus).join(target.name));
         written.unwrap_or_else(|error| panic!("{}: {error}", corpus.display()));
     }
-    try_on(target, inputs, variable("CAIRN_FUZZ_SEED").unwrap_or_else(rand::random));
+    run_with_seed(target, inputs, variable("CAIRN_FUZZ_SEED").unwrap_or_else(rand::random));
 }
 
-fn write_seeds(target: &Target, directory: &Path) -> std::io::Result<()> {
+fn write_seeds(target: &FuzzTarget, directory: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(directory)?;
     let mut seeds = (target.seeds)().into_iter().enumerate();
     seeds.try_for_each(|(number, seed)| std::fs::write(directory.join(format!("seed-{number}")), seed))
 }
 
-fn try_on(target: &Target, inputs: u64, seed: u64) {
-    let began = std::time::Instant::now();
-    let mut mutator = Mutator::new((target.seeds)(), target.words, seed);
+fn run_with_seed(target: &FuzzTarget, inputs: u64, seed: u64) {
+    let started_at = std::time::Instant::now();
+    let mut mutator = InputMutator::new((target.seeds)(), target.words, seed);
     let mut valid = 0;
     for number in 0..inputs {
-        let input = mutator.next();
+        let input = mutator.next_input();
         match panic::catch_unwind(AssertUnwindSafe(|| (target.run)(&input))) {
             Ok(true) => {
                 valid += 1;
-                mutator.keep(input);
+                mutator.add_to_corpus(input);
             }
             Ok(false) => {}
             Err(cause) => {
@@ -69,25 +70,25 @@ fn try_on(target: &Target, inputs: u64, seed: u64) {
             }
         }
     }
-    let (name, seconds) = (target.name, began.elapsed().as_secs_f64());
+    let (name, seconds) = (target.name, started_at.elapsed().as_secs_f64());
     eprintln!("{name}: {inputs} inputs in {seconds:.1} s, {valid} of them valid, CAIRN_FUZZ_SEED={seed}");
     assert!(inputs < 1_000 || (inputs / 100..inputs).contains(&valid), "{name}: {valid} of {inputs} inputs are valid");
 }
 
 /// Parses an environment variable as a number. Panics rather than using a default, which would silently run different
 /// inputs.
-fn number(name: &str, text: &OsStr) -> u64 {
+fn parse_env_number(name: &str, text: &OsStr) -> u64 {
     let number = text.to_str().and_then(|text| text.parse().ok());
     number.unwrap_or_else(|| panic!("{name}={} is not a number", text.display()))
 }
 
 /// Applies up to eight edits from `script` to `bytes`. Each edit takes five script bytes.
-pub fn edit(bytes: &mut Vec<u8>, script: &[u8]) {
+pub fn apply_edit_script(bytes: &mut Vec<u8>, script: &[u8]) {
     for step in script.as_chunks::<5>().0.iter().take(8) {
-        let [what, high, low, value, len] = *step;
+        let [operation, high, low, value, len] = *step;
         let at = usize::from(u16::from_be_bytes([high, low])) % (bytes.len() + 1);
         let end = (at + usize::from(len % 8)).min(bytes.len());
-        match (what % 7, bytes.get(at).copied()) {
+        match (operation % 7, bytes.get(at).copied()) {
             (0, Some(_)) => bytes[at] = value,
             (1, Some(_)) => bytes[at] ^= 1 << (value % 8),
             (2, _) => bytes.insert(at, value),
@@ -104,12 +105,12 @@ pub fn edit(bytes: &mut Vec<u8>, script: &[u8]) {
 }
 
 /// Returns a random number below `end`, or 0 if `end` is 0.
-fn below(random: &mut StdRng, end: usize) -> usize {
-    random.random_range(0..end.max(1))
+fn random_below(rng: &mut StdRng, end: usize) -> usize {
+    rng.random_range(0..end.max(1))
 }
 
 /// Boundary values that tend to break arithmetic.
-const NUMBERS: &[u64] = &[
+const BOUNDARY_VALUES: &[u64] = &[
     0,
     1,
     0x7f,
@@ -127,105 +128,105 @@ const NUMBERS: &[u64] = &[
     u64::MAX,
 ];
 
-struct Mutator {
-    random: StdRng,
+struct InputMutator {
+    rng: StdRng,
     seeds: Vec<Vec<u8>>,
-    kept: Vec<Vec<u8>>,
+    corpus: Vec<Vec<u8>>,
     words: &'static [&'static str],
 }
 
-impl Mutator {
+impl InputMutator {
     fn new(seeds: Vec<Vec<u8>>, words: &'static [&'static str], seed: u64) -> Self {
-        Self { random: StdRng::seed_from_u64(seed), seeds, kept: Vec::new(), words }
+        Self { rng: StdRng::seed_from_u64(seed), seeds, corpus: Vec::new(), words }
     }
 
-    fn next(&mut self) -> Vec<u8> {
-        let mut input = self.any();
+    fn next_input(&mut self) -> Vec<u8> {
+        let mut input = self.pick_base_input();
         // Use few mutations, or most inputs would be rejected before the interesting code.
-        let changes = self.below(12).saturating_sub(self.below(8));
+        let changes = self.random_below(12).saturating_sub(self.random_below(8));
         for _ in 0..changes {
-            self.change(&mut input);
+            self.mutate(&mut input);
         }
-        input.truncate(MAX_LEN);
+        input.truncate(MAX_INPUT_LEN);
         input
     }
 
     /// Keeps a valid input for further mutation.
-    fn keep(&mut self, input: Vec<u8>) {
-        if self.kept.len() < MAX_CORPUS_INPUTS {
-            self.kept.push(input);
-        } else if self.below(16) == 0 {
-            let place = self.below(MAX_CORPUS_INPUTS);
-            self.kept[place] = input;
+    fn add_to_corpus(&mut self, input: Vec<u8>) {
+        if self.corpus.len() < MAX_CORPUS_INPUTS {
+            self.corpus.push(input);
+        } else if self.random_below(16) == 0 {
+            let index = self.random_below(MAX_CORPUS_INPUTS);
+            self.corpus[index] = input;
         }
     }
 
-    fn below(&mut self, end: usize) -> usize {
-        below(&mut self.random, end)
+    fn random_below(&mut self, end: usize) -> usize {
+        random_below(&mut self.rng, end)
     }
 
-    fn any(&mut self) -> Vec<u8> {
-        let of_kept = !self.kept.is_empty() && self.below(2) == 0;
-        let from = if of_kept { &self.kept } else { &self.seeds };
-        let place = below(&mut self.random, from.len());
-        from.get(place).cloned().unwrap_or_default()
+    fn pick_base_input(&mut self) -> Vec<u8> {
+        let use_corpus = !self.corpus.is_empty() && self.random_below(2) == 0;
+        let from = if use_corpus { &self.corpus } else { &self.seeds };
+        let index = random_below(&mut self.rng, from.len());
+        from.get(index).cloned().unwrap_or_default()
     }
 
-    fn change(&mut self, input: &mut Vec<u8>) {
-        let at = self.below(input.len() + 1);
-        let end = at + self.below((input.len() - at).min(32) + 1);
-        match self.below(11) {
-            0 | 1 => self.at(input, at, |random, byte| byte ^ 1 << below(random, 8)),
-            2 => self.at(input, at, |random, _| random.random()),
-            3 => self.at(input, at, |random, byte| byte.wrapping_add_signed(random.random_range(-4..=4))),
+    fn mutate(&mut self, input: &mut Vec<u8>) {
+        let at = self.random_below(input.len() + 1);
+        let end = at + self.random_below((input.len() - at).min(32) + 1);
+        match self.random_below(11) {
+            0 | 1 => self.mutate_byte(input, at, |rng, byte| byte ^ 1 << random_below(rng, 8)),
+            2 => self.mutate_byte(input, at, |rng, _| rng.random()),
+            3 => self.mutate_byte(input, at, |rng, byte| byte.wrapping_add_signed(rng.random_range(-4..=4))),
             4 => {
-                let number = self.number();
+                let number = self.encode_boundary_value();
                 let end = (at + number.len()).min(input.len());
                 input.splice(at..end, number);
             }
             5 => drop(input.drain(at..end)),
             6 => {
                 let piece = input[at..end].to_vec();
-                let to = self.below(input.len() + 1);
+                let to = self.random_below(input.len() + 1);
                 input.splice(to..to, piece);
             }
             7 => {
-                let piece: Vec<u8> = (0..self.below(9)).map(|_| self.random.random()).collect();
+                let piece: Vec<u8> = (0..self.random_below(9)).map(|_| self.rng.random()).collect();
                 input.splice(at..at, piece);
             }
             8 if !self.words.is_empty() => {
-                let place = self.below(self.words.len());
-                let word = self.words[place];
-                let end = if self.below(2) == 0 { at } else { end };
+                let index = self.random_below(self.words.len());
+                let word = self.words[index];
+                let end = if self.random_below(2) == 0 { at } else { end };
                 input.splice(at..end, word.bytes());
             }
             9 => {
-                let other = self.any();
+                let other = self.pick_base_input();
                 input.truncate(at);
-                let from = if self.below(2) == 0 { at } else { self.below(other.len() + 1) };
+                let from = if self.random_below(2) == 0 { at } else { self.random_below(other.len() + 1) };
                 input.extend_from_slice(other.get(from..).unwrap_or_default());
             }
-            _ if self.below(4) == 0 => input.truncate(at),
+            _ if self.random_below(4) == 0 => input.truncate(at),
             _ => {
-                let other = self.any();
-                let from = self.below(other.len() + 1);
-                let len = self.below((other.len() - from).min(64) + 1);
+                let other = self.pick_base_input();
+                let from = self.random_below(other.len() + 1);
+                let len = self.random_below((other.len() - from).min(64) + 1);
                 input.splice(at..end, other[from..from + len].iter().copied());
             }
         }
     }
 
-    fn at(&mut self, input: &mut [u8], at: usize, change: impl FnOnce(&mut StdRng, u8) -> u8) {
+    fn mutate_byte(&mut self, input: &mut [u8], at: usize, change: impl FnOnce(&mut StdRng, u8) -> u8) {
         if let Some(byte) = input.get_mut(at) {
-            *byte = change(&mut self.random, *byte);
+            *byte = change(&mut self.rng, *byte);
         }
     }
 
     /// Returns a boundary value, encoded in 1 to 8 bytes, as a varint, or as digits.
-    fn number(&mut self) -> Vec<u8> {
-        let number = NUMBERS[self.below(NUMBERS.len())];
-        let width = 1 << self.below(4);
-        match self.below(5) {
+    fn encode_boundary_value(&mut self) -> Vec<u8> {
+        let number = BOUNDARY_VALUES[self.random_below(BOUNDARY_VALUES.len())];
+        let width = 1 << self.random_below(4);
+        match self.random_below(5) {
             0 => number.to_string().into_bytes(),
             1 => format!("{number:x}").into_bytes(),
             2 => number.to_be_bytes()[8 - width..].to_vec(),
@@ -248,42 +249,42 @@ impl Mutator {
 mod tests {
     use super::*;
 
-    fn inputs(seed: u64) -> Vec<Vec<u8>> {
-        let mut mutator = Mutator::new(vec![b"a seed".to_vec(), b"another seed".to_vec()], &["word"], seed);
-        (0..1_000).map(|_| mutator.next()).collect()
+    fn generate_inputs(seed: u64) -> Vec<Vec<u8>> {
+        let mut mutator = InputMutator::new(vec![b"a seed".to_vec(), b"another seed".to_vec()], &["word"], seed);
+        (0..1_000).map(|_| mutator.next_input()).collect()
     }
 
     #[test]
-    fn a_seed_makes_the_same_inputs_again_and_another_one_others() {
-        assert_eq!(inputs(7), inputs(7));
-        assert_ne!(inputs(7), inputs(8));
+    fn the_seed_determines_the_inputs() {
+        assert_eq!(generate_inputs(7), generate_inputs(7));
+        assert_ne!(generate_inputs(7), generate_inputs(8));
     }
 
     #[test]
-    fn inputs_are_changed_in_many_ways_and_a_seed_comes_as_it_is_too() {
-        let mut made = inputs(7);
-        assert!(made.contains(&b"a seed".to_vec()));
-        made.sort();
-        made.dedup();
-        assert!(made.len() > 500, "{}", made.len());
+    fn inputs_are_varied_and_include_an_unchanged_seed() {
+        let mut generated = generate_inputs(7);
+        assert!(generated.contains(&b"a seed".to_vec()));
+        generated.sort();
+        generated.dedup();
+        assert!(generated.len() > 500, "{}", generated.len());
     }
 
     #[test]
     #[should_panic(expected = "CAIRN_FUZZ_SEED=7x is not a number")]
     fn a_seed_that_is_mistyped_is_refused() {
-        assert_eq!(number("CAIRN_FUZZ_SEED", OsStr::new("7")), 7);
-        number("CAIRN_FUZZ_SEED", OsStr::new("7x"));
+        assert_eq!(parse_env_number("CAIRN_FUZZ_SEED", OsStr::new("7")), 7);
+        parse_env_number("CAIRN_FUZZ_SEED", OsStr::new("7x"));
     }
 
     #[test]
-    fn any_script_can_be_carried_out() {
-        let mut random = StdRng::seed_from_u64(7);
+    fn any_edit_script_can_be_applied() {
+        let mut rng = StdRng::seed_from_u64(7);
         for _ in 0..10_000 {
-            let script: Vec<u8> = (0..below(&mut random, 50)).map(|_| random.random()).collect();
-            edit(&mut vec![b'x'; below(&mut random, 20)], &script);
+            let script: Vec<u8> = (0..random_below(&mut rng, 50)).map(|_| rng.random()).collect();
+            apply_edit_script(&mut vec![b'x'; random_below(&mut rng, 20)], &script);
         }
         let mut bytes = b"abc".to_vec();
-        edit(&mut bytes, &[4, 0, 1, 0, 0]);
+        apply_edit_script(&mut bytes, &[4, 0, 1, 0, 0]);
         assert_eq!(bytes, b"a%62c");
     }
 
@@ -294,13 +295,13 @@ mod tests {
             assert!(!input.ends_with(b"word"), "broken");
             input.len() > 6
         };
-        let target = Target { name: "test", run, seeds: || vec![b"a seed".to_vec()], words: &["word"] };
-        try_on(&target, INPUTS, 7);
+        let target = FuzzTarget { name: "test", run, seeds: || vec![b"a seed".to_vec()], words: &["word"] };
+        run_with_seed(&target, FULL_SUITE_INPUTS, 7);
     }
 
     #[test]
     #[should_panic(expected = "inputs are valid")]
     fn a_run_without_valid_inputs_fails() {
-        try_on(&Target { name: "test", run: |_| false, seeds: Vec::new, words: &[] }, INPUTS, 7);
+        run_with_seed(&FuzzTarget { name: "test", run: |_| false, seeds: Vec::new, words: &[] }, FULL_SUITE_INPUTS, 7);
     }
 }

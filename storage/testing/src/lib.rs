@@ -22,27 +22,31 @@ macro_rules! fuzz_tests {
             $(#[test]
             fn $name() {
                 let name = stringify!($name);
-                $crate::inputs::run(&$crate::inputs::Target { name, run: super::$name, seeds: super::$seeds, words: &[] });
+                $crate::inputs::run_fuzz_target(&$crate::inputs::FuzzTarget { name, run: super::$name, seeds: super::$seeds, words: &[] });
             })*
         }
     };
 }
 
 /// Chooses how much a test repeats: `full` under `make test-full`, which sets `CAIRN_FULL_TESTS`, and otherwise `default`.
-pub fn scaled<T>(default: T, full: T) -> T {
+pub fn default_or_full<T>(default: T, full: T) -> T {
     if std::env::var_os("CAIRN_FULL_TESTS").is_some() { full } else { default }
 }
 
 /// Returns whether `bytes` decode. If so, checks that the value survives a round trip, that its encoding is not much
 /// larger than the input, and that truncated or extended input is rejected.
-pub fn holds<T: Debug>(bytes: &[u8], decode: impl Fn(&[u8]) -> Option<T>, encode: impl Fn(&T) -> Vec<u8>) -> bool {
+pub fn check_round_trip<T: Debug>(
+    bytes: &[u8],
+    decode: impl Fn(&[u8]) -> Option<T>,
+    encode: impl Fn(&T) -> Vec<u8>,
+) -> bool {
     let Some(value) = decode(bytes) else { return false };
-    let written = encode(&value);
+    let encoded = encode(&value);
     // What an older version wrote may grow by a few fields.
-    assert!(written.len() <= bytes.len() + 256, "{} bytes of {}", written.len(), bytes.len());
-    let again = decode(&written).expect("an encoded value decodes");
-    assert_eq!(encode(&again), written);
-    assert_eq!(format!("{again:?}"), format!("{value:?}"));
+    assert!(encoded.len() <= bytes.len() + 256, "{} bytes of {}", encoded.len(), bytes.len());
+    let decoded_again = decode(&encoded).expect("an encoded value decodes");
+    assert_eq!(encode(&decoded_again), encoded);
+    assert_eq!(format!("{decoded_again:?}"), format!("{value:?}"));
     for tail in [&[0][..], &[1], &[0x80], &[0xff; 9]] {
         assert!(decode(&[bytes, tail].concat()).is_none(), "trailing bytes were accepted");
     }

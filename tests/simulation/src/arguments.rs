@@ -10,7 +10,7 @@ use crate::{plan, scenario};
 
 /// Runs a whole cluster under faults, in virtual time.
 #[derive(Parser)]
-pub struct Arguments {
+pub struct SimulationArguments {
     /// The seed whose history is printed, or the first of several
     pub seed: u64,
     /// Run this many seeds, and print a summary
@@ -36,7 +36,7 @@ pub struct Arguments {
     pub verbose: u8,
     /// Run a regression test in place of random faults
     #[arg(long, conflicts_with = "Overrides")]
-    pub script: Option<scenario::scripts::Script>,
+    pub script: Option<scenario::scripts::FaultScript>,
     #[command(flatten)]
     pub overrides: plan::Overrides,
     /// Run this seed in this process, in `--directory`

@@ -22,14 +22,14 @@ use clap::Parser;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let arguments = arguments::Arguments::parse();
+    let arguments = arguments::SimulationArguments::parse();
     let Some((seed, directory)) = arguments.child.zip(arguments.directory.as_ref()) else {
         return search::run(&arguments);
     };
     // Paths appear in messages, so they are relative.
     std::env::set_current_dir(directory).expect("the directory exists");
-    machine::run(seed, arguments.verbose, move || {
-        let mut plan = plan::Plan::draw(seed, arguments.overrides);
+    machine::run_scenario(seed, arguments.verbose, move || {
+        let mut plan = plan::SimulationPlan::from_seed(seed, arguments.overrides);
         if let Some(script) = arguments.script {
             plan = plan.for_script(script.collects_early(), script.fills_disks());
         }

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use cairn_storage_base::types::Grace;
+use cairn_storage_base::types::GcGrace;
 use clap::ValueEnum;
 use rand::seq::IndexedRandom;
 use rand::{random, random_range, random_ratio};
 
-use crate::machine::network::Speed;
+use crate::machine::network::TransferSpeed;
 
 /// The grace time under early collection. It is so long that only the fence rejects a late commit.
 const LONG_GRACE: Duration = Duration::from_secs(86_400);
 /// Early collection keeps a deleted manifest for at least four rounds of four seconds.
-const EARLY_WAIT: Duration = Duration::from_secs(16);
+const MIN_EARLY_GRACE: Duration = Duration::from_secs(16);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Fault {
+pub enum SimFault {
     Kill,
     PowerCut,
     /// An orderly shutdown
@@ -43,7 +43,7 @@ pub enum Fault {
     LostSegment,
 }
 
-impl Fault {
+impl SimFault {
     pub fn destroys_data(self) -> bool {
         matches!(self, Self::DeadDisk | Self::BitRot | Self::LostSegment)
     }
@@ -63,7 +63,7 @@ impl Fault {
 pub struct Overrides {
     /// Inject only these kinds of faults
     #[arg(long, value_delimiter = ',')]
-    faults: Vec<Fault>,
+    faults: Vec<SimFault>,
     /// The number of nodes at the start
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=7))]
     nodes: Option<u8>,
@@ -82,7 +82,7 @@ pub struct Overrides {
 }
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct SimulationPlan {
     pub seed: u64,
     pub nodes: usize,
     pub disks_per_node: usize,
@@ -108,30 +108,30 @@ pub struct Plan {
     /// for faults.
     pub final_grace: Duration,
     pub out_after: Duration,
-    pub link: Speed,
-    pub disk: Speed,
+    pub link_speed: TransferSpeed,
+    pub disk_speed: TransferSpeed,
     /// The mean pause between two requests of a client.
     pub think_time: Duration,
     pub rounds: usize,
-    pub faults: Vec<Fault>,
+    pub faults: Vec<SimFault>,
 }
 
-pub fn pick<T: Clone>(choices: &[T]) -> T {
+pub fn pick_random<T: Clone>(choices: &[T]) -> T {
     choices.choose(&mut rand::rng()).expect("a choice").clone()
 }
 
-pub fn speed(latency_us: u64, kib_per_second: u64) -> Speed {
-    Speed { latency: Duration::from_micros(latency_us), bytes_per_second: kib_per_second << 10 }
+pub fn speed(latency_us: u64, kib_per_second: u64) -> TransferSpeed {
+    TransferSpeed { latency: Duration::from_micros(latency_us), bytes_per_second: kib_per_second << 10 }
 }
 
-impl Plan {
-    pub fn draw(seed: u64, overrides: Overrides) -> Self {
-        let nodes = overrides.nodes.map_or(pick(&[3, 3, 3, 4, 4, 5, 6, 7]), usize::from);
+impl SimulationPlan {
+    pub fn from_seed(seed: u64, overrides: Overrides) -> Self {
+        let nodes = overrides.nodes.map_or(pick_random(&[3, 3, 3, 4, 4, 5, 6, 7]), usize::from);
         // With few kinds, each one meets the others often.
-        let kinds = (0..pick(&[2, 4, 8, 30])).map(|_| pick(Fault::value_variants()));
-        let kinds = kinds.chain(random_ratio(1, 3).then_some(Fault::Split)).collect();
+        let kinds = (0..pick_random(&[2, 4, 8, 30])).map(|_| pick_random(SimFault::value_variants()));
+        let kinds = kinds.chain(random_ratio(1, 3).then_some(SimFault::Split)).collect();
         // A stale read needs both sides of a partition to keep working, which other faults tend to prevent.
-        let kinds = if seed % 8 == 5 { vec![Fault::Split] } else { kinds };
+        let kinds = if seed % 8 == 5 { vec![SimFault::Split] } else { kinds };
         let kinds = if overrides.faults.is_empty() { kinds } else { overrides.faults };
         let grace = overrides.grace.unwrap_or(Duration::from_secs(if random_ratio(1, 50) { 3600 } else { 30 }));
         let collects_early = overrides.early || (overrides.grace.is_none() && seed % 8 == 7);
@@ -140,10 +140,10 @@ impl Plan {
         Self {
             seed,
             nodes,
-            disks_per_node: if nodes < 6 { pick(&[1, 1, 2]) } else { 1 },
-            groups: pick(&[1, 1, 2, 3]),
+            disks_per_node: if nodes < 6 { pick_random(&[1, 1, 2]) } else { 1 },
+            groups: pick_random(&[1, 1, 2, 3]),
             failures: if nodes >= 5 { random_range(1..=2) } else { 1 },
-            redundancy: pick(&["copies", "2+2", "4+2"][..nodes / 2]),
+            redundancy: pick_random(&["copies", "2+2", "4+2"][..nodes / 2]),
             has_server: random(),
             has_read_cache: random(),
             has_short_logs: random(),
@@ -155,12 +155,12 @@ impl Plan {
             grace: if collects_early { LONG_GRACE } else { grace },
             final_grace: if overrides.grace.is_some() || random_ratio(1, 5) { grace } else { Duration::from_secs(3) },
             // The survivor must remain a voter while it is down.
-            out_after: Duration::from_secs(if loses_majority { 600 } else { pick(&[15, 30, 600]) }),
-            link: pick(&[speed(100, 1_000_000), speed(1_000, 100_000), speed(15_000, 10_000)]),
-            disk: pick(&[speed(100, 1_000_000), speed(6_000, 150_000)]),
-            think_time: Duration::from_millis(pick(&[400, 1_000])),
+            out_after: Duration::from_secs(if loses_majority { 600 } else { pick_random(&[15, 30, 600]) }),
+            link_speed: pick_random(&[speed(100, 1_000_000), speed(1_000, 100_000), speed(15_000, 10_000)]),
+            disk_speed: pick_random(&[speed(100, 1_000_000), speed(6_000, 150_000)]),
+            think_time: Duration::from_millis(pick_random(&[400, 1_000])),
             rounds: overrides.rounds.unwrap_or(3),
-            faults: Fault::value_variants().iter().copied().filter(|kind| kinds.contains(kind)).collect(),
+            faults: SimFault::value_variants().iter().copied().filter(|kind| kinds.contains(kind)).collect(),
         }
     }
 
@@ -181,8 +181,8 @@ impl Plan {
             grace: if collects_early { LONG_GRACE } else { Duration::from_secs(30) },
             final_grace: Duration::from_secs(3),
             out_after: Duration::from_secs(600),
-            link: speed(1_000, 100_000),
-            disk: speed(1_000, 150_000),
+            link_speed: speed(1_000, 100_000),
+            disk_speed: speed(1_000, 150_000),
             think_time: Duration::from_secs(1),
             rounds: 1,
             faults: Vec::new(),
@@ -191,16 +191,16 @@ impl Plan {
     }
 
     /// Returns for how long the chunks of a deleted object must stay.
-    pub fn least_grace(&self) -> Duration {
+    pub fn min_grace(&self) -> Duration {
         // A clock that jumps ahead shortens the grace time, and a full disk starts early collection.
-        let grace = Grace(Grace::FLOOR.0.min(self.grace.as_millis() as u64));
-        let least = Duration::from_millis(grace.manifests_ms() + grace.chunks_ms());
-        if self.collects_early || self.faults.contains(&Fault::ClockStep) {
+        let grace = GcGrace(GcGrace::FLOOR.0.min(self.grace.as_millis() as u64));
+        let min_grace = Duration::from_millis(grace.manifest_grace_ms() + grace.chunk_grace_ms());
+        if self.collects_early || self.faults.contains(&SimFault::ClockStep) {
             Duration::ZERO
-        } else if self.fills_disks || self.faults.contains(&Fault::FullDisk) {
-            least.min(EARLY_WAIT)
+        } else if self.fills_disks || self.faults.contains(&SimFault::FullDisk) {
+            min_grace.min(MIN_EARLY_GRACE)
         } else {
-            least
+            min_grace
         }
     }
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::arguments::Arguments;
-use crate::machine::journal::{OUTCOME_FILE, Outcome};
+use crate::arguments::SimulationArguments;
+use crate::machine::journal::{OUTCOME_FILE, RunOutcome};
 use crate::machine::segments::tempdir;
 
 /// The real time after which one of several seeds counts as deadlocked.
@@ -19,7 +19,7 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 const PATH_LEN: usize = 64;
 
 /// The counters of rare paths, which `--coverage` requires.
-const RARE_PATHS: [&str; 32] = [
+const RARE_PATH_COUNTERS: [&str; 32] = [
     "cairn_raft_snapshots_installed_total",
     "cairn_raft_lease_waits_total",
     "cairn_raft_recovery_floors_total",
@@ -55,45 +55,49 @@ const RARE_PATHS: [&str; 32] = [
 ];
 
 #[derive(Default)]
-struct Totals {
+struct SearchTotals {
     seeds: u64,
     failed: u64,
     counters: BTreeMap<String, u64>,
 }
 
-pub fn run(arguments: &Arguments) -> ExitCode {
+pub fn run(arguments: &SimulationArguments) -> ExitCode {
     let is_search = arguments.seeds.is_some() || arguments.time.is_some();
     let count = arguments.seeds.unwrap_or(if is_search { u64::MAX } else { 1 });
     let seeds = Mutex::new((0..count).map(|offset| arguments.seed.wrapping_add(offset)));
-    let (totals, began) = (Mutex::new(Totals::default()), Instant::now());
+    let (totals, started) = (Mutex::new(SearchTotals::default()), Instant::now());
     let next_seed = || {
-        let is_late = arguments.time.is_some_and(|time| began.elapsed() >= time);
+        let is_late = arguments.time.is_some_and(|time| started.elapsed() >= time);
         seeds.lock().next().filter(|_| !(is_late || (arguments.fail_fast && totals.lock().failed > 0)))
     };
     let work = || {
         while let Some(seed) = next_seed() {
             let mut outcome = run_seed(seed, !is_search);
             if arguments.replay && outcome.violation.is_none() {
-                let replay = beside_cpu_hog(|| run_seed(seed, false));
+                let replay = run_with_cpu_hog(|| run_seed(seed, false));
                 let mismatch = (replay.digest != outcome.digest).then(|| "the digest differs".to_owned());
-                outcome.violation = replay.violation.or(mismatch).map(|why| format!("only in its replay: {why}"));
+                outcome.violation =
+                    replay.violation.or(mismatch).map(|violation| format!("only in its replay: {violation}"));
             }
-            totals.lock().add(seed, outcome);
+            totals.lock().record_outcome(seed, outcome);
         }
     };
-    thread::scope(|scope| (0..arguments.jobs.map_or_else(cpus, usize::from)).for_each(|_| drop(scope.spawn(work))));
+    thread::scope(|scope| {
+        (0..arguments.jobs.map_or_else(cpu_count, usize::from)).for_each(|_| drop(scope.spawn(work)))
+    });
     let totals = totals.into_inner();
     if is_search {
         totals.counters.iter().for_each(|(name, count)| println!("{count:14} {name}"));
-        println!("{} seeds in {:.0?}, {} failed", totals.seeds, began.elapsed(), totals.failed);
+        println!("{} seeds in {:.0?}, {} failed", totals.seeds, started.elapsed(), totals.failed);
     }
     let is_missed = |name: &&str| arguments.coverage && totals.counters.get(*name).is_none_or(|count| *count == 0);
-    let missed = RARE_PATHS.into_iter().filter(is_missed).inspect(|name| println!("never reached: {name}")).count();
+    let missed =
+        RARE_PATH_COUNTERS.into_iter().filter(is_missed).inspect(|name| println!("never reached: {name}")).count();
     if totals.seeds > 0 && totals.failed == 0 && missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-impl Totals {
-    fn add(&mut self, seed: u64, Outcome { violation, digest, virtual_seconds, counters }: Outcome) {
+impl SearchTotals {
+    fn record_outcome(&mut self, seed: u64, RunOutcome { violation, digest, virtual_seconds, counters }: RunOutcome) {
         match &violation {
             Some(violation) => println!("seed {seed} FAILED: {violation} (at {virtual_seconds} s)"),
             None => println!("seed {seed} passed: {virtual_seconds} virtual seconds, digest {digest:016x}"),
@@ -104,8 +108,8 @@ impl Totals {
     }
 }
 
-fn run_seed(seed: u64, prints_history: bool) -> Outcome {
-    let (temporary, began) = (tempdir(), Instant::now());
+fn run_seed(seed: u64, prints_history: bool) -> RunOutcome {
+    let (temporary, started) = (tempdir(), Instant::now());
     let parent = temporary.path().canonicalize().expect("a directory");
     let directory = parent.join("_".repeat(
         PATH_LEN.checked_sub(parent.as_os_str().len() + 1).expect("CAIRN_TEST_MEMORY or TMPDIR is under 50 bytes long")
@@ -118,22 +122,23 @@ fn run_seed(seed: u64, prints_history: bool) -> Outcome {
     let mut child =
         command.stdout(if prints_history { Stdio::inherit() } else { Stdio::null() }).spawn().expect("a child");
     while !prints_history && child.try_wait().expect("a child").is_none() {
-        if began.elapsed() > SEED_TIMEOUT {
+        if started.elapsed() > SEED_TIMEOUT {
             child.kill().expect("a child");
         }
         thread::park_timeout(Duration::from_millis(10));
     }
     let status = child.wait().expect("a child");
-    let outcome = std::fs::read(directory.join(OUTCOME_FILE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
-    let violation = Some(format!("no result after {:.0?}: {status}", began.elapsed()));
-    outcome.unwrap_or(Outcome { violation, ..Outcome::default() })
+    let outcome =
+        std::fs::read(directory.join(OUTCOME_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let violation = Some(format!("no result after {:.0?}: {status}", started.elapsed()));
+    outcome.unwrap_or(RunOutcome { violation, ..RunOutcome::default() })
 }
 
-fn cpus() -> usize {
+fn cpu_count() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-fn beside_cpu_hog<T>(work: impl FnOnce() -> T) -> T {
+fn run_with_cpu_hog<T>(work: impl FnOnce() -> T) -> T {
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {

@@ -8,7 +8,7 @@ mod interpose;
 #[test]
 fn the_error_about_a_held_rocksdb_lock_does_not_name_the_real_thread() {
     let directory = tempfile::tempdir().unwrap();
-    interpose::begin(1);
+    interpose::enable_on_this_thread(1);
     let _holder = rocksdb::DB::open_default(directory.path()).unwrap();
     let error = rocksdb::DB::open_default(directory.path()).unwrap_err().into_string();
     assert!(error.contains("acquiring thread 1:"), "{error}");

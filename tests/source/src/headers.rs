@@ -1,6 +1,6 @@
 //! Checks that some code reads each header that the gateway lists as supported.
 
-const LISTS: &str = include_str!("../../../gateway/server/src/api/s3/header_support.rs");
+const HEADER_SUPPORT_SOURCE: &str = include_str!("../../../gateway/server/src/api/s3/header_support.rs");
 
 /// Also covers the few headers without the `x-amz-` prefix that imply a check.
 #[test]
@@ -21,11 +21,11 @@ fn every_header_listed_as_read_appears_in_the_code() {
             }
         }
     }
-    let (list, _) = LISTS.split_once("const READ:").unwrap().1.split_once("];").unwrap();
-    let read: Vec<_> = list.split('"').skip(1).step_by(2).collect();
-    assert!(read.contains(&"x-amz-acl"), "the list was not understood");
-    let here = ["x-amz-bucket-namespace", "x-amz-storage-class"];
-    for name in read.iter().filter(|name| !here.contains(name)) {
+    let (list, _) = HEADER_SUPPORT_SOURCE.split_once("const READ:").unwrap().1.split_once("];").unwrap();
+    let listed_headers: Vec<_> = list.split('"').skip(1).step_by(2).collect();
+    assert!(listed_headers.contains(&"x-amz-acl"), "the list was not understood");
+    let exempt_headers = ["x-amz-bucket-namespace", "x-amz-storage-class"];
+    for name in listed_headers.iter().filter(|name| !exempt_headers.contains(name)) {
         assert!(code.contains(&format!("\"{name}\"")), "{name} is listed in READ, but no code reads it");
     }
     for name in ["IF_MATCH", "IF_NONE_MATCH", "IF_MODIFIED_SINCE", "IF_UNMODIFIED_SINCE", "RANGE", "\"content-md5\""] {

@@ -3,24 +3,24 @@
 
 use std::net::IpAddr;
 
-use cairn_gateway_admin_types::identities::Decision;
+use cairn_gateway_admin_types::identities::AccessExplanation;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::Identity;
+use cairn_gateway_core::identity::CallerIdentity;
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::params::RequestParams;
 
 /// Evaluates the action that the query describes, and returns the decision with its reason.
 ///
 /// # Errors
 /// `NoSuchUser`, `NoSuchBucket`, `InvalidArgument`, or the error of a Raft group that does not respond.
-pub async fn explain(gateway: &Gateway, query: &Params) -> Result<Decision, S3Error> {
+pub async fn explain_access(gateway: &Gateway, query: &RequestParams) -> Result<AccessExplanation, S3Error> {
     let parameter = |name| query.get(name).filter(|value| !value.is_empty());
     let (Some(user), Some(action), Some(resource)) = (parameter("user"), parameter("action"), parameter("resource"))
     else {
         return Err(invalid_argument("The user, action and resource parameters are required."));
     };
-    let from: Option<IpAddr> = match parameter("from").map(str::parse) {
+    let source_ip: Option<IpAddr> = match parameter("from").map(str::parse) {
         None => None,
         Some(Ok(address)) => Some(address),
         Some(Err(_)) => return Err(invalid_argument("The from parameter must be an IP address.")),
@@ -28,14 +28,14 @@ pub async fn explain(gateway: &Gateway, query: &Params) -> Result<Decision, S3Er
     if !action.starts_with("s3:") || action.contains(['*', '?']) {
         return Err(invalid_argument("The action must be a single S3 action, such as s3:GetObject."));
     }
-    let named = resource.strip_prefix("arn:aws:s3:::").unwrap_or(resource);
-    let (bucket, key) = named.split_once('/').unwrap_or((named, ""));
+    let resource_path = resource.strip_prefix("arn:aws:s3:::").unwrap_or(resource);
+    let (bucket, key) = resource_path.split_once('/').unwrap_or((resource_path, ""));
     let decision = |allowed, because, statement| {
-        let resource = format!("arn:aws:s3:::{named}");
-        Decision { user: user.to_owned(), action: action.to_owned(), resource, allowed, because, statement }
+        let resource = format!("arn:aws:s3:::{resource_path}");
+        AccessExplanation { user: user.to_owned(), action: action.to_owned(), resource, allowed, because, statement }
     };
     let caller = match user {
-        "*" => Identity::anonymous(),
+        "*" => CallerIdentity::anonymous(),
         name => {
             // Refresh the user cache, so that all earlier changes are visible.
             gateway.refresh_users().await;
@@ -46,6 +46,6 @@ pub async fn explain(gateway: &Gateway, query: &Params) -> Result<Decision, S3Er
             caller
         }
     };
-    let verdict = gate::explain_access(gateway, &caller, action, bucket, key, from).await?;
+    let verdict = gate::explain_access(gateway, &caller, action, bucket, key, source_ip).await?;
     Ok(decision(verdict.allowed, verdict.because, verdict.statement))
 }

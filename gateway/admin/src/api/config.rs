@@ -3,12 +3,14 @@
 
 use std::time::{Duration, Instant};
 
-use cairn_gateway_admin_types::settings::Config;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
+use cairn_gateway_admin_types::settings::ClusterSettingsReport;
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::history::{HistoryCommand, MAX_WINDOW_MS};
+use cairn_storage_api::meta::history::{HistoryCommand, MAX_HISTORY_WINDOW_MS};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
-use cairn_storage_base::types::{ClusterMap, DataLayout, Grace, Level, Pressure, PressureChange, ROOT_GROUP};
+use cairn_storage_base::types::{
+    ClusterLevel, ClusterMap, DataLayout, GcGrace, PressureChange, ROOT_GROUP, SpacePressure,
+};
 
 use super::storage_rules;
 
@@ -19,36 +21,45 @@ const CONFLICT_TIMEOUT: Duration = Duration::from_secs(20);
 /// group's leader applies the setting later.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The valid range of durations, in milliseconds: one second to ten years.
-const BOUNDS_MS: std::ops::RangeInclusive<u64> = 1000..=3_652 * 24 * 60 * 60 * 1000;
+const DURATION_RANGE_MS: std::ops::RangeInclusive<u64> = 1000..=3_652 * 24 * 60 * 60 * 1000;
 
-pub async fn show(client: &Client) -> Result<Config, S3Error> {
-    Ok(render(client, &newest(client).await?, &pressure(client).await?).await)
+pub async fn show_settings(client: &Client) -> Result<ClusterSettingsReport, S3Error> {
+    Ok(build_settings_report(client, &read_newest_map(client).await?, &read_gc_pressure(client).await?).await)
 }
 
-pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Config, S3Error> {
+pub async fn change_setting(
+    client: &Client,
+    name: &str,
+    value: Option<&str>,
+) -> Result<ClusterSettingsReport, S3Error> {
     if name == "history-window" {
         return set_history_window(client, value).await;
     }
     if name == "minio-defaults" {
-        return set_switch(client, name, value, Level::V5, |map, is_on| map.minio_defaults = is_on).await;
+        return set_boolean_setting(client, name, value, ClusterLevel::V5, |map, is_on| map.minio_defaults = is_on)
+            .await;
     }
     if name == "own-buckets" {
-        return set_switch(client, name, value, Level::V7, |map, is_on| map.new_buckets_need_policy = !is_on).await;
+        return set_boolean_setting(client, name, value, ClusterLevel::V7, |map, is_on| {
+            map.new_buckets_need_policy = !is_on
+        })
+        .await;
     }
-    if storage_rules::SETTINGS.contains(&name) {
+    if storage_rules::DEFAULT_RULE_SETTINGS.contains(&name) {
         storage_rules::check_level(client.level())?;
         let value = value.unwrap_or_default();
-        let map = change_map(client, |map| storage_rules::change_default(&mut map.storage_rule, name, value)).await?;
+        let map =
+            change_map(client, |map| storage_rules::change_default_rule(&mut map.storage_rule, name, value)).await?;
         tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
         // This gateway's next write must already follow the new rule.
-        client.refreshed_map().await;
-        return Ok(render(client, &map, &pressure(client).await?).await);
+        client.refresh_map().await;
+        return Ok(build_settings_report(client, &map, &read_gc_pressure(client).await?).await);
     }
     if name == "gc-pressure" {
-        let rule = "The value of gc-pressure must be from 0% to 100%, or off.";
+        let error_message = "The value of gc-pressure must be from 0% to 100%, or off.";
         let percent = (value != Some("off")).then(|| value.unwrap_or_default().parse()).transpose();
-        let percent = percent.map_err(|_| S3Error::with(Code::InvalidArgument, rule))?;
-        return change_pressure(client, PressureChange::Percent(percent), rule).await;
+        let percent = percent.map_err(|_| S3Error::with(Code::InvalidArgument, error_message))?;
+        return change_gc_pressure(client, PressureChange::Percent(percent), error_message).await;
     }
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
         let message = "There is no such setting; choose average-chunk, compression, dedup, failures, gc-grace, \
@@ -56,12 +67,12 @@ pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Con
                        out-after, own-buckets, placement or redundancy.";
         return Err(S3Error::with(Code::InvalidArgument, message));
     }
-    let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| BOUNDS_MS.contains(ms));
+    let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| DURATION_RANGE_MS.contains(ms));
     let ms =
         ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The duration must be from a second to ten years."))?;
     if name == "gc-pressure-grace" {
-        let rule = "The duration must be at least an hour, to protect uploads and downloads in progress.";
-        return change_pressure(client, PressureChange::GraceMs(ms), rule).await;
+        let error_message = "The duration must be at least an hour, to protect uploads and downloads in progress.";
+        return change_gc_pressure(client, PressureChange::GraceMs(ms), error_message).await;
     }
     let change = |map: &mut ClusterMap| {
         match name {
@@ -72,13 +83,13 @@ pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Con
     };
     let map = change_map(client, change).await?;
     tracing::info!(name, ms, epoch = %map.epoch, "changed a cluster setting");
-    let pressure = pressure(client).await?;
-    notify_groups(client, &map, Grace::of(&map.settings, &pressure)).await;
-    Ok(render(client, &map, &pressure).await)
+    let pressure = read_gc_pressure(client).await?;
+    send_grace_to_groups(client, &map, GcGrace::effective(&map.settings, &pressure)).await;
+    Ok(build_settings_report(client, &map, &pressure).await)
 }
 
 /// Yields once for each attempt to change the cluster map. The time counts from the end of the first attempt.
-pub(super) fn attempts() -> impl Iterator<Item = ()> {
+pub(super) fn map_change_attempts() -> impl Iterator<Item = ()> {
     let mut first_conflict = None;
     let is_in_time = move || first_conflict.get_or_insert_with(Instant::now).elapsed() < CONFLICT_TIMEOUT;
     std::iter::once(()).chain(std::iter::repeat_with(is_in_time).take_while(|in_time| *in_time).map(drop))
@@ -93,8 +104,8 @@ async fn change_map(
     client: &Client,
     change: impl Fn(&mut ClusterMap) -> Result<(), S3Error>,
 ) -> Result<ClusterMap, S3Error> {
-    for () in attempts() {
-        let mut map = newest(client).await?;
+    for () in map_change_attempts() {
+        let mut map = read_newest_map(client).await?;
         change(&mut map)?;
         match client.submit(ROOT_GROUP, commands::ReplaceMap { expected: map.epoch, map }).await? {
             Ok(map) => return Ok(map),
@@ -106,59 +117,59 @@ async fn change_map(
 }
 
 /// Changes a setting of the cluster map that is on or off, and exists from cluster level `level`.
-async fn set_switch(
+async fn set_boolean_setting(
     client: &Client,
     name: &str,
     value: Option<&str>,
-    level: Level,
-    store: fn(&mut ClusterMap, bool),
-) -> Result<Config, S3Error> {
+    level: ClusterLevel,
+    set_field: fn(&mut ClusterMap, bool),
+) -> Result<ClusterSettingsReport, S3Error> {
     let is_on = match value {
         Some("on") => true,
         Some("off") => false,
         _ => return Err(S3Error::with(Code::InvalidArgument, format!("The value of {name} must be on or off."))),
     };
-    let available = client.level().require(level, &format!("The setting {name}"));
-    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    let level_check = client.level().require(level, &format!("The setting {name}"));
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
     let change = |map: &mut ClusterMap| {
-        store(map, is_on);
+        set_field(map, is_on);
         Ok(())
     };
     let map = change_map(client, change).await?;
     tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
     // This gateway's next request must already follow the setting.
-    client.refreshed_map().await;
-    Ok(render(client, &map, &pressure(client).await?).await)
+    client.refresh_map().await;
+    Ok(build_settings_report(client, &map, &read_gc_pressure(client).await?).await)
 }
 
 /// Sends the default history window to every metadata group. Fails unless all of them have stored it.
-async fn set_history_window(client: &Client, value: Option<&str>) -> Result<Config, S3Error> {
-    let available = client.level().require(Level::V4, "The setting history-window");
-    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
-    let rule = "The history window must be from a second to ten years, or off.";
+async fn set_history_window(client: &Client, value: Option<&str>) -> Result<ClusterSettingsReport, S3Error> {
+    let level_check = client.level().require(ClusterLevel::V4, "The setting history-window");
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    let error_message = "The history window must be from a second to ten years, or off.";
     let window_ms = if value == Some("off") { Some(0) } else { value.and_then(|value| value.parse().ok()) };
-    let window_ms = window_ms.filter(|ms| *ms == 0 || (1000..=MAX_WINDOW_MS).contains(ms));
-    let window_ms = window_ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, rule))?;
-    let map = newest(client).await?;
-    let sent = map.metadata_groups().map(|group| async move {
+    let window_ms = window_ms.filter(|ms| *ms == 0 || (1000..=MAX_HISTORY_WINDOW_MS).contains(ms));
+    let window_ms = window_ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, error_message))?;
+    let map = read_newest_map(client).await?;
+    let submissions = map.metadata_groups().map(|group| async move {
         let command = HistoryCommand::SetDefaultWindow { window_ms };
         (!matches!(client.submit(group, command).await, Ok(Ok(_)))).then(|| group.to_string())
     });
-    let failed: Vec<_> = futures::future::join_all(sent).await.into_iter().flatten().collect();
-    if !failed.is_empty() {
+    let failed_groups: Vec<_> = futures::future::join_all(submissions).await.into_iter().flatten().collect();
+    if !failed_groups.is_empty() {
         let problem = format!(
             "The history window may be unchanged in these metadata groups: {}. See `cairn status`, and set it again.",
-            failed.join(", ")
+            failed_groups.join(", ")
         );
         return Err(S3Error::with(Code::ServiceUnavailable, problem));
     }
     tracing::info!(name = "history-window", ms = window_ms, "changed a cluster setting");
-    show(client).await
+    show_settings(client).await
 }
 
 /// Returns the longest default history window among the metadata groups that respond, and whether every group has it.
-async fn history_window(client: &Client, map: &ClusterMap) -> (Option<u64>, Option<bool>) {
-    if client.level() < Level::V4 {
+async fn read_history_window(client: &Client, map: &ClusterMap) -> (Option<u64>, Option<bool>) {
+    if client.level() < ClusterLevel::V4 {
         return (None, None);
     }
     let responses = map.metadata_groups().map(|group| async move {
@@ -169,9 +180,13 @@ async fn history_window(client: &Client, map: &ClusterMap) -> (Option<u64>, Opti
     (longest, Some(longest.is_some() && windows.iter().all(|window| *window == longest)))
 }
 
-/// Changes a setting that makes garbage collection run sooner when disks are nearly full. `rule` is the error message
+/// Changes a setting that makes garbage collection run sooner when disks are nearly full. `error_message` is the error message
 /// if the root group rejects the value.
-async fn change_pressure(client: &Client, change: PressureChange, rule: &'static str) -> Result<Config, S3Error> {
+async fn change_gc_pressure(
+    client: &Client,
+    change: PressureChange,
+    error_message: &'static str,
+) -> Result<ClusterSettingsReport, S3Error> {
     let summary = match &change {
         PressureChange::Percent(Some(percent)) => format!("gc-pressure {percent}%"),
         PressureChange::Percent(None) => "gc-pressure off".to_owned(),
@@ -180,31 +195,31 @@ async fn change_pressure(client: &Client, change: PressureChange, rule: &'static
     };
     match client.submit(ROOT_GROUP, RootCommand::ChangePressure(change)).await? {
         Ok(_) => tracing::info!(change = summary, "changed a cluster setting"),
-        Err(Rejection::Invalid) => return Err(S3Error::with(Code::InvalidArgument, rule)),
+        Err(Rejection::Invalid) => return Err(S3Error::with(Code::InvalidArgument, error_message)),
         Err(rejection) => return Err(unexpected_rejection(rejection)),
     }
-    show(client).await
+    show_settings(client).await
 }
 
-pub async fn pressure(client: &Client) -> Result<Pressure, S3Error> {
+pub async fn read_gc_pressure(client: &Client) -> Result<SpacePressure, S3Error> {
     Ok(client.read(ROOT_GROUP, queries::Pressure {}).await?)
 }
 
-pub async fn newest(client: &Client) -> Result<ClusterMap, S3Error> {
-    client.read(ROOT_GROUP, queries::Map {}).await?.ok_or_else(|| unexpected("Map"))
+pub async fn read_newest_map(client: &Client) -> Result<ClusterMap, S3Error> {
+    client.read(ROOT_GROUP, queries::Map {}).await?.ok_or_else(|| unexpected_state("Map"))
 }
 
 /// Sends the new grace time of garbage collection to all metadata groups now, instead of waiting for each group's
 /// leader to apply it.
-async fn notify_groups(client: &Client, map: &ClusterMap, grace: Grace) {
-    let grace_ms = grace.chunks_ms();
-    let sent = map.metadata_groups().map(|group| async move {
-        let sent = client.submit(group, Command::SetGrace { grace_ms });
-        if !matches!(tokio::time::timeout(GROUP_TIMEOUT, sent).await, Ok(Ok(Ok(_)))) {
+async fn send_grace_to_groups(client: &Client, map: &ClusterMap, grace: GcGrace) {
+    let grace_ms = grace.chunk_grace_ms();
+    let submission = map.metadata_groups().map(|group| async move {
+        let submission = client.submit(group, Command::SetGrace { grace_ms });
+        if !matches!(tokio::time::timeout(GROUP_TIMEOUT, submission).await, Ok(Ok(Ok(_)))) {
             tracing::warn!(%group, "failed to send the new grace period to a group; its leader will apply it later");
         }
     });
-    futures::future::join_all(sent).await;
+    futures::future::join_all(submission).await;
 }
 
 /// Returns the value of the setting `placement`.
@@ -212,9 +227,13 @@ pub fn placement_name(layout: &DataLayout) -> &'static str {
     if layout.uses_ranges() { "ranges" } else { "rendezvous" }
 }
 
-pub async fn render(client: &Client, map: &ClusterMap, pressure: &Pressure) -> Config {
-    let (history_window_ms, history_window_consistent) = history_window(client, map).await;
-    Config {
+pub async fn build_settings_report(
+    client: &Client,
+    map: &ClusterMap,
+    pressure: &SpacePressure,
+) -> ClusterSettingsReport {
+    let (history_window_ms, history_window_consistent) = read_history_window(client, map).await;
+    ClusterSettingsReport {
         gc_grace_ms: map.settings.gc_grace_ms(),
         gc_pressure_percent: pressure.percent,
         gc_pressure_grace_ms: pressure.grace_ms,

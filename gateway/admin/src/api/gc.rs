@@ -1,27 +1,28 @@
 //! On-demand garbage collection: of the data whose grace time has passed, or [early](garbage), of all deleted data.
 
 use cairn_gateway_admin_types::chunks::{
-    Collected, DeletedSize, DiskGarbage, DiskSweep, EarlyCollection, Garbage, GroupCollection, GroupGarbage, Run,
+    DeletedSize, DiskGarbage, DiskSweep, EarlyCollection, GarbageReport, GcStepResponse, GroupCollection, GroupGarbage,
+    RunState,
 };
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_gateway_protocol::xml::iso_8601;
+use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::client::{Client, usage};
-use cairn_storage_api::meta::commands::Progress;
+use cairn_storage_api::meta::commands::StepProgress;
 use cairn_storage_api::meta::{Command, commands, garbage, queries};
-use cairn_storage_api::status::Requested;
-use cairn_storage_base::types::{DiskEntry, DiskId, DiskState, Grace, GroupId, Level};
+use cairn_storage_api::status::ScanRequestState;
+use cairn_storage_base::types::{ClusterLevel, DiskEntry, DiskId, DiskState, GcGrace, GroupId};
 use futures::future::join_all;
 
 use super::config;
 
 /// The maximum number of chunk references or expired metadata entries that one garbage collection command removes.
-const STEP: u32 = 1000;
+const MAX_ENTRIES_PER_STEP: u32 = 1000;
 
-pub async fn collect(client: &Client) -> Result<Collected, S3Error> {
-    let map = config::newest(client).await?;
-    let grace = Grace::of(&map.settings, &config::pressure(client).await?);
-    let steps = join_all(map.metadata_groups().map(|group| step(client, group, grace))).await;
-    Ok(Collected {
+pub async fn collect_garbage(client: &Client) -> Result<GcStepResponse, S3Error> {
+    let map = config::read_newest_map(client).await?;
+    let grace = GcGrace::effective(&map.settings, &config::read_gc_pressure(client).await?);
+    let steps = join_all(map.metadata_groups().map(|group| run_gc_step(client, group, grace))).await;
+    Ok(GcStepResponse {
         taken: steps.iter().flatten().map(|step| u64::from(step.taken)).sum::<u64>(),
         more: steps.iter().flatten().any(|step| step.more),
         complete: steps.iter().all(Option::is_some),
@@ -29,38 +30,43 @@ pub async fn collect(client: &Client) -> Result<Collected, S3Error> {
 }
 
 /// Runs one garbage collection step in a Raft group. Returns `None` if the group does not respond.
-async fn step(client: &Client, group: GroupId, grace: Grace) -> Option<Progress> {
+async fn run_gc_step(client: &Client, group: GroupId, grace: GcGrace) -> Option<StepProgress> {
     // The group's leader may not have applied the grace period for space pressure yet.
-    client.submit(group, Command::SetGrace { grace_ms: grace.chunks_ms() }).await.ok()?.ok()?;
-    client.submit(group, commands::CollectGarbage { limit: STEP, grace_ms: grace.manifests_ms() }).await.ok()?.ok()
+    client.submit(group, Command::SetGrace { grace_ms: grace.chunk_grace_ms() }).await.ok()?.ok()?;
+    client
+        .submit(group, commands::CollectGarbage { limit: MAX_ENTRIES_PER_STEP, grace_ms: grace.manifest_grace_ms() })
+        .await
+        .ok()?
+        .ok()
 }
 
-pub async fn status(client: &Client, start: bool) -> Result<Garbage, S3Error> {
-    let map = config::newest(client).await?;
-    let pressure = config::pressure(client).await?;
-    let grace = Grace::of(&map.settings, &pressure);
-    let groups = join_all(map.metadata_groups().map(|group| of_group(client, group)));
+pub async fn garbage_report(client: &Client, start_scan: bool) -> Result<GarbageReport, S3Error> {
+    let map = config::read_newest_map(client).await?;
+    let pressure = config::read_gc_pressure(client).await?;
+    let grace = GcGrace::effective(&map.settings, &pressure);
+    let groups = join_all(map.metadata_groups().map(|group| group_garbage(client, group)));
     let disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed);
-    let disks = join_all(disks.map(|disk| of_disk(client, disk, start)));
+    let disks = join_all(disks.map(|disk| disk_garbage(client, disk, start_scan)));
     let (groups, disks) = tokio::join!(groups, disks);
-    Ok(Garbage {
+    Ok(GarbageReport {
         pressure: pressure.active,
         grace_ms: grace.0,
-        manifest_grace_ms: grace.manifests_ms(),
-        chunk_grace_ms: grace.chunks_ms(),
+        manifest_grace_ms: grace.manifest_grace_ms(),
+        chunk_grace_ms: grace.chunk_grace_ms(),
         groups,
         disks,
     })
 }
 
-async fn of_group(client: &Client, group: GroupId) -> GroupGarbage {
-    let dead = client.read(group, queries::Statistics {}).await.ok().map(|statistics| statistics.garbage_manifests);
-    GroupGarbage { group: group.0, garbage_manifests: dead }
+async fn group_garbage(client: &Client, group: GroupId) -> GroupGarbage {
+    let garbage_manifests =
+        client.read(group, queries::Statistics {}).await.ok().map(|statistics| statistics.garbage_manifests);
+    GroupGarbage { group: group.0, garbage_manifests }
 }
 
-async fn of_disk(client: &Client, disk: &DiskEntry, start: bool) -> DiskGarbage {
+async fn disk_garbage(client: &Client, disk: &DiskEntry, start_scan: bool) -> DiskGarbage {
     let status = match client.repair_disk(disk.id).filter(|_| client.is_up(disk.id)) {
-        Some(service) => service.walk(start).await.ok(),
+        Some(service) => service.walk(start_scan).await.ok(),
         None => None,
     };
     let status = status.as_ref();
@@ -68,8 +74,8 @@ async fn of_disk(client: &Client, disk: &DiskEntry, start: bool) -> DiskGarbage 
         disk: disk.id.to_string(),
         node: disk.node.0,
         reached: status.is_some(),
-        run: status.map(|status| run_of(status.requested)),
-        finished: status.and_then(|status| status.finished_ms).map(iso_8601),
+        run: status.map(|status| to_run_state(status.requested)),
+        finished: status.and_then(|status| status.finished_ms).map(format_iso_8601),
         checked: status.map(|status| status.checked),
         chunks: status.map(|status| status.chunks),
         condemned_bytes: status.map(|status| status.condemned_bytes),
@@ -77,43 +83,43 @@ async fn of_disk(client: &Client, disk: &DiskEntry, start: bool) -> DiskGarbage 
     }
 }
 
-fn run_of(requested: Requested) -> Run {
+fn to_run_state(requested: ScanRequestState) -> RunState {
     match requested {
-        Requested::Never => Run::Never,
-        Requested::Waiting => Run::Waiting,
-        Requested::Running => Run::Running,
-        Requested::Done => Run::Done,
-        Requested::Failed => Run::Failed,
+        ScanRequestState::Never => RunState::Never,
+        ScanRequestState::Waiting => RunState::Waiting,
+        ScanRequestState::Running => RunState::Running,
+        ScanRequestState::Done => RunState::Done,
+        ScanRequestState::Failed => RunState::Failed,
     }
 }
 
-pub async fn deleted_size(client: &Client) -> DeletedSize {
-    let measured = usage::garbage(client).await;
-    DeletedSize { bytes: measured.bytes, partial: measured.is_partial }
+pub async fn measure_deleted_size(client: &Client) -> DeletedSize {
+    let size = usage::measure_garbage(client).await;
+    DeletedSize { bytes: size.bytes, partial: size.is_partial }
 }
 
 fn require_early_collection(client: &Client) -> Result<(), S3Error> {
-    let available = client.level().require(Level::V6, "Early garbage collection");
-    available.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
+    let level_check = client.level().require(ClusterLevel::V6, "Early garbage collection");
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
 }
 
 /// Requests an early collection in every group. Fails unless all have committed the request.
-pub async fn collect_early(client: &Client) -> Result<EarlyCollection, S3Error> {
+pub async fn request_early_collection(client: &Client) -> Result<EarlyCollection, S3Error> {
     require_early_collection(client)?;
-    let map = config::newest(client).await?;
+    let map = config::read_newest_map(client).await?;
     let requests = map.metadata_groups().map(|group| client.submit(group, garbage::RequestCollection {}));
     for response in join_all(requests).await {
         response?.map_err(unexpected_rejection)?;
     }
-    early_status(client, false).await
+    early_collection_report(client, false).await
 }
 
-/// Returns the state of early collection, after requesting a sweep on each disk if `start`.
-pub async fn early_status(client: &Client, start: bool) -> Result<EarlyCollection, S3Error> {
+/// Returns the state of early collection, after requesting a sweep on each disk if `start_sweep`.
+pub async fn early_collection_report(client: &Client, start_sweep: bool) -> Result<EarlyCollection, S3Error> {
     require_early_collection(client)?;
-    let map = config::newest(client).await?;
+    let map = config::read_newest_map(client).await?;
     let members: Vec<_> = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).collect();
-    let sweeps = join_all(members.iter().map(|disk| sweep(client, disk.id, start)));
+    let sweeps = join_all(members.iter().map(|disk| disk_sweep_state(client, disk.id, start_sweep)));
     let states = join_all(map.metadata_groups().map(|group| client.read(group, garbage::State { manifests: vec![] })));
     let (sweeps, states) = tokio::join!(sweeps, states);
 
@@ -144,7 +150,7 @@ pub async fn early_status(client: &Client, start: bool) -> Result<EarlyCollectio
     Ok(EarlyCollection { blockers, groups, disks })
 }
 
-async fn sweep(client: &Client, disk: DiskId, start: bool) -> Option<Run> {
+async fn disk_sweep_state(client: &Client, disk: DiskId, start_sweep: bool) -> Option<RunState> {
     let service = client.repair_disk(disk).filter(|_| client.is_up(disk))?;
-    service.early_sweep(start).await.ok().map(run_of)
+    service.early_sweep(start_sweep).await.ok().map(to_run_state)
 }

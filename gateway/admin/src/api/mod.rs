@@ -26,26 +26,26 @@ mod upgrade;
 
 use std::sync::LazyLock;
 
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::routing::Router;
-use cairn_gateway_core::routing::extract::routable;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::routing::ApiRouter;
+use cairn_gateway_core::routing::extract::to_routable_request;
 use futures::future::BoxFuture;
 
-pub use self::cluster::{parse_change as cluster_change, preview};
-pub use self::health::{export_metrics, status};
+pub use self::cluster::{parse_change as cluster_change, preview_disk_change};
+pub use self::health::{export_metrics, health_report};
 
 /// Maximum size of a request body, in bytes.
 pub const MAX_BODY_LEN: usize = 48 << 10;
 
-static ROUTER: LazyLock<Router> = LazyLock::new(|| routes::all().build());
+static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| routes::admin_routes().build());
 
 /// Handles an authorized request. `request.key` is its path below `/_cairn/`.
 #[inline(never)]
-pub fn handle(gateway: &Gateway, pass: Pass, request: Request) -> BoxFuture<'_, Reply> {
+pub fn handle(gateway: &Gateway, pass: AuthorizedPass, request: GatewayRequest) -> BoxFuture<'_, HandlerResult> {
     Box::pin(async move {
-        let _permit = identities::check_read(gateway, pass, &request).await?;
-        ROUTER.call(&request.key.clone(), routable(gateway, Some(pass), request)).await
+        let _permit = identities::authorize_identity_read(gateway, pass, &request).await?;
+        ROUTER.dispatch(&request.key.clone(), to_routable_request(gateway, Some(pass), request)).await
     })
 }

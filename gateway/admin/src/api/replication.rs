@@ -4,26 +4,26 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use cairn_gateway_admin_types::backup::{Replication, Target};
+use cairn_gateway_admin_types::backup::{ReplicationReport, ReplicationTargetReport};
 use cairn_gateway_admin_types::replication::ComparisonPage;
 use cairn_gateway_admin_types::status::ReplicationQueue;
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::replication::{Mode, TargetState, Targets, approval_remedy};
-use cairn_gateway_core::request::Request;
-use cairn_gateway_core::routing::extract::Path;
-use cairn_gateway_core::routing::response::{Json, JsonReply};
+use cairn_gateway_core::replication::{ComparisonMode, DestinationState, ReplicationTargets, approval_remedy};
+use cairn_gateway_core::request::GatewayRequest;
+use cairn_gateway_core::routing::extract::PathParams;
+use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::record::Setting;
-use cairn_storage_api::meta::replication::{Audit, Backlog, Configuration};
-use cairn_storage_base::types::{GroupId, Level, now_ms};
+use cairn_storage_api::meta::record::BucketSetting;
+use cairn_storage_api::meta::replication::{ReplicationAudit, ReplicationBacklog, ReplicationConfig};
+use cairn_storage_base::types::{ClusterLevel, GroupId, now_ms};
 use futures::future::join_all;
 use metrics::gauge;
 use tokio::time::timeout;
 
-use super::quota::entry;
+use super::quota::find_active_bucket;
 
 /// How long to wait for each Raft group to report its backlogs.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,90 +31,99 @@ const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A probe's result is reused for at least this long times the number of queues, which bounds the rate of probes.
 const PROBE_SPACING: Duration = Duration::from_millis(20);
 /// How long the metrics reuse a probe's result. A target may charge for each request.
-pub(super) const METRICS_PROBE_AGE: Duration = Duration::from_secs(5 * 60);
+pub(super) const METRICS_MAX_PROBE_AGE: Duration = Duration::from_secs(5 * 60);
 
-pub(super) async fn status(gateway: Gateway, pass: Pass) -> Json<Replication> {
+pub(super) async fn replication_report(gateway: Gateway, pass: AuthorizedPass) -> SortedJson<ReplicationReport> {
     let (client, targets) = (gateway.client(pass), &gateway.settings().replication);
-    let (buckets, complete) = backlogs(client, targets, Duration::ZERO).await;
+    let (buckets, complete) = collect_backlogs(client, targets, Duration::ZERO).await;
     let targets = targets.all().iter().cloned();
-    let targets = targets.map(|own| Target { name: own.name, endpoint: own.endpoint, buckets: own.buckets }).collect();
-    Json(Replication { targets, buckets, complete })
+    let targets = targets
+        .map(|target| ReplicationTargetReport { name: target.name, endpoint: target.endpoint, buckets: target.buckets })
+        .collect();
+    SortedJson(ReplicationReport { targets, buckets, complete })
 }
 
-pub(super) async fn verify(
+pub(super) async fn verify_replication(
     gateway: Gateway,
-    pass: Pass,
-    Path([bucket]): Path<1>,
-    request: Request,
-) -> JsonReply<ComparisonPage> {
-    compare(&gateway, pass, request, &bucket, Mode::Verify).await.map(Json)
+    pass: AuthorizedPass,
+    PathParams([bucket]): PathParams<1>,
+    request: GatewayRequest,
+) -> JsonResult<ComparisonPage> {
+    compare_page(&gateway, pass, request, &bucket, ComparisonMode::Verify).await.map(SortedJson)
 }
 
-pub(super) async fn resync(
+pub(super) async fn resync_replication(
     gateway: Gateway,
-    pass: Pass,
-    Path([bucket]): Path<1>,
-    request: Request,
-) -> JsonReply<ComparisonPage> {
-    let mode = Mode::Resync { overwrite: request.query.has("force") };
-    compare(&gateway, pass, request, &bucket, mode).await.map(Json)
+    pass: AuthorizedPass,
+    PathParams([bucket]): PathParams<1>,
+    request: GatewayRequest,
+) -> JsonResult<ComparisonPage> {
+    let mode = ComparisonMode::Resync { overwrite: request.query.has("force") };
+    compare_page(&gateway, pass, request, &bucket, mode).await.map(SortedJson)
 }
 
-async fn compare(
+async fn compare_page(
     gateway: &Gateway,
-    pass: Pass,
-    mut request: Request,
+    pass: AuthorizedPass,
+    mut request: GatewayRequest,
     bucket: &str,
-    mode: Mode,
+    mode: ComparisonMode,
 ) -> Result<ComparisonPage, S3Error> {
-    let mode = if request.query.has("dry-run") { Mode::DryRun } else { mode };
-    let available = gateway.level().require(Level::V5, "Verifying replication");
-    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    let mode = if request.query.has("dry-run") { ComparisonMode::DryRun } else { mode };
+    let level_check = gateway.cluster_level().require(ClusterLevel::V5, "Verifying replication");
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
     let step = serde_json::from_slice(&request.read_document(gateway).await?)
         .map_err(|error| S3Error::with(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
-    let bucket = entry(gateway.client(pass), bucket).await?;
+    let bucket = find_active_bucket(gateway.client(pass), bucket).await?;
     let comparer = gateway.settings().replication.comparer();
     let comparer = comparer.ok_or_else(|| S3Error::with(Code::InvalidRequest, "This gateway does not replicate."))?;
     comparer.compare(&bucket, step, mode).await
 }
 
 /// Returns one element for each bucket and destination, and whether every group responded. A destination that seems up
-/// to date is probed, unless that was done within `probe_age`.
-pub(super) async fn backlogs(client: &Client, targets: &Targets, probe_age: Duration) -> (Vec<ReplicationQueue>, bool) {
-    if client.level() < Level::V4 {
+/// to date is probed, unless that was done within `max_probe_age`.
+pub(super) async fn collect_backlogs(
+    client: &Client,
+    targets: &ReplicationTargets,
+    max_probe_age: Duration,
+) -> (Vec<ReplicationQueue>, bool) {
+    if client.level() < ClusterLevel::V4 {
         return (Vec::new(), true);
     }
 
-    let queries: Vec<_> =
-        client.map().metadata_groups().map(|group| timeout(GROUP_TIMEOUT, of_group(client, group))).collect();
+    let queries: Vec<_> = client
+        .map()
+        .metadata_groups()
+        .map(|group| timeout(GROUP_TIMEOUT, load_destination_facts(client, group)))
+        .collect();
     let (mut facts, mut is_complete) = (Vec::new(), true);
     for response in join_all(queries).await {
-        if let Ok(Ok(more)) = response {
-            facts.extend(more);
+        if let Ok(Ok(group_facts)) = response {
+            facts.extend(group_facts);
         } else {
             is_complete = false;
         }
     }
-    let probe_age = probe_age.max(PROBE_SPACING * facts.len() as u32);
-    let evaluations: Vec<_> = facts.iter().map(|facts| evaluate(facts, targets, probe_age)).collect();
+    let max_probe_age = max_probe_age.max(PROBE_SPACING * facts.len() as u32);
+    let evaluations: Vec<_> = facts.iter().map(|facts| probe_and_render_queue(facts, targets, max_probe_age)).collect();
     let mut queues = join_all(evaluations).await;
     queues.sort_by_cached_key(|queue| (queue.bucket.clone(), queue.target.clone(), queue.destination.clone()));
     (queues, is_complete)
 }
 
 /// A metadata group's state for one destination.
-struct Facts {
+struct DestinationFacts {
     group: GroupId,
-    backlog: Backlog,
-    audit: Audit,
+    backlog: ReplicationBacklog,
+    audit: ReplicationAudit,
     /// Skipped changes are counted from level 5.
-    level: Level,
+    level: ClusterLevel,
 }
 
-async fn of_group(client: &Client, group: GroupId) -> Result<Vec<Facts>, S3Error> {
+async fn load_destination_facts(client: &Client, group: GroupId) -> Result<Vec<DestinationFacts>, S3Error> {
     // The audits are read last, so that an entry that is refused in between appears in one of the two.
     let (backlogs, level) = (client.read(group, queries::Backlogs {}).await?, client.level());
-    let audits = if level >= Level::V5 && !backlogs.is_empty() {
+    let audits = if level >= ClusterLevel::V5 && !backlogs.is_empty() {
         client.read(group, queries::Audits {}).await?
     } else {
         Vec::new()
@@ -126,22 +135,27 @@ async fn of_group(client: &Client, group: GroupId) -> Result<Vec<Facts>, S3Error
             Some(audit) => audit,
             None => audit_from_rules(client, group, &backlog).await?,
         };
-        facts.push(Facts { group, backlog, audit, level });
+        facts.push(DestinationFacts { group, backlog, audit, level });
     }
     Ok(facts)
 }
 
 /// Stands in for the audit below cluster level 5, and of a destination whose rules were removed.
-async fn audit_from_rules(client: &Client, group: GroupId, backlog: &Backlog) -> Result<Audit, S3Error> {
+async fn audit_from_rules(
+    client: &Client,
+    group: GroupId,
+    backlog: &ReplicationBacklog,
+) -> Result<ReplicationAudit, S3Error> {
     let settings = client.read(group, queries::BucketSettings { bucket: backlog.bucket }).await?;
-    let rules = settings.get(Setting::Replication).and_then(|value| Configuration::decode(value)).unwrap_or_default();
-    Ok(Audit {
+    let rules =
+        settings.get(BucketSetting::Replication).and_then(|value| ReplicationConfig::decode(value)).unwrap_or_default();
+    Ok(ReplicationAudit {
         bucket: backlog.bucket,
         destination: backlog.destination.clone(),
         skipped: 0,
         refused: 0,
         skips: 0,
-        disabled: rules.enabled(&backlog.destination).next().is_none(),
+        disabled: rules.enabled_rules(&backlog.destination).next().is_none(),
         paused: false,
         restored: false,
         has_sent: true,
@@ -151,53 +165,68 @@ async fn audit_from_rules(client: &Client, group: GroupId, backlog: &Backlog) ->
     })
 }
 
-async fn evaluate(facts: &Facts, targets: &Targets, probe_age: Duration) -> ReplicationQueue {
-    let (queue, audit) = (render(facts, targets, &TargetState::Plausible), &facts.audit);
+async fn probe_and_render_queue(
+    facts: &DestinationFacts,
+    targets: &ReplicationTargets,
+    max_probe_age: Duration,
+) -> ReplicationQueue {
+    let (queue, audit) = (render_queue(facts, targets, &DestinationState::Plausible), &facts.audit);
     if let Some(comparer) = targets.comparer().filter(|_| !audit.disabled || queue.entries > 0) {
-        let state = comparer.probe_approval(facts.group, &queue.bucket, audit, probe_age).await;
-        if state != TargetState::Plausible {
-            return render(facts, targets, &state);
+        let state = comparer.probe_approval(facts.group, &queue.bucket, audit, max_probe_age).await;
+        if state != DestinationState::Plausible {
+            return render_queue(facts, targets, &state);
         }
     }
     let has_copies = audit.has_sent || audit.verified.is_some() || audit.target_site.is_some();
     match targets.comparer().filter(|_| queue.up_to_date && has_copies) {
-        Some(comparer) => render(facts, targets, &comparer.probe(facts.group, &queue.bucket, audit, probe_age).await),
+        Some(comparer) => {
+            render_queue(facts, targets, &comparer.probe(facts.group, &queue.bucket, audit, max_probe_age).await)
+        }
         None => queue,
     }
 }
 
-fn render(Facts { backlog, audit, level, .. }: &Facts, targets: &Targets, probed: &TargetState) -> ReplicationQueue {
+fn render_queue(
+    DestinationFacts { backlog, audit, level, .. }: &DestinationFacts,
+    targets: &ReplicationTargets,
+    target_state: &DestinationState,
+) -> ReplicationQueue {
     let (bucket, target) = (&backlog.bucket_name, &backlog.destination.target);
-    let (failed, is_allowed) = (backlog.failed.saturating_add(audit.refused), targets.allows(target, bucket));
-    let last_error = match probed {
+    let (failed, is_allowed) = (backlog.failed.saturating_add(audit.refused), targets.allows_bucket(target, bucket));
+    let last_error = match target_state {
         _ if !is_allowed => {
             Some(format!("this gateway's replication_allow setting does not let {bucket} use the target {target}"))
         }
-        TargetState::Failing(error) => Some(format!("failed to check the target: {error}")),
+        DestinationState::Failing(error) => Some(format!("failed to check the target: {error}")),
         _ => targets.last_error(backlog.bucket, &backlog.destination).filter(|_| failed > 0),
     };
-    let held = *probed == TargetState::Unapproved;
+    let held = *target_state == DestinationState::Unapproved;
     let differences = audit.verified.map_or(0, |last| last.differences);
-    let is_replaced = audit.target_replaced || *probed == TargetState::Replaced;
-    let is_unchecked = !is_allowed || matches!(probed, TargetState::Unchecked | TargetState::Failing(_));
+    let is_replaced = audit.target_replaced || *target_state == DestinationState::Replaced;
+    let is_unchecked =
+        !is_allowed || matches!(target_state, DestinationState::Unchecked | DestinationState::Failing(_));
 
     // Each row: whether it applies, the reason, and what to do before a resync, if one is needed.
     let rows = [
         (audit.disabled, "rule disabled", Some("Enable the rule, then run")),
         (audit.paused, "paused", None),
         (held, "held because the destination is not approved", None),
-        (*probed == TargetState::NoBucket, "the target's bucket is missing", Some("Create the bucket, then run")),
+        (
+            *target_state == DestinationState::NoBucket,
+            "the target's bucket is missing",
+            Some("Create the bucket, then run"),
+        ),
         (audit.refused > 0, "the target refused versions", Some("Fix the cause, then run")),
         (audit.skipped > 0, "changes were skipped", Some("Run")),
         (audit.restored, "this cluster was restored", Some("If the target took over, fail back. Otherwise run")),
         (is_replaced, "the target's bucket was replaced", Some("Run")),
-        (*probed == TargetState::Emptied, "the target has lost objects", Some("Run")),
+        (*target_state == DestinationState::Emptied, "the target has lost objects", Some("Run")),
         (differences > 0, "the last verification found differences", Some("Run")),
         (is_unchecked, "the target could not be checked", None),
     ];
     let rows = || rows.iter().filter(|(applies, ..)| *applies);
     let resync =
-        rows().find_map(|(.., first)| *first).map(|first| format!("{first} `cairn replication resync {bucket}`."));
+        rows().find_map(|(.., remedy)| *remedy).map(|remedy| format!("{remedy} `cairn replication resync {bucket}`."));
     let queue = ReplicationQueue {
         bucket: bucket.clone(),
         target: target.clone(),
@@ -209,7 +238,7 @@ fn render(Facts { backlog, audit, level, .. }: &Facts, targets: &Targets, probed
         scanning: backlog.scanning,
         last_error,
         refused: audit.refused,
-        skipped: (*level >= Level::V5).then_some(audit.skipped),
+        skipped: (*level >= ClusterLevel::V5).then_some(audit.skipped),
         disabled: audit.disabled,
         paused: audit.paused,
         held,
@@ -217,7 +246,7 @@ fn render(Facts { backlog, audit, level, .. }: &Facts, targets: &Targets, probed
         differences,
         up_to_date: false,
         // A disabled rule alone has lost nothing.
-        needs_resync: rows().skip(audit.disabled.into()).any(|(.., first)| first.is_some()),
+        needs_resync: rows().skip(audit.disabled.into()).any(|(.., remedy)| remedy.is_some()),
         reasons: rows().map(|(_, reason, _)| (*reason).to_owned()).collect(),
         action: if held {
             Some(approval_remedy(bucket, &backlog.destination, *level))
@@ -231,10 +260,10 @@ fn render(Facts { backlog, audit, level, .. }: &Facts, targets: &Targets, probed
 }
 
 /// Exports what the queues' own gauges do not show, summed for each of this gateway's targets.
-pub(super) fn publish(queues: &[ReplicationQueue], targets: &Targets) {
+pub(super) fn publish_queue_gauges(queues: &[ReplicationQueue], targets: &ReplicationTargets) {
     let mut by_target: BTreeMap<_, Vec<_>> = targets.all().iter().map(|target| (&target.name, Vec::new())).collect();
     for queue in queues {
-        by_target.entry(&queue.target).and_modify(|own| own.push(queue));
+        by_target.entry(&queue.target).and_modify(|target_queues| target_queues.push(queue));
     }
     for (target, queues) in by_target {
         let labels = [("target", target.clone())];

@@ -1,51 +1,59 @@
 //! The rules for deduplication and compression.
 
-use cairn_gateway_admin_types::call::encode;
-use cairn_gateway_admin_types::settings::{NewRules, StorageRules};
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_admin_types::call::encode_body;
+use cairn_gateway_admin_types::settings::{NewStorageRules, StorageRules};
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::Request;
-use cairn_gateway_core::routing::extract::Path;
-use cairn_gateway_core::routing::response::{Json, JsonReply};
+use cairn_gateway_core::request::GatewayRequest;
+use cairn_gateway_core::routing::extract::PathParams;
+use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
-use cairn_storage_base::types::{BucketRules, InvalidRule, Level, StorageRule};
+use cairn_storage_base::types::{BucketStorageRules, ClusterLevel, InvalidStorageRule, StorageRule};
 
-use super::quota::entry;
+use super::quota::find_active_bucket;
 
 /// The cluster-wide settings that make up the default rule.
-pub(super) const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
+pub(super) const DEFAULT_RULE_SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
 
-pub(super) async fn show(gateway: Gateway, pass: Pass, Path([bucket]): Path<1>) -> JsonReply<StorageRules> {
-    get(&gateway, pass, &bucket).await.map(Json)
+pub(super) async fn get_rules(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([bucket]): PathParams<1>,
+) -> JsonResult<StorageRules> {
+    load_bucket_rules(&gateway, pass, &bucket).await.map(SortedJson)
 }
 
-pub(super) async fn replace(
+pub(super) async fn put_rules(
     gateway: Gateway,
-    pass: Pass,
-    Path([bucket]): Path<1>,
-    mut request: Request,
-) -> JsonReply<StorageRules> {
-    let change = serde_json::from_slice::<NewRules>(&request.read_document(&gateway).await?);
+    pass: AuthorizedPass,
+    PathParams([bucket]): PathParams<1>,
+    mut request: GatewayRequest,
+) -> JsonResult<StorageRules> {
+    let change = serde_json::from_slice::<NewStorageRules>(&request.read_document(&gateway).await?);
     let invalid = |error| S3Error::with(Code::InvalidArgument, format!("The rules are not valid: {error}"));
-    set(&gateway, pass, &bucket, &change.map_err(invalid)?.rules).await?;
-    get(&gateway, pass, &bucket).await.map(Json)
+    store_bucket_rules(&gateway, pass, &bucket, &change.map_err(invalid)?.rules).await?;
+    load_bucket_rules(&gateway, pass, &bucket).await.map(SortedJson)
 }
 
 /// Reads a bucket's rules.
 ///
 /// # Errors
 /// `NoSuchBucket`, `InternalError` if the stored rules are malformed, or the error of a Raft group that does not respond.
-pub async fn get(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<StorageRules, S3Error> {
-    let (entry, client) = (entry(gateway.client(pass), bucket).await?, gateway.client(pass));
+pub async fn load_bucket_rules(gateway: &Gateway, pass: AuthorizedPass, bucket: &str) -> Result<StorageRules, S3Error> {
+    let (entry, client) = (find_active_bucket(gateway.client(pass), bucket).await?, gateway.client(pass));
     let settings = client.read(entry.group, queries::BucketSettings { bucket: entry.id }).await?;
-    let rules = settings.get(Setting::StorageRules).map(|json| decode(bucket, json)).transpose()?.unwrap_or_default();
-    let encrypted = gateway.settings().encrypt || settings.get(Setting::Encryption).is_some();
+    let rules = settings
+        .get(BucketSetting::StorageRules)
+        .map(|json| decode_rules(bucket, json))
+        .transpose()?
+        .unwrap_or_default();
+    let encrypted = gateway.settings().encrypt || settings.get(BucketSetting::Encryption).is_some();
     Ok(StorageRules { bucket: bucket.to_owned(), rules, default: client.map().storage_rule, encrypted })
 }
 
-fn decode(bucket: &str, json: &[u8]) -> Result<BucketRules, S3Error> {
+fn decode_rules(bucket: &str, json: &[u8]) -> Result<BucketStorageRules, S3Error> {
     serde_json::from_slice(json).map_err(|error| {
         let message = format!(
             "The stored rules of {bucket} are malformed, so writes ignore them: {error}. \
@@ -59,28 +67,33 @@ fn decode(bucket: &str, json: &[u8]) -> Result<BucketRules, S3Error> {
 ///
 /// # Errors
 /// `NoSuchBucket`, `InvalidRequest` below cluster level 4, or the error of a Raft group that does not respond.
-pub async fn set(gateway: &Gateway, pass: Pass, bucket: &str, rules: &BucketRules) -> Result<(), S3Error> {
-    check_level(gateway.level())?;
-    let (entry, text) = (entry(gateway.client(pass), bucket).await?, encode(rules));
+pub async fn store_bucket_rules(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    bucket: &str,
+    rules: &BucketStorageRules,
+) -> Result<(), S3Error> {
+    check_level(gateway.cluster_level())?;
+    let (entry, text) = (find_active_bucket(gateway.client(pass), bucket).await?, encode_body(rules));
     let value = (!rules.rules().is_empty()).then(|| text.clone().into());
-    let command = Command::SetBucketSetting { bucket: entry.id, setting: Setting::StorageRules, value };
+    let command = Command::SetBucketSetting { bucket: entry.id, setting: BucketSetting::StorageRules, value };
     match gateway.client(pass).submit(entry.group, command).await? {
         Ok(_) => tracing::info!(bucket, rules = text, "the storage rules of a bucket were changed"),
         Err(Rejection::UnknownBucket) => return Err(no_such_bucket(bucket)),
         Err(rejection) => return Err(unexpected_rejection(rejection)),
     }
-    gateway.forget_bucket(bucket);
+    gateway.invalidate_bucket(bucket);
     Ok(())
 }
 
-pub(super) fn check_level(level: Level) -> Result<(), S3Error> {
-    let available = level.require(Level::V4, "A storage rule");
-    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+pub(super) fn check_level(level: ClusterLevel) -> Result<(), S3Error> {
+    let level_check = level.require(ClusterLevel::V4, "A storage rule");
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
 }
 
-/// Sets the part of `rule` that one of [`SETTINGS`] names.
-pub(super) fn change_default(rule: &mut StorageRule, name: &str, value: &str) -> Result<(), S3Error> {
-    let invalid = |error: InvalidRule| S3Error::with(Code::InvalidArgument, error.to_string());
+/// Sets the part of `rule` that one of [`DEFAULT_RULE_SETTINGS`] names.
+pub(super) fn change_default_rule(rule: &mut StorageRule, name: &str, value: &str) -> Result<(), S3Error> {
+    let invalid = |error: InvalidStorageRule| S3Error::with(Code::InvalidArgument, error.to_string());
     match name {
         "dedup" => rule.dedup = value.parse().map_err(invalid)?,
         "compression" => rule.compression = value.parse().map_err(invalid)?,
@@ -95,8 +108,8 @@ mod tests {
 
     #[test]
     fn malformed_stored_rules_are_an_error_and_not_an_empty_list() {
-        assert!(decode("logs", b"[]").unwrap().rules().is_empty());
-        let error = format!("{:?}", decode("logs", b"[{").unwrap_err());
+        assert!(decode_rules("logs", b"[]").unwrap().rules().is_empty());
+        let error = format!("{:?}", decode_rules("logs", b"[{").unwrap_err());
         assert!(error.contains("rules of logs are malformed"), "{error}");
     }
 }

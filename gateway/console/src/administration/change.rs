@@ -4,40 +4,44 @@ use std::collections::HashSet;
 
 use cairn_gateway_admin::api;
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_admin_types::status::{self, Disk, Status};
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_admin_types::status::{self, HealthReport, ReportedDisk};
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState};
 use maud::{Markup, html};
 
-use super::cluster::Unit;
-use super::{DECOMMISSION, ROOT_ONLY, admit, crumbs, input};
+use super::cluster::NodeOrDisk;
+use super::{DECOMMISSION, ROOT_ONLY, authorize_admin_action, render_breadcrumbs, text_input};
 use crate::language::{t, tf, tn};
-use crate::{ConsoleRequest, Done, Page, form, link};
+use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form};
 
-fn named<'a>(visit: &ConsoleRequest, status: &'a Status) -> Result<Unit<'a>, S3Error> {
-    let nodes = status.nodes.iter().map(|node| Unit::node(status, node));
-    let mut units = nodes.chain(status.disks.iter().map(Unit::disk));
-    let found = units.find(|unit| unit.kind == visit.param("kind") && unit.id == visit.param("id"));
-    found.ok_or_else(|| S3Error::with(Code::InvalidArgument, t("The cluster has no such node or disk.")))
+fn find_requested_unit<'a>(request: &ConsoleRequest, status: &'a HealthReport) -> Result<NodeOrDisk<'a>, S3Error> {
+    let nodes = status.nodes.iter().map(|node| NodeOrDisk::from_node(status, node));
+    let mut units = nodes.chain(status.disks.iter().map(NodeOrDisk::from_disk));
+    let requested_unit =
+        units.find(|unit| unit.kind == request.query_param("kind") && unit.id == request.query_param("id"));
+    requested_unit.ok_or_else(|| S3Error::with(Code::InvalidArgument, t("The cluster has no such node or disk.")))
 }
 
-fn admit_to_change(visit: &ConsoleRequest) -> Result<Pass, S3Error> {
-    admit(visit, if matches!(visit.param("action"), "drain" | "undrain") { DECOMMISSION } else { ROOT_ONLY })
+fn authorize_change(request: &ConsoleRequest) -> Result<AuthorizedPass, S3Error> {
+    authorize_admin_action(
+        request,
+        if matches!(request.query_param("action"), "drain" | "undrain") { DECOMMISSION } else { ROOT_ONLY },
+    )
 }
 
-pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let (pass, action) = (admit_to_change(visit)?, visit.param("action"));
-    let status = api::status(&visit.gateway, pass).await?;
-    let unit = named(visit, &status)?;
+pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let (pass, action) = (authorize_change(request)?, request.query_param("action"));
+    let status = api::health_report(&request.gateway, pass).await?;
+    let unit = find_requested_unit(request, &status)?;
     let preview = |force| {
-        let asked = api::cluster_change(unit.kind, &unit.id, action, force);
-        asked.map(|(target, change)| api::preview(&visit.gateway, pass, target, change))
+        let parsed = api::cluster_change(unit.kind, &unit.id, action, force);
+        parsed.map(|(target, change)| api::preview_disk_change(&request.gateway, pass, target, change))
     };
-    let mut after = preview(false)?.await;
-    let is_forced = action == "remove" && !unit.is_up && after.is_err();
+    let mut new_map = preview(false)?.await;
+    let is_forced = action == "remove" && !unit.is_up && new_map.is_err();
     if is_forced {
-        after = preview(true)?.await;
+        new_map = preview(true)?.await;
     }
     let (verb, effect) = match action {
         "drain" => (
@@ -51,26 +55,26 @@ pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
         }
         _ => (t("Remove"), t("The node or disk leaves the cluster, and its data is no longer read.")),
     };
-    let (title, back) = (format!("{verb}: {}", unit.title()), link("cluster", &[]));
+    let (title, back) = (format!("{verb}: {}", unit.title()), console_url("cluster", &[]));
     let chunks = unit.disks.iter().map(|disk| disk.chunks.unwrap_or(0)).sum();
     let content = html! {
-        (crumbs(&back, t("Cluster"), &unit.title()))
+        (render_breadcrumbs(&back, t("Cluster"), &unit.title()))
         h1 { (title) }
         section.card {
             h2 { (t("What will happen")) }
             p { (effect) }
             @if action == "drain" && unit.is_up { p { (tn("It currently holds {count} chunk.", "It currently holds {count} chunks.", chunks)) } }
-            @match &after {
+            @match &new_map {
                 Err(error) => {
                     div.notice.bad { p { (t("The cluster cannot make this change right now.")) } p lang="en" { (error.message()) } }
-                    a.button href=(unit.link(action)) { (t("Check again")) }
+                    a.button href=(unit.change_url(action)) { (t("Check again")) }
                 }
-                Ok(after) => {
-                    (consequences(&status, after))
-                    (form::post(&unit.link(action), "", html! {
+                Ok(new_map) => {
+                    (render_consequences(&status, new_map))
+                    (form::post_form(&unit.change_url(action), "", html! {
                         @if is_forced {
                             p.notice.bad { (t("This node or disk was not drained. Its data will be rebuilt from the other disks.")) }
-                            (input(visit, &tf("Type {name} to confirm", &[("name", &unit.name)]), "force"))
+                            (text_input(request, &tf("Type {name} to confirm", &[("name", &unit.name)]), "force"))
                         }
                         div.actions { button class=(if action == "remove" { "bad" } else { "main" }) { (verb) } a.button href=(back) { (t("Cancel")) } }
                     }))
@@ -79,54 +83,55 @@ pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
         }
         p.hint.long { (t("Equivalent command:")) " " code { "cairn " (unit.kind.trim_end_matches('s')) " " (action) " " (unit.id) @if is_forced { " --force" } } }
     };
-    Ok(Page { title, content })
+    Ok(ConsolePage { title, content })
 }
 
-fn takes_data(disk: &Disk) -> bool {
-    disk.state == status::DiskState::Active && disk.up
+fn takes_data(disk: &ReportedDisk) -> bool {
+    disk.state == status::ReportedDiskState::Active && disk.up
 }
 
-fn consequences(status: &Status, after: &ClusterMap) -> Markup {
+fn render_consequences(status: &HealthReport, new_map: &ClusterMap) -> Markup {
     let is_up = |id: DiskId| status.disk(&id.to_string()).is_some_and(|disk| disk.up);
-    let active: Vec<_> = after.disks.iter().filter(|disk| disk.state == DiskState::Active && is_up(disk.id)).collect();
+    let active: Vec<_> =
+        new_map.disks.iter().filter(|disk| disk.state == DiskState::Active && is_up(disk.id)).collect();
     let nodes = active.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
-    let (now, then) = (status.copies, after.copies() as u64);
-    let scheme = after.layout.scheme();
+    let (copies_before, copies_after) = (status.copies, new_map.copy_count() as u64);
+    let scheme = new_map.layout.scheme();
     html! {
         dl.outcome {
             @if let Some(scheme) = scheme { div { dt { (t("Erasure coding")) } dd { (scheme.to_string()) } } }
-            @else { div { dt { (t("Copies of each chunk")) } dd { (now) " → " (then) } } }
+            @else { div { dt { (t("Copies of each chunk")) } dd { (copies_before) " → " (copies_after) } } }
             div { dt { (t("Disks accepting data")) } dd { (status.disks.iter().filter(|disk| takes_data(disk)).count()) " → " (active.len()) } }
         }
         @if scheme.is_some_and(|scheme| active.len() < scheme.width()) {
             p.notice.caution { (t("Afterwards, too few disks remain for all shards. Add a replacement first if you can.")) }
         }
-        @if then < now || active.len() < after.copies() || nodes < 3 && status.nodes.len() >= 3 {
+        @if copies_after < copies_before || active.len() < new_map.copy_count() || nodes < 3 && status.nodes.len() >= 3 {
             p.notice.caution { (t("Afterwards, one more failure can stop the cluster. Add a replacement first if you can.")) }
         }
     }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let status = api::status(&visit.gateway, admit_to_change(visit)?).await?;
-    let unit = named(visit, &status)?;
-    let mut call = match visit.param("action") {
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let status = api::health_report(&request.gateway, authorize_change(request)?).await?;
+    let unit = find_requested_unit(request, &status)?;
+    let mut call = match request.query_param("action") {
         "drain" => routes::drain(unit.kind, &unit.id),
         "undrain" => routes::undrain(unit.kind, &unit.id),
         "remove" => routes::remove(unit.kind, &unit.id),
         _ => return Err(Code::MethodNotAllowed.into()),
     };
-    if let Some(typed) = visit.form.get("force") {
+    if let Some(typed) = request.form.get("force") {
         if typed.trim() != unit.name {
             return Err(S3Error::with(Code::InvalidArgument, t("The name does not match. Nothing was changed.")));
         }
         // Do not force out a node or disk that has come back since the page was shown.
-        if !unit.is_up && visit.param("action") != "undrain" {
-            call = call.with("force", "");
+        if !unit.is_up && request.query_param("action") != "undrain" {
+            call = call.with_query("force", "");
         }
     }
-    visit.api(call).await?;
-    Ok(Done::Next(link("cluster", &[("done", "saved")])))
+    request.call_api(call).await?;
+    Ok(FormOutcome::Redirect(console_url("cluster", &[("done", "saved")])))
 }
 
 #[cfg(test)]
@@ -139,14 +144,15 @@ mod tests {
     #[test]
     fn a_disk_that_is_down_takes_no_data() {
         let entry = |node| DiskEntry { id: DiskId::random(), node: NodeId(node), weight: 1, state: DiskState::Active };
-        let mut after = ClusterMap { disks: (0..4).map(entry).collect(), ..ClusterMap::default() };
-        after.disks[0].state = DiskState::Draining;
-        let disk = |disk: &DiskEntry| Disk { id: disk.id.to_string(), up: true, ..Disk::default() };
-        let mut status = Status { copies: 3, disks: after.disks.iter().map(disk).collect(), ..Status::default() };
+        let mut new_map = ClusterMap { disks: (0..4).map(entry).collect(), ..ClusterMap::default() };
+        new_map.disks[0].state = DiskState::Draining;
+        let disk = |disk: &DiskEntry| ReportedDisk { id: disk.id.to_string(), up: true, ..ReportedDisk::default() };
+        let mut status =
+            HealthReport { copies: 3, disks: new_map.disks.iter().map(disk).collect(), ..HealthReport::default() };
         for (is_down, disks) in [(false, "4 → 3"), (true, "3 → 2")] {
             status.disks[3].up = !is_down;
-            let shown = consequences(&status, &after).into_string();
-            assert!(shown.contains(disks) && shown.contains("one more failure") == is_down, "{shown}");
+            let html = render_consequences(&status, &new_map).into_string();
+            assert!(html.contains(disks) && html.contains("one more failure") == is_down, "{html}");
         }
     }
 }

@@ -1,32 +1,33 @@
 //! Grants page: lists, creates and revokes grants through the API that `cairn grant` uses.
 
-use cairn_gateway_admin_types::identities::{Grant, NewGrant, Right};
+use cairn_gateway_admin_types::identities::{GrantDetails, GrantRight, NewGrant};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
-use super::{heading, input, next_page, withdrawal};
-use crate::formatting::time;
+use super::{confirm_withdrawal, next_page_link, render_list_heading, text_input};
+use crate::formatting::render_time;
 use crate::language::t;
-use crate::{ConsoleRequest, Done, Page, form, frame, link};
+use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form, frame};
 
 /// The number of grants shown per page. The console paginates them itself, because the API paginates only by bucket,
 /// and one bucket may have 10,000 grants.
-const ROWS: usize = 200;
+const PAGE_ROWS: usize = 200;
 
-pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let [bucket, user, after] = ["bucket", "user", "after"].map(|name| (name, visit.param(name).trim()));
-    let call = if bucket.1.is_empty() { routes::all_grants().with("after", after.1) } else { routes::grants(bucket.1) };
-    let found = visit.api(call.with("user", user.1)).await;
-    let skip: usize = visit.param("skip").parse().unwrap_or(0);
+pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let [bucket, user, after] = ["bucket", "user", "after"].map(|name| (name, request.query_param(name).trim()));
+    let call =
+        if bucket.1.is_empty() { routes::all_grants().with_query("after", after.1) } else { routes::grants(bucket.1) };
+    let page = request.call_api(call.with_query("user", user.1)).await;
+    let skip: usize = request.query_param("skip").parse().unwrap_or(0);
     let content = html! {
-        (heading(visit, ("grants", t("Grants")), Some(t("New grant")), html! {
-            (input(visit, t("User"), "user"))
-            (input(visit, t("Bucket"), "bucket"))
-            (input(visit, t("Key, or a prefix followed by *"), "key"))
-            label.check { input type="checkbox" name="write" checked[visit.form.has("write")]; (t("Also allow write and delete")) }
-            label { (t("Last day (UTC, optional)")) input type="date" name="until" value=(visit.field("until")); }
+        (render_list_heading(request, ("grants", t("Grants")), Some(t("New grant")), html! {
+            (text_input(request, t("User"), "user"))
+            (text_input(request, t("Bucket"), "bucket"))
+            (text_input(request, t("Key, or a prefix followed by *"), "key"))
+            label.check { input type="checkbox" name="write" checked[request.form.has("write")]; (t("Also allow write and delete")) }
+            label { (t("Last day (UTC, optional)")) input type="date" name="until" value=(request.form_field("until")); }
             button.main { (t("Grant access")) }
         }))
         p.hint { (t("A grant gives another user access to specific objects without a policy. It does not allow listing.")) }
@@ -35,62 +36,64 @@ pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
             label { (t("Filter by user")) input name="user" value=(user.1); }
             button { (t("Search")) }
         }
-        @match &found {
+        @match &page {
             Err(error) => (frame::error_notice(error)),
-            Ok(found) => {
-                @let grants = found.grants.get(skip..).unwrap_or_default();
+            Ok(page) => {
+                @let grants = page.grants.get(skip..).unwrap_or_default();
                 @if grants.is_empty() { div.empty { p { (t("No grants found.")) } } }
-                @else { ul.card.entries { @for grant in grants.iter().take(ROWS) { (row(grant)) } } }
-                @if grants.len() > ROWS {
-                    p.pages { a.button href=(link("grants", &[bucket, user, after, ("skip", &(skip + ROWS).to_string())])) { (t("Next page")) } }
-                } @else { (next_page("grants", &[bucket, user], found.next.as_deref().unwrap_or_default())) }
+                @else { ul.card.entries { @for grant in grants.iter().take(PAGE_ROWS) { (render_grant(grant)) } } }
+                @if grants.len() > PAGE_ROWS {
+                    p.pages { a.button href=(console_url("grants", &[bucket, user, after, ("skip", &(skip + PAGE_ROWS).to_string())])) { (t("Next page")) } }
+                } @else { (next_page_link("grants", &[bucket, user], page.next.as_deref().unwrap_or_default())) }
             }
         }
     };
-    Ok(Page { title: t("Grants").to_owned(), content })
+    Ok(ConsolePage { title: t("Grants").to_owned(), content })
 }
 
-fn row(grant: &Grant) -> Markup {
+fn render_grant(grant: &GrantDetails) -> Markup {
     let (bucket, key) = (&grant.bucket, &grant.key);
     html! {
         li {
             span {
                 strong { (grant.user.as_ref().unwrap_or(&grant.user_id)) } " "
-                @if grant.right == Right::Write { span.badge.fair { (t("read and write")) } } @else { span.badge { (t("read")) } }
+                @if grant.right == GrantRight::Write { span.badge.fair { (t("read and write")) } } @else { span.badge { (t("read")) } }
                 " " code { (bucket) "/" (key) }
             }
-            @if let Some(until) = &grant.until { span.hint { (t("until")) " " (time(until)) } }
-            (withdrawal(t("Revoke"), &form::post(&link("grants", &[]), "inline", html! {
-                (form::hidden("bucket", bucket)) (form::hidden("user_id", &grant.user_id))
+            @if let Some(until) = &grant.until { span.hint { (t("until")) " " (render_time(until)) } }
+            (confirm_withdrawal(t("Revoke"), &form::post_form(&console_url("grants", &[]), "inline", html! {
+                (form::hidden_input("bucket", bucket)) (form::hidden_input("user_id", &grant.user_id))
                 // Percent-encoded, because a browser would normalize line breaks in the key.
-                (form::hidden("what", &uri_encode(key)))
+                (form::hidden_input("what", &uri_encode(key)))
                 button name="do" value="revoke" { (t("Revoke")) }
             })))
         }
     }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let bucket = visit.field("bucket").trim();
-    let done = match visit.field("do") {
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let bucket = request.form_field("bucket").trim();
+    let done = match request.form_field("do") {
         "make" => {
             let grant = NewGrant {
-                user: visit.field("user").trim().to_owned(),
-                key: visit.field("key").to_owned(),
-                right: if visit.form.has("write") { Right::Write } else { Right::Read },
-                until: visit.form.get("until").filter(|day| !day.is_empty()).map(|day| format!("{day}T23:59:59Z")),
+                user: request.form_field("user").trim().to_owned(),
+                key: request.form_field("key").to_owned(),
+                right: if request.form.has("write") { GrantRight::Write } else { GrantRight::Read },
+                until: request.form.get("until").filter(|day| !day.is_empty()).map(|day| format!("{day}T23:59:59Z")),
             };
-            visit.api(routes::grant(bucket, &grant)).await.map(|_| "saved")?
+            request.call_api(routes::grant(bucket, &grant)).await.map(|_| "saved")?
         }
         "revoke" => {
-            let key = percent_encoding::percent_decode_str(visit.field("what")).decode_utf8_lossy();
-            visit
-                .api(routes::revoke(bucket).with("user", visit.field("user_id")).with("key", key))
+            let key = percent_encoding::percent_decode_str(request.form_field("what")).decode_utf8_lossy();
+            request
+                .call_api(
+                    routes::revoke(bucket).with_query("user", request.form_field("user_id")).with_query("key", key),
+                )
                 .await
                 .map(|()| "removed")?
         }
         _ => return Err(Code::InvalidArgument.into()),
     };
 
-    Ok(Done::Next(link("grants", &[("bucket", bucket), ("done", done)])))
+    Ok(FormOutcome::Redirect(console_url("grants", &[("bucket", bucket), ("done", done)])))
 }

@@ -3,18 +3,21 @@
 use cairn_gateway_protocol::error::S3Error;
 use maud::html;
 
-use super::policy_cards::Holder;
-use super::{button, crumbs, delete_button, heading, input, members, next_page, offers, paged};
-use crate::formatting::time;
+use super::policy_cards::PolicyCardOwner;
+use super::{
+    action_button, delete_button, fetch_iam_page, list_members, may_offer_iam_action, next_page_link,
+    render_breadcrumbs, render_list_heading, text_input,
+};
+use crate::formatting::render_time;
 use crate::language::t;
-use crate::{ConsoleRequest, Done, Page, form, link};
+use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form};
 
-pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let found = paged(visit, "ListGroups", &[]).await?;
-    let groups = members(&found, "Groups");
+pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let response = fetch_iam_page(request, "ListGroups", &[]).await?;
+    let groups = list_members(&response, "Groups");
     let content = html! {
-        (heading(visit, ("groups", t("Groups")), offers(visit, "CreateGroup").then_some(t("New group")), html! {
-            (input(visit, t("Name"), "name"))
+        (render_list_heading(request, ("groups", t("Groups")), may_offer_iam_action(request, "CreateGroup").then_some(t("New group")), html! {
+            (text_input(request, t("Name"), "name"))
             button.main { (t("Create group")) }
         }))
         @if groups.is_empty() {
@@ -23,55 +26,59 @@ pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
             table {
                 thead { tr { th { (t("Name")) } th.wide { (t("Created")) } } }
                 tbody { @for group in groups { tr {
-                    td.long { a href=(link("group", &[("name", group.get("GroupName"))])) { (group.get("GroupName")) } }
-                    td.wide { (time(group.get("CreateDate"))) }
+                    td.long { a href=(console_url("group", &[("name", group.child_text("GroupName"))])) { (group.child_text("GroupName")) } }
+                    td.wide { (render_time(group.child_text("CreateDate"))) }
                 } } }
             }
         }
-        (next_page("groups", &[], found.get("Marker")))
+        (next_page_link("groups", &[], response.child_text("Marker")))
     };
-    Ok(Page { title: t("Groups").to_owned(), content })
+    Ok(ConsolePage { title: t("Groups").to_owned(), content })
 }
 
-pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let name = visit.param("name");
-    let here = link("group", &[("name", name)]);
-    let found = paged(visit, "GetGroup", &[("GroupName", name)]).await?;
-    let policies = Holder::group(name).cards(visit, &here).await;
+pub(crate) async fn render_group_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let name = request.query_param("name");
+    let page_url = console_url("group", &[("name", name)]);
+    let response = fetch_iam_page(request, "GetGroup", &[("GroupName", name)]).await?;
+    let policies = PolicyCardOwner::for_group(name).render_policy_cards(request, &page_url).await;
     let content = html! {
-        (crumbs(&link("groups", &[]), t("Groups"), name))
+        (render_breadcrumbs(&console_url("groups", &[]), t("Groups"), name))
         h1 { (name) }
         section.card {
             h2 { (t("Members")) }
-            ul.entries { @for user in members(&found, "Users") { li {
-                a href=(link("user", &[("name", user.get("UserName"))])) { (user.get("UserName")) }
-                @if offers(visit, "RemoveUserFromGroup") { (super::withdrawal(t("Remove"), &button(&here, ("leave", user.get("UserName")), t("Remove")))) }
+            ul.entries { @for user in list_members(&response, "Users") { li {
+                a href=(console_url("user", &[("name", user.child_text("UserName"))])) { (user.child_text("UserName")) }
+                @if may_offer_iam_action(request, "RemoveUserFromGroup") { (super::confirm_withdrawal(t("Remove"), &action_button(&page_url, ("leave", user.child_text("UserName")), t("Remove")))) }
             } } }
-            (next_page("group", &[("name", name)], found.get("Marker")))
-            @if offers(visit, "AddUserToGroup") {
-                (form::post(&here, "controls", html! { (input(visit, t("User"), "user")) button name="do" value="join" { (t("Add")) } }))
+            (next_page_link("group", &[("name", name)], response.child_text("Marker")))
+            @if may_offer_iam_action(request, "AddUserToGroup") {
+                (form::post_form(&page_url, "controls", html! { (text_input(request, t("User"), "user")) button name="do" value="join" { (t("Add")) } }))
             }
         }
         (policies)
-        @if offers(visit, "DeleteGroup") {
-            (delete_button(&here, ("delete", ""), t("Delete this group…"), t("Remove the group's members and policies first.")))
+        @if may_offer_iam_action(request, "DeleteGroup") {
+            (delete_button(&page_url, ("delete", ""), t("Delete this group…"), t("Remove the group's members and policies first.")))
         }
     };
-    Ok(Page { title: name.to_owned(), content })
+    Ok(ConsolePage { title: name.to_owned(), content })
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let name = visit.query.get("name").unwrap_or(visit.field("name").trim());
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let name = request.query.get("name").unwrap_or(request.form_field("name").trim());
     let group = ("GroupName", name);
-    match visit.field("do") {
-        "make" => drop(visit.iam("CreateGroup", &[group]).await?),
-        "join" => drop(visit.iam("AddUserToGroup", &[group, ("UserName", visit.field("user").trim())]).await?),
-        "leave" => drop(visit.iam("RemoveUserFromGroup", &[group, ("UserName", visit.field("what"))]).await?),
-        "delete" => {
-            visit.iam("DeleteGroup", &[group]).await?;
-            return Ok(Done::Next(link("groups", &[("done", "removed")])));
+    match request.form_field("do") {
+        "make" => drop(request.call_iam("CreateGroup", &[group]).await?),
+        "join" => {
+            drop(request.call_iam("AddUserToGroup", &[group, ("UserName", request.form_field("user").trim())]).await?)
         }
-        _ => Holder::group(name).act(visit).await?,
+        "leave" => {
+            drop(request.call_iam("RemoveUserFromGroup", &[group, ("UserName", request.form_field("what"))]).await?)
+        }
+        "delete" => {
+            request.call_iam("DeleteGroup", &[group]).await?;
+            return Ok(FormOutcome::Redirect(console_url("groups", &[("done", "removed")])));
+        }
+        _ => PolicyCardOwner::for_group(name).apply_policy_action(request).await?,
     }
-    Ok(Done::Next(link("group", &[("name", name), ("done", "saved")])))
+    Ok(FormOutcome::Redirect(console_url("group", &[("name", name), ("done", "saved")])))
 }

@@ -5,33 +5,38 @@
 use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::call::S3Call;
 use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::params::RequestParams;
+use cairn_gateway_protocol::xml::XmlElement;
 use maud::{Markup, html};
 
 use crate::language::{t, tf};
 use crate::{ConsoleRequest, form};
 
 /// The number of buckets that get a checkbox. The names of others can be typed.
-const LISTED_BUCKETS: &str = "50";
+const MAX_LISTED_BUCKETS: &str = "50";
 
 /// Returns whether the page shows root's keys.
-pub(super) fn is_for_root(visit: &ConsoleRequest) -> bool {
-    visit.caller.is_root() && (visit.path == "keys" || visit.param("name") == visit.caller.name)
+pub(super) fn is_for_root(request: &ConsoleRequest) -> bool {
+    request.caller.is_root() && (request.path == "keys" || request.query_param("name") == request.caller.name)
 }
 
-/// Renders the form, which posts to `here`. With `is_rejected`, it is open and keeps the posted values.
-pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) -> Markup {
-    let listing =
-        visit.read_unrecorded(Call::get("", "").with("max-buckets", LISTED_BUCKETS)).await.unwrap_or_default();
-    let buckets = listing.all("Buckets").flat_map(|list| list.all("Bucket")).map(|bucket| bucket.get("Name"));
-    let empty = Params::default();
-    let draft = if is_rejected { &visit.form } else { &empty };
-    let is_root = is_for_root(visit);
+/// Renders the form, which posts to `page_url`. With `is_rejected`, it is open and keeps the posted values.
+pub(super) async fn render_form(request: &ConsoleRequest, page_url: &str, is_rejected: bool) -> Markup {
+    let listing = request
+        .read_xml_unaudited(S3Call::get("", "").with_query("max-buckets", MAX_LISTED_BUCKETS))
+        .await
+        .unwrap_or_default();
+    let buckets = listing
+        .children_named("Buckets")
+        .flat_map(|list| list.children_named("Bucket"))
+        .map(|bucket| bucket.child_text("Name"));
+    let empty = RequestParams::default();
+    let draft = if is_rejected { &request.form } else { &empty };
+    let is_root = is_for_root(request);
     let choices = [
         ("read", t("Read the chosen buckets")),
         ("write", t("Read, write and delete in the chosen buckets")),
@@ -40,7 +45,7 @@ pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) 
     html! {
         details.add open[is_rejected] {
             summary { (t("New access key")) }
-            (form::post(here, "", html! {
+            (form::post_form(page_url, "", html! {
                 div.fields {
                     label { (if is_root { t("Name") } else { t("Name (optional)") }) input name="description" maxlength="64" autocomplete="off" value=[draft.get("description")]; }
                     label { (t("Last day (UTC, optional)")) input type="date" name="until" value=[draft.get("until")]; }
@@ -55,7 +60,7 @@ pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) 
                 fieldset.group {
                     legend { (t("Buckets")) }
                     div.checks { @for name in buckets {
-                        label.check { input type="checkbox" name="bucket" value=(name) checked[checked(draft).any(|one| one == name)]; (name) }
+                        label.check { input type="checkbox" name="bucket" value=(name) checked[checked_buckets(draft).any(|checked_name| checked_name == name)]; (name) }
                     } }
                     label { (t("Other buckets, separated by commas")) input name="others" autocapitalize="none" spellcheck="false" value=[draft.get("others")]; }
                 }
@@ -66,7 +71,7 @@ pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) 
     }
 }
 
-fn checked(form: &Params) -> impl Iterator<Item = &str> {
+fn checked_buckets(form: &RequestParams) -> impl Iterator<Item = &str> {
     form.0.iter().filter(|(name, _)| name == "bucket").map(|(_, value)| value.as_str())
 }
 
@@ -74,15 +79,15 @@ fn checked(form: &Params) -> impl Iterator<Item = &str> {
 ///
 /// # Errors
 /// `InvalidArgument` if the permissions and the buckets contradict each other; `InvalidBucketName`.
-pub(super) fn scope(form: &Params) -> Result<Option<BucketScope>, S3Error> {
+pub(super) fn parse_bucket_scope(form: &RequestParams) -> Result<Option<BucketScope>, S3Error> {
     let field = |name| form.get(name).unwrap_or_default().trim();
     let typed = field("others").split([',', ' ']).filter(|name| !name.is_empty());
-    let buckets: BTreeSet<String> = checked(form).chain(typed).map(str::to_owned).collect();
+    let buckets: BTreeSet<String> = checked_buckets(form).chain(typed).map(str::to_owned).collect();
     // A wildcard or a variable in a name would widen the policy.
     if let Some(name) = buckets.iter().find(|name| !bucket_name::is_valid(name)) {
         return Err(S3Error::with(Code::InvalidBucketName, tf("“{name}” is not a bucket name.", &[("name", name)])));
     }
-    let invalid = |problem: &'static str| S3Error::with(Code::InvalidArgument, problem);
+    let invalid = |message: &'static str| S3Error::with(Code::InvalidArgument, message);
     match (field("access"), buckets.is_empty()) {
         ("" | "all", true) => Ok(None),
         (access @ ("read" | "write"), false) => Ok(Some(BucketScope { buckets, may_write: access == "write" })),
@@ -93,41 +98,41 @@ pub(super) fn scope(form: &Params) -> Result<Option<BucketScope>, S3Error> {
 
 /// Creates the posted key for the user that the parameters `user` name, or for the caller. Returns the result of
 /// `CreateAccessKey`.
-pub(super) async fn create(visit: &ConsoleRequest, user: &[(&str, &str)]) -> Result<Element, S3Error> {
-    let (name, until) = (visit.field("description").trim(), visit.field("until").trim());
+pub(super) async fn create_key(request: &ConsoleRequest, user: &[(&str, &str)]) -> Result<XmlElement, S3Error> {
+    let (name, until) = (request.form_field("description").trim(), request.form_field("until").trim());
     let expiry = format!("{until}T23:59:59Z");
     let mut key = vec![("Description", name)];
     key.extend((!until.is_empty()).then_some(("Expiration", expiry.as_str())));
-    let policy = match scope(&visit.form)? {
-        Some(scope) if is_for_root(visit) => return Box::pin(create_application(visit, name, &scope, &key)).await,
+    let policy = match parse_bucket_scope(&request.form)? {
+        Some(scope) if is_for_root(request) => return Box::pin(create_application(request, name, &scope, &key)).await,
         scope => scope.as_ref().map(BucketScope::key_policy),
     };
     key.extend(policy.as_deref().map(|policy| ("PolicyDocument", policy)));
-    visit.iam("CreateAccessKey", &[user, &key].concat()).await
+    request.call_iam("CreateAccessKey", &[user, &key].concat()).await
 }
 
 /// Creates an application's user, which must be new, with its policy and key. Deletes it again if a later step fails.
 async fn create_application(
-    visit: &ConsoleRequest,
+    request: &ConsoleRequest,
     name: &str,
     scope: &BucketScope,
     key: &[(&str, &str)],
-) -> Result<Element, S3Error> {
+) -> Result<XmlElement, S3Error> {
     if name.is_empty() {
         return Err(S3Error::with(Code::InvalidArgument, t("Enter a name for the application's user.")));
     }
     for bucket in &scope.buckets {
         // No policy can deny this request to root.
-        match visit.access(Call::get(bucket, "").with("policy", "")).await {
+        match request.authorize_call(S3Call::get(bucket, "").with_query("policy", "")).await {
             Err(error) if error.code == Code::NoSuchBucket => {
-                let problem = tf("The bucket {name} does not exist. Create it first.", &[("name", bucket)]);
-                return Err(S3Error::with(Code::InvalidArgument, problem));
+                let message = tf("The bucket {name} does not exist. Create it first.", &[("name", bucket)]);
+                return Err(S3Error::with(Code::InvalidArgument, message));
             }
-            found => found?,
+            result => result?,
         };
     }
     let (user, policy) = (("UserName", name), ("PolicyName", APPLICATION_POLICY));
-    visit.api(routes::add_application(name)).await.map_err(|error| match error.code {
+    request.call_api(routes::add_application(name)).await.map_err(|error| match error.code {
         Code::EntityAlreadyExists => S3Error::with(
             error.code,
             tf(
@@ -138,14 +143,14 @@ async fn create_application(
         _ => error,
     })?;
     let steps = async {
-        visit.iam("PutUserPolicy", &[user, policy, ("PolicyDocument", &scope.user_policy())]).await?;
-        visit.iam("CreateAccessKey", &[key, &[user]].concat()).await
+        request.call_iam("PutUserPolicy", &[user, policy, ("PolicyDocument", &scope.user_policy())]).await?;
+        request.call_iam("CreateAccessKey", &[key, &[user]].concat()).await
     };
     let created = steps.await;
     if let Err(error) = &created {
         // The policy may not exist. If it stays, deleting the user fails.
-        drop(visit.iam("DeleteUserPolicy", &[user, policy]).await);
-        if visit.iam("DeleteUser", &[user]).await.is_err() {
+        drop(request.call_iam("DeleteUserPolicy", &[user, policy]).await);
+        if request.call_iam("DeleteUser", &[user]).await.is_err() {
             let remedy = tf("The user {name} was left behind. Delete it before you try again.", &[("name", &name)]);
             return Err(S3Error::with(error.code, format!("{} {remedy}", error.message())));
         }
@@ -154,13 +159,13 @@ async fn create_application(
 }
 
 /// Describes the policy of a key. `text` is empty if the key has none.
-pub(super) fn describe(text: &str) -> String {
+pub(super) fn describe_key_policy(text: &str) -> String {
     if text.is_empty() {
         return t("Everything that the user may do").to_owned();
     }
     match BucketScope::from_key_policy(text) {
-        Some(scope) if scope.may_write => tf("Reads and writes {buckets}", &[("buckets", &scope.names())]),
-        Some(scope) => tf("Reads {buckets}", &[("buckets", &scope.names())]),
+        Some(scope) if scope.may_write => tf("Reads and writes {buckets}", &[("buckets", &scope.bucket_list_text())]),
+        Some(scope) => tf("Reads {buckets}", &[("buckets", &scope.bucket_list_text())]),
         None => t("Restricted by its own policy").to_owned(),
     }
 }

@@ -1,18 +1,21 @@
 //! Pages for managed policies and their versions, implemented with IAM actions. IAM also validates the policies.
 
-use cairn_gateway_core::identity::built_in_arn;
+use cairn_gateway_core::identity::built_in_policy_arn;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::XmlElement;
 use maud::{Markup, html};
 use percent_encoding::percent_decode_str;
 
-use super::{button, card, crumbs, delete_button, heading, input, members, next_page, offers, paged};
-use crate::formatting::time;
+use super::{
+    action_button, delete_button, fetch_iam_page, list_members, may_offer_iam_action, next_page_link,
+    render_breadcrumbs, render_iam_card, render_list_heading, text_input,
+};
+use crate::formatting::render_time;
 use crate::language::{t, tf};
-use crate::{ConsoleRequest, Done, Page, form, link};
+use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url, form};
 
 /// The template for a new policy.
-pub(super) const EXAMPLE: &str = r#"{
+pub(super) const EXAMPLE_POLICY: &str = r#"{
   "Version": "2012-10-17",
   "Statement": [{
     "Effect": "Allow",
@@ -22,113 +25,119 @@ pub(super) const EXAMPLE: &str = r#"{
 }"#;
 
 /// Renders the editor for a policy document. A rejected document stays in the editor.
-pub(super) fn editor(visit: &ConsoleRequest, text: &str, is_writable: bool) -> Markup {
-    let text = visit.form.get("document").unwrap_or(text);
+pub(super) fn render_policy_editor(request: &ConsoleRequest, text: &str, is_writable: bool) -> Markup {
+    let text = request.form.get("document").unwrap_or(text);
     let rows = (text.lines().count() + 1).clamp(8, 30);
     html! { label { (t("Policy (JSON)")) textarea.code name="document" rows=(rows) spellcheck="false" required readonly[!is_writable] { (text) } } }
 }
 
 /// Returns the policy text posted from the editor, without the carriage returns that browsers add.
-pub(super) fn posted(visit: &ConsoleRequest) -> String {
-    visit.field("document").replace("\r\n", "\n")
+pub(super) fn posted_policy_text(request: &ConsoleRequest) -> String {
+    request.form_field("document").replace("\r\n", "\n")
 }
 
-pub(super) fn decoded(document: &str) -> String {
+pub(super) fn decode_policy_document(document: &str) -> String {
     percent_decode_str(document).decode_utf8_lossy().into_owned()
 }
 
-fn is_built_in(policy: &Element) -> bool {
-    policy.get("Arn") == built_in_arn(policy.get("PolicyName"))
+fn is_built_in(policy: &XmlElement) -> bool {
+    policy.child_text("Arn") == built_in_policy_arn(policy.child_text("PolicyName"))
 }
 
-pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let found = paged(visit, "ListPolicies", &[]).await?;
+pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let response = fetch_iam_page(request, "ListPolicies", &[]).await?;
     let content = html! {
-        (heading(visit, ("policies", t("Policies")), offers(visit, "CreatePolicy").then_some(t("New policy")), html! {
-            (input(visit, t("Name"), "name"))
-            (editor(visit, EXAMPLE, true))
+        (render_list_heading(request, ("policies", t("Policies")), may_offer_iam_action(request, "CreatePolicy").then_some(t("New policy")), html! {
+            (text_input(request, t("Name"), "name"))
+            (render_policy_editor(request, EXAMPLE_POLICY, true))
             button.main { (t("Create policy")) }
         }))
         table {
             thead { tr { th { (t("Name")) } th.number { (t("Attached to")) } } }
-            tbody { @for policy in members(&found, "Policies") { tr {
+            tbody { @for policy in list_members(&response, "Policies") { tr {
                 td.long {
-                    a href=(link("managed-policy", &[("arn", policy.get("Arn"))])) { (policy.get("PolicyName")) }
+                    a href=(console_url("managed-policy", &[("arn", policy.child_text("Arn"))])) { (policy.child_text("PolicyName")) }
                     @if is_built_in(policy) { " " span.badge { (t("built-in")) } }
                 }
-                td.number { (policy.get("AttachmentCount")) }
+                td.number { (policy.child_text("AttachmentCount")) }
             } } }
         }
-        (next_page("policies", &[], found.get("Marker")))
+        (next_page_link("policies", &[], response.child_text("Marker")))
     };
-    Ok(Page { title: t("Policies").to_owned(), content })
+    Ok(ConsolePage { title: t("Policies").to_owned(), content })
 }
 
-pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let (arn, place) = (("PolicyArn", visit.param("arn")), ("arn", visit.param("arn")));
-    let here = link("managed-policy", &[place]);
-    let found = visit.iam("GetPolicy", &[arn]).await?;
-    let policy = found.find("Policy").ok_or(Code::InternalError)?;
-    let (name, in_force) = (policy.get("PolicyName"), policy.get("DefaultVersionId"));
-    let shown = visit.query.get("version").unwrap_or(in_force);
-    let version = visit.iam("GetPolicyVersion", &[arn, ("VersionId", shown)]).await;
-    let versions = visit.iam("ListPolicyVersions", &[arn]).await;
-    let holders = paged(visit, "ListEntitiesForPolicy", &[arn]).await;
-    let can = |action| !is_built_in(policy) && offers(visit, action);
+pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let (arn, arn_param) = (("PolicyArn", request.query_param("arn")), ("arn", request.query_param("arn")));
+    let page_url = console_url("managed-policy", &[arn_param]);
+    let response = request.call_iam("GetPolicy", &[arn]).await?;
+    let policy = response.child("Policy").ok_or(Code::InternalError)?;
+    let (name, default_version) = (policy.child_text("PolicyName"), policy.child_text("DefaultVersionId"));
+    let shown_version = request.query.get("version").unwrap_or(default_version);
+    let version = request.call_iam("GetPolicyVersion", &[arn, ("VersionId", shown_version)]).await;
+    let versions = request.call_iam("ListPolicyVersions", &[arn]).await;
+    let holders = fetch_iam_page(request, "ListEntitiesForPolicy", &[arn]).await;
+    let may_offer = |action| !is_built_in(policy) && may_offer_iam_action(request, action);
     let content = html! {
-        (crumbs(&link("policies", &[]), t("Policies"), name))
+        (render_breadcrumbs(&console_url("policies", &[]), t("Policies"), name))
         h1 { (name) @if is_built_in(policy) { " " span.badge { (t("built-in")) } } }
-        (card(&tf("Policy document ({version})", &[("version", &shown)]), &version, |found| form::post(&here, "", html! {
-            (editor(visit, &decoded(found.find("PolicyVersion").map_or("", |one| one.get("Document"))), can("CreatePolicyVersion")))
-            @if can("CreatePolicyVersion") {
+        (render_iam_card(&tf("Policy document ({version})", &[("version", &shown_version)]), &version, |response| form::post_form(&page_url, "", html! {
+            (render_policy_editor(request, &decode_policy_document(response.child("PolicyVersion").map_or("", |entry| entry.child_text("Document"))), may_offer("CreatePolicyVersion")))
+            @if may_offer("CreatePolicyVersion") {
                 p.hint { (t("Saving creates a new default version that takes effect immediately. A policy can have up to five versions.")) }
                 button.main name="do" value="save" { (t("Save")) }
             }
         })))
         @if !is_built_in(policy) {
-            (card(t("Versions"), &versions, |found| html! { ul.entries { @for version in members(found, "Versions") {
-                @let id = version.get("VersionId");
+            (render_iam_card(t("Versions"), &versions, |response| html! { ul.entries { @for version in list_members(response, "Versions") {
+                @let id = version.child_text("VersionId");
                 li {
-                    span { a href=(link("managed-policy", &[place, ("version", id)])) { (id) } " " span.hint { (time(version.get("CreateDate"))) } }
-                    @if id == in_force { span.badge.good { (t("default")) } } @else {
-                        @if can("SetDefaultPolicyVersion") { (button(&here, ("use", id), t("Set as default"))) }
-                        @if can("DeletePolicyVersion") { (delete_button(&here, ("delete-version", id), t("Delete…"), t("The policy document is deleted permanently."))) }
+                    span { a href=(console_url("managed-policy", &[arn_param, ("version", id)])) { (id) } " " span.hint { (render_time(version.child_text("CreateDate"))) } }
+                    @if id == default_version { span.badge.good { (t("default")) } } @else {
+                        @if may_offer("SetDefaultPolicyVersion") { (action_button(&page_url, ("use", id), t("Set as default"))) }
+                        @if may_offer("DeletePolicyVersion") { (delete_button(&page_url, ("delete-version", id), t("Delete…"), t("The policy document is deleted permanently."))) }
                     }
                 }
             } } }))
         }
-        @if policy.get("AttachmentCount") != "0" {
-            (card(t("Attached to"), &holders, |found| html! {
+        @if policy.child_text("AttachmentCount") != "0" {
+            (render_iam_card(t("Attached to"), &holders, |response| html! {
                 ul.entries {
                     @for (list, element, page, kind) in [("PolicyUsers", "UserName", "user", t("User")), ("PolicyGroups", "GroupName", "group", t("Group"))] {
-                        @for one in members(found, list) { li { a href=(link(page, &[("name", one.get(element))])) { (one.get(element)) } span.hint { (kind) } } }
+                        @for entry in list_members(response, list) { li { a href=(console_url(page, &[("name", entry.child_text(element))])) { (entry.child_text(element)) } span.hint { (kind) } } }
                     }
-                    @for role in members(found, "PolicyRoles") { li { span { (role.get("RoleName")) } span.hint { (t("Role")) } } }
+                    @for role in list_members(response, "PolicyRoles") { li { span { (role.child_text("RoleName")) } span.hint { (t("Role")) } } }
                 }
-                (next_page("managed-policy", &[place], found.get("Marker")))
+                (next_page_link("managed-policy", &[arn_param], response.child_text("Marker")))
             }))
         }
-        @if can("DeletePolicy") {
-            (delete_button(&here, ("delete", ""), t("Delete this policy…"), t("Detach the policy everywhere and delete its other versions first.")))
+        @if may_offer("DeletePolicy") {
+            (delete_button(&page_url, ("delete", ""), t("Delete this policy…"), t("Detach the policy everywhere and delete its other versions first.")))
         }
     };
-    Ok(Page { title: name.to_owned(), content })
+    Ok(ConsolePage { title: name.to_owned(), content })
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let (arn, version, text) = (("PolicyArn", visit.param("arn")), ("VersionId", visit.field("what")), posted(visit));
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let (arn, version, text) = (
+        ("PolicyArn", request.query_param("arn")),
+        ("VersionId", request.form_field("what")),
+        posted_policy_text(request),
+    );
     let document = ("PolicyDocument", text.as_str());
-    let answer = match visit.field("do") {
-        "make" => visit.iam("CreatePolicy", &[("PolicyName", visit.field("name").trim()), document]).await?,
-        "save" => visit.iam("CreatePolicyVersion", &[arn, document, ("SetAsDefault", "true")]).await?,
-        "use" => visit.iam("SetDefaultPolicyVersion", &[arn, version]).await?,
-        "delete-version" => visit.iam("DeletePolicyVersion", &[arn, version]).await?,
+    let response = match request.form_field("do") {
+        "make" => {
+            request.call_iam("CreatePolicy", &[("PolicyName", request.form_field("name").trim()), document]).await?
+        }
+        "save" => request.call_iam("CreatePolicyVersion", &[arn, document, ("SetAsDefault", "true")]).await?,
+        "use" => request.call_iam("SetDefaultPolicyVersion", &[arn, version]).await?,
+        "delete-version" => request.call_iam("DeletePolicyVersion", &[arn, version]).await?,
         "delete" => {
-            visit.iam("DeletePolicy", &[arn]).await?;
-            return Ok(Done::Next(link("policies", &[("done", "removed")])));
+            request.call_iam("DeletePolicy", &[arn]).await?;
+            return Ok(FormOutcome::Redirect(console_url("policies", &[("done", "removed")])));
         }
         _ => return Err(Code::InvalidArgument.into()),
     };
-    let arn = answer.find("Policy").map_or(arn.1, |made| made.get("Arn"));
-    Ok(Done::Next(link("managed-policy", &[("arn", arn), ("done", "saved")])))
+    let arn = response.child("Policy").map_or(arn.1, |created| created.child_text("Arn"));
+    Ok(FormOutcome::Redirect(console_url("managed-policy", &[("arn", arn), ("done", "saved")])))
 }

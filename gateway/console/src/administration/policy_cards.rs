@@ -3,50 +3,56 @@
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
-use super::policies::{EXAMPLE, decoded, editor, posted};
-use super::{button, card, delete_button, input, members, offers, withdrawal};
+use super::policies::{EXAMPLE_POLICY, decode_policy_document, posted_policy_text, render_policy_editor};
+use super::{
+    action_button, confirm_withdrawal, delete_button, list_members, may_offer_iam_action, render_iam_card, text_input,
+};
 use crate::language::t;
-use crate::{ConsoleRequest, form, link};
+use crate::{ConsoleRequest, console_url, form};
 
-pub(super) struct Holder<'a> {
+pub(super) struct PolicyCardOwner<'a> {
     /// `User` or `Group`, as spelled in the names of IAM actions.
     kind: &'static str,
     param: (&'static str, &'a str),
 }
 
-impl<'a> Holder<'a> {
-    pub fn user(name: &'a str) -> Self {
+impl<'a> PolicyCardOwner<'a> {
+    pub fn for_user(name: &'a str) -> Self {
         Self { kind: "User", param: ("UserName", name) }
     }
 
-    pub fn group(name: &'a str) -> Self {
+    pub fn for_group(name: &'a str) -> Self {
         Self { kind: "Group", param: ("GroupName", name) }
     }
 
-    pub async fn cards(&self, visit: &ConsoleRequest, here: &str) -> Markup {
-        let (attached, inline) = (self.attached(visit, here).await, self.inline(visit, here).await);
+    pub async fn render_policy_cards(&self, request: &ConsoleRequest, page_url: &str) -> Markup {
+        let (attached, inline) =
+            (self.render_attached_card(request, page_url).await, self.render_inline_card(request, page_url).await);
         html! { (attached) (inline) }
     }
 
-    async fn attached(&self, visit: &ConsoleRequest, here: &str) -> Markup {
+    async fn render_attached_card(&self, request: &ConsoleRequest, page_url: &str) -> Markup {
         let kind = self.kind;
-        let all =
-            visit.iam("ListPolicies", &[("MaxItems", "1000")]).await.ok().filter(|all| all.get("Marker").is_empty());
-        let attached = visit.iam(&format!("ListAttached{kind}Policies"), &[self.param]).await;
-        card(t("Attached policies"), &attached, |found| {
+        let all_policies = request
+            .call_iam("ListPolicies", &[("MaxItems", "1000")])
+            .await
+            .ok()
+            .filter(|all_policies| all_policies.child_text("Marker").is_empty());
+        let attached = request.call_iam(&format!("ListAttached{kind}Policies"), &[self.param]).await;
+        render_iam_card(t("Attached policies"), &attached, |response| {
             html! {
-                ul.entries { @for policy in members(found, "AttachedPolicies") { li {
-                    a href=(link("managed-policy", &[("arn", policy.get("PolicyArn"))])) { (policy.get("PolicyName")) }
-                    @if offers(visit, &format!("Detach{kind}Policy")) { (withdrawal(t("Detach"), &button(here, ("detach", policy.get("PolicyArn")), t("Detach")))) }
+                ul.entries { @for policy in list_members(response, "AttachedPolicies") { li {
+                    a href=(console_url("managed-policy", &[("arn", policy.child_text("PolicyArn"))])) { (policy.child_text("PolicyName")) }
+                    @if may_offer_iam_action(request, &format!("Detach{kind}Policy")) { (confirm_withdrawal(t("Detach"), &action_button(page_url, ("detach", policy.child_text("PolicyArn")), t("Detach")))) }
                 } } }
-                @if offers(visit, &format!("Attach{kind}Policy")) {
-                    (form::post(here, "controls", html! {
-                        @if let Some(all) = &all {
+                @if may_offer_iam_action(request, &format!("Attach{kind}Policy")) {
+                    (form::post_form(page_url, "controls", html! {
+                        @if let Some(all_policies) = &all_policies {
                             label { (t("Policy to attach")) select name="arn" required {
                                 option value="" { "…" }
-                                @for policy in members(all, "Policies") { option value=(policy.get("Arn")) { (policy.get("PolicyName")) } }
+                                @for policy in list_members(all_policies, "Policies") { option value=(policy.child_text("Arn")) { (policy.child_text("PolicyName")) } }
                             } }
-                        } @else { (input(visit, t("Policy ARN"), "arn")) }
+                        } @else { (text_input(request, t("Policy ARN"), "arn")) }
                         button name="do" value="attach" { (t("Attach")) }
                     }))
                 }
@@ -54,65 +60,70 @@ impl<'a> Holder<'a> {
         })
     }
 
-    /// Renders the inline policies. Only the one named by the `inline` query parameter is shown in full.
-    async fn inline(&self, visit: &ConsoleRequest, here: &str) -> Markup {
-        let (kind, open) = (self.kind, visit.param("inline"));
-        let names = visit.iam(&format!("List{kind}Policies"), &[self.param]).await;
-        let at = |name: &str| format!("{here}&inline={}", cairn_gateway_protocol::auth::sign::uri_encode(name));
-        let may_put = offers(visit, &format!("Put{kind}Policy"));
+    /// Renders the inline policies. Only the one named by the `render_inline_card` query parameter is shown in full.
+    async fn render_inline_card(&self, request: &ConsoleRequest, page_url: &str) -> Markup {
+        let (kind, open_name) = (self.kind, request.query_param("inline"));
+        let names = request.call_iam(&format!("List{kind}Policies"), &[self.param]).await;
+        let policy_url =
+            |name: &str| format!("{page_url}&inline={}", cairn_gateway_protocol::auth::sign::uri_encode(name));
+        let may_put = may_offer_iam_action(request, &format!("Put{kind}Policy"));
         let save = html! { @if may_put { button.main name="do" value="put-inline" { (t("Save")) } } };
-        let list = card(t("Inline policies"), &names, |found| {
+        let list = render_iam_card(t("Inline policies"), &names, |response| {
             html! {
-                ul.entries { @for name in members(found, "PolicyNames") { li {
-                    a href={ (at(&name.text)) "#inline" } { (name.text) }
-                    @if offers(visit, &format!("Delete{kind}Policy")) {
-                        (delete_button(here, ("delete-inline", &name.text), t("Delete…"), t("The policy document is deleted permanently.")))
+                ul.entries { @for name in list_members(response, "PolicyNames") { li {
+                    a href={ (policy_url(&name.text)) "#inline" } { (name.text) }
+                    @if may_offer_iam_action(request, &format!("Delete{kind}Policy")) {
+                        (delete_button(page_url, ("delete-inline", &name.text), t("Delete…"), t("The policy document is deleted permanently.")))
                     }
                 } } }
-                @if may_put && open.is_empty() {
-                    details.confirm open[visit.field("do") == "put-inline"] {
+                @if may_put && open_name.is_empty() {
+                    details.confirm open[request.form_field("do") == "put-inline"] {
                         summary.button { (t("New inline policy")) }
-                        (form::post(here, "", html! { (input(visit, t("Name"), "policy")) (editor(visit, EXAMPLE, true)) (save) }))
+                        (form::post_form(page_url, "", html! { (text_input(request, t("Name"), "policy")) (render_policy_editor(request, EXAMPLE_POLICY, true)) (save) }))
                     }
                 }
             }
         });
-        if open.is_empty() {
+        if open_name.is_empty() {
             return list;
         }
-        let policy = visit.iam(&format!("Get{kind}Policy"), &[self.param, ("PolicyName", open)]).await;
+        let policy = request.call_iam(&format!("Get{kind}Policy"), &[self.param, ("PolicyName", open_name)]).await;
         html! {
             (list)
-            div id="inline" { (card(open, &policy, |found| form::post(&at(open), "", html! {
-                (form::hidden("policy", open)) (editor(visit, &decoded(found.get("PolicyDocument")), may_put)) (save)
+            div id="inline" { (render_iam_card(open_name, &policy, |response| form::post_form(&policy_url(open_name), "", html! {
+                (form::hidden_input("policy", open_name)) (render_policy_editor(request, &decode_policy_document(response.child_text("PolicyDocument")), may_put)) (save)
             }))) }
         }
     }
 
     /// Refuses a new inline policy whose name is taken, because IAM would replace the existing one.
-    async fn check_name_is_free(&self, visit: &ConsoleRequest) -> Result<(), S3Error> {
-        let names = visit.iam(&format!("List{}Policies", self.kind), &[self.param, ("MaxItems", "1000")]).await?;
-        if members(&names, "PolicyNames").iter().any(|name| name.text.eq_ignore_ascii_case(visit.field("policy"))) {
-            let problem =
+    async fn check_name_is_free(&self, request: &ConsoleRequest) -> Result<(), S3Error> {
+        let names =
+            request.call_iam(&format!("List{}Policies", self.kind), &[self.param, ("MaxItems", "1000")]).await?;
+        if list_members(&names, "PolicyNames")
+            .iter()
+            .any(|name| name.text.eq_ignore_ascii_case(request.form_field("policy")))
+        {
+            let message =
                 t("An inline policy with this name already exists. Open it to change it, or choose another name.");
-            return Err(S3Error::with(Code::InvalidArgument, problem));
+            return Err(S3Error::with(Code::InvalidArgument, message));
         }
         Ok(())
     }
 
-    pub async fn act(&self, visit: &ConsoleRequest) -> Result<(), S3Error> {
-        if visit.field("do") == "put-inline" && visit.param("inline").is_empty() {
-            Box::pin(self.check_name_is_free(visit)).await?;
+    pub async fn apply_policy_action(&self, request: &ConsoleRequest) -> Result<(), S3Error> {
+        if request.form_field("do") == "put-inline" && request.query_param("inline").is_empty() {
+            Box::pin(self.check_name_is_free(request)).await?;
         }
-        let document = posted(visit);
-        let (verb, mut params) = match visit.field("do") {
-            "attach" => ("Attach", vec![("PolicyArn", visit.field("arn"))]),
-            "detach" => ("Detach", vec![("PolicyArn", visit.field("what"))]),
-            "put-inline" => ("Put", vec![("PolicyName", visit.field("policy")), ("PolicyDocument", &document)]),
-            "delete-inline" => ("Delete", vec![("PolicyName", visit.field("what"))]),
+        let document = posted_policy_text(request);
+        let (verb, mut params) = match request.form_field("do") {
+            "attach" => ("Attach", vec![("PolicyArn", request.form_field("arn"))]),
+            "detach" => ("Detach", vec![("PolicyArn", request.form_field("what"))]),
+            "put-inline" => ("Put", vec![("PolicyName", request.form_field("policy")), ("PolicyDocument", &document)]),
+            "delete-inline" => ("Delete", vec![("PolicyName", request.form_field("what"))]),
             _ => return Err(Code::InvalidArgument.into()),
         };
         params.push(self.param);
-        visit.iam(&format!("{verb}{}Policy", self.kind), &params).await.map(drop)
+        request.call_iam(&format!("{verb}{}Policy", self.kind), &params).await.map(drop)
     }
 }

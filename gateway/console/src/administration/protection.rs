@@ -1,43 +1,43 @@
 //! Backup and replication page: the last completed backup, and the backlog of each replicated bucket.
 
-use cairn_gateway_admin_types::backup::{Backups, Replication};
+use cairn_gateway_admin_types::backup::{BackupsResponse, ReplicationReport};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::ReplicationQueue;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::xml::rfc_3339;
+use cairn_gateway_protocol::xml::format_rfc_3339;
 use maud::{Markup, html};
 
-use super::{SERVER_INFO, admit, crumbs};
-use crate::formatting::{duration, size, time};
-use crate::language::{grouped, t, tf};
-use crate::{ConsoleRequest, Page, frame, link};
+use super::{SERVER_INFO, authorize_admin_action, render_breadcrumbs};
+use crate::formatting::{format_duration, format_size, render_time};
+use crate::language::{format_number, t, tf};
+use crate::{ConsolePage, ConsoleRequest, console_url, frame};
 
-pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    admit(visit, SERVER_INFO)?;
-    let backup = visit.api(routes::backups()).await;
-    let replication = visit.api(routes::replication()).await;
+pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    authorize_admin_action(request, SERVER_INFO)?;
+    let backup = request.call_api(routes::backups()).await;
+    let replication = request.call_api(routes::replication()).await;
     let title = t("Backup and replication");
     let content = html! {
-        (crumbs(&link("cluster", &[]), t("Cluster"), title))
+        (render_breadcrumbs(&console_url("cluster", &[]), t("Cluster"), title))
         h1 { (title) }
-        section.card { h2 { (t("Backup")) } (backup.as_ref().map_or_else(frame::error_notice, backup_state)) }
-        section.card { h2 { (t("Replication")) } (replication.as_ref().map_or_else(frame::error_notice, backlogs)) }
+        section.card { h2 { (t("Backup")) } (backup.as_ref().map_or_else(frame::error_notice, render_backup_state)) }
+        section.card { h2 { (t("Replication")) } (replication.as_ref().map_or_else(frame::error_notice, render_backlogs)) }
     };
-    Ok(Page { title: title.to_owned(), content })
+    Ok(ConsolePage { title: title.to_owned(), content })
 }
 
-fn backup_state(backup: &Backups) -> Markup {
+fn render_backup_state(backup: &BackupsResponse) -> Markup {
     html! {
         @if backup.running { p.notice.good { (t("A backup is running.")) } }
         @if let Some(partial) = &backup.last_partial {
             p.notice.bad {
-                (t("The newest backup is partial:")) " " strong { (partial.name) } ", " (time(&partial.time)) ". "
-                (tf("Missing chunks: {count}. To list the affected objects, run:", &[("count", &grouped(partial.lost_chunks))]))
+                (t("The newest backup is partial:")) " " strong { (partial.name) } ", " (render_time(&partial.time)) ". "
+                (tf("Missing chunks: {count}. To list the affected objects, run:", &[("count", &format_number(partial.lost_chunks))]))
                 " " code { "cairn backup ls DEST --damaged --key-file FILE" }
             }
         }
         @if let Some(last) = &backup.last_completed {
-            p { (t("Last completed backup:")) " " strong { (last.name) } ", " (time(&last.time)) }
+            p { (t("Last completed backup:")) " " strong { (last.name) } ", " (render_time(&last.time)) }
         } @else {
             p.notice.caution { (t("No backup of this cluster has completed.")) }
         }
@@ -45,36 +45,36 @@ fn backup_state(backup: &Backups) -> Markup {
     }
 }
 
-fn backlogs(Replication { targets, buckets, complete }: &Replication) -> Markup {
+fn render_backlogs(ReplicationReport { targets, buckets, complete }: &ReplicationReport) -> Markup {
     html! {
         @if !complete { p.notice.caution { (t("Some metadata groups did not respond, so buckets may be missing here.")) } }
         @if targets.is_empty() { p { (t("This server's settings name no replication target.")) } }
         @else { ul.plain { @for target in targets { li { strong { (target.name) } " " code { (target.endpoint) } } } } }
         @if buckets.is_empty() { p.hint { (t("No bucket is replicated. Add rules in a bucket's settings.")) } }
-        @else { ul.entries { @for backlog in buckets { (backlog_row(backlog)) } } }
+        @else { ul.entries { @for backlog in buckets { (render_backlog_row(backlog)) } } }
     }
 }
 
-fn backlog_row(backlog: &ReplicationQueue) -> Markup {
+fn render_backlog_row(backlog: &ReplicationQueue) -> Markup {
     let (bucket, entries, failed) = (backlog.bucket.as_str(), backlog.entries, backlog.failed);
-    let (bytes, lag) = (size(backlog.bytes), duration(backlog.lag_ms / 1000));
-    let skipped = backlog.skipped.map_or("?".to_owned(), grouped);
+    let (bytes, lag) = (format_size(backlog.bytes), format_duration(backlog.lag_ms / 1000));
+    let skipped = backlog.skipped.map_or("?".to_owned(), format_number);
     html! {
         li {
             span {
-                a href=(link("settings", &[("bucket", bucket), ("of", "replication")])) { (bucket) }
+                a href=(console_url("settings", &[("bucket", bucket), ("of", "replication")])) { (bucket) }
                 " → " (backlog.target) "/" (backlog.destination)
             }
             span {
-                @if entries > 0 { (tf("{count} waiting ({size}), {lag} behind", &[("count", &grouped(entries)), ("size", &bytes), ("lag", &lag)])) " " }
-                @if failed > 0 { span.badge.bad { (tf("{count} failing", &[("count", &grouped(failed))])) } }
+                @if entries > 0 { (tf("{count} waiting ({size}), {lag} behind", &[("count", &format_number(entries)), ("size", &bytes), ("lag", &lag)])) " " }
+                @if failed > 0 { span.badge.bad { (tf("{count} failing", &[("count", &format_number(failed))])) } }
                 @else if backlog.scanning { span.badge { (t("adding existing objects")) } }
                 @else if backlog.is_up_to_date() { span.badge.good { (t("up to date")) } }
                 @else if backlog.needs_resync { span.badge.bad { (t("needs a resync")) } }
             }
             span.hint {
-                (tf("{queued} queued, {skipped} skipped, {failed} failed.", &[("queued", &grouped(entries)), ("skipped", &skipped), ("failed", &grouped(failed))])) " "
-                @if let Some(at_ms) = backlog.verified_ms { (t("Last verified:")) " " (time(&rfc_3339(at_ms))) }
+                (tf("{queued} queued, {skipped} skipped, {failed} failed.", &[("queued", &format_number(entries)), ("skipped", &skipped), ("failed", &format_number(failed))])) " "
+                @if let Some(at_ms) = backlog.verified_ms { (t("Last verified:")) " " (render_time(&format_rfc_3339(at_ms))) }
                 @else { (t("Never verified.")) }
             }
             @if !backlog.reasons.is_empty() {
@@ -93,16 +93,17 @@ mod tests {
     #[test]
     fn a_partial_backup_is_not_shown_as_completed() {
         let json = r#"{"running": false, "last_partial": {"name": "monday", "time": "", "lost_chunks": 3}}"#;
-        let shown = backup_state(&serde_json::from_str(json).unwrap()).into_string();
+        let html = render_backup_state(&serde_json::from_str(json).unwrap()).into_string();
         for part in ["is partial", "monday", "Missing chunks: 3.", "No backup of this cluster has completed."] {
-            assert!(shown.contains(part), "{shown}");
+            assert!(html.contains(part), "{html}");
         }
     }
 
     #[test]
     fn a_bucket_is_up_to_date_only_without_backlog_and_scan() {
         for (entries, scanning, expected) in [(0, false, true), (1, false, false), (0, true, false)] {
-            let row = backlog_row(&ReplicationQueue { entries, scanning, ..ReplicationQueue::default() }).into_string();
+            let row = render_backlog_row(&ReplicationQueue { entries, scanning, ..ReplicationQueue::default() })
+                .into_string();
             assert_eq!(row.contains("up to date"), expected, "{row}");
         }
     }
@@ -110,7 +111,7 @@ mod tests {
     #[test]
     fn an_empty_queue_with_a_reason_shows_that_instead() {
         let reasons = vec!["rule disabled".to_owned()];
-        let row = backlog_row(&ReplicationQueue { reasons, ..ReplicationQueue::default() }).into_string();
+        let row = render_backlog_row(&ReplicationQueue { reasons, ..ReplicationQueue::default() }).into_string();
         assert!(row.contains("rule disabled") && !row.contains("up to date"), "{row}");
     }
 }

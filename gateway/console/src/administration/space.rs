@@ -3,11 +3,11 @@
 use cairn_gateway_admin_types::usage::{SizeBound, SpaceHolder, SpaceKind};
 use maud::{Markup, html};
 
-use super::cluster::with_commands;
-use crate::formatting::size;
+use super::cluster::render_backticks_as_code;
+use crate::formatting::format_size;
 use crate::language::{t, tf};
 
-pub(super) fn holders(holders: &[SpaceHolder]) -> Markup {
+pub(super) fn render_space_table(holders: &[SpaceHolder]) -> Markup {
     html! {
         h2.part { (t("Space in use")) }
         p.hint { (t("Marked chunks and other files are measured on the disks, the rest before redundancy, deduplication and compression.")) }
@@ -15,15 +15,15 @@ pub(super) fn holders(holders: &[SpaceHolder]) -> Markup {
             thead { tr { th { (t("Held by")) } th.number { (t("Size")) } } }
             tbody { @for holder in holders.iter().filter(|holder| !holder.is_empty()) {
                 tr {
-                    td { (name(holder.kind)) div.hint lang="en" { (with_commands(&holder.action)) } }
-                    td.number { (amount(holder)) }
+                    td { (kind_label(holder.kind)) div.hint lang="en" { (render_backticks_as_code(&holder.action)) } }
+                    td.number { (format_amount(holder)) }
                 }
             } }
         }
     }
 }
 
-fn name(kind: SpaceKind) -> &'static str {
+fn kind_label(kind: SpaceKind) -> &'static str {
     match kind {
         SpaceKind::Objects => t("Objects"),
         SpaceKind::OldVersions => t("Earlier versions"),
@@ -38,8 +38,8 @@ fn name(kind: SpaceKind) -> &'static str {
     }
 }
 
-fn amount(holder: &SpaceHolder) -> String {
-    let amount = size(holder.bytes);
+fn format_amount(holder: &SpaceHolder) -> String {
+    let amount = format_size(holder.bytes);
     match holder.bound {
         SizeBound::Exact => amount,
         SizeBound::AtLeast => tf("at least {amount}", &[("amount", &amount)]),

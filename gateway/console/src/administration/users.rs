@@ -2,27 +2,27 @@
 //! goes through the admin API.
 
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_core::identity::BucketCreation;
+use cairn_gateway_core::identity::OwnBucketsSetting;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::XmlElement;
 use maud::html;
 
-use super::policy_cards::Holder;
+use super::policy_cards::PolicyCardOwner;
 use super::{
-    ENABLE_USER, button, card, crumbs, delete_button, heading, input, is_allowed, keys, members, next_page, offers,
-    paged,
+    ENABLE_USER, action_button, delete_button, fetch_iam_page, is_admin_action_allowed, keys, list_members,
+    may_offer_iam_action, next_page_link, render_breadcrumbs, render_iam_card, render_list_heading, text_input,
 };
-use crate::formatting::time;
+use crate::formatting::render_time;
 use crate::language::t;
-use crate::{ConsoleRequest, Done, Page, link};
+use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
 
-pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let found = paged(visit, "ListUsers", &[]).await?;
-    let users = members(&found, "Users");
+pub(crate) async fn render_list_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let response = fetch_iam_page(request, "ListUsers", &[]).await?;
+    let users = list_members(&response, "Users");
     let content = html! {
-        (heading(visit, ("users", t("Users")), offers(visit, "CreateUser").then_some(t("New user")), html! {
-            (input(visit, t("Name"), "name"))
-            @if visit.gateway.bucket_creation() == BucketCreation::ByDefault {
+        (render_list_heading(request, ("users", t("Users")), may_offer_iam_action(request, "CreateUser").then_some(t("New user")), html! {
+            (text_input(request, t("Name"), "name"))
+            @if request.gateway.own_buckets_setting() == OwnBucketsSetting::ByDefault {
                 p.hint { (t("A new user can create and use their own buckets. Attach policies to grant further access.")) }
             } @else {
                 p.hint { (t("A new user can create buckets only if a policy allows it.")) }
@@ -38,77 +38,89 @@ pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
             table {
                 thead { tr { th { (t("Name")) } th.wide { (t("Created")) } } }
                 tbody { @for user in users { tr {
-                    td.long { a href=(link("user", &[("name", user.get("UserName"))])) { (user.get("UserName")) } }
-                    td.wide { (time(user.get("CreateDate"))) }
+                    td.long { a href=(console_url("user", &[("name", user.child_text("UserName"))])) { (user.child_text("UserName")) } }
+                    td.wide { (render_time(user.child_text("CreateDate"))) }
                 } } }
             }
         }
-        (next_page("users", &[], found.get("Marker")))
+        (next_page_link("users", &[], response.child_text("Marker")))
     };
-    Ok(Page { title: t("Users").to_owned(), content })
+    Ok(ConsolePage { title: t("Users").to_owned(), content })
 }
 
 /// Shows one user, and the newly created access key if there is one.
-pub(crate) async fn show(visit: &ConsoleRequest, made: Option<&Element>) -> Result<Page, S3Error> {
-    let name = visit.param("name");
-    let (here, user) = (link("user", &[("name", name)]), [("UserName", name)]);
+pub(crate) async fn render_user_page(
+    request: &ConsoleRequest,
+    created_key: Option<&XmlElement>,
+) -> Result<ConsolePage, S3Error> {
+    let name = request.query_param("name");
+    let (page_url, user) = (console_url("user", &[("name", name)]), [("UserName", name)]);
     // A new secret must be shown even if other calls fail.
-    if made.is_none() {
-        visit.iam("GetUser", &user).await?;
+    if created_key.is_none() {
+        request.call_iam("GetUser", &user).await?;
     }
-    let keys = visit.iam("ListAccessKeys", &[("UserName", name), keys::DETAILS]).await;
-    let keys = keys::cards(visit, &here, &keys, made).await;
-    let policies = Holder::user(name).cards(visit, &here).await;
-    let groups = visit.iam("ListGroupsForUser", &user).await;
-    let known = visit.gateway.user_by_name(name).await.ok().flatten().filter(|_| is_allowed(visit, ENABLE_USER));
-    let is_disabled = known.map(|(_, is_disabled)| is_disabled);
+    let keys = request.call_iam("ListAccessKeys", &[("UserName", name), keys::DETAILS_PARAM]).await;
+    let keys = keys::render_key_cards(request, &page_url, &keys, created_key).await;
+    let policies = PolicyCardOwner::for_user(name).render_policy_cards(request, &page_url).await;
+    let groups = request.call_iam("ListGroupsForUser", &user).await;
+    let user_lookup = request
+        .gateway
+        .user_by_name(name)
+        .await
+        .ok()
+        .flatten()
+        .filter(|_| is_admin_action_allowed(request, ENABLE_USER));
+    let is_disabled = user_lookup.map(|(_, is_disabled)| is_disabled);
     let content = html! {
-        (crumbs(&link("users", &[]), t("Users"), name))
+        (render_breadcrumbs(&console_url("users", &[]), t("Users"), name))
         h1 { (name) @if is_disabled == Some(true) { " " span.badge.bad { (t("disabled")) } } }
         (keys) (policies)
-        (card(t("Groups"), &groups, |found| html! {
-            ul.entries { @for group in members(found, "Groups") {
-                li { a href=(link("group", &[("name", group.get("GroupName"))])) { (group.get("GroupName")) } }
+        (render_iam_card(t("Groups"), &groups, |response| html! {
+            ul.entries { @for group in list_members(response, "Groups") {
+                li { a href=(console_url("group", &[("name", group.child_text("GroupName"))])) { (group.child_text("GroupName")) } }
             } }
             p.hint { (t("A user inherits the policies of their groups. Add members on the group's page.")) }
         }))
         @if let Some(is_disabled) = is_disabled {
             section.card {
                 p { (t("A disabled user cannot make requests with any access key. The user's buckets are kept.")) }
-                @if is_disabled { (button(&here, ("enable", ""), t("Enable this user"))) }
-                @else { (button(&here, ("disable", ""), t("Disable this user"))) }
+                @if is_disabled { (action_button(&page_url, ("enable", ""), t("Enable this user"))) }
+                @else { (action_button(&page_url, ("disable", ""), t("Disable this user"))) }
             }
         }
-        @if offers(visit, "DeleteUser") {
-            (delete_button(&here, ("delete", ""), t("Delete this user…"), t("Remove the user's buckets, policies, group memberships and additional keys first.")))
+        @if may_offer_iam_action(request, "DeleteUser") {
+            (delete_button(&page_url, ("delete", ""), t("Delete this user…"), t("Remove the user's buckets, policies, group memberships and additional keys first.")))
         }
     };
-    Ok(Page { title: name.to_owned(), content })
+    Ok(ConsolePage { title: name.to_owned(), content })
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let name = visit.param("name");
-    match visit.field("do") {
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let name = request.query_param("name");
+    match request.form_field("do") {
         "make" => {
-            let name = visit.field("name").trim();
-            visit.iam("CreateUser", &[("UserName", name), ("OwnBuckets", "true")]).await?;
-            return Ok(Done::Next(link("user", &[("name", name), ("done", "user")])));
+            let name = request.form_field("name").trim();
+            request.call_iam("CreateUser", &[("UserName", name), ("OwnBuckets", "true")]).await?;
+            return Ok(FormOutcome::Redirect(console_url("user", &[("name", name), ("done", "user")])));
         }
         "delete" => {
-            visit.iam("DeleteUser", &[("UserName", name)]).await?;
-            return Ok(Done::Next(link("users", &[("done", "removed")])));
+            request.call_iam("DeleteUser", &[("UserName", name)]).await?;
+            return Ok(FormOutcome::Redirect(console_url("users", &[("done", "removed")])));
         }
         action @ ("disable" | "enable") => {
-            visit
-                .api(routes::switch_user(&cairn_gateway_core::identity::new_user::checked_user_name(name)?, action))
+            request
+                .call_api(routes::switch_user(
+                    &cairn_gateway_core::identity::new_user::validate_user_name(name)?,
+                    action,
+                ))
                 .await?;
         }
         action if action.starts_with("key") => {
-            if let Some(made) = keys::act(visit, vec![("UserName", name)]).await? {
-                return show(visit, Some(&made)).await.map(Done::Show);
+            if let Some(created_key) = keys::apply_key_action(request, vec![("UserName", name)]).await? {
+                return render_user_page(request, Some(&created_key)).await.map(FormOutcome::ShowPage);
             }
         }
-        _ => Holder::user(name).act(visit).await?,
+        _ => PolicyCardOwner::for_user(name).apply_policy_action(request).await?,
     }
-    Ok(Done::Next(link("user", &[("name", name), ("done", "saved")])))
+    Ok(FormOutcome::Redirect(console_url("user", &[("name", name), ("done", "saved")])))
 }

@@ -1,44 +1,50 @@
 //! Deleted buckets that their history window still keeps: the list, undeleting and purging.
 
-use cairn_gateway_admin_types::deleted_buckets::{DeletedBucket, PurgeDeleted, Undelete, Undeleted};
+use cairn_gateway_admin_types::deleted_buckets::{
+    DeletedBucket, PurgeDeletedRequest, UndeleteRequest, UndeleteResponse,
+};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
-use crate::form::{self, hidden};
-use crate::formatting::{size, time};
+use crate::form::{self, hidden_input};
+use crate::formatting::{format_size, render_time};
 use crate::language::{t, tf, tn};
-use crate::{ConsoleRequest, Done, HOME, Page, link};
+use crate::{CONSOLE_ROOT, ConsolePage, ConsoleRequest, FormOutcome, console_url};
 
-const PAGE: &str = "deleted-buckets";
+const PAGE_NAME: &str = "deleted-buckets";
 
-pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let found = visit.api(routes::deleted_buckets().with_some("after", visit.query.get("after"))).await?;
+pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let page =
+        request.call_api(routes::deleted_buckets().with_optional_query("after", request.query.get("after"))).await?;
     let title = t("Deleted buckets");
     let content = html! {
-        nav.crumbs aria-label=(t("Breadcrumb")) { a href=(HOME) { (t("Buckets")) } span aria-current="page" { (title) } }
+        nav.crumbs aria-label=(t("Breadcrumb")) { a href=(CONSOLE_ROOT) { (t("Buckets")) } span aria-current="page" { (title) } }
         h1 { (title) }
         p.lead { (t("A deleted bucket is kept for the length of its history window, and uses space until then.")) }
-        @if found.buckets.is_empty() { div.empty { p { (t("No deleted buckets on this page.")) } } }
-        @else { ul.card.entries { @for bucket in &found.buckets { (row(bucket)) } } }
-        @if let Some(next) = &found.next { p.pages { a.button href=(link(PAGE, &[("after", next)])) { (t("Next page")) } } }
+        @if page.buckets.is_empty() { div.empty { p { (t("No deleted buckets on this page.")) } } }
+        @else { ul.card.entries { @for bucket in &page.buckets { (render_row(bucket)) } } }
+        @if let Some(next) = &page.next { p.pages { a.button href=(console_url(PAGE_NAME, &[("after", next)])) { (t("Next page")) } } }
     };
-    Ok(Page { title: title.to_owned(), content })
+    Ok(ConsolePage { title: title.to_owned(), content })
 }
 
-fn row(bucket: &DeletedBucket) -> Markup {
-    let (url, id) = (link(PAGE, &[("bucket", &bucket.name)]), hidden("id", &bucket.id.to_string()));
-    let held =
-        format!("{}, {}", tn("{count} object", "{count} objects", bucket.usage.objects), size(bucket.usage.bytes));
+fn render_row(bucket: &DeletedBucket) -> Markup {
+    let (url, id) = (console_url(PAGE_NAME, &[("bucket", &bucket.name)]), hidden_input("id", &bucket.id.to_string()));
+    let usage_text = format!(
+        "{}, {}",
+        tn("{count} object", "{count} objects", bucket.usage.objects),
+        format_size(bucket.usage.bytes)
+    );
     html! {
         li {
             div {
-                strong { (bucket.name) } " " @if let Some(owner) = &bucket.owner { span.badge { (owner) } " " } (held)
-                div.hint { (t("Deleted")) " " (time(&bucket.deleted)) ", " (t("kept until")) " " (time(&bucket.expires)) }
+                strong { (bucket.name) } " " @if let Some(owner) = &bucket.owner { span.badge { (owner) } " " } (usage_text)
+                div.hint { (t("Deleted")) " " (render_time(&bucket.deleted)) ", " (t("kept until")) " " (render_time(&bucket.expires)) }
             }
             details.confirm {
                 summary.button { (t("Undelete")) "…" }
-                (form::post(&url, "controls", html! {
+                (form::post_form(&url, "controls", html! {
                     (id)
                     label { (t("Name")) input name="name" value=(bucket.name) required autocapitalize="none" spellcheck="false"; }
                     @if bucket.owner.is_none() { label { (t("Owner")) input name="owner" required autocapitalize="none" spellcheck="false"; } }
@@ -47,31 +53,34 @@ fn row(bucket: &DeletedBucket) -> Markup {
             }
             details.confirm {
                 summary.button.quiet { (t("Purge…")) }
-                p { (tf("This discards {bucket} and its history: {amount}.", &[("bucket", &bucket.name), ("amount", &held)])) " " (t("This cannot be undone.")) }
-                (form::post(&url, "", html! { (id) button.bad name="do" value="purge" { (t("Remove permanently")) } }))
+                p { (tf("This discards {bucket} and its history: {amount}.", &[("bucket", &bucket.name), ("amount", &usage_text)])) " " (t("This cannot be undone.")) }
+                (form::post_form(&url, "", html! { (id) button.bad name="do" value="purge" { (t("Remove permanently")) } }))
             }
         }
     }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let (bucket, id) = (visit.bucket()?, visit.field("id").parse().map_err(|_| Code::InvalidArgument)?);
-    match visit.field("do") {
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let (bucket, id) = (request.bucket_param()?, request.form_field("id").parse().map_err(|_| Code::InvalidArgument)?);
+    match request.form_field("do") {
         "undelete" => {
-            let [name, owner] = ["name", "owner"].map(|field| visit.form.get(field).map(|text| text.trim().to_owned()));
-            let request = Undelete { id, name: name.filter(|name| name != bucket), owner };
-            Ok(Done::Show(next_step(&visit.api(routes::undelete_bucket(bucket, &request)).await?)))
+            let [name, owner] =
+                ["name", "owner"].map(|field| request.form.get(field).map(|text| text.trim().to_owned()));
+            let undelete = UndeleteRequest { id, name: name.filter(|name| name != bucket), owner };
+            Ok(FormOutcome::ShowPage(undeleted_page(
+                &request.call_api(routes::undelete_bucket(bucket, &undelete)).await?,
+            )))
         }
         "purge" => {
-            visit.api(routes::purge_deleted_bucket(bucket, &PurgeDeleted { id })).await?;
-            Ok(Done::Next(link(PAGE, &[("done", "removed")])))
+            request.call_api(routes::purge_deleted_bucket(bucket, &PurgeDeletedRequest { id })).await?;
+            Ok(FormOutcome::Redirect(console_url(PAGE_NAME, &[("done", "removed")])))
         }
         _ => Err(Code::InvalidArgument.into()),
     }
 }
 
 /// Leads to the restore of the objects, because a bucket returns as it was deleted: empty.
-fn next_step(Undeleted { bucket, snapshot, warnings, .. }: &Undeleted) -> Page {
+fn undeleted_page(UndeleteResponse { bucket, snapshot, warnings, .. }: &UndeleteResponse) -> ConsolePage {
     let title = tf("{bucket} is back, but still empty", &[("bucket", bucket)]);
     let content = html! {
         section.card.narrow {
@@ -79,13 +88,13 @@ fn next_step(Undeleted { bucket, snapshot, warnings, .. }: &Undeleted) -> Page {
             @for warning in warnings { p.notice.caution lang="en" { (warning) } }
             @if let Some(snapshot) = snapshot {
                 p { (tf("The snapshot {name} has its objects from before it was emptied.", &[("name", snapshot)])) }
-                (form::post(&link("history", &[("bucket", bucket), ("from", snapshot)]), "", html! {
+                (form::post_form(&console_url("history", &[("bucket", bucket), ("from", snapshot)]), "", html! {
                     button.main name="do" value="plan" { (t("Restore the objects…")) }
                 }))
             } @else {
-                a.button href=(link("history", &[("bucket", bucket)])) { (t("History")) }
+                a.button href=(console_url("history", &[("bucket", bucket)])) { (t("History")) }
             }
         }
     };
-    Page { title, content }
+    ConsolePage { title, content }
 }

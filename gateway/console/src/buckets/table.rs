@@ -2,30 +2,31 @@
 
 use std::cmp::Ordering;
 
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::XmlElement;
 use maud::{Markup, html};
 
-use super::facts::{self, Count, Facts};
+use super::facts::{self, BucketRowFacts, ObjectCount};
 use crate::exposure::exposure_badge;
-use crate::formatting::{size, time};
-use crate::language::{grouped, t, tf, tn};
+use crate::formatting::{format_size, render_time};
+use crate::language::{format_number, t, tf, tn};
 use crate::menu::row_menu;
-use crate::{ConsoleRequest, form, icons, link};
+use crate::{ConsoleRequest, console_url, form, icons};
 
 /// Buckets per page. This bounds the S3 calls that a page makes.
 const PAGE_LEN: usize = 50;
 
 /// The sort order, from the query parameters `sort` and `order`.
 #[derive(Clone, Copy)]
-struct Order<'a> {
+struct BucketSortOrder<'a> {
     column: &'a str,
     is_descending: bool,
 }
 
-impl<'a> Order<'a> {
-    fn requested(visit: &'a ConsoleRequest) -> Self {
-        let column = Some(visit.param("sort")).filter(|name| ["size", "objects", "owner", "created"].contains(name));
-        Self { column: column.unwrap_or("name"), is_descending: visit.param("order") == "desc" }
+impl<'a> BucketSortOrder<'a> {
+    fn from_request(request: &'a ConsoleRequest) -> Self {
+        let column =
+            Some(request.query_param("sort")).filter(|name| ["size", "objects", "owner", "created"].contains(name));
+        Self { column: column.unwrap_or("name"), is_descending: request.query_param("order") == "desc" }
     }
 
     fn direction(self) -> &'static str {
@@ -48,51 +49,62 @@ impl<'a> Order<'a> {
 }
 
 /// Renders one page of the buckets in `list`, a ListBuckets response.
-pub(super) async fn show(visit: &ConsoleRequest, list: Element) -> Markup {
-    let next = &list.get("ContinuationToken").to_owned();
-    let mut buckets: Vec<_> = list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")).collect();
-    let (search, after, order) = (visit.param("search").trim(), visit.param("after"), Order::requested(visit));
-    let (listed, wanted) = (buckets.len(), search.to_lowercase());
-    buckets.retain(|bucket| bucket.get("Name").contains(&wanted));
+pub(super) async fn render_bucket_table(request: &ConsoleRequest, list: XmlElement) -> Markup {
+    let next = &list.child_text("ContinuationToken").to_owned();
+    let mut buckets: Vec<_> =
+        list.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket")).collect();
+    let (search, after, order) =
+        (request.query_param("search").trim(), request.query_param("after"), BucketSortOrder::from_request(request));
+    let (listed_count, needle) = (buckets.len(), search.to_lowercase());
+    buckets.retain(|bucket| bucket.child_text("Name").contains(&needle));
     if order.covers_all_pages() {
         let field = if order.column == "name" { "Name" } else { "CreationDate" };
-        buckets.sort_by(|left, right| order.compare(Some(left.get(field)), Some(right.get(field))));
+        buckets.sort_by(|left, right| order.compare(Some(left.child_text(field)), Some(right.child_text(field))));
     }
     let matching = buckets.len();
     let pages = matching.div_ceil(PAGE_LEN).max(1);
-    let page = visit.param("page").parse().unwrap_or(1_usize).clamp(1, pages);
-    let shown: Vec<Element> = buckets.into_iter().skip((page - 1) * PAGE_LEN).take(PAGE_LEN).cloned().collect();
+    let page = request.query_param("page").parse().unwrap_or(1_usize).clamp(1, pages);
+    let page_buckets: Vec<XmlElement> =
+        buckets.into_iter().skip((page - 1) * PAGE_LEN).take(PAGE_LEN).cloned().collect();
     // Counting takes over the request's memory reservation, which has covered the list until now.
     drop(list);
-    let names: Vec<&str> = shown.iter().map(|bucket| bucket.get("Name")).collect();
-    let facts = facts::collect(visit, &names).await;
-    let mut rows: Vec<(&Element, Facts)> = shown.iter().zip(facts).collect();
+    let names: Vec<&str> = page_buckets.iter().map(|bucket| bucket.child_text("Name")).collect();
+    let facts = facts::collect_bucket_facts(request, &names).await;
+    let mut rows: Vec<(&XmlElement, BucketRowFacts)> = page_buckets.iter().zip(facts).collect();
     rows.sort_by(|(_, left), (_, right)| {
-        let by = |of: fn(&Count) -> u64| order.compare(left.count.as_ref().map(of), right.count.as_ref().map(of));
+        let compare_by = |value_of: fn(&ObjectCount) -> u64| {
+            order.compare(left.count.as_ref().map(value_of), right.count.as_ref().map(value_of))
+        };
         match order.column {
-            "size" => by(|count| count.bytes),
-            "objects" => by(|count| count.objects),
+            "size" => compare_by(|count| count.bytes),
+            "objects" => compare_by(|count| count.objects),
             "owner" => order.compare(left.owner.as_ref(), right.owner.as_ref()),
             _ => Ordering::Equal,
         }
     });
 
-    let url = |order: Order<'_>, after: &str, page: usize| {
+    let url = |order: BucketSortOrder<'_>, after: &str, page: usize| {
         let page = page.to_string();
         let (sort, direction) = (order.column, order.direction());
-        link("buckets", &[("search", search), ("sort", sort), ("order", direction), ("after", after), ("page", &page)])
+        console_url(
+            "buckets",
+            &[("search", search), ("sort", sort), ("order", direction), ("after", after), ("page", &page)],
+        )
     };
     let heading = |column: &'static str, class: &str, label: &str| {
         let is_current = column == order.column;
         let starts_descending = matches!(column, "size" | "objects" | "created");
-        let new = Order { column, is_descending: if is_current { !order.is_descending } else { starts_descending } };
+        let new_order = BucketSortOrder {
+            column,
+            is_descending: if is_current { !order.is_descending } else { starts_descending },
+        };
         let state = is_current.then_some(if order.is_descending { "descending" } else { "ascending" });
-        let page = if new.covers_all_pages() || order.column == "created" { 1 } else { page };
-        html! { th class=(class) aria-sort=[state] { a href=(url(new, after, page)) { (label) } } }
+        let page = if new_order.covers_all_pages() || order.column == "created" { 1 } else { page };
+        html! { th class=(class) aria-sort=[state] { a href=(url(new_order, after, page)) { (label) } } }
     };
     html! {
-        form.filter method="get" action=(link("buckets", &[])) role="search" {
-            (form::hidden("sort", order.column)) (form::hidden("order", order.direction())) (form::hidden("after", after))
+        form.filter method="get" action=(console_url("buckets", &[])) role="search" {
+            (form::hidden_input("sort", order.column)) (form::hidden_input("order", order.direction())) (form::hidden_input("after", after))
             input name="search" type="search" value=(search) aria-label=(t("Search buckets")) placeholder=(t("Search buckets")) autocapitalize="none" spellcheck="false";
             button { (t("Search")) }
         }
@@ -108,19 +120,19 @@ pub(super) async fn show(visit: &ConsoleRequest, list: Element) -> Markup {
                     (heading("created", "wide wider", t("Created")))
                     th { span.unseen { (t("Actions")) } }
                 } }
-                tbody { @for (bucket, facts) in &rows { (row(bucket, facts)) } }
+                tbody { @for (bucket, facts) in &rows { (render_row(bucket, facts)) } }
             }
             p.hint {
                 (tn("{count} bucket", "{count} buckets", matching as u64)) ". "
                 (t("Sizes cover current objects, without earlier versions."))
-                @if rows.iter().any(|(_, facts)| facts.count.as_ref().is_some_and(Count::is_partial)) {
+                @if rows.iter().any(|(_, facts)| facts.count.as_ref().is_some_and(ObjectCount::is_partial)) {
                     " " (t("≥ marks a partial count. Click it to count the whole bucket."))
                 }
                 @if pages > 1 && !order.covers_all_pages() { " " (t("This column sorts only the buckets on this page.")) }
             }
         }
         @if !next.is_empty() || !after.is_empty() {
-            p.hint { (tf("Search and sorting cover {count} buckets at a time. Other pages have more.", &[("count", &grouped(listed as u64))])) }
+            p.hint { (tf("Search and sorting cover {count} buckets at a time. Other pages have more.", &[("count", &format_number(listed_count as u64))])) }
         }
         p.pages {
             @if page > 1 { a.button href=(url(order, after, page - 1)) { (t("Previous page")) } " " }
@@ -131,12 +143,14 @@ pub(super) async fn show(visit: &ConsoleRequest, list: Element) -> Markup {
     }
 }
 
-fn row(bucket: &Element, facts: &Facts) -> Markup {
-    let name = bucket.get("Name");
-    let here = [("bucket", name)];
+fn render_row(bucket: &XmlElement, facts: &BucketRowFacts) -> Markup {
+    let name = bucket.child_text("Name");
+    let bucket_params = [("bucket", name)];
     let unknown = html! { span.unknown title=(t("You lack the permission to read this, or it is not available right now.")) { (t("unknown")) } };
-    let figure = |text: fn(&Count) -> String| match &facts.count {
-        Some(count) if count.is_partial() => html! { a href=(link("usage", &here)) { "≥ " (text(count)) } },
+    let count_cell = |text: fn(&ObjectCount) -> String| match &facts.count {
+        Some(count) if count.is_partial() => {
+            html! { a href=(console_url("usage", &bucket_params)) { "≥ " (text(count)) } }
+        }
         Some(count) => html! { (text(count)) },
         None => unknown.clone(),
     };
@@ -147,26 +161,26 @@ fn row(bucket: &Element, facts: &Facts) -> Markup {
     });
     let summary: Vec<String> = objects.into_iter().chain(facts.owner.clone()).collect();
     let actions = html! {
-        a href=(link("settings", &[here[0], ("of", "public")])) { (t("Public read access")) }
-        a href=(link("usage", &here)) { (t("Usage")) }
-        a href=(link("settings", &here)) { (t("Settings")) }
+        a href=(console_url("settings", &[bucket_params[0], ("of", "public")])) { (t("Public read access")) }
+        a href=(console_url("usage", &bucket_params)) { (t("Usage")) }
+        a href=(console_url("settings", &bucket_params)) { (t("Settings")) }
     };
     html! {
         tr {
             td.name { div.labelled {
-                a.bucket href=(link("objects", &here)) { (icons::BUCKET.svg()) span { (name) } }
+                a.bucket href=(console_url("objects", &bucket_params)) { (icons::BUCKET.svg()) span { (name) } }
                 span.badges { (exposure_badge(facts.exposure)) (setting_badges(facts)) }
             } span.hint.phone-only { (summary.join(" · ")) } }
-            td.number { (figure(|count| size(count.bytes))) }
-            td.number.wide { (figure(|count| grouped(count.objects))) }
+            td.number { (count_cell(|count| format_size(count.bytes))) }
+            td.number.wide { (count_cell(|count| format_number(count.objects))) }
             td.wide.owner { @if let Some(owner) = &facts.owner { (owner) } @else { (unknown) } }
-            td.wide.wider { (time(bucket.get("CreationDate"))) }
+            td.wide.wider { (render_time(bucket.child_text("CreationDate"))) }
             td.tools { div { (row_menu(name, &actions)) } }
         }
     }
 }
 
-fn setting_badges(facts: &Facts) -> Markup {
+fn setting_badges(facts: &BucketRowFacts) -> Markup {
     let settings = [
         (facts.is_versioned, t("versioned"), t("Versioning")),
         (facts.is_locked, t("locked"), t("Object Lock")),

@@ -5,8 +5,8 @@
 use std::collections::HashSet;
 use std::time::Instant;
 
-use cairn_gateway_console_calls::call::Call;
-use cairn_gateway_console_calls::listing::{Entry, list};
+use cairn_gateway_console_calls::call::S3Call;
+use cairn_gateway_console_calls::listing::{ListedObject, list_objects};
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::bucket_name::without_view;
@@ -14,236 +14,263 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use http::{HeaderMap, Method};
 use maud::html;
 
-use super::copy_parts::{Upload, part_len, size};
+use super::copy_parts::{MultipartCopy, content_length, copy_part_len};
 use super::history;
-use crate::form::{self, hidden, total};
-use crate::language::{grouped, t, tf};
-use crate::selection::{BATCH_DURATION, Selection};
-use crate::{ConsoleRequest, Done, Page, link};
+use crate::form::{self, hidden_input, running_total};
+use crate::language::{format_number, t, tf};
+use crate::selection::{BATCH_DURATION, ObjectSelection};
+use crate::{ConsolePage, ConsoleRequest, FormOutcome, console_url};
 
 /// The number of objects copied between checks of the time limit. One copy may be 5 GiB, during which the browser gets
-/// no response. This cannot be raised, because the progress page carries the state of only one [`Upload`].
-const STEP: usize = 1;
+/// no response. This cannot be raised, because the progress page carries the state of only one [`MultipartCopy`].
+const OBJECTS_PER_STEP: usize = 1;
 
 /// Shows the confirmation form with the object count. `action` is `copy` or `move`.
-pub(crate) async fn show(visit: &ConsoleRequest, action: &str) -> Result<Page, S3Error> {
-    let choice = Selection::posted(visit)?;
-    let warning = if action == "move" { history::loss_warning(visit, &choice.bucket).await } else { None };
-    let (number, list) = choice.count(visit).await?;
+pub(crate) async fn render_copy_form(request: &ConsoleRequest, action: &str) -> Result<ConsolePage, S3Error> {
+    let selection = ObjectSelection::from_form(request)?;
+    let warning = if action == "move" { history::null_version_warning(request, &selection.bucket).await } else { None };
+    let (number, list) = selection.render_summary(request).await?;
     let title = match action {
         "move" => tf("Move {what}", &[("what", &number)]),
         _ => tf("Copy {what}", &[("what", &number)]),
     };
-    let label = if choice.names().len() == 1 { t("New name, including folder") } else { t("Destination folder") };
+    let label = if selection.names().len() == 1 { t("New name, including folder") } else { t("Destination folder") };
     let content = html! {
         section.card.narrow {
             h1 { (title) }
             (list)
-            (form::post(&link(action, &[]), "", html! {
-                (choice.fields())
-                label { (t("Destination bucket")) input name="into" value=(visit.form.get("into").unwrap_or(without_view(&choice.bucket))) required autocapitalize="none" spellcheck="false"; }
-                label { (label) input name="to" value=(visit.form.get("to").unwrap_or(stem(&choice))) autocapitalize="none" spellcheck="false"; }
+            (form::post_form(&console_url(action, &[]), "", html! {
+                (selection.hidden_fields())
+                label { (t("Destination bucket")) input name="into" value=(request.form.get("into").unwrap_or(without_view(&selection.bucket))) required autocapitalize="none" spellcheck="false"; }
+                label { (label) input name="to" value=(request.form.get("to").unwrap_or(replaced_prefix(&selection))) autocapitalize="none" spellcheck="false"; }
                 p.hint { (t("Objects at the destination are never overwritten. Metadata and tags are preserved; earlier versions stay where they are.")) }
-                label.check { input type="checkbox" name="skip" checked[visit.form.has("skip")]; (t("Skip objects that exist at the destination, and keep their sources")) }
+                label.check { input type="checkbox" name="skip" checked[request.form.has("skip")]; (t("Skip objects that exist at the destination, and keep their sources")) }
                 @if let Some(warning) = warning { p.notice { (warning) } }
-                div.row { button.main name="do" value=(action) { (title) } a.button.quiet href=(choice.back("")) { (t("Cancel")) } }
+                div.row { button.main name="do" value=(action) { (title) } a.button.quiet href=(selection.folder_url("")) { (t("Cancel")) } }
             }))
         }
     };
-    Ok(Page { title, content })
+    Ok(ConsolePage { title, content })
 }
 
 /// Returns the part of the source keys that the destination replaces: the full name if one object or folder is
 /// selected, and otherwise the folder of the selection.
-fn stem(choice: &Selection) -> &str {
-    if let [only] = choice.names()[..] { only } else { &choice.folder }
+fn replaced_prefix(selection: &ObjectSelection) -> &str {
+    if let [only] = selection.names()[..] { only } else { &selection.folder }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest, action: &str) -> Result<Done, S3Error> {
-    if visit.field("do") != action {
-        return show(visit, action).await.map(Done::Show);
+pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Result<FormOutcome, S3Error> {
+    if request.form_field("do") != action {
+        return render_copy_form(request, action).await.map(FormOutcome::ShowPage);
     }
-    let choice = Selection::posted(visit)?;
-    let (names, stem, into) = (choice.names(), stem(&choice), visit.field("into").trim());
-    let mut to = visit.field("to").to_owned();
-    let is_folder = to.is_empty() || to.ends_with('/');
-    match (names.len() == 1 && choice.prefixes.is_empty(), is_folder) {
-        (true, true) => to.push_str(stem.rsplit('/').next().unwrap_or_default()),
-        (false, false) => to.push('/'),
+    let selection = ObjectSelection::from_form(request)?;
+    let (names, stem, dest_bucket) =
+        (selection.names(), replaced_prefix(&selection), request.form_field("into").trim());
+    let mut dest_prefix = request.form_field("to").to_owned();
+    let is_folder = dest_prefix.is_empty() || dest_prefix.ends_with('/');
+    match (names.len() == 1 && selection.prefixes.is_empty(), is_folder) {
+        (true, true) => dest_prefix.push_str(stem.rsplit('/').next().unwrap_or_default()),
+        (false, false) => dest_prefix.push('/'),
         _ => {}
     }
-    let (mut at, mut after) = (visit.field("at").parse().unwrap_or(0_usize), visit.field("after").to_owned());
-    let skips = visit.form.has("skip");
+    let (mut position, mut after) =
+        (request.form_field("at").parse().unwrap_or(0_usize), request.form_field("after").to_owned());
+    let skip_existing = request.form.has("skip");
     // Only a progress page posts a position.
-    if !visit.form.has("at") {
-        Box::pin(check_destination(visit, &choice, (into, &to), skips)).await?;
+    if !request.form.has("at") {
+        Box::pin(check_destination(request, &selection, (dest_bucket, &dest_prefix), skip_existing)).await?;
         if action == "move" {
-            Box::pin(choice.check_deletable(visit, true)).await?;
+            Box::pin(selection.check_deletable(request, true)).await?;
         }
     }
-    let (began, mut done, mut skipped) = (Instant::now(), 0, total(visit, "skipped", 0));
-    let mut upload = serde_json::from_str::<Upload>(visit.field("upload")).ok();
+    let (started, mut done_count, mut skipped) = (Instant::now(), 0, running_total(request, "skipped", 0));
+    let mut upload = serde_json::from_str::<MultipartCopy>(request.form_field("upload")).ok();
     let mut is_between_parts = false;
-    while let Some(name) = names.get(at) {
-        if is_between_parts || began.elapsed() >= BATCH_DURATION {
+    while let Some(name) = names.get(position) {
+        if is_between_parts || started.elapsed() >= BATCH_DURATION {
             let progress = serde_json::to_string(&upload).map_err(|_| Code::InternalError)?;
-            let more = html! {
-                (hidden("into", into)) (hidden("to", &to)) (hidden("at", &at.to_string())) (hidden("after", &after))
-                (hidden("upload", &progress)) (hidden("part-size", visit.field("part-size")))
-                @if skips { (hidden("skip", "on")) (hidden("skipped", &skipped.to_string())) }
+            let extra_fields = html! {
+                (hidden_input("into", dest_bucket)) (hidden_input("to", &dest_prefix)) (hidden_input("at", &position.to_string())) (hidden_input("after", &after))
+                (hidden_input("upload", &progress)) (hidden_input("part-size", request.form_field("part-size")))
+                @if skip_existing { (hidden_input("skip", "on")) (hidden_input("skipped", &skipped.to_string())) }
             };
-            return Ok(choice.progress_page(visit, action, done, more));
+            return Ok(selection.progress_page(request, action, done_count, extra_fields));
         }
         let mut keys = vec![(*name).to_owned()];
         if let Some(upload) = &upload {
             keys = vec![upload.source_key.clone()];
-        } else if at >= choice.prefixes.len() {
+        } else if position >= selection.prefixes.len() {
             after.clear();
         } else {
             let token = std::mem::take(&mut after);
-            let listed = list(visit, &choice.bucket, name, (&token, STEP, true)).await?;
-            (keys, after) = (listed.objects.into_iter().map(|object| object.key).collect(), listed.next);
+            let page = list_objects(request, &selection.bucket, name, (&token, OBJECTS_PER_STEP, true)).await?;
+            (keys, after) = (page.objects.into_iter().map(|object| object.key).collect(), page.next);
         }
         for key in keys {
-            let new = format!("{to}{}", key.strip_prefix(stem).unwrap_or(&key));
-            check_outside(&choice, &key, (into, &new))?;
+            let new_key = format!("{dest_prefix}{}", key.strip_prefix(stem).unwrap_or(&key));
+            check_outside_selection(&selection, &key, (dest_bucket, &new_key))?;
             // A folder marker has an empty key at the root of a bucket.
-            if !new.is_empty() {
-                let sent =
-                    Box::pin(transfer(visit, (&choice.bucket, &key), (into, &new), action == "move", &mut upload))
-                        .await;
-                if sent.is_err()
+            if !new_key.is_empty() {
+                let result = Box::pin(copy_or_move_object(
+                    request,
+                    (&selection.bucket, &key),
+                    (dest_bucket, &new_key),
+                    action == "move",
+                    &mut upload,
+                ))
+                .await;
+                if result.is_err()
                     && let Some(failed) = upload.take()
                 {
-                    Box::pin(failed.abort(visit, (into, new.as_str()))).await;
+                    Box::pin(failed.abort(request, (dest_bucket, new_key.as_str()))).await;
                 }
                 // The source is missing if an earlier attempt has already moved it.
-                let may_be_taken =
-                    sent.as_ref().is_err_and(|error| matches!(error.code, Code::PreconditionFailed | Code::NoSuchKey));
-                if skips && may_be_taken && visit.call(Call::new(Method::HEAD, into, &new)).await.is_ok() {
+                let may_exist = result
+                    .as_ref()
+                    .is_err_and(|error| matches!(error.code, Code::PreconditionFailed | Code::NoSuchKey));
+                if skip_existing
+                    && may_exist
+                    && request.call_s3(S3Call::new(Method::HEAD, dest_bucket, &new_key)).await.is_ok()
+                {
                     skipped = skipped.saturating_add(1);
                     continue;
                 }
-                sent.map_err(|error| stopped(error, &new))?;
-                done += usize::from(upload.is_none());
+                result.map_err(|error| explain_stopped_copy(error, &new_key))?;
+                done_count += usize::from(upload.is_none());
             }
         }
         is_between_parts = upload.is_some();
-        at += usize::from(after.is_empty() && !is_between_parts);
+        position += usize::from(after.is_empty() && !is_between_parts);
     }
     if skipped > 0 {
-        return Ok(Done::Show(skipped_page(&choice, action, total(visit, "count", done as u64), skipped)));
+        return Ok(FormOutcome::ShowPage(skipped_page(
+            &selection,
+            action,
+            running_total(request, "count", done_count as u64),
+            skipped,
+        )));
     }
-    Ok(choice.finish(visit, if action == "move" { "moved" } else { "copied" }, done))
+    Ok(selection.redirect_to_folder(request, if action == "move" { "moved" } else { "copied" }, done_count))
 }
 
 /// Reports a finished copy or move that skipped objects.
-fn skipped_page(choice: &Selection, action: &str, done: u64, skipped: u64) -> Page {
+fn skipped_page(selection: &ObjectSelection, action: &str, done_count: u64, skipped: u64) -> ConsolePage {
     let title = t("Objects were skipped");
     let content = html! {
         section.card.narrow {
             h1 { (title) }
             p.notice.caution role="status" {
-                @if action == "move" { (tf("Moved: {count}.", &[("count", &grouped(done))])) }
-                @else { (tf("Copied: {count}.", &[("count", &grouped(done))])) }
-                " " (tf("Skipped because the destination exists: {count}.", &[("count", &grouped(skipped))]))
+                @if action == "move" { (tf("Moved: {count}.", &[("count", &format_number(done_count))])) }
+                @else { (tf("Copied: {count}.", &[("count", &format_number(done_count))])) }
+                " " (tf("Skipped because the destination exists: {count}.", &[("count", &format_number(skipped))]))
             }
-            a.button href=(choice.back("")) { (t("Back to the folder")) }
+            a.button href=(selection.folder_url("")) { (t("Back to the folder")) }
         }
     };
-    Page { title: title.to_owned(), content }
+    ConsolePage { title: title.to_owned(), content }
 }
 
 /// Checks, before the first change, that the destination is outside the selection and that no new name is taken. Names
-/// that [`Selection::scan`] does not reach are protected by the condition on each write.
+/// that [`ObjectSelection::for_each_object`] does not reach are protected by the condition on each write.
 async fn check_destination(
-    visit: &ConsoleRequest,
-    choice: &Selection,
-    (into, to): (&str, &str),
-    skips: bool,
+    request: &ConsoleRequest,
+    selection: &ObjectSelection,
+    (dest_bucket, dest_prefix): (&str, &str),
+    skip_existing: bool,
 ) -> Result<(), S3Error> {
-    let renamed = |key: &String| format!("{to}{}", key.strip_prefix(stem(choice)).unwrap_or(key));
-    for name in choice.prefixes.iter().chain(&choice.keys) {
-        check_outside(choice, name, (into, &renamed(name)))?;
+    let renamed =
+        |key: &String| format!("{dest_prefix}{}", key.strip_prefix(replaced_prefix(selection)).unwrap_or(key));
+    for name in selection.prefixes.iter().chain(&selection.keys) {
+        check_outside_selection(selection, name, (dest_bucket, &renamed(name)))?;
     }
-    if skips {
+    if skip_existing {
         return Ok(());
     }
-    let [keys, prefixes] = [&choice.keys, &choice.prefixes].map(|names| names.iter().map(renamed).collect());
-    let destination = Selection { bucket: into.to_owned(), folder: String::new(), keys, prefixes, view: String::new() };
+    let [keys, prefixes] = [&selection.keys, &selection.prefixes].map(|names| names.iter().map(renamed).collect());
+    let destination =
+        ObjectSelection { bucket: dest_bucket.to_owned(), folder: String::new(), keys, prefixes, view: String::new() };
     let mut existing = HashSet::new();
-    let scanned = destination.scan(visit, &mut |object| existing.extend([blake3::hash(object.key.as_bytes())])).await;
+    let scanned = destination
+        .for_each_object(request, &mut |object| existing.extend([blake3::hash(object.key.as_bytes())]))
+        .await;
     match scanned {
         Err(error) if error.code != Code::AccessDenied => return Err(error),
         _ if existing.is_empty() => return Ok(()),
         _ => {}
     }
-    let (mut taken, mut first) = (0, None);
-    let mut check = |object: Entry| {
-        let new = renamed(&object.key);
-        if existing.contains(&blake3::hash(new.as_bytes())) {
-            taken += 1;
-            first.get_or_insert(new);
+    let (mut conflicts, mut first_conflict) = (0, None);
+    let mut check = |object: ListedObject| {
+        let new_key = renamed(&object.key);
+        if existing.contains(&blake3::hash(new_key.as_bytes())) {
+            conflicts += 1;
+            first_conflict.get_or_insert(new_key);
         }
     };
-    choice.scan(visit, &mut check).await?;
-    let Some(key) = first else { return Ok(()) };
-    let problem = tf(
+    selection.for_each_object(request, &mut check).await?;
+    let Some(key) = first_conflict else { return Ok(()) };
+    let message = tf(
         "The destination already exists for {count} of the objects. Nothing was changed.",
-        &[("count", &grouped(taken))],
+        &[("count", &format_number(conflicts))],
     );
-    Err(S3Error::with(Code::PreconditionFailed, problem).detail("Destination", key))
+    Err(S3Error::with(Code::PreconditionFailed, message).detail("Destination", key))
 }
 
-fn check_outside(choice: &Selection, key: &str, (into, new): (&str, &str)) -> Result<(), S3Error> {
+fn check_outside_selection(
+    selection: &ObjectSelection,
+    key: &str,
+    (dest_bucket, new_key): (&str, &str),
+) -> Result<(), S3Error> {
     // A copy inside a selected folder would be listed and copied again.
-    let is_inside = new == key || choice.prefixes.iter().any(|prefix| new.starts_with(prefix));
-    if into.is_empty() || (into == choice.bucket && is_inside) {
+    let is_inside = new_key == key || selection.prefixes.iter().any(|prefix| new_key.starts_with(prefix));
+    if dest_bucket.is_empty() || (dest_bucket == selection.bucket && is_inside) {
         return Err(S3Error::with(Code::InvalidArgument, t("Choose a destination outside the selection.")));
     }
     Ok(())
 }
 
-fn stopped(error: S3Error, key: &str) -> S3Error {
-    let taken = t(
+fn explain_stopped_copy(error: S3Error, key: &str) -> S3Error {
+    let message = t(
         "The destination already exists, or the source has just changed. The objects that come before this one (folders first, then by name) were copied or moved. This one and the rest were not.",
     );
-    let error = if error.code == Code::PreconditionFailed { S3Error::with(error.code, taken) } else { error };
+    let error = if error.code == Code::PreconditionFailed { S3Error::with(error.code, message) } else { error };
     error.detail("Destination", key)
 }
 
 /// Copies or moves an object. If `upload` is set afterwards, the object is being copied in parts and more parts remain.
-async fn transfer(
-    visit: &ConsoleRequest,
+async fn copy_or_move_object(
+    request: &ConsoleRequest,
     (bucket, key): (&str, &str),
-    to: (&str, &str),
+    destination: (&str, &str),
     is_move: bool,
-    upload: &mut Option<Upload>,
+    upload: &mut Option<MultipartCopy>,
 ) -> Result<(), S3Error> {
-    let put = || Call::new(Method::PUT, to.0, to.1).text("if-none-match", "*");
-    let head = visit.call(Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
-    if is_move && upload.is_none() && bucket == to.0 && !head.contains_key("x-amz-version-id") {
-        let rename =
-            put()?.with("renameObject", "").text("x-amz-rename-source", &format!("/{bucket}/{}", uri_encode(key)))?;
-        match visit.read(rename).await {
+    let put = || S3Call::new(Method::PUT, destination.0, destination.1).try_with_header("if-none-match", "*");
+    let head = request.call_s3(S3Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
+    if is_move && upload.is_none() && bucket == destination.0 && !head.contains_key("x-amz-version-id") {
+        let rename = put()?
+            .with_query("renameObject", "")
+            .try_with_header("x-amz-rename-source", &format!("/{bucket}/{}", uri_encode(key)))?;
+        match request.read_xml(rename).await {
             // The bucket is versioned: fall back to copying and deleting.
             Err(error) if error.code == Code::InvalidBucketState => {}
             renamed => return renamed.map(drop),
         }
     }
-    if upload.is_none() && size(&head) > part_len(visit) {
-        *upload = Some(Box::pin(Upload::begin(visit, (bucket, key), to, &head)).await?);
+    if upload.is_none() && content_length(&head) > copy_part_len(request) {
+        *upload = Some(Box::pin(MultipartCopy::begin(request, (bucket, key), destination, &head)).await?);
     }
-    if let Some(open) = upload.as_mut() {
-        if !Box::pin(open.advance(visit, bucket, to, &head)).await? {
+    if let Some(open_upload) = upload.as_mut() {
+        if !Box::pin(open_upload.copy_next_part(request, bucket, destination, &head)).await? {
             return Ok(());
         }
         *upload = None;
     } else {
-        visit.read(from(put()?, (bucket, key, ""), &head)?).await?;
+        request.read_xml(build_copy_call(put()?, (bucket, key, ""), &head)?).await?;
     }
     if is_move {
-        let deleted = visit.read(Call::new(Method::DELETE, bucket, key).text("if-match", header(&head, "etag"))?).await;
+        let deleted = request
+            .read_xml(S3Call::new(Method::DELETE, bucket, key).try_with_header("if-match", header_text(&head, "etag"))?)
+            .await;
         // A changed source must not be mistaken for an existing destination and skipped.
         deleted.map_err(
             |error| if error.code == Code::PreconditionFailed { Code::OperationAborted.into() } else { error },
@@ -253,37 +280,38 @@ async fn transfer(
 }
 
 /// Returns a response header, or an empty string if it is missing or not ASCII.
-pub(super) fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
+pub(super) fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 /// Turns a PUT into a CopyObject of the source version whose HeadObject response headers are `head`.
-pub(super) fn from(put: Call, source: (&str, &str, &str), head: &HeaderMap) -> Result<Call, S3Error> {
-    with_source(keep_storage(put, head), source, head)
+pub(super) fn build_copy_call(put: S3Call, source: (&str, &str, &str), head: &HeaderMap) -> Result<S3Call, S3Error> {
+    with_copy_source(with_storage_headers(put, head), source, head)
 }
 
 /// Sets the source of a copy or part copy. The source must still have the ETag in `head`.
-pub(super) fn with_source(
-    put: Call,
+pub(super) fn with_copy_source(
+    put: S3Call,
     (bucket, key, version): (&str, &str, &str),
     head: &HeaderMap,
-) -> Result<Call, S3Error> {
+) -> Result<S3Call, S3Error> {
     let mut source = format!("{}/{}", uri_encode(bucket), uri_encode(key));
     if !version.is_empty() {
         source = format!("{source}?versionId={}", uri_encode(version));
     }
-    put.text("x-amz-copy-source", &source)?.text("x-amz-copy-source-if-match", header(head, "etag"))
+    put.try_with_header("x-amz-copy-source", &source)?
+        .try_with_header("x-amz-copy-source-if-match", header_text(head, "etag"))
 }
 
 /// Copies the storage class, the KMS key and the website redirect from the source's headers `head` to `put`, because S3
 /// would otherwise reset them in a copy.
-pub(super) fn keep_storage(mut put: Call, head: &HeaderMap) -> Call {
-    let is_kms = header(head, encryption::SSE) == "aws:kms";
+pub(super) fn with_storage_headers(mut put: S3Call, head: &HeaderMap) -> S3Call {
+    let is_kms = header_text(head, encryption::SSE_HEADER) == "aws:kms";
     for (name, value) in head {
         if ["x-amz-storage-class", "x-amz-website-redirect-location"].contains(&name.as_str())
-            || is_kms && name.as_str().starts_with(encryption::SSE)
+            || is_kms && name.as_str().starts_with(encryption::SSE_HEADER)
         {
-            put = put.header(name.clone(), value.clone());
+            put = put.with_header(name.clone(), value.clone());
         }
     }
     put
@@ -294,28 +322,28 @@ mod tests {
 
     use std::time::Duration;
 
-    use cairn_gateway_core::audit::Trail;
-    use cairn_gateway_iam::sts::Login;
+    use cairn_gateway_core::audit::AuditTrail;
+    use cairn_gateway_iam::sts::ConsoleLogin;
     use cairn_gateway_protocol::operation::parse_query;
-    use cairn_gateway_testing::Cluster;
+    use cairn_gateway_testing::InMemoryCluster;
 
     use super::*;
 
     #[tokio::test]
-    async fn a_source_that_changes_during_its_move_is_kept_and_not_skipped_as_a_taken_name() {
-        let cluster = Cluster::new().await;
+    async fn a_source_that_changes_during_its_move_is_kept_and_reported_as_an_error() {
+        let cluster = InMemoryCluster::new().await;
         cluster.send("PUT", "/other", &[], "").await.unwrap();
         cluster.send("PUT", "/bucket/from", &[], "old").await.unwrap();
-        let login = Login::begin(&cluster.gateway, "AK", "SK").await.unwrap();
-        let (who, head) = ((login, cluster.caller.clone(), String::new()), http::Request::new(()).into_parts().0);
-        let mut visit = ConsoleRequest::new(
+        let login = ConsoleLogin::log_in_with_key(&cluster.gateway, "AK", "SK").await.unwrap();
+        let (identity, head) = ((login, cluster.caller.clone(), String::new()), http::Request::new(()).into_parts().0);
+        let mut request = ConsoleRequest::new(
             cluster.gateway.clone(),
-            who,
-            ("id".into(), Trail::default()),
+            identity,
+            ("id".into(), AuditTrail::default()),
             &head,
             Default::default(),
         );
-        visit.form.0.extend(parse_query("do=move&bucket=bucket&key=from&into=other&to=to&skip=on").unwrap().0);
+        request.form.0.extend(parse_query("do=move&bucket=bucket&key=from&into=other&to=to&skip=on").unwrap().0);
 
         let copied = cluster.pause_next_command();
         let rewrite = async {
@@ -323,7 +351,7 @@ mod tests {
             cluster.send("PUT", "/bucket/from", &[], "new").await.unwrap();
             copied.wait().await;
         };
-        let both = futures::future::join(Box::pin(act(&visit, "move")), Box::pin(rewrite));
+        let both = futures::future::join(Box::pin(handle_post(&request, "move")), Box::pin(rewrite));
         let (moved, ()) = tokio::time::timeout(Duration::from_secs(100), both).await.unwrap();
         assert_eq!(moved.err().map(|error| error.code), Some(Code::OperationAborted));
         for (path, body) in [("/bucket/from", "new"), ("/other/to", "old")] {

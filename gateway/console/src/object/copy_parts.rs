@@ -4,85 +4,93 @@
 //! Objects with annotations are rejected. The user must be allowed to read the source's tags, to list its annotations
 //! and, for SSE-S3, to read the destination's encryption settings. Closing the page leaves an incomplete upload.
 
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::call::S3Call;
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::copy_source::MAX_COPY_LEN;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 use http::{HeaderMap, Method};
 use serde::{Deserialize, Serialize};
 
-use super::copy::{header, keep_storage, with_source};
+use super::copy::{header_text, with_copy_source, with_storage_headers};
 use super::metadata;
 use crate::ConsoleRequest;
 use crate::language::t;
 
 /// Returns the maximum bytes that one request copies. The form's `part-size` may lower this limit as far as S3's
 /// minimum part size.
-pub(super) fn part_len(visit: &ConsoleRequest) -> u64 {
-    visit.field("part-size").parse::<u64>().unwrap_or(MAX_COPY_LEN).clamp(5 << 20, MAX_COPY_LEN)
+pub(super) fn copy_part_len(request: &ConsoleRequest) -> u64 {
+    request.form_field("part-size").parse::<u64>().unwrap_or(MAX_COPY_LEN).clamp(5 << 20, MAX_COPY_LEN)
 }
 
-pub(super) fn size(head: &HeaderMap) -> u64 {
-    header(head, "content-length").parse().unwrap_or_default()
+pub(super) fn content_length(head: &HeaderMap) -> u64 {
+    header_text(head, "content-length").parse().unwrap_or_default()
 }
 
 /// The state of a multipart copy in progress, which the progress page carries between requests. Forging it gains
 /// nothing, because each S3 call is authorized.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Upload {
+pub(super) struct MultipartCopy {
     pub source_key: String,
     source_etag: String,
     id: String,
     part_etags: Vec<String>,
 }
 
-impl Upload {
-    /// Starts a multipart upload at `to`, with the source's metadata, tags and encryption settings.
+impl MultipartCopy {
+    /// Starts a multipart upload at `destination`, with the source's metadata, tags and encryption settings.
     ///
     /// # Errors
     /// `PreconditionFailed` if the destination exists; `NotImplemented` if the source has annotations, which would be
     /// lost.
     pub async fn begin(
-        visit: &ConsoleRequest,
+        request: &ConsoleRequest,
         (bucket, key): (&str, &str),
-        to: (&str, &str),
+        destination: (&str, &str),
         head: &HeaderMap,
     ) -> Result<Self, S3Error> {
-        if visit.call(Call::new(Method::HEAD, to.0, to.1)).await.is_ok() {
+        if request.call_s3(S3Call::new(Method::HEAD, destination.0, destination.1)).await.is_ok() {
             return Err(Code::PreconditionFailed.into());
         }
-        if visit.read(Call::get(bucket, key).with("annotation", "")).await?.get("AnnotationCount") != "0" {
+        if request.read_xml(S3Call::get(bucket, key).with_query("annotation", "")).await?.child_text("AnnotationCount")
+            != "0"
+        {
             return Err(S3Error::with(
                 Code::NotImplemented,
                 t("An object of this size cannot be copied with its annotations."),
             ));
         }
-        let mut create = keep_storage(Call::new(Method::POST, to.0, to.1).with("uploads", ""), head);
-        for (name, text) in metadata::pairs(&metadata::document(head)) {
-            create = create.text(&name, text)?;
+        let mut create = with_storage_headers(
+            S3Call::new(Method::POST, destination.0, destination.1).with_query("uploads", ""),
+            head,
+        );
+        for (name, text) in metadata::document_to_headers(&metadata::metadata_to_document(head)) {
+            create = create.try_with_header(&name, text)?;
         }
-        let tagging = visit.read(Call::get(bucket, key).with("tagging", "")).await?;
+        let tagging = request.read_xml(S3Call::get(bucket, key).with_query("tagging", "")).await?;
         let mut tags = Vec::new();
-        for tag in tagging.all("TagSet").flat_map(|set| &set.children) {
-            tags.push(format!("{}={}", uri_encode(tag.get("Key")), uri_encode(tag.get("Value"))));
+        for tag in tagging.children_named("TagSet").flat_map(|set| &set.children) {
+            tags.push(format!("{}={}", uri_encode(tag.child_text("Key")), uri_encode(tag.child_text("Value"))));
         }
         if !tags.is_empty() {
-            create = create.text("x-amz-tagging", &tags.join("&"))?;
+            create = create.try_with_header("x-amz-tagging", &tags.join("&"))?;
         }
         // As with CopyObject, an encrypted object stays encrypted, and the bucket's KMS key takes precedence.
-        if header(head, encryption::SSE) == "AES256" {
-            let setting = visit.find(Call::get(to.0, "").with("encryption", "")).await?.unwrap_or_default();
-            let default = setting.find("Rule").and_then(|rule| rule.find("ApplyServerSideEncryptionByDefault"));
-            if default.is_none_or(|default| default.get("SSEAlgorithm") == "AES256") {
-                create = create.text(encryption::SSE, "AES256")?;
+        if header_text(head, encryption::SSE_HEADER) == "AES256" {
+            let setting = request
+                .read_optional_xml(S3Call::get(destination.0, "").with_query("encryption", ""))
+                .await?
+                .unwrap_or_default();
+            let default = setting.child("Rule").and_then(|rule| rule.child("ApplyServerSideEncryptionByDefault"));
+            if default.is_none_or(|default| default.child_text("SSEAlgorithm") == "AES256") {
+                create = create.try_with_header(encryption::SSE_HEADER, "AES256")?;
             }
         }
-        let id = visit.read(create).await?.get("UploadId").to_owned();
+        let id = request.read_xml(create).await?.child_text("UploadId").to_owned();
         Ok(Self {
             source_key: key.to_owned(),
-            source_etag: header(head, "etag").to_owned(),
+            source_etag: header_text(head, "etag").to_owned(),
             id,
             part_etags: Vec::new(),
         })
@@ -93,39 +101,47 @@ impl Upload {
     /// # Errors
     /// `OperationAborted` if the source has changed since the first part; `PreconditionFailed` if the destination has
     /// been created meanwhile.
-    pub async fn advance(
+    pub async fn copy_next_part(
         &mut self,
-        visit: &ConsoleRequest,
+        request: &ConsoleRequest,
         bucket: &str,
-        to: (&str, &str),
+        destination: (&str, &str),
         head: &HeaderMap,
     ) -> Result<bool, S3Error> {
-        let first = part_len(visit).saturating_mul(self.part_etags.len() as u64);
-        let end = first.saturating_add(part_len(visit)).min(size(head));
-        if header(head, "etag") != self.source_etag || first >= end {
+        let first_byte = copy_part_len(request).saturating_mul(self.part_etags.len() as u64);
+        let end = first_byte.saturating_add(copy_part_len(request)).min(content_length(head));
+        if header_text(head, "etag") != self.source_etag || first_byte >= end {
             return Err(Code::OperationAborted.into());
         }
-        let part = self.call(Method::PUT, to).with("partNumber", (self.part_etags.len() + 1).to_string());
-        let part = part.text("x-amz-copy-source-range", &format!("bytes={first}-{}", end - 1))?;
-        let copied = visit.read(with_source(part, (bucket, self.source_key.as_str(), ""), head)?).await?;
-        self.part_etags.push(copied.get("ETag").to_owned());
-        if end < size(head) {
+        let part = self
+            .upload_call(Method::PUT, destination)
+            .with_query("partNumber", (self.part_etags.len() + 1).to_string());
+        let part = part.try_with_header("x-amz-copy-source-range", &format!("bytes={first_byte}-{}", end - 1))?;
+        let copied = request.read_xml(with_copy_source(part, (bucket, self.source_key.as_str(), ""), head)?).await?;
+        self.part_etags.push(copied.child_text("ETag").to_owned());
+        if end < content_length(head) {
             return Ok(false);
         }
-        let mut parts = Document::new("CompleteMultipartUpload");
+        let mut parts = XmlDocument::new("CompleteMultipartUpload");
         for (index, etag) in self.part_etags.iter().enumerate() {
             parts.open("Part").display("PartNumber", index + 1).text("ETag", etag).close();
         }
-        visit.read(self.call(Method::POST, to).text("if-none-match", "*")?.send(parts.finish())).await?;
+        request
+            .read_xml(
+                self.upload_call(Method::POST, destination)
+                    .try_with_header("if-none-match", "*")?
+                    .with_document(parts.finish()),
+            )
+            .await?;
         Ok(true)
     }
 
     /// Aborts the upload, ignoring errors: the user should see the error that caused the abort.
-    pub async fn abort(&self, visit: &ConsoleRequest, to: (&str, &str)) {
-        let _ = visit.read(self.call(Method::DELETE, to)).await;
+    pub async fn abort(&self, request: &ConsoleRequest, destination: (&str, &str)) {
+        let _ = request.read_xml(self.upload_call(Method::DELETE, destination)).await;
     }
 
-    fn call(&self, method: Method, to: (&str, &str)) -> Call {
-        Call::new(method, to.0, to.1).with("uploadId", self.id.as_str())
+    fn upload_call(&self, method: Method, destination: (&str, &str)) -> S3Call {
+        S3Call::new(method, destination.0, destination.1).with_query("uploadId", self.id.as_str())
     }
 }

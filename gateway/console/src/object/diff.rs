@@ -8,17 +8,17 @@ use similar::udiff::UnifiedHunkHeader;
 use similar::{ChangeTag, DiffableStr, group_diff_ops};
 
 /// The time limit for comparing two texts. After it, the diff settles for a result that may not be minimal.
-const TIMEOUT: Duration = Duration::from_millis(100);
+const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Unchanged lines shown before and after each change.
 const CONTEXT_LINES: usize = 3;
 
-/// Renders a unified diff. Blocks for up to [`TIMEOUT`].
-pub(super) fn render(old: &str, new: &str) -> Markup {
+/// Renders a unified diff. Blocks for up to [`DIFF_TIMEOUT`].
+pub(super) fn render_diff(old: &str, new: &str) -> Markup {
     let (old, new) = (old.tokenize_lines(), new.tokenize_lines());
     // `TextDiff` would compile all of the library's algorithms into this crate, and more than double its size.
     let mut hook = Replace::new(Capture::new());
-    let deadline = Some(Instant::now() + TIMEOUT);
+    let deadline = Some(Instant::now() + DIFF_TIMEOUT);
     let Ok(()) = myers::diff_deadline_raw(&mut hook, &old, 0..old.len(), &new, 0..new.len(), deadline);
     html! {
         figure.preview { pre.diff tabindex="0" {
@@ -44,7 +44,7 @@ mod tests {
     fn distant_changes_get_a_hunk_each_and_markup_stays_text() {
         let old: String = (1..=20).map(|number| format!("line {number}\n")).collect();
         let new = old.replace("line 2\n", "<b>\n").replace("line 19\n", "");
-        let page = render(&old, &new).into_string();
+        let page = render_diff(&old, &new).into_string();
         for expected in [
             "@@ -1,5 +1,5 @@</span><span>  line 1\n</span><del>- line 2\n</del><ins>+ &lt;b&gt;\n</ins>",
             "<span>  line 5\n</span><span class=\"hint\">@@ -16,5 +16,4 @@",

@@ -1,30 +1,30 @@
 //! The folders and objects of one page, as a table or as a grid with image previews.
 
-use cairn_gateway_console_calls::listing::{Entry, Listed};
+use cairn_gateway_console_calls::listing::{ListedObject, ListedObjectsPage};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use maud::{Markup, html};
 
-use super::{choice_buttons, named};
-use crate::form::{self, hidden};
-use crate::formatting::{size, time};
+use super::{name_or_placeholder, selection_buttons};
+use crate::console_url;
+use crate::form::{self, hidden_input};
+use crate::formatting::{format_size, render_time};
 use crate::icons::{self, Icon};
 use crate::language::{t, tf};
-use crate::link;
 use crate::menu::row_menu;
-use crate::page::is_past;
-use crate::transfer::{Kind, kind};
+use crate::page::is_history_view;
+use crate::transfer::{PreviewKind, preview_kind};
 
 /// The size of the largest image that the grid shows, and of all images on one page, in bytes. The browser loads whole
 /// objects, because the server creates no thumbnails.
 const MAX_PREVIEW_LEN: u64 = 8 << 20;
-const MAX_PREVIEWS_LEN: u64 = 96 << 20;
+const MAX_TOTAL_PREVIEW_LEN: u64 = 96 << 20;
 
 /// The id of the form that the menus of single entries submit, so that they ignore the checkboxes.
-const ENTRY_FORM: &str = "entry";
+const ENTRY_FORM_ID: &str = "entry";
 
 /// The folder that a page shows, and how.
 #[derive(Clone, Copy)]
-pub(super) struct Location<'a> {
+pub(super) struct FolderLocation<'a> {
     pub bucket: &'a str,
     pub folder: &'a str,
     /// `grid`, or empty for the table.
@@ -32,25 +32,25 @@ pub(super) struct Location<'a> {
 }
 
 /// A folder or an object.
-struct Item<'a> {
+struct FolderItem<'a> {
     /// The object key, or the folder's prefix.
     key: &'a str,
-    object: Option<&'a Entry>,
-    at: Location<'a>,
+    object: Option<&'a ListedObject>,
+    location: FolderLocation<'a>,
 }
 
-impl Item<'_> {
+impl FolderItem<'_> {
     /// The key relative to the folder of the page.
     fn relative_key(&self) -> &str {
-        self.key.strip_prefix(self.at.folder).unwrap_or(self.key)
+        self.key.strip_prefix(self.location.folder).unwrap_or(self.key)
     }
 
     fn name(&self) -> &str {
-        named(self.relative_key().trim_end_matches('/'))
+        name_or_placeholder(self.relative_key().trim_end_matches('/'))
     }
 
     /// The form field by which a `Selection` names this item.
-    fn field(&self) -> &'static str {
+    fn form_field_name(&self) -> &'static str {
         if self.object.is_some() { "key" } else { "prefix" }
     }
 
@@ -59,7 +59,7 @@ impl Item<'_> {
             Some(_) => tf("Select {name}", &[("name", &self.relative_key())]),
             None => tf("Select folder {name}", &[("name", &self.relative_key())]),
         };
-        html! { input type="checkbox" name=(self.field()) value=(uri_encode(self.key)) aria-label=(label); }
+        html! { input type="checkbox" name=(self.form_field_name()) value=(uri_encode(self.key)) aria-label=(label); }
     }
 
     fn icon(&self) -> Markup {
@@ -67,24 +67,25 @@ impl Item<'_> {
     }
 
     /// Renders the link that opens the item, with `picture` before its name.
-    fn anchor(&self, picture: &Markup) -> Markup {
-        let Location { bucket, view, .. } = self.at;
+    fn render_link(&self, picture: &Markup) -> Markup {
+        let FolderLocation { bucket, view, .. } = self.location;
         let (class, url) = match self.object {
-            Some(_) => ("object", link("object", &[("bucket", bucket), ("key", self.key)])),
-            None => ("folder", link("objects", &[("bucket", bucket), ("folder", self.key), ("view", view)])),
+            Some(_) => ("object", console_url("object", &[("bucket", bucket), ("key", self.key)])),
+            None => ("folder", console_url("objects", &[("bucket", bucket), ("folder", self.key), ("view", view)])),
         };
         html! { a class=(class) href=(url) { (picture) span { (self.name()) } } }
     }
 
-    fn actions(&self) -> Markup {
-        let place = [("bucket", self.at.bucket), (if self.object.is_some() { "key" } else { "folder" }, self.key)];
-        let download = link(if self.object.is_some() { "download" } else { "zip" }, &place);
+    fn render_actions(&self) -> Markup {
+        let url_params =
+            [("bucket", self.location.bucket), (if self.object.is_some() { "key" } else { "folder" }, self.key)];
+        let download = console_url(if self.object.is_some() { "download" } else { "zip" }, &url_params);
         let label = tf("Download {name}", &[("name", &self.name())]);
         let items = html! {
-            @if self.object.is_some() { a href={ (link("object", &place)) "#share" } { (t("Share…")) } }
+            @if self.object.is_some() { a href={ (console_url("object", &url_params)) "#share" } { (t("Share…")) } }
             @for (page, label) in [("copy", t("Copy…")), ("move", t("Rename or move…")), ("delete", t("Delete…"))] {
-                @if page == "copy" || !is_past(self.at.bucket) {
-                    button.destructive[page == "delete"] form=(ENTRY_FORM) formaction=(link(page, &[])) name=(self.field()) value=(uri_encode(self.key)) { (label) }
+                @if page == "copy" || !is_history_view(self.location.bucket) {
+                    button.destructive[page == "delete"] form=(ENTRY_FORM_ID) formaction=(console_url(page, &[])) name=(self.form_field_name()) value=(uri_encode(self.key)) { (label) }
                 }
             }
         };
@@ -92,27 +93,26 @@ impl Item<'_> {
     }
 }
 
-pub(super) fn show(at: Location<'_>, listed: &Listed) -> Markup {
-    let folders = listed.folders.iter().map(|key| Item { key, object: None, at });
-    let objects = listed.objects.iter().map(|object| Item { key: &object.key, object: Some(object), at });
+pub(super) fn render_entries(location: FolderLocation<'_>, page: &ListedObjectsPage) -> Markup {
+    let folders = page.folders.iter().map(|key| FolderItem { key, object: None, location });
+    let objects = page.objects.iter().map(|object| FolderItem { key: &object.key, object: Some(object), location });
     let items: Vec<_> = folders.chain(objects).collect();
-    let fields =
-        html! { (hidden("bucket", at.bucket)) (hidden("folder", &uri_encode(at.folder))) (hidden("view", at.view)) };
+    let fields = html! { (hidden_input("bucket", location.bucket)) (hidden_input("folder", &uri_encode(location.folder))) (hidden_input("view", location.view)) };
     html! {
-        (form::post(&link("delete", &[]), "choice", html! {
+        (form::post_form(&console_url("delete", &[]), "choice", html! {
             (fields)
-            @if at.view.is_empty() { (table(&items)) } @else { (grid(&items)) }
+            @if location.view.is_empty() { (render_table(&items)) } @else { (render_grid(&items)) }
             div.chosen {
-                button formaction=(link("zip", &[])) { (t("Download")) }
-                (choice_buttons(at.bucket))
+                button formaction=(console_url("zip", &[])) { (t("Download")) }
+                (selection_buttons(location.bucket))
                 span id="count" data-text=(t("{count} selected")) aria-live="polite" {}
             }
         }))
-        (form::detached(ENTRY_FORM, fields))
+        (form::detached_form(ENTRY_FORM_ID, fields))
     }
 }
 
-fn table(items: &[Item<'_>]) -> Markup {
+fn render_table(items: &[FolderItem<'_>]) -> Markup {
     html! {
         table.listing {
             thead {
@@ -126,10 +126,10 @@ fn table(items: &[Item<'_>]) -> Markup {
                 @for item in items {
                     tr {
                         td.tick { (item.checkbox()) }
-                        td.name { (item.anchor(&item.icon())) }
-                        td.number { @if let Some(object) = item.object { (size(object.size)) } }
-                        td.wide { @if let Some(object) = item.object { (time(&object.modified)) } }
-                        td.tools { div { (item.actions()) } }
+                        td.name { (item.render_link(&item.icon())) }
+                        td.number { @if let Some(object) = item.object { (format_size(object.size)) } }
+                        td.wide { @if let Some(object) = item.object { (render_time(&object.modified)) } }
+                        td.tools { div { (item.render_actions()) } }
                     }
                 }
             }
@@ -137,18 +137,24 @@ fn table(items: &[Item<'_>]) -> Markup {
     }
 }
 
-fn grid(items: &[Item<'_>]) -> Markup {
-    let (mut budget, mut has_skipped) = (MAX_PREVIEWS_LEN, false);
+fn render_grid(items: &[FolderItem<'_>]) -> Markup {
+    let (mut remaining_bytes, mut has_skipped) = (MAX_TOTAL_PREVIEW_LEN, false);
     let mut tiles = Vec::new();
     for item in items {
         let mut source = None;
-        if let Some(image) = item.object.filter(|object| object.size > 0 && kind("", item.key) == Some(Kind::Image)) {
-            if image.size <= MAX_PREVIEW_LEN.min(budget) {
-                budget -= image.size;
+        if let Some(image) =
+            item.object.filter(|object| object.size > 0 && preview_kind("", item.key) == Some(PreviewKind::Image))
+        {
+            if image.size <= MAX_PREVIEW_LEN.min(remaining_bytes) {
+                remaining_bytes -= image.size;
                 // The ETag ensures that the browser gets the listed object, and not a larger replacement.
-                let query =
-                    [("bucket", item.at.bucket), ("key", item.key), ("etag", image.etag.as_str()), ("thumbnail", "1")];
-                source = Some(link("preview", &query));
+                let query = [
+                    ("bucket", item.location.bucket),
+                    ("key", item.key),
+                    ("etag", image.etag.as_str()),
+                    ("thumbnail", "1"),
+                ];
+                source = Some(console_url("preview", &query));
             } else {
                 has_skipped = true;
             }
@@ -157,8 +163,8 @@ fn grid(items: &[Item<'_>]) -> Markup {
         tiles.push(html! {
             li {
                 (item.checkbox())
-                (item.anchor(&picture))
-                div.tools { span.hint { @if let Some(object) = item.object { (size(object.size)) } } (item.actions()) }
+                (item.render_link(&picture))
+                div.tools { span.hint { @if let Some(object) = item.object { (format_size(object.size)) } } (item.render_actions()) }
             }
         });
     }
@@ -166,7 +172,7 @@ fn grid(items: &[Item<'_>]) -> Markup {
         label.check { input type="checkbox" id="all"; (t("Select all on this page")) }
         ul.grid { @for tile in tiles { (tile) } }
         @if has_skipped {
-            p.hint { (tf("Previews are limited to {each} per image and {total} per page. Open an image to see it.", &[("each", &size(MAX_PREVIEW_LEN)), ("total", &size(MAX_PREVIEWS_LEN))])) }
+            p.hint { (tf("Previews are limited to {each} per image and {total} per page. Open an image to see it.", &[("each", &format_size(MAX_PREVIEW_LEN)), ("total", &format_size(MAX_TOTAL_PREVIEW_LEN))])) }
         }
     }
 }

@@ -3,85 +3,93 @@
 mod handlers;
 
 use axum::body::Body;
-use cairn_gateway_core::routing::{ANY, GET, POST, READ, Routes};
+use cairn_gateway_core::routing::{ANY_METHOD, GET, POST, READ_METHODS, RouterBuilder};
 use cairn_gateway_protocol::error::S3Error;
 use http::{HeaderMap, request};
 
-use self::handlers::{PageRoutes, Posted, render};
+use self::handlers::{PageRoutes, PostedForm, render_response};
 use crate::administration::{
     audit, change, cluster, explain, grants, groups, keys, overview, policies, protection, users,
 };
 use crate::object::{self, copy, history};
-use crate::page::{Done, Page};
+use crate::page::{ConsolePage, FormOutcome};
 use crate::{ConsoleRequest, buckets, delete, objects, overwrite, settings, timeline, transfer, usage};
 
 /// Returns all pages, and the requests that their scripts make.
 #[inline(never)]
-pub fn routes() -> Routes {
-    Routes::default()
+pub fn routes() -> RouterBuilder {
+    RouterBuilder::default()
         // Buckets and objects
-        .form("", buckets::show, buckets::act)
-        .form("buckets", buckets::show, buckets::act)
-        .route(READ, "login", async |visit| render(&visit, buckets::show(&visit).await))
-        .form("deleted-buckets", buckets::deleted::show, buckets::deleted::act)
-        .form("settings", settings::show, settings::act)
-        .form("usage", usage::show, continue_usage)
-        .form("history", timeline::show, timeline::act)
-        .page("objects", objects::show)
-        .form("object", show_object, object::act)
-        .page("compare", history::compare)
-        .form("copy", show_copy, act_on_copy)
-        .form("move", show_copy, act_on_copy)
-        .form_without_page("delete", buckets::show, delete::act)
+        .page_with_form("", buckets::render_page, buckets::handle_post)
+        .page_with_form("buckets", buckets::render_page, buckets::handle_post)
+        .route(READ_METHODS, "login", async |request| render_response(&request, buckets::render_page(&request).await))
+        .page_with_form("deleted-buckets", buckets::deleted::render_page, buckets::deleted::handle_post)
+        .page_with_form("settings", settings::render_page, settings::handle_post)
+        .page_with_form("usage", usage::render_page, continue_usage)
+        .page_with_form("history", timeline::render_page, timeline::handle_post)
+        .page("objects", objects::render_page)
+        .page_with_form("object", show_object, object::handle_post)
+        .page("compare", history::render_compare_page)
+        .page_with_form("copy", show_copy, handle_copy_post)
+        .page_with_form("move", show_copy, handle_copy_post)
+        .form_without_page("delete", buckets::render_page, delete::handle_post)
         // Transfers
-        .route(READ, "download", async |visit, headers: HeaderMap| transfer::download(&visit, &headers).await)
-        .route(READ, "preview", async |visit, headers: HeaderMap| transfer::preview(&visit, &headers).await)
-        .route(GET, "zip", async |visit| transfer::zip_folder(&visit).await)
-        .route(POST, "zip", async |Posted(visit)| transfer::zip_selection(&visit).await)
-        .route(POST, "existing", async |Posted(visit)| overwrite::existing(&visit).await)
-        .route(ANY, "upload", async |visit, head: request::Parts, body: Body| {
-            transfer::upload(&visit, &head, body).await
+        .route(READ_METHODS, "download", async |request, headers: HeaderMap| {
+            transfer::serve_download(&request, &headers).await
+        })
+        .route(READ_METHODS, "preview", async |request, headers: HeaderMap| {
+            transfer::serve_preview(&request, &headers).await
+        })
+        .route(GET, "zip", async |request| transfer::zip_folder(&request).await)
+        .route(POST, "zip", async |PostedForm(request)| transfer::zip_selection(&request).await)
+        .route(POST, "existing", async |PostedForm(request)| overwrite::check_existing_keys(&request).await)
+        .route(ANY_METHOD, "upload", async |request, head: request::Parts, body: Body| {
+            transfer::forward_upload(&request, &head, body).await
         })
         // The cluster
-        .page("overview", overview::show)
-        .page("cluster", cluster::show)
-        .page("protection", protection::show)
-        .form("change", change::show, change::act)
-        .page("explain", explain::show)
-        .page("audit", audit::show)
+        .page("overview", overview::render_page)
+        .page("cluster", cluster::render_page)
+        .page("protection", protection::render_page)
+        .page_with_form("change", change::render_page, change::handle_post)
+        .page("explain", explain::render_page)
+        .page("audit", audit::render_page)
         // Access
-        .form("users", users::list, users::act)
-        .form("user", show_user, users::act)
-        .form("keys", show_own_keys, keys::act_on_own)
-        .form("groups", groups::list, groups::act)
-        .form("group", groups::show, groups::act)
-        .form("policies", policies::list, policies::act)
-        .form("managed-policy", policies::show, policies::act)
-        .form("grants", grants::show, grants::act)
+        .page_with_form("users", users::render_list_page, users::handle_post)
+        .page_with_form("user", show_user, users::handle_post)
+        .page_with_form("keys", show_own_keys, keys::handle_own_keys_post)
+        .page_with_form("groups", groups::render_list_page, groups::handle_post)
+        .page_with_form("group", groups::render_group_page, groups::handle_post)
+        .page_with_form("policies", policies::render_list_page, policies::handle_post)
+        .page_with_form("managed-policy", policies::render_policy_page, policies::handle_post)
+        .page_with_form("grants", grants::render_page, grants::handle_post)
         .fallback(handlers::not_found)
 }
 
-async fn continue_usage(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    usage::show(visit).await.map(Done::Show)
+async fn continue_usage(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    usage::render_page(request).await.map(FormOutcome::ShowPage)
 }
 
-async fn show_object(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    object::show(visit, None).await
+async fn show_object(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    object::render_page(request, None).await
 }
 
 /// The page needs a posted form, which is lost after a language switch or a login.
-async fn show_copy(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    if visit.form.0.is_empty() { buckets::show(visit).await } else { copy::show(visit, &visit.path).await }
+async fn show_copy(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    if request.form.0.is_empty() {
+        buckets::render_page(request).await
+    } else {
+        copy::render_copy_form(request, &request.path).await
+    }
 }
 
-async fn act_on_copy(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    copy::act(visit, &visit.path).await
+async fn handle_copy_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    copy::handle_post(request, &request.path).await
 }
 
-async fn show_user(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    users::show(visit, None).await
+async fn show_user(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    users::render_user_page(request, None).await
 }
 
-async fn show_own_keys(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    keys::show_own(visit, None).await
+async fn show_own_keys(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    keys::render_own_keys_page(request, None).await
 }

@@ -1,15 +1,17 @@
-//! Counts what lifecycle rules would affect among the versions that the user may see, with the same [`Walk`] that
+//! Counts what lifecycle rules would affect among the versions that the user may see, with the same [`LifecycleEvaluator`] that
 //! applies the rules.
 //!
 //! The count includes locked versions, which lifecycle rules never remove. It ignores follow-on effects, such as the
 //! removal of a version that became noncurrent when it expired.
 
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::call::S3Call;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::operation::version_name;
-use cairn_storage_api::meta::lifecycle::{Calendar, Rule, Tag, Walk, common_prefix};
+use cairn_gateway_protocol::operation::format_version_id;
+use cairn_storage_api::meta::lifecycle::{
+    LifecycleClock, LifecycleEvaluator, LifecycleRule, TagPair, common_rule_prefix,
+};
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::queries::Page;
+use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
 use cairn_storage_base::types::now_ms;
@@ -17,144 +19,157 @@ use cairn_storage_base::types::now_ms;
 use crate::ConsoleRequest;
 
 /// How many days ahead the second of the two counts looks. The first is for the present.
-pub(super) const LATER_DAYS: u64 = 30;
+pub(super) const FORECAST_DAYS: u64 = 30;
 
 /// The maximum number of versions to check, and (below) of versions whose tags are read (one request each).
 const MAX_VERSIONS: u64 = 50_000;
-const MAX_LOOKUPS: u32 = 200;
+const MAX_TAG_LOOKUPS: u32 = 200;
 
-const PAGE: u32 = 1_000;
+const PAGE_SIZE: u32 = 1_000;
 const DAY_MS: u64 = 86_400_000;
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Counts {
+pub(super) struct LifecycleCounts {
     pub objects: u64,
     /// The number of noncurrent versions and delete markers that would be removed.
     pub versions: u64,
-    pub moved: u64,
+    pub transitioned: u64,
     pub uploads: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Forecast {
-    /// The counts as of now, and as of [`LATER_DAYS`] days from now.
-    pub counts: [Counts; 2],
+pub(super) struct LifecycleForecast {
+    /// The counts as of now, and as of [`FORECAST_DAYS`] days from now.
+    pub counts: [LifecycleCounts; 2],
     pub checked: u64,
     /// Whether some versions, tags or uploads were not checked, so that the counts are lower bounds.
     pub is_partial: bool,
-    lookups: u32,
+    tag_lookups: u32,
 }
 
 /// An object key, one of its versions, and whether that version is the latest.
-type Listed = (String, Box<VersionRecord>, bool);
+type ForecastVersion = (String, Box<VersionRecord>, bool);
 
-/// Counts the objects, versions and uploads that `rules` would affect, now and after [`LATER_DAYS`] days.
+/// Counts the objects, versions and uploads that `rules` would affect, now and after [`FORECAST_DAYS`] days.
 ///
 /// # Errors
 /// The errors of ListObjectVersions.
-pub(super) async fn count(visit: &ConsoleRequest, bucket: &str, rules: &[Rule]) -> Result<Forecast, S3Error> {
-    let calendars = [0, LATER_DAYS].map(|days| Calendar { now_ms: now_ms() + days * DAY_MS, day_ms: DAY_MS });
-    let mut forecast = Forecast::default();
+pub(super) async fn forecast_lifecycle(
+    request: &ConsoleRequest,
+    bucket: &str,
+    rules: &[LifecycleRule],
+) -> Result<LifecycleForecast, S3Error> {
+    let calendars = [0, FORECAST_DAYS].map(|days| LifecycleClock { now_ms: now_ms() + days * DAY_MS, day_ms: DAY_MS });
+    let mut forecast = LifecycleForecast::default();
     if rules.iter().any(|rule| rule.abort_after_days.is_some()) {
-        forecast.is_partial = forecast.uploads(visit, bucket, rules, calendars).await.unwrap_or(true);
+        forecast.is_partial = forecast.count_aborted_uploads(request, bucket, rules, calendars).await.unwrap_or(true);
     }
-    let Some(prefix) = common_prefix(rules) else { return Ok(forecast) };
-    let access = visit.access(Call::get(bucket, "").with("versions", "").with("prefix", prefix)).await?;
-    let mut walks = calendars.map(|calendar| Walk::new(rules, access.found().versioning, calendar));
+    let Some(prefix) = common_rule_prefix(rules) else { return Ok(forecast) };
+    let access =
+        request.authorize_call(S3Call::get(bucket, "").with_query("versions", "").with_query("prefix", prefix)).await?;
+    let mut evaluators =
+        calendars.map(|calendar| LifecycleEvaluator::new(rules, access.loaded_bucket().versioning, calendar));
     // Only the next version tells whether this one is the last of its key.
-    let mut held: Option<Listed> = None;
-    for _ in 0..MAX_VERSIONS / u64::from(PAGE) {
-        let from = held.as_ref().map_or(ListFrom::Start, |(key, ..)| ListFrom::AfterKey(key.clone()));
-        let after = held.as_ref().map(|(_, record, _)| VersionSelector::Id(record.version));
+    let mut pending: Option<ForecastVersion> = None;
+    for _ in 0..MAX_VERSIONS / u64::from(PAGE_SIZE) {
+        let from = pending.as_ref().map_or(ListFrom::Start, |(key, ..)| ListFrom::AfterKey(key.clone()));
+        let after = pending.as_ref().map(|(_, record, _)| VersionSelector::Id(record.version));
         let query = |bucket| queries::Versions {
             bucket,
             prefix: prefix.to_owned(),
             delimiter: None,
             from: from.clone(),
             after,
-            limit: PAGE,
+            limit: PAGE_SIZE,
         };
-        let Page { entries, more } = access.read(query).await?.1;
+        let ListingPage { entries, more } = access.query_bucket_group(query).await?.1;
         for entry in entries {
             let VersionEntry::Version { key, record, is_latest } = entry else { continue };
-            if let Some(before) = held.replace((key, record, is_latest)) {
-                forecast.step(visit, bucket, &mut walks, before, is_latest).await;
+            if let Some(previous) = pending.replace((key, record, is_latest)) {
+                forecast.count_version(request, bucket, &mut evaluators, previous, is_latest).await;
             }
         }
         if !more {
-            if let Some(last) = held {
-                forecast.step(visit, bucket, &mut walks, last, true).await;
+            if let Some(last) = pending {
+                forecast.count_version(request, bucket, &mut evaluators, last, true).await;
             }
             return Ok(forecast);
         }
     }
-    Ok(Forecast { is_partial: true, ..forecast })
+    Ok(LifecycleForecast { is_partial: true, ..forecast })
 }
 
-impl Forecast {
+impl LifecycleForecast {
     /// Counts the uploads that the rules would abort, in the first page of uploads only. Returns whether there are more
     /// pages.
-    async fn uploads(
+    async fn count_aborted_uploads(
         &mut self,
-        visit: &ConsoleRequest,
+        request: &ConsoleRequest,
         bucket: &str,
-        rules: &[Rule],
-        calendars: [Calendar; 2],
+        rules: &[LifecycleRule],
+        calendars: [LifecycleClock; 2],
     ) -> Result<bool, S3Error> {
-        let access = visit.access(Call::get(bucket, "").with("uploads", "")).await?;
+        let access = request.authorize_call(S3Call::get(bucket, "").with_query("uploads", "")).await?;
         let query = |bucket| queries::Uploads {
             bucket,
             prefix: String::new(),
             delimiter: None,
             from: ListFrom::Start,
             after_upload: None,
-            limit: PAGE,
+            limit: PAGE_SIZE,
         };
-        let Page { entries, more } = access.read(query).await?.1;
+        let ListingPage { entries, more } = access.query_bucket_group(query).await?.1;
         for entry in entries {
             let UploadEntry::Upload(upload) = entry else { continue };
             for (counts, calendar) in self.counts.iter_mut().zip(calendars) {
                 counts.uploads +=
-                    u64::from(rules.iter().any(|rule| rule.aborts(&upload.key, upload.initiated_ms, calendar)));
+                    u64::from(rules.iter().any(|rule| rule.is_abort_due(&upload.key, upload.initiated_ms, calendar)));
             }
         }
         Ok(more)
     }
 
-    async fn step(
+    async fn count_version(
         &mut self,
-        visit: &ConsoleRequest,
+        request: &ConsoleRequest,
         bucket: &str,
-        walks: &mut [Walk<'_>; 2],
-        (key, record, is_latest): Listed,
+        evaluators: &mut [LifecycleEvaluator<'_>; 2],
+        (key, record, is_latest): ForecastVersion,
         is_last: bool,
     ) {
         tokio::task::coop::consume_budget().await;
         self.checked += 1;
-        let due = walks
-            .each_mut()
-            .map(|walk| (walk.transitions(&key, &record, is_latest), walk.step(&key, &record, is_latest, is_last)));
-        let needs_tags = due.iter().any(|(classes, ending)| {
-            classes.iter().any(|(_, tags)| !tags.is_empty())
-                || ending.as_ref().is_some_and(|ending| !ending.tags.is_empty())
+        let due = evaluators.each_mut().map(|evaluator| {
+            (
+                evaluator.due_transitions(&key, &record, is_latest),
+                evaluator.evaluate_next(&key, &record, is_latest, is_last),
+            )
         });
-        let mut own = None;
+        let needs_tags = due.iter().any(|(classes, expiry)| {
+            classes.iter().any(|(_, tags)| !tags.is_empty())
+                || expiry.as_ref().is_some_and(|expiry| !expiry.tags.is_empty())
+        });
+        let mut object_tags = None;
         if needs_tags && !record.is_delete_marker() {
-            if self.lookups < MAX_LOOKUPS {
-                self.lookups += 1;
-                let version = if is_latest { String::new() } else { version_name(record.version, record.null) };
-                own = visit.read(Call::get(bucket, &key).with("tagging", "").of_version(&version)).await.ok();
+            if self.tag_lookups < MAX_TAG_LOOKUPS {
+                self.tag_lookups += 1;
+                let version = if is_latest { String::new() } else { format_version_id(record.version, record.null) };
+                object_tags = request
+                    .read_xml(S3Call::get(bucket, &key).with_query("tagging", "").with_version(&version))
+                    .await
+                    .ok();
             }
-            self.is_partial |= own.is_none();
+            self.is_partial |= object_tags.is_none();
         }
-        let own = own.iter().flat_map(|tagging| &tagging.children).flat_map(|set| &set.children);
-        let own: Vec<Tag> = own.map(|tag| (tag.get("Key").to_owned(), tag.get("Value").to_owned())).collect();
-        let has = |tags: &[Tag]| tags.iter().all(|tag| own.contains(tag));
-        for (counts, (classes, ending)) in self.counts.iter_mut().zip(due) {
-            match ending.filter(|ending| ending.tags.is_empty() || ending.tags.iter().any(|tags| has(tags))) {
+        let object_tags = object_tags.iter().flat_map(|tagging| &tagging.children).flat_map(|set| &set.children);
+        let object_tags: Vec<TagPair> =
+            object_tags.map(|tag| (tag.child_text("Key").to_owned(), tag.child_text("Value").to_owned())).collect();
+        let has_all = |tags: &[TagPair]| tags.iter().all(|tag| object_tags.contains(tag));
+        for (counts, (classes, expiry)) in self.counts.iter_mut().zip(due) {
+            match expiry.filter(|expiry| expiry.tags.is_empty() || expiry.tags.iter().any(|tags| has_all(tags))) {
                 Some(_) if is_latest && !record.is_delete_marker() => counts.objects += 1,
                 Some(_) => counts.versions += 1,
-                None => counts.moved += u64::from(classes.iter().any(|(_, tags)| has(tags))),
+                None => counts.transitioned += u64::from(classes.iter().any(|(_, tags)| has_all(tags))),
             }
         }
     }

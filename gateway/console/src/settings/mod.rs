@@ -12,115 +12,131 @@ mod storage;
 mod summary;
 pub(crate) mod table;
 
-use cairn_gateway_console_calls::call::Call;
-use cairn_gateway_core::gate::{Pass, admit_by_minio};
-use cairn_gateway_core::request::Request;
+use cairn_gateway_console_calls::call::S3Call;
+use cairn_gateway_core::gate::{AuthorizedPass, authorize_minio_admin_call};
+use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::params::RequestParams;
 use cairn_gateway_protocol::table::RESOURCE_TAGS;
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::XmlElement;
 use futures::future::join_all;
 use http::Method;
 use maud::{Markup, html};
 
-use self::summary::Summary;
-use self::table::{SETTINGS, Setting, SettingKind};
-use super::editor::{self, xml};
-use super::exposure::{exposure, exposure_badge};
+use self::summary::SettingSummary;
+use self::table::{SETTING_FORMS, SettingKind, XmlSettingForm};
+use super::editor::{self, to_indented_xml};
+use super::exposure::{exposure_badge, read_exposure};
 use super::language::{t, tf};
-use super::objects::tabs;
-use super::{ConsoleRequest, Done, Page, confirm, form, link, recovery};
+use super::objects::render_bucket_tabs;
+use super::{ConsolePage, ConsoleRequest, FormOutcome, confirm, console_url, form, recovery};
 
-pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
-    let bucket = visit.bucket()?;
-    let (title, help, content) = match visit.param("of") {
-        "" => return Box::pin(overview(visit, bucket)).await,
-        "policy" => (policy::TITLE, policy::HELP, Box::pin(policy::show(visit, bucket)).await?),
-        "public" => (public_read::TITLE, public_read::HELP, Box::pin(public_read::show(visit, bucket)).await?),
-        "quota" => (quota::TITLE, quota::HELP, Box::pin(quota::show(visit, bucket)).await?),
-        "storage" => (storage::TITLE, storage::HELP, Box::pin(storage::show(visit, bucket)).await?),
+pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
+    let bucket = request.bucket_param()?;
+    let (title, help, content) = match request.query_param("of") {
+        "" => return Box::pin(render_overview(request, bucket)).await,
+        "policy" => (policy::TITLE, policy::HELP, Box::pin(policy::render_form(request, bucket)).await?),
+        "public" => (public_read::TITLE, public_read::HELP, Box::pin(public_read::render_form(request, bucket)).await?),
+        "quota" => (quota::TITLE, quota::HELP, Box::pin(quota::render_form(request, bucket)).await?),
+        "storage" => (storage::TITLE, storage::HELP, Box::pin(storage::render_form(request, bucket)).await?),
         name => {
-            let setting = Setting::named(name)?;
-            (setting.title, setting.help, Box::pin(setting.show(visit, bucket)).await?)
+            let setting = XmlSettingForm::find_by_name(name)?;
+            (setting.title, setting.help, Box::pin(setting.render_form(request, bucket)).await?)
         }
     };
-    let content = html! { (tabs(bucket, "", "settings")) h1 { (t(title)) } p.lead { (t(help)) } (content) };
-    Ok(Page { title: format!("{} · {bucket}", t(title)), content })
+    let content =
+        html! { (render_bucket_tabs(bucket, "", "settings")) h1 { (t(title)) } p.lead { (t(help)) } (content) };
+    Ok(ConsolePage { title: format!("{} · {bucket}", t(title)), content })
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
-    let (bucket, name) = (visit.bucket()?, visit.param("of"));
-    if visit.field("do") == "save"
-        && !confirm::is_given(visit)
-        && let Some(question) = Box::pin(question_before_saving(visit, bucket, name)).await?
+pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
+    let (bucket, name) = (request.bucket_param()?, request.query_param("of"));
+    if request.form_field("do") == "save"
+        && !confirm::is_confirmed(request)
+        && let Some(confirmation) = Box::pin(confirmation_before_saving(request, bucket, name)).await?
     {
-        return Ok(question);
+        return Ok(confirmation);
     }
     let mut id = String::new();
-    match (name, visit.field("do")) {
-        (_, "preview") => return Ok(Done::Show(show(visit).await?)),
+    match (name, request.form_field("do")) {
+        (_, "preview") => return Ok(FormOutcome::ShowPage(render_page(request).await?)),
         ("", "delete") => {
-            visit.read(Call::new(Method::DELETE, bucket, "")).await?;
-            return Ok(Done::Next(link("buckets", &[("done", "removed")])));
+            request.read_xml(S3Call::new(Method::DELETE, bucket, "")).await?;
+            return Ok(FormOutcome::Redirect(console_url("buckets", &[("done", "removed")])));
         }
-        ("policy", "save") => policy::save(visit, bucket).await?,
-        ("public", "save") => Box::pin(public_read::save(visit, bucket)).await?,
-        ("quota", "save") => Box::pin(quota::set(visit, bucket, quota::wanted(visit)?)).await?,
-        ("storage", "save") => Box::pin(storage::save(visit, bucket)).await?,
-        (_, "save") => id = Box::pin(Setting::named(name)?.save(visit, bucket)).await?,
-        (_, "remove") if Setting::named(name)?.kept != SettingKind::Permanent => {
-            let setting = Setting::named(name)?;
-            let stored = setting.stored(visit, bucket, visit.param("id")).await?;
-            editor::check_unchanged(visit, &xml(&stored))?;
-            visit.read(setting.call(Method::DELETE, bucket, visit.param("id"))).await?;
+        ("policy", "save") => policy::save_policy(request, bucket).await?,
+        ("public", "save") => Box::pin(public_read::save_public_read(request, bucket)).await?,
+        ("quota", "save") => Box::pin(quota::store_quota(request, bucket, quota::parse_posted_quota(request)?)).await?,
+        ("storage", "save") => Box::pin(storage::save_storage_rules(request, bucket)).await?,
+        (_, "save") => id = Box::pin(XmlSettingForm::find_by_name(name)?.save(request, bucket)).await?,
+        (_, "remove") if XmlSettingForm::find_by_name(name)?.kind != SettingKind::Permanent => {
+            let setting = XmlSettingForm::find_by_name(name)?;
+            let stored = setting.load_stored(request, bucket, request.query_param("id")).await?;
+            editor::check_unchanged(request, &to_indented_xml(&stored))?;
+            request.read_xml(setting.build_call(Method::DELETE, bucket, request.query_param("id"))).await?;
         }
         _ => return Err(Code::InvalidArgument.into()),
     }
-    let done = if visit.field("do") == "save" { "saved" } else { "removed" };
-    Ok(Done::Next(link("settings", &[("bucket", bucket), ("of", name), ("id", &id), ("done", done)])))
+    let done = if request.form_field("do") == "save" { "saved" } else { "removed" };
+    Ok(FormOutcome::Redirect(console_url("settings", &[("bucket", bucket), ("of", name), ("id", &id), ("done", done)])))
 }
 
 /// Returns a confirmation page if saving the posted form would remove a whole configuration, or expire objects.
-async fn question_before_saving(visit: &ConsoleRequest, bucket: &str, name: &str) -> Result<Option<Done>, S3Error> {
-    let is_removal = match Setting::named(name) {
+async fn confirmation_before_saving(
+    request: &ConsoleRequest,
+    bucket: &str,
+    name: &str,
+) -> Result<Option<FormOutcome>, S3Error> {
+    let is_removal = match XmlSettingForm::find_by_name(name) {
         Ok(setting) => {
-            let (document, is_filled) = editor::posted(setting.fields, setting.root, &visit.form)?;
+            let (document, is_filled) =
+                editor::parse_posted_document(setting.fields, setting.root_element, &request.form)?;
             if is_filled && name == "lifecycle" {
-                visit.access(setting.call(Method::PUT, bucket, "")).await?;
-                let losses = lifecycle::losses(visit, bucket, &document).await?;
-                return Ok(
-                    losses.map(|losses| confirm::ask(visit, &here(visit), t("Save rules that delete data"), &losses))
-                );
+                request.authorize_call(setting.build_call(Method::PUT, bucket, "")).await?;
+                let losses = lifecycle::render_expected_deletions(request, bucket, &document).await?;
+                return Ok(losses.map(|losses| {
+                    confirm::confirmation_page(
+                        request,
+                        &current_page_url(request),
+                        t("Save rules that delete data"),
+                        &losses,
+                    )
+                }));
             }
-            !is_filled && setting.kept == SettingKind::Deletable && setting.is_set(visit, bucket).await?
+            !is_filled && setting.kind == SettingKind::Deletable && setting.is_set(request, bucket).await?
         }
         Err(_) => {
             name == "policy"
-                && visit.field("policy").trim().is_empty()
-                && !policy::stored(visit, bucket).await?.is_empty()
+                && request.form_field("policy").trim().is_empty()
+                && !policy::load_policy_text(request, bucket).await?.is_empty()
         }
     };
     let warning = html! { p { (t("The form is empty, so saving it removes the whole configuration.")) } };
-    Ok(is_removal.then(|| confirm::ask(visit, &here(visit), t("Remove permanently"), &warning)))
+    Ok(is_removal
+        .then(|| confirm::confirmation_page(request, &current_page_url(request), t("Remove permanently"), &warning)))
 }
 
 /// Authorizes an admin action, for settings that are not part of the S3 API.
-fn admit(visit: &ConsoleRequest, request: &Request, action: &str) -> Result<Pass, S3Error> {
-    Ok(admit_by_minio(&visit.gateway, request, &visit.caller, &[action], false)?.0)
+fn authorize_admin_action(
+    request: &ConsoleRequest,
+    s3_request: &GatewayRequest,
+    action: &str,
+) -> Result<AuthorizedPass, S3Error> {
+    Ok(authorize_minio_admin_call(&request.gateway, s3_request, &request.caller, &[action], false)?.0)
 }
 
 /// Returns the names of the replication targets that a bucket may use.
-fn targets<'a>(visit: &'a ConsoleRequest, bucket: &str) -> Vec<&'a str> {
-    visit.gateway.settings().replication.usable_by(bucket)
+fn replication_targets<'a>(request: &'a ConsoleRequest, bucket: &str) -> Vec<&'a str> {
+    request.gateway.settings().replication.names_usable_by(bucket)
 }
 
 /// Returns the URL of the current page.
-fn here(visit: &ConsoleRequest) -> String {
-    link("settings", &["bucket", "of", "id"].map(|name| (name, visit.param(name))))
+fn current_page_url(request: &ConsoleRequest) -> String {
+    console_url("settings", &["bucket", "of", "id"].map(|name| (name, request.query_param(name))))
 }
 
 /// Renders the submit buttons. Preview comes first, so that the Enter key previews instead of saving.
-fn buttons(has_preview: bool) -> Markup {
+fn submit_buttons(has_preview: bool) -> Markup {
     html! {
         div.row {
             @if has_preview { button name="do" value="preview" { (t("Preview")) } }
@@ -129,42 +145,46 @@ fn buttons(has_preview: bool) -> Markup {
     }
 }
 
-async fn overview(visit: &ConsoleRequest, bucket: &str) -> Result<Page, S3Error> {
-    let limits = quota::get(visit, bucket).await.map(|usage| summary::of_quota(usage.unwrap_or_default().quota));
-    let exposure = Box::pin(exposure(visit, bucket)).await;
-    let mut all = vec![
+async fn render_overview(request: &ConsoleRequest, bucket: &str) -> Result<ConsolePage, S3Error> {
+    let limits = quota::load_quota_usage(request, bucket)
+        .await
+        .map(|usage| summary::summarize_quota(usage.unwrap_or_default().quota));
+    let exposure = Box::pin(read_exposure(request, bucket)).await;
+    let mut cards = vec![
         (
             "public",
             public_read::TITLE,
             public_read::HELP,
-            public_read::is_on(visit, bucket).await.map(|is_on| summary::of_public_read(is_on, exposure)),
+            public_read::is_public_read_on(request, bucket)
+                .await
+                .map(|is_on| summary::summarize_public_read(is_on, exposure)),
         ),
         (
             "policy",
             policy::TITLE,
             policy::HELP,
-            policy::stored(visit, bucket).await.map(|text| summary::of_policy(&text)),
+            policy::load_policy_text(request, bucket).await.map(|text| summary::summarize_policy(&text)),
         ),
         ("quota", quota::TITLE, quota::HELP, limits),
-        ("storage", storage::TITLE, storage::HELP, storage::summary(visit, bucket).await),
+        ("storage", storage::TITLE, storage::HELP, storage::load_summary(request, bucket).await),
     ];
-    let reads: Vec<_> = SETTINGS.iter().map(|setting| setting.summary(visit, bucket)).collect();
-    for (setting, summary) in SETTINGS.iter().zip(join_all(reads).await) {
-        all.push((setting.name, setting.title, setting.help, summary));
+    let reads: Vec<_> = SETTING_FORMS.iter().map(|setting| setting.load_summary(request, bucket)).collect();
+    for (setting, summary) in SETTING_FORMS.iter().zip(join_all(reads).await) {
+        cards.push((setting.name, setting.title, setting.help, summary));
     }
-    all.retain(|(.., summary)| !summary.as_ref().is_err_and(|error| error.code == Code::AccessDenied));
-    if all.is_empty() {
+    cards.retain(|(.., summary)| !summary.as_ref().is_err_and(|error| error.code == Code::AccessDenied));
+    if cards.is_empty() {
         return Err(Code::AccessDenied.into());
     }
-    let outlook = recovery::of_bucket(visit, bucket).await;
+    let recovery_text = recovery::bucket_recovery_text(request, bucket).await;
     let content = html! {
-        (tabs(bucket, "", "settings"))
+        (render_bucket_tabs(bucket, "", "settings"))
         h1 { (t("Settings")) }
         div.tiles {
-            @for (name, title, help, summary) in all {
+            @for (name, title, help, summary) in cards {
                 section.card {
                     h2 {
-                        a href=(link("settings", &[("bucket", bucket), ("of", name)])) { (t(title)) }
+                        a href=(console_url("settings", &[("bucket", bucket), ("of", name)])) { (t(title)) }
                         @if name == "public" { " " (exposure_badge(exposure)) }
                     }
                     (summary?.render())
@@ -174,51 +194,57 @@ async fn overview(visit: &ConsoleRequest, bucket: &str) -> Result<Page, S3Error>
         }
         details.card {
             summary { (t("Delete this bucket…")) }
-            p { (t("The bucket must be empty, including earlier versions. Its name becomes available to others.")) " " (outlook) }
-            (form::post(&here(visit), "", html! { button.bad name="do" value="delete" { (tf("Delete {what}", &[("what", &bucket)])) } }))
+            p { (t("The bucket must be empty, including earlier versions. Its name becomes available to others.")) " " (recovery_text) }
+            (form::post_form(&current_page_url(request), "", html! { button.bad name="do" value="delete" { (tf("Delete {what}", &[("what", &bucket)])) } }))
         }
     };
-    Ok(Page { title: format!("{} · {bucket}", t("Settings")), content })
+    Ok(ConsolePage { title: format!("{} · {bucket}", t("Settings")), content })
 }
 
-impl Setting {
-    fn named(name: &str) -> Result<&'static Self, S3Error> {
-        let found = SETTINGS.iter().find(|setting| setting.name == name);
-        found.ok_or_else(|| S3Error::with(Code::NoSuchKey, t("Page not found.")))
+impl XmlSettingForm {
+    fn find_by_name(name: &str) -> Result<&'static Self, S3Error> {
+        let matching = SETTING_FORMS.iter().find(|setting| setting.name == name);
+        matching.ok_or_else(|| S3Error::with(Code::NoSuchKey, t("Page not found.")))
     }
 
-    fn call(&self, method: Method, bucket: &str, id: &str) -> Call {
-        let call = Call::new(method, bucket, "").with(self.name, "");
-        if self.kept == SettingKind::ById { call.with("id", id) } else { call }
+    fn build_call(&self, method: Method, bucket: &str, id: &str) -> S3Call {
+        let call = S3Call::new(method, bucket, "").with_query(self.name, "");
+        if self.kind == SettingKind::ById { call.with_query("id", id) } else { call }
     }
 
     /// Returns the stored document, or an empty element if there is none.
-    async fn stored(&self, visit: &ConsoleRequest, bucket: &str, id: &str) -> Result<Element, S3Error> {
-        if self.kept == SettingKind::ById && id.is_empty() {
-            return Ok(Element::default());
+    async fn load_stored(&self, request: &ConsoleRequest, bucket: &str, id: &str) -> Result<XmlElement, S3Error> {
+        if self.kind == SettingKind::ById && id.is_empty() {
+            return Ok(XmlElement::default());
         }
-        Ok(visit.find(self.call(Method::GET, bucket, id)).await?.unwrap_or_default())
+        Ok(request.read_optional_xml(self.build_call(Method::GET, bucket, id)).await?.unwrap_or_default())
     }
 
     /// Whether a deletable configuration exists, or ABAC is enabled.
-    async fn is_set(&self, visit: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
-        let found = visit.find(Call::get(bucket, "").with(self.name, "")).await?.unwrap_or_default();
-        Ok(if self.name == "abac" { found.get("Status") == "Enabled" } else { !found.children.is_empty() })
+    async fn is_set(&self, request: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
+        let document =
+            request.read_optional_xml(S3Call::get(bucket, "").with_query(self.name, "")).await?.unwrap_or_default();
+        Ok(if self.name == "abac" { document.child_text("Status") == "Enabled" } else { !document.children.is_empty() })
     }
 
     /// Summarizes the setting for its card in the overview.
-    async fn summary(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Summary, S3Error> {
-        let found = visit.find(Call::get(bucket, "").with(self.name, "")).await?.unwrap_or_default();
-        Ok(summary::of_document(self.name, self.root, &found))
+    async fn load_summary(&self, request: &ConsoleRequest, bucket: &str) -> Result<SettingSummary, S3Error> {
+        let document =
+            request.read_optional_xml(S3Call::get(bucket, "").with_query(self.name, "")).await?.unwrap_or_default();
+        Ok(summary::summarize_document(self.name, self.root_element, &document))
     }
 
     /// Renders links to all of the bucket's configurations of this kind, of which there are at most 1,000.
-    async fn index(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
+    async fn render_id_links(&self, request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
         let (mut ids, mut token) = (Vec::new(), String::new());
         loop {
-            let list = visit.read(Call::get(bucket, "").with(self.name, "").with("continuation-token", token)).await?;
-            ids.extend(list.all(self.root).map(|one| one.get("Id").to_owned()));
-            token = list.get("NextContinuationToken").to_owned();
+            let list = request
+                .read_xml(S3Call::get(bucket, "").with_query(self.name, "").with_query("continuation-token", token))
+                .await?;
+            ids.extend(
+                list.children_named(self.root_element).map(|configuration| configuration.child_text("Id").to_owned()),
+            );
+            token = list.child_text("NextContinuationToken").to_owned();
             if token.is_empty() {
                 break;
             }
@@ -226,7 +252,7 @@ impl Setting {
         Ok(html! {
             nav.pills aria-label=(t(self.title)) {
                 @for id in ids.iter().map(String::as_str).chain([""]) {
-                    a.button href=(link("settings", &[("bucket", bucket), ("of", self.name), ("id", id)])) aria-current=[(id == visit.param("id")).then_some("page")] {
+                    a.button href=(console_url("settings", &[("bucket", bucket), ("of", self.name), ("id", id)])) aria-current=[(id == request.query_param("id")).then_some("page")] {
                         @if id.is_empty() { (t("New configuration")) } @else { (id) }
                     }
                 }
@@ -234,79 +260,93 @@ impl Setting {
         })
     }
 
-    async fn show(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
-        let stored = self.stored(visit, bucket, visit.param("id")).await?;
-        let nothing = Params::default();
-        let draft = if visit.field("do") == "remove" { &nothing } else { &visit.form };
+    async fn render_form(&self, request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
+        let stored = self.load_stored(request, bucket, request.query_param("id")).await?;
+        let empty_form = RequestParams::default();
+        let draft = if request.form_field("do") == "remove" { &empty_form } else { &request.form };
         let is_lifecycle = self.name == "lifecycle";
-        let above = if self.kept == SettingKind::ById {
-            self.index(visit, bucket).await?
-        } else if is_lifecycle && visit.problem.is_none() {
-            let is_draft = visit.form.has("seen");
-            let document =
-                if is_draft { editor::posted(self.fields, self.root, &visit.form)?.0 } else { stored.clone() };
-            Box::pin(lifecycle::preview(visit, bucket, &document, is_draft)).await?
+        let preamble = if self.kind == SettingKind::ById {
+            self.render_id_links(request, bucket).await?
+        } else if is_lifecycle && request.action_error.is_none() {
+            let is_draft = request.form.has("seen");
+            let document = if is_draft {
+                editor::parse_posted_document(self.fields, self.root_element, &request.form)?.0
+            } else {
+                stored.clone()
+            };
+            Box::pin(lifecycle::render_lifecycle_preview(request, bucket, &document, is_draft)).await?
         } else {
             html! {}
         };
         let controls = match self.name {
             // Reading the stored rules has authorized the caller for this bucket.
-            "replication" => replication::show(self.fields, &stored, &targets(visit, bucket), draft),
-            _ => editor::show(self.fields, &stored, draft),
+            "replication" => {
+                replication::render_controls(self.fields, &stored, &replication_targets(request, bucket), draft)
+            }
+            _ => editor::render_editor(self.fields, &stored, draft),
         };
         Ok(html! {
-            (above)
-            (form::post(&here(visit), "card", html! { (controls) (buttons(is_lifecycle)) }))
-            @if self.kept != SettingKind::Permanent && !stored.children.is_empty() {
+            (preamble)
+            (form::post_form(&current_page_url(request), "card", html! { (controls) (submit_buttons(is_lifecycle)) }))
+            @if self.kind != SettingKind::Permanent && !stored.children.is_empty() {
                 details.card {
                     summary { (t("Remove this configuration…")) }
-                    (form::post(&here(visit), "", html! { (editor::seen(draft, &xml(&stored))) button.bad name="do" value="remove" { (t("Remove permanently")) } }))
+                    (form::post_form(&current_page_url(request), "", html! { (editor::stored_hash_field(draft, &to_indented_xml(&stored))) button.bad name="do" value="remove" { (t("Remove permanently")) } }))
                 }
             }
         })
     }
 
     /// Stores the posted configuration, and returns its ID if it has one.
-    async fn save(&self, visit: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
-        let (mut document, is_filled) = editor::posted(self.fields, self.root, &visit.form)?;
-        let id = document.get("Id").to_owned();
+    async fn save(&self, request: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
+        let (mut document, is_filled) = editor::parse_posted_document(self.fields, self.root_element, &request.form)?;
+        let id = document.child_text("Id").to_owned();
         let id = id.as_str();
-        if !["", id].contains(&visit.param("id")) {
-            let problem = t("The name cannot be changed. Create a new configuration and remove this one.");
-            return Err(S3Error::with(Code::InvalidArgument, problem));
+        if !["", id].contains(&request.query_param("id")) {
+            let message = t("The name cannot be changed. Create a new configuration and remove this one.");
+            return Err(S3Error::with(Code::InvalidArgument, message));
         }
-        let stored = self.stored(visit, bucket, id).await?;
-        if id == visit.param("id") || !stored.children.is_empty() {
-            editor::check_unchanged(visit, &xml(&stored))?;
+        let stored = self.load_stored(request, bucket, id).await?;
+        if id == request.query_param("id") || !stored.children.is_empty() {
+            editor::check_unchanged(request, &to_indented_xml(&stored))?;
         }
-        if self.name == "replication" && !visit.form.has("xml") {
-            replication::from_form(&mut document, &stored, &targets(visit, bucket))?;
+        if self.name == "replication" && !request.form.has("xml") {
+            replication::from_form_document(&mut document, &stored, &replication_targets(request, bucket))?;
         }
-        if self.name == "tagging" && Self::named("abac")?.is_set(visit, bucket).await.unwrap_or(false) {
-            retag(visit, bucket, &stored, &document).await?;
-        } else if !is_filled && self.kept == SettingKind::Deletable {
-            visit.read(self.call(Method::DELETE, bucket, id)).await?;
-        } else if is_filled || self.kept == SettingKind::ById || !stored.children.is_empty() {
+        if self.name == "tagging" && Self::find_by_name("abac")?.is_set(request, bucket).await.unwrap_or(false) {
+            apply_tag_changes(request, bucket, &stored, &document).await?;
+        } else if !is_filled && self.kind == SettingKind::Deletable {
+            request.read_xml(self.build_call(Method::DELETE, bucket, id)).await?;
+        } else if is_filled || self.kind == SettingKind::ById || !stored.children.is_empty() {
             // An untouched empty form is not saved, because it would suspend versioning, and such a bucket never
             // becomes unversioned again.
-            visit.read(self.call(Method::PUT, bucket, id).send(xml(&document))).await?;
+            request
+                .read_xml(self.build_call(Method::PUT, bucket, id).with_document(to_indented_xml(&document)))
+                .await?;
         }
         Ok(id.to_owned())
     }
 }
 
 /// Applies a tag change with TagResource and UntagResource, the only operations that S3 accepts with ABAC enabled.
-async fn retag(visit: &ConsoleRequest, bucket: &str, old: &Element, new: &Element) -> Result<(), S3Error> {
-    let [old, new] = [old, new].map(|document| document.find("TagSet").cloned().unwrap_or_default().children);
-    let call = |method| Call::new(method, bucket, "").with(RESOURCE_TAGS, "");
+async fn apply_tag_changes(
+    request: &ConsoleRequest,
+    bucket: &str,
+    old: &XmlElement,
+    new: &XmlElement,
+) -> Result<(), S3Error> {
+    let [old, new] = [old, new].map(|document| document.child("TagSet").cloned().unwrap_or_default().children);
+    let call = |method| S3Call::new(method, bucket, "").with_query(RESOURCE_TAGS, "");
     let children: Vec<_> = new.iter().filter(|tag| !old.contains(tag)).cloned().collect();
     if !children.is_empty() {
-        let tags = xml(&Element { name: "Tags".to_owned(), children, ..Element::default() });
-        visit.read(call(Method::POST).send(format!("<TagResourceRequest>{tags}</TagResourceRequest>"))).await?;
+        let tags = to_indented_xml(&XmlElement { name: "Tags".to_owned(), children, ..XmlElement::default() });
+        request
+            .read_xml(call(Method::POST).with_document(format!("<TagResourceRequest>{tags}</TagResourceRequest>")))
+            .await?;
     }
     for tag in &old {
-        if new.iter().all(|kept| kept.get("Key") != tag.get("Key")) {
-            visit.read(call(Method::DELETE).with("tagKeys", tag.get("Key"))).await?;
+        if new.iter().all(|new_tag| new_tag.child_text("Key") != tag.child_text("Key")) {
+            request.read_xml(call(Method::DELETE).with_query("tagKeys", tag.child_text("Key"))).await?;
         }
     }
     Ok(())

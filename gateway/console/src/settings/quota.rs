@@ -2,14 +2,14 @@
 
 use bytesize::ByteSize;
 use cairn_gateway_admin::api::quota;
-use cairn_gateway_console_calls::call::Call;
-use cairn_gateway_core::request::Request;
+use cairn_gateway_console_calls::call::S3Call;
+use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_api::meta::record::{Quota, Usage};
+use cairn_storage_api::meta::record::{BucketUsage, Quota};
 use http::Method;
 use maud::{Markup, html};
 
-use super::{admit, buttons, here};
+use super::{authorize_admin_action, current_page_url, submit_buttons};
 use crate::language::{msg, t};
 use crate::{ConsoleRequest, form};
 
@@ -18,30 +18,35 @@ pub(super) const HELP: &str = msg(
     "Rejects writes that exceed a size or object limit. Earlier versions count too. Leave a field empty for no limit.",
 );
 
-pub fn may_set(visit: &ConsoleRequest) -> bool {
-    admit(visit, &visit.unrecorded(), "SetBucketQuota").is_ok()
+pub fn may_set_quota(request: &ConsoleRequest) -> bool {
+    authorize_admin_action(request, &request.unaudited_request(), "SetBucketQuota").is_ok()
 }
 
 /// Returns the bucket's quota and usage, or `None` if it has no quota.
-pub async fn get(visit: &ConsoleRequest, bucket: &str) -> Result<Option<Usage>, S3Error> {
-    let pass = admit(visit, &visit.unrecorded(), "GetBucketQuota")?;
-    Box::pin(quota::usage(visit.gateway.client(pass), bucket)).await
+pub async fn load_quota_usage(request: &ConsoleRequest, bucket: &str) -> Result<Option<BucketUsage>, S3Error> {
+    let pass = authorize_admin_action(request, &request.unaudited_request(), "GetBucketQuota")?;
+    Box::pin(quota::load_bucket_usage(request.gateway.client(pass), bucket)).await
 }
 
-pub async fn set(visit: &ConsoleRequest, bucket: &str, wanted: Option<Quota>) -> Result<(), S3Error> {
-    let work = |request: Request| async move {
-        Box::pin(quota::set(visit.gateway.client(admit(visit, &request, "SetBucketQuota")?), bucket, wanted)).await?;
+pub async fn store_quota(request: &ConsoleRequest, bucket: &str, new_quota: Option<Quota>) -> Result<(), S3Error> {
+    let handler = |s3_request: GatewayRequest| async move {
+        Box::pin(quota::set_bucket_quota(
+            request.gateway.client(authorize_admin_action(request, &s3_request, "SetBucketQuota")?),
+            bucket,
+            new_quota,
+        ))
+        .await?;
         Ok(http::Response::default())
     };
-    visit.recorded("SetBucketQuota", Call::new(Method::PUT, bucket, ""), work).await.map(drop)
+    request.run_audited("SetBucketQuota", S3Call::new(Method::PUT, bucket, ""), handler).await.map(drop)
 }
 
-/// Parses the quota posted in [`fields`].
+/// Parses the quota posted in [`render_quota_fields`].
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub fn wanted(visit: &ConsoleRequest) -> Result<Option<Quota>, S3Error> {
-    let field = |name| Some(visit.field(name).trim()).filter(|text| !text.is_empty());
+pub fn parse_posted_quota(request: &ConsoleRequest) -> Result<Option<Quota>, S3Error> {
+    let field = |name| Some(request.form_field(name).trim()).filter(|text| !text.is_empty());
     let bytes = field("bytes").map(|text| text.parse().map(|ByteSize(bytes)| bytes)).transpose();
     match (bytes, field("objects").map(str::parse).transpose()) {
         (Ok(None), Ok(None)) => Ok(None),
@@ -52,23 +57,27 @@ pub fn wanted(visit: &ConsoleRequest) -> Result<Option<Quota>, S3Error> {
     }
 }
 
-pub fn fields(visit: &ConsoleRequest, stored: Quota) -> Markup {
+pub fn render_quota_fields(request: &ConsoleRequest, stored: Quota) -> Markup {
     // Never round: the value is saved as it is shown.
-    let exact = |bytes: u64| {
+    let format_exact = |bytes: u64| {
         let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
         let unit = units.into_iter().find(|(bits, _)| bytes.trailing_zeros() >= *bits);
         unit.map_or(bytes.to_string(), |(bits, unit)| format!("{} {unit}", bytes >> bits))
     };
-    let (bytes, objects) = (stored.bytes.map(exact), stored.objects.map(|objects| objects.to_string()));
+    let (bytes, objects) = (stored.bytes.map(format_exact), stored.objects.map(|objects| objects.to_string()));
     html! {
         div.fields {
-            label { (t("Size limit, such as 10 GiB")) input name="bytes" value=[visit.form.get("bytes").or(bytes.as_deref())]; }
-            label { (t("Object limit")) input name="objects" type="number" min="0" value=[visit.form.get("objects").or(objects.as_deref())]; }
+            label { (t("Size limit, such as 10 GiB")) input name="bytes" value=[request.form.get("bytes").or(bytes.as_deref())]; }
+            label { (t("Object limit")) input name="objects" type="number" min="0" value=[request.form.get("objects").or(objects.as_deref())]; }
         }
     }
 }
 
-pub(super) async fn show(visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
-    let stored = get(visit, bucket).await?.unwrap_or_default().quota;
-    Ok(form::post(&here(visit), "card", html! { (fields(visit, stored)) (buttons(false)) }))
+pub(super) async fn render_form(request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
+    let stored = load_quota_usage(request, bucket).await?.unwrap_or_default().quota;
+    Ok(form::post_form(
+        &current_page_url(request),
+        "card",
+        html! { (render_quota_fields(request, stored)) (submit_buttons(false)) },
+    ))
 }

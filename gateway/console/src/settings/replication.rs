@@ -4,39 +4,45 @@
 //! whereas the API reports it as `Disabled` with `CairnPaused`.
 
 use cairn_gateway_protocol::error::{S3Error, invalid_argument};
-use cairn_gateway_protocol::params::Params;
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::params::RequestParams;
+use cairn_gateway_protocol::xml::XmlElement;
 use maud::{Markup, html};
 
-use crate::editor::{self, Field};
+use crate::editor::{self, FormField};
 use crate::language::t;
 
-const S3_ARN: &str = "arn:aws:s3:::";
-const CAIRN_ARN: &str = "arn:cairn:replication::";
+const S3_ARN_PREFIX: &str = "arn:aws:s3:::";
+const CAIRN_ARN_PREFIX: &str = "arn:cairn:replication::";
 
 /// Renders the form's controls. `targets` names the targets that the bucket may use.
-pub(super) fn show(fields: &[Field], stored: &Element, targets: &[&str], draft: &Params) -> Markup {
+pub(super) fn render_controls(
+    fields: &[FormField],
+    stored: &XmlElement,
+    targets: &[&str],
+    draft: &RequestParams,
+) -> Markup {
     html! {
         @if targets.is_empty() {
             p.notice { (t("This bucket may not use any replication target. Ask the operator to configure one.")) }
         }
-        (editor::show_as(fields, stored, to_form(stored, targets), targets, draft))
+        (editor::render_editor_for(fields, stored, to_form_document(stored, targets), targets, draft))
     }
 }
 
-fn to_form(stored: &Element, targets: &[&str]) -> Element {
+fn to_form_document(stored: &XmlElement, targets: &[&str]) -> XmlElement {
     let mut document = stored.clone();
-    for rule in children(&mut document, "Rule") {
-        if rule.get("CairnPaused") == "true" {
-            set(rule, "Status", "Enabled");
+    for rule in children_named(&mut document, "Rule") {
+        if rule.child_text("CairnPaused") == "true" {
+            set_child_text(rule, "Status", "Enabled");
         }
         // The form omits this switch when it is off, which means the same.
-        rule.children.retain(|child| child.name != "ExistingObjectReplication" || child.get("Status") == "Enabled");
-        for destination in children(rule, "Destination") {
+        rule.children
+            .retain(|child| child.name != "ExistingObjectReplication" || child.child_text("Status") == "Enabled");
+        for destination in children_named(rule, "Destination") {
             let (target, bucket) = target_and_bucket(destination, targets);
-            set(destination, "Account", "");
-            set(destination, "Target", &target);
-            set(destination, "Bucket", &bucket);
+            set_child_text(destination, "Account", "");
+            set_child_text(destination, "Target", &target);
+            set_child_text(destination, "Bucket", &bucket);
         }
     }
     document
@@ -47,37 +53,44 @@ fn to_form(stored: &Element, targets: &[&str]) -> Element {
 ///
 /// # Errors
 /// `InvalidArgument` if a rule lacks its target or bucket, or is both paused and disabled.
-pub(super) fn from_form(document: &mut Element, stored: &Element, targets: &[&str]) -> Result<(), S3Error> {
-    for rule in children(document, "Rule") {
-        if rule.get("CairnPaused") == "true" {
-            if rule.get("Status") == "Disabled" {
+pub(super) fn from_form_document(
+    document: &mut XmlElement,
+    stored: &XmlElement,
+    targets: &[&str],
+) -> Result<(), S3Error> {
+    for rule in children_named(document, "Rule") {
+        if rule.child_text("CairnPaused") == "true" {
+            if rule.child_text("Status") == "Disabled" {
                 return Err(invalid_argument(t("A rule can be paused or disabled, but not both.")));
             }
-            set(rule, "Status", "Disabled");
+            set_child_text(rule, "Status", "Disabled");
         }
-        let before = stored.all("Rule").find(|before| before.get("ID") == rule.get("ID"));
-        let before = before.and_then(|before| before.find("Destination"));
+        let previous =
+            stored.children_named("Rule").find(|previous| previous.child_text("ID") == rule.child_text("ID"));
+        let previous = previous.and_then(|previous| previous.child("Destination"));
         let incomplete = || invalid_argument(t("Choose a target and enter a destination bucket for each rule."));
-        let destination = children(rule, "Destination").next().ok_or_else(incomplete)?;
-        let chosen = (destination.get("Target").to_owned(), destination.get("Bucket").trim().to_owned());
-        set(destination, "Target", "");
-        match (chosen.0.as_str(), chosen.1.as_str(), before) {
+        let destination = children_named(rule, "Destination").next().ok_or_else(incomplete)?;
+        let chosen = (destination.child_text("Target").to_owned(), destination.child_text("Bucket").trim().to_owned());
+        set_child_text(destination, "Target", "");
+        match (chosen.0.as_str(), chosen.1.as_str(), previous) {
             ("", arn, _) if arn.starts_with("arn:") => {}
             ("", ..) | (_, "", _) => return Err(incomplete()),
             // Keep the spelling of an unchanged destination, which tools such as Terraform compare with their own.
-            (.., Some(before)) if target_and_bucket(before, targets) == chosen => {
-                set(destination, "Bucket", before.get("Bucket"));
-                set(destination, "Account", before.get("Account"));
+            (.., Some(previous)) if target_and_bucket(previous, targets) == chosen => {
+                set_child_text(destination, "Bucket", previous.child_text("Bucket"));
+                set_child_text(destination, "Account", previous.child_text("Account"));
             }
-            (target, bucket, _) => set(destination, "Bucket", &format!("{CAIRN_ARN}{target}:{bucket}")),
+            (target, bucket, _) => {
+                set_child_text(destination, "Bucket", &format!("{CAIRN_ARN_PREFIX}{target}:{bucket}"))
+            }
         }
     }
     Ok(())
 }
 
 /// Returns the target and the bucket of a stored destination. The target is empty if it is neither named nor implied.
-fn target_and_bucket(destination: &Element, targets: &[&str]) -> (String, String) {
-    let (arn, account) = (destination.get("Bucket"), destination.get("Account"));
+fn target_and_bucket(destination: &XmlElement, targets: &[&str]) -> (String, String) {
+    let (arn, account) = (destination.child_text("Bucket"), destination.child_text("Account"));
     // A number is an AWS account ID, unless a target has that name.
     let names_target = targets.contains(&account) || !account.bytes().all(|byte| byte.is_ascii_digit());
     let target = match targets {
@@ -85,19 +98,19 @@ fn target_and_bucket(destination: &Element, targets: &[&str]) -> (String, String
         [only] => only,
         _ => "",
     };
-    let named = arn.strip_prefix(CAIRN_ARN).and_then(|rest| rest.split_once(':'));
-    let (target, bucket) = named.unwrap_or((target, arn.trim_start_matches(S3_ARN)));
+    let explicit = arn.strip_prefix(CAIRN_ARN_PREFIX).and_then(|rest| rest.split_once(':'));
+    let (target, bucket) = explicit.unwrap_or((target, arn.trim_start_matches(S3_ARN_PREFIX)));
     (target.to_owned(), bucket.to_owned())
 }
 
-fn children<'a>(parent: &'a mut Element, name: &'a str) -> impl Iterator<Item = &'a mut Element> {
+fn children_named<'a>(parent: &'a mut XmlElement, name: &'a str) -> impl Iterator<Item = &'a mut XmlElement> {
     parent.children.iter_mut().filter(move |child| child.name == name)
 }
 
 /// Replaces the child `name`, or removes it if `text` is empty.
-fn set(parent: &mut Element, name: &str, text: &str) {
+fn set_child_text(parent: &mut XmlElement, name: &str, text: &str) {
     parent.children.retain(|child| child.name != name);
     if !text.is_empty() {
-        editor::insert(parent, name, Element { text: text.to_owned(), ..Element::default() });
+        editor::insert_at_path(parent, name, XmlElement { text: text.to_owned(), ..XmlElement::default() });
     }
 }

@@ -1,108 +1,117 @@
 //! The first line of each card in the settings overview: the state of the setting, then its values.
 
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::XmlElement;
 use cairn_storage_api::meta::record::Quota;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::exposure::Exposure;
-use crate::formatting::size;
+use crate::exposure::BucketExposure;
+use crate::formatting::format_size;
 use crate::language::{t, tf, tn};
 
 /// The number of values on one card.
-const MAX_VALUES: usize = 4;
+const MAX_SHOWN_VALUES: usize = 4;
 /// The length of one value, in characters.
 const MAX_VALUE_LEN: usize = 60;
 
-pub(super) struct Summary {
+pub(super) struct SettingSummary {
     /// Translated, such as "On" or "Off".
     pub state: &'static str,
     pub values: Vec<String>,
 }
 
-impl Summary {
-    fn switch(is_on: bool, values: Vec<String>) -> Self {
+impl SettingSummary {
+    fn on_or_off(is_on: bool, values: Vec<String>) -> Self {
         Self { state: if is_on { t("On") } else { t("Off") }, values }
     }
 
     /// Summarizes a feature that is on if it has values.
-    fn feature(values: Vec<String>) -> Self {
-        Self::switch(!values.is_empty(), values)
+    fn on_if_any(values: Vec<String>) -> Self {
+        Self::on_or_off(!values.is_empty(), values)
     }
 
     /// Summarizes a setting that turns no feature on, such as tags.
-    pub fn stored(values: Vec<String>) -> Self {
+    pub fn set_if_any(values: Vec<String>) -> Self {
         Self { state: if values.is_empty() { t("Not set") } else { t("Set") }, values }
     }
 
     pub fn render(&self) -> Markup {
-        html! { p.value { strong { (self.state) } @if !self.values.is_empty() { " · " (line(&self.values)) } } }
+        html! { p.value { strong { (self.state) } @if !self.values.is_empty() { " · " (join_values(&self.values)) } } }
     }
 }
 
 /// Joins values into one line of bounded length.
-fn line(values: &[String]) -> String {
+fn join_values(values: &[String]) -> String {
     let shorten = |value: &String| {
         let ellipsis = value.chars().nth(MAX_VALUE_LEN).map(|_| '…');
         value.chars().take(MAX_VALUE_LEN).chain(ellipsis).collect::<String>()
     };
-    let more = (values.len() > MAX_VALUES).then(|| "…".to_owned());
-    values.iter().take(MAX_VALUES).map(shorten).chain(more).collect::<Vec<_>>().join(" · ")
+    let more = (values.len() > MAX_SHOWN_VALUES).then(|| "…".to_owned());
+    values.iter().take(MAX_SHOWN_VALUES).map(shorten).chain(more).collect::<Vec<_>>().join(" · ")
 }
 
 /// Summarizes the switch for public reads, which is only one of the settings that decide the bucket's `exposure`.
-pub(super) fn of_public_read(is_on: bool, exposure: Option<Exposure>) -> Summary {
+pub(super) fn summarize_public_read(is_on: bool, exposure: Option<BucketExposure>) -> SettingSummary {
     match (is_on, exposure) {
-        (true, Some(Exposure::Blocked)) => Summary { state: t("Blocked"), values: Vec::new() },
-        (false, Some(Exposure::Public)) => Summary { state: t("Public through the policy or ACL"), values: Vec::new() },
-        _ => Summary::switch(is_on, Vec::new()),
+        (true, Some(BucketExposure::Blocked)) => SettingSummary { state: t("Blocked"), values: Vec::new() },
+        (false, Some(BucketExposure::Public)) => {
+            SettingSummary { state: t("Public through the policy or ACL"), values: Vec::new() }
+        }
+        _ => SettingSummary::on_or_off(is_on, Vec::new()),
     }
 }
 
-pub(super) fn of_policy(text: &str) -> Summary {
+pub(super) fn summarize_policy(text: &str) -> SettingSummary {
     let policy: Value = serde_json::from_str(text).unwrap_or_default();
     let count = policy.get("Statement").map(|statements| statements.as_array().map_or(1, Vec::len));
     let statements = count.map(|count| tn("{count} statement", "{count} statements", count as u64));
-    Summary::stored(statements.into_iter().collect())
+    SettingSummary::set_if_any(statements.into_iter().collect())
 }
 
-pub(super) fn of_quota(quota: Quota) -> Summary {
+pub(super) fn summarize_quota(quota: Quota) -> SettingSummary {
     let objects = quota.objects.map(|count| tn("{count} object", "{count} objects", count));
-    Summary::feature(quota.bytes.map(size).into_iter().chain(objects).collect())
+    SettingSummary::on_if_any(quota.bytes.map(format_size).into_iter().chain(objects).collect())
 }
 
 /// Summarizes the response to a GET of the subresource `name`, whose configurations have the element name `root`.
-pub(super) fn of_document(name: &str, root: &str, document: &Element) -> Summary {
-    let values = values(name, root, document);
+pub(super) fn summarize_document(name: &str, root: &str, document: &XmlElement) -> SettingSummary {
+    let values = summary_values(name, root, document);
     match name {
-        "versioning" if document.get("Status") == "Suspended" => Summary { state: t("Suspended"), values },
-        "versioning" | "abac" => Summary::switch(document.get("Status") == "Enabled", values),
-        "object-lock" => Summary::switch(document.get("ObjectLockEnabled") == "Enabled", values),
-        "lifecycle" | "replication" => Summary::switch(document.all("Rule").any(is_active), values),
-        "inventory" => Summary::switch(document.all(root).any(|report| report.get("IsEnabled") == "true"), values),
-        "publicAccessBlock" if (1..document.children.len()).contains(&values.len()) => {
-            Summary { state: t("Partly on"), values }
+        "versioning" if document.child_text("Status") == "Suspended" => {
+            SettingSummary { state: t("Suspended"), values }
         }
-        "acl" if values.is_empty() => Summary { state: t("Owner only"), values },
-        "acl" | "tagging" | "ownershipControls" | "metrics" | "analytics" => Summary::stored(values),
-        _ => Summary::feature(values),
+        "versioning" | "abac" => SettingSummary::on_or_off(document.child_text("Status") == "Enabled", values),
+        "object-lock" => SettingSummary::on_or_off(document.child_text("ObjectLockEnabled") == "Enabled", values),
+        "lifecycle" | "replication" => {
+            SettingSummary::on_or_off(document.children_named("Rule").any(is_active), values)
+        }
+        "inventory" => SettingSummary::on_or_off(
+            document.children_named(root).any(|report| report.child_text("IsEnabled") == "true"),
+            values,
+        ),
+        "publicAccessBlock" if (1..document.children.len()).contains(&values.len()) => {
+            SettingSummary { state: t("Partly on"), values }
+        }
+        "acl" if values.is_empty() => SettingSummary { state: t("Owner only"), values },
+        "acl" | "tagging" | "ownershipControls" | "metrics" | "analytics" => SettingSummary::set_if_any(values),
+        _ => SettingSummary::on_if_any(values),
     }
 }
 
-fn values(name: &str, root: &str, document: &Element) -> Vec<String> {
+fn summary_values(name: &str, root: &str, document: &XmlElement) -> Vec<String> {
     let texts = |paths: &[&str]| -> Vec<String> {
-        paths.iter().flat_map(|path| select(document, path)).map(|found| found.text.clone()).collect()
+        paths.iter().flat_map(|path| select_elements(document, path)).map(|element| element.text.clone()).collect()
     };
-    let each = |path: &str, show: fn(&Element) -> String| -> Vec<String> {
-        select(document, path).into_iter().map(show).collect()
+    let describe_each = |path: &str, describe: fn(&XmlElement) -> String| -> Vec<String> {
+        select_elements(document, path).into_iter().map(describe).collect()
     };
     let mut values = match name {
         "versioning" | "abac" => Vec::new(),
-        "lifecycle" => each("Rule", lifecycle_rule),
-        "object-lock" => each("Rule/DefaultRetention", retention),
-        "replication" => each("Rule", |rule| {
-            let arn = rule.find("Destination").map_or("", |destination| destination.get("Bucket"));
-            with_state(rule, format!("→ {}", arn.rsplit(':').next().unwrap_or(arn)))
+        "lifecycle" => describe_each("Rule", describe_lifecycle_rule),
+        "object-lock" => describe_each("Rule/DefaultRetention", describe_retention),
+        "replication" => describe_each("Rule", |rule| {
+            let arn = rule.child("Destination").map_or("", |destination| destination.child_text("Bucket"));
+            mark_if_inactive(rule, format!("→ {}", arn.rsplit(':').next().unwrap_or(arn)))
         }),
         "encryption" => {
             let mut values = texts(&["Rule/*/SSEAlgorithm", "Rule/*/KMSMasterKeyID"]);
@@ -111,7 +120,9 @@ fn values(name: &str, root: &str, document: &Element) -> Vec<String> {
             }
             values
         }
-        "tagging" => each("TagSet/Tag", |tag| format!("{}={}", tag.get("Key"), tag.get("Value"))),
+        "tagging" => {
+            describe_each("TagSet/Tag", |tag| format!("{}={}", tag.child_text("Key"), tag.child_text("Value")))
+        }
         "publicAccessBlock" => {
             document.children.iter().filter(|flag| flag.text == "true").map(|flag| flag.name.clone()).collect()
         }
@@ -120,8 +131,10 @@ fn values(name: &str, root: &str, document: &Element) -> Vec<String> {
         "cors" => texts(&["CORSRule/AllowedOrigin"]),
         "website" => texts(&["IndexDocument/Suffix", "RedirectAllRequestsTo/HostName"]),
         "notification" => texts(&["*/Queue", "*/Topic", "*/CloudFunction"]),
-        "logging" => each("LoggingEnabled", |log| format!("→ {}/{}", log.get("TargetBucket"), log.get("TargetPrefix"))),
-        _ => each(root, |configuration| configuration.get("Id").to_owned()),
+        "logging" => describe_each("LoggingEnabled", |log| {
+            format!("→ {}/{}", log.child_text("TargetBucket"), log.child_text("TargetPrefix"))
+        }),
+        _ => describe_each(root, |configuration| configuration.child_text("Id").to_owned()),
     };
     values.retain(|value| !value.is_empty());
     values.dedup();
@@ -129,48 +142,50 @@ fn values(name: &str, root: &str, document: &Element) -> Vec<String> {
 }
 
 /// Returns the elements at a path, in which `*` matches any name.
-fn select<'a>(document: &'a Element, path: &str) -> Vec<&'a Element> {
+fn select_elements<'a>(document: &'a XmlElement, path: &str) -> Vec<&'a XmlElement> {
     path.split('/').fold(vec![document], |parents, name| {
         let children = parents.into_iter().flat_map(|parent| &parent.children);
         children.filter(|child| name == "*" || child.name == name).collect()
     })
 }
 
-fn days(count: u64) -> String {
+fn format_days(count: u64) -> String {
     tn("{count} day", "{count} days", count)
 }
 
 /// Names a rule, and gives the age at which it deletes current objects.
-fn lifecycle_rule(rule: &Element) -> String {
-    let name = Some(rule.get("ID")).filter(|id| !id.is_empty()).unwrap_or(t("Rule"));
-    let text = match rule.find("Expiration").and_then(|expiration| expiration.get("Days").parse().ok()) {
-        Some(count) => tf("{name}: deletes after {length}", &[("name", &name), ("length", &days(count))]),
+fn describe_lifecycle_rule(rule: &XmlElement) -> String {
+    let name = Some(rule.child_text("ID")).filter(|id| !id.is_empty()).unwrap_or(t("Rule"));
+    let text = match rule.child("Expiration").and_then(|expiration| expiration.child_text("Days").parse().ok()) {
+        Some(count) => tf("{name}: deletes after {length}", &[("name", &name), ("length", &format_days(count))]),
         None => name.to_owned(),
     };
-    with_state(rule, text)
+    mark_if_inactive(rule, text)
 }
 
-fn is_active(rule: &Element) -> bool {
-    rule.get("Status") == "Enabled" && rule.get("CairnPaused") != "true"
+fn is_active(rule: &XmlElement) -> bool {
+    rule.child_text("Status") == "Enabled" && rule.child_text("CairnPaused") != "true"
 }
 
-fn with_state(rule: &Element, text: String) -> String {
+fn mark_if_inactive(rule: &XmlElement, text: String) -> String {
     if is_active(rule) { text } else { format!("({}) {text}", t("inactive")) }
 }
 
-fn retention(default: &Element) -> String {
-    let years = default.get("Years").parse().map(|count| tn("{count} year", "{count} years", count));
-    let length = default.get("Days").parse().map(days).or(years).unwrap_or_default();
-    format!("{}, {length}", default.get("Mode"))
+fn describe_retention(default: &XmlElement) -> String {
+    let years = default.child_text("Years").parse().map(|count| tn("{count} year", "{count} years", count));
+    let length = default.child_text("Days").parse().map(format_days).or(years).unwrap_or_default();
+    format!("{}, {length}", default.child_text("Mode"))
 }
 
-fn grants_to_others(acl: &Element) -> Vec<String> {
-    let owner = acl.find("Owner").map(|owner| owner.get("ID"));
-    let show = |grant: &Element| {
-        let grantee = grant.find("Grantee").filter(|grantee| Some(grantee.get("ID")) != owner)?;
-        let group = grantee.get("URI").rsplit('/').next()?;
-        let name = [group, grantee.get("DisplayName"), grantee.get("ID")].into_iter().find(|name| !name.is_empty())?;
-        Some(format!("{name}: {}", grant.get("Permission")))
+fn grants_to_others(acl: &XmlElement) -> Vec<String> {
+    let owner = acl.child("Owner").map(|owner| owner.child_text("ID"));
+    let describe = |grant: &XmlElement| {
+        let grantee = grant.child("Grantee").filter(|grantee| Some(grantee.child_text("ID")) != owner)?;
+        let group = grantee.child_text("URI").rsplit('/').next()?;
+        let name = [group, grantee.child_text("DisplayName"), grantee.child_text("ID")]
+            .into_iter()
+            .find(|name| !name.is_empty())?;
+        Some(format!("{name}: {}", grant.child_text("Permission")))
     };
-    select(acl, "AccessControlList/Grant").into_iter().filter_map(show).collect()
+    select_elements(acl, "AccessControlList/Grant").into_iter().filter_map(describe).collect()
 }

@@ -8,13 +8,13 @@ use maud::{Markup, html};
 use crate::language::t;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(super) enum RestoreMode {
     /// Also overwrites changed objects and deletes added ones.
     Everything,
     MissingOnly,
 }
 
-impl Mode {
+impl RestoreMode {
     /// Renders the button that starts the dry run.
     pub fn plan_button(self) -> Markup {
         match self {

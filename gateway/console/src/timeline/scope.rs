@@ -1,28 +1,28 @@
 //! The keys that a comparison or a restore covers. As in `cairn rm -r`, a path names a folder or one object, so `user1`
 //! never covers `user10/`.
 
-use cairn_gateway_admin_types::history::Restore;
-use cairn_gateway_console_calls::listing::list;
-use cairn_gateway_protocol::bucket_name::of_view;
+use cairn_gateway_admin_types::history::HistoryRestoreRequest;
+use cairn_gateway_console_calls::listing::list_objects;
+use cairn_gateway_protocol::bucket_name::view_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 
-use super::mode::Mode;
+use super::mode::RestoreMode;
 use crate::language::{t, tf};
-use crate::{ConsoleRequest, link};
+use crate::{ConsoleRequest, console_url};
 
-pub(super) struct Scope {
+pub(super) struct RestoreScope {
     /// An object key if `is_exact`; otherwise empty, or a prefix that ends with a slash.
     pub path: String,
     pub is_exact: bool,
 }
 
-impl Scope {
-    /// Reads the scope from a URL built by [`Self::url`].
+impl RestoreScope {
+    /// Reads the scope from a URL built by [`Self::changes_url`].
     ///
     /// # Errors
     /// `InvalidArgument` if the URL has a bare prefix.
-    pub fn of(visit: &ConsoleRequest) -> Result<Self, S3Error> {
-        let (path, is_exact) = (visit.param("prefix"), !visit.param("exact").is_empty());
+    pub fn from_query(request: &ConsoleRequest) -> Result<Self, S3Error> {
+        let (path, is_exact) = (request.query_param("prefix"), !request.query_param("exact").is_empty());
         if is_exact || path.is_empty() || path.ends_with('/') {
             return Ok(Self { path: path.to_owned(), is_exact });
         }
@@ -30,18 +30,18 @@ impl Scope {
     }
 
     /// Resolves a typed path against the bucket now and at `point`. Returns `None` if it is both an object and a folder.
-    pub async fn resolve(visit: &ConsoleRequest, bucket: &str, point: &str) -> Result<Option<Self>, S3Error> {
-        if let Ok(scope) = Self::of(visit) {
+    pub async fn resolve(request: &ConsoleRequest, bucket: &str, point: &str) -> Result<Option<Self>, S3Error> {
+        if let Ok(scope) = Self::from_query(request) {
             return Ok(Some(scope));
         }
-        let [folder, object] = Self::candidates(visit.param("prefix"));
+        let [folder, object] = Self::candidates(request.query_param("prefix"));
         let (mut is_folder, mut is_object) = (false, false);
-        for bucket in [bucket.to_owned(), of_view(bucket, point)] {
-            is_folder |= !list(visit, &bucket, &folder.path, ("", 1, true)).await?.objects.is_empty();
-            is_object |= match list(visit, &bucket, &object.path, ("", 1, true)).await {
+        for bucket in [bucket.to_owned(), view_name(bucket, point)] {
+            is_folder |= !list_objects(request, &bucket, &folder.path, ("", 1, true)).await?.objects.is_empty();
+            is_object |= match list_objects(request, &bucket, &object.path, ("", 1, true)).await {
                 // A policy may allow listing only inside the folder.
                 Err(error) if error.code == Code::AccessDenied => false,
-                listed => listed?.objects.iter().any(|first| first.key == object.path),
+                page => page?.objects.iter().any(|first| first.key == object.path),
             };
         }
         Ok(if is_object { (!is_folder).then_some(object) } else { Some(folder) })
@@ -53,13 +53,14 @@ impl Scope {
     }
 
     /// Returns the URL of the changes in this scope since `point`.
-    pub fn url(&self, bucket: &str, point: &str) -> String {
-        self.url_with(bucket, &[("from", point)])
+    pub fn changes_url(&self, bucket: &str, point: &str) -> String {
+        self.changes_url_with(bucket, &[("from", point)])
     }
 
-    pub fn url_with(&self, bucket: &str, more: &[(&str, &str)]) -> String {
-        let own = [("bucket", bucket), ("prefix", self.path.as_str()), ("exact", if self.is_exact { "1" } else { "" })];
-        link("history", &[&own[..], more].concat())
+    pub fn changes_url_with(&self, bucket: &str, extra_params: &[(&str, &str)]) -> String {
+        let scope_params =
+            [("bucket", bucket), ("prefix", self.path.as_str()), ("exact", if self.is_exact { "1" } else { "" })];
+        console_url("history", &[&scope_params[..], extra_params].concat())
     }
 
     pub fn label(&self) -> String {
@@ -71,13 +72,13 @@ impl Scope {
     }
 
     /// Builds the request for the next step of the posted restore.
-    pub fn step(&self, visit: &ConsoleRequest, mode: Mode, dry_run: bool) -> Restore {
-        let (to, cursor) = (visit.param("from").to_owned(), visit.form.get("cursor").map(str::to_owned));
-        Restore {
+    pub fn restore_request(&self, request: &ConsoleRequest, mode: RestoreMode, dry_run: bool) -> HistoryRestoreRequest {
+        let (to, cursor) = (request.query_param("from").to_owned(), request.form.get("cursor").map(str::to_owned));
+        HistoryRestoreRequest {
             to,
             prefix: self.path.clone(),
             exact: self.is_exact,
-            missing_only: mode == Mode::MissingOnly,
+            missing_only: mode == RestoreMode::MissingOnly,
             dry_run,
             no_undo: false,
             cursor,

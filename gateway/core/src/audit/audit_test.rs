@@ -1,4 +1,4 @@
-use cairn_gateway_protocol::xml::rfc_3339;
+use cairn_gateway_protocol::xml::format_rfc_3339;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -6,41 +6,44 @@ use tokio::net::TcpListener;
 use super::*;
 
 /// An audit log in a temporary file, which can be read after the log is finished.
-struct Kept {
+struct TempAuditLog {
     dir: tempfile::TempDir,
-    audit: Audit,
+    audit: AuditLog,
 }
 
-impl Kept {
+impl TempAuditLog {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let places =
-            Destinations { file: Some(dir.path().join("audit.log")), max_file_len: 1 << 30, ..Destinations::default() };
-        Self { audit: Audit::start(&places).unwrap(), dir }
+        let destinations = AuditDestinations {
+            file: Some(dir.path().join("audit.log")),
+            max_file_len: 1 << 30,
+            ..AuditDestinations::default()
+        };
+        Self { audit: AuditLog::start(&destinations).unwrap(), dir }
     }
 
-    async fn lines(self) -> Vec<Value> {
-        self.audit.finish(Duration::from_secs(10)).await;
+    async fn finish_and_read_lines(self) -> Vec<Value> {
+        self.audit.shut_down(Duration::from_secs(10)).await;
         let text = std::fs::read_to_string(self.dir.path().join("audit.log")).unwrap();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 }
 
-fn begin(audit: &Audit, id: &str) -> Trail {
-    audit.begin(id, (None, &HeaderMap::new()), &[])
+fn begin_trail(audit: &AuditLog, id: &str) -> AuditTrail {
+    audit.begin_trail(id, (None, &HeaderMap::new()), &[])
 }
 
 #[tokio::test]
 async fn a_line_is_written_when_the_last_trail_clone_is_dropped() {
-    let kept = Kept::new();
-    let (first, forgotten) = (begin(&kept.audit, "1"), begin(&kept.audit, "2"));
+    let log = TempAuditLog::new();
+    let (first, suppressed) = (begin_trail(&log.audit, "1"), begin_trail(&log.audit, "2"));
     let other = first.clone();
     drop(first);
-    forgotten.forget();
-    drop(forgotten);
-    other.operation("GetObject");
+    suppressed.suppress_line();
+    drop(suppressed);
+    other.record_operation("GetObject");
     drop(other);
-    let lines = kept.lines().await;
+    let lines = log.finish_and_read_lines().await;
     assert_eq!(lines.len(), 1);
     assert_eq!((lines[0]["request_id"].as_str(), lines[0]["operation"].as_str()), (Some("1"), Some("GetObject")));
     assert!(lines[0].get("status").is_none(), "no response was sent: {}", lines[0]);
@@ -50,13 +53,13 @@ async fn a_line_is_written_when_the_last_trail_clone_is_dropped() {
 
 #[tokio::test]
 async fn an_additional_operation_gets_its_own_line() {
-    let kept = Kept::new();
-    let trail = begin(&kept.audit, "1");
-    trail.operation("CreateBucket");
-    trail.failed(cairn_gateway_protocol::error::Code::AccessDenied);
-    trail.further().operation("PutBucketVersioning");
+    let log = TempAuditLog::new();
+    let trail = begin_trail(&log.audit, "1");
+    trail.record_operation("CreateBucket");
+    trail.record_error(cairn_gateway_protocol::error::Code::AccessDenied);
+    trail.for_additional_operation().record_operation("PutBucketVersioning");
     drop(trail);
-    let lines = kept.lines().await;
+    let lines = log.finish_and_read_lines().await;
     let recorded: Vec<_> = lines.iter().map(|line| (line["operation"].as_str(), line["error"].as_str())).collect();
     assert_eq!(recorded, [(Some("PutBucketVersioning"), None), (Some("CreateBucket"), Some("AccessDenied"))]);
     assert!(lines.iter().all(|line| line["request_id"] == "1"));
@@ -64,14 +67,14 @@ async fn an_additional_operation_gets_its_own_line() {
 
 #[tokio::test]
 async fn client_text_is_truncated_and_cannot_break_a_line() {
-    let kept = Kept::new();
+    let log = TempAuditLog::new();
     let mut headers = HeaderMap::new();
     headers.insert("user-agent", http::HeaderValue::from_bytes(&[0xe9; 5_000]).unwrap());
-    let trail = kept.audit.begin("1", (None, &headers), &[]);
+    let trail = log.audit.begin_trail("1", (None, &headers), &[]);
     let key = "a\n\"}{\u{1}\u{2028}".repeat(500);
-    trail.key(&key, None, Ok(()));
+    trail.log_deleted_key(&key, None, Ok(()));
     drop(trail);
-    let lines = kept.lines().await;
+    let lines = log.finish_and_read_lines().await;
     assert_eq!(lines.len(), 2);
     assert!(key.starts_with(lines[0]["key"].as_str().unwrap()), "{}", lines[0]);
     assert!(lines.iter().all(|line| line.to_string().len() < 10_000));
@@ -79,42 +82,43 @@ async fn client_text_is_truncated_and_cannot_break_a_line() {
 
 #[tokio::test]
 async fn the_time_has_milliseconds() {
-    assert_eq!(rfc_3339(1_139_000_000_007), "2006-02-03T20:53:20.007Z");
+    assert_eq!(format_rfc_3339(1_139_000_000_007), "2006-02-03T20:53:20.007Z");
 }
 
 #[tokio::test]
 async fn a_failed_webhook_delivery_is_retried_with_the_same_lines() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://user:password@{}/log?token=x", listener.local_addr().unwrap());
-    let audit = Audit::start(&Destinations { webhook: Some(url), ..Destinations::default() }).unwrap();
-    drop((begin(&audit, "1"), begin(&audit, "2")));
+    let audit = AuditLog::start(&AuditDestinations { webhook: Some(url), ..AuditDestinations::default() }).unwrap();
+    drop((begin_trail(&audit, "1"), begin_trail(&audit, "2")));
     let mut bodies = Vec::new();
     for status in ["503 Later", "200 OK"] {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let mut seen = Vec::new();
-        while seen.iter().filter(|byte| **byte == b'}').count() < 2 {
-            assert!(stream.read_buf(&mut seen).await.unwrap() > 0);
+        let mut received = Vec::new();
+        while received.iter().filter(|byte| **byte == b'}').count() < 2 {
+            assert!(stream.read_buf(&mut received).await.unwrap() > 0);
         }
-        let answer = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
-        stream.write_all(answer.as_bytes()).await.unwrap();
-        let seen = String::from_utf8(seen).unwrap();
-        assert!(seen.starts_with("POST /log?token=x") && seen.contains("application/x-ndjson"), "{seen}");
-        bodies.push(seen.split_once("\r\n\r\n").unwrap().1.to_owned());
+        let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+        stream.write_all(response.as_bytes()).await.unwrap();
+        let received = String::from_utf8(received).unwrap();
+        assert!(received.starts_with("POST /log?token=x") && received.contains("application/x-ndjson"), "{received}");
+        bodies.push(received.split_once("\r\n\r\n").unwrap().1.to_owned());
     }
     assert_eq!(bodies[0], bodies[1]);
     assert_eq!(bodies[0].lines().count(), 2);
 }
 
 #[tokio::test]
-async fn syslog_gets_a_datagram_for_each_line_and_by_tcp_a_length() {
+async fn syslog_sends_one_datagram_per_line_and_a_length_prefix_over_tcp() {
     let udp = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses = [format!("udp://{}", udp.local_addr().unwrap()), format!("tcp://{}", tcp.local_addr().unwrap())];
-    let logs = addresses
-        .map(|syslog| Audit::start(&Destinations { syslog: Some(syslog), ..Destinations::default() }).unwrap());
+    let logs = addresses.map(|syslog| {
+        AuditLog::start(&AuditDestinations { syslog: Some(syslog), ..AuditDestinations::default() }).unwrap()
+    });
     for audit in &logs {
-        drop(begin(audit, "1"));
-        drop(begin(audit, "2"));
+        drop(begin_trail(audit, "1"));
+        drop(begin_trail(audit, "2"));
     }
     let mut buffer = [0; 4096];
     for id in ["1", "2"] {
@@ -139,13 +143,13 @@ async fn syslog_gets_a_datagram_for_each_line_and_by_tcp_a_length() {
 
 #[tokio::test]
 async fn an_invalid_destination_is_rejected_at_startup() {
-    for places in [
-        Destinations { file: Some("/no/such/directory/audit.log".into()), ..Destinations::default() },
-        Destinations { webhook: Some("ftp://localhost".to_owned()), ..Destinations::default() },
-        Destinations { syslog: Some("localhost".to_owned()), ..Destinations::default() },
+    for destinations in [
+        AuditDestinations { file: Some("/no/such/directory/audit.log".into()), ..AuditDestinations::default() },
+        AuditDestinations { webhook: Some("ftp://localhost".to_owned()), ..AuditDestinations::default() },
+        AuditDestinations { syslog: Some("localhost".to_owned()), ..AuditDestinations::default() },
     ] {
-        assert!(Audit::start(&places).is_err(), "{places:?}");
+        assert!(AuditLog::start(&destinations).is_err(), "{destinations:?}");
     }
-    let none = Audit::start(&Destinations::default()).unwrap();
-    assert!(none.0.is_none(), "auditing must be disabled without a destination");
+    let disabled = AuditLog::start(&AuditDestinations::default()).unwrap();
+    assert!(disabled.0.is_none(), "auditing must be disabled without a destination");
 }

@@ -11,63 +11,63 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use cairn_storage_base::{durable, runtime};
 
-use super::Sink;
+use super::AuditSink;
 
 /// Number of rotated files that are kept in addition to the current one.
 const MAX_ROTATED_FILES: usize = 10;
 
 /// An audit log file that only this process writes.
 #[derive(Clone)]
-pub(super) struct File {
+pub(super) struct FileSink {
     path: PathBuf,
     /// Rotation threshold in bytes.
     max_len: u64,
 }
 
-impl File {
+impl FileSink {
     /// Creates the sink and opens its file once, so that any problem is reported at startup.
     pub(super) fn open(path: &Path, max_len: u64) -> io::Result<Self> {
         let file = Self { path: path.to_owned(), max_len };
         // Terminate a partial line left by a killed process, which would corrupt the next line.
-        file.append(if file.ends_in_a_line()? { b"\n" } else { b"" })?;
+        file.append(if file.has_partial_last_line()? { b"\n" } else { b"" })?;
         Ok(file)
     }
 
-    fn ends_in_a_line(&self) -> io::Result<bool> {
-        let is_there = std::fs::metadata(&self.path).is_ok_and(|file| file.is_file() && file.size() > 0);
-        if !is_there {
+    fn has_partial_last_line(&self) -> io::Result<bool> {
+        let has_content = std::fs::metadata(&self.path).is_ok_and(|file| file.is_file() && file.size() > 0);
+        if !has_content {
             return Ok(false);
         }
-        let (mut file, mut last) = (std::fs::File::open(&self.path)?, [0]);
+        let (mut file, mut last_byte) = (std::fs::File::open(&self.path)?, [0]);
         file.seek(SeekFrom::End(-1))?;
-        file.read_exact(&mut last)?;
-        Ok(last != *b"\n")
+        file.read_exact(&mut last_byte)?;
+        Ok(last_byte != *b"\n")
     }
 
     /// Appends all of `bytes` or, as far as possible, none. Reopens the file each time, as it may have been rotated.
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        let open = || OpenOptions::new().create(true).append(true).mode(durable::PRIVATE).open(&self.path);
+        let open = || OpenOptions::new().create(true).append(true).mode(durable::PRIVATE_MODE).open(&self.path);
         let mut file = open()?;
-        let mut before = file.metadata()?;
-        let would_be = before.size().saturating_add(bytes.len() as u64);
-        if before.is_file() && before.size() > 0 && would_be > self.max_len {
+        let mut metadata = file.metadata()?;
+        let new_len = metadata.size().saturating_add(bytes.len() as u64);
+        if metadata.is_file() && metadata.size() > 0 && new_len > self.max_len {
             if let Err(error) = self.rotate() {
                 tracing::warn!(%error, "failed to rotate the audit log; it will grow past its size limit");
             }
             file = open()?;
-            before = file.metadata()?;
+            metadata = file.metadata()?;
         }
-        let written = file.write_all(bytes);
-        if written.is_err() && before.is_file() {
+        let result = file.write_all(bytes);
+        if result.is_err() && metadata.is_file() {
             // A partial line would corrupt the next one.
-            let _ = file.set_len(before.size());
+            let _ = file.set_len(metadata.size());
         }
-        written
+        result
     }
 
     fn rotate(&self) -> io::Result<()> {
         for number in (0..MAX_ROTATED_FILES).rev() {
-            match durable::rename(&self.named(number), &self.named(number + 1)) {
+            match durable::rename(&self.rotated_path(number), &self.rotated_path(number + 1)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -76,11 +76,11 @@ impl File {
     }
 
     /// Returns the log's file names, newest first, or `None` for a pipe or terminal, which cannot be read back.
-    pub(super) fn names(&self) -> Option<Vec<PathBuf>> {
-        self.path.is_file().then(|| (0..=MAX_ROTATED_FILES).map(|number| self.named(number)).collect())
+    pub(super) fn file_paths(&self) -> Option<Vec<PathBuf>> {
+        self.path.is_file().then(|| (0..=MAX_ROTATED_FILES).map(|number| self.rotated_path(number)).collect())
     }
 
-    fn named(&self, number: usize) -> PathBuf {
+    fn rotated_path(&self, number: usize) -> PathBuf {
         let mut name = OsString::from(&self.path);
         if number > 0 {
             name.push(format!(".{number}"));
@@ -89,12 +89,14 @@ impl File {
     }
 
     #[cfg(test)]
-    fn all(&self) -> Vec<String> {
-        (0..=MAX_ROTATED_FILES + 1).map_while(|number| std::fs::read_to_string(self.named(number)).ok()).collect()
+    fn read_all_files(&self) -> Vec<String> {
+        (0..=MAX_ROTATED_FILES + 1)
+            .map_while(|number| std::fs::read_to_string(self.rotated_path(number)).ok())
+            .collect()
     }
 }
 
-impl Sink for File {
+impl AuditSink for FileSink {
     /// Writes on a blocking thread without a timeout, so a hung disk never ties up more than one thread.
     async fn send(&mut self, lines: &mut VecDeque<Bytes>) -> io::Result<()> {
         let (file, bytes) = (self.clone(), lines.iter().flatten().copied().collect::<Vec<u8>>());
@@ -115,20 +117,20 @@ mod tests {
     #[test]
     fn a_full_file_is_rotated_and_ten_are_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let file = File::open(&dir.path().join("audit.log"), 8).unwrap();
+        let file = FileSink::open(&dir.path().join("audit.log"), 8).unwrap();
         let mode = fs::metadata(&file.path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         for number in 0..30 {
             file.append(format!("{number:03}\n").as_bytes()).unwrap();
         }
-        let all = file.all();
-        assert_eq!((all.len(), all[0].as_str(), all[10].as_str()), (11, "028\n029\n", "008\n009\n"));
+        let contents = file.read_all_files();
+        assert_eq!((contents.len(), contents[0].as_str(), contents[10].as_str()), (11, "028\n029\n", "008\n009\n"));
     }
 
     #[test]
     fn an_externally_rotated_file_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
-        let file = File::open(&dir.path().join("audit.log"), 100).unwrap();
+        let file = FileSink::open(&dir.path().join("audit.log"), 100).unwrap();
         file.append(b"1\n").unwrap();
         durable::rename(&file.path, &dir.path().join("audit.log-2026")).unwrap();
         file.append(b"2\n").unwrap();
@@ -141,7 +143,7 @@ mod tests {
         let path = dir.path().join("audit.log");
         for (before, after) in [("1\n2", "1\n2\n3\n"), ("1\n", "1\n3\n"), ("", "3\n")] {
             fs::write(&path, before).unwrap();
-            File::open(&path, 100).unwrap().append(b"3\n").unwrap();
+            FileSink::open(&path, 100).unwrap().append(b"3\n").unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), after);
         }
     }
@@ -149,10 +151,10 @@ mod tests {
     #[test]
     fn a_line_over_the_size_limit_gets_its_own_file() {
         let dir = tempfile::tempdir().unwrap();
-        let file = File::open(&dir.path().join("audit.log"), 4).unwrap();
+        let file = FileSink::open(&dir.path().join("audit.log"), 4).unwrap();
         for line in ["1234567\n", "1\n", "2\n"] {
             file.append(line.as_bytes()).unwrap();
         }
-        assert_eq!(file.all(), ["1\n2\n", "1234567\n"]);
+        assert_eq!(file.read_all_files(), ["1\n2\n", "1234567\n"]);
     }
 }

@@ -1,5 +1,5 @@
 //! The audit log: who did what, from where, under which permission, and with what result. A request records these facts
-//! on its [`Trail`]. When it ends, they become one JSON line, which is queued for every sink without blocking.
+//! on its [`AuditTrail`]. When it ends, they become one JSON line, which is queued for every sink without blocking.
 
 mod file;
 mod notes;
@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_gateway_policy::Network;
-use cairn_gateway_protocol::origin::{Origin, Peer};
+use cairn_gateway_policy::IpNetwork;
+use cairn_gateway_protocol::origin::{ClientOrigin, RemotePeer};
 use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
@@ -30,24 +30,24 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-pub use self::notes::{Deleted, Notes};
+pub use self::notes::{AccessLogNotes, LoggedDeletion};
 pub use self::pasted_secrets::access_key_in_path;
-use self::queue::Queue;
-use self::search::Source;
-pub(crate) use self::search::{Cursor, Found};
-pub use self::subjects::Subject;
-pub use self::trail::End;
-pub use self::trail::{RejectedCaller, Trail};
+use self::queue::SinkQueue;
+use self::search::AuditSearchSource;
+pub(crate) use self::search::{AuditCursor, AuditSearchPage};
+pub use self::subjects::AuditSubject;
+pub use self::trail::ResponseSummary;
+pub use self::trail::{AuditTrail, RejectedCaller};
 
 /// Maximum number of bytes passed to a sink at once, unless a single line is longer.
-const BATCH_LEN: usize = 1 << 20;
+const MAX_BATCH_LEN: usize = 1 << 20;
 
 /// Initial and maximum retry delay for a failing sink.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The destinations of the audit log. The default has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Destinations {
+pub struct AuditDestinations {
     pub file: Option<PathBuf>,
     /// Size in bytes at which the log file is rotated.
     pub max_file_len: u64,
@@ -58,7 +58,7 @@ pub struct Destinations {
 }
 
 /// A destination for audit log lines.
-trait Sink: Send + 'static {
+trait AuditSink: Send + 'static {
     /// How long to wait for more lines to batch with the first one.
     const LINGER: Duration = Duration::ZERO;
 
@@ -68,61 +68,61 @@ trait Sink: Send + 'static {
 
 /// This process's audit log. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Audit(Option<Arc<Inner>>);
+pub struct AuditLog(Option<Arc<AuditLogState>>);
 
-struct Inner {
+struct AuditLogState {
     /// The host name, because several gateways may write to the same destination.
-    server: String,
-    queues: Vec<Arc<Queue>>,
-    source: Source,
+    host_name: String,
+    queues: Vec<Arc<SinkQueue>>,
+    search_source: AuditSearchSource,
     tasks: Mutex<JoinSet<()>>,
 }
 
-impl std::fmt::Debug for Audit {
+impl std::fmt::Debug for AuditLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Audit").field(&self.0.is_some()).finish()
     }
 }
 
-impl Audit {
+impl AuditLog {
     /// Starts audit logging to the given destinations.
     ///
     /// # Errors
     /// The file cannot be opened, or a destination is invalid.
-    pub fn start(places: &Destinations) -> io::Result<Self> {
-        let (server, source) = (server_name(), Source::Memory(Mutex::default()));
-        let mut inner = Inner { server, queues: Vec::new(), source, tasks: Mutex::default() };
-        if let Some(path) = &places.file {
-            let file = file::File::open(path, places.max_file_len)?;
-            if let Some(names) = file.names() {
-                inner.source = Source::Files(names);
+    pub fn start(destinations: &AuditDestinations) -> io::Result<Self> {
+        let (server, search_source) = (host_name(), AuditSearchSource::Memory(Mutex::default()));
+        let mut state = AuditLogState { host_name: server, queues: Vec::new(), search_source, tasks: Mutex::default() };
+        if let Some(path) = &destinations.file {
+            let file = file::FileSink::open(path, destinations.max_file_len)?;
+            if let Some(paths) = file.file_paths() {
+                state.search_source = AuditSearchSource::Files(paths);
             }
-            inner.add("file", file);
+            state.add_sink("file", file);
         }
-        if let Some(url) = &places.webhook {
-            inner.add("webhook", webhook::Webhook::new(url)?);
+        if let Some(url) = &destinations.webhook {
+            state.add_sink("webhook", webhook::WebhookSink::new(url)?);
         }
-        if let Some(address) = &places.syslog {
-            inner.add("syslog", syslog::Syslog::new(address, &inner.server)?);
+        if let Some(address) = &destinations.syslog {
+            state.add_sink("syslog", syslog::SyslogSink::new(address, &state.host_name)?);
         }
-        Ok(Self((!inner.queues.is_empty()).then(|| Arc::new(inner))))
+        Ok(Self((!state.queues.is_empty()).then(|| Arc::new(state))))
     }
 
-    /// Shuts the log down. Queued lines that are not delivered within `patience` are lost.
-    pub async fn finish(&self, patience: Duration) {
-        let Some(inner) = &self.0 else { return };
-        for queue in &inner.queues {
+    /// Shuts the log down. Queued lines that are not delivered within `flush_timeout` are lost.
+    pub async fn shut_down(&self, flush_timeout: Duration) {
+        let Some(state) = &self.0 else { return };
+        for queue in &state.queues {
             queue.close();
         }
-        let mut tasks = std::mem::take(&mut *inner.tasks.lock());
-        if timeout(patience, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
+        let mut tasks = std::mem::take(&mut *state.tasks.lock());
+        if timeout(flush_timeout, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
             tracing::warn!("timed out flushing the audit log at shutdown; some lines were not delivered");
         }
     }
 
     /// Returns whether searches read files rather than only recent lines in memory, or `None` if auditing is off.
     pub fn has_files(&self) -> Option<bool> {
-        self.0.as_ref().map(|inner| matches!(inner.source, Source::Files(_)))
+        self.0.as_ref().map(|state| matches!(state.search_source, AuditSearchSource::Files(_)))
     }
 
     /// Returns up to `limit` matching lines before the cursor, newest first. Only one search runs at a time.
@@ -131,42 +131,61 @@ impl Audit {
     /// A file cannot be read.
     pub(crate) async fn search(
         &self,
-        (before, limit): (Option<Cursor>, usize),
-        is_wanted: impl Fn(&serde_json::Value) -> bool + Send + 'static,
-    ) -> io::Result<Found> {
+        (before, limit): (Option<AuditCursor>, usize),
+        matches: impl Fn(&serde_json::Value) -> bool + Send + 'static,
+    ) -> io::Result<AuditSearchPage> {
         static SEARCH_PERMIT: Semaphore = Semaphore::const_new(1);
-        let Some(inner) = self.0.clone() else { return Ok(Found::default()) };
-        let turn = SEARCH_PERMIT.acquire().await;
+        let Some(state) = self.0.clone() else { return Ok(AuditSearchPage::default()) };
+        let permit = SEARCH_PERMIT.acquire().await;
         let search = move || {
-            let _turn = turn;
-            inner.source.search(before, limit, is_wanted)
+            let _permit = permit;
+            state.search_source.search(before, limit, matches)
         };
         runtime::spawn_blocking(search).await?
     }
 
     /// Starts the audit trail of a new request. If the request could not be parsed, only the address that it came from
     /// is known.
-    pub fn begin(&self, id: &str, from: (Option<Peer>, &HeaderMap), trusted_proxies: &[Network]) -> Trail {
-        if self.0.is_some() { self.begin_traced(id, from, trusted_proxies) } else { Trail::default() }
+    pub fn begin_trail(
+        &self,
+        request_id: &str,
+        client: (Option<RemotePeer>, &HeaderMap),
+        trusted_proxies: &[IpNetwork],
+    ) -> AuditTrail {
+        if self.0.is_some() {
+            self.begin_traced_trail(request_id, client, trusted_proxies)
+        } else {
+            AuditTrail::default()
+        }
     }
 
-    /// Like [`Self::begin`], but the trail collects facts even if there is no audit log.
-    pub fn begin_traced(&self, id: &str, from: (Option<Peer>, &HeaderMap), trusted_proxies: &[Network]) -> Trail {
-        let (peer, headers) = from;
-        Trail::new(self.0.clone(), id, peer.map(|peer| Origin::of(peer, headers, trusted_proxies)), headers)
+    /// Like [`Self::begin_trail`], but the trail collects facts even if there is no audit log.
+    pub fn begin_traced_trail(
+        &self,
+        request_id: &str,
+        client: (Option<RemotePeer>, &HeaderMap),
+        trusted_proxies: &[IpNetwork],
+    ) -> AuditTrail {
+        let (peer, headers) = client;
+        AuditTrail::new(
+            self.0.clone(),
+            request_id,
+            peer.map(|peer| ClientOrigin::resolve(peer, headers, trusted_proxies)),
+            headers,
+        )
     }
 }
 
-impl Inner {
-    fn add(&mut self, name: &'static str, sink: impl Sink) {
-        let queue = Arc::new(Queue::new(name));
+impl AuditLogState {
+    fn add_sink(&mut self, name: &'static str, sink: impl AuditSink) {
+        let queue = Arc::new(SinkQueue::new(name));
         self.queues.push(queue.clone());
-        let delivery = Arc::new(tokio::sync::Mutex::new(Delivery { queue, sink, lines: VecDeque::new() }));
-        self.tasks.lock().spawn(tasks::AUDIT.run(delivery, run));
+        let delivery = Arc::new(tokio::sync::Mutex::new(SinkDelivery { queue, sink, lines: VecDeque::new() }));
+        self.tasks.lock().spawn(tasks::AUDIT.run(delivery, deliver_lines));
     }
 
-    fn push(&self, line: Bytes) {
-        self.source.keep(&line);
+    fn push_line(&self, line: Bytes) {
+        self.search_source.remember_line(&line);
         for queue in &self.queues {
             queue.push(line.clone());
         }
@@ -174,42 +193,42 @@ impl Inner {
 }
 
 /// The state of a sink's task, which outlives a restart of that task.
-struct Delivery<S> {
-    queue: Arc<Queue>,
+struct SinkDelivery<S> {
+    queue: Arc<SinkQueue>,
     sink: S,
     /// The lines that have left the queue, and are not yet delivered.
     lines: VecDeque<Bytes>,
 }
 
 /// Delivers queued lines to a sink, with retries, until the queue is closed and empty.
-async fn run<S: Sink>(delivery: Arc<tokio::sync::Mutex<Delivery<S>>>) {
-    let Delivery { queue, sink, lines } = &mut *delivery.lock().await;
-    while !lines.is_empty() || queue.wait(BATCH_LEN, S::LINGER).await {
+async fn deliver_lines<S: AuditSink>(delivery: Arc<tokio::sync::Mutex<SinkDelivery<S>>>) {
+    let SinkDelivery { queue, sink, lines } = &mut *delivery.lock().await;
+    while !lines.is_empty() || queue.wait_for_batch(MAX_BATCH_LEN, S::LINGER).await {
         if lines.is_empty() {
-            *lines = queue.take(BATCH_LEN);
+            *lines = queue.take_batch(MAX_BATCH_LEN);
         }
-        let mut pause = BACKOFF.first;
+        let mut retry_delay = RETRY_BACKOFF.first;
         while let Err(error) = sink.send(lines).await {
-            metrics::counter!("cairn_audit_failures_total", "sink" => queue.name).increment(1);
-            if pause == BACKOFF.first {
-                tracing::warn!(sink = queue.name, %error, "failed to deliver audit log lines; they stay queued and will be retried");
+            metrics::counter!("cairn_audit_failures_total", "sink" => queue.sink_name).increment(1);
+            if retry_delay == RETRY_BACKOFF.first {
+                tracing::warn!(sink = queue.sink_name, %error, "failed to deliver audit log lines; they stay queued and will be retried");
             }
-            sleep(pause).await;
-            pause = BACKOFF.after(pause);
+            sleep(retry_delay).await;
+            retry_delay = RETRY_BACKOFF.next_delay(retry_delay);
         }
         lines.clear();
-        if pause != BACKOFF.first {
-            tracing::info!(sink = queue.name, "audit log delivery has resumed");
+        if retry_delay != RETRY_BACKOFF.first {
+            tracing::info!(sink = queue.sink_name, "audit log delivery has resumed");
         }
     }
 }
 
 /// Returns the machine's host name.
-pub fn server_name() -> String {
+pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-fn invalid(problem: &str) -> io::Error {
+fn invalid_input(problem: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, problem)
 }
 

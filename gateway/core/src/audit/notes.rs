@@ -5,10 +5,10 @@ use cairn_gateway_protocol::error::Code;
 /// Facts for the access log that only authorization and the operation know. Both record them through the request's
 /// audit trail.
 #[derive(Default)]
-pub struct Notes {
+pub struct AccessLogNotes {
     /// Whether the last action that was allowed needed an ACL to be allowed.
     pub by_acl: bool,
-    pub deleted: Vec<Deleted>,
+    pub deleted: Vec<LoggedDeletion>,
     /// The size of a copy's source in bytes, once the source has been opened.
     pub source_len: Option<u64>,
     /// The ARN of the owner of credentials that were rejected because they are disabled or have expired.
@@ -16,7 +16,7 @@ pub struct Notes {
 }
 
 /// One entry of a DeleteObjects request: the object key and version as the client named them, and any error.
-pub struct Deleted {
+pub struct LoggedDeletion {
     pub key: String,
     pub version: Option<String>,
     pub error: Option<Code>,

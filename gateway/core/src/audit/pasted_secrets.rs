@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use cairn_gateway_protocol::error::Code;
 
-use super::Subject;
+use super::AuditSubject;
 
 /// The length of the shortest secret that a user can have, in bytes.
 const MIN_SECRET_LEN: usize = 8;
@@ -27,13 +27,13 @@ const USER_ROUTES: [&str; 4] =
 const OTHER_IDENTITY_ROUTES: [&str; 3] = ["admin/v1/groups/", "admin/v1/policies/", "admin/v1/site/groups/"];
 
 /// The last segments of routes that act on a user or an access key.
-const VERBS: [&str; 5] = ["/disable", "/enable", "/keys", "/secret", "/verify"];
+const ACTION_SUFFIXES: [&str; 5] = ["/disable", "/enable", "/keys", "/secret", "/verify"];
 
 /// The names that a request has recorded, and its result.
 pub(super) struct RecordedNames<'a> {
     pub bucket: &'a str,
     pub key: &'a str,
-    /// By [`Subject::field`].
+    /// By [`AuditSubject::field_name`].
     pub subjects: &'a BTreeMap<&'static str, String>,
     /// An access key that is known to exist, or empty.
     pub existing_key: &'a str,
@@ -46,16 +46,16 @@ impl RecordedNames<'_> {
     /// Returns the texts that must not be logged, longest first.
     pub fn suspected_secrets(&self) -> Vec<String> {
         let path = if self.bucket == "_cairn" { self.key } else { "" };
-        let subjects = |subject: Subject| self.subjects.get(subject.field()).map(String::as_str);
+        let subjects = |subject: AuditSubject| self.subjects.get(subject.field_name()).map(String::as_str);
         // Only an access key that exists or is being created becomes a subject.
-        let is_unknown = |key: &&str| *key != self.existing_key && Some(*key) != subjects(Subject::AccessKey);
+        let is_unknown = |key: &&str| *key != self.existing_key && Some(*key) != subjects(AuditSubject::AccessKey);
         let unknown_key = access_key_in_path(path).filter(is_unknown);
         let mut suspects = Vec::from_iter(unknown_key);
         if !self.has_succeeded {
-            let user_path = name_after(&USER_ROUTES, path);
+            let user_path = name_after_route(&USER_ROUTES, path);
             if [Code::NoSuchUser, Code::XMinioAdminNoSuchUser].iter().any(|code| code.as_str() == self.error) {
                 suspects.extend(user_path.and_then(|rest| rest.split('/').next()));
-                suspects.extend(subjects(Subject::User));
+                suspects.extend(subjects(AuditSubject::User));
             } else if self.error == Code::MethodNotAllowed.as_str() {
                 // A secret with a slash matches no route.
                 suspects.extend(user_path);
@@ -67,9 +67,9 @@ impl RecordedNames<'_> {
             {
                 suspects.extend(group_member_in_path(path));
             }
-            let in_path = user_path.or_else(|| name_after(&OTHER_IDENTITY_ROUTES, path));
+            let in_path = user_path.or_else(|| name_after_route(&OTHER_IDENTITY_ROUTES, path));
             let in_path = in_path.into_iter().flat_map(|names| names.split('/').chain([names]));
-            let identities = [Subject::User, Subject::Group, Subject::Role, Subject::Policy];
+            let identities = [AuditSubject::User, AuditSubject::Group, AuditSubject::Role, AuditSubject::Policy];
             let identities = identities.into_iter().filter_map(subjects).flat_map(|names| names.split(','));
             // Bucket names and the ids of disks and nodes have no capital letters.
             let has_capital = |name: &&str| name.bytes().any(|byte| byte.is_ascii_uppercase());
@@ -84,7 +84,7 @@ impl RecordedNames<'_> {
 
 /// Returns the text in the place of the access key, if `path`, which is below `/_cairn/`, is a route that takes one.
 pub fn access_key_in_path(path: &str) -> Option<&str> {
-    name_after(&KEY_ROUTES, path)
+    name_after_route(&KEY_ROUTES, path)
 }
 
 fn group_member_in_path(path: &str) -> Option<&str> {
@@ -92,9 +92,9 @@ fn group_member_in_path(path: &str) -> Option<&str> {
 }
 
 /// Returns all that follows one of `routes`, up to a final verb. A secret may contain slashes.
-fn name_after<'p>(routes: &[&str], path: &'p str) -> Option<&'p str> {
+fn name_after_route<'p>(routes: &[&str], path: &'p str) -> Option<&'p str> {
     let rest = routes.iter().find_map(|route| path.strip_prefix(route))?;
-    Some(VERBS.iter().find_map(|verb| rest.strip_suffix(verb)).unwrap_or(rest))
+    Some(ACTION_SUFFIXES.iter().find_map(|verb| rest.strip_suffix(verb)).unwrap_or(rest))
 }
 
 /// Whether a name is long, and consists of the characters of base64 or hexadecimal text.
@@ -106,7 +106,7 @@ fn looks_generated(name: &str) -> bool {
 }
 
 /// Replaces each of `secrets` in `text` with `*`.
-pub(super) fn mask(text: &str, secrets: &[String]) -> String {
+pub(super) fn mask_secrets(text: &str, secrets: &[String]) -> String {
     secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "*"))
 }
 
@@ -114,13 +114,13 @@ pub(super) fn mask(text: &str, secrets: &[String]) -> String {
 mod tests {
     use super::*;
 
-    const GENERATED: &str = "thBEcDbqgPMTpAVYjCsG059CjYfdH60voEXAMPLE";
+    const GENERATED_SECRET: &str = "thBEcDbqgPMTpAVYjCsG059CjYfdH60voEXAMPLE";
 
     /// Returns the path as it is logged, if `AKIAEXISTING` is the request's only subject.
-    fn logged(bucket: &str, key: &str, error: &str) -> String {
-        let subjects = &BTreeMap::from([(Subject::AccessKey.field(), "AKIAEXISTING".to_owned())]);
+    fn logged_path(bucket: &str, key: &str, error: &str) -> String {
+        let subjects = &BTreeMap::from([(AuditSubject::AccessKey.field_name(), "AKIAEXISTING".to_owned())]);
         let names = RecordedNames { bucket, key, subjects, existing_key: "", has_succeeded: error.is_empty(), error };
-        mask(&format!("{bucket}/{key}"), &names.suspected_secrets())
+        mask_secrets(&format!("{bucket}/{key}"), &names.suspected_secrets())
     }
 
     #[test]
@@ -131,16 +131,19 @@ mod tests {
             ("site/secrets/chosen-secret", "NoSuchEntity", "site/secrets/*"),
             ("users/chosen-secret/policies/readonly", "NoSuchUser", "users/*/policies/readonly"),
             ("users/chosen/phrase", "MethodNotAllowed", "users/*"),
-            (&format!("quota/{GENERATED}"), "NoSuchBucket", "quota/*"),
+            (&format!("quota/{GENERATED_SECRET}"), "NoSuchBucket", "quota/*"),
             ("users/chosen-secret/keys", "NoSuchUser", "users/*/keys"),
-            (&format!("users/{GENERATED}/disable"), "AccessDenied", "users/*/disable"),
-            (&format!("groups/staff/members/{GENERATED}"), "NoSuchEntity", "groups/staff/members/*"),
+            (&format!("users/{GENERATED_SECRET}/disable"), "AccessDenied", "users/*/disable"),
+            (&format!("groups/staff/members/{GENERATED_SECRET}"), "NoSuchEntity", "groups/staff/members/*"),
             ("groups/staff/members/chosen/phrase", "MethodNotAllowed", "groups/staff/members/*"),
             ("groups/none/members/chosen-secret", "NoSuchEntity", "groups/none/members/*"),
         ] {
-            assert_eq!(logged("_cairn", &format!("admin/v1/{path}"), error), format!("_cairn/admin/v1/{expected}"));
+            assert_eq!(
+                logged_path("_cairn", &format!("admin/v1/{path}"), error),
+                format!("_cairn/admin/v1/{expected}")
+            );
         }
-        assert_eq!(logged(GENERATED, "key", "InvalidBucketName"), "*/key");
+        assert_eq!(logged_path(GENERATED_SECRET, "key", "InvalidBucketName"), "*/key");
     }
 
     #[test]
@@ -149,11 +152,11 @@ mod tests {
             ("_cairn", "admin/v1/keys/AKIAEXISTING/disable", "AccessDenied"),
             ("_cairn", "admin/v1/keys/rotate", "AccessDenied"),
             ("_cairn", "admin/v1/users/alexandra/policies/AmazonS3ReadOnlyAccess", "AccessDenied"),
-            ("_cairn", &format!("admin/v1/policies/{GENERATED}"), ""),
+            ("_cairn", &format!("admin/v1/policies/{GENERATED_SECRET}"), ""),
             ("photos", "admin/v1/keys/holiday.jpg", "NoSuchKey"),
-            ("photos", GENERATED, "AccessDenied"),
+            ("photos", GENERATED_SECRET, "AccessDenied"),
         ] {
-            assert_eq!(logged(bucket, key, error), format!("{bucket}/{key}"));
+            assert_eq!(logged_path(bucket, key, error), format!("{bucket}/{key}"));
         }
     }
 }

@@ -11,15 +11,15 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// Maximum number of bytes queued for one sink.
-const MAX_LEN: usize = 16 << 20;
+const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// Minimum interval between log messages about dropped lines.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) struct Queue {
+pub(super) struct SinkQueue {
     /// The sink's name in logs and metrics.
-    pub(super) name: &'static str,
-    waiting: Mutex<Backlog>,
+    pub(super) sink_name: &'static str,
+    backlog: Mutex<Backlog>,
     changed: Notify,
 }
 
@@ -34,69 +34,70 @@ struct Backlog {
     reported_at: Option<Instant>,
 }
 
-impl Queue {
-    pub(super) fn new(name: &'static str) -> Self {
-        Self { name, waiting: Mutex::default(), changed: Notify::new() }
+impl SinkQueue {
+    pub(super) fn new(sink_name: &'static str) -> Self {
+        Self { sink_name, backlog: Mutex::default(), changed: Notify::new() }
     }
 
     pub(super) fn push(&self, line: Bytes) {
-        let mut waiting = self.waiting.lock();
-        waiting.len += line.len();
-        waiting.lines.push_back(line);
-        let before = waiting.dropped;
-        while waiting.len > memory::scaled(MAX_LEN, MAX_LEN / 4)
-            && let Some(oldest) = waiting.lines.pop_front()
+        let mut backlog = self.backlog.lock();
+        backlog.len += line.len();
+        backlog.lines.push_back(line);
+        let dropped_before = backlog.dropped;
+        while backlog.len > memory::scale_to_budget(MAX_QUEUED_BYTES, MAX_QUEUED_BYTES / 4)
+            && let Some(oldest) = backlog.lines.pop_front()
         {
-            waiting.len -= oldest.len();
-            waiting.dropped += 1;
+            backlog.len -= oldest.len();
+            backlog.dropped += 1;
         }
-        let dropped = waiting.dropped;
-        let should_report =
-            dropped > before && waiting.reported_at.is_none_or(|reported_at| reported_at.elapsed() >= REPORT_INTERVAL);
+        let dropped = backlog.dropped;
+        let should_report = dropped > dropped_before
+            && backlog.reported_at.is_none_or(|reported_at| reported_at.elapsed() >= DROP_REPORT_INTERVAL);
         if should_report {
-            (waiting.dropped, waiting.reported_at) = (0, Some(Instant::now()));
+            (backlog.dropped, backlog.reported_at) = (0, Some(Instant::now()));
         }
-        drop(waiting);
+        drop(backlog);
         self.changed.notify_one();
-        if dropped > before {
-            metrics::counter!("cairn_audit_dropped_total", "sink" => self.name).increment(dropped - before);
+        if dropped > dropped_before {
+            metrics::counter!("cairn_audit_dropped_total", "sink" => self.sink_name)
+                .increment(dropped - dropped_before);
         }
         if should_report {
-            tracing::error!(sink = self.name, lines = dropped, "audit log sink is too slow: lines are lost");
+            tracing::error!(sink = self.sink_name, lines = dropped, "audit log sink is too slow: lines are lost");
         }
     }
 
     /// Closes the queue, so that the sink's task ends once it has delivered the remaining lines.
     pub(super) fn close(&self) {
-        self.waiting.lock().is_closed = true;
+        self.backlog.lock().is_closed = true;
         self.changed.notify_one();
     }
 
-    /// Waits for a line, then for up to `linger` or until `len` bytes are queued. Returns false if the queue is closed
+    /// Waits for a line, then for up to `linger` or until `batch_len` bytes are queued. Returns false if the queue is closed
     /// and empty.
-    pub(super) async fn wait(&self, len: usize, linger: Duration) -> bool {
-        self.wait_until(|waiting| waiting.len > 0 || waiting.is_closed).await;
-        let _ = timeout(linger, self.wait_until(|waiting| waiting.len >= len || waiting.is_closed)).await;
-        self.waiting.lock().len > 0
+    pub(super) async fn wait_for_batch(&self, batch_len: usize, linger: Duration) -> bool {
+        self.wait_until(|backlog| backlog.len > 0 || backlog.is_closed).await;
+        let _ = timeout(linger, self.wait_until(|backlog| backlog.len >= batch_len || backlog.is_closed)).await;
+        self.backlog.lock().len > 0
     }
 
-    async fn wait_until(&self, is_wanted: impl Fn(&Backlog) -> bool) {
-        while !is_wanted(&self.waiting.lock()) {
+    async fn wait_until(&self, condition: impl Fn(&Backlog) -> bool) {
+        while !condition(&self.backlog.lock()) {
             self.changed.notified().await;
         }
     }
 
-    /// Removes the oldest lines, up to `len` bytes in total, but at least one line unless the queue is empty.
-    pub(super) fn take(&self, len: usize) -> VecDeque<Bytes> {
-        let mut waiting = self.waiting.lock();
-        let mut taken = 0;
+    /// Removes the oldest lines, up to `max_len` bytes in total, but at least one line unless the queue is empty.
+    pub(super) fn take_batch(&self, max_len: usize) -> VecDeque<Bytes> {
+        let mut backlog = self.backlog.lock();
+        let mut batch_len = 0;
         let fits = |line: &&Bytes| {
-            taken += line.len();
-            taken <= len
+            batch_len += line.len();
+            batch_len <= max_len
         };
-        let count = waiting.lines.iter().take_while(fits).count().max(1).min(waiting.lines.len());
-        let lines: VecDeque<Bytes> = waiting.lines.drain(..count).collect();
-        waiting.len -= lines.iter().map(Bytes::len).sum::<usize>();
+        let count = backlog.lines.iter().take_while(fits).count().max(1).min(backlog.lines.len());
+        let lines: VecDeque<Bytes> = backlog.lines.drain(..count).collect();
+        backlog.len -= lines.iter().map(Bytes::len).sum::<usize>();
         lines
     }
 }
@@ -108,24 +109,24 @@ mod tests {
 
     #[tokio::test]
     async fn past_the_bound_the_oldest_lines_are_dropped() {
-        let queue = Queue::new("test");
+        let queue = SinkQueue::new("test");
         for number in 0..20_u8 {
             queue.push(Bytes::from(vec![number; 1 << 20]));
         }
-        assert!(queue.wait(1, Duration::ZERO).await);
-        let numbers: Vec<u8> = queue.take(MAX_LEN).iter().map(|line| line[0]).collect();
+        assert!(queue.wait_for_batch(1, Duration::ZERO).await);
+        let numbers: Vec<u8> = queue.take_batch(MAX_QUEUED_BYTES).iter().map(|line| line[0]).collect();
         assert_eq!(numbers, (4..20).collect::<Vec<u8>>());
         queue.close();
-        assert!(!queue.wait(1, Duration::ZERO).await);
+        assert!(!queue.wait_for_batch(1, Duration::ZERO).await);
     }
 
     #[tokio::test]
     async fn lines_are_batched_in_order_and_an_oversized_line_goes_alone() {
-        let queue = Queue::new("test");
+        let queue = SinkQueue::new("test");
         for len in [10, 3, 3, 3] {
             queue.push(Bytes::from(vec![0; len]));
         }
-        let taken = [(); 4].map(|()| queue.take(6).len());
-        assert_eq!((taken, queue.waiting.lock().len), ([1, 2, 1, 0], 0));
+        let batch_sizes = [(); 4].map(|()| queue.take_batch(6).len());
+        assert_eq!((batch_sizes, queue.backlog.lock().len), ([1, 2, 1, 0], 0));
     }
 }

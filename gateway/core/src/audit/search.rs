@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-/// Maximum number of bytes of a log file that one search reads. `MEMORY_LEN` is the number of bytes kept in memory if
+/// Maximum number of bytes of a log file that one search reads. `MAX_IN_MEMORY_LEN` is the number of bytes kept in memory if
 /// there is no log file.
-const WINDOW_LEN: u64 = 16 << 20;
-const MEMORY_LEN: usize = 4 << 20;
+const SEARCH_WINDOW_LEN: u64 = 16 << 20;
+const MAX_IN_MEMORY_LEN: usize = 4 << 20;
 
 /// The place from which a search reads the audit log.
-pub(super) enum Source {
+pub(super) enum AuditSearchSource {
     /// The log files, newest first.
     Files(Vec<PathBuf>),
     /// The end of the log, kept in memory: its most recent bytes, and the number of bytes discarded before them.
@@ -23,29 +23,29 @@ pub(super) enum Source {
 }
 
 /// A position in the log: an inode number, which survives rotation, and a byte offset.
-pub(crate) type Cursor = (u64, u64);
+pub(crate) type AuditCursor = (u64, u64);
 
 #[derive(Default)]
-pub struct Found {
+pub struct AuditSearchPage {
     pub lines: Vec<Value>,
     /// Number of lines scanned.
     pub searched: u64,
     /// The cursor for older lines, if there are any.
-    pub next: Option<Cursor>,
+    pub next: Option<AuditCursor>,
 }
 
 #[derive(Default)]
-struct Window {
+struct SearchWindow {
     bytes: Vec<u8>,
-    start: Cursor,
-    older: Option<Cursor>,
+    start: AuditCursor,
+    older: Option<AuditCursor>,
 }
 
-impl Source {
-    pub(super) fn keep(&self, line: &[u8]) {
-        let Self::Memory(kept) = self else { return };
-        let (bytes, dropped) = &mut *kept.lock();
-        let excess = (bytes.len() + line.len()).saturating_sub(MEMORY_LEN).min(bytes.len());
+impl AuditSearchSource {
+    pub(super) fn remember_line(&self, line: &[u8]) {
+        let Self::Memory(tail) = self else { return };
+        let (bytes, dropped) = &mut *tail.lock();
+        let excess = (bytes.len() + line.len()).saturating_sub(MAX_IN_MEMORY_LEN).min(bytes.len());
         bytes.drain(..excess);
         *dropped += excess as u64;
         bytes.extend(line);
@@ -55,36 +55,37 @@ impl Source {
     /// calling thread.
     pub(super) fn search(
         &self,
-        before: Option<Cursor>,
+        before: Option<AuditCursor>,
         limit: usize,
-        is_wanted: impl Fn(&Value) -> bool,
-    ) -> io::Result<Found> {
-        let Window { bytes, start, older } = match self {
-            Self::Files(paths) => read(paths, before)?,
-            Self::Memory(kept) => {
-                let (bytes, dropped) = kept.lock().clone();
+        matches: impl Fn(&Value) -> bool,
+    ) -> io::Result<AuditSearchPage> {
+        let SearchWindow { bytes, start, older } = match self {
+            Self::Files(paths) => read_window(paths, before)?,
+            Self::Memory(tail) => {
+                let (bytes, dropped) = tail.lock().clone();
                 let mut bytes = Vec::from(bytes);
                 bytes.truncate(before.map_or(usize::MAX, |(_, end)| end.saturating_sub(dropped) as usize));
-                Window { bytes, start: (0, dropped), older: None }
+                SearchWindow { bytes, start: (0, dropped), older: None }
             }
         };
-        let (mut found, mut end) = (Found { next: older, ..Found::default() }, start.1 + bytes.len() as u64);
+        let (mut page, mut end) =
+            (AuditSearchPage { next: older, ..AuditSearchPage::default() }, start.1 + bytes.len() as u64);
         for line in bytes.split_inclusive(|byte| *byte == b'\n').rev() {
-            if found.lines.len() >= limit {
-                found.next = Some((start.0, end));
+            if page.lines.len() >= limit {
+                page.next = Some((start.0, end));
                 break;
             }
             end -= line.len() as u64;
-            found.searched += 1;
-            found.lines.extend(serde_json::from_slice(line).ok().filter(&is_wanted));
+            page.searched += 1;
+            page.lines.extend(serde_json::from_slice(line).ok().filter(&matches));
         }
-        Ok(found)
+        Ok(page)
     }
 }
 
-/// Reads up to `WINDOW_LEN` bytes of the log that end at the cursor. The result is empty if the cursor's file no longer
+/// Reads up to `SEARCH_WINDOW_LEN` bytes of the log that end at the cursor. The result is empty if the cursor's file no longer
 /// exists.
-fn read(paths: &[PathBuf], before: Option<Cursor>) -> io::Result<Window> {
+fn read_window(paths: &[PathBuf], before: Option<AuditCursor>) -> io::Result<SearchWindow> {
     let mut paths = paths.iter().filter(|path| path.is_file());
     while let Some(path) = paths.next() {
         let file = std::fs::File::open(path)?;
@@ -94,20 +95,23 @@ fn read(paths: &[PathBuf], before: Option<Cursor>) -> io::Result<Window> {
             continue;
         }
         let end = end.min(metadata.size());
-        let start = end.saturating_sub(WINDOW_LEN);
+        let start = end.saturating_sub(SEARCH_WINDOW_LEN);
         let mut bytes = vec![0; (end - start) as usize];
         file.read_exact_at(&mut bytes, start)?;
         if start == 0 {
             let older = paths.find_map(|path| path.metadata().ok()).map(|older| (older.ino(), older.size()));
-            return Ok(Window { bytes, start: (inode, 0), older });
+            return Ok(SearchWindow { bytes, start: (inode, 0), older });
         }
         // The partial first line belongs to the next window.
-        let cut = memchr::memchr(b'\n', &bytes).map(|at| at + 1).filter(|cut| *cut < bytes.len()).unwrap_or(0);
-        bytes.drain(..cut);
-        let start = (inode, start + cut as u64);
-        return Ok(Window { bytes, start, older: Some(start) });
+        let partial_len = memchr::memchr(b'\n', &bytes)
+            .map(|at| at + 1)
+            .filter(|partial_len| *partial_len < bytes.len())
+            .unwrap_or(0);
+        bytes.drain(..partial_len);
+        let start = (inode, start + partial_len as u64);
+        return Ok(SearchWindow { bytes, start, older: Some(start) });
     }
-    Ok(Window::default())
+    Ok(SearchWindow::default())
 }
 
 #[cfg(test)]
@@ -119,10 +123,10 @@ mod tests {
         format!("{{\"number\":{number},\"key\":\"{}\"}}\n", "k".repeat(100_000))
     }
 
-    fn numbers(source: &Source, limit: usize) -> Vec<u64> {
+    fn line_numbers(source: &AuditSearchSource, limit: usize) -> Vec<u64> {
         let search = |before| source.search(before, limit, |_| true).unwrap();
-        let pages = std::iter::successors(Some(search(None)), |found| found.next.map(|next| search(Some(next))));
-        pages.flat_map(|found| found.lines).map(|line| line["number"].as_u64().unwrap()).collect()
+        let pages = std::iter::successors(Some(search(None)), |page| page.next.map(|next| search(Some(next))));
+        pages.flat_map(|page| page.lines).map(|line| line["number"].as_u64().unwrap()).collect()
     }
 
     #[test]
@@ -132,14 +136,17 @@ mod tests {
         std::fs::write(&paths[0], (3..180).map(line).collect::<String>() + "{\"half").unwrap();
         std::fs::write(&paths[1], (0..3).map(line).collect::<String>()).unwrap();
         for limit in [100, 1_000] {
-            assert_eq!(numbers(&Source::Files(paths.to_vec()), limit), (0..180).rev().collect::<Vec<_>>());
+            assert_eq!(
+                line_numbers(&AuditSearchSource::Files(paths.to_vec()), limit),
+                (0..180).rev().collect::<Vec<_>>()
+            );
         }
     }
 
     #[test]
     fn memory_keeps_the_last_lines_only() {
-        let source = Source::Memory(Mutex::default());
-        (0..100).for_each(|number| source.keep(line(number).as_bytes()));
-        assert_eq!(numbers(&source, 30), (59..100).rev().collect::<Vec<_>>());
+        let source = AuditSearchSource::Memory(Mutex::default());
+        (0..100).for_each(|number| source.remember_line(line(number).as_bytes()));
+        assert_eq!(line_numbers(&source, 30), (59..100).rev().collect::<Vec<_>>());
     }
 }

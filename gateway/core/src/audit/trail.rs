@@ -1,5 +1,5 @@
 //! Collects the audit facts of one request as it passes through the gateway. The line is written when the last clone of
-//! the [`Trail`] is dropped, so a request is logged even if its client disconnects.
+//! the [`AuditTrail`] is dropped, so a request is logged even if its client disconnects.
 //!
 //! # Invariants
 //! - No request waits for the log. If a sink falls too far behind, lines are dropped and counted.
@@ -12,20 +12,20 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_gateway_admin_types::trace::TracedRequest;
-use cairn_gateway_policy::{Because, Decision};
+use cairn_gateway_policy::{AccessDecision, DecisionReason};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::Target;
-use cairn_gateway_protocol::origin::Origin;
-use cairn_gateway_protocol::xml::rfc_3339;
+use cairn_gateway_protocol::operation::RequestTarget;
+use cairn_gateway_protocol::origin::ClientOrigin;
+use cairn_gateway_protocol::xml::format_rfc_3339;
 use cairn_storage_base::types::now_ms;
 use http::{HeaderMap, HeaderValue, Method, header};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::pasted_secrets::{RecordedNames, mask};
-use super::{Inner, Subject};
-use crate::audit::notes::{Deleted, Notes};
-use crate::identity::Identity;
+use super::pasted_secrets::{RecordedNames, mask_secrets};
+use super::{AuditLogState, AuditSubject};
+use crate::audit::notes::{AccessLogNotes, LoggedDeletion};
+use crate::identity::CallerIdentity;
 
 /// Maximum number of bytes kept of a client-supplied string. Enough for any object key.
 const MAX_TEXT_LEN: usize = 1_024;
@@ -33,14 +33,14 @@ const MAX_TEXT_LEN: usize = 1_024;
 /// Handle for recording a request's facts for the audit log, access logs and traces. A no-op if all are off. Cheap to
 /// clone.
 #[derive(Clone, Default)]
-pub struct Trail(Option<Arc<Mutex<SharedEntry>>>, Option<Arc<Mutex<Notes>>>);
+pub struct AuditTrail(Option<Arc<Mutex<TrailState>>>, Option<Arc<Mutex<AccessLogNotes>>>);
 
-struct SharedEntry {
+struct TrailState {
     /// `None` if the request is only traced.
-    log: Option<Arc<Inner>>,
+    log: Option<Arc<AuditLogState>>,
     started: Instant,
-    entry: Entry,
-    is_forgotten: bool,
+    entry: AuditEntry,
+    is_suppressed: bool,
     page_error: Option<Box<S3Error>>,
     /// The first error and the number of errors among the keys of a request that names many.
     failed_keys: Option<(Code, u64)>,
@@ -48,7 +48,7 @@ struct SharedEntry {
 
 /// One line of the audit log. Unknown and empty fields are omitted.
 #[derive(Clone, Default, Serialize)]
-struct Entry {
+struct AuditEntry {
     time: String,
     server: String,
     request_id: String,
@@ -81,7 +81,7 @@ struct Entry {
     /// The source of a copy or rename.
     #[serde(skip_serializing_if = "is_default")]
     source: String,
-    /// The identities that the request acts on, by [`Subject::field`]. Several of one kind are separated by commas.
+    /// The identities that the request acts on, by [`AuditSubject::field_name`]. Several of one kind are separated by commas.
     #[serde(flatten)]
     subjects: BTreeMap<&'static str, String>,
     /// The last action that was authorized or denied.
@@ -118,14 +118,14 @@ pub struct RejectedCaller {
     pub arn: String,
 }
 
-impl From<&Identity> for RejectedCaller {
-    fn from(identity: &Identity) -> Self {
+impl From<&CallerIdentity> for RejectedCaller {
+    fn from(identity: &CallerIdentity) -> Self {
         Self { user: identity.name.clone(), arn: identity.arn().to_owned() }
     }
 }
 
 /// The facts for the audit line that are known once the response has ended.
-pub struct End {
+pub struct ResponseSummary {
     pub operation: &'static str,
     pub status: u16,
     pub received: u64,
@@ -133,24 +133,31 @@ pub struct End {
     pub is_whole: bool,
 }
 
-impl Trail {
-    pub(super) fn new(log: Option<Arc<Inner>>, id: &str, origin: Option<Origin>, headers: &HeaderMap) -> Self {
-        let entry = Entry {
-            time: rfc_3339(now_ms()),
-            server: log.as_ref().map(|log| log.server.clone()).unwrap_or_default(),
+impl AuditTrail {
+    pub(super) fn new(
+        log: Option<Arc<AuditLogState>>,
+        id: &str,
+        origin: Option<ClientOrigin>,
+        headers: &HeaderMap,
+    ) -> Self {
+        let entry = AuditEntry {
+            time: format_rfc_3339(now_ms()),
+            server: log.as_ref().map(|log| log.host_name.clone()).unwrap_or_default(),
             request_id: id.to_owned(),
             address: origin.map(|origin| origin.address),
             tls: origin.is_some_and(|origin| origin.secure),
-            user_agent: text(headers.get(header::USER_AGENT)),
-            source: text(headers.get("x-amz-copy-source").or_else(|| headers.get("x-amz-rename-source"))),
-            ..Entry::default()
+            user_agent: truncated_header_text(headers.get(header::USER_AGENT)),
+            source: truncated_header_text(
+                headers.get("x-amz-copy-source").or_else(|| headers.get("x-amz-rename-source")),
+            ),
+            ..AuditEntry::default()
         };
         Self(
-            Some(Arc::new(Mutex::new(SharedEntry {
+            Some(Arc::new(Mutex::new(TrailState {
                 log,
                 started: Instant::now(),
                 entry,
-                is_forgotten: false,
+                is_suppressed: false,
                 page_error: None,
                 failed_keys: None,
             }))),
@@ -158,43 +165,45 @@ impl Trail {
         )
     }
 
-    fn note(&self, note: impl FnOnce(&mut Entry)) {
-        if let Some(noted) = &self.0 {
-            note(&mut noted.lock().entry);
+    fn update_entry(&self, update: impl FnOnce(&mut AuditEntry)) {
+        if let Some(state) = &self.0 {
+            update(&mut state.lock().entry);
         }
     }
 
     /// Records the request's method, bucket and object key. Of the query only the version id is kept, because the rest
     /// may contain a signature.
-    pub fn about(&self, method: &Method, target: &Target) {
-        self.note(|entry| {
-            entry.method = start(method.as_str()).to_owned();
-            entry.bucket = start(&target.bucket).to_owned();
-            entry.key = start(&target.key).to_owned();
-            entry.version = start(target.query.get("versionId").unwrap_or_default()).to_owned();
+    pub fn record_target(&self, method: &Method, target: &RequestTarget) {
+        self.update_entry(|entry| {
+            entry.method = truncate_text(method.as_str()).to_owned();
+            entry.bucket = truncate_text(&target.bucket).to_owned();
+            entry.key = truncate_text(&target.key).to_owned();
+            entry.version = truncate_text(target.query.get("versionId").unwrap_or_default()).to_owned();
             entry.subjects.clear();
         });
     }
 
     /// Records the bucket and the object key or prefix of a request whose path does not name them as S3's paths do.
-    pub fn place(&self, bucket: &str, key: &str) {
-        self.note(|entry| (entry.bucket, entry.key) = (start(bucket).to_owned(), start(key).to_owned()));
+    pub fn record_bucket_and_key(&self, bucket: &str, key: &str) {
+        self.update_entry(|entry| {
+            (entry.bucket, entry.key) = (truncate_text(bucket).to_owned(), truncate_text(key).to_owned())
+        });
     }
 
     /// Adds something that the request acts on, unless `name` is empty. A list that gets too long ends with `,...`.
-    pub fn subject(&self, subject: Subject, name: &str) {
-        const MORE: &str = ",...";
+    pub fn record_subject(&self, subject: AuditSubject, name: &str) {
+        const ELLIPSIS: &str = ",...";
         if name.is_empty() {
             return;
         }
-        self.note(|entry| {
-            let names = entry.subjects.entry(subject.field()).or_default();
+        self.update_entry(|entry| {
+            let names = entry.subjects.entry(subject.field_name()).or_default();
             if names.is_empty() {
-                names.push_str(start(name));
-            } else if names != name && !names.ends_with(MORE) && !names.split(',').any(|known| known == name) {
+                names.push_str(truncate_text(name));
+            } else if names != name && !names.ends_with(ELLIPSIS) && !names.split(',').any(|listed| listed == name) {
                 match names.len() + name.len() < MAX_TEXT_LEN {
                     true => names.extend([",", name]),
-                    false => names.push_str(MORE),
+                    false => names.push_str(ELLIPSIS),
                 }
             }
         });
@@ -203,35 +212,35 @@ impl Trail {
     /// Removes the subjects (the identities and policies acted on) recorded so far. A console page makes several calls
     /// under one audit line, and the line describes only one of those calls.
     pub(super) fn clear_subjects(&self) {
-        self.note(|entry| entry.subjects.clear());
+        self.update_entry(|entry| entry.subjects.clear());
     }
 
     #[inline]
-    pub fn operation(&self, operation: &'static str) {
-        self.note(|entry| entry.operation = operation);
+    pub fn record_operation(&self, operation: &'static str) {
+        self.update_entry(|entry| entry.operation = operation);
     }
 
     /// Records the access key that the request presents, before its signature is verified. Call this only for an access
     /// key that exists, because an unknown value may be a misplaced secret.
     #[inline]
-    pub fn claimed(&self, access_key: &str) {
-        self.note(|entry| access_key.clone_into(&mut entry.access_key));
+    pub fn record_access_key(&self, access_key: &str) {
+        self.update_entry(|entry| access_key.clone_into(&mut entry.access_key));
     }
 
     /// Records that the access key in the request's path exists, so that it need not be masked.
-    pub fn path_has_existing_key(&self, access_key: &str) {
-        self.note(|entry| access_key.clone_into(&mut entry.existing_key));
+    pub fn record_existing_key_in_path(&self, access_key: &str) {
+        self.update_entry(|entry| access_key.clone_into(&mut entry.existing_key));
     }
 
     /// Records the fingerprint of the request's client certificate.
     #[inline]
-    pub fn certified(&self, fingerprint: &str) {
-        self.note(|entry| fingerprint.clone_into(&mut entry.certificate));
+    pub fn record_certificate(&self, fingerprint: &str) {
+        self.update_entry(|entry| fingerprint.clone_into(&mut entry.certificate));
     }
 
     /// Records the caller after the signature or certificate has been verified.
-    pub fn signed_by(&self, caller: &Identity) {
-        self.note(|entry| {
+    pub fn record_caller(&self, caller: &CallerIdentity) {
+        self.update_entry(|entry| {
             caller.name.clone_into(&mut entry.user);
             caller.arn().clone_into(&mut entry.arn);
         });
@@ -242,7 +251,7 @@ impl Trail {
         if let Some(notes) = &self.1 {
             notes.lock().rejected_arn = Some(caller.arn.clone());
         }
-        self.note(|entry| {
+        self.update_entry(|entry| {
             (entry.user, entry.arn) = (caller.user, caller.arn);
             (entry.is_rejected, entry.allowed, entry.because) = (true, Some(false), cause);
         });
@@ -256,36 +265,36 @@ impl Trail {
 
     /// Masks the request's names that may be secrets in `text`, as the audit line does in its own fields.
     pub fn mask_secrets(&self, text: &str) -> String {
-        mask(text, &self.0.as_ref().map(|noted| noted.lock().entry.suspected_secrets()).unwrap_or_default())
+        mask_secrets(text, &self.0.as_ref().map(|state| state.lock().entry.suspected_secrets()).unwrap_or_default())
     }
 
     /// Makes this trail, and later clones of it, collect the facts that access logs need. Returns the shared notes.
     #[inline]
-    pub fn watch(&mut self) -> Arc<Mutex<Notes>> {
+    pub fn collect_access_log_notes(&mut self) -> Arc<Mutex<AccessLogNotes>> {
         self.1.get_or_insert_default().clone()
     }
 
     /// Records that a copy's source exists, may be read, and has `len` bytes.
-    pub fn source_opened(&self, len: u64) {
+    pub fn record_copy_source_len(&self, len: u64) {
         if let Some(notes) = &self.1 {
             notes.lock().source_len = Some(len);
         }
     }
 
     /// Records an authorization decision and its reason.
-    pub(crate) fn record_authorization(&self, action: &str, decision: &Decision<'_>) {
+    pub(crate) fn record_authorization(&self, action: &str, decision: &AccessDecision<'_>) {
         if let Some(notes) = self.1.as_ref().filter(|_| decision.allowed) {
-            notes.lock().by_acl = decision.because == Because::Acl;
+            notes.lock().by_acl = decision.because == DecisionReason::Acl;
         }
-        self.note(|entry| {
+        self.update_entry(|entry| {
             action.clone_into(&mut entry.action);
             entry.allowed = Some(decision.allowed);
-            entry.because = start(&decision.because.to_string()).to_owned();
+            entry.because = truncate_text(&decision.because.to_string()).to_owned();
         });
     }
 
-    pub fn failed(&self, code: Code) {
-        self.note(|entry| {
+    pub fn record_error(&self, code: Code) {
+        self.update_entry(|entry| {
             entry.error = code.as_str();
             // A later check may deny a request that authorization allowed.
             if code == Code::AccessDenied && entry.allowed != Some(false) {
@@ -295,80 +304,81 @@ impl Trail {
     }
 
     /// Records the version id that the request created or returned.
-    pub fn version(&self, version: Option<&HeaderValue>) {
+    pub fn record_version_id(&self, version: Option<&HeaderValue>) {
         if version.is_some() {
-            self.note(|entry| entry.version = text(version));
+            self.update_entry(|entry| entry.version = truncated_header_text(version));
         }
     }
 
-    pub fn ended(&self, end: &End) {
-        self.note(|entry| {
-            entry.operation = end.operation;
-            entry.status = Some(end.status);
-            (entry.received, entry.sent, entry.cut_off) = (end.received, end.sent, !end.is_whole);
+    pub fn record_response(&self, summary: &ResponseSummary) {
+        self.update_entry(|entry| {
+            entry.operation = summary.operation;
+            entry.status = Some(summary.status);
+            (entry.received, entry.sent, entry.cut_off) = (summary.received, summary.sent, !summary.is_whole);
         });
     }
 
     /// Writes a separate audit line for one object key of a request that names many, such as DeleteObjects.
-    pub fn key(&self, key: &str, version: Option<&str>, fate: Result<(), Code>) {
+    pub fn log_deleted_key(&self, key: &str, version: Option<&str>, outcome: Result<(), Code>) {
         if let Some(notes) = &self.1 {
-            let (key, version) = (start(key).to_owned(), version.map(|version| start(version).to_owned()));
-            notes.lock().deleted.push(Deleted { key, version, error: fate.err() });
+            let (key, version) =
+                (truncate_text(key).to_owned(), version.map(|version| truncate_text(version).to_owned()));
+            notes.lock().deleted.push(LoggedDeletion { key, version, error: outcome.err() });
         }
-        self.write_key(None, key, version, fate);
+        self.log_key_line(None, key, version, outcome);
     }
 
     /// Writes a separate audit line for a key that a restore or a fork writes or deletes, as `action` says.
-    pub fn changed_key(&self, action: &str, key: &str, fate: Result<(), Code>) {
-        self.write_key(Some(action), key, None, fate);
+    pub fn log_changed_key(&self, action: &str, key: &str, outcome: Result<(), Code>) {
+        self.log_key_line(Some(action), key, None, outcome);
     }
 
-    fn write_key(&self, action: Option<&str>, key: &str, version: Option<&str>, fate: Result<(), Code>) {
-        let Some(noted) = &self.0 else { return };
-        let mut noted = noted.lock();
-        if let Err(code) = fate {
-            noted.failed_keys.get_or_insert((code, 0)).1 += 1;
+    fn log_key_line(&self, action: Option<&str>, key: &str, version: Option<&str>, outcome: Result<(), Code>) {
+        let Some(state) = &self.0 else { return };
+        let mut state = state.lock();
+        if let Err(code) = outcome {
+            state.failed_keys.get_or_insert((code, 0)).1 += 1;
         }
-        let Some(log) = &noted.log else { return };
-        let mut entry = noted.entry.clone();
+        let Some(log) = &state.log else { return };
+        let mut entry = state.entry.clone();
         if let Some(action) = action {
             action.clone_into(&mut entry.action);
         }
-        entry.key = start(key).to_owned();
-        entry.version = start(version.unwrap_or_default()).to_owned();
-        (entry.status, entry.error) = match fate {
+        entry.key = truncate_text(key).to_owned();
+        entry.version = truncate_text(version.unwrap_or_default()).to_owned();
+        (entry.status, entry.error) = match outcome {
             Ok(()) => (Some(204), ""),
             Err(code) => (Some(code.status().as_u16()), code.as_str()),
         };
         // These fields describe the whole request, not this key.
         (entry.allowed, entry.because) = (None, String::new());
-        log.push(entry.into_line());
+        log.push_line(entry.into_line());
     }
 
     /// Returns a trail, with its own audit line, for an additional operation performed by the same request.
-    pub fn further(&self) -> Self {
-        let Some(noted) = &self.0 else { return Self::default() };
-        let noted = noted.lock();
-        let mut entry = Entry { time: rfc_3339(now_ms()), error: "", allowed: None, ..noted.entry.clone() };
+    pub fn for_additional_operation(&self) -> Self {
+        let Some(state) = &self.0 else { return Self::default() };
+        let state = state.lock();
+        let mut entry = AuditEntry { time: format_rfc_3339(now_ms()), error: "", allowed: None, ..state.entry.clone() };
         entry.subjects.clear();
         entry.action.clear();
         entry.because.clear();
-        let further = SharedEntry {
-            log: noted.log.clone(),
+        let new_state = TrailState {
+            log: state.log.clone(),
             started: Instant::now(),
             entry,
-            is_forgotten: false,
+            is_suppressed: false,
             page_error: None,
             failed_keys: None,
         };
-        Self(Some(Arc::new(Mutex::new(further))), None)
+        Self(Some(Arc::new(Mutex::new(new_state))), None)
     }
 
-    /// Like [`Self::failed`], for an error that is shown on a page instead of being rendered as an error response.
-    pub fn failed_on_page(&self, error: &S3Error) {
-        self.failed(error.code);
-        if let Some(noted) = &self.0 {
-            noted.lock().page_error = Some(Box::new(error.clone()));
+    /// Like [`Self::record_error`], for an error that is shown on a page instead of being rendered as an error response.
+    pub fn record_page_error(&self, error: &S3Error) {
+        self.record_error(error.code);
+        if let Some(state) = &self.0 {
+            state.lock().page_error = Some(Box::new(error.clone()));
         }
     }
 
@@ -378,28 +388,30 @@ impl Trail {
 
     /// Returns the facts that a trace shows, or `None` if the request is not recorded. The reason is the decision that
     /// denied the request, or the failure of some of its keys.
-    pub fn for_trace(&self) -> Option<TracedRequest> {
-        let noted = self.0.as_ref()?.lock();
-        let (entry, text) = (&noted.entry, |text: &str| (!text.is_empty()).then(|| text.to_owned()));
+    pub fn to_traced_request(&self) -> Option<TracedRequest> {
+        let state = self.0.as_ref()?.lock();
+        let (entry, non_empty) =
+            (&state.entry, |non_empty: &str| (!non_empty.is_empty()).then(|| non_empty.to_owned()));
         let is_denied = entry.allowed == Some(false) && entry.error == Code::AccessDenied.as_str();
-        let denial = text(&entry.because).filter(|_| is_denied).map(|because| format!("{}: {because}", entry.action));
-        let failed_keys = noted
+        let denial =
+            non_empty(&entry.because).filter(|_| is_denied).map(|because| format!("{}: {because}", entry.action));
+        let failed_keys = state
             .failed_keys
             .map(|(code, count)| format!("{count} of its keys failed, the first with {}", code.as_str()));
         let secrets = entry.suspected_secrets();
-        (!noted.is_forgotten).then(|| TracedRequest {
+        (!state.is_suppressed).then(|| TracedRequest {
             time: entry.time.clone(),
             id: entry.request_id.clone(),
             address: entry.address.map(|address| address.to_string()),
-            user: text(&entry.user),
-            access_key: text(&entry.access_key),
+            user: non_empty(&entry.user),
+            access_key: non_empty(&entry.access_key),
             method: entry.method.clone(),
             operation: entry.operation.to_owned(),
-            bucket: mask(&entry.bucket, &secrets),
-            key: mask(&entry.key, &secrets),
-            source: text(entry.source.split('?').next().unwrap_or_default()),
+            bucket: mask_secrets(&entry.bucket, &secrets),
+            key: mask_secrets(&entry.key, &secrets),
+            source: non_empty(entry.source.split('?').next().unwrap_or_default()),
             status: entry.status,
-            error: text(entry.error),
+            error: non_empty(entry.error),
             reason: denial.or(failed_keys),
             sent: entry.sent,
             ..TracedRequest::default()
@@ -407,24 +419,24 @@ impl Trail {
     }
 
     /// Suppresses this request's audit line. Used for health checks, which arrive every second.
-    pub fn forget(&self) {
-        if let Some(noted) = &self.0 {
-            noted.lock().is_forgotten = true;
+    pub fn suppress_line(&self) {
+        if let Some(state) = &self.0 {
+            state.lock().is_suppressed = true;
         }
     }
 }
 
-impl Drop for SharedEntry {
+impl Drop for TrailState {
     fn drop(&mut self) {
-        if let Some(log) = self.log.as_ref().filter(|_| !self.is_forgotten) {
+        if let Some(log) = self.log.as_ref().filter(|_| !self.is_suppressed) {
             let mut entry = std::mem::take(&mut self.entry);
             entry.duration_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
-            log.push(entry.into_line());
+            log.push_line(entry.into_line());
         }
     }
 }
 
-impl Entry {
+impl AuditEntry {
     fn suspected_secrets(&self) -> Vec<String> {
         let Self { bucket, key, subjects, existing_key, error, .. } = self;
         let has_succeeded = error.is_empty() && self.status.is_some_and(|status| status < 400);
@@ -435,7 +447,7 @@ impl Entry {
         let secrets = self.suspected_secrets();
         if !secrets.is_empty() {
             for text in [&mut self.bucket, &mut self.key].into_iter().chain(self.subjects.values_mut()) {
-                *text = mask(text, &secrets);
+                *text = mask_secrets(text, &secrets);
             }
         }
         // Serializing numbers and strings cannot fail.
@@ -449,13 +461,13 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-fn text(value: Option<&HeaderValue>) -> String {
+fn truncated_header_text(value: Option<&HeaderValue>) -> String {
     let bytes = value.map(HeaderValue::as_bytes).unwrap_or_default();
-    start(&String::from_utf8_lossy(bytes)).to_owned()
+    truncate_text(&String::from_utf8_lossy(bytes)).to_owned()
 }
 
 /// Truncates `text` to at most [`MAX_TEXT_LEN`] bytes, at a character boundary.
-fn start(text: &str) -> &str {
+fn truncate_text(text: &str) -> &str {
     let end = (0..=MAX_TEXT_LEN.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
     text.get(..end.unwrap_or(0)).unwrap_or_default()
 }

@@ -8,22 +8,22 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_gateway_outbound::{Certificates, FailureKind, HttpService};
+use cairn_gateway_outbound::{CallFailureKind, HttpService, OutboundCertificates};
 use http::{HeaderMap, HeaderValue, header};
 
-use super::Sink;
+use super::AuditSink;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Webhook(HttpService);
+pub(super) struct WebhookSink(HttpService);
 
-impl Webhook {
+impl WebhookSink {
     pub(super) fn new(url: &str) -> io::Result<Self> {
-        HttpService::new(url, RESPONSE_TIMEOUT, Certificates::default()).map(Self)
+        HttpService::new(url, RESPONSE_TIMEOUT, OutboundCertificates::default()).map(Self)
     }
 }
 
-impl Sink for Webhook {
+impl AuditSink for WebhookSink {
     const LINGER: Duration = Duration::from_millis(500);
 
     async fn send(&mut self, lines: &mut VecDeque<Bytes>) -> io::Result<()> {
@@ -31,13 +31,14 @@ impl Sink for Webhook {
         while !lines.is_empty() {
             count = count.clamp(1, lines.len());
             let body: Vec<u8> = lines.iter().take(count).flatten().copied().collect();
-            let kind = (header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-            let (status, _) = self.0.post(HeaderMap::from_iter([kind]), body).await.map_err(io::Error::other)?;
+            let content_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
+            let (status, _) =
+                self.0.post(HeaderMap::from_iter([content_type]), body).await.map_err(io::Error::other)?;
             match status {
                 status if status.is_success() => {
                     lines.drain(..count);
                 }
-                status if FailureKind::of_status(status) == FailureKind::Refused => {
+                status if CallFailureKind::from_status(status) == CallFailureKind::Refused => {
                     // Halve the batch: it may be too large, or only one line in it may be unacceptable.
                     if count > 1 {
                         count /= 2;

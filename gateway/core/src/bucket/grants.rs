@@ -14,36 +14,37 @@ use serde::{Deserialize, Serialize};
 const MAX_GRANTS: usize = 10_000;
 
 /// Version of the stored format.
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
-const READS: [&str; 4] =
+const READ_ACTIONS: [&str; 4] =
     ["s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"];
 
-const WRITES: [&str; 4] = ["s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];
+const WRITE_ACTIONS: [&str; 4] =
+    ["s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];
 
 /// The access that a grant gives. Stored by variant index, so add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Right {
+pub enum ObjectGrantRight {
     Read,
     /// Allows putting and deleting objects, as well as reading them.
     Write,
 }
 
-impl Right {
+impl ObjectGrantRight {
     fn allows(self, action: &str) -> bool {
-        READS.contains(&action) || self == Self::Write && WRITES.contains(&action)
+        READ_ACTIONS.contains(&action) || self == Self::Write && WRITE_ACTIONS.contains(&action)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
-    pub right: Right,
+pub struct ObjectGrant {
+    pub right: ObjectGrantRight,
     /// When the grant expires. `None` if it never does.
     pub until_ms: Option<UnixMillis>,
 }
 
-impl Grant {
+impl ObjectGrant {
     fn is_unexpired(&self, now_ms: UnixMillis) -> bool {
         self.until_ms.is_none_or(|until_ms| now_ms < until_ms)
     }
@@ -52,31 +53,31 @@ impl Grant {
 /// One user's grants. This layout is the stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct UserGrants {
-    keys: BTreeMap<String, Grant>,
+    keys: BTreeMap<String, ObjectGrant>,
     /// Grants on key prefixes.
-    starts: BTreeMap<String, Grant>,
+    starts: BTreeMap<String, ObjectGrant>,
 }
 
 /// All grants of a bucket, by user id, so that a new user with a deleted user's name inherits nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grants(BTreeMap<UserId, UserGrants>);
+pub struct ObjectGrants(BTreeMap<UserId, UserGrants>);
 
 /// The objects that a grant applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Of<'a> {
+pub enum GrantScope<'a> {
     Key(&'a str),
     /// All object keys with this prefix.
     Start(&'a str),
 }
 
-impl<'a> Of<'a> {
+impl<'a> GrantScope<'a> {
     /// Parses the object key or prefix that a grant applies to. A trailing `*` denotes a prefix.
-    pub fn named(name: &'a str) -> Self {
+    pub fn parse(name: &'a str) -> Self {
         name.strip_suffix('*').map_or(Self::Key(name), Self::Start)
     }
 
     /// Returns the object key or the prefix.
-    pub fn text(self) -> &'a str {
+    pub fn key_or_prefix(self) -> &'a str {
         match self {
             Self::Key(text) | Self::Start(text) => text,
         }
@@ -86,28 +87,28 @@ impl<'a> Of<'a> {
     fn overlaps(self, other: Self) -> bool {
         match (self, other) {
             (Self::Key(one), Self::Key(other)) => one == other,
-            (Self::Key(key), Self::Start(start)) | (Self::Start(start), Self::Key(key)) => key.starts_with(start),
+            (Self::Key(key), Self::Start(prefix)) | (Self::Start(prefix), Self::Key(key)) => key.starts_with(prefix),
             (Self::Start(one), Self::Start(other)) => one.starts_with(other) || other.starts_with(one),
         }
     }
 }
 
-impl std::fmt::Display for Of<'_> {
+impl std::fmt::Display for GrantScope<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Key(key) => f.write_str(key),
-            Self::Start(start) => write!(f, "{start}*"),
+            Self::Start(prefix) => write!(f, "{prefix}*"),
         }
     }
 }
 
-impl Grants {
+impl ObjectGrants {
     /// Decodes a bucket's stored grants. Returns `None` if they are unreadable, in which case the caller must not
     /// overwrite them.
     pub fn decode(bytes: Option<&Bytes>) -> Option<Self> {
         match bytes.map(|bytes| bytes.split_first()) {
             None => Some(Self::default()),
-            Some(Some((&VERSION, rest))) => {
+            Some(Some((&FORMAT_VERSION, rest))) => {
                 postcard::take_from_bytes(rest).ok().filter(|(_, rest)| rest.is_empty()).map(|(grants, _)| grants)
             }
             Some(_) => None,
@@ -116,23 +117,23 @@ impl Grants {
 
     /// Encodes the grants for storage. Returns `None` if there are none.
     pub fn encode(&self) -> Option<Bytes> {
-        let encoded = (!self.0.is_empty()).then(|| postcard::to_extend(self, vec![VERSION]));
+        let encoded = (!self.0.is_empty()).then(|| postcard::to_extend(self, vec![FORMAT_VERSION]));
         // Encoding fails only for types that postcard cannot represent, and this is not one.
         encoded.and_then(Result::ok).map(Bytes::from)
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn is_within_limit(&self) -> bool {
         self.count() <= MAX_GRANTS
     }
 
     /// Describes the limits on a bucket's grants, for error messages.
-    pub fn limits() -> String {
+    pub fn describe_limits() -> String {
         let len = cairn_storage_api::meta::record::MAX_SETTING_LEN;
         format!("A bucket can have at most {MAX_GRANTS} grants, with a total size of {len} bytes.")
     }
 
     pub fn count(&self) -> usize {
-        self.0.values().map(|held| held.keys.len() + held.starts.len()).sum()
+        self.0.values().map(|user_grants| user_grants.keys.len() + user_grants.starts.len()).sum()
     }
 
     pub fn users(&self) -> impl Iterator<Item = UserId> {
@@ -141,11 +142,11 @@ impl Grants {
 
     /// Replaces a user's grant on an object key or prefix, or removes it if `grant` is `None`. Returns whether the user
     /// already had a grant on it.
-    pub fn set(&mut self, user: UserId, of: Of<'_>, grant: Option<Grant>) -> bool {
-        let held = self.0.entry(user).or_default();
-        let (grants, name) = match of {
-            Of::Key(key) => (&mut held.keys, key),
-            Of::Start(start) => (&mut held.starts, start),
+    pub fn set(&mut self, user: UserId, scope: GrantScope<'_>, grant: Option<ObjectGrant>) -> bool {
+        let user_grants = self.0.entry(user).or_default();
+        let (grants, name) = match scope {
+            GrantScope::Key(key) => (&mut user_grants.keys, key),
+            GrantScope::Start(prefix) => (&mut user_grants.starts, prefix),
         };
         let old = match grant {
             Some(grant) => grants.insert(name.to_owned(), grant),
@@ -155,43 +156,53 @@ impl Grants {
         old.is_some()
     }
 
-    /// Removes expired grants and the grants of the users in `gone`.
-    pub fn tidy(&mut self, now_ms: UnixMillis, gone: &[UserId]) {
-        self.retain(|user, grant| grant.is_unexpired(now_ms) && !gone.contains(&user));
+    /// Removes expired grants and the grants of the users in `deleted_users`.
+    pub fn prune(&mut self, now_ms: UnixMillis, deleted_users: &[UserId]) {
+        self.retain(|user, grant| grant.is_unexpired(now_ms) && !deleted_users.contains(&user));
     }
 
-    fn retain(&mut self, keep: impl Fn(UserId, &Grant) -> bool) {
-        self.0.retain(|user, held| {
-            held.keys.retain(|_, grant| keep(*user, grant));
-            held.starts.retain(|_, grant| keep(*user, grant));
-            !held.keys.is_empty() || !held.starts.is_empty()
+    fn retain(&mut self, keep: impl Fn(UserId, &ObjectGrant) -> bool) {
+        self.0.retain(|user, user_grants| {
+            user_grants.keys.retain(|_, grant| keep(*user, grant));
+            user_grants.starts.retain(|_, grant| keep(*user, grant));
+            !user_grants.keys.is_empty() || !user_grants.starts.is_empty()
         });
     }
 
-    /// Lists unexpired grants by user, optionally only those of `user` and only those that overlap `of`.
-    pub fn list(&self, now_ms: UnixMillis, user: Option<UserId>, of: Option<Of<'_>>) -> Vec<(UserId, Of<'_>, Grant)> {
-        let all = self.0.iter().filter(|(own, _)| user.is_none_or(|user| user == **own)).flat_map(|(user, held)| {
-            let keys = held.keys.iter().map(|(key, grant)| (*user, Of::Key(key), *grant));
-            keys.chain(held.starts.iter().map(|(start, grant)| (*user, Of::Start(start), *grant)))
-        });
-        all.filter(|(_, own, grant)| grant.is_unexpired(now_ms) && of.is_none_or(|of| own.overlaps(of))).collect()
+    /// Lists unexpired grants by user, optionally only those of `user` and only those that overlap `scope`.
+    pub fn list(
+        &self,
+        now_ms: UnixMillis,
+        user: Option<UserId>,
+        scope: Option<GrantScope<'_>>,
+    ) -> Vec<(UserId, GrantScope<'_>, ObjectGrant)> {
+        let all_grants =
+            self.0.iter().filter(|(own, _)| user.is_none_or(|user| user == **own)).flat_map(|(user, user_grants)| {
+                let keys = user_grants.keys.iter().map(|(key, grant)| (*user, GrantScope::Key(key), *grant));
+                keys.chain(user_grants.starts.iter().map(|(prefix, grant)| (*user, GrantScope::Start(prefix), *grant)))
+            });
+        all_grants
+            .filter(|(_, own, grant)| grant.is_unexpired(now_ms) && scope.is_none_or(|scope| own.overlaps(scope)))
+            .collect()
     }
 
     /// Finds a grant that allows `user` an action on an object key. The cost grows with the logarithm of the number of
     /// grants, and with the number of granted prefixes that match the key.
-    pub fn find(&self, user: UserId, action: &str, key: &str, now_ms: UnixMillis) -> Option<Of<'_>> {
-        let held = self.0.get(&user)?;
-        let allows = |grant: &Grant| grant.right.allows(action) && grant.is_unexpired(now_ms);
-        if let Some((key, _)) = held.keys.get_key_value(key).filter(|(_, grant)| allows(grant)) {
-            return Some(Of::Key(key));
+    pub fn find_allowing(&self, user: UserId, action: &str, key: &str, now_ms: UnixMillis) -> Option<GrantScope<'_>> {
+        let user_grants = self.0.get(&user)?;
+        let allows = |grant: &ObjectGrant| grant.right.allows(action) && grant.is_unexpired(now_ms);
+        if let Some((key, _)) = user_grants.keys.get_key_value(key).filter(|(_, grant)| allows(grant)) {
+            return Some(GrantScope::Key(key));
         }
         // Every prefix of the key sorts before the key, and anything that sorts between the two has that prefix too.
-        let mut up_to = Included(key);
-        while let Some((start, grant)) = held.starts.range::<str, (Bound<&str>, _)>((Unbounded, up_to)).next_back() {
-            match key.strip_prefix(start.as_str()) {
-                Some(_) if allows(grant) => return Some(Of::Start(start)),
-                Some(rest) => up_to = Excluded(&key[..key.len() - rest.len()]),
-                None => up_to = Included(common_prefix(key, start)),
+        let mut upper_bound = Included(key);
+        while let Some((prefix, grant)) =
+            user_grants.starts.range::<str, (Bound<&str>, _)>((Unbounded, upper_bound)).next_back()
+        {
+            match key.strip_prefix(prefix.as_str()) {
+                Some(_) if allows(grant) => return Some(GrantScope::Start(prefix)),
+                Some(rest) => upper_bound = Excluded(&key[..key.len() - rest.len()]),
+                None => upper_bound = Included(common_prefix(key, prefix)),
             }
         }
         None
@@ -199,8 +210,10 @@ impl Grants {
 
     /// Whether a grant allows the user `action` on at least one object key.
     pub fn could_allow(&self, user: UserId, action: &str, now_ms: UnixMillis) -> bool {
-        let held = self.0.get(&user);
-        let mut grants = held.into_iter().flat_map(|held| held.keys.values().chain(held.starts.values()));
+        let user_grants = self.0.get(&user);
+        let mut grants = user_grants
+            .into_iter()
+            .flat_map(|user_grants| user_grants.keys.values().chain(user_grants.starts.values()));
         grants.any(|grant| grant.right.allows(action) && grant.is_unexpired(now_ms))
     }
 }

@@ -7,69 +7,69 @@ use super::*;
 const ANNA: UserId = UserId([1; 16]);
 const BEN: UserId = UserId([2; 16]);
 
-fn grant(right: Right, until_ms: Option<UnixMillis>) -> Option<Grant> {
-    Some(Grant { right, until_ms })
+fn grant(right: ObjectGrantRight, until_ms: Option<UnixMillis>) -> Option<ObjectGrant> {
+    Some(ObjectGrant { right, until_ms })
 }
 
 /// Short names from a small alphabet, so that many share a prefix. `é` and `è` share their first UTF-8 byte.
-fn name() -> impl Strategy<Value = String> {
+fn name_strategy() -> impl Strategy<Value = String> {
     "[ab!éè]{0,4}\\*?"
 }
 
-fn change() -> impl Strategy<Value = (UserId, String, Option<Grant>)> {
-    let right = prop_oneof![Just(Right::Read), Just(Right::Write)];
-    let grant = (right, prop::option::of(0u64..4)).prop_map(|(right, until_ms)| Grant { right, until_ms });
-    (prop_oneof![Just(ANNA), Just(BEN)], name(), prop::option::weighted(0.8, grant))
+fn change_strategy() -> impl Strategy<Value = (UserId, String, Option<ObjectGrant>)> {
+    let right = prop_oneof![Just(ObjectGrantRight::Read), Just(ObjectGrantRight::Write)];
+    let grant = (right, prop::option::of(0u64..4)).prop_map(|(right, until_ms)| ObjectGrant { right, until_ms });
+    (prop_oneof![Just(ANNA), Just(BEN)], name_strategy(), prop::option::weighted(0.8, grant))
 }
 
 proptest! {
     /// The model is a table of names that is searched linearly.
     #[test]
     fn grants_match_a_simple_model(
-        changes in prop::collection::vec(change(), 0..40),
+        changes in prop::collection::vec(change_strategy(), 0..40),
         asked in prop::collection::vec("[ab!éè*]{1,5}", 1..20),
         now in 0u64..4,
         is_tidied: bool,
     ) {
-        let (mut grants, mut model) = (Grants::default(), HashMap::new());
+        let (mut grants, mut model) = (ObjectGrants::default(), HashMap::new());
         for (user, name, grant) in changes {
-            let known = match grant {
+            let existed = match grant {
                 Some(grant) => model.insert((user, name.clone()), grant),
                 None => model.remove(&(user, name.clone())),
             };
-            prop_assert_eq!(grants.set(user, Of::named(&name), grant), known.is_some());
+            prop_assert_eq!(grants.set(user, GrantScope::parse(&name), grant), existed.is_some());
             prop_assert_eq!(grants.count(), model.len());
         }
-        let is_good = |grant: &Grant| grant.until_ms.is_none_or(|until_ms| now < until_ms);
+        let is_unexpired = |grant: &ObjectGrant| grant.until_ms.is_none_or(|until_ms| now < until_ms);
         if is_tidied {
-            grants.tidy(now, &[BEN]);
-            model.retain(|(user, _), grant| *user != BEN && is_good(grant));
+            grants.prune(now, &[BEN]);
+            model.retain(|(user, _), grant| *user != BEN && is_unexpired(grant));
             prop_assert_eq!(grants.count(), model.len());
         }
-        let grants = Grants::decode(grants.encode().as_ref()).unwrap();
+        let grants = ObjectGrants::decode(grants.encode().as_ref()).unwrap();
         prop_assert_eq!(grants.encode().is_none(), model.is_empty());
-        let means = |name: &str, key: &str| name == key || name.strip_suffix('*').is_some_and(|start| key.starts_with(start));
+        let covers = |name: &str, key: &str| name == key || name.strip_suffix('*').is_some_and(|prefix| key.starts_with(prefix));
         for key in &asked {
             for user in [ANNA, BEN] {
                 for (action, rights) in [
-                    ("s3:GetObject", &[Right::Read, Right::Write][..]),
-                    ("s3:PutObject", &[Right::Write]),
+                    ("s3:GetObject", &[ObjectGrantRight::Read, ObjectGrantRight::Write][..]),
+                    ("s3:PutObject", &[ObjectGrantRight::Write]),
                     ("s3:PutObjectAcl", &[]),
                 ] {
-                    let allows = |name: &str, grant: &Grant| means(name, key) && is_good(grant) && rights.contains(&grant.right);
+                    let allows = |name: &str, grant: &ObjectGrant| covers(name, key) && is_unexpired(grant) && rights.contains(&grant.right);
                     let expected = model.iter().any(|((own, name), grant)| *own == user && allows(name, grant));
-                    let found = grants.find(user, action, key, now).map(|of| of.to_string());
-                    prop_assert_eq!(found.is_some(), expected, "{} {}", action, key);
-                    if let Some(name) = found {
+                    let matching = grants.find_allowing(user, action, key, now).map(|of| of.to_string());
+                    prop_assert_eq!(matching.is_some(), expected, "{} {}", action, key);
+                    if let Some(name) = matching {
                         prop_assert!(allows(&name, &model[&(user, name.clone())]), "{} {}", name, key);
                     }
-                    let any = |((own, _), grant): (&(UserId, String), &Grant)| {
-                        *own == user && is_good(grant) && rights.contains(&grant.right)
+                    let any = |((own, _), grant): (&(UserId, String), &ObjectGrant)| {
+                        *own == user && is_unexpired(grant) && rights.contains(&grant.right)
                     };
                     prop_assert_eq!(grants.could_allow(user, action, now), model.iter().any(any));
                 }
-                let listed = grants.list(now, Some(user), Some(Of::Key(key)));
-                let expected = model.iter().filter(|((own, name), grant)| *own == user && means(name, key) && is_good(grant));
+                let listed = grants.list(now, Some(user), Some(GrantScope::Key(key)));
+                let expected = model.iter().filter(|((own, name), grant)| *own == user && covers(name, key) && is_unexpired(grant));
                 prop_assert_eq!(listed.len(), expected.count());
             }
         }
@@ -77,29 +77,35 @@ proptest! {
 }
 
 #[test]
-fn a_grant_to_read_lets_nobody_write() {
-    let mut grants = Grants::default();
-    grants.set(ANNA, Of::named("k"), grant(Right::Read, None));
-    grants.set(BEN, Of::named("k"), grant(Right::Write, None));
-    for action in READS {
-        assert!(grants.find(ANNA, action, "k", 0).is_some() && grants.find(BEN, action, "k", 0).is_some(), "{action}");
+fn a_read_grant_does_not_allow_writes() {
+    let mut grants = ObjectGrants::default();
+    grants.set(ANNA, GrantScope::parse("k"), grant(ObjectGrantRight::Read, None));
+    grants.set(BEN, GrantScope::parse("k"), grant(ObjectGrantRight::Write, None));
+    for action in READ_ACTIONS {
+        assert!(
+            grants.find_allowing(ANNA, action, "k", 0).is_some() && grants.find_allowing(BEN, action, "k", 0).is_some(),
+            "{action}"
+        );
     }
-    for action in WRITES {
-        assert!(grants.find(ANNA, action, "k", 0).is_none() && grants.find(BEN, action, "k", 0).is_some(), "{action}");
+    for action in WRITE_ACTIONS {
+        assert!(
+            grants.find_allowing(ANNA, action, "k", 0).is_none() && grants.find_allowing(BEN, action, "k", 0).is_some(),
+            "{action}"
+        );
     }
     for action in ["s3:PutObjectAcl", "s3:DeleteObjectVersion", "s3:ListBucket", "s3:PutBucketPolicy"] {
-        assert!(grants.find(BEN, action, "k", 0).is_none() && !grants.could_allow(BEN, action, 0), "{action}");
+        assert!(grants.find_allowing(BEN, action, "k", 0).is_none() && !grants.could_allow(BEN, action, 0), "{action}");
     }
 }
 
 #[test]
 fn listing_by_target_returns_the_overlapping_grants() {
-    let mut grants = Grants::default();
+    let mut grants = ObjectGrants::default();
     for name in ["a", "a/b", "a/*", "*", "b*"] {
-        grants.set(ANNA, Of::named(name), grant(Right::Read, None));
+        grants.set(ANNA, GrantScope::parse(name), grant(ObjectGrantRight::Read, None));
     }
     let listed = |name| {
-        let names = grants.list(0, None, Some(Of::named(name)));
+        let names = grants.list(0, None, Some(GrantScope::parse(name)));
         names.iter().map(|(_, of, _)| of.to_string()).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(listed("a/b"), "a/b * a/*");
@@ -111,33 +117,33 @@ fn listing_by_target_returns_the_overlapping_grants() {
 /// This is the stored format. Any change to it needs a new format version.
 #[test]
 fn the_stored_format_is_frozen() {
-    let mut grants = Grants::default();
-    grants.set(ANNA, Of::named("k"), grant(Right::Read, None));
-    grants.set(ANNA, Of::named("s*"), grant(Right::Write, Some(300)));
+    let mut grants = ObjectGrants::default();
+    grants.set(ANNA, GrantScope::parse("k"), grant(ObjectGrantRight::Read, None));
+    grants.set(ANNA, GrantScope::parse("s*"), grant(ObjectGrantRight::Write, Some(300)));
     let bytes = grants.encode().unwrap();
     let expected = [&[1, 1][..], &[1; 16], &[1, 1, b'k', 0, 0], &[1, 1, b's', 1, 1, 0xac, 2]].concat();
     assert_eq!(bytes, expected);
-    assert_eq!(Grants::decode(Some(&bytes)), Some(grants));
+    assert_eq!(ObjectGrants::decode(Some(&bytes)), Some(grants));
 }
 
 #[test]
 fn unreadable_grants_are_distinguished_from_no_grants() {
-    assert_eq!(Grants::decode(None), Some(Grants::default()));
+    assert_eq!(ObjectGrants::decode(None), Some(ObjectGrants::default()));
     for bytes in [&b""[..], b"\x01", b"\x02\x00", b"\x01\x00x", b"\x01\xff\xff\xff\xff\x0f"] {
-        assert_eq!(Grants::decode(Some(&Bytes::from_static(bytes))), None, "{bytes:?}");
+        assert_eq!(ObjectGrants::decode(Some(&Bytes::from_static(bytes))), None, "{bytes:?}");
     }
 }
 
 #[test]
 fn the_longest_allowing_prefix_is_found_among_many_grants() {
-    let mut grants = Grants::default();
+    let mut grants = ObjectGrants::default();
     // Every prefix of a long key, and as many near misses.
     for len in 0..1_000 {
-        let start = "a".repeat(len);
-        grants.set(ANNA, Of::Start(&start), grant(Right::Read, None));
-        grants.set(ANNA, Of::Start(&format!("{start}!")), grant(Right::Read, None));
+        let prefix = "a".repeat(len);
+        grants.set(ANNA, GrantScope::Start(&prefix), grant(ObjectGrantRight::Read, None));
+        grants.set(ANNA, GrantScope::Start(&format!("{prefix}!")), grant(ObjectGrantRight::Read, None));
     }
     let key = "a".repeat(1_024);
-    assert!(grants.find(ANNA, "s3:PutObject", &key, 0).is_none());
-    assert_eq!(grants.find(ANNA, "s3:GetObject", &key, 0), Some(Of::Start(&key[..999])));
+    assert!(grants.find_allowing(ANNA, "s3:PutObject", &key, 0).is_none());
+    assert_eq!(grants.find_allowing(ANNA, "s3:GetObject", &key, 0), Some(GrantScope::Start(&key[..999])));
 }

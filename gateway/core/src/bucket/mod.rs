@@ -7,28 +7,28 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_gateway_policy::{Kind, Policy, is_public};
-use cairn_gateway_protocol::acl::{Acl, Asked, Canned, Ownership, Who};
-use cairn_gateway_protocol::cors::Cors;
+use cairn_gateway_policy::{Policy, PolicyKind, is_policy_public};
+use cairn_gateway_protocol::acl::{Acl, AclCaller, CannedAcl, ObjectOwnership, RequestedAcl};
+use cairn_gateway_protocol::cors::CorsConfiguration;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
-use cairn_gateway_protocol::tags::Tags;
-use cairn_gateway_protocol::website::Website;
-use cairn_storage_api::meta::lifecycle::{self, Rule};
-use cairn_storage_api::meta::record::{DirectoryEntry, ObjectLock, Setting, Versioning};
-use cairn_storage_base::types::{BucketRules, Stamp, UserId};
+use cairn_gateway_protocol::tags::TagSet;
+use cairn_gateway_protocol::website::WebsiteConfiguration;
+use cairn_storage_api::meta::lifecycle::{self, LifecycleRule};
+use cairn_storage_api::meta::record::{BucketObjectLock, BucketSetting, DirectoryEntry, Versioning};
+use cairn_storage_base::types::{BucketStorageRules, GenerationStamp, UserId};
 use parking_lot::Mutex;
 
-use self::grants::Grants;
-use self::logging::Logging;
+use self::grants::ObjectGrants;
+use self::logging::LoggingConfiguration;
 use crate::encryption::BucketEncryption;
-use crate::identity::Identity;
+use crate::identity::CallerIdentity;
 
 /// How long a cached bucket may be used to deny anonymous requests before it is reloaded.
 const MAX_FRESH_AGE: Duration = Duration::from_secs(1);
 
-/// A cached bucket counts as large if it uses more than this many KiB of memory (see [`Bucket::weight`]).
-const LARGE_WEIGHT: usize = 16;
+/// A cached bucket counts as large if it uses more than this many KiB of memory (see [`Bucket::memory_kib`]).
+const LARGE_BUCKET_KIB: usize = 16;
 
 /// A snapshot of a bucket and its settings at one settings epoch: a version number that changes whenever a setting
 /// does.
@@ -43,28 +43,28 @@ pub struct Bucket {
     /// Whether the policy allows anything to the public.
     pub is_public: bool,
     pub block: Option<PublicAccessBlock>,
-    pub ownership: Ownership,
+    pub ownership: ObjectOwnership,
     /// The bucket's ACL. It applies only if ACLs are enabled.
     pub acl: Acl,
     pub versioning: Versioning,
     /// The lifecycle rules. Empty if the bucket has none.
-    pub lifecycle: Vec<Rule>,
+    pub lifecycle: Vec<LifecycleRule>,
     /// The Object Lock configuration, if Object Lock is enabled.
-    pub lock: Option<ObjectLock>,
-    pub cors: Option<Cors>,
-    pub website: Option<Website>,
+    pub lock: Option<BucketObjectLock>,
+    pub cors: Option<CorsConfiguration>,
+    pub website: Option<WebsiteConfiguration>,
     /// Users' grants on object keys and prefixes. `None` if the stored grants cannot be decoded, in which case they
     /// allow nothing.
-    pub grants: Option<Grants>,
+    pub grants: Option<ObjectGrants>,
     /// Default encryption, for writes that specify none.
     pub encryption: Option<BucketEncryption>,
     /// The bucket's encryption keys, each sealed with a master key. They seal the data keys of the bucket's objects.
     pub keys: Option<Bytes>,
     /// The destination of the bucket's access logs.
-    pub logging: Option<Logging>,
+    pub logging: Option<LoggingConfiguration>,
     /// Whether the bucket emits events, to notification targets or listeners.
     pub tells: bool,
-    pub tags: Tags,
+    pub tags: TagSet,
     /// Whether the bucket's tags are available to policy conditions.
     pub abac: bool,
     /// Whether the bucket has a replication configuration.
@@ -72,12 +72,12 @@ pub struct Bucket {
     /// The stored progress of the fork that is still filling this bucket. While it is set, S3 requests are refused.
     pub fork: Option<Bytes>,
     /// The rules for deduplication and compression.
-    pub storage_rules: BucketRules,
+    pub storage_rules: BucketStorageRules,
     /// When the last query that loaded or confirmed this snapshot was sent.
-    pub(crate) asked: Mutex<Instant>,
+    pub(crate) confirmed_at: Mutex<Instant>,
     /// The cluster generation when the snapshot was loaded. A disaster recovery starts a new generation, in which the
     /// same epoch may denote different settings.
-    pub(crate) generation: Stamp,
+    pub(crate) generation: GenerationStamp,
     /// When a query last found that neither the bucket nor its owner has a quota.
     no_quota_at: Mutex<Option<Instant>>,
 }
@@ -96,60 +96,65 @@ impl Bucket {
     ///
     /// # Errors
     /// `InvalidRequest`.
-    pub fn check_lockable(&self) -> Result<(), S3Error> {
+    pub fn check_object_lock_enabled(&self) -> Result<(), S3Error> {
         match self.lock {
             Some(_) => Ok(()),
             None => Err(S3Error::with(Code::InvalidRequest, "Bucket is missing Object Lock Configuration")),
         }
     }
 
-    pub(crate) fn read(
+    pub(crate) fn from_settings(
         entry: Arc<DirectoryEntry>,
         epoch: Option<u64>,
-        values: &[(Setting, Bytes)],
-        (asked, generation): (Instant, Stamp),
+        values: &[(BucketSetting, Bytes)],
+        (confirmed_at, generation): (Instant, GenerationStamp),
     ) -> Self {
-        let of = |wanted| values.iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
-        let policy = of(Setting::Policy).map(|text| {
-            Policy::parse(text, Kind::Bucket).unwrap_or_else(|fault| {
+        let setting_value = |name| values.iter().find(|(setting, _)| *setting == name).map(|(_, value)| value);
+        let policy = setting_value(BucketSetting::Policy).map(|text| {
+            Policy::parse(text, PolicyKind::Bucket).unwrap_or_else(|fault| {
                 // The bucket's owner can still replace the policy.
                 tracing::error!(bucket = entry.name, %fault, "failed to parse bucket policy; denying access until it is replaced");
-                Policy::nothing(Kind::Bucket)
+                Policy::deny_all(PolicyKind::Bucket)
             })
         });
-        let abac = of(Setting::Abac).is_some();
-        let (tags, policy) = match Tags::decode(of(Setting::Tagging)) {
+        let abac = setting_value(BucketSetting::Abac).is_some();
+        let (tags, policy) = match TagSet::decode(setting_value(BucketSetting::Tagging)) {
             // Deny everything: a Deny statement may depend on one of the unreadable tags.
-            Err(_) if abac => (Tags::default(), Some(Policy::nothing(Kind::Bucket))),
+            Err(_) if abac => (TagSet::default(), Some(Policy::deny_all(PolicyKind::Bucket))),
             tags => (tags.unwrap_or_default(), policy),
         };
         // An unreadable configuration blocks all public access.
-        let block =
-            of(Setting::PublicAccessBlock).map(|json| serde_json::from_slice(json).unwrap_or(PublicAccessBlock::ALL));
-        let is_public = policy.as_ref().is_some_and(is_public);
+        let block = setting_value(BucketSetting::PublicAccessBlock)
+            .map(|json| serde_json::from_slice(json).unwrap_or(PublicAccessBlock::ALL));
+        let is_public = policy.as_ref().is_some_and(is_policy_public);
         let owner = entry.owner.to_string();
-        let ownership = Ownership::decode(of(Setting::OwnershipControls));
-        let acl = Acl::decode(of(Setting::Acl), entry.owner);
-        let versioning = of(Setting::Versioning).and_then(|value| Versioning::named(value)).unwrap_or_default();
-        let lock = of(Setting::ObjectLock).map(|value| ObjectLock::decode(value));
-        let lifecycle = of(Setting::Lifecycle).and_then(|value| lifecycle::decode(value)).unwrap_or_default();
-        let cors = of(Setting::Cors).map(Cors::decode);
-        let website = of(Setting::Website).and_then(Website::decode);
-        let grants = Grants::decode(of(Setting::Grants));
+        let ownership = ObjectOwnership::decode(setting_value(BucketSetting::OwnershipControls));
+        let acl = Acl::decode(setting_value(BucketSetting::Acl), entry.owner);
+        let versioning = setting_value(BucketSetting::Versioning)
+            .and_then(|value| Versioning::from_setting(value))
+            .unwrap_or_default();
+        let lock = setting_value(BucketSetting::ObjectLock).map(|value| BucketObjectLock::decode(value));
+        let lifecycle = setting_value(BucketSetting::Lifecycle)
+            .and_then(|value| lifecycle::decode_lifecycle_rules(value))
+            .unwrap_or_default();
+        let cors = setting_value(BucketSetting::Cors).map(CorsConfiguration::decode);
+        let website = setting_value(BucketSetting::Website).and_then(WebsiteConfiguration::decode);
+        let grants = ObjectGrants::decode(setting_value(BucketSetting::Grants));
         if grants.is_none() {
             tracing::error!(bucket = entry.name, "failed to decode bucket grants; ignoring them");
         }
-        let encryption = of(Setting::Encryption).map(|value| BucketEncryption::decode(value));
-        let keys = of(Setting::Keys).cloned();
-        let logging = of(Setting::Logging).and_then(|value| Logging::decode(value));
-        let tells = of(Setting::Notification).or(of(Setting::Listened)).is_some();
-        let storage_rules = of(Setting::StorageRules).map_or_else(BucketRules::default, |json| {
-            serde_json::from_slice(json).unwrap_or_else(|error| {
-                tracing::error!(bucket = entry.name, %error, "failed to decode storage rules; ignoring them");
-                BucketRules::default()
-            })
-        });
-        let asked = Mutex::new(asked);
+        let encryption = setting_value(BucketSetting::Encryption).map(|value| BucketEncryption::decode(value));
+        let keys = setting_value(BucketSetting::Keys).cloned();
+        let logging = setting_value(BucketSetting::Logging).and_then(|value| LoggingConfiguration::decode(value));
+        let tells = setting_value(BucketSetting::Notification).or(setting_value(BucketSetting::Listened)).is_some();
+        let storage_rules =
+            setting_value(BucketSetting::StorageRules).map_or_else(BucketStorageRules::default, |json| {
+                serde_json::from_slice(json).unwrap_or_else(|error| {
+                    tracing::error!(bucket = entry.name, %error, "failed to decode storage rules; ignoring them");
+                    BucketStorageRules::default()
+                })
+            });
+        let confirmed_at = Mutex::new(confirmed_at);
         Self {
             entry,
             owner,
@@ -171,10 +176,10 @@ impl Bucket {
             tells,
             tags,
             abac,
-            replicates: of(Setting::Replication).is_some(),
-            fork: of(Setting::Fork).cloned(),
+            replicates: setting_value(BucketSetting::Replication).is_some(),
+            fork: setting_value(BucketSetting::Fork).cloned(),
             storage_rules,
-            asked,
+            confirmed_at,
             generation,
             no_quota_at: Mutex::default(),
         }
@@ -184,14 +189,18 @@ impl Bucket {
     ///
     /// # Errors
     /// `AccessControlListNotSupported` if ACLs are disabled, or `AccessDenied` for a public ACL if those are blocked.
-    pub fn check_acl(&self, asked: &Asked) -> Result<(), S3Error> {
+    pub fn check_acl(&self, requested_acl: &RequestedAcl) -> Result<(), S3Error> {
         if !self.ownership.has_acls() {
-            return if asked.is_owners() { Ok(()) } else { Err(Code::AccessControlListNotSupported.into()) };
+            return if requested_acl.is_owner_only() {
+                Ok(())
+            } else {
+                Err(Code::AccessControlListNotSupported.into())
+            };
         }
-        let is_public = match asked {
-            Asked::Nothing => false,
-            Asked::Canned(canned) => canned.list(self.entry.owner, self.entry.owner).is_public(),
-            Asked::Grants(list) => list.is_public(),
+        let is_public = match requested_acl {
+            RequestedAcl::Nothing => false,
+            RequestedAcl::Canned(canned) => canned.to_acl(self.entry.owner, self.entry.owner).is_public(),
+            RequestedAcl::Grants(acl) => acl.is_public(),
         };
         if is_public && self.block.is_some_and(|block| block.block_public_acls) {
             return Err(Code::AccessDenied.into());
@@ -203,70 +212,70 @@ impl Bucket {
     ///
     /// # Errors
     /// `AccessDenied` for a public ACL if those are blocked.
-    pub fn check_kept_acl(&self, list: &Acl) -> Result<(), S3Error> {
+    pub fn check_stored_acl(&self, acl: &Acl) -> Result<(), S3Error> {
         match self.ownership.has_acls() {
-            true => self.check_acl(&Asked::Grants(list.clone())),
+            true => self.check_acl(&RequestedAcl::Grants(acl.clone())),
             false => Ok(()),
         }
     }
 
     /// Returns the owner and the encoded ACL of an object that `writer` puts. The requested ACL is left out if the
     /// bucket does not permit it.
-    pub fn new_object_owner_and_acl(&self, writer: UserId, asked: &Asked) -> (UserId, Option<Bytes>) {
+    pub fn new_object_owner_and_acl(&self, writer: UserId, requested_acl: &RequestedAcl) -> (UserId, Option<Bytes>) {
         let bucket_owner = self.entry.owner;
-        let for_bucket_owner = *asked == Asked::Canned(Canned::BucketOwnerFullControl);
+        let for_bucket_owner = *requested_acl == RequestedAcl::Canned(CannedAcl::BucketOwnerFullControl);
         let owner = match self.ownership {
-            Ownership::BucketOwnerEnforced => return (bucket_owner, None),
-            Ownership::BucketOwnerPreferred if for_bucket_owner => bucket_owner,
-            Ownership::BucketOwnerPreferred | Ownership::ObjectWriter | Ownership::Unset => writer,
+            ObjectOwnership::BucketOwnerEnforced => return (bucket_owner, None),
+            ObjectOwnership::BucketOwnerPreferred if for_bucket_owner => bucket_owner,
+            ObjectOwnership::BucketOwnerPreferred | ObjectOwnership::ObjectWriter | ObjectOwnership::Unset => writer,
         };
-        let list = match asked {
-            _ if self.check_acl(asked).is_err() => None,
-            Asked::Nothing => None,
-            Asked::Canned(canned) => canned.list(owner, bucket_owner).encode(owner),
-            Asked::Grants(list) => list.encode(owner),
+        let acl = match requested_acl {
+            _ if self.check_acl(requested_acl).is_err() => None,
+            RequestedAcl::Nothing => None,
+            RequestedAcl::Canned(canned) => canned.to_acl(owner, bucket_owner).encode(owner),
+            RequestedAcl::Grants(acl) => acl.encode(owner),
         };
-        (owner, list)
+        (owner, acl)
     }
 
     #[deprecated(note = "renamed to `new_object_owner_and_acl`")]
-    pub fn take_in(&self, writer: UserId, asked: &Asked) -> (UserId, Option<Bytes>) {
-        self.new_object_owner_and_acl(writer, asked)
+    pub fn take_in(&self, writer: UserId, requested_acl: &RequestedAcl) -> (UserId, Option<Bytes>) {
+        self.new_object_owner_and_acl(writer, requested_acl)
     }
 
     /// Returns the caller's identity for ACL evaluation.
-    pub(super) fn who(&self, caller: &Identity) -> Who {
+    pub(super) fn acl_requester(&self, caller: &CallerIdentity) -> AclCaller {
         let ignore_public = self.block.is_some_and(|block| block.ignore_public_acls);
-        Who { user: (!caller.is_anonymous()).then_some(caller.id), ignore_public }
+        AclCaller { user: (!caller.is_anonymous()).then_some(caller.id), ignore_public }
     }
 
-    /// Records that the bucket's metadata group confirmed the settings to be unchanged as of `asked`.
-    pub(super) fn confirm(&self, asked: Instant) {
-        let mut last = self.asked.lock();
-        *last = asked.max(*last);
+    /// Records that the bucket's metadata group confirmed the settings to be unchanged as of `queried_at`.
+    pub(super) fn mark_confirmed(&self, queried_at: Instant) {
+        let mut confirmed_at = self.confirmed_at.lock();
+        *confirmed_at = queried_at.max(*confirmed_at);
     }
 
     /// Whether the snapshot was loaded or confirmed within the last second.
     #[inline]
     pub fn is_fresh(&self) -> bool {
-        self.asked.lock().elapsed() < MAX_FRESH_AGE
+        self.confirmed_at.lock().elapsed() < MAX_FRESH_AGE
     }
 
     /// Whether the snapshot was loaded in the given cluster generation, that is, with no disaster recovery since it was
     /// loaded.
     #[inline]
-    pub fn is_of(&self, generation: Stamp) -> bool {
+    pub fn is_from_generation(&self, generation: GenerationStamp) -> bool {
         self.generation == generation
     }
 
     pub(crate) fn is_large(&self) -> bool {
-        self.weight() > LARGE_WEIGHT
+        self.memory_kib() > LARGE_BUCKET_KIB
     }
 
     /// Returns the bucket's estimated memory use in the cache, in KiB.
-    pub fn weight(&self) -> usize {
-        let cors = self.cors.as_ref().map_or(0, Cors::weight);
-        let grants = self.grants.as_ref().map_or(0, Grants::count);
+    pub fn memory_kib(&self) -> usize {
+        let cors = self.cors.as_ref().map_or(0, CorsConfiguration::memory_size);
+        let grants = self.grants.as_ref().map_or(0, ObjectGrants::count);
         1 + self.policy.as_ref().map_or(0, |policy| policy.text().len() / 128)
             + self.acl.0.len() / 32
             + self.lifecycle.len() / 4
@@ -274,22 +283,22 @@ impl Bucket {
             + self.tags.len() / 4
             + grants / 4
             + self.storage_rules.rules().len() / 4
-            + self.website.as_ref().map_or(0, Website::weight) / 4
+            + self.website.as_ref().map_or(0, WebsiteConfiguration::rule_count) / 4
     }
 }
 
 #[cfg(test)]
 impl Bucket {
     /// Builds a bucket named `b`.
-    pub fn of_user(owner: UserId, policy: Option<&str>, block: Option<&str>) -> Self {
-        let set = [(Setting::Policy, policy), (Setting::PublicAccessBlock, block)];
-        let value = |(setting, text): (Setting, Option<&str>)| Some((setting, Bytes::from(text?.to_owned())));
-        let values: Vec<_> = set.into_iter().filter_map(value).collect();
-        Self::with(owner, &values)
+    pub fn for_test(owner: UserId, policy: Option<&str>, block: Option<&str>) -> Self {
+        let settings = [(BucketSetting::Policy, policy), (BucketSetting::PublicAccessBlock, block)];
+        let value = |(setting, text): (BucketSetting, Option<&str>)| Some((setting, Bytes::from(text?.to_owned())));
+        let values: Vec<_> = settings.into_iter().filter_map(value).collect();
+        Self::with_settings(owner, &values)
     }
 
     /// Builds a bucket named `b` with these settings.
-    pub fn with(owner: UserId, values: &[(Setting, Bytes)]) -> Self {
+    pub fn with_settings(owner: UserId, values: &[(BucketSetting, Bytes)]) -> Self {
         use cairn_storage_api::meta::record::DirectoryState;
         use cairn_storage_base::types::{BucketId, GroupId};
         let entry = DirectoryEntry {
@@ -301,6 +310,6 @@ impl Bucket {
             created_ms: 0,
             state: DirectoryState::Active,
         };
-        Self::read(Arc::new(entry), Some(1), values, (Instant::now(), Stamp::default()))
+        Self::from_settings(Arc::new(entry), Some(1), values, (Instant::now(), GenerationStamp::default()))
     }
 }

@@ -9,10 +9,12 @@ mod service;
 pub mod stored;
 mod token;
 
-pub use self::default::{BucketEncryption, Kind};
-pub use self::headers::{as_asked, insert};
-pub use self::named::NamedKeys;
-pub use self::requested::{ALGORITHM, BUCKET_KEY, CONTEXT, KEY_ID, SSE};
-pub use self::requested::{Customer, RequestedEncryption, check_key_id, not_here};
+pub use self::default::{BucketEncryption, DefaultEncryptionKind};
+pub use self::headers::{insert_encryption_headers, original_request_headers};
+pub use self::named::KmsKeys;
+pub use self::requested::{
+    BUCKET_KEY_HEADER, KMS_CONTEXT_HEADER, KMS_KEY_ID_HEADER, SSE_C_ALGORITHM_HEADER, SSE_HEADER,
+};
+pub use self::requested::{CustomerKey, RequestedEncryption, unsupported_header_error, validate_kms_key_id};
 pub use self::service::KeyService;
-pub use self::token::Token;
+pub use self::token::VaultTokenSource;

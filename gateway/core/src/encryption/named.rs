@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_api::seal::{Keyring, MIN_KEY_LEN, SealError};
+use cairn_storage_api::seal::{Keyring, MIN_MASTER_KEY_LEN, SealError};
 
 use super::service::KeyService;
-pub(super) use cairn_gateway_policy::key_name as name_of;
+pub(super) use cairn_gateway_policy::kms_key_name as name_of;
 
 #[derive(Debug, thiserror::Error)]
-pub enum NamedKeyError {
+pub enum KmsKeyFileError {
     #[error(
         "line {0} is not of the form NAME:KEY, with a name of letters, digits and `-_./` that does not begin with `alias/` or `key/`"
     )]
@@ -20,41 +20,41 @@ pub enum NamedKeyError {
 
 /// The operator's SSE-KMS keys by name; empty by default. Cheap to clone. The `Debug` output contains no key material.
 #[derive(Debug, Clone, Default)]
-pub struct NamedKeys {
-    of_file: Arc<[(String, Keyring)]>,
+pub struct KmsKeys {
+    file_keys: Arc<[(String, Keyring)]>,
     service: Option<Arc<KeyService>>,
 }
 
-impl NamedKeys {
+impl KmsKeys {
     /// Parses lines of the form `NAME:KEY`, ignoring empty lines. If a name has several keys, the first encrypts new
     /// data keys, and any of them can decrypt a stored data key. The first name is the default key.
     ///
     /// # Errors
     /// Reports the number of the first invalid line, and never any key material.
-    pub fn parse(text: &str) -> Result<Self, NamedKeyError> {
+    pub fn parse(text: &str) -> Result<Self, KmsKeyFileError> {
         let mut keys: Vec<(String, Vec<&str>)> = Vec::new();
-        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-            let (name, key) = line.split_once(':').ok_or(NamedKeyError::NoName(number))?;
+        for (line_number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+            let (name, key) = line.split_once(':').ok_or(KmsKeyFileError::NoName(line_number))?;
             let (name, key) = (name.trim(), key.trim());
-            let is_good = |character: char| character.is_ascii_alphanumeric() || "-_./".contains(character);
+            let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_./".contains(character);
             // A name with one of these prefixes would resolve to a different key.
-            let is_path = ["alias/", "key/"].iter().any(|start| name.starts_with(start));
-            if name.is_empty() || name.len() > 128 || !name.chars().all(is_good) || is_path {
-                return Err(NamedKeyError::NoName(number));
+            let has_reserved_prefix = ["alias/", "key/"].iter().any(|start| name.starts_with(start));
+            if name.is_empty() || name.len() > 128 || !name.chars().all(is_allowed) || has_reserved_prefix {
+                return Err(KmsKeyFileError::NoName(line_number));
             }
-            if key.len() < MIN_KEY_LEN {
-                return Err(NamedKeyError::Key(number, SealError::KeyTooShort));
+            if key.len() < MIN_MASTER_KEY_LEN {
+                return Err(KmsKeyFileError::Key(line_number, SealError::KeyTooShort));
             }
-            match keys.iter_mut().find(|(known, _)| known == name) {
+            match keys.iter_mut().find(|(existing, _)| existing == name) {
                 Some((_, keys)) => keys.push(key),
                 None => keys.push((name.to_owned(), vec![key])),
             }
         }
-        let rings = keys.into_iter().map(|(name, keys)| match Keyring::new(keys) {
+        let keyrings = keys.into_iter().map(|(name, keys)| match Keyring::new(keys) {
             Ok(ring) => Ok((name, ring)),
-            Err(error) => Err(NamedKeyError::Key(0, error)),
+            Err(error) => Err(KmsKeyFileError::Key(0, error)),
         });
-        Ok(Self { of_file: rings.collect::<Result<_, _>>()?, service: None })
+        Ok(Self { file_keys: keyrings.collect::<Result<_, _>>()?, service: None })
     }
 
     /// Uses the key service for all key names that are not in the key file.
@@ -67,17 +67,17 @@ impl NamedKeys {
     }
 
     /// Returns the keys that the key file has for a KMS key id, if any.
-    pub fn find(&self, id: &str) -> Option<&Keyring> {
-        self.of_file.iter().find(|(name, _)| name == name_of(id)).map(|(_, key)| key)
+    pub fn find_file_key(&self, id: &str) -> Option<&Keyring> {
+        self.file_keys.iter().find(|(name, _)| name == name_of(id)).map(|(_, key)| key)
     }
 
     /// Returns the name of the default key, which is used when a request names none.
-    pub fn first(&self) -> Option<&str> {
-        self.of_file.first().map(|(name, _)| name.as_str())
+    pub fn default_key_name(&self) -> Option<&str> {
+        self.file_keys.first().map(|(name, _)| name.as_str())
     }
 }
 
-pub fn not_found(id: &str) -> S3Error {
+pub fn kms_key_not_found(id: &str) -> S3Error {
     S3Error::from(Code::KMSNotFoundException).detail("KeyId", id)
 }
 
@@ -88,21 +88,21 @@ mod tests {
 
     #[test]
     fn keys_are_found_by_name_alias_and_arn() {
-        let keys = NamedKeys::parse("one: the first key of all\n\ntwo:the second key of all\none:an old key of one\n")
-            .unwrap();
-        assert_eq!((keys.first(), NamedKeys::default().first()), (Some("one"), None));
-        let two = keys.find("two").unwrap().seal("", b"x").unwrap();
+        let keys =
+            KmsKeys::parse("one: the first key of all\n\ntwo:the second key of all\none:an old key of one\n").unwrap();
+        assert_eq!((keys.default_key_name(), KmsKeys::default().default_key_name()), (Some("one"), None));
+        let two = keys.find_file_key("two").unwrap().seal("", b"x").unwrap();
         for id in
             ["alias/two", "arn:aws:kms:us-east-1:000000000000:key/two", "arn:aws:kms:::alias/two", "arn:aws:kms:two"]
         {
-            assert_eq!(keys.find(id).unwrap().seal("", b"x").unwrap(), two, "{id}");
+            assert_eq!(keys.find_file_key(id).unwrap().seal("", b"x").unwrap(), two, "{id}");
             assert_eq!(name_of(id), "two");
         }
         for id in ["three", "", "arn:aws:kms:", "twoo", "key/key/two"] {
-            assert!(keys.find(id).is_none(), "{id}");
+            assert!(keys.find_file_key(id).is_none(), "{id}");
         }
         let old = Keyring::new(["an old key of one"]).unwrap().seal("", b"x").unwrap();
-        assert_eq!(*keys.find("one").unwrap().open("", &old).unwrap(), b"x");
+        assert_eq!(*keys.find_file_key("one").unwrap().unseal("", &old).unwrap(), b"x");
     }
 
     #[test]
@@ -113,9 +113,9 @@ mod tests {
             ("\na b:the secret", 2),
             ("alias/a:the secret", 1),
         ] {
-            let told = NamedKeys::parse(text).unwrap_err().to_string();
-            assert!(told.contains(&format!("line {line}")) && !told.contains("secret"), "{told}");
+            let message = KmsKeys::parse(text).unwrap_err().to_string();
+            assert!(message.contains(&format!("line {line}")) && !message.contains("secret"), "{message}");
         }
-        assert!(NamedKeys::parse("a:short").unwrap_err().to_string().contains("16"));
+        assert!(KmsKeys::parse("a:short").unwrap_err().to_string().contains("16"));
     }
 }

@@ -8,39 +8,40 @@ use cairn_storage_base::runtime;
 use http::HeaderValue;
 use tokio::sync::Mutex;
 
-use super::service::unavailable;
-use crate::cache::Cache;
+use super::service::key_service_unavailable;
+use crate::cache::ExpiringCache;
 
 /// How long a token is used before it is fetched again.
-const TOKEN_LIFE: Duration = Duration::from_secs(1);
+const TOKEN_TTL: Duration = Duration::from_secs(1);
 
 /// A function that returns the current Vault token, or the reason why there is none. It may block.
-pub type Token = Arc<dyn Fn() -> Result<String, String> + Send + Sync>;
+pub type VaultTokenSource = Arc<dyn Fn() -> Result<String, String> + Send + Sync>;
 
-pub(super) struct Tokens {
-    fetch: Token,
-    last: Cache<HeaderValue>,
+pub(super) struct VaultTokenCache {
+    fetch: VaultTokenSource,
+    cached: ExpiringCache<HeaderValue>,
     /// Held for the whole fetch, so that a hanging fetch blocks only one thread.
-    fetching: Arc<Mutex<()>>,
+    fetch_lock: Arc<Mutex<()>>,
 }
 
-impl Tokens {
-    pub(super) fn new(fetch: Token) -> Self {
-        Self { fetch, last: Cache::new(1), fetching: Arc::default() }
+impl VaultTokenCache {
+    pub(super) fn new(fetch: VaultTokenSource) -> Self {
+        Self { fetch, cached: ExpiringCache::new(1), fetch_lock: Arc::default() }
     }
 
-    pub(super) async fn header(&self) -> Result<HeaderValue, S3Error> {
-        let alone = self.fetching.clone().lock_owned().await;
-        if let Some(known) = self.last.get("") {
-            return Ok(known);
+    pub(super) async fn header_value(&self) -> Result<HeaderValue, S3Error> {
+        let guard = self.fetch_lock.clone().lock_owned().await;
+        if let Some(cached) = self.cached.get("") {
+            return Ok(cached);
         }
         let fetch = self.fetch.clone();
-        let (token, _alone) = runtime::spawn_blocking(move || (fetch(), alone)).await.map_err(unavailable)?;
-        let token = token.map_err(unavailable)?;
+        let (token, _guard) =
+            runtime::spawn_blocking(move || (fetch(), guard)).await.map_err(key_service_unavailable)?;
+        let token = token.map_err(key_service_unavailable)?;
         let mut token = HeaderValue::from_str(token.trim())
-            .map_err(|_| unavailable("the Vault token is not a valid header value"))?;
+            .map_err(|_| key_service_unavailable("the Vault token is not a valid header value"))?;
         token.set_sensitive(true);
-        self.last.insert("", token.clone(), TOKEN_LIFE);
+        self.cached.insert("", token.clone(), TOKEN_TTL);
         Ok(token)
     }
 }

@@ -2,7 +2,7 @@
 
 use http::Method;
 
-use crate::request::Request;
+use crate::request::GatewayRequest;
 
 /// Returns the `admin:` action that a request below `/_cairn/` needs.
 ///
@@ -11,11 +11,11 @@ use crate::request::Request;
 /// any route that is not listed here.
 ///
 /// An action has MinIO's name if MinIO has the same operation.
-pub fn admin_action(request: &Request) -> Option<&'static str> {
-    of_route(&request.method, &request.key).filter(|_| !request.query.has("force"))
+pub fn required_admin_action(request: &GatewayRequest) -> Option<&'static str> {
+    action_for_route(&request.method, &request.key).filter(|_| !request.query.has("force"))
 }
 
-fn of_route(method: &Method, path: &str) -> Option<&'static str> {
+fn action_for_route(method: &Method, path: &str) -> Option<&'static str> {
     if path == "metrics" {
         return Some("admin:Prometheus");
     }
@@ -80,9 +80,9 @@ mod tests {
 
     use super::*;
 
-    fn of(route: &str) -> Option<&'static str> {
+    fn action_for(route: &str) -> Option<&'static str> {
         let (method, path) = route.split_once(' ').unwrap();
-        of_route(&method.parse().unwrap(), &format!("admin/v1/{path}"))
+        action_for_route(&method.parse().unwrap(), &format!("admin/v1/{path}"))
     }
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
             "GET unknown",
             "HEAD status",
         ] {
-            assert_eq!(of(route), None, "{route}");
+            assert_eq!(action_for(route), None, "{route}");
         }
     }
 
@@ -107,16 +107,20 @@ mod tests {
     fn each_route_needs_the_action_that_the_table_of_routes_documents() {
         for route in cairn_gateway_admin_types::routes::ALL {
             for path in route.paths() {
-                assert_eq!(of_route(&route.method.parse().unwrap(), &path).unwrap_or_default(), route.action, "{path}");
+                assert_eq!(
+                    action_for_route(&route.method.parse().unwrap(), &path).unwrap_or_default(),
+                    route.action,
+                    "{path}"
+                );
             }
         }
     }
 
     #[test]
     fn a_route_is_split_as_its_handler_splits_it() {
-        assert_eq!([of("GET users"), of("GET users/")], [Some("admin:ListUsers"); 2]);
-        assert_eq!(of("GET users/keys"), Some("admin:GetUser"));
-        assert_eq!(of("POST keys/rotate/secret"), Some("admin:UpdateServiceAccount"));
-        assert_eq!(of("GET upgrade"), of("GET status"));
+        assert_eq!([action_for("GET users"), action_for("GET users/")], [Some("admin:ListUsers"); 2]);
+        assert_eq!(action_for("GET users/keys"), Some("admin:GetUser"));
+        assert_eq!(action_for("POST keys/rotate/secret"), Some("admin:UpdateServiceAccount"));
+        assert_eq!(action_for("GET upgrade"), action_for("GET status"));
     }
 }

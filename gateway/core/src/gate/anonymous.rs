@@ -8,15 +8,15 @@ use crate::bucket::Bucket;
 use crate::gateway::Gateway;
 
 /// Maximum length of a bucket name, in bytes. Longer names are never looked up or cached.
-pub(super) const MAX_NAME_LEN: usize = 63;
+pub(super) const MAX_BUCKET_NAME_LEN: usize = 63;
 
 /// Looks up a bucket for an anonymous request, and briefly caches the absence of a missing one.
-pub(super) async fn find_for_anonymous(gateway: &Gateway, bucket: &str) -> Result<Arc<Bucket>, S3Error> {
-    let found = Bucket::find(gateway, bucket).await;
-    if found.as_ref().is_err_and(|error| error.code == Code::NoSuchBucket) {
-        gateway.remember_missing(bucket);
+pub(super) async fn load_bucket_for_anonymous(gateway: &Gateway, bucket_name: &str) -> Result<Arc<Bucket>, S3Error> {
+    let result = Bucket::load_by_name(gateway, bucket_name).await;
+    if result.as_ref().is_err_and(|error| error.code == Code::NoSuchBucket) {
+        gateway.cache_missing_bucket(bucket_name);
     }
-    found
+    result
 }
 
 /// Looks up a bucket for a browser's unsigned request, such as a CORS preflight. The result is at most one second old,
@@ -24,14 +24,14 @@ pub(super) async fn find_for_anonymous(gateway: &Gateway, bucket: &str) -> Resul
 ///
 /// # Errors
 /// `NoSuchBucket`, `SlowDown`, or an error if a metadata group is unavailable.
-pub async fn bucket_for_browsers(gateway: &Gateway, bucket: &str) -> Result<Arc<Bucket>, S3Error> {
-    if bucket.len() > MAX_NAME_LEN {
-        return Err(no_such_bucket(bucket));
+pub async fn load_bucket_for_browser(gateway: &Gateway, bucket_name: &str) -> Result<Arc<Bucket>, S3Error> {
+    if bucket_name.len() > MAX_BUCKET_NAME_LEN {
+        return Err(no_such_bucket(bucket_name));
     }
-    match gateway.known_bucket(bucket) {
-        Some(known) if known.is_fresh() || !gateway.may_reload_anonymously() => return Ok(known),
-        None if !gateway.may_look_up_anonymously(bucket)? => return Err(Code::SlowDown.into()),
+    match gateway.cached_bucket(bucket_name) {
+        Some(cached) if cached.is_fresh() || !gateway.admit_anonymous_reload() => return Ok(cached),
+        None if !gateway.admit_anonymous_lookup(bucket_name)? => return Err(Code::SlowDown.into()),
         _ => {}
     }
-    find_for_anonymous(gateway, bucket).await
+    load_bucket_for_anonymous(gateway, bucket_name).await
 }

@@ -1,4 +1,4 @@
-//! Access to the cluster's metadata and to the audit log, for holders of a [`Pass`].
+//! Access to the cluster's metadata and to the audit log, for holders of a [`AuthorizedPass`].
 
 use std::io;
 
@@ -9,25 +9,33 @@ use cairn_storage_api::meta::record::DirectoryEntry;
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, TypedCommand, TypedQuery, queries};
 use cairn_storage_base::types::ROOT_GROUP;
 
-use super::Pass;
+use super::AuthorizedPass;
 use super::request_context::check_command_policy_level;
-use crate::audit::{Cursor, Found};
+use crate::audit::{AuditCursor, AuditSearchPage};
 use crate::gateway::Gateway;
 
 impl Gateway {
-    /// Returns the cluster client. The [`Pass`] proves that the request was authorized.
+    /// Returns the cluster client. The [`AuthorizedPass`] proves that the request was authorized.
     #[inline]
-    pub fn client(&self, _: Pass) -> &Client {
+    pub fn client(&self, _: AuthorizedPass) -> &Client {
         &self.0.client
     }
 
     /// Reads a bucket's entry in the root group's bucket directory, regardless of the bucket's owner and state.
-    pub async fn directory_entry(&self, pass: Pass, name: &str) -> Result<Option<DirectoryEntry>, S3Error> {
-        self.read_root(pass, queries::Directory { name: name.to_owned() }).await
+    pub async fn read_directory_entry(
+        &self,
+        pass: AuthorizedPass,
+        name: &str,
+    ) -> Result<Option<DirectoryEntry>, S3Error> {
+        self.query_root_group(pass, queries::Directory { name: name.to_owned() }).await
     }
 
     /// Sends a query to the root group.
-    pub async fn read_root<Q: TypedQuery>(&self, pass: Pass, query: Q) -> Result<Q::Response, S3Error> {
+    pub async fn query_root_group<Q: TypedQuery>(
+        &self,
+        pass: AuthorizedPass,
+        query: Q,
+    ) -> Result<Q::Response, S3Error> {
         Ok(self.client(pass).read(ROOT_GROUP, query).await?)
     }
 
@@ -35,27 +43,27 @@ impl Gateway {
     /// in plaintext.
     pub async fn submit_to_root<C: TypedCommand>(
         &self,
-        pass: Pass,
+        pass: AuthorizedPass,
         command: C,
     ) -> Result<Result<C::Response, Rejection>, S3Error> {
         let command = match command.encode() {
-            Command::Root(command) => Command::Root(self.sealed(command)?),
+            Command::Root(command) => Command::Root(self.seal_command_secret(command)?),
             command => command,
         };
         Ok(C::decode_applied(self.client(pass).submit(ROOT_GROUP, command).await?)?)
     }
 
     /// Frees the name of a bucket that its group has sealed, which is the first step of a deletion.
-    pub async fn free_bucket_name(&self, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
-        self.forget_bucket(&entry.name);
-        undelete::free_name(self.client(pass), entry).await?.map_err(unexpected_rejection)
+    pub async fn free_bucket_name(&self, pass: AuthorizedPass, entry: &DirectoryEntry) -> Result<(), S3Error> {
+        self.invalidate_bucket(&entry.name);
+        undelete::free_bucket_name(self.client(pass), entry).await?.map_err(unexpected_rejection)
     }
 
     /// Returns the command with its secret access key, if any, sealed with the master key. Fails if the command stores
     /// a policy that the cluster level does not support.
-    pub fn sealed(&self, mut command: RootCommand) -> Result<RootCommand, S3Error> {
+    pub fn seal_command_secret(&self, mut command: RootCommand) -> Result<RootCommand, S3Error> {
         // Every change of identities passes here on its way to the root group.
-        check_command_policy_level(&command, self.level())?;
+        check_command_policy_level(&command, self.cluster_level())?;
         let keys = match &mut command {
             RootCommand::AddUser { user }
             | RootCommand::SetRootUser { user }
@@ -81,11 +89,11 @@ impl Gateway {
     /// A file cannot be read.
     pub async fn query_audit_log(
         &self,
-        _: Pass,
-        before: Option<Cursor>,
+        _: AuthorizedPass,
+        before: Option<AuditCursor>,
         limit: usize,
-        is_wanted: impl Fn(&serde_json::Value) -> bool + Send + 'static,
-    ) -> io::Result<Found> {
-        self.settings().audit.search((before, limit), is_wanted).await
+        filter: impl Fn(&serde_json::Value) -> bool + Send + 'static,
+    ) -> io::Result<AuditSearchPage> {
+        self.settings().audit.search((before, limit), filter).await
     }
 }

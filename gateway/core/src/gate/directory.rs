@@ -5,24 +5,26 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_policy::{Asked, Because, ConditionResults, Context, Decision, Policy, PolicySet, decide};
+use cairn_gateway_policy::{
+    AccessDecision, ConditionCache, ConditionContext, DecisionReason, Policy, PolicyRequest, PolicySet, decide_request,
+};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::{Operation, Version};
-use cairn_gateway_protocol::table::ROWS;
-use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_protocol::operation::{Operation, RequestedVersion};
+use cairn_gateway_protocol::table::OPERATION_TABLE;
+use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::record::DirectoryEntry;
 use cairn_storage_base::types::UserId;
 
-use super::identities::{self, PolicyOutcome, would};
-use super::request_context::{LOCATION, RequestContext};
-use super::{Pass, evaluation};
+use super::identities::{self, PolicyOutcome, simulate_caller_policies};
+use super::request_context::{LOCATION_CONSTRAINT_KEY, RequestContext};
+use super::{AuthorizedPass, evaluation};
 use crate::gateway::Gateway;
-use crate::identity::{Caller, Identity};
-use crate::request::Request;
+use crate::identity::{Caller, CallerIdentity};
+use crate::request::GatewayRequest;
 
-const LIST_ALL: &str = "s3:ListAllMyBuckets";
-const LIST: &str = "s3:ListBucket";
-const CREATE: &str = "s3:CreateBucket";
+const LIST_ALL_BUCKETS: &str = "s3:ListAllMyBuckets";
+const LIST_BUCKET: &str = "s3:ListBucket";
+const CREATE_BUCKET: &str = "s3:CreateBucket";
 
 /// The buckets that a caller sees in ListBuckets.
 pub enum VisibleBuckets {
@@ -32,7 +34,7 @@ pub enum VisibleBuckets {
     /// Only the buckets that this user owns, because none of the user's policies allows `s3:ListBucket` anywhere.
     OwnedBy(UserId),
     /// The caller's own buckets, and those on which the caller's policies allow `s3:ListBucket`.
-    Listable(Caller, Box<Context<'static>>),
+    Listable(Caller, Box<ConditionContext<'static>>),
 }
 
 impl VisibleBuckets {
@@ -41,24 +43,30 @@ impl VisibleBuckets {
     /// # Errors
     /// `AccessDenied` if `s3:ListAllMyBuckets` is denied or the policy of the access key or session does not allow it,
     /// and for callers who can neither own nor list any bucket.
-    pub fn of(gateway: &Gateway, request: &Request) -> Result<Self, S3Error> {
+    pub fn authorize_listing(gateway: &Gateway, request: &GatewayRequest) -> Result<Self, S3Error> {
         let (caller, rights) = (&request.caller, request.caller.rights());
-        let mut context = identities::context(gateway, request, &[])?;
-        let grounds = PolicySet {
+        let mut context = identities::build_condition_context(gateway, request, &[])?;
+        let policies = PolicySet {
             user: &rights.user,
             groups: &rights.groups,
             narrowing: &rights.narrowing,
             ..PolicySet::default()
         };
         let principal = caller.principal();
-        let asked = Asked { principal: &principal, action: LIST_ALL, resource: "arn:aws:s3:::*", context: &context };
-        let could_list = could_allow(caller, LIST);
-        let sees_some = !caller.is_anonymous() && (!caller.needs_policy() || could_list || could_allow(caller, CREATE));
+        let policy_request = PolicyRequest {
+            principal: &principal,
+            action: LIST_ALL_BUCKETS,
+            resource: "arn:aws:s3:::*",
+            context: &context,
+        };
+        let could_list = could_policies_allow(caller, LIST_BUCKET);
+        let may_see_some = !caller.is_anonymous()
+            && (!caller.own_buckets_need_policy() || could_list || could_policies_allow(caller, CREATE_BUCKET));
         // The right to a partial listing takes the place of an ACL: a Deny and a narrowing policy override it.
-        let decision = decide(&asked, &grounds, || sees_some);
-        let is_partial = decision.because == Because::Acl;
-        let because = if is_partial { Because::Owner } else { decision.because };
-        request.trail.record_authorization(LIST_ALL, &Decision { because, ..decision });
+        let decision = decide_request(&policy_request, &policies, || may_see_some);
+        let is_partial = decision.because == DecisionReason::Acl;
+        let because = if is_partial { DecisionReason::Owner } else { decision.because };
+        request.trail.record_authorization(LIST_ALL_BUCKETS, &AccessDecision { because, ..decision });
         if !decision.allowed {
             return Err(Code::AccessDenied.into());
         }
@@ -68,9 +76,9 @@ impl VisibleBuckets {
             (true, true) => {
                 // A caller who may list only a prefix still has to find the bucket.
                 for key in ["s3:prefix", "s3:delimiter", "s3:max-keys"] {
-                    context.leave_open(key);
+                    context.defer_key_prefix(key);
                 }
-                context.cache_in(ConditionResults::default());
+                context.set_result_cache(ConditionCache::default());
                 Self::Listable(caller.clone(), Box::new(context))
             }
         })
@@ -78,7 +86,7 @@ impl VisibleBuckets {
 
     /// Returns the user whose buckets are the only visible ones, so that the query for buckets can be limited to that
     /// owner.
-    pub fn owner(&self) -> Option<UserId> {
+    pub fn sole_owner(&self) -> Option<UserId> {
         match self {
             Self::OwnedBy(owner) => Some(*owner),
             Self::All | Self::Listable(..) => None,
@@ -90,7 +98,9 @@ impl VisibleBuckets {
             Self::All => true,
             Self::OwnedBy(owner) => entry.owner == *owner,
             Self::Listable(caller, context) => {
-                entry.owner == caller.id || would(caller, LIST, &arn(&entry.name), context) == PolicyOutcome::Allowed
+                entry.owner == caller.id
+                    || simulate_caller_policies(caller, LIST_BUCKET, &bucket_arn(&entry.name), context)
+                        == PolicyOutcome::Allowed
             }
         }
     }
@@ -101,32 +111,36 @@ impl VisibleBuckets {
 ///
 /// # Errors
 /// `InvalidArgument` for a header that is too long to be evaluated.
-pub fn policy_allows_creating(gateway: &Gateway, request: &Request) -> Result<bool, S3Error> {
-    let context = identities::context(gateway, request, &[])?;
+pub fn policy_allows_create_bucket(gateway: &Gateway, request: &GatewayRequest) -> Result<bool, S3Error> {
+    let context = identities::build_condition_context(gateway, request, &[])?;
     Ok(!request.caller.is_root()
-        && would(&request.caller, CREATE, &arn(&request.bucket), &context) == PolicyOutcome::Allowed)
+        && simulate_caller_policies(&request.caller, CREATE_BUCKET, &bucket_arn(&request.bucket), &context)
+            == PolicyOutcome::Allowed)
 }
 
-impl Pass {
-    /// Authorizes CreateBucket with the `LocationConstraint` of its body, which [`super::admit_to_new_bucket`] treats
+impl AuthorizedPass {
+    /// Authorizes CreateBucket with the `LocationConstraint` of its body, which [`super::authorize_create_bucket`] treats
     /// as not known yet.
-    pub fn with_location(
+    pub fn reauthorize_with_location(
         self,
         gateway: &Gateway,
-        request: &Request,
-        tags: &Tags,
+        request: &GatewayRequest,
+        tags: &TagSet,
         location: Option<&str>,
     ) -> Result<Self, S3Error> {
-        let row = ROWS.iter().find(|row| row.operation == Operation::CreateBucket).ok_or(Code::InternalError)?;
-        let request_context = RequestContext::of_operation(row, request, Version::Current).with_tags(tags.clone());
-        let mut context: Context<'_> = request_context.after_location().context_for(gateway.settings());
+        let spec =
+            OPERATION_TABLE.iter().find(|spec| spec.operation == Operation::CreateBucket).ok_or(Code::InternalError)?;
+        let request_context =
+            RequestContext::for_operation(spec, request, RequestedVersion::Current).with_tags(tags.clone());
+        let mut context: ConditionContext<'_> =
+            request_context.with_location_known().condition_values(gateway.settings());
         if let Some(location) = location.filter(|location| !location.is_empty()) {
-            context.push(LOCATION, location);
+            context.push(LOCATION_CONSTRAINT_KEY, location);
         }
-        let allowed = evaluation::of_service(
+        let allowed = evaluation::is_service_action_allowed(
             &request.caller,
-            gateway.bucket_creation(),
-            CREATE,
+            gateway.own_buckets_setting(),
+            CREATE_BUCKET,
             &request.bucket,
             || &context,
             Some(&request.trail),
@@ -135,11 +149,11 @@ impl Pass {
     }
 }
 
-fn could_allow(caller: &Identity, action: &str) -> bool {
+fn could_policies_allow(caller: &CallerIdentity, action: &str) -> bool {
     let allows = |policy: &Arc<Policy>| policy.could_allow(&caller.principal(), action);
     caller.rights().user.iter().chain(&caller.rights().groups).any(allows)
 }
 
-fn arn(bucket: &str) -> String {
+fn bucket_arn(bucket: &str) -> String {
     format!("arn:aws:s3:::{bucket}")
 }

@@ -1,47 +1,51 @@
 use bytes::Bytes;
-use cairn_gateway_policy::Kind;
-use cairn_gateway_protocol::acl::{Acl, Canned, Ownership};
-use cairn_storage_api::meta::record::{Setting, UserRecord};
+use cairn_gateway_policy::PolicyKind;
+use cairn_gateway_protocol::acl::{Acl, CannedAcl, ObjectOwnership};
+use cairn_storage_api::meta::record::{BucketSetting, UserRecord};
 use cairn_storage_base::types::UserId;
 
 use super::*;
-use crate::bucket::grants::{self, Grant, Grants, Right};
-use crate::identity::rights::Rights;
+use crate::bucket::grants::{self, ObjectGrant, ObjectGrantRight, ObjectGrants};
+use crate::identity::rights::IdentityPolicies;
 
-fn user(id: u8, name: &str, root: bool) -> Identity {
-    Identity::from(&UserRecord { display_name: String::new(), root, ..UserRecord::new(UserId([id; 16]), name, "", "") })
+fn test_user(id: u8, name: &str, root: bool) -> CallerIdentity {
+    CallerIdentity::from(&UserRecord {
+        display_name: String::new(),
+        root,
+        ..UserRecord::new(UserId([id; 16]), name, "", "")
+    })
 }
 
 /// Builds bucket `b`, owned by user 1.
-fn bucket(policy: Option<&str>, block: Option<&str>) -> Bucket {
-    Bucket::of_user(UserId([1; 16]), policy, block)
+fn bucket_with_policy(policy: Option<&str>, block: Option<&str>) -> Bucket {
+    Bucket::for_test(UserId([1; 16]), policy, block)
 }
 
-fn may(caller: &Identity, action: &str, found: &Bucket, key: &str) -> bool {
-    let context = Context::new();
-    of_bucket(caller, action, found, key, || &context, None) == Verdict::Allowed
+fn is_allowed(caller: &CallerIdentity, action: &str, bucket: &Bucket, key: &str) -> bool {
+    let context = ConditionContext::new();
+    authorize_on_bucket(caller, action, bucket, key, || &context, None) == ActionVerdict::Allowed
 }
 
-const PUBLIC: &str = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*",
+const PUBLIC_POLICY: &str = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*",
     "Resource": ["arn:aws:s3:::b", "arn:aws:s3:::b/*"]}}"#;
 
 #[test]
 fn without_a_policy_only_the_owner_and_root_have_access() {
-    let found = bucket(None, None);
+    let bucket = bucket_with_policy(None, None);
     for action in ["s3:GetObject", "s3:DeleteObject", "s3:PutBucketPolicy"] {
-        assert!(may(&user(1, "anna", false), action, &found, "k"));
-        assert!(may(&user(3, "root", true), action, &found, "k"));
-        assert!(!may(&user(2, "ben", false), action, &found, "k"));
-        assert!(!may(&Identity::anonymous(), action, &found, "k"));
+        assert!(is_allowed(&test_user(1, "anna", false), action, &bucket, "k"));
+        assert!(is_allowed(&test_user(3, "root", true), action, &bucket, "k"));
+        assert!(!is_allowed(&test_user(2, "ben", false), action, &bucket, "k"));
+        assert!(!is_allowed(&CallerIdentity::anonymous(), action, &bucket, "k"));
     }
 }
 
 #[test]
 fn anonymous_callers_get_only_data_access_under_any_policy() {
-    let found = bucket(Some(PUBLIC), None);
+    let bucket = bucket_with_policy(Some(PUBLIC_POLICY), None);
     for (action, key) in [("s3:GetObject", "k"), ("s3:PutObject", "k"), ("s3:ListBucket", ""), ("s3:DeleteObject", "")]
     {
-        assert!(may(&Identity::anonymous(), action, &found, key), "{action}");
+        assert!(is_allowed(&CallerIdentity::anonymous(), action, &bucket, key), "{action}");
     }
     for action in [
         "s3:PutBucketPolicy",
@@ -51,9 +55,9 @@ fn anonymous_callers_get_only_data_access_under_any_policy() {
         "s3:PutObjectAcl",
         "s3:PutBucketObjectLockConfiguration",
     ] {
-        assert!(!may(&Identity::anonymous(), action, &found, ""), "{action}");
+        assert!(!is_allowed(&CallerIdentity::anonymous(), action, &bucket, ""), "{action}");
         assert!(
-            may(&user(2, "ben", false), action, &found, if action.contains("Object") { "k" } else { "" }),
+            is_allowed(&test_user(2, "ben", false), action, &bucket, if action.contains("Object") { "k" } else { "" }),
             "{action}"
         );
     }
@@ -61,314 +65,362 @@ fn anonymous_callers_get_only_data_access_under_any_policy() {
 
 #[test]
 fn a_public_bucket_that_is_restricted_is_open_to_users_only() {
-    let found = bucket(Some(PUBLIC), Some(r#"{"RestrictPublicBuckets": true}"#));
-    assert!(!may(&Identity::anonymous(), "s3:GetObject", &found, "k"));
-    assert!(may(&user(2, "ben", false), "s3:GetObject", &found, "k"));
+    let bucket = bucket_with_policy(Some(PUBLIC_POLICY), Some(r#"{"RestrictPublicBuckets": true}"#));
+    assert!(!is_allowed(&CallerIdentity::anonymous(), "s3:GetObject", &bucket, "k"));
+    assert!(is_allowed(&test_user(2, "ben", false), "s3:GetObject", &bucket, "k"));
     // An unreadable configuration blocks all public access.
-    assert!(!may(&Identity::anonymous(), "s3:GetObject", &bucket(Some(PUBLIC), Some("?")), "k"));
+    assert!(!is_allowed(
+        &CallerIdentity::anonymous(),
+        "s3:GetObject",
+        &bucket_with_policy(Some(PUBLIC_POLICY), Some("?")),
+        "k"
+    ));
 }
 
 #[test]
 fn a_batch_delete_needs_permission_to_delete_some_key() {
     let text = r#"{"Statement": {"Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::000000000000:user/ben"},
         "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::b/x/*"}}"#;
-    let found = bucket(Some(text), None);
-    assert!(may(&user(2, "ben", false), "s3:DeleteObject", &found, ""));
-    assert!(!may(&user(2, "ben", false), "s3:DeleteObject", &found, "k"));
-    assert!(may(&user(2, "ben", false), "s3:DeleteObject", &found, "x/k"));
-    assert!(!may(&user(4, "carl", false), "s3:DeleteObject", &found, ""));
-    assert!(!may(&Identity::anonymous(), "s3:DeleteObject", &found, ""));
-    assert!(may(&user(1, "anna", false), "s3:DeleteObject", &found, ""));
+    let bucket = bucket_with_policy(Some(text), None);
+    assert!(is_allowed(&test_user(2, "ben", false), "s3:DeleteObject", &bucket, ""));
+    assert!(!is_allowed(&test_user(2, "ben", false), "s3:DeleteObject", &bucket, "k"));
+    assert!(is_allowed(&test_user(2, "ben", false), "s3:DeleteObject", &bucket, "x/k"));
+    assert!(!is_allowed(&test_user(4, "carl", false), "s3:DeleteObject", &bucket, ""));
+    assert!(!is_allowed(&CallerIdentity::anonymous(), "s3:DeleteObject", &bucket, ""));
+    assert!(is_allowed(&test_user(1, "anna", false), "s3:DeleteObject", &bucket, ""));
 }
 
 /// Returns the user with an identity policy, and optionally a narrowing policy.
-fn with(user: &Identity, text: &str, narrowing: Option<&str>) -> Identity {
-    let read = |text: &str, kind| Arc::new(Policy::parse(text.as_bytes(), kind).unwrap());
-    user.with_rights(Rights {
-        user: if text.is_empty() { Vec::new() } else { vec![read(text, Kind::Identity)] },
+fn with_policies(user: &CallerIdentity, text: &str, narrowing: Option<&str>) -> CallerIdentity {
+    let parse_policy = |text: &str, kind| Arc::new(Policy::parse(text.as_bytes(), kind).unwrap());
+    user.with_rights(IdentityPolicies {
+        user: if text.is_empty() { Vec::new() } else { vec![parse_policy(text, PolicyKind::Identity)] },
         groups: Vec::new(),
-        narrowing: narrowing.map(|text| vec![read(text, Kind::Session)]).into_iter().collect(),
+        narrowing: narrowing.map(|text| vec![parse_policy(text, PolicyKind::Session)]).into_iter().collect(),
     })
 }
 
-fn allows(action: &str) -> String {
+fn allow_policy(action: &str) -> String {
     format!(r#"{{"Statement": {{"Effect": "Allow", "Action": "{action}", "Resource": "arn:aws:s3:::*"}}}}"#)
 }
 
 #[test]
 fn identity_policies_can_allow_other_buckets_and_deny_owned_ones() {
-    let (found, ben) = (bucket(None, None), user(2, "ben", false));
-    let reader = with(&ben, &allows("s3:GetObject"), None);
-    assert!(may(&reader, "s3:GetObject", &found, "k") && !may(&reader, "s3:PutObject", &found, "k"));
-    assert!(!may(&reader, "s3:DeleteObject", &found, ""), "no key can be allowed");
-    assert!(may(&with(&ben, &allows("s3:Delete*"), None), "s3:DeleteObject", &found, ""));
-    let denied = allows("s3:GetObject").replace("Allow", "Deny");
-    assert!(!may(&with(&user(1, "anna", false), &denied, None), "s3:GetObject", &found, "k"));
-    assert!(may(&with(&user(1, "root", true), &denied, None), "s3:GetObject", &found, "k"), "they do not bind root");
-    let context = Context::new();
-    let explained = explain(&reader, "s3:GetObject", &found, "k", None, &context);
+    let (bucket, ben) = (bucket_with_policy(None, None), test_user(2, "ben", false));
+    let reader = with_policies(&ben, &allow_policy("s3:GetObject"), None);
+    assert!(is_allowed(&reader, "s3:GetObject", &bucket, "k") && !is_allowed(&reader, "s3:PutObject", &bucket, "k"));
+    assert!(!is_allowed(&reader, "s3:DeleteObject", &bucket, ""), "no key can be allowed");
+    assert!(is_allowed(&with_policies(&ben, &allow_policy("s3:Delete*"), None), "s3:DeleteObject", &bucket, ""));
+    let denied = allow_policy("s3:GetObject").replace("Allow", "Deny");
+    assert!(!is_allowed(&with_policies(&test_user(1, "anna", false), &denied, None), "s3:GetObject", &bucket, "k"));
+    assert!(
+        is_allowed(&with_policies(&test_user(1, "root", true), &denied, None), "s3:GetObject", &bucket, "k"),
+        "they do not bind root"
+    );
+    let context = ConditionContext::new();
+    let explained = explain_bucket_action(&reader, "s3:GetObject", &bucket, "k", None, &context);
     assert!(explained.allowed && explained.statement.unwrap().contains("s3:GetObject"), "{}", explained.because);
 }
 
 #[test]
-fn a_key_that_is_narrowed_does_what_both_allow() {
-    let (found, anna) = (bucket(None, None), user(1, "anna", false));
-    let narrowed = with(&anna, "", Some(&allows("s3:GetObject")));
-    assert!(may(&narrowed, "s3:GetObject", &found, "k") && !may(&narrowed, "s3:PutObject", &found, "k"));
-    let stranger = with(&user(2, "ben", false), "", Some(&allows("s3:*")));
-    assert!(!may(&stranger, "s3:GetObject", &found, "k"), "a narrowing policy grants nothing");
-    let root = with(&user(3, "root", true), "", Some(&allows("s3:GetObject")));
-    assert!(may(&root, "s3:GetObject", &found, "k") && !may(&root, "s3:PutObject", &found, "k"));
+fn a_restricted_key_needs_an_allow_from_both_policies() {
+    let (bucket, anna) = (bucket_with_policy(None, None), test_user(1, "anna", false));
+    let narrowed = with_policies(&anna, "", Some(&allow_policy("s3:GetObject")));
+    assert!(
+        is_allowed(&narrowed, "s3:GetObject", &bucket, "k") && !is_allowed(&narrowed, "s3:PutObject", &bucket, "k")
+    );
+    let non_owner = with_policies(&test_user(2, "ben", false), "", Some(&allow_policy("s3:*")));
+    assert!(!is_allowed(&non_owner, "s3:GetObject", &bucket, "k"), "a narrowing policy grants nothing");
+    let root = with_policies(&test_user(3, "root", true), "", Some(&allow_policy("s3:GetObject")));
+    assert!(is_allowed(&root, "s3:GetObject", &bucket, "k") && !is_allowed(&root, "s3:PutObject", &bucket, "k"));
 }
 
 #[test]
 fn users_can_create_buckets_and_anonymous_callers_cannot() {
     for action in ["s3:CreateBucket", "s3:ListAllMyBuckets"] {
-        let context = Context::new();
-        let may = |caller: &Identity| of_service(caller, BucketCreation::ByDefault, action, "b", || &context, None);
-        assert!(may(&user(1, "anna", false)) && may(&user(1, "root", true)));
-        assert!(!may(&Identity::anonymous()));
-        let denied = allows(action).replace("Allow", "Deny");
-        assert!(!may(&with(&user(1, "anna", false), &denied, None)));
-        assert!(!may(&with(&user(1, "anna", false), "", Some(&allows("s3:GetObject")))));
+        let context = ConditionContext::new();
+        let is_permitted = |caller: &CallerIdentity| {
+            is_service_action_allowed(caller, OwnBucketsSetting::ByDefault, action, "b", || &context, None)
+        };
+        assert!(is_permitted(&test_user(1, "anna", false)) && is_permitted(&test_user(1, "root", true)));
+        assert!(!is_permitted(&CallerIdentity::anonymous()));
+        let denied = allow_policy(action).replace("Allow", "Deny");
+        assert!(!is_permitted(&with_policies(&test_user(1, "anna", false), &denied, None)));
+        assert!(!is_permitted(&with_policies(&test_user(1, "anna", false), "", Some(&allow_policy("s3:GetObject")))));
     }
 }
 
 #[test]
 fn with_own_buckets_off_only_root_creates_buckets_without_a_policy() {
-    let context = Context::new();
-    let may = |caller: &Identity, action| of_service(caller, BucketCreation::ByPolicy, action, "b", || &context, None);
-    let anna = user(1, "anna", false);
-    assert!(!may(&anna, "s3:CreateBucket") && may(&anna, "s3:ListAllMyBuckets"));
-    assert!(may(&with(&anna, &allows("s3:CreateBucket"), None), "s3:CreateBucket"));
-    assert!(may(&user(2, "root", true), "s3:CreateBucket"));
+    let context = ConditionContext::new();
+    let is_permitted = |caller: &CallerIdentity, action| {
+        is_service_action_allowed(caller, OwnBucketsSetting::ByPolicy, action, "b", || &context, None)
+    };
+    let anna = test_user(1, "anna", false);
+    assert!(!is_permitted(&anna, "s3:CreateBucket") && is_permitted(&anna, "s3:ListAllMyBuckets"));
+    assert!(is_permitted(&with_policies(&anna, &allow_policy("s3:CreateBucket"), None), "s3:CreateBucket"));
+    assert!(is_permitted(&test_user(2, "root", true), "s3:CreateBucket"));
 }
 
 #[test]
 fn root_only_operations_need_an_unrestricted_root_key() {
-    let root = user(1, "root", true);
-    let admit =
-        |caller: Identity| crate::gate::admit_to_admin(&Arc::new(caller), "cairn:Admin", &Trail::default()).is_ok();
-    assert!(admit(root.clone()));
-    assert!(!admit(with(&root, "", Some(&allows("s3:*")))));
-    assert!(!admit(with(&user(2, "ben", false), &allows("*"), None)));
+    let root = test_user(1, "root", true);
+    let is_authorized = |caller: CallerIdentity| {
+        crate::gate::authorize_root_only(&Arc::new(caller), "cairn:Admin", &AuditTrail::default()).is_ok()
+    };
+    assert!(is_authorized(root.clone()));
+    assert!(!is_authorized(with_policies(&root, "", Some(&allow_policy("s3:*")))));
+    assert!(!is_authorized(with_policies(&test_user(2, "ben", false), &allow_policy("*"), None)));
 }
 
-/// Builds bucket `b`, owned by user 1, with ACLs enabled and the bucket ACL `own`.
-fn listed(own: Canned, policy: Option<&str>, block: Option<&str>) -> Bucket {
+/// Builds bucket `b`, owned by user 1, with ACLs enabled and the bucket ACL `bucket_acl`.
+fn bucket_with_acl(bucket_acl: CannedAcl, policy: Option<&str>, block: Option<&str>) -> Bucket {
     let owner = UserId([1; 16]);
-    let set = [
-        (Setting::OwnershipControls, Ownership::ObjectWriter.encode()),
-        (Setting::Acl, own.list(owner, owner).encode(owner)),
-        (Setting::Policy, policy.map(|text| text.to_owned().into())),
-        (Setting::PublicAccessBlock, block.map(|text| text.to_owned().into())),
+    let settings = [
+        (BucketSetting::OwnershipControls, ObjectOwnership::ObjectWriter.encode()),
+        (BucketSetting::Acl, bucket_acl.to_acl(owner, owner).encode(owner)),
+        (BucketSetting::Policy, policy.map(|text| text.to_owned().into())),
+        (BucketSetting::PublicAccessBlock, block.map(|text| text.to_owned().into())),
     ];
-    let values: Vec<_> = set.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect();
-    Bucket::with(owner, &values)
+    let values: Vec<_> = settings.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect();
+    Bucket::with_settings(owner, &values)
 }
 
 /// Whether the caller may perform an action on an object with this owner and ACL.
-fn may_object(caller: &Identity, action: &str, found: &Bucket, owner: u8, list: Canned) -> bool {
-    let context = Context::new();
+fn is_allowed_with_acl(caller: &CallerIdentity, action: &str, bucket: &Bucket, owner: u8, acl: CannedAcl) -> bool {
+    let context = ConditionContext::new();
     let owner = UserId([owner; 16]);
-    let list = list.list(owner, found.entry.owner);
-    match of_bucket(caller, action, found, "k", || &context, None) {
-        Verdict::OfObject => of_object(
+    let acl = acl.to_acl(owner, bucket.entry.owner);
+    match authorize_on_bucket(caller, action, bucket, "k", || &context, None) {
+        ActionVerdict::DependsOnObject => is_allowed_on_object(
             caller,
             action,
-            found,
+            bucket,
             "k",
-            ObjectFacts { owner, acl: &list, tags: &Tags::default() },
+            ObjectFacts { owner, acl: &acl, tags: &TagSet::default() },
             || &context,
             None,
         ),
-        verdict => verdict == Verdict::Allowed,
+        verdict => verdict == ActionVerdict::Allowed,
     }
 }
 
 #[test]
 fn an_object_is_accessible_to_its_owner_and_its_acl_grantees() {
-    let (anna, ben, carl) = (user(1, "anna", false), user(2, "ben", false), user(4, "carl", false));
-    let (root, nobody) = (user(3, "root", true), Identity::anonymous());
-    let found = listed(Canned::Private, None, None);
+    let (anna, ben, carl) = (test_user(1, "anna", false), test_user(2, "ben", false), test_user(4, "carl", false));
+    let (root, anonymous) = (test_user(3, "root", true), CallerIdentity::anonymous());
+    let bucket = bucket_with_acl(CannedAcl::Private, None, None);
     // Ben's object in Anna's bucket.
-    let may = |caller: &Identity, action, list| may_object(caller, action, &found, 2, list);
+    let is_permitted = |caller: &CallerIdentity, action, acl| is_allowed_with_acl(caller, action, &bucket, 2, acl);
     for action in ["s3:GetObject", "s3:GetObjectAcl", "s3:PutObjectAcl"] {
-        assert!(may(&ben, action, Canned::Private) && may(&root, action, Canned::Private), "{action}");
-        assert!(!may(&anna, action, Canned::Private), "{action} must be denied to the bucket's owner");
-        assert!(may(&anna, action, Canned::BucketOwnerFullControl), "{action}");
-        assert!(!may(&carl, action, Canned::BucketOwnerFullControl) && !may(&nobody, action, Canned::Private));
+        assert!(
+            is_permitted(&ben, action, CannedAcl::Private) && is_permitted(&root, action, CannedAcl::Private),
+            "{action}"
+        );
+        assert!(!is_permitted(&anna, action, CannedAcl::Private), "{action} must be denied to the bucket's owner");
+        assert!(is_permitted(&anna, action, CannedAcl::BucketOwnerFullControl), "{action}");
+        assert!(
+            !is_permitted(&carl, action, CannedAcl::BucketOwnerFullControl)
+                && !is_permitted(&anonymous, action, CannedAcl::Private)
+        );
     }
-    assert!(may(&nobody, "s3:GetObject", Canned::PublicRead) && may(&carl, "s3:GetObject", Canned::AuthenticatedRead));
-    assert!(!may(&nobody, "s3:GetObject", Canned::AuthenticatedRead));
-    assert!(!may(&nobody, "s3:GetObjectAcl", Canned::PublicRead) && !may(&carl, "s3:PutObjectAcl", Canned::PublicRead));
-    let ignoring = listed(Canned::Private, None, Some(r#"{"IgnorePublicAcls": true}"#));
-    assert!(!may_object(&nobody, "s3:GetObject", &ignoring, 2, Canned::PublicRead));
-    assert!(may_object(&ben, "s3:GetObject", &ignoring, 2, Canned::PublicRead));
+    assert!(
+        is_permitted(&anonymous, "s3:GetObject", CannedAcl::PublicRead)
+            && is_permitted(&carl, "s3:GetObject", CannedAcl::AuthenticatedRead)
+    );
+    assert!(!is_permitted(&anonymous, "s3:GetObject", CannedAcl::AuthenticatedRead));
+    assert!(
+        !is_permitted(&anonymous, "s3:GetObjectAcl", CannedAcl::PublicRead)
+            && !is_permitted(&carl, "s3:PutObjectAcl", CannedAcl::PublicRead)
+    );
+    let ignoring_bucket = bucket_with_acl(CannedAcl::Private, None, Some(r#"{"IgnorePublicAcls": true}"#));
+    assert!(!is_allowed_with_acl(&anonymous, "s3:GetObject", &ignoring_bucket, 2, CannedAcl::PublicRead));
+    assert!(is_allowed_with_acl(&ben, "s3:GetObject", &ignoring_bucket, 2, CannedAcl::PublicRead));
 }
 
 #[test]
 fn a_bucket_policy_allows_only_the_owners_objects_but_can_deny_any() {
-    let (carl, nobody) = (user(4, "carl", false), Identity::anonymous());
-    let found = listed(Canned::Private, Some(PUBLIC), None);
-    assert!(may_object(&nobody, "s3:GetObject", &found, 1, Canned::Private));
-    assert!(!may_object(&nobody, "s3:GetObject", &found, 2, Canned::Private));
-    let denying = PUBLIC.replace("Allow", "Deny");
-    let found = listed(Canned::PublicReadWrite, Some(&denying), None);
-    assert!(!may_object(&carl, "s3:GetObject", &found, 2, Canned::PublicRead));
+    let (carl, anonymous) = (test_user(4, "carl", false), CallerIdentity::anonymous());
+    let bucket = bucket_with_acl(CannedAcl::Private, Some(PUBLIC_POLICY), None);
+    assert!(is_allowed_with_acl(&anonymous, "s3:GetObject", &bucket, 1, CannedAcl::Private));
+    assert!(!is_allowed_with_acl(&anonymous, "s3:GetObject", &bucket, 2, CannedAcl::Private));
+    let deny_policy = PUBLIC_POLICY.replace("Allow", "Deny");
+    let bucket = bucket_with_acl(CannedAcl::PublicReadWrite, Some(&deny_policy), None);
+    assert!(!is_allowed_with_acl(&carl, "s3:GetObject", &bucket, 2, CannedAcl::PublicRead));
     assert!(
-        !may_object(&user(2, "ben", false), "s3:GetObject", &found, 2, Canned::Private),
+        !is_allowed_with_acl(&test_user(2, "ben", false), "s3:GetObject", &bucket, 2, CannedAcl::Private),
         "even the owner is denied"
     );
-    assert!(!may(&carl, "s3:PutObject", &found, "k"));
+    assert!(!is_allowed(&carl, "s3:PutObject", &bucket, "k"));
 }
 
 #[test]
 fn a_bucket_acl_applies_only_to_bucket_permissions() {
-    let (ben, nobody) = (user(2, "ben", false), Identity::anonymous());
-    let found = listed(Canned::PublicReadWrite, None, None);
+    let (ben, anonymous) = (test_user(2, "ben", false), CallerIdentity::anonymous());
+    let bucket = bucket_with_acl(CannedAcl::PublicReadWrite, None, None);
     for (action, key) in
         [("s3:ListBucket", ""), ("s3:PutObject", "k"), ("s3:DeleteObject", "k"), ("s3:DeleteObject", "")]
     {
-        assert!(may(&ben, action, &found, key) && may(&nobody, action, &found, key), "{action}");
+        assert!(is_allowed(&ben, action, &bucket, key) && is_allowed(&anonymous, action, &bucket, key), "{action}");
     }
     for action in ["s3:GetBucketAcl", "s3:PutBucketAcl", "s3:DeleteBucket", "s3:PutBucketPolicy"] {
-        assert!(!may(&ben, action, &found, "") && !may(&nobody, action, &found, ""), "{action}");
+        assert!(!is_allowed(&ben, action, &bucket, "") && !is_allowed(&anonymous, action, &bucket, ""), "{action}");
     }
-    assert!(!may_object(&ben, "s3:GetObject", &found, 1, Canned::Private), "a bucket ACL grants no object reads");
+    assert!(
+        !is_allowed_with_acl(&ben, "s3:GetObject", &bucket, 1, CannedAcl::Private),
+        "a bucket ACL grants no object reads"
+    );
     // With ACLs disabled, a leftover ACL has no effect.
     let owner = UserId([1; 16]);
-    let list = Canned::PublicReadWrite.list(owner, owner).encode(owner).unwrap();
-    let without = Bucket::with(owner, &[(Setting::Acl, list)]);
-    assert!(!may(&ben, "s3:ListBucket", &without, "") && !may(&nobody, "s3:PutObject", &without, "k"));
+    let acl = CannedAcl::PublicReadWrite.to_acl(owner, owner).encode(owner).unwrap();
+    let plain_bucket = Bucket::with_settings(owner, &[(BucketSetting::Acl, acl)]);
+    assert!(
+        !is_allowed(&ben, "s3:ListBucket", &plain_bucket, "")
+            && !is_allowed(&anonymous, "s3:PutObject", &plain_bucket, "k")
+    );
 }
 
 /// Whether the caller may perform an action on Anna's object, which has an optional `security` tag.
-fn may_tagged(caller: &Identity, action: &str, found: &Bucket, value: Option<&str>) -> bool {
-    let context = Context::new();
+fn is_allowed_with_tag(caller: &CallerIdentity, action: &str, bucket: &Bucket, value: Option<&str>) -> bool {
+    let context = ConditionContext::new();
     let pairs = value.map(|value| ("security".to_owned(), value.to_owned()));
-    let tags = Tags::new(cairn_gateway_protocol::tags::Of::Object, pairs.into_iter().collect()).unwrap();
-    let (owner, list) = (found.entry.owner, Acl::of_owner(found.entry.owner));
-    match of_bucket(caller, action, found, "k", || &context, None) {
-        Verdict::OfObject => {
-            of_object(caller, action, found, "k", ObjectFacts { owner, acl: &list, tags: &tags }, || &context, None)
-        }
-        verdict => verdict == Verdict::Allowed,
+    let tags = TagSet::new(cairn_gateway_protocol::tags::TaggedResource::Object, pairs.into_iter().collect()).unwrap();
+    let (owner, acl) = (bucket.entry.owner, Acl::owner_only(bucket.entry.owner));
+    match authorize_on_bucket(caller, action, bucket, "k", || &context, None) {
+        ActionVerdict::DependsOnObject => is_allowed_on_object(
+            caller,
+            action,
+            bucket,
+            "k",
+            ObjectFacts { owner, acl: &acl, tags: &tags },
+            || &context,
+            None,
+        ),
+        verdict => verdict == ActionVerdict::Allowed,
     }
 }
 
 #[test]
 fn object_tags_decide_where_a_policy_tests_them() {
-    let (anna, ben) = (user(1, "anna", false), user(2, "ben", false));
+    let (anna, ben) = (test_user(1, "anna", false), test_user(2, "ben", false));
     let policy = |effect: &str, operator: &str| {
         format!(
             r#"{{"Statement": {{"Effect": "{effect}", "Principal": "*", "Action": "s3:*Object*", "Resource": "arn:aws:s3:::b/*",
                 "Condition": {{"{operator}": {{"s3:ExistingObjectTag/security": "public"}}}}}}}}"#
         )
     };
-    let found = bucket(Some(&policy("Allow", "StringEquals")), None);
+    let bucket = bucket_with_policy(Some(&policy("Allow", "StringEquals")), None);
     for action in ["s3:GetObject", "s3:GetObjectTagging", "s3:PutObjectTagging", "s3:GetObjectAcl"] {
         for (value, expected) in [(Some("public"), true), (Some("private"), false), (None, false)] {
-            assert_eq!(may_tagged(&ben, action, &found, value), expected, "{action} {value:?}");
+            assert_eq!(is_allowed_with_tag(&ben, action, &bucket, value), expected, "{action} {value:?}");
         }
     }
-    assert!(!may(&ben, "s3:PutObject", &found, "k"), "a new object has no existing tags");
-    let context = Context::new();
-    assert!(!of_new(&ben, "s3:PutObjectTagging", &found, "k", || &context));
-    let found = bucket(Some(&policy("Deny", "StringNotEquals")), None);
-    assert!(may_tagged(&anna, "s3:GetObject", &found, Some("public")));
+    assert!(!is_allowed(&ben, "s3:PutObject", &bucket, "k"), "a new object has no existing tags");
+    let context = ConditionContext::new();
+    assert!(!is_allowed_on_new_object(&ben, "s3:PutObjectTagging", &bucket, "k", || &context));
+    let bucket = bucket_with_policy(Some(&policy("Deny", "StringNotEquals")), None);
+    assert!(is_allowed_with_tag(&anna, "s3:GetObject", &bucket, Some("public")));
     assert!(
-        !may_tagged(&anna, "s3:GetObject", &found, Some("private")) && !may_tagged(&anna, "s3:GetObject", &found, None)
+        !is_allowed_with_tag(&anna, "s3:GetObject", &bucket, Some("private"))
+            && !is_allowed_with_tag(&anna, "s3:GetObject", &bucket, None)
     );
-    assert!(!may(&anna, "s3:PutObject", &found, "k"));
+    assert!(!is_allowed(&anna, "s3:PutObject", &bucket, "k"));
     // Identity policies and key policies can test the tags too.
-    let own = policy("Allow", "StringEquals").replace(r#""Principal": "*","#, "");
-    let without = bucket(None, None);
-    let reader = with(&ben, &own, None);
-    assert!(may_tagged(&reader, "s3:GetObject", &without, Some("public")));
-    assert!(!may_tagged(&reader, "s3:GetObject", &without, Some("private")));
-    let narrowed = with(&anna, "", Some(&own));
-    assert!(may_tagged(&narrowed, "s3:GetObject", &without, Some("public")));
-    assert!(!may_tagged(&narrowed, "s3:GetObject", &without, None));
+    let identity_policy = policy("Allow", "StringEquals").replace(r#""Principal": "*","#, "");
+    let plain_bucket = bucket_with_policy(None, None);
+    let reader = with_policies(&ben, &identity_policy, None);
+    assert!(is_allowed_with_tag(&reader, "s3:GetObject", &plain_bucket, Some("public")));
+    assert!(!is_allowed_with_tag(&reader, "s3:GetObject", &plain_bucket, Some("private")));
+    let narrowed = with_policies(&anna, "", Some(&identity_policy));
+    assert!(is_allowed_with_tag(&narrowed, "s3:GetObject", &plain_bucket, Some("public")));
+    assert!(!is_allowed_with_tag(&narrowed, "s3:GetObject", &plain_bucket, None));
 }
 
 #[test]
 fn a_tag_variable_is_resolved_once_the_object_is_read() {
-    let ben = user(2, "ben", false);
+    let ben = test_user(2, "ben", false);
     let text = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
         "Resource": "arn:aws:s3:::b/${s3:ExistingObjectTag/security}"}}"#;
-    let found = bucket(Some(text), None);
-    assert!(may_tagged(&ben, "s3:GetObject", &found, Some("k")));
-    assert!(!may_tagged(&ben, "s3:GetObject", &found, Some("other")));
+    let bucket = bucket_with_policy(Some(text), None);
+    assert!(is_allowed_with_tag(&ben, "s3:GetObject", &bucket, Some("k")));
+    assert!(!is_allowed_with_tag(&ben, "s3:GetObject", &bucket, Some("other")));
 }
 
 /// Grants to user 2: write below `x/`, read `k`, and an expired write grant on `ended`.
-fn granted() -> (Setting, Bytes) {
-    let mut grants = Grants::default();
-    let mut grant =
-        |key, right, until_ms| grants.set(UserId([2; 16]), grants::Of::named(key), Some(Grant { right, until_ms }));
-    grant("x/*", Right::Write, None);
-    grant("k", Right::Read, Some(u64::MAX));
-    grant("ended", Right::Write, Some(1));
-    (Setting::Grants, grants.encode().unwrap())
+fn grants_setting() -> (BucketSetting, Bytes) {
+    let mut grants = ObjectGrants::default();
+    let mut grant = |key, right, until_ms| {
+        grants.set(UserId([2; 16]), grants::GrantScope::parse(key), Some(ObjectGrant { right, until_ms }))
+    };
+    grant("x/*", ObjectGrantRight::Write, None);
+    grant("k", ObjectGrantRight::Read, Some(u64::MAX));
+    grant("ended", ObjectGrantRight::Write, Some(1));
+    (BucketSetting::Grants, grants.encode().unwrap())
 }
 
 #[test]
 fn a_grant_allows_access_unless_a_policy_denies_it() {
-    let (ben, carl, nobody) = (user(2, "ben", false), user(4, "carl", false), Identity::anonymous());
+    let (ben, carl, anonymous) = (test_user(2, "ben", false), test_user(4, "carl", false), CallerIdentity::anonymous());
     let owner = UserId([1; 16]);
-    let found = Bucket::with(owner, &[granted()]);
-    assert!(may(&ben, "s3:GetObject", &found, "k") && !may(&ben, "s3:PutObject", &found, "k"));
-    assert!(may(&ben, "s3:PutObject", &found, "x/k") && may(&ben, "s3:DeleteObject", &found, ""));
+    let bucket = Bucket::with_settings(owner, &[grants_setting()]);
+    assert!(is_allowed(&ben, "s3:GetObject", &bucket, "k") && !is_allowed(&ben, "s3:PutObject", &bucket, "k"));
+    assert!(is_allowed(&ben, "s3:PutObject", &bucket, "x/k") && is_allowed(&ben, "s3:DeleteObject", &bucket, ""));
     for (action, key) in [("s3:GetObject", "ended"), ("s3:GetObject", "x"), ("s3:ListBucket", ""), ("s3:GetObject", "")]
     {
-        assert!(!may(&ben, action, &found, key), "{action} {key}");
+        assert!(!is_allowed(&ben, action, &bucket, key), "{action} {key}");
     }
-    for other in [&carl, &*nobody] {
-        assert!(!may(other, "s3:GetObject", &found, "k") && !may(other, "s3:DeleteObject", &found, ""));
+    for other in [&carl, &*anonymous] {
+        assert!(!is_allowed(other, "s3:GetObject", &bucket, "k") && !is_allowed(other, "s3:DeleteObject", &bucket, ""));
     }
-    let why = |action, key| explain(&ben, action, &found, key, None, &Context::new()).because;
-    assert_eq!(why("s3:PutObject", "x/k"), "the grant of x/* allows it");
-    assert!(why("s3:DeleteObject", "").contains("some keys"));
+    let reason_for =
+        |action, key| explain_bucket_action(&ben, action, &bucket, key, None, &ConditionContext::new()).because;
+    assert_eq!(reason_for("s3:PutObject", "x/k"), "the grant of x/* allows it");
+    assert!(reason_for("s3:DeleteObject", "").contains("some keys"));
 
-    let narrowed = with(&ben, "", Some(&allows("s3:PutObject")));
-    assert!(!may(&narrowed, "s3:GetObject", &found, "k") && may(&narrowed, "s3:PutObject", &found, "x/k"));
-    let denied = with(&ben, &allows("s3:GetObject").replace("Allow", "Deny"), None);
-    assert!(!may(&denied, "s3:GetObject", &found, "k") && may(&denied, "s3:PutObject", &found, "x/k"));
-    let policy = (Setting::Policy, Bytes::from(PUBLIC.replace("Allow", "Deny")));
-    assert!(!may(&ben, "s3:GetObject", &Bucket::with(owner, &[policy, granted()]), "k"));
-    let unreadable = Bucket::with(owner, &[(Setting::Grants, Bytes::from_static(b"\x02"))]);
-    assert!(!may(&ben, "s3:GetObject", &unreadable, "k"));
+    let narrowed = with_policies(&ben, "", Some(&allow_policy("s3:PutObject")));
+    assert!(
+        !is_allowed(&narrowed, "s3:GetObject", &bucket, "k") && is_allowed(&narrowed, "s3:PutObject", &bucket, "x/k")
+    );
+    let denied = with_policies(&ben, &allow_policy("s3:GetObject").replace("Allow", "Deny"), None);
+    assert!(!is_allowed(&denied, "s3:GetObject", &bucket, "k") && is_allowed(&denied, "s3:PutObject", &bucket, "x/k"));
+    let policy = (BucketSetting::Policy, Bytes::from(PUBLIC_POLICY.replace("Allow", "Deny")));
+    assert!(!is_allowed(&ben, "s3:GetObject", &Bucket::with_settings(owner, &[policy, grants_setting()]), "k"));
+    let unreadable = Bucket::with_settings(owner, &[(BucketSetting::Grants, Bytes::from_static(b"\x02"))]);
+    assert!(!is_allowed(&ben, "s3:GetObject", &unreadable, "k"));
 }
 
 #[test]
 fn with_acls_enabled_grants_do_not_cover_other_users_objects() {
-    let ben = user(2, "ben", false);
-    let lists = (Setting::OwnershipControls, Ownership::ObjectWriter.encode().unwrap());
-    let found = Bucket::with(UserId([1; 16]), &[lists, granted()]);
-    assert!(may_object(&ben, "s3:GetObject", &found, 1, Canned::Private));
-    assert!(!may_object(&ben, "s3:GetObject", &found, 4, Canned::Private));
-    assert!(may(&ben, "s3:PutObject", &found, "x/k") && !may(&ben, "s3:PutObject", &found, "k"));
+    let ben = test_user(2, "ben", false);
+    let acls_enabled = (BucketSetting::OwnershipControls, ObjectOwnership::ObjectWriter.encode().unwrap());
+    let bucket = Bucket::with_settings(UserId([1; 16]), &[acls_enabled, grants_setting()]);
+    assert!(is_allowed_with_acl(&ben, "s3:GetObject", &bucket, 1, CannedAcl::Private));
+    assert!(!is_allowed_with_acl(&ben, "s3:GetObject", &bucket, 4, CannedAcl::Private));
+    assert!(is_allowed(&ben, "s3:PutObject", &bucket, "x/k") && !is_allowed(&ben, "s3:PutObject", &bucket, "k"));
 }
 
 #[test]
 fn an_acl_allows_creating_uploads_but_not_adding_to_another_users() {
     use UploadInitiator::{Caller, OtherUser, Unknown};
-    let (ben, nobody, context) = (user(2, "ben", false), Identity::anonymous(), Context::new());
-    let found = listed(Canned::PublicReadWrite, None, None);
-    let may = |caller: &Identity, found: &Bucket, action, initiator| {
-        of_upload(caller, action, found, "k", initiator, || &context, None) == Verdict::Allowed
+    let (ben, anonymous, context) = (test_user(2, "ben", false), CallerIdentity::anonymous(), ConditionContext::new());
+    let bucket = bucket_with_acl(CannedAcl::PublicReadWrite, None, None);
+    let is_permitted = |caller: &CallerIdentity, bucket: &Bucket, action, initiator| {
+        authorize_with_initiator(caller, action, bucket, "k", initiator, || &context, None) == ActionVerdict::Allowed
     };
     let (put, abort) = ("s3:PutObject", "s3:AbortMultipartUpload");
-    assert!(may(&ben, &found, put, Unknown) && may(&ben, &found, put, Caller) && !may(&ben, &found, put, OtherUser));
-    assert!(may(&user(1, "anna", false), &found, put, OtherUser));
-    let open = listed(Canned::Private, Some(PUBLIC), None);
-    assert!(may(&ben, &open, put, OtherUser), "a policy can allow it");
-    for found in [&found, &bucket(None, None)] {
-        assert!(may(&ben, found, abort, Caller) && !may(&ben, found, abort, OtherUser));
-        assert!(!may(&ben, found, abort, Unknown) && !may(&nobody, found, abort, Caller));
-        assert!(!may(&ben, found, "s3:DeleteObject", Caller) || found.ownership.has_acls());
+    assert!(
+        is_permitted(&ben, &bucket, put, Unknown)
+            && is_permitted(&ben, &bucket, put, Caller)
+            && !is_permitted(&ben, &bucket, put, OtherUser)
+    );
+    assert!(is_permitted(&test_user(1, "anna", false), &bucket, put, OtherUser));
+    let public_bucket = bucket_with_acl(CannedAcl::Private, Some(PUBLIC_POLICY), None);
+    assert!(is_permitted(&ben, &public_bucket, put, OtherUser), "a policy can allow it");
+    for bucket in [&bucket, &bucket_with_policy(None, None)] {
+        assert!(is_permitted(&ben, bucket, abort, Caller) && !is_permitted(&ben, bucket, abort, OtherUser));
+        assert!(!is_permitted(&ben, bucket, abort, Unknown) && !is_permitted(&anonymous, bucket, abort, Caller));
+        assert!(!is_permitted(&ben, bucket, "s3:DeleteObject", Caller) || bucket.ownership.has_acls());
     }
-    let denying = PUBLIC.replace("Allow", "Deny");
-    assert!(!may(&ben, &bucket(Some(&denying), None), abort, Caller));
+    let deny_policy = PUBLIC_POLICY.replace("Allow", "Deny");
+    assert!(!is_permitted(&ben, &bucket_with_policy(Some(&deny_policy), None), abort, Caller));
 }

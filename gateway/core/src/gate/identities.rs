@@ -6,15 +6,18 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_policy::{Asked, Because, Context, Decision, Grantee, Owner, Policy, Principal, Verdict, decide};
+use cairn_gateway_policy::{
+    AccessDecision, ConditionContext, DecisionReason, Policy, PolicyRequest, PolicyVerdict, Principal, PrincipalMatch,
+    ResourceOwner, decide_request,
+};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::operation::RequestedVersion;
 
 use super::request_context::RequestContext;
-use super::{Pass, abac, administration, admit_to_admin};
+use super::{AuthorizedPass, abac, administration, authorize_root_only};
 use crate::gateway::Gateway;
-use crate::identity::{ACCOUNT, Identity, Role};
-use crate::request::Request;
+use crate::identity::{ACCOUNT_ID, CachedRole, CallerIdentity};
+use crate::request::GatewayRequest;
 
 /// Authorizes an IAM action on users, IAM groups or policies. `facts` are additional condition keys with their values.
 /// The action's `admin:` equivalents count too: a Deny of one denies the request, and an Allow of one is enough.
@@ -23,39 +26,40 @@ use crate::request::Request;
 /// `AccessDenied`.
 pub fn authorize_iam_action(
     gateway: &Gateway,
-    request: &Request,
-    caller: &Identity,
+    request: &GatewayRequest,
+    caller: &CallerIdentity,
     action: &str,
     resource: &str,
     facts: &[(String, String)],
-) -> Result<Pass, S3Error> {
+) -> Result<AuthorizedPass, S3Error> {
     if caller.is_root() {
-        return admit_to_admin(caller, action, &request.trail);
+        return authorize_root_only(caller, action, &request.trail);
     }
-    let context = context(gateway, request, facts)?;
-    let (may, trail) = (may_use_iam(caller), &request.trail);
-    let said = evaluate_policies(caller, action, resource, &context, |decision| {
-        trail.record_authorization(action, &Decision { allowed: may && decision.allowed, ..*decision });
-        PolicyOutcome::of(decision)
+    let context = build_condition_context(gateway, request, facts)?;
+    let (is_eligible, trail) = (may_use_iam(caller), &request.trail);
+    let outcome = evaluate_caller_policies(caller, action, resource, &context, |decision| {
+        trail.record_authorization(action, &AccessDecision { allowed: is_eligible && decision.allowed, ..*decision });
+        PolicyOutcome::from_decision(decision)
     });
-    if !may || said == PolicyOutcome::Denied {
-        return Err(denied(caller, action, resource));
+    if !is_eligible || outcome == PolicyOutcome::Denied {
+        return Err(not_authorized_error(caller, action, resource));
     }
-    let mut allowed = said == PolicyOutcome::Allowed;
-    for equivalent in administration::admin_actions(action) {
-        let asked = Asked { principal: &caller.principal(), action: equivalent, resource: "*", context: &context };
-        if let Some(decision) = administration::denial(caller, &asked, None) {
+    let mut allowed = outcome == PolicyOutcome::Allowed;
+    for equivalent in administration::equivalent_admin_actions(action) {
+        let policy_request =
+            PolicyRequest { principal: &caller.principal(), action: equivalent, resource: "*", context: &context };
+        if let Some(decision) = administration::find_equivalent_deny(caller, &policy_request, None) {
             trail.record_authorization(equivalent, &decision);
-            return Err(denied(caller, equivalent, "*"));
+            return Err(not_authorized_error(caller, equivalent, "*"));
         }
         allowed = allowed
-            || administration::allows(caller, equivalent, &context, |decision| {
+            || administration::is_admin_action_allowed(caller, equivalent, &context, |decision| {
                 if decision.allowed {
                     trail.record_authorization(equivalent, decision);
                 }
             });
     }
-    if allowed { Ok(Pass(())) } else { Err(denied(caller, action, resource)) }
+    if allowed { Ok(AuthorizedPass(())) } else { Err(not_authorized_error(caller, action, resource)) }
 }
 
 /// Authorizes reading the user table, which [`authorize_iam_action`] needs first because an entity's ARN contains its
@@ -64,21 +68,28 @@ pub fn authorize_iam_action(
 ///
 /// # Errors
 /// `AccessDenied`, which names `resource`.
-pub fn admit_to_table(gateway: &Gateway, request: &Request, action: &str, resource: &str) -> Result<Pass, S3Error> {
+pub fn authorize_user_table_read(
+    gateway: &Gateway,
+    request: &GatewayRequest,
+    action: &str,
+    resource: &str,
+) -> Result<AuthorizedPass, S3Error> {
     let (caller, rights) = (&request.caller, request.caller.rights());
-    let own = || rights.user.iter().chain(&rights.groups);
-    let could = |policy: &Arc<Policy>, action: &str| policy.could_allow(&caller.principal(), action);
+    let identity_policies = || rights.user.iter().chain(&rights.groups);
+    let could_allow = |policy: &Arc<Policy>, action: &str| policy.could_allow(&caller.principal(), action);
     let passes_narrowing =
-        |action: &str| rights.narrowing.iter().all(|layer| layer.iter().any(|policy| could(policy, action)));
-    let by_iam = own().any(|policy| could(policy, action)) && passes_narrowing(action);
-    let by_admin = |action: &str| own().any(|policy| policy.could_allow_explicitly(action)) && passes_narrowing(action);
-    match may_use_iam(caller) && (by_iam || administration::admin_actions(action).any(by_admin)) {
-        true => Ok(Pass(())),
+        |action: &str| rights.narrowing.iter().all(|layer| layer.iter().any(|policy| could_allow(policy, action)));
+    let by_iam = identity_policies().any(|policy| could_allow(policy, action)) && passes_narrowing(action);
+    let by_admin = |action: &str| {
+        identity_policies().any(|policy| policy.could_allow_explicitly(action)) && passes_narrowing(action)
+    };
+    match may_use_iam(caller) && (by_iam || administration::equivalent_admin_actions(action).any(by_admin)) {
+        true => Ok(AuthorizedPass(())),
         false => authorize_iam_action(gateway, request, caller, action, resource, &[]),
     }
 }
 
-pub(super) fn may_use_iam(caller: &Identity) -> bool {
+pub(super) fn may_use_iam(caller: &CallerIdentity) -> bool {
     caller.session().is_none() || caller.is_guest()
 }
 
@@ -86,23 +97,28 @@ pub(super) fn may_use_iam(caller: &Identity) -> bool {
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_session(gateway: &Gateway, request: &Request, action: &str, resource: &str) -> Result<(), S3Error> {
-    admit_to_session_as(gateway, request, &request.caller, action, resource, &[])
+pub fn authorize_own_session(
+    gateway: &Gateway,
+    request: &GatewayRequest,
+    action: &str,
+    resource: &str,
+) -> Result<(), S3Error> {
+    authorize_own_session_as(gateway, request, &request.caller, action, resource, &[])
 }
 
-/// Like [`admit_to_session`], for a caller who need not have signed the request, and with additional condition keys.
+/// Like [`authorize_own_session`], for a caller who need not have signed the request, and with additional condition keys.
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_session_as(
+pub fn authorize_own_session_as(
     gateway: &Gateway,
-    request: &Request,
-    caller: &Identity,
+    request: &GatewayRequest,
+    caller: &CallerIdentity,
     action: &str,
     resource: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
-    authorize_if(gateway, request, caller, action, resource, facts, |outcome| outcome != PolicyOutcome::Denied)
+    authorize_by_outcome(gateway, request, caller, action, resource, facts, |outcome| outcome != PolicyOutcome::Denied)
 }
 
 /// Authorizes creating a federated user. Root may do so; other callers need an Allow from their policies.
@@ -111,12 +127,14 @@ pub fn admit_to_session_as(
 /// `AccessDenied`.
 pub fn authorize_federation_token(
     gateway: &Gateway,
-    request: &Request,
+    request: &GatewayRequest,
     action: &str,
     resource: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
-    authorize_if(gateway, request, &request.caller, action, resource, facts, |said| said == PolicyOutcome::Allowed)
+    authorize_by_outcome(gateway, request, &request.caller, action, resource, facts, |outcome| {
+        outcome == PolicyOutcome::Allowed
+    })
 }
 
 /// Authorizes assuming a role. The trust policy must allow it, and none of the caller's policies may deny it. If the
@@ -127,60 +145,61 @@ pub fn authorize_federation_token(
 /// `AccessDenied`.
 pub fn authorize_assume_role(
     gateway: &Gateway,
-    request: &Request,
-    role: &Role,
+    request: &GatewayRequest,
+    role: &CachedRole,
     principal: &Principal<'_>,
     action: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
-    let facts = [facts, &abac::of_entity(&role.tags)].concat();
-    let context = context(gateway, request, &facts)?;
+    let facts = [facts, &abac::entity_tag_facts(&role.tags)].concat();
+    let context = build_condition_context(gateway, request, &facts)?;
     let (arn, rights) = (role.arn(), request.caller.rights());
-    let asked = Asked { principal, action, resource: &arn, context: &context };
+    let policy_request = PolicyRequest { principal, action, resource: &arn, context: &context };
     // A role belongs to the account, not to a user.
-    let grounds = rights.with_bucket(Some(&role.trust), Some(Owner { account: ACCOUNT, canonical_id: "" }));
-    let is_trusted = match role.trust.evaluate(&asked) {
+    let policies =
+        rights.policy_set_for_bucket(Some(&role.trust), Some(ResourceOwner { account: ACCOUNT_ID, canonical_id: "" }));
+    let is_trusted = match role.trust.evaluate(&policy_request) {
         // A wildcard principal does not include the users of an identity provider.
-        Verdict::Allow(statement) => {
-            statement.grantee == Grantee::Caller || !matches!(principal, Principal::Federated(_))
+        PolicyVerdict::Allow(statement) => {
+            statement.grantee == PrincipalMatch::Caller || !matches!(principal, Principal::Federated(_))
         }
-        Verdict::Deny(_) | Verdict::Silent => false,
+        PolicyVerdict::Deny(_) | PolicyVerdict::Silent => false,
     };
-    let decision = decide(&asked, &grounds, || false);
+    let decision = decide_request(&policy_request, &policies, || false);
     let allowed = is_trusted && decision.allowed;
-    request.trail.record_authorization(action, &Decision { allowed, ..decision });
-    if allowed { Ok(()) } else { Err(denied(&request.caller, action, &arn)) }
+    request.trail.record_authorization(action, &AccessDecision { allowed, ..decision });
+    if allowed { Ok(()) } else { Err(not_authorized_error(&request.caller, action, &arn)) }
 }
 
-/// Evaluates the caller's policies, and allows the request if `is_enough` accepts the result.
-fn authorize_if(
+/// Evaluates the caller's policies, and allows the request if `is_sufficient` accepts the result.
+fn authorize_by_outcome(
     gateway: &Gateway,
-    request: &Request,
-    caller: &Identity,
+    request: &GatewayRequest,
+    caller: &CallerIdentity,
     action: &str,
     resource: &str,
     facts: &[(String, String)],
-    is_enough: impl Fn(PolicyOutcome) -> bool,
+    is_sufficient: impl Fn(PolicyOutcome) -> bool,
 ) -> Result<(), S3Error> {
-    let context = context(gateway, request, facts)?;
-    let allowed = evaluate_policies(caller, action, resource, &context, |decision| {
-        let allowed = is_enough(PolicyOutcome::of(decision));
-        request.trail.record_authorization(action, &Decision { allowed, ..*decision });
+    let context = build_condition_context(gateway, request, facts)?;
+    let allowed = evaluate_caller_policies(caller, action, resource, &context, |decision| {
+        let allowed = is_sufficient(PolicyOutcome::from_decision(decision));
+        request.trail.record_authorization(action, &AccessDecision { allowed, ..*decision });
         allowed
     });
-    if allowed { Ok(()) } else { Err(denied(caller, action, resource)) }
+    if allowed { Ok(()) } else { Err(not_authorized_error(caller, action, resource)) }
 }
 
-pub(super) fn context<'a>(
+pub(super) fn build_condition_context<'a>(
     gateway: &Gateway,
-    request: &Request,
+    request: &GatewayRequest,
     facts: &'a [(String, String)],
-) -> Result<Context<'a>, S3Error> {
-    let request_context = RequestContext::of(request, Version::Current);
-    request_context.check_lengths()?;
-    let mut context = request_context.context_for(gateway.settings());
+) -> Result<ConditionContext<'a>, S3Error> {
+    let request_context = RequestContext::from_request(request, RequestedVersion::Current);
+    request_context.check_value_lengths()?;
+    let mut context = request_context.condition_values(gateway.settings());
     for (key, value) in facts {
-        if key == super::request_context::UNKNOWN_KEY {
+        if key == super::request_context::UNKNOWN_KEY_FACT {
             context.mark_unknown(value);
         } else {
             context.push(key.as_str(), value.as_str());
@@ -189,60 +208,64 @@ pub(super) fn context<'a>(
     Ok(context)
 }
 
-pub(super) fn denied(caller: &Identity, action: &str, resource: &str) -> S3Error {
-    let who = caller.arn();
-    let problem = format!("User: {who} is not authorized to perform: {action} on resource: {resource}");
+pub(super) fn not_authorized_error(caller: &CallerIdentity, action: &str, resource: &str) -> S3Error {
+    let caller_arn = caller.arn();
+    let problem = format!("User: {caller_arn} is not authorized to perform: {action} on resource: {resource}");
     S3Error::with(Code::AccessDenied, problem)
 }
 
 /// The users that an admin call may act on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum AdminReach {
     All,
     /// Only the caller's own user.
     Own,
 }
 
 /// Authorizes a call to MinIO's admin API. That API's actions have no resource, so policies are evaluated against `*`.
-/// One of `actions` must be allowed, and none denied. If the call concerns the caller itself (`own`), it is enough that
+/// One of `actions` must be allowed, and none denied. If the call concerns the caller itself (`is_about_caller`), it is enough that
 /// none is denied and that no policy restricts the caller's access key.
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_by_minio(
+pub fn authorize_minio_admin_call(
     gateway: &Gateway,
-    request: &Request,
-    caller: &Identity,
+    request: &GatewayRequest,
+    caller: &CallerIdentity,
     actions: &[&str],
-    own: bool,
-) -> Result<(Pass, Reach), S3Error> {
+    is_about_caller: bool,
+) -> Result<(AuthorizedPass, AdminReach), S3Error> {
     if caller.is_root() {
-        return Ok((admit_to_admin(caller, "admin:*", &request.trail)?, Reach::All));
+        return Ok((authorize_root_only(caller, "admin:*", &request.trail)?, AdminReach::All));
     }
-    let context = context(gateway, request, &[])?;
+    let context = build_condition_context(gateway, request, &[])?;
     // The audit trail records the first denied action, or else the first allowed one.
-    let (mut denied, mut allowed) = (false, false);
+    let (mut is_denied, mut is_allowed) = (false, false);
     for action in actions {
         let action = format!("admin:{action}");
-        evaluate_policies(caller, &action, "*", &context, |decision| {
-            let said = match PolicyOutcome::of(decision) {
-                PolicyOutcome::Allowed if !administration::counts_for_minio(caller, &action, &context) => {
+        evaluate_caller_policies(caller, &action, "*", &context, |decision| {
+            let outcome = match PolicyOutcome::from_decision(decision) {
+                PolicyOutcome::Allowed if !administration::is_allow_valid_for_minio(caller, &action, &context) => {
                     PolicyOutcome::Nothing
                 }
-                said => said,
+                outcome => outcome,
             };
-            if said == PolicyOutcome::Denied && !denied || said == PolicyOutcome::Allowed && !denied && !allowed {
+            if outcome == PolicyOutcome::Denied && !is_denied
+                || outcome == PolicyOutcome::Allowed && !is_denied && !is_allowed
+            {
                 request.trail.record_authorization(&action, decision);
             }
-            denied |= said == PolicyOutcome::Denied;
-            allowed |= said == PolicyOutcome::Allowed;
+            is_denied |= outcome == PolicyOutcome::Denied;
+            is_allowed |= outcome == PolicyOutcome::Allowed;
         });
     }
-    match denied {
-        false if allowed => Ok((Pass(()), Reach::All)),
-        false if own && caller.rights().narrowing.is_empty() => {
-            request.trail.record_authorization("admin:*", &Decision { allowed: true, because: Because::Owner });
-            Ok((Pass(()), Reach::Own))
+    match is_denied {
+        false if is_allowed => Ok((AuthorizedPass(()), AdminReach::All)),
+        false if is_about_caller && caller.rights().narrowing.is_empty() => {
+            request
+                .trail
+                .record_authorization("admin:*", &AccessDecision { allowed: true, because: DecisionReason::Owner });
+            Ok((AuthorizedPass(()), AdminReach::Own))
         }
         _ => Err(Code::AccessDenied.into()),
     }
@@ -259,31 +282,36 @@ pub enum PolicyOutcome {
 }
 
 impl PolicyOutcome {
-    fn of(decision: &Decision<'_>) -> Self {
+    fn from_decision(decision: &AccessDecision<'_>) -> Self {
         match decision {
-            Decision { allowed: true, .. } => Self::Allowed,
-            Decision { because: Because::Denies(..), .. } => Self::Denied,
-            Decision { .. } => Self::Nothing,
+            AccessDecision { allowed: true, .. } => Self::Allowed,
+            AccessDecision { because: DecisionReason::Denies(..), .. } => Self::Denied,
+            AccessDecision { .. } => Self::Nothing,
         }
     }
 }
 
 /// Evaluates the caller's own policies for an action on a resource.
-pub fn would(caller: &Identity, action: &str, resource: &str, context: &Context<'_>) -> PolicyOutcome {
-    evaluate_policies(caller, action, resource, context, PolicyOutcome::of)
-}
-
-pub(super) fn evaluate_policies<T>(
-    caller: &Identity,
+pub fn simulate_caller_policies(
+    caller: &CallerIdentity,
     action: &str,
     resource: &str,
-    context: &Context<'_>,
-    then: impl FnOnce(&Decision<'_>) -> T,
+    context: &ConditionContext<'_>,
+) -> PolicyOutcome {
+    evaluate_caller_policies(caller, action, resource, context, PolicyOutcome::from_decision)
+}
+
+pub(super) fn evaluate_caller_policies<T>(
+    caller: &CallerIdentity,
+    action: &str,
+    resource: &str,
+    context: &ConditionContext<'_>,
+    use_decision: impl FnOnce(&AccessDecision<'_>) -> T,
 ) -> T {
     let rights = caller.rights();
-    let grounds = rights.with_bucket(None, None);
-    let asked = Asked { principal: &caller.principal(), action, resource, context };
-    then(&decide(&asked, &grounds, || false))
+    let policies = rights.policy_set_for_bucket(None, None);
+    let policy_request = PolicyRequest { principal: &caller.principal(), action, resource, context };
+    use_decision(&decide_request(&policy_request, &policies, || false))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Authorization: the single step between authentication and dispatch that decides who may do what.
 //!
-//! It runs before any of the body is read, and returns an [`Access`] or a [`Pass`]. These two types are the only way to
+//! It runs before any of the body is read, and returns an [`BucketAccess`] or a [`AuthorizedPass`]. These two types are the only way to
 //! reach the metadata groups, so an operation cannot skip it. An operation that needs further permissions (the source
 //! of a copy, each key of a DeleteObjects) requests them from this module.
 //!
@@ -13,10 +13,10 @@ mod access;
 mod admin_routes;
 mod administration;
 mod anonymous;
-mod author;
 mod bucket_evaluation;
 mod cluster;
 mod directory;
+mod envelope;
 mod evaluation;
 pub mod history;
 mod identities;
@@ -24,9 +24,9 @@ mod listener;
 mod load_bucket;
 pub mod owner;
 mod quota;
-mod rehearsal;
 mod request_context;
 mod responses;
+mod simulation;
 mod untyped;
 pub mod upload;
 mod view;
@@ -34,57 +34,60 @@ mod view;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use cairn_gateway_policy::{Because, Decision};
+use cairn_gateway_policy::{AccessDecision, DecisionReason};
 use cairn_gateway_protocol::acl::Acl;
 use cairn_gateway_protocol::copy_source::CopySource;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
-use cairn_gateway_protocol::operation::{Level, Operation, Version};
-use cairn_gateway_protocol::router::is_not_built;
-use cairn_gateway_protocol::table::{Mark, OperationSpec, ROWS};
-use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_protocol::operation::{Operation, RequestedVersion, ResourceLevel};
+use cairn_gateway_protocol::router::unimplemented_operation_error;
+use cairn_gateway_protocol::table::{OPERATION_TABLE, OperationSelector, OperationSpec};
+use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::query::{UploadState, Wanted};
-use cairn_storage_api::meta::record::{Label, VersionSelector};
+use cairn_storage_api::meta::query::{ByteSelection, UploadState};
+use cairn_storage_api::meta::record::{VersionLabel, VersionSelector};
 use cairn_storage_base::types::{UploadId, UserId};
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-pub use self::access::Access;
-use self::access::{AccessScope, Purpose, View};
-pub use self::admin_routes::{admin_action, split_admin_path};
+pub use self::access::BucketAccess;
+use self::access::{AccessPurpose, AccessScope, HistoryView};
+pub use self::admin_routes::{required_admin_action, split_admin_path};
 pub use self::administration::{
-    admit_caller_to_admin_action, admit_to_admin_action, check_admin_not_denied, check_iam_equivalent,
+    authorize_admin_action, authorize_admin_action_as, check_admin_not_denied, check_iam_name_not_denied,
 };
-pub use self::anonymous::bucket_for_browsers;
-pub use self::directory::{VisibleBuckets, policy_allows_creating};
-pub use self::evaluation::Explained;
+pub use self::anonymous::load_bucket_for_browser;
+pub use self::directory::{VisibleBuckets, policy_allows_create_bucket};
+pub use self::evaluation::ExplainedDecision;
 use self::evaluation::ObjectFacts;
 pub use self::identities::{
-    PolicyOutcome, Reach, admit_by_minio, admit_to_session, admit_to_session_as, admit_to_table, authorize_assume_role,
-    authorize_federation_token, authorize_iam_action, would,
+    AdminReach, PolicyOutcome, authorize_assume_role, authorize_federation_token, authorize_iam_action,
+    authorize_minio_admin_call, authorize_own_session, authorize_own_session_as, authorize_user_table_read,
+    simulate_caller_policies,
 };
-pub use self::listener::{admit_listener, admit_listener_to_all, authorize_event_object};
-pub use self::rehearsal::Rehearsal;
+pub use self::listener::{authorize_bucket_listener, authorize_event_object, authorize_global_listener};
 use self::request_context::RequestContext;
-pub use self::request_context::{CLAIMS, SESSION_DURATION, UNKNOWN_KEY, is_key, is_key_of_trust};
+pub use self::request_context::{
+    POLICY_CLAIMS, SESSION_DURATION_KEY, UNKNOWN_KEY_FACT, is_known_condition_key, is_known_trust_policy_key,
+};
 pub use self::request_context::{check_policy_level, check_policy_text_level};
-use self::upload::initiator;
-use crate::audit::Trail;
+pub use self::simulation::PolicySimulation;
+use self::upload::upload_initiator;
+use crate::audit::AuditTrail;
 use crate::bucket::Bucket;
 use crate::gateway::Gateway;
-use crate::identity::Identity;
-use crate::request::{Reply, Request};
+use crate::identity::CallerIdentity;
+use crate::request::{GatewayRequest, HandlerResult};
 
 /// The header that makes a request fail unless the user that it names owns the bucket.
-pub const EXPECTED_OWNER: HeaderName = HeaderName::from_static("x-amz-expected-bucket-owner");
-const EXPECTED_SOURCE_OWNER: &str = "x-amz-source-expected-bucket-owner";
+pub const EXPECTED_OWNER_HEADER: HeaderName = HeaderName::from_static("x-amz-expected-bucket-owner");
+const EXPECTED_SOURCE_OWNER_HEADER: &str = "x-amz-source-expected-bucket-owner";
 
 /// Proof that a request was authorized. Only this module can create one, and the cluster client requires one:
 ///
 /// ```
-/// use cairn_gateway_core::{gate::Pass, gateway::Gateway};
+/// use cairn_gateway_core::{gate::AuthorizedPass, gateway::Gateway};
 ///
-/// fn operation(gateway: &Gateway, pass: Pass) {
+/// fn operation(gateway: &Gateway, pass: AuthorizedPass) {
 ///     let _ = gateway.client(pass);
 /// }
 /// ```
@@ -92,65 +95,75 @@ const EXPECTED_SOURCE_OWNER: &str = "x-amz-source-expected-bucket-owner";
 /// Other code cannot forge a pass:
 ///
 /// ```compile_fail,E0423
-/// use cairn_gateway_core::{gate::Pass, gateway::Gateway};
+/// use cairn_gateway_core::{gate::AuthorizedPass, gateway::Gateway};
 ///
-/// fn operation(gateway: &Gateway, pass: Pass) {
-///     let _ = gateway.client(Pass(()));
+/// fn operation(gateway: &Gateway, pass: AuthorizedPass) {
+///     let _ = gateway.client(AuthorizedPass(()));
 /// }
 /// ```
 ///
 /// Nor can it reach the client without one:
 ///
 /// ```compile_fail,E0616
-/// use cairn_gateway_core::{gate::Pass, gateway::Gateway};
+/// use cairn_gateway_core::{gate::AuthorizedPass, gateway::Gateway};
 ///
-/// fn operation(gateway: &Gateway, pass: Pass) {
+/// fn operation(gateway: &Gateway, pass: AuthorizedPass) {
 ///     let _ = &gateway.0.client;
 /// }
 /// ```
 #[derive(Debug, Clone, Copy)]
-pub struct Pass(());
+pub struct AuthorizedPass(());
 
 /// The function that handles an operation.
-pub enum Handler {
+pub enum OperationHandler {
     /// For operations that have no bucket, or that create one.
-    Service(for<'a> fn(&'a Gateway, Pass, Request) -> BoxFuture<'a, Reply>),
+    Service(for<'a> fn(&'a Gateway, AuthorizedPass, GatewayRequest) -> BoxFuture<'a, HandlerResult>),
     /// For operations on an existing bucket or its objects.
-    Bucket(fn(Access, Request) -> BoxFuture<'static, Reply>),
-    NotBuilt,
+    Bucket(fn(BucketAccess, GatewayRequest) -> BoxFuture<'static, HandlerResult>),
+    NotImplemented,
 }
 
-/// Authorizes a request and runs `handler`. `row` is the operation table's entry for the handler's operation.
-pub async fn run(gateway: &Gateway, row: &'static OperationSpec, handler: Handler, mut request: Request) -> Reply {
-    let is_copy = matches!(row.mark, Mark::Header(_));
-    if !is_copy && request.headers.keys().any(|name| name.as_str() == EXPECTED_SOURCE_OWNER) {
+/// Authorizes a request and runs `handler`. `spec` is the operation table's entry for the handler's operation.
+pub async fn authorize_and_run(
+    gateway: &Gateway,
+    spec: &'static OperationSpec,
+    handler: OperationHandler,
+    mut request: GatewayRequest,
+) -> HandlerResult {
+    let is_copy = matches!(spec.mark, OperationSelector::Header(_));
+    if !is_copy && request.headers.keys().any(|name| name.as_str() == EXPECTED_SOURCE_OWNER_HEADER) {
         return Err(S3Error::with(
             Code::InvalidArgument,
             "An expected source bucket owner is valid only for copy requests.",
         )
-        .detail("ArgumentName", EXPECTED_SOURCE_OWNER));
+        .detail("ArgumentName", EXPECTED_SOURCE_OWNER_HEADER));
     }
     // A row without actions would authorize anybody.
-    let reply = match if row.is_built() { handler } else { Handler::NotBuilt } {
+    let reply = match if spec.is_implemented() { handler } else { OperationHandler::NotImplemented } {
         // Anonymous callers are not told which operations are implemented.
-        Handler::NotBuilt if request.caller.is_anonymous() => Err(Code::AccessDenied.into()),
-        Handler::NotBuilt => Err(is_not_built(row)),
-        Handler::Service(handle) => {
-            let pass = admit_to_service(gateway, row, &request, None)?;
+        OperationHandler::NotImplemented if request.caller.is_anonymous() => Err(Code::AccessDenied.into()),
+        OperationHandler::NotImplemented => Err(unimplemented_operation_error(spec)),
+        OperationHandler::Service(handle) => {
+            let pass = authorize_service_operation(gateway, spec, &request, None)?;
             handle(gateway, pass, request).await
         }
-        Handler::Bucket(handle) => {
-            let version =
-                if row.versioned { Version::parse(request.query.get("versionId")) } else { Ok(Version::Current) };
+        OperationHandler::Bucket(handle) => {
+            let version = if spec.versioned {
+                RequestedVersion::parse(request.query.get("versionId"))
+            } else {
+                Ok(RequestedVersion::Current)
+            };
             // An invalid version id is reported only to callers who may access versions.
-            let access = admit(gateway, row, &request, version.as_ref().unwrap_or(&Version::Null)).await?;
+            let access =
+                authorize_bucket_request(gateway, spec, &request, version.as_ref().unwrap_or(&RequestedVersion::Null))
+                    .await?;
             request.version = version?;
             handle(access, request).await
         }
     };
     match reply {
         Err(error) if error.code == Code::StorageFull && error.message.is_none() => {
-            Err(S3Error { message: gateway.space().explain_full(&gateway.0.client).await, ..error })
+            Err(S3Error { message: gateway.space_cache().storage_full_message(&gateway.0.client).await, ..error })
         }
         reply => reply,
     }
@@ -160,22 +173,22 @@ pub async fn run(gateway: &Gateway, row: &'static OperationSpec, handler: Handle
 ///
 /// # Errors
 /// `AccessDenied`.
-fn admit_to_service(
+fn authorize_service_operation(
     gateway: &Gateway,
-    row: &OperationSpec,
-    request: &Request,
-    tags: Option<&Tags>,
-) -> Result<Pass, S3Error> {
-    if row.operation == Operation::ListBuckets {
-        return VisibleBuckets::of(gateway, request).map(|_| Pass(()));
+    spec: &OperationSpec,
+    request: &GatewayRequest,
+    tags: Option<&TagSet>,
+) -> Result<AuthorizedPass, S3Error> {
+    if spec.operation == Operation::ListBuckets {
+        return VisibleBuckets::authorize_listing(gateway, request).map(|_| AuthorizedPass(()));
     }
-    let mut request_context = RequestContext::of_operation(row, request, Version::Current);
+    let mut request_context = RequestContext::for_operation(spec, request, RequestedVersion::Current);
     if let Some(tags) = tags {
         request_context = request_context.with_tags(tags.clone());
     }
-    request_context.check_lengths()?;
+    request_context.check_value_lengths()?;
     let context = OnceLock::new();
-    let make = || request_context.context_for(gateway.settings());
+    let build_context = || request_context.condition_values(gateway.settings());
     // Settings given at bucket creation need the same permissions as setting them afterwards.
     let headers = &request.headers;
     // S3 API Reference, CreateBucket, "Permissions": the `private` ACL is exempt. An empty header sets no ACL.
@@ -191,52 +204,66 @@ fn admit_to_service(
         (sets_lock, "s3:PutBucketVersioning"),
         (sets_lock, "s3:PutBucketObjectLockConfiguration"),
     ];
-    let extra_actions = extra_actions.into_iter().filter_map(|(is_asked, action)| is_asked.then_some(action));
-    let creation = gateway.bucket_creation();
-    for action in row.actions(&Version::Current).iter().copied().chain(extra_actions) {
-        let context = || context.get_or_init(make);
-        if !evaluation::of_service(&request.caller, creation, action, &request.bucket, context, Some(&request.trail)) {
+    let extra_actions = extra_actions.into_iter().filter_map(|(is_needed, action)| is_needed.then_some(action));
+    let own_buckets = gateway.own_buckets_setting();
+    for action in spec.actions(&RequestedVersion::Current).iter().copied().chain(extra_actions) {
+        let context = || context.get_or_init(build_context);
+        if !evaluation::is_service_action_allowed(
+            &request.caller,
+            own_buckets,
+            action,
+            &request.bucket,
+            context,
+            Some(&request.trail),
+        ) {
             return Err(Code::AccessDenied.into());
         }
     }
-    if let Some(expected) = request.headers.get(EXPECTED_OWNER).filter(|_| row.level == Level::Bucket) {
-        check_owner(expected, request.caller.owner)?;
+    if let Some(expected_owner) =
+        request.headers.get(EXPECTED_OWNER_HEADER).filter(|_| spec.level == ResourceLevel::Bucket)
+    {
+        check_expected_owner(expected_owner, request.caller.owner)?;
     }
-    Ok(Pass(()))
+    Ok(AuthorizedPass(()))
 }
 
 /// Authorizes CreateBucket again once the tags in its body are known, even if there are none.
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_new_bucket(gateway: &Gateway, request: &Request, tags: &Tags) -> Result<Pass, S3Error> {
-    let row = ROWS.iter().find(|row| row.operation == Operation::CreateBucket).ok_or(Code::InternalError)?;
-    admit_to_service(gateway, row, request, Some(tags))
+pub fn authorize_create_bucket(
+    gateway: &Gateway,
+    request: &GatewayRequest,
+    tags: &TagSet,
+) -> Result<AuthorizedPass, S3Error> {
+    let spec =
+        OPERATION_TABLE.iter().find(|spec| spec.operation == Operation::CreateBucket).ok_or(Code::InternalError)?;
+    authorize_service_operation(gateway, spec, request, Some(tags))
 }
 
 /// Authorizes a request on a bucket or an object, and returns access to the bucket.
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit(
+pub async fn authorize_bucket_request(
     gateway: &Gateway,
-    row: &OperationSpec,
-    request: &Request,
-    version: &Version,
-) -> Result<Access, S3Error> {
-    if !row.is_built() {
-        return Err(is_not_built(row));
+    spec: &OperationSpec,
+    request: &GatewayRequest,
+    version: &RequestedVersion,
+) -> Result<BucketAccess, S3Error> {
+    if !spec.is_implemented() {
+        return Err(unimplemented_operation_error(spec));
     }
-    if let Some(view) = View::named(&request.bucket) {
-        return Box::pin(view::admit(gateway, row, request, version, view)).await;
+    if let Some(view) = HistoryView::from_name(&request.bucket) {
+        return Box::pin(view::authorize_view_request(gateway, spec, request, version, view)).await;
     }
-    let request_context = RequestContext::of_operation(row, request, version.clone());
-    let scope = AccessScope::new(row.actions(version), &request.bucket, &request.key)
-        .with_expected_owner(request.headers.get(EXPECTED_OWNER));
-    match Access::authorize(gateway, &request.caller, request_context, scope).await {
-        Err(error) if error.code == Code::AccessDenied && !request.caller.is_anonymous() => match row.operation {
+    let request_context = RequestContext::for_operation(spec, request, version.clone());
+    let scope = AccessScope::new(spec.actions(version), &request.bucket, &request.key)
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
+    match BucketAccess::authorize(gateway, &request.caller, request_context, scope).await {
+        Err(error) if error.code == Code::AccessDenied && !request.caller.is_anonymous() => match spec.operation {
             Operation::AbortMultipartUpload | Operation::ListParts => {
-                Box::pin(admit_initiator(gateway, row, request)).await
+                Box::pin(authorize_as_upload_initiator(gateway, spec, request)).await
             }
             _ => Err(error),
         },
@@ -246,21 +273,25 @@ pub async fn admit(
 
 /// Authorizes a request on a multipart upload, as [`admit`] does, except that the upload's initiator needs no other
 /// permission to list its parts or abort it. An explicit Deny still applies.
-async fn admit_initiator(gateway: &Gateway, row: &OperationSpec, request: &Request) -> Result<Access, S3Error> {
-    let id = request.query.get("uploadId").unwrap_or_default();
-    let upload: UploadId = id.parse().map_err(|_| Code::AccessDenied)?;
-    let request_context = RequestContext::of(request, Version::Current);
-    let scope = AccessScope::new(row.actions(&Version::Current), &request.bucket, &request.key)
-        .with_expected_owner(request.headers.get(EXPECTED_OWNER))
-        .with_purpose(Purpose::OwnUpload);
-    let access = Access::authorize(gateway, &request.caller, request_context, scope).await?;
-    match upload::upload(&access, upload).await?.1 {
-        UploadState::Open(upload) if initiator(&upload) == request.caller.id => Ok(access),
+async fn authorize_as_upload_initiator(
+    gateway: &Gateway,
+    spec: &OperationSpec,
+    request: &GatewayRequest,
+) -> Result<BucketAccess, S3Error> {
+    let upload_id = request.query.get("uploadId").unwrap_or_default();
+    let upload: UploadId = upload_id.parse().map_err(|_| Code::AccessDenied)?;
+    let request_context = RequestContext::from_request(request, RequestedVersion::Current);
+    let scope = AccessScope::new(spec.actions(&RequestedVersion::Current), &request.bucket, &request.key)
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER))
+        .with_purpose(AccessPurpose::OwnUpload);
+    let access = BucketAccess::authorize(gateway, &request.caller, request_context, scope).await?;
+    match upload::fetch_upload_state(&access, upload).await?.1 {
+        UploadState::Open(upload) if upload_initiator(&upload) == request.caller.id => Ok(access),
         UploadState::Open(_) => Err(Code::AccessDenied.into()),
         // A caller who may initiate uploads could have initiated this one, and may learn that it is gone.
         UploadState::Unknown | UploadState::Completed(_) => {
-            access.also("s3:PutObject", &request.key).await?;
-            Err(no_such_upload(id))
+            access.authorize_also("s3:PutObject", &request.key).await?;
+            Err(no_such_upload(upload_id))
         }
     }
 }
@@ -269,19 +300,30 @@ async fn admit_initiator(gateway: &Gateway, row: &OperationSpec, request: &Reque
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit_to_grants(gateway: &Gateway, request: &Request, bucket: &str) -> Result<Access, S3Error> {
+pub async fn authorize_grants_request(
+    gateway: &Gateway,
+    request: &GatewayRequest,
+    bucket: &str,
+) -> Result<BucketAccess, S3Error> {
     let actions: &[_] = if request.method == Method::GET { &["s3:GetBucketPolicy"] } else { &["s3:PutBucketPolicy"] };
-    let scope = AccessScope::new(actions, bucket, "").with_expected_owner(request.headers.get(EXPECTED_OWNER));
-    Access::authorize(gateway, &request.caller, RequestContext::of(request, Version::Current), scope).await
+    let scope = AccessScope::new(actions, bucket, "").with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
+    BucketAccess::authorize(
+        gateway,
+        &request.caller,
+        RequestContext::from_request(request, RequestedVersion::Current),
+        scope,
+    )
+    .await
 }
 
 /// Authorizes a listing of buckets.
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_buckets(gateway: &Gateway, request: &Request) -> Result<Pass, S3Error> {
-    let row = ROWS.iter().find(|row| row.operation == Operation::ListBuckets).ok_or(Code::InternalError)?;
-    admit_to_service(gateway, row, request, None)
+pub fn authorize_list_buckets(gateway: &Gateway, request: &GatewayRequest) -> Result<AuthorizedPass, S3Error> {
+    let spec =
+        OPERATION_TABLE.iter().find(|spec| spec.operation == Operation::ListBuckets).ok_or(Code::InternalError)?;
+    authorize_service_operation(gateway, spec, request, None)
 }
 
 /// Authorizes reading the source of a copy. `target` proves that the caller may write the copy, so a caller without
@@ -289,12 +331,16 @@ pub fn admit_to_buckets(gateway: &Gateway, request: &Request) -> Result<Pass, S3
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit_to_source(target: &Access, source: &CopySource, request: &Request) -> Result<Access, S3Error> {
-    let view = View::named(&source.bucket);
-    let bucket_name = view.as_ref().map_or(&source.bucket, |view| &view.bucket);
-    let scope = AccessScope::new(read_actions(&source.version), bucket_name, &source.key)
-        .with_expected_owner(request.headers.get(EXPECTED_SOURCE_OWNER));
-    let request_context = target.request_context().of_source(source.version.clone());
+pub async fn authorize_copy_source(
+    target: &BucketAccess,
+    source: &CopySource,
+    request: &GatewayRequest,
+) -> Result<BucketAccess, S3Error> {
+    let view = HistoryView::from_name(&source.bucket);
+    let bucket_name = view.as_ref().map_or(&source.bucket, |view| &view.bucket_name);
+    let scope = AccessScope::new(get_object_actions(&source.version), bucket_name, &source.key)
+        .with_expected_owner(request.headers.get(EXPECTED_SOURCE_OWNER_HEADER));
+    let request_context = target.request_context().for_source_read(source.version.clone());
     authorize_related_read(target, request_context, scope, view.as_ref()).await
 }
 
@@ -302,37 +348,42 @@ pub async fn admit_to_source(target: &Access, source: &CopySource, request: &Req
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit_to_entry(list: &Access, key: &str, version: &Version) -> Result<Access, S3Error> {
-    let (actions, request_context) = (read_actions(version), list.request_context().of_entry(version.clone()));
+pub async fn authorize_listed_object(
+    listing: &BucketAccess,
+    key: &str,
+    version: &RequestedVersion,
+) -> Result<BucketAccess, S3Error> {
+    let (actions, request_context) =
+        (get_object_actions(version), listing.request_context().for_listed_object(version.clone()));
     // The listing has just confirmed the bucket's settings, so a denial needs no further query per key.
-    let context = request_context.context_for(list.gateway().settings());
-    if evaluation::of_bucket(list.caller(), actions[0], &list.found(), key, || &context, None)
-        == evaluation::Verdict::Denied
+    let context = request_context.condition_values(listing.gateway().settings());
+    if evaluation::authorize_on_bucket(listing.caller(), actions[0], &listing.loaded_bucket(), key, || &context, None)
+        == evaluation::ActionVerdict::Denied
     {
         return Err(Code::AccessDenied.into());
     }
-    let bucket_name = list.view().map_or(list.bucket(), |view| &view.bucket);
-    authorize_related_read(list, request_context, AccessScope::new(actions, bucket_name, key), list.view()).await
+    let bucket_name = listing.view().map_or(listing.bucket_name(), |view| &view.bucket_name);
+    authorize_related_read(listing, request_context, AccessScope::new(actions, bucket_name, key), listing.view()).await
 }
 
 /// Authorizes the caller of `access` for another scope, which is in `view` if there is one.
 async fn authorize_related_read(
-    access: &Access,
+    access: &BucketAccess,
     request_context: RequestContext,
     scope: AccessScope,
-    view: Option<&Arc<View>>,
-) -> Result<Access, S3Error> {
+    view: Option<&Arc<HistoryView>>,
+) -> Result<BucketAccess, S3Error> {
     let gateway = access.gateway();
     match view {
         Some(view) => Box::pin(view::authorize_in_view(gateway, access.caller(), request_context, scope, view)).await,
-        None => Access::authorize(gateway, access.caller(), request_context, scope).await,
+        None => BucketAccess::authorize(gateway, access.caller(), request_context, scope).await,
     }
 }
 
-fn read_actions(version: &Version) -> &'static [&'static str; 1] {
+fn get_object_actions(version: &RequestedVersion) -> &'static [&'static str; 1] {
     match version {
-        Version::Current => &["s3:GetObject"],
-        Version::Null | Version::Id(_) => &["s3:GetObjectVersion"],
+        RequestedVersion::Current => &["s3:GetObject"],
+        RequestedVersion::Null | RequestedVersion::Id(_) => &["s3:GetObjectVersion"],
     }
 }
 
@@ -342,19 +393,21 @@ fn read_actions(version: &Version) -> &'static [&'static str; 1] {
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
 pub async fn authorize_delivery_target(
-    source: &Access,
+    source: &BucketAccess,
     bucket: &str,
     key: &str,
-    request: &Request,
+    request: &GatewayRequest,
     encryption: HeaderMap,
-) -> Result<Access, S3Error> {
+) -> Result<BucketAccess, S3Error> {
     let scope = AccessScope::new(&["s3:PutObject"], bucket, key);
-    Access::authorize(source.gateway(), source.caller(), RequestContext::of_delivery(request, encryption), scope).await
+    BucketAccess::authorize(source.gateway(), source.caller(), RequestContext::for_delivery(request, encryption), scope)
+        .await
 }
 
 /// Whether the request was safe from eavesdropping in transit.
-pub fn is_confidential(gateway: &Gateway, request: &Request) -> bool {
-    RequestContext::of(request, Version::Current).is_confidential(&gateway.settings().trusted_proxies)
+pub fn is_transport_confidential(gateway: &Gateway, request: &GatewayRequest) -> bool {
+    RequestContext::from_request(request, RequestedVersion::Current)
+        .is_transport_confidential(&gateway.settings().trusted_proxies)
 }
 
 /// Authorizes an operation that is reserved to root. Root must use an access key that no policy restricts, not
@@ -362,55 +415,70 @@ pub fn is_confidential(gateway: &Gateway, request: &Request) -> bool {
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_admin(caller: &Identity, action: &str, trail: &Trail) -> Result<Pass, S3Error> {
+pub fn authorize_root_only(
+    caller: &CallerIdentity,
+    action: &str,
+    trail: &AuditTrail,
+) -> Result<AuthorizedPass, S3Error> {
     let is_unrestricted = caller.rights().narrowing.is_empty() && caller.session().is_none();
     let allowed = caller.is_root() && is_unrestricted;
     trail.record_authorization(
         action,
-        &Decision { allowed, because: if allowed { Because::Root } else { Because::Nothing } },
+        &AccessDecision { allowed, because: if allowed { DecisionReason::Root } else { DecisionReason::Nothing } },
     );
-    if allowed { Ok(Pass(())) } else { Err(Code::AccessDenied.into()) }
+    if allowed { Ok(AuthorizedPass(())) } else { Err(Code::AccessDenied.into()) }
 }
 
-/// Explains the decision that a caller at address `from` would get for an action on a bucket or object.
+/// Explains the decision that a caller at address `source_address` would get for an action on a bucket or object.
 ///
 /// # Errors
 /// `NoSuchBucket`, or an error if a metadata group is unavailable.
 pub async fn explain_access(
     gateway: &Gateway,
-    caller: &Identity,
+    caller: &CallerIdentity,
     action: &str,
-    bucket: &str,
+    bucket_name: &str,
     key: &str,
-    from: Option<IpAddr>,
-) -> Result<Explained, S3Error> {
-    let context = RequestContext::from(from).context_for(gateway.settings());
-    let creation = gateway.bucket_creation();
+    source_address: Option<IpAddr>,
+) -> Result<ExplainedDecision, S3Error> {
+    let context = RequestContext::without_request(source_address).condition_values(gateway.settings());
+    let own_buckets = gateway.own_buckets_setting();
     match action {
-        "s3:ListAllMyBuckets" => return Ok(evaluation::explain_service(caller, creation, action, "", &context)),
-        "s3:CreateBucket" => return Ok(evaluation::explain_service(caller, creation, action, bucket, &context)),
+        "s3:ListAllMyBuckets" => {
+            return Ok(evaluation::explain_service_action(caller, own_buckets, action, "", &context));
+        }
+        "s3:CreateBucket" => {
+            return Ok(evaluation::explain_service_action(caller, own_buckets, action, bucket_name, &context));
+        }
         _ => {}
     }
-    let found = Bucket::find(gateway, bucket).await?;
-    if evaluation::is_of_object(caller, &found, action, key) {
-        let (bucket, which) = (found.entry.id, VersionSelector::Current);
-        let query = queries::Object { bucket, key: key.to_owned(), which, wanted: Wanted::Nothing, limit: 1 };
-        if let Some(object) = gateway.client(Pass(())).read(found.entry.group, query).await?.object {
+    let loaded_bucket = Bucket::load_by_name(gateway, bucket_name).await?;
+    if evaluation::depends_on_object(caller, &loaded_bucket, action, key) {
+        let (bucket_name, selector) = (loaded_bucket.entry.id, VersionSelector::Current);
+        let query = queries::Object {
+            bucket: bucket_name,
+            key: key.to_owned(),
+            which: selector,
+            wanted: ByteSelection::Nothing,
+            limit: 1,
+        };
+        if let Some(object) = gateway.client(AuthorizedPass(())).read(loaded_bucket.entry.group, query).await?.object {
             let (owner, attributes) = (object.record.owner, object.record.attributes);
-            let list = Acl::decode(attributes.label(Label::Acl), owner);
-            let tags = Tags::decode(attributes.label(Label::Tags))?;
-            let facts = ObjectFacts { owner, acl: &list, tags: &tags };
-            let denied = evaluation::explain(caller, action, &found, key, None, &context);
+            let acl = Acl::decode(attributes.label(VersionLabel::Acl), owner);
+            let tags = TagSet::decode(attributes.label(VersionLabel::Tags))?;
+            let facts = ObjectFacts { owner, acl: &acl, tags: &tags };
+            let bucket_decision =
+                evaluation::explain_bucket_action(caller, action, &loaded_bucket, key, None, &context);
             // A denial at the bucket level applies regardless of who owns the object.
-            return Ok(match denied.allowed {
-                true => evaluation::explain(caller, action, &found, key, Some(facts), &context),
-                false => denied,
+            return Ok(match bucket_decision.allowed {
+                true => evaluation::explain_bucket_action(caller, action, &loaded_bucket, key, Some(facts), &context),
+                false => bucket_decision,
             });
         }
     }
-    Ok(evaluation::explain(caller, action, &found, key, None, &context))
+    Ok(evaluation::explain_bucket_action(caller, action, &loaded_bucket, key, None, &context))
 }
 
-fn check_owner(expected: &HeaderValue, owner: UserId) -> Result<(), S3Error> {
+fn check_expected_owner(expected: &HeaderValue, owner: UserId) -> Result<(), S3Error> {
     if expected.as_bytes() == owner.to_string().as_bytes() { Ok(()) } else { Err(Code::AccessDenied.into()) }
 }

@@ -8,18 +8,18 @@
 use std::sync::Arc;
 
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
-use cairn_gateway_protocol::operation::{Operation, Version};
+use cairn_gateway_protocol::operation::{Operation, RequestedVersion};
 use cairn_gateway_protocol::table::OperationSpec;
 
-use super::access::{AccessScope, Purpose, View};
+use super::access::{AccessPurpose, AccessScope, HistoryView};
 use super::request_context::RequestContext;
-use super::{Access, EXPECTED_OWNER, history};
+use super::{BucketAccess, EXPECTED_OWNER_HEADER, history};
 use crate::gateway::Gateway;
 use crate::identity::Caller;
-use crate::request::Request;
+use crate::request::GatewayRequest;
 
 /// The operations that work on a view.
-const READS: [Operation; 13] = [
+const VIEW_OPERATIONS: [Operation; 13] = [
     Operation::GetBucketLocation,
     Operation::GetBucketVersioning,
     Operation::GetObject,
@@ -36,19 +36,19 @@ const READS: [Operation; 13] = [
 ];
 
 /// Authorizes an S3 request whose bucket is a view.
-pub(super) async fn admit(
+pub(super) async fn authorize_view_request(
     gateway: &Gateway,
-    row: &OperationSpec,
-    request: &Request,
-    version: &Version,
-    view: Arc<View>,
-) -> Result<Access, S3Error> {
-    if !READS.contains(&row.operation) {
-        return Err(if request.caller.is_anonymous() { Code::AccessDenied.into() } else { view.read_only() });
+    spec: &OperationSpec,
+    request: &GatewayRequest,
+    version: &RequestedVersion,
+    view: Arc<HistoryView>,
+) -> Result<BucketAccess, S3Error> {
+    if !VIEW_OPERATIONS.contains(&spec.operation) {
+        return Err(if request.caller.is_anonymous() { Code::AccessDenied.into() } else { view.read_only_error() });
     }
-    let request_context = RequestContext::of_operation(row, request, version.clone());
-    let scope = AccessScope::new(row.actions(version), &view.bucket, &request.key)
-        .with_expected_owner(request.headers.get(EXPECTED_OWNER));
+    let request_context = RequestContext::for_operation(spec, request, version.clone());
+    let scope = AccessScope::new(spec.actions(version), &view.bucket_name, &request.key)
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
     authorize_in_view(gateway, &request.caller, request_context, scope, &view).await
 }
 
@@ -58,11 +58,18 @@ pub(super) async fn authorize_in_view(
     caller: &Caller,
     request_context: RequestContext,
     scope: AccessScope,
-    view: &Arc<View>,
-) -> Result<Access, S3Error> {
-    history::check_available(gateway, caller)?;
-    history::check_point(&view.point).map_err(|error| view.missing(&error))?;
-    match Access::authorize(gateway, caller, request_context, scope.with_purpose(Purpose::View(view.clone()))).await {
+    view: &Arc<HistoryView>,
+) -> Result<BucketAccess, S3Error> {
+    history::check_history_available(gateway, caller)?;
+    history::check_not_in_future(&view.point).map_err(|error| view.missing_bucket_error(&error))?;
+    match BucketAccess::authorize(
+        gateway,
+        caller,
+        request_context,
+        scope.with_purpose(AccessPurpose::View(view.clone())),
+    )
+    .await
+    {
         Err(error) if error.code == Code::NoSuchBucket => Err(no_such_bucket(&view.name)),
         result => result,
     }

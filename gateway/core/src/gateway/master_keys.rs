@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_storage_api::cluster::diagnosis::Problem;
+use cairn_storage_api::cluster::diagnosis::ClusterProblem;
 use cairn_storage_base::types::{BucketId, GroupId};
 use parking_lot::MutexGuard;
 
 use super::Gateway;
 
-const ADD_KEY: &str = "Restart it with the cluster's master key in CAIRN_MASTER_KEY, --master-key-file or \
+const ADD_KEY_REMEDY: &str = "Restart it with the cluster's master key in CAIRN_MASTER_KEY, --master-key-file or \
     --master-key-command. If the cluster had none, restart all processes with its previous CAIRN_CLUSTER_SECRET, which a \
     server keeps in DIR/cluster-secret.";
 
@@ -26,38 +26,38 @@ pub struct BucketKeyCheck {
 
 impl Gateway {
     pub fn bucket_key_check(&self) -> MutexGuard<'_, BucketKeyCheck> {
-        self.0.bucket_keys.lock()
+        self.0.bucket_key_check.lock()
     }
 
     /// Returns a problem for the cluster status if this process lacks the master key of every user's secret. Returns
     /// `None` until the users are loaded.
-    pub fn master_key_problem(&self) -> Option<Problem> {
-        self.is_locked_out().then(|| {
+    pub fn master_key_problem(&self) -> Option<ClusterProblem> {
+        self.lacks_master_key().then(|| {
             let ids = Vec::from_iter(BTreeSet::from_iter(self.0.users.missing_master_keys())).join(", ");
             let cause = format!(
                 "The users' secrets are sealed under a master key that this process lacks, so signed requests fail. Its \
                  id is {ids}."
             );
-            Problem::new("master-key", cause, ADD_KEY)
+            ClusterProblem::new("master-key", cause, ADD_KEY_REMEDY)
         })
     }
 
     /// Returns a problem for each master key that some secrets need, unless [`Self::master_key_problem`] applies.
-    pub fn missing_master_keys(&self) -> Vec<Problem> {
-        if self.is_locked_out() {
+    pub fn missing_master_key_problems(&self) -> Vec<ClusterProblem> {
+        if self.lacks_master_key() {
             return Vec::new();
         }
         let mut counts: BTreeMap<String, (usize, usize)> = BTreeMap::new();
         self.bucket_key_check().locked.values().for_each(|id| counts.entry(id.clone()).or_default().0 += 1);
         self.0.users.missing_master_keys().into_iter().for_each(|id| counts.entry(id).or_default().1 += 1);
         let problems = counts.into_iter().map(|(id, (buckets, access_keys))| {
-            Problem::new(
+            ClusterProblem::new(
                 "master-key-missing",
                 format!(
                     "This process lacks the master key with id {id}, so requests that need it fail (encrypted buckets: \
                      {buckets}; access keys: {access_keys})."
                 ),
-                format!("{ADD_KEY} Otherwise see docs/guide/encryption.md#if-the-master-key-is-lost."),
+                format!("{ADD_KEY_REMEDY} Otherwise see docs/guide/encryption.md#if-the-master-key-is-lost."),
             )
         });
         problems.collect()

@@ -9,148 +9,148 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_gateway_data::DataPath;
-use cairn_gateway_protocol::acl::{Acl, Asked, Grantee, Ownership, invalid_id};
+use cairn_gateway_protocol::acl::{Acl, Grantee, ObjectOwnership, RequestedAcl, invalid_grantee_id_error};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_storage_api::client::Client;
 use cairn_storage_base::types::{DiskId, NodeId, UserId};
 use parking_lot::Mutex;
 
-use self::access_logs::AccessLogs;
-use self::document::Documents;
+use self::access_logs::AccessLogBuffer;
+use self::document::DocumentBudget;
 use crate::bucket::Bucket;
-use crate::cache::Cache;
-use crate::faults::Faults;
-use crate::identity::{BucketCreation, Caller, Identity};
-use crate::listeners::Listeners;
-use crate::logouts::Logouts;
-use crate::providers::Providers;
-use crate::rates::{Holder, Rates};
-use crate::server_errors::ServerErrors;
-use crate::settings::Settings;
-use crate::shares::UserLocks;
+use crate::cache::ExpiringCache;
+use crate::faults::FaultRules;
+use crate::identity::{Caller, CallerIdentity, OwnBucketsSetting};
+use crate::listeners::ListenerRegistry;
+use crate::logouts::RevokedLogins;
+use crate::providers::OidcProviderCache;
+use crate::rates::{RateLimitKey, RequestRateLimiter};
+use crate::server_errors::ServerErrorMonitor;
+use crate::settings::GatewaySettings;
+use crate::shares::QuotaShareLocks;
 use crate::space::SpaceCache;
-use crate::trace::Tracer;
-use crate::users::{KnownKey, Users};
+use crate::trace::RequestTracer;
+use crate::users::{CachedAccessKey, UserCache};
 
 /// How long a bucket stays cached as a hint. The directory entry of a bucket id never changes, and the bucket's
 /// metadata group reports whether the bucket still exists and whether its settings have changed.
-const BUCKET_LIFETIME: Duration = Duration::from_secs(600);
+const BUCKET_CACHE_TTL: Duration = Duration::from_secs(600);
 
 /// How long the absence of a bucket is cached for anonymous requests.
-const MISSING_LIFETIME: Duration = Duration::from_secs(1);
+const MISSING_BUCKET_TTL: Duration = Duration::from_secs(1);
 
 /// Maximum bucket lookups per second, and per burst, for anonymous requests.
 const ANONYMOUS_LOOKUP_RATE: u32 = 50;
 
 /// Maximum number of bucket names that are cached as nonexistent.
-const MISSING_CAPACITY: usize = 10_000;
+const MAX_MISSING_BUCKETS: usize = 10_000;
 
 /// Maximum number of (user, metadata group) pairs cached as being well below the limit on open uploads.
-const UPLOADERS: usize = 10_000;
+const MAX_CACHED_UPLOADERS: usize = 10_000;
 
 /// The interval between console login attempts from one address. `LOGIN_BURST` is the allowed burst.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(6);
 const LOGIN_BURST: u32 = 10;
 
 /// Approximate size limit of the bucket cache, in KiB. A bucket without a policy counts as 1 KiB.
-const BUCKETS_WEIGHT: usize = 32_768;
+const BUCKET_CACHE_KIB: usize = 32_768;
 
 /// The shared state of the gateway. One for each process; cheap to clone.
 #[derive(Clone)]
-pub struct Gateway(pub(crate) Arc<Inner>);
+pub struct Gateway(pub(crate) Arc<GatewayState>);
 
-pub(crate) struct Inner {
+pub(crate) struct GatewayState {
     /// The cluster client. Only `gate` hands it out; see [`Gateway::client`].
     pub(crate) client: Client,
-    data: DataPath,
-    settings: Settings,
-    users: Users,
+    data_path: DataPath,
+    settings: GatewaySettings,
+    users: UserCache,
     /// Root's access key as configured; see [`Gateway::set_status_credentials`].
-    status_key: std::sync::OnceLock<(String, Arc<crate::users::KnownKey>)>,
-    providers: Providers,
-    buckets: Cache<Arc<Bucket>>,
+    status_credentials: std::sync::OnceLock<(String, Arc<crate::users::CachedAccessKey>)>,
+    oidc_providers: OidcProviderCache,
+    buckets: ExpiringCache<Arc<Bucket>>,
     /// Names of buckets that anonymous requests recently found not to exist.
-    missing: Cache<()>,
+    missing_buckets: ExpiringCache<()>,
     /// Rate limit on anonymous requests that reload a cached bucket.
-    anonymous_reloads: Rates,
+    anonymous_reloads: RequestRateLimiter,
     /// Rate limit on anonymous requests that look up a bucket name that is not cached.
-    anonymous_lookups: Rates,
-    documents: Documents,
-    rates: Rates,
-    pub(crate) share_turns: UserLocks,
-    uploads_left: Cache<u32>,
-    access_logs: AccessLogs,
-    listeners: Listeners,
-    tracer: Tracer,
-    bucket_keys: Mutex<master_keys::BucketKeyCheck>,
-    server_errors: ServerErrors,
-    space: SpaceCache,
+    anonymous_lookups: RequestRateLimiter,
+    document_budget: DocumentBudget,
+    request_limiter: RequestRateLimiter,
+    pub(crate) quota_share_locks: QuotaShareLocks,
+    upload_allowances: ExpiringCache<u32>,
+    access_logs: AccessLogBuffer,
+    listeners: ListenerRegistry,
+    tracer: RequestTracer,
+    bucket_key_check: Mutex<master_keys::BucketKeyCheck>,
+    server_errors: ServerErrorMonitor,
+    space_cache: SpaceCache,
     /// Rate limit for logins with a secret that a person may have chosen.
-    logins: Rates,
-    logged_out: Logouts,
-    /// Set by [`Gateway::allow_faults`].
-    faults: std::sync::OnceLock<Faults>,
+    login_limiter: RequestRateLimiter,
+    revoked_logins: RevokedLogins,
+    /// Set by [`Gateway::enable_fault_injection`].
+    fault_rules: std::sync::OnceLock<FaultRules>,
 }
 
 impl Gateway {
-    pub fn new(client: Client, data: DataPath, settings: Settings) -> Self {
-        settings.events.start(&client);
-        Self(Arc::new(Inner {
-            users: Users::new(client.clone(), settings.keyring.clone()),
-            status_key: std::sync::OnceLock::new(),
-            providers: Providers::new(settings.oidc.clone()),
+    pub fn new(client: Client, data_path: DataPath, settings: GatewaySettings) -> Self {
+        settings.events.start_delivery(&client);
+        Self(Arc::new(GatewayState {
+            users: UserCache::new(client.clone(), settings.keyring.clone()),
+            status_credentials: std::sync::OnceLock::new(),
+            oidc_providers: OidcProviderCache::new(settings.oidc.clone()),
             client,
-            data,
-            rates: Rates::new(settings.requests_per_key),
-            share_turns: UserLocks::default(),
-            uploads_left: Cache::new(UPLOADERS),
-            access_logs: AccessLogs::default(),
-            listeners: Listeners::default(),
-            tracer: Tracer::default(),
-            bucket_keys: Mutex::default(),
-            server_errors: ServerErrors::default(),
-            space: SpaceCache::default(),
-            logins: Rates::every(LOGIN_INTERVAL, LOGIN_BURST),
-            logged_out: Logouts::default(),
-            faults: std::sync::OnceLock::new(),
+            data_path,
+            request_limiter: RequestRateLimiter::per_second(settings.requests_per_key),
+            quota_share_locks: QuotaShareLocks::default(),
+            upload_allowances: ExpiringCache::new(MAX_CACHED_UPLOADERS),
+            access_logs: AccessLogBuffer::default(),
+            listeners: ListenerRegistry::default(),
+            tracer: RequestTracer::default(),
+            bucket_key_check: Mutex::default(),
+            server_errors: ServerErrorMonitor::default(),
+            space_cache: SpaceCache::default(),
+            login_limiter: RequestRateLimiter::with_interval(LOGIN_INTERVAL, LOGIN_BURST),
+            revoked_logins: RevokedLogins::default(),
+            fault_rules: std::sync::OnceLock::new(),
             settings,
-            buckets: Cache::new(BUCKETS_WEIGHT),
-            missing: Cache::new(MISSING_CAPACITY),
-            anonymous_reloads: Rates::per_window(ANONYMOUS_LOOKUP_RATE, Duration::from_secs(1)),
-            anonymous_lookups: Rates::per_window(ANONYMOUS_LOOKUP_RATE, Duration::from_secs(1)),
-            documents: Documents::default(),
+            buckets: ExpiringCache::new(BUCKET_CACHE_KIB),
+            missing_buckets: ExpiringCache::new(MAX_MISSING_BUCKETS),
+            anonymous_reloads: RequestRateLimiter::per_window(ANONYMOUS_LOOKUP_RATE, Duration::from_secs(1)),
+            anonymous_lookups: RequestRateLimiter::per_window(ANONYMOUS_LOOKUP_RATE, Duration::from_secs(1)),
+            document_budget: DocumentBudget::default(),
         }))
     }
 
     #[inline]
-    pub fn server_errors(&self) -> &ServerErrors {
+    pub fn server_errors(&self) -> &ServerErrorMonitor {
         &self.0.server_errors
     }
 
     /// The recent findings about the use of the disks' space.
-    pub fn space(&self) -> &SpaceCache {
-        &self.0.space
+    pub fn space_cache(&self) -> &SpaceCache {
+        &self.0.space_cache
     }
 
     /// Enables fault injection. Call it before serving.
-    pub fn allow_faults(&self) {
-        self.0.faults.get_or_init(Faults::default);
+    pub fn enable_fault_injection(&self) {
+        self.0.fault_rules.get_or_init(FaultRules::default);
     }
 
     /// The fault injection rules, or `None` if fault injection is not enabled.
     #[inline]
-    pub fn faults(&self) -> Option<&Faults> {
-        self.0.faults.get()
+    pub fn fault_rules(&self) -> Option<&FaultRules> {
+        self.0.fault_rules.get()
     }
 
     /// Counts a login attempt. The limit leaves enough attempts for a person who has forgotten which secret to use.
     ///
     /// # Errors
     /// `SlowDown`.
-    pub fn count_login(&self, by: impl FnOnce() -> Holder) -> Result<(), S3Error> {
-        self.0.logins.take(Instant::now(), by).map_err(|wait| {
-            let problem = format!("Too many attempts. Try again in {} seconds.", wait.as_secs() + 1);
-            S3Error::with(Code::SlowDown, problem)
+    pub fn admit_login_attempt(&self, limit_key: impl FnOnce() -> RateLimitKey) -> Result<(), S3Error> {
+        self.0.login_limiter.try_admit(Instant::now(), limit_key).map_err(|wait| {
+            let message = format!("Too many attempts. Try again in {} seconds.", wait.as_secs() + 1);
+            S3Error::with(Code::SlowDown, message)
         })
     }
 
@@ -160,13 +160,17 @@ impl Gateway {
     }
 
     /// The cluster setting `own-buckets`.
-    pub fn bucket_creation(&self) -> BucketCreation {
-        if self.0.client.map().new_buckets_need_policy { BucketCreation::ByPolicy } else { BucketCreation::ByDefault }
+    pub fn own_buckets_setting(&self) -> OwnBucketsSetting {
+        if self.0.client.map().new_buckets_need_policy {
+            OwnBucketsSetting::ByPolicy
+        } else {
+            OwnBucketsSetting::ByDefault
+        }
     }
 
     /// Whether a bucket with this object ownership accepts the requested ACL and ignores it, as MinIO does.
-    pub fn ignores_acl(&self, ownership: Ownership, acl: &Asked) -> bool {
-        matches!(acl, Asked::Canned(_)) && !ownership.has_acls() && self.has_minio_defaults()
+    pub fn ignores_acl(&self, ownership: ObjectOwnership, acl: &RequestedAcl) -> bool {
+        matches!(acl, RequestedAcl::Canned(_)) && !ownership.has_acls() && self.has_minio_defaults()
     }
 
     pub fn cluster_id(&self) -> cairn_storage_base::types::ClusterId {
@@ -175,91 +179,91 @@ impl Gateway {
 
     /// The cluster's level, which decides the formats that may be used.
     #[inline]
-    pub fn level(&self) -> cairn_storage_base::types::Level {
+    pub fn cluster_level(&self) -> cairn_storage_base::types::ClusterLevel {
         self.0.client.level()
     }
 
     #[inline]
-    pub fn data(&self) -> &DataPath {
-        &self.0.data
+    pub fn data_path(&self) -> &DataPath {
+        &self.0.data_path
     }
 
     #[inline]
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &GatewaySettings {
         &self.0.settings
     }
 
     /// The cache of users and access keys.
     #[inline]
-    pub fn users(&self) -> &Users {
+    pub fn users(&self) -> &UserCache {
         &self.0.users
     }
 
     /// The OpenID Connect providers.
     #[inline]
-    pub fn providers(&self) -> &Providers {
-        &self.0.providers
+    pub fn oidc_providers(&self) -> &OidcProviderCache {
+        &self.0.oidc_providers
     }
 
     /// The memory budget for buffered XML and JSON request bodies.
     #[inline]
-    pub fn documents(&self) -> &Documents {
-        &self.0.documents
+    pub fn document_budget(&self) -> &DocumentBudget {
+        &self.0.document_budget
     }
 
     /// The request rate limits.
     #[inline]
-    pub fn rates(&self) -> &Rates {
-        &self.0.rates
+    pub fn request_limiter(&self) -> &RequestRateLimiter {
+        &self.0.request_limiter
     }
 
     /// A cache, per user and metadata group, of how much of the user's limit on open multipart uploads the other groups
     /// leave unused.
     #[inline]
-    pub fn uploads_left(&self) -> &Cache<u32> {
-        &self.0.uploads_left
+    pub fn upload_allowances(&self) -> &ExpiringCache<u32> {
+        &self.0.upload_allowances
     }
 
     /// The undelivered access log lines.
     #[inline]
-    pub fn access_logs(&self) -> &AccessLogs {
+    pub fn access_logs(&self) -> &AccessLogBuffer {
         &self.0.access_logs
     }
 
     /// The event listeners.
     #[inline]
-    pub fn listeners(&self) -> &Listeners {
+    pub fn listeners(&self) -> &ListenerRegistry {
         &self.0.listeners
     }
 
     /// The viewers of this gateway's trace.
     #[inline]
-    pub fn tracer(&self) -> &Tracer {
+    pub fn tracer(&self) -> &RequestTracer {
         &self.0.tracer
     }
 
     /// Returns the node that has a disk.
-    pub fn node_of(&self, disk: DiskId) -> Option<NodeId> {
+    pub fn node_of_disk(&self, disk: DiskId) -> Option<NodeId> {
         self.0.client.map().disks.iter().find(|entry| entry.id == disk).map(|entry| entry.node)
     }
 
     /// Console sessions that were logged out on this gateway before they expired.
     #[inline]
-    pub fn logged_out(&self) -> &Logouts {
-        &self.0.logged_out
+    pub fn revoked_logins(&self) -> &RevokedLogins {
+        &self.0.revoked_logins
     }
 
     /// Delivers the pending access logs, waiting at most `timeout`.
-    pub async fn finish_access_logs(&self, timeout: Duration) {
-        self.0.access_logs.finish(self, timeout).await;
+    pub async fn flush_access_logs(&self, timeout: Duration) {
+        self.0.access_logs.flush(self, timeout).await;
     }
 }
 
 /// Lookups of users and access keys.
 impl Gateway {
     /// Looks up an access key. The result is at most one second old while the root group is available.
-    pub async fn user_by_access_key(&self, access_key: &str) -> Result<Option<Arc<KnownKey>>, S3Error> {
-        self.0.users.find(access_key).await
+    pub async fn find_access_key(&self, access_key: &str) -> Result<Option<Arc<CachedAccessKey>>, S3Error> {
+        self.0.users.find_access_key(access_key).await
     }
 
     /// Returns the named user, without the restrictions of any access key's policy, and whether the user is disabled.
@@ -282,35 +286,35 @@ impl Gateway {
     ///
     /// # Errors
     /// `ServiceUnavailable` if the root group cannot confirm the current users.
-    pub async fn gone(&self, ids: impl Iterator<Item = UserId>) -> Result<Vec<UserId>, S3Error> {
+    pub async fn find_deleted_users(&self, ids: impl Iterator<Item = UserId>) -> Result<Vec<UserId>, S3Error> {
         if !self.0.users.refresh().await {
             return Err(Code::ServiceUnavailable.into());
         }
-        let mut gone = Vec::new();
+        let mut deleted = Vec::new();
         for id in ids {
             if self.user_by_id(id).await?.is_none() {
-                gone.push(id);
+                deleted.push(id);
             }
         }
-        Ok(gone)
+        Ok(deleted)
     }
 
     /// Checks that all users named in an ACL exist.
     ///
     /// # Errors
     /// `InvalidArgument` for the first unknown user.
-    pub async fn check_grantees(&self, list: &Acl) -> Result<(), S3Error> {
-        let mut is_asked = false;
-        for (grantee, _) in &list.0 {
+    pub async fn check_grantees_exist(&self, acl: &Acl) -> Result<(), S3Error> {
+        let mut has_refreshed = false;
+        for (grantee, _) in &acl.0 {
             let Grantee::User(id) = grantee else { continue };
             let mut user = self.0.users.find_by_id(*id).await?;
-            if user.is_none() && !std::mem::replace(&mut is_asked, true) {
+            if user.is_none() && !std::mem::replace(&mut has_refreshed, true) {
                 // The user may have just been created through another gateway.
                 self.0.users.refresh().await;
                 user = self.0.users.find_by_id(*id).await?;
             }
-            if user.is_none() && *id != Identity::anonymous().id {
-                return Err(invalid_id(&id.to_string()));
+            if user.is_none() && *id != CallerIdentity::anonymous().id {
+                return Err(invalid_grantee_id_error(&id.to_string()));
             }
         }
         Ok(())
@@ -331,30 +335,30 @@ impl Gateway {
     pub async fn has_identity_provider(&self) -> Result<bool, S3Error> {
         Ok(self.0.settings.oidc.is_some()
             || self.0.settings.directory.is_some()
-            || self.0.users.has_providers().await?)
+            || self.0.users.has_oidc_providers().await?)
     }
 
     /// Whether this gateway lacks the master key for every user's secret access key, and so can verify no user's
     /// signature.
     #[inline]
-    pub fn is_locked_out(&self) -> bool {
-        self.0.users.are_locked()
+    pub fn lacks_master_key(&self) -> bool {
+        self.0.users.lacks_all_master_keys()
     }
 }
 
 /// The bucket cache, and the limits on anonymous lookups.
 impl Gateway {
     /// Returns the cached bucket, which may be stale.
-    pub fn known_bucket(&self, name: &str) -> Option<Arc<Bucket>> {
+    pub fn cached_bucket(&self, name: &str) -> Option<Arc<Bucket>> {
         let generation = self.0.client.map().generation.stamp();
-        self.0.buckets.get(name).filter(|bucket| bucket.is_of(generation))
+        self.0.buckets.get(name).filter(|bucket| bucket.is_from_generation(generation))
     }
 
-    pub(crate) fn remember_bucket(&self, bucket: Arc<Bucket>) {
+    pub(crate) fn cache_bucket(&self, bucket: Arc<Bucket>) {
         if bucket.logging.is_some() {
-            self.0.access_logs.want();
+            self.0.access_logs.mark_enabled();
         }
-        self.0.buckets.insert_heavy(&bucket.entry.name, bucket.clone(), BUCKET_LIFETIME, bucket.weight());
+        self.0.buckets.insert_weighted(&bucket.entry.name, bucket.clone(), BUCKET_CACHE_TTL, bucket.memory_kib());
     }
 
     /// Whether an anonymous request may look up this bucket name. The rate is limited, so that requests for random
@@ -362,8 +366,8 @@ impl Gateway {
     ///
     /// # Errors
     /// `NoSuchBucket` if the name was recently found missing.
-    pub(crate) fn may_look_up_anonymously(&self, name: &str) -> Result<bool, S3Error> {
-        if self.0.missing.get(name).is_some() {
+    pub(crate) fn admit_anonymous_lookup(&self, name: &str) -> Result<bool, S3Error> {
+        if self.0.missing_buckets.get(name).is_some() {
             return Err(no_such_bucket(name));
         }
         Ok(self.0.anonymous_lookups.try_admit_shared(Instant::now()))
@@ -371,17 +375,17 @@ impl Gateway {
 
     /// Whether an anonymous request may reload a cached bucket, which may have become public. These reloads have their
     /// own rate limit.
-    pub(crate) fn may_reload_anonymously(&self) -> bool {
+    pub(crate) fn admit_anonymous_reload(&self) -> bool {
         self.0.anonymous_reloads.try_admit_shared(Instant::now())
     }
 
-    pub(crate) fn remember_missing(&self, name: &str) {
-        self.0.missing.insert(name, (), MISSING_LIFETIME);
+    pub(crate) fn cache_missing_bucket(&self, name: &str) {
+        self.0.missing_buckets.insert(name, (), MISSING_BUCKET_TTL);
     }
 
     /// Drops a bucket name from the caches after this gateway changed the bucket.
-    pub fn forget_bucket(&self, name: &str) {
-        self.0.missing.remove(name);
+    pub fn invalidate_bucket(&self, name: &str) {
+        self.0.missing_buckets.remove(name);
         self.0.buckets.remove(name);
     }
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use cairn_storage_api::cluster::RootCredentials;
-use cairn_storage_api::meta::record::{Details, Entity, UserRecord};
+use cairn_storage_api::meta::record::{EntityDetails, IamEntityKind, UserRecord};
 use cairn_storage_api::seal::SealError;
 use cairn_storage_base::types::UserId;
 
 use crate::gateway::Gateway;
-use crate::identity::Identity;
-use crate::users::KnownKey;
+use crate::identity::CallerIdentity;
+use crate::users::CachedAccessKey;
 
 impl Gateway {
     /// Sets root credentials that are accepted for cluster status requests, and for nothing else, while the user table
@@ -25,15 +25,18 @@ impl Gateway {
         };
         let user =
             UserRecord { root: true, ..UserRecord::new(UserId::random(), "root", root.access_key.clone(), secret_key) };
-        let caller = Arc::new(Identity::of_user(&user, Details::among(&[], Entity::User, &user.name)));
-        let known = Arc::new(KnownKey::of_session(caller, user.secret_key, u64::MAX));
-        self.0.status_key.get_or_init(|| (user.access_key, known));
+        let caller = Arc::new(CallerIdentity::from_user(
+            &user,
+            EntityDetails::find_or_default(&[], IamEntityKind::User, &user.name),
+        ));
+        let cached_key = Arc::new(CachedAccessKey::for_session(caller, user.secret_key, u64::MAX));
+        self.0.status_credentials.get_or_init(|| (user.access_key, cached_key));
         Ok(())
     }
 
     /// Returns root as configured by [`Self::set_status_credentials`], if `access_key` is the configured access key.
     #[inline]
-    pub fn configured_root(&self, access_key: &str) -> Option<Arc<KnownKey>> {
-        self.0.status_key.get().filter(|(key, _)| key == access_key).map(|(_, known)| known.clone())
+    pub fn find_status_credentials(&self, access_key: &str) -> Option<Arc<CachedAccessKey>> {
+        self.0.status_credentials.get().filter(|(key, _)| key == access_key).map(|(_, cached_key)| cached_key.clone())
     }
 }

@@ -10,57 +10,57 @@ use std::sync::{Arc, LazyLock};
 
 use cairn_gateway_policy::{self as policy, Principal};
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::record::{Details, UserRecord};
+use cairn_storage_api::meta::record::{EntityDetails, UserRecord};
 use cairn_storage_base::types::UserId;
 
-pub use self::arn::{arn, built_in_arn};
-pub use self::rights::{Library, Rights, Role};
-pub use self::signer::Signer;
+pub use self::arn::{built_in_policy_arn, entity_arn};
+pub use self::rights::{CachedRole, IdentityPolicies, PolicyLibrary};
+pub use self::signer::SignerCredentials;
 
 /// The id of the cluster's single account, which all users belong to. It appears in ARNs. Every cluster uses the same
 /// id, so that policies are portable between clusters.
-pub const ACCOUNT: &str = "000000000000";
+pub const ACCOUNT_ID: &str = "000000000000";
 
 /// The canonical id that S3 shows for anonymous callers.
-const EVERYBODY: UserId =
+const ANONYMOUS_ID: UserId =
     UserId([0x65, 0xa0, 0x11, 0xa2, 0x9c, 0xdf, 0x8e, 0xc5, 0x33, 0xec, 0x3d, 0x1c, 0xca, 0xae, 0x92, 0x1c]);
 
 /// Prefix of the placeholder access key (followed by the user id) in the record of a user created through IAM. It
 /// contains spaces, so no request can use it as an access key. The placeholder's secret is random and never disclosed.
-pub const NO_KEY: &str = "no key: ";
+pub const PLACEHOLDER_KEY_PREFIX: &str = "no key: ";
 
 /// Prefix of the placeholder access key of a user who, as in AWS, needs a policy to create and list buckets. Starts
-/// with [`NO_KEY`].
-pub const NO_KEY_NOR_BUCKETS: &str = "no key: by policy: ";
+/// with [`PLACEHOLDER_KEY_PREFIX`].
+pub const NO_OWN_BUCKETS_KEY_PREFIX: &str = "no key: by policy: ";
 
 /// The last 8 bytes of a user id that mark the user as having only the rights that policies give, as in MinIO.
 ///
 /// The mark is in the id because the user record's format is frozen and its access key field, which marks users created
 /// through IAM, holds a real access key for such a user. No API can change an id. A random id has the mark with a
 /// probability of 2^-64.
-const POLICY_ONLY: [u8; 8] = *b"byPolicy";
+const POLICY_ONLY_ID_SUFFIX: [u8; 8] = *b"byPolicy";
 
 /// Generates the id of a new user who needs a policy to create and list buckets, and even to use its own buckets.
-pub fn policy_only_id() -> UserId {
+pub fn new_policy_only_id() -> UserId {
     let mut id = UserId::random();
-    id.0[8..].copy_from_slice(&POLICY_ONLY);
+    id.0[8..].copy_from_slice(&POLICY_ONLY_ID_SUFFIX);
     id
 }
 
 /// Returns whether the user needs a policy to create and list buckets.
-pub fn needs_policy(user: &UserRecord) -> bool {
-    user.access_key.starts_with(NO_KEY_NOR_BUCKETS) || is_policy_only(user.id)
+pub fn own_buckets_need_policy(user: &UserRecord) -> bool {
+    user.access_key.starts_with(NO_OWN_BUCKETS_KEY_PREFIX) || is_policy_only_id(user.id)
 }
 
-/// Returns whether a user's id is one of [`policy_only_id`].
-pub fn is_policy_only(id: UserId) -> bool {
-    id.0.ends_with(&POLICY_ONLY)
+/// Returns whether a user's id is one of [`new_policy_only_id`].
+pub fn is_policy_only_id(id: UserId) -> bool {
+    id.0.ends_with(&POLICY_ONLY_ID_SUFFIX)
 }
 
 /// How users get the right to create buckets: the cluster setting `own-buckets`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BucketCreation {
-    /// Users have it unless it is denied, except those for whom [`needs_policy`] holds.
+pub enum OwnBucketsSetting {
+    /// Users have it unless it is denied, except those for whom [`own_buckets_need_policy`] holds.
     ByDefault,
     /// Every user but root needs a policy that allows it.
     ByPolicy,
@@ -68,7 +68,7 @@ pub enum BucketCreation {
 
 /// The kind of caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum CallerKind {
     Anonymous,
     User,
     Root,
@@ -80,7 +80,7 @@ enum Kind {
 
 /// An authenticated user, a non-user with temporary credentials (a guest), or the anonymous caller.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct CallerIdentity {
     pub id: UserId,
     /// The owner of the buckets that this caller creates: the caller itself, or root for a guest (a role session, or a
     /// user of an identity provider).
@@ -88,23 +88,23 @@ pub struct Identity {
     pub name: String,
     /// The display name of `owner`.
     pub display_name: String,
-    kind: Kind,
+    kind: CallerKind,
     arn: String,
     /// The caller's id as text. For a guest, who owns nothing, this is the value of `aws:userid`.
     canonical_id: String,
     /// The policies that apply to the caller. For root, user and IAM group policies are not evaluated.
-    rights: Rights,
-    session: Option<Arc<Session>>,
+    rights: IdentityPolicies,
+    session: Option<Arc<CallerSession>>,
     /// Session tags, then user or role tags. If a tag key occurs twice, the first wins.
     tags: Arc<[(String, String)]>,
-    needs_policy: bool,
+    own_buckets_need_policy: bool,
     /// The credentials that the caller presented. Set only for requests to the admin API.
-    signer: Option<Arc<Signer>>,
+    credentials: Option<Arc<SignerCredentials>>,
 }
 
 /// The attributes of temporary credentials.
 #[derive(Debug, Default)]
-pub struct Session {
+pub struct CallerSession {
     /// The access key with which the temporary credentials were requested, or a placeholder if no key was used.
     pub by: String,
     /// The ARN of a guest's role, or of the user who created a federated user. Otherwise empty.
@@ -115,25 +115,25 @@ pub struct Session {
     pub facts: Vec<(String, String)>,
 }
 
-pub type Caller = Arc<Identity>;
+pub type Caller = Arc<CallerIdentity>;
 
-impl Identity {
+impl CallerIdentity {
     /// Returns the caller of unsigned requests.
     pub fn anonymous() -> Caller {
         static ANONYMOUS: LazyLock<Caller> = LazyLock::new(|| {
-            Arc::new(Identity {
-                id: EVERYBODY,
-                owner: EVERYBODY,
+            Arc::new(CallerIdentity {
+                id: ANONYMOUS_ID,
+                owner: ANONYMOUS_ID,
                 name: String::new(),
                 display_name: String::new(),
-                kind: Kind::Anonymous,
+                kind: CallerKind::Anonymous,
                 arn: String::new(),
                 canonical_id: String::new(),
-                rights: Rights::default(),
+                rights: IdentityPolicies::default(),
                 session: None,
                 tags: Arc::default(),
-                needs_policy: false,
-                signer: None,
+                own_buckets_need_policy: false,
+                credentials: None,
             })
         });
         ANONYMOUS.clone()
@@ -141,46 +141,52 @@ impl Identity {
 
     /// Builds a user from only an ARN, for simulating a policy with `gate::Rehearsal`. The user owns nothing and has no
     /// policies.
-    pub fn stand_in(arn: &str) -> Self {
+    pub fn for_simulation(arn: &str) -> Self {
         let (id, name) = (UserId(rand::random()), arn.rsplit('/').next().unwrap_or_default().to_owned());
         let (arn, canonical_id) = (arn.to_owned(), id.to_string());
-        Self { id, owner: id, name, kind: Kind::User, arn, canonical_id, ..Self::clone(&Self::anonymous()) }
+        Self { id, owner: id, name, kind: CallerKind::User, arn, canonical_id, ..Self::clone(&Self::anonymous()) }
     }
 
     /// Returns this user as authenticated by temporary credentials.
     #[inline]
-    pub fn in_session(&self, session: Session) -> Self {
+    pub fn with_session(&self, session: CallerSession) -> Self {
         Self { session: Some(session.into()), ..self.clone() }
     }
 
     /// Builds a guest: a caller that is not a user, and whose buckets belong to root. `id` identifies the guest in ACLs
     /// and limits.
-    pub fn guest(root: &Self, id: UserId, (arn, user_id): (String, String), rights: Rights, session: Session) -> Self {
+    pub fn new_guest(
+        root: &Self,
+        id: UserId,
+        (arn, user_id): (String, String),
+        rights: IdentityPolicies,
+        session: CallerSession,
+    ) -> Self {
         Self {
             id,
             owner: root.id,
             name: String::new(),
             display_name: root.display_name.clone(),
-            kind: Kind::Guest,
+            kind: CallerKind::Guest,
             arn,
             canonical_id: user_id,
             rights,
             session: Some(session.into()),
             tags: Arc::default(),
-            needs_policy: true,
-            signer: None,
+            own_buckets_need_policy: true,
+            credentials: None,
         }
     }
 
     /// Returns a federated user with all of this user's permissions, which the session policies then narrow.
-    pub fn federated(&self, (arn, federated_id): (String, String), session: Session) -> Self {
-        let session = Session { parent: self.arn.clone(), federated_id, ..session };
-        let rights = if self.is_root() { self.rights.of_root() } else { self.rights.clone() };
-        Self { kind: Kind::Federated, arn, rights, ..self.in_session(session) }
+    pub fn to_federated_user(&self, (arn, federated_id): (String, String), session: CallerSession) -> Self {
+        let session = CallerSession { parent: self.arn.clone(), federated_id, ..session };
+        let rights = if self.is_root() { self.rights.with_explicit_root_policy() } else { self.rights.clone() };
+        Self { kind: CallerKind::Federated, arn, rights, ..self.with_session(session) }
     }
 
     /// Adds tags that take precedence over the existing ones.
-    pub fn tagged(mut self, tags: &[(String, String)]) -> Self {
+    pub fn with_tags(mut self, tags: &[(String, String)]) -> Self {
         if !tags.is_empty() {
             self.tags = tags.iter().chain(&*self.tags).cloned().collect();
         }
@@ -189,71 +195,71 @@ impl Identity {
 
     /// Whether the caller needs a policy to create and list buckets.
     #[inline]
-    pub fn needs_policy(&self) -> bool {
-        self.needs_policy
+    pub fn own_buckets_need_policy(&self) -> bool {
+        self.own_buckets_need_policy
     }
 
     /// Whether the caller has rights in the buckets that it owns, even if no policy allows them.
     #[inline]
     pub fn has_owner_rights(&self) -> bool {
-        !is_policy_only(self.id)
+        !is_policy_only_id(self.id)
     }
 
     #[inline]
     pub fn is_federated(&self) -> bool {
-        self.kind == Kind::Federated
+        self.kind == CallerKind::Federated
     }
 
     /// Returns a copy of the identity with the credentials that the caller presented, so that the caller's permissions
     /// can be looked up again.
     #[inline]
-    pub fn with_signer(&self, signer: Option<Signer>) -> Caller {
-        Arc::new(Self { signer: signer.map(Arc::new), ..self.clone() })
+    pub fn with_credentials(&self, credentials: Option<SignerCredentials>) -> Caller {
+        Arc::new(Self { credentials: credentials.map(Arc::new), ..self.clone() })
     }
 
     #[inline]
-    pub fn signer(&self) -> Option<&Signer> {
-        self.signer.as_deref()
+    pub fn credentials(&self) -> Option<&SignerCredentials> {
+        self.credentials.as_deref()
     }
 
     /// Returns a copy of the identity with these policies.
     #[inline]
-    pub fn with_rights(&self, rights: Rights) -> Self {
+    pub fn with_rights(&self, rights: IdentityPolicies) -> Self {
         Self { rights, ..self.clone() }
     }
 
     #[inline]
-    pub fn rights(&self) -> &Rights {
+    pub fn rights(&self) -> &IdentityPolicies {
         &self.rights
     }
 
     #[inline]
     pub fn is_root(&self) -> bool {
-        self.kind == Kind::Root
+        self.kind == CallerKind::Root
     }
 
     #[inline]
     pub fn is_anonymous(&self) -> bool {
-        self.kind == Kind::Anonymous
+        self.kind == CallerKind::Anonymous
     }
 
     /// Returns the session if the caller uses temporary credentials.
     #[inline]
-    pub fn session(&self) -> Option<&Arc<Session>> {
+    pub fn session(&self) -> Option<&Arc<CallerSession>> {
         self.session.as_ref()
     }
 
     /// Whether the caller is a non-user whose permissions come from a role or from an identity provider's claims.
     #[inline]
     pub fn is_guest(&self) -> bool {
-        self.kind == Kind::Guest
+        self.kind == CallerKind::Guest
     }
 
     /// Returns the value of the condition key `aws:userid`.
-    pub fn user_id(&self) -> &str {
+    pub fn aws_userid(&self) -> &str {
         match (self.kind, &self.session) {
-            (Kind::Root, _) => ACCOUNT,
-            (Kind::Federated, Some(session)) => &session.federated_id,
+            (CallerKind::Root, _) => ACCOUNT_ID,
+            (CallerKind::Federated, Some(session)) => &session.federated_id,
             _ => &self.canonical_id,
         }
     }
@@ -266,9 +272,9 @@ impl Identity {
 
     /// Returns the caller as a principal for policy evaluation.
     pub fn principal(&self) -> Principal<'_> {
-        let identity = policy::Identity {
+        let identity = policy::PrincipalIdentity {
             arn: &self.arn,
-            account: ACCOUNT,
+            account: ACCOUNT_ID,
             canonical_id: &self.canonical_id,
             name: &self.name,
             id: &self.canonical_id,
@@ -276,31 +282,31 @@ impl Identity {
             tags: &self.tags,
         };
         match self.kind {
-            Kind::Anonymous => Principal::Anonymous,
-            Kind::User => Principal::User(identity),
-            Kind::Root => Principal::Root(identity),
-            Kind::Guest | Kind::Federated => {
+            CallerKind::Anonymous => Principal::Anonymous,
+            CallerKind::User => Principal::User(identity),
+            CallerKind::Root => Principal::Root(identity),
+            CallerKind::Guest | CallerKind::Federated => {
                 let arn = self.session.as_ref().map_or("", |session| &session.parent);
                 let canonical_id = if self.is_guest() { "" } else { identity.canonical_id };
-                let of = policy::Identity { arn, canonical_id, ..identity };
-                Principal::Session(policy::Session { arn: &self.arn, id: self.user_id(), of })
+                let of = policy::PrincipalIdentity { arn, canonical_id, ..identity };
+                Principal::Session(policy::PrincipalSession { arn: &self.arn, id: self.aws_userid(), of })
             }
         }
     }
 }
 
-impl From<&UserRecord> for Identity {
+impl From<&UserRecord> for CallerIdentity {
     fn from(user: &UserRecord) -> Self {
-        Self::of_user(user, &Details::NONE)
+        Self::from_user(user, &EntityDetails::NONE)
     }
 }
 
-impl Identity {
+impl CallerIdentity {
     /// Builds the identity of a user, without policies.
-    pub fn of_user(user: &UserRecord, details: &Details) -> Self {
+    pub fn from_user(user: &UserRecord, details: &EntityDetails) -> Self {
         let (kind, arn) = match user.root {
-            true => (Kind::Root, format!("arn:aws:iam::{ACCOUNT}:root")),
-            false => (Kind::User, format!("arn:aws:iam::{ACCOUNT}:user{}{}", details.path, user.name)),
+            true => (CallerKind::Root, format!("arn:aws:iam::{ACCOUNT_ID}:root")),
+            false => (CallerKind::User, format!("arn:aws:iam::{ACCOUNT_ID}:user{}{}", details.path, user.name)),
         };
         Self {
             id: user.id,
@@ -310,17 +316,17 @@ impl Identity {
             kind,
             arn,
             canonical_id: user.id.to_string(),
-            rights: Rights::default(),
+            rights: IdentityPolicies::default(),
             session: None,
             tags: details.tags.as_slice().into(),
-            needs_policy: needs_policy(user),
-            signer: None,
+            own_buckets_need_policy: own_buckets_need_policy(user),
+            credentials: None,
         }
     }
 }
 
 /// Returns the user who owns an access key, whether it is the first key or an additional one.
-pub fn key_owner<'a>(table: &'a UserTable, access_key: &str) -> Option<&'a UserRecord> {
-    let added = table.keys.iter().find(|key| key.access_key == access_key).map(|key| key.user);
-    table.users.iter().find(|user| Some(user.id) == added || user.access_key == access_key)
+pub fn find_key_owner<'a>(table: &'a UserTable, access_key: &str) -> Option<&'a UserRecord> {
+    let added_key_user = table.keys.iter().find(|key| key.access_key == access_key).map(|key| key.user);
+    table.users.iter().find(|user| Some(user.id) == added_key_user || user.access_key == access_key)
 }

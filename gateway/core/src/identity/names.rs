@@ -1,16 +1,16 @@
 //! The rules for the names and paths of IAM groups, roles and policies.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_api::meta::record::MAX_PATH_LEN;
+use cairn_storage_api::meta::record::MAX_IAM_PATH_LEN;
 
 /// The maximum length of a policy or IAM group name, in bytes, as in IAM.
 const MAX_NAME_LEN: usize = 128;
 
 /// Validates the name of a new entity.
-pub fn checked(name: &str) -> Result<String, S3Error> {
+pub fn validate_entity_name(name: &str) -> Result<String, S3Error> {
     if name.is_empty() || name.len() > MAX_NAME_LEN || !name.bytes().all(is_allowed_in_name) {
-        let rule = "A name must consist of 1 to 128 letters, digits and +=,.@_- characters.";
-        return Err(S3Error::with(Code::InvalidArgument, rule));
+        let message = "A name must consist of 1 to 128 letters, digits and +=,.@_- characters.";
+        return Err(S3Error::with(Code::InvalidArgument, message));
     }
     Ok(name.to_owned())
 }
@@ -23,7 +23,7 @@ fn is_allowed_in_name(byte: u8) -> bool {
 ///
 /// A space becomes `+`, and any other byte that a name cannot contain becomes `=` and two hexadecimal digits. Replacing
 /// them all with `-` would give groups with non-Latin names the same policy, and give groups existing policies.
-pub fn policy_name_of_group(group: &str) -> String {
+pub fn policy_name_for_group(group: &str) -> String {
     let escape = |byte: u8| match byte {
         b' ' => "+".to_owned(),
         byte if is_allowed_in_name(byte) => char::from(byte).to_string(),
@@ -34,7 +34,7 @@ pub fn policy_name_of_group(group: &str) -> String {
 
 /// Validates the name of a new policy. If it could be the name of a group, the error names that group's policy.
 pub fn validate_policy_name(name: &str) -> Result<String, S3Error> {
-    checked(name).map_err(|error| match checked(&policy_name_of_group(name)) {
+    validate_entity_name(name).map_err(|error| match validate_entity_name(&policy_name_for_group(name)) {
         Ok(escaped) => {
             let hint = format!("For an LDAP or OpenID Connect group of this name, name the policy {escaped}.");
             S3Error::with(error.code, format!("{} {hint}", error.message()))
@@ -44,11 +44,12 @@ pub fn validate_policy_name(name: &str) -> Result<String, S3Error> {
 }
 
 /// Validates the path of an entity.
-pub fn checked_path(path: &str) -> Result<String, S3Error> {
+pub fn validate_entity_path(path: &str) -> Result<String, S3Error> {
     let is_path = path.starts_with('/') && path.ends_with('/') && path != "//";
-    if !is_path || path.len() > MAX_PATH_LEN || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
-        let rule = "A path must begin and end with /, and have up to 512 printable ASCII characters, without spaces.";
-        return Err(S3Error::with(Code::InvalidArgument, rule));
+    if !is_path || path.len() > MAX_IAM_PATH_LEN || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let message =
+            "A path must begin and end with /, and have up to 512 printable ASCII characters, without spaces.";
+        return Err(S3Error::with(Code::InvalidArgument, message));
     }
     Ok(path.to_owned())
 }

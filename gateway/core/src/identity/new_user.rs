@@ -6,7 +6,7 @@ use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_base::types::{UserId, now_ms};
 use rand::Rng;
 
-use super::policy_only_id;
+use super::new_policy_only_id;
 
 /// Maximum length of a user name, in bytes.
 const MAX_NAME_LEN: usize = 64;
@@ -16,32 +16,32 @@ const ACCESS_KEY_LEN: usize = 20;
 const SECRET_KEY_LEN: usize = 40;
 
 /// Builds a user with random keys. Returns `InvalidArgument` for an invalid name or display name.
-pub fn new_user(wanted: NewUser) -> Result<UserRecord, S3Error> {
-    let name = checked_user_name(&wanted.name)?;
-    let display_name = wanted.display_name.unwrap_or_else(|| name.clone());
+pub fn new_user(request: NewUser) -> Result<UserRecord, S3Error> {
+    let name = validate_user_name(&request.name)?;
+    let display_name = request.display_name.unwrap_or_else(|| name.clone());
     if display_name.len() > 4 * MAX_NAME_LEN || display_name.chars().any(char::is_control) {
         return Err(S3Error::with(
             Code::InvalidArgument,
             "The display name is too long or has control characters. The limit is 256 bytes.",
         ));
     }
-    let (access_key, secret_key) = new_keys();
-    let id = if wanted.needs_policy { policy_only_id() } else { UserId::random() };
+    let (access_key, secret_key) = generate_key_pair();
+    let id = if request.needs_policy { new_policy_only_id() } else { UserId::random() };
     Ok(UserRecord { id, name, display_name, access_key, secret_key, root: false, created_ms: now_ms() })
 }
 
 /// Validates the name of a new or renamed user.
-pub fn checked_user_name(name: &str) -> Result<String, S3Error> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'@' | b'+' | b'=');
-    if name.is_empty() || name.len() > MAX_NAME_LEN || !name.bytes().all(allowed) {
-        let rule = "A user name must have 1 to 64 characters, using only letters, digits and -_.@+=.";
-        return Err(S3Error::with(Code::InvalidArgument, rule));
+pub fn validate_user_name(name: &str) -> Result<String, S3Error> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'@' | b'+' | b'=');
+    if name.is_empty() || name.len() > MAX_NAME_LEN || !name.bytes().all(is_allowed) {
+        let message = "A user name must have 1 to 64 characters, using only letters, digits and -_.@+=.";
+        return Err(S3Error::with(Code::InvalidArgument, message));
     }
     Ok(name.to_owned())
 }
 
 /// Generates an access key and its secret.
-pub fn new_keys() -> (String, String) {
+pub fn generate_key_pair() -> (String, String) {
     (
         random_text(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789", ACCESS_KEY_LEN),
         random_text(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789", SECRET_KEY_LEN),
@@ -60,13 +60,13 @@ mod tests {
 
     use super::*;
 
-    fn wanted(name: &str) -> NewUser {
+    fn user_request(name: &str) -> NewUser {
         NewUser { name: name.to_owned(), ..NewUser::default() }
     }
 
     #[test]
-    fn a_new_user_has_keys_of_its_own_and_is_not_root() {
-        let (first, second) = (new_user(wanted("anna")).unwrap(), new_user(wanted("anna")).unwrap());
+    fn a_new_user_has_unique_keys_and_is_not_root() {
+        let (first, second) = (new_user(user_request("anna")).unwrap(), new_user(user_request("anna")).unwrap());
         assert_ne!((first.id, &first.access_key), (second.id, &second.access_key));
         assert_ne!(first.secret_key, second.secret_key);
         assert_eq!((first.access_key.len(), first.secret_key.len()), (20, 40));
@@ -75,9 +75,9 @@ mod tests {
     }
 
     #[test]
-    fn names_are_plain() {
+    fn invalid_names_are_rejected() {
         for name in ["", "a b", "a/b", "ü", &"x".repeat(65)] {
-            assert!(new_user(wanted(name)).is_err(), "{name}");
+            assert!(new_user(user_request(name)).is_err(), "{name}");
         }
         let display_name = Some("Anna\n".to_owned());
         assert!(new_user(NewUser { name: "anna".to_owned(), display_name, needs_policy: false }).is_err());

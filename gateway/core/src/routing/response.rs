@@ -1,24 +1,24 @@
 //! The responses of Cairn's own APIs.
 
 use axum::response::{IntoResponse, Response};
-use cairn_gateway_admin_types::call::encode;
+use cairn_gateway_admin_types::call::encode_body;
 use cairn_gateway_protocol::error::S3Error;
 use http::{StatusCode, header};
 use serde::Serialize;
 
 /// A JSON response. Unlike axum's, it has its fields sorted by name.
-pub struct Json<T>(pub T);
+pub struct SortedJson<T>(pub T);
 
-pub type JsonReply<T> = Result<Json<T>, S3Error>;
+pub type JsonResult<T> = Result<SortedJson<T>, S3Error>;
 
-impl<T: Serialize> IntoResponse for Json<T> {
+impl<T: Serialize> IntoResponse for SortedJson<T> {
     fn into_response(self) -> Response {
         json_response(self.0)
     }
 }
 
 pub fn json_response(body: impl Serialize) -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], encode(&body)).into_response()
+    ([(header::CONTENT_TYPE, "application/json")], encode_body(&body)).into_response()
 }
 
 pub fn no_content() -> Response {

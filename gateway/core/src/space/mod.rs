@@ -8,73 +8,83 @@ mod space_test;
 use std::time::Duration;
 
 use cairn_storage_api::client::{Client, backup, usage};
-use cairn_storage_api::cluster::diagnosis::Facts;
+use cairn_storage_api::cluster::diagnosis::ClusterFacts;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-pub use self::analysis::{Analysis, Measurement};
+pub use self::analysis::{SpaceAnalysis, SpaceMeasurement};
 
 /// How long a result is reused. It grows with the cluster, because each gateway measures for itself.
-const MIN_LIFETIME: Duration = Duration::from_secs(5);
-const LIFETIME_PER_NODE: Duration = Duration::from_millis(250);
+const MIN_CACHE_TTL: Duration = Duration::from_secs(5);
+const CACHE_TTL_PER_NODE: Duration = Duration::from_millis(250);
 /// The longest delay of a `StorageFull` response.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-type Computation<T> = Shared<BoxFuture<'static, T>>;
+type SharedComputation<T> = Shared<BoxFuture<'static, T>>;
 
 /// A computation that concurrent and later callers share. It survives the cancellation of the caller that started it.
-struct Recent<T>(Mutex<Option<(Instant, Computation<T>)>>);
+struct CachedComputation<T>(Mutex<Option<(Instant, SharedComputation<T>)>>);
 
-impl<T> Default for Recent<T> {
+impl<T> Default for CachedComputation<T> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<T: Clone> Recent<T> {
-    fn get(&self, lifetime: Duration, start: impl FnOnce() -> BoxFuture<'static, T>) -> Computation<T> {
-        let mut slot = self.0.lock();
-        slot.take_if(|(started, _)| started.elapsed() >= lifetime);
-        slot.get_or_insert_with(|| (Instant::now(), start().shared())).1.clone()
+impl<T: Clone> CachedComputation<T> {
+    fn get_or_start(&self, ttl: Duration, start: impl FnOnce() -> BoxFuture<'static, T>) -> SharedComputation<T> {
+        let mut cached = self.0.lock();
+        cached.take_if(|(started, _)| started.elapsed() >= ttl);
+        cached.get_or_insert_with(|| (Instant::now(), start().shared())).1.clone()
     }
 }
 
 /// A gateway's recent findings about the use of space.
 #[derive(Default)]
 pub struct SpaceCache {
-    measurement: Recent<Measurement>,
-    explanation: Recent<Option<String>>,
+    measurement: CachedComputation<SpaceMeasurement>,
+    explanation: CachedComputation<Option<String>>,
 }
 
 impl SpaceCache {
     /// Returns a recent measurement.
-    pub fn measurement(&self, client: &Client) -> BoxFuture<'static, Measurement> {
-        self.measurement.get(lifetime(client), || measure(client.clone()).boxed()).boxed()
+    pub fn measurement(&self, client: &Client) -> BoxFuture<'static, SpaceMeasurement> {
+        self.measurement.get_or_start(cache_ttl(client), || measure_space(client.clone()).boxed()).boxed()
     }
 
     /// Returns the message for `StorageFull`, or `None` if the cause is unknown. Any client that may write sees it, so it
     /// names kinds of data, but no sizes, buckets or disks.
-    pub(crate) fn explain_full(&self, client: &Client) -> BoxFuture<'static, Option<String>> {
-        self.explanation.get(lifetime(client), || explain(client.clone(), self.measurement(client)).boxed()).boxed()
+    pub(crate) fn storage_full_message(&self, client: &Client) -> BoxFuture<'static, Option<String>> {
+        self.explanation
+            .get_or_start(cache_ttl(client), || {
+                build_storage_full_message(client.clone(), self.measurement(client)).boxed()
+            })
+            .boxed()
     }
 }
 
-fn lifetime(client: &Client) -> Duration {
-    MIN_LIFETIME.max(LIFETIME_PER_NODE * client.map().nodes.len() as u32)
+fn cache_ttl(client: &Client) -> Duration {
+    MIN_CACHE_TTL.max(CACHE_TTL_PER_NODE * client.map().nodes.len() as u32)
 }
 
-async fn measure(client: Client) -> Measurement {
-    let (usage, marked_chunks) = tokio::join!(usage::measure(&client), usage::marked_chunks(&client));
-    Measurement { usage, marked_chunks }
+async fn measure_space(client: Client) -> SpaceMeasurement {
+    let (usage, marked_chunks) =
+        tokio::join!(usage::measure_cluster_usage(&client), usage::measure_marked_chunks(&client));
+    SpaceMeasurement { usage, marked_chunks }
 }
 
-async fn explain(client: Client, measurement: BoxFuture<'static, Measurement>) -> Option<String> {
-    let all = async { tokio::join!(measurement, client.overview(), client.reports(), backup::status(&client)) };
-    let (measurement, overview, reports, backup) = timeout(EXPLAIN_TIMEOUT, all).await.ok()?;
-    let facts = Facts { overview: &overview.ok()?, reports: &reports, unavailable: &[] };
+async fn build_storage_full_message(
+    client: Client,
+    measurement: BoxFuture<'static, SpaceMeasurement>,
+) -> Option<String> {
+    let queries = async {
+        tokio::join!(measurement, client.overview(), client.node_reports(), backup::fetch_backup_status(&client))
+    };
+    let (measurement, overview, reports, backup) = timeout(EXPLAIN_TIMEOUT, queries).await.ok()?;
+    let facts = ClusterFacts { overview: &overview.ok()?, reports: &reports, unavailable: &[] };
     let is_backup_running = backup.is_ok_and(|backup| !backup.holds.is_empty());
-    let advice = Analysis::new(facts, client.level(), is_backup_running).advice(&measurement)?;
+    let advice = SpaceAnalysis::new(facts, client.level(), is_backup_running).advice(&measurement)?;
     Some(format!("There is not enough free space for new data. {advice} `cairn status` shows the sizes."))
 }

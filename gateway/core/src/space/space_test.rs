@@ -5,11 +5,12 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_thousand_callers_share_one_computation_even_if_the_first_is_cancelled() {
-    let recent = Recent::default();
-    let get = |caller: u32| recent.get(MIN_LIFETIME, || sleep(MIN_LIFETIME / 2).map(move |()| caller).boxed());
-    assert!(timeout(MIN_LIFETIME / 4, get(0)).await.is_err());
+    let cached = CachedComputation::default();
+    let get =
+        |caller: u32| cached.get_or_start(MIN_CACHE_TTL, || sleep(MIN_CACHE_TTL / 2).map(move |()| caller).boxed());
+    assert!(timeout(MIN_CACHE_TTL / 4, get(0)).await.is_err());
     assert_eq!(join_all((1..=1000).map(get)).await, [0; 1000]);
     assert_eq!(get(1).await, 0);
-    sleep(MIN_LIFETIME).await;
+    sleep(MIN_CACHE_TTL).await;
     assert_eq!(get(2).await, 2);
 }

@@ -1,20 +1,20 @@
 //! Uploads among slow clients. The clock is paused, so time passes only if an upload waits for a timer or a client.
 
-use cairn_storage_base::types::{Compression, Dedup, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, StorageRule};
-use cairn_storage_testing::fixtures::noise;
+use cairn_storage_base::types::{Compression, DedupMode, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, StorageRule};
+use cairn_storage_testing::fixtures::pseudorandom_bytes;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
 use crate::fake::FOREVER;
-use crate::intake::{BodySpec, Source};
+use crate::incoming_body::{BodySource, BodySpec};
 use crate::store;
 
 const MIB: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Uploads `data` at `rate` bytes per second, and then stalls if `declared` is longer.
-fn upload(
+fn spawn_upload(
     path: &DataPath,
     data: Bytes,
     (rate, declared): (usize, usize),
@@ -32,85 +32,92 @@ fn upload(
     }))
 }
 
-fn small_pool(form: &str) -> Rig {
-    Rig::with(&[1; 6], form, DataSettings { pool_bytes: 10 * MIB, ..DataSettings::default() })
+fn rig_with_small_pool(form: &str) -> ErasureRig {
+    ErasureRig::with_nodes(&[1; 6], form, DataSettings { pool_bytes: 10 * MIB, ..DataSettings::default() })
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_thousand_uploads_that_have_barely_begun_delay_nobody() {
     for form in ["copies", "4+2"] {
-        let rig = Rig::new(form);
-        let crowd: Vec<_> = (0..1_000).map(|_| upload(&rig.path, "begun".into(), (5, 5 << 30), None)).collect();
+        let rig = ErasureRig::new(form);
+        let uploads: Vec<_> = (0..1_000).map(|_| spawn_upload(&rig.path, "begun".into(), (5, 5 << 30), None)).collect();
         sleep(2 * SECOND).await;
-        let began = Instant::now();
-        rig.store(&bytes(100_000), None).await.unwrap();
-        assert!(began.elapsed() < SECOND && crowd.iter().all(|upload| !upload.is_finished()));
+        let started = Instant::now();
+        rig.store(&sample_bytes(100_000), None).await.unwrap();
+        assert!(started.elapsed() < SECOND && uploads.iter().all(|upload| !upload.is_finished()));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_uploads_keep_their_chunk_boundaries_while_memory_lasts() {
-    let (rig, data) = (Rig::new("copies"), Bytes::from(bytes(MAX_CHUNK_LEN + 5)));
+    let (rig, data) = (ErasureRig::new("copies"), Bytes::from(sample_bytes(MAX_CHUNK_LEN + 5)));
     // These take so many full blocks that the next upload gets short ones.
-    let _crowd: Vec<_> = (0..50).map(|_| upload(&rig.path, "begun".into(), (5, 64 * MIB), None)).collect();
-    let slow = upload(&rig.path, data.clone(), (200_000, data.len()), None).await.unwrap().unwrap();
-    let hashes: Vec<_> = data.chunks(MAX_CHUNK_LEN).map(|chunk| ChunkId::of(GROUP, chunk).hash).collect();
-    assert_eq!(Fake::spans(&slow).iter().map(|span| span.hash).collect::<Vec<_>>(), hashes);
+    let _uploads: Vec<_> = (0..50).map(|_| spawn_upload(&rig.path, "begun".into(), (5, 64 * MIB), None)).collect();
+    let slow = spawn_upload(&rig.path, data.clone(), (200_000, data.len()), None).await.unwrap().unwrap();
+    let hashes: Vec<_> = data.chunks(MAX_CHUNK_LEN).map(|chunk| ChunkId::from_content(GROUP, chunk).hash).collect();
+    assert_eq!(FakeDataCluster::spans_of_body(&slow).iter().map(|span| span.hash).collect::<Vec<_>>(), hashes);
 }
 
 /// Runs uploads at several rates, which together exceed the pool, beside a bystander.
-async fn exceed_the_pool(form: &str, rule: StorageRule, key: Option<DataKey>) {
-    let rig = small_pool(form);
+async fn run_uploads_beyond_pool(form: &str, rule: StorageRule, key: Option<DataKey>) {
+    let rig = rig_with_small_pool(form);
     let start = |seed: u8| {
-        let data: Bytes = noise(MIB, seed).into_iter().map(|byte| byte % 16).collect();
+        let data: Bytes = pseudorandom_bytes(MIB, seed).into_iter().map(|byte| byte % 16).collect();
         let rate = 50_000 + 1_001 * usize::from(seed);
-        (upload(&rig.path.with_rule(rule), data.clone(), (rate, MIB), key.clone()), data)
+        (spawn_upload(&rig.path.with_storage_rule(rule), data.clone(), (rate, MIB), key.clone()), data)
     };
-    let (began, crowd) = (Instant::now(), (0..12).map(start).collect::<Vec<_>>());
+    let (started, uploads) = (Instant::now(), (0..12).map(start).collect::<Vec<_>>());
     for _ in 0..10 {
         sleep(2 * SECOND).await;
-        let began = Instant::now();
-        rig.store(&bytes(100_000), None).await.unwrap();
-        assert!(began.elapsed() < SECOND / 10);
+        let started = Instant::now();
+        rig.store(&sample_bytes(100_000), None).await.unwrap();
+        assert!(started.elapsed() < SECOND / 10);
     }
     let mut chunks = 0;
-    for (upload, data) in crowd {
+    for (upload, data) in uploads {
         let body = upload.await.unwrap().unwrap();
-        assert!(rig.read_with(&body, 0..MIB, key.clone()).await.unwrap() == data);
-        chunks += Fake::spans(&body).len();
+        assert!(rig.read_range(&body, 0..MIB, key.clone()).await.unwrap() == data);
+        chunks += FakeDataCluster::spans_of_body(&body).len();
     }
-    assert!(began.elapsed() < 24 * SECOND, "the slowest client needs 22 s");
+    assert!(started.elapsed() < 24 * SECOND, "the slowest client needs 22 s");
     assert!((13..72).contains(&chunks), "{chunks}");
-    assert_eq!(rig.path.0.pool.in_use(), 0);
+    assert_eq!(rig.path.0.upload_budget.bytes_in_use(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn encrypted_and_coded_uploads_that_exceed_the_pool_all_keep_their_pace() {
-    exceed_the_pool("4+2", StorageRule::default(), DataKey::random(true)).await;
+    run_uploads_beyond_pool("4+2", StorageRule::default(), DataKey::random(true)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn compressed_uploads_that_exceed_the_pool_all_keep_their_pace() {
-    let rule = StorageRule { compression: Compression::Zstd, dedup: Dedup::Content, ..StorageRule::default() };
-    exceed_the_pool("copies", rule, None).await;
+    let rule = StorageRule { compression: Compression::Zstd, dedup: DedupMode::Content, ..StorageRule::default() };
+    run_uploads_beyond_pool("copies", rule, None).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn half_filled_chunks_of_fast_uploads_do_not_deadlock() {
-    let (rig, data) = (small_pool("4+2"), Bytes::from(bytes(2 * MIB)));
-    (0..6).for_each(|disk| rig.fake.faults(disk, |faults| faults.put_delay = SECOND / 10));
-    let crowd: Vec<_> = (0..8).map(|_| upload(&rig.path, data.clone(), (MIB, data.len()), None)).collect();
-    for upload in crowd {
+    let (rig, data) = (rig_with_small_pool("4+2"), Bytes::from(sample_bytes(2 * MIB)));
+    (0..6).for_each(|disk| rig.fake.set_faults(disk, |faults| faults.put_delay = SECOND / 10));
+    let uploads: Vec<_> = (0..8).map(|_| spawn_upload(&rig.path, data.clone(), (MIB, data.len()), None)).collect();
+    for upload in uploads {
         rig.assert_reads(&upload.await.unwrap().unwrap(), &data).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_without_chunks_to_spare_ends_none_below_its_minimum() {
+async fn a_body_near_the_chunk_limit_ends_no_chunk_below_the_minimum_length() {
     const MIN_LEN: usize = 600_000;
-    let rig = small_pool("copies");
-    let start = |seed| upload(&rig.path, noise(2 * MIB, seed).into(), (100_000, MIN_LEN * MAX_CHUNKS_PER_BODY), None);
-    let _crowd: Vec<_> = (0..20).map(start).collect();
+    let rig = rig_with_small_pool("copies");
+    let start = |seed| {
+        spawn_upload(
+            &rig.path,
+            pseudorandom_bytes(2 * MIB, seed).into(),
+            (100_000, MIN_LEN * MAX_CHUNKS_PER_BODY),
+            None,
+        )
+    };
+    let _uploads: Vec<_> = (0..20).map(start).collect();
     sleep(30 * SECOND).await;
     let lens: Vec<usize> = rig.fake.disks[0].chunks.lock().values().map(|chunk| chunk.len()).collect();
     assert!(lens.len() > 3 && lens.iter().all(|len| *len >= MIN_LEN), "{lens:?}");
@@ -118,31 +125,35 @@ async fn a_body_without_chunks_to_spare_ends_none_below_its_minimum() {
 
 #[tokio::test(start_paused = true)]
 async fn restored_chunks_that_have_barely_begun_delay_no_other() {
-    let rig = Rig::new("copies");
+    let rig = ErasureRig::new("copies");
     let stalled = |_| {
-        let (path, id) = (rig.path.clone(), ChunkId::of(GROUP, b"another chunk"));
+        let (path, id) = (rig.path.clone(), ChunkId::from_content(GROUP, b"another chunk"));
         let body = futures::stream::iter([Ok("begun".into())]).chain(futures::stream::pending());
         AbortOnDropHandle::new(tokio::spawn(async move { path.restore_chunk(id, MAX_CHUNK_LEN, body).await }))
     };
-    let crowd: Vec<_> = (0..24).map(stalled).collect();
+    let uploads: Vec<_> = (0..24).map(stalled).collect();
     sleep(SECOND).await;
-    let (began, data) = (Instant::now(), Bytes::from(bytes(MIB)));
-    rig.path.restore_chunk(ChunkId::of(GROUP, &data), MIB, futures::stream::iter([Ok(data)])).await.unwrap();
-    assert!(began.elapsed() < SECOND && crowd.iter().all(|restore| !restore.is_finished()));
+    let (started, data) = (Instant::now(), Bytes::from(sample_bytes(MIB)));
+    rig.path.restore_chunk(ChunkId::from_content(GROUP, &data), MIB, futures::stream::iter([Ok(data)])).await.unwrap();
+    assert!(started.elapsed() < SECOND && uploads.iter().all(|restore| !restore.is_finished()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_short_body_of_unknown_length_holds_only_its_bytes_while_a_disk_hangs() {
     for key in [None, DataKey::random(true)] {
-        let (rig, data) = (Rig::new("copies"), Bytes::from(bytes(20_000)));
-        rig.fake.faults(2, |faults| faults.put_delay = FOREVER);
+        let (rig, data) = (ErasureRig::new("copies"), Bytes::from(sample_bytes(20_000)));
+        rig.fake.set_faults(2, |faults| faults.put_delay = FOREVER);
         let (sha256, md5, checksum) = (None, None, RequestedChecksum::default());
         let spec =
             BodySpec { length: 5 << 30, is_exact: false, sha256, md5, checksum, may_inline: true, key: key.clone() };
-        let source = Source::Stream(futures::stream::iter([Ok(data.clone())]).boxed());
-        let (rule, commit) = (StorageRule::default(), store::Commit::AfterAllPieces);
-        let (stored, ..) = store::store(&rig.path.0, GROUP, source, spec, rule, commit).await.unwrap();
-        assert!((20_000..20_100).contains(&rig.path.0.pool.in_use()), "{}", rig.path.0.pool.in_use());
-        assert!(rig.read_with(&stored.body, 0..data.len(), key).await.unwrap() == data);
+        let source = BodySource::Stream(futures::stream::iter([Ok(data.clone())]).boxed());
+        let (rule, commit) = (StorageRule::default(), store::CommitTiming::AfterAllPieces);
+        let (stored, ..) = store::store_body(&rig.path.0, GROUP, source, spec, rule, commit).await.unwrap();
+        assert!(
+            (20_000..20_100).contains(&rig.path.0.upload_budget.bytes_in_use()),
+            "{}",
+            rig.path.0.upload_budget.bytes_in_use()
+        );
+        assert!(rig.read_range(&stored.body, 0..data.len(), key).await.unwrap() == data);
     }
 }

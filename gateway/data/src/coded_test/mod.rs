@@ -13,64 +13,66 @@ use cairn_gateway_protocol::checksum::RequestedChecksum;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::meta::command::NewBody;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, ManifestId, Row, Scheme, ShardTable, Slot, Table};
+use cairn_storage_base::types::{
+    ChunkId, ClusterMap, DiskId, ErasureScheme, ManifestId, PlacementRow, PlacementTable, ShardTable, Slot, StorageForm,
+};
 use cairn_storage_erasure::stripe;
 use futures::StreamExt;
 
-use crate::fake::{Fake, GROUP};
+use crate::fake::{FakeDataCluster, GROUP};
 use crate::{DataKey, DataPath, DataSettings, ReadError, ReadPlan};
 
 /// The length of most chunks here. At 4+2, each shard has two full blocks and a short one.
-const LEN: usize = 600_001;
+const CHUNK_LEN: usize = 600_001;
 /// The length of a shard's payload for such a chunk.
-const PAYLOAD: usize = 151_552;
+const SHARD_PAYLOAD_LEN: usize = 151_552;
 
-fn scheme(text: &str) -> Scheme {
-    let Ok(Form::Shards(scheme)) = text.parse() else { panic!("not a scheme: {text}") };
+fn parse_scheme(text: &str) -> ErasureScheme {
+    let Ok(StorageForm::Shards(scheme)) = text.parse() else { panic!("not a scheme: {text}") };
     scheme
 }
 
-fn disk(number: usize) -> DiskId {
+fn disk_id(number: usize) -> DiskId {
     DiskId([number as u8; 16])
 }
 
 /// Returns a table of one row, on the first `width` disks.
-fn table(width: usize) -> Arc<Table> {
-    let slots = (0..width).map(|number| Slot { disk: disk(number), filling: false }).collect();
-    Arc::new(Table::new(vec![Row { slots, ..Row::default() }]).unwrap())
+fn single_row_table(width: usize) -> Arc<PlacementTable> {
+    let slots = (0..width).map(|number| Slot { disk: disk_id(number), filling: false }).collect();
+    Arc::new(PlacementTable::new(vec![PlacementRow { slots, ..PlacementRow::default() }]).unwrap())
 }
 
 /// Sets the redundancy, and retires the previous scheme.
 pub(crate) fn set_redundancy(map: &mut ClusterMap, form: &str) {
     let layout = &mut map.layout;
-    (layout.redundancy, layout.copies) = (form.parse().unwrap(), Some(table(3)));
+    (layout.redundancy, layout.copies) = (form.parse().unwrap(), Some(single_row_table(3)));
     layout.retiring.extend(layout.shards.take());
-    if let Form::Shards(scheme) = layout.redundancy {
-        layout.shards = Some(ShardTable { scheme, table: table(scheme.width()) });
+    if let StorageForm::Shards(scheme) = layout.redundancy {
+        layout.shards = Some(ShardTable { scheme, table: single_row_table(scheme.width()) });
     }
 }
 
-fn shard_row(map: &mut ClusterMap) -> &mut Row {
+fn shard_row(map: &mut ClusterMap) -> &mut PlacementRow {
     &mut Arc::make_mut(&mut map.layout.shards.as_mut().unwrap().table).rows_mut()[0]
 }
 
-fn bytes(len: usize) -> Vec<u8> {
-    cairn_storage_testing::fixtures::noise(len, 0)
+fn sample_bytes(len: usize) -> Vec<u8> {
+    cairn_storage_testing::fixtures::pseudorandom_bytes(len, 0)
 }
 
-struct Rig {
-    fake: Arc<Fake>,
+struct ErasureRig {
+    fake: Arc<FakeDataCluster>,
     path: DataPath,
 }
 
-impl Rig {
+impl ErasureRig {
     /// Eight disks on one node.
     fn new(form: &str) -> Self {
-        Self::with(&[1; 8], form, DataSettings::default())
+        Self::with_nodes(&[1; 8], form, DataSettings::default())
     }
 
-    fn with(nodes: &[u64], form: &str, settings: DataSettings) -> Self {
-        let fake = Fake::on_nodes(nodes);
+    fn with_nodes(nodes: &[u64], form: &str, settings: DataSettings) -> Self {
+        let fake = FakeDataCluster::on_nodes(nodes);
         fake.change_map(|map| set_redundancy(map, form));
         Self { path: DataPath::new(fake.client(), settings), fake }
     }
@@ -80,10 +82,16 @@ impl Rig {
         Ok(self.path.store_stream(GROUP, stream, len, RequestedChecksum::default(), false, key).await?.body)
     }
 
-    async fn read_with(&self, body: &NewBody, range: Range<usize>, key: Option<DataKey>) -> Result<Vec<u8>, ReadError> {
+    async fn read_range(
+        &self,
+        body: &NewBody,
+        range: Range<usize>,
+        key: Option<DataKey>,
+    ) -> Result<Vec<u8>, ReadError> {
         let (first, last) = (range.start as u64, range.end as u64 - 1);
-        let plan = ReadPlan { manifest: ManifestId::random(), spans: Fake::spans(body), first, last, key };
-        let (mut pieces, mut read) = (std::pin::pin!(self.path.read(GROUP, plan)), Vec::new());
+        let plan =
+            ReadPlan { manifest: ManifestId::random(), spans: FakeDataCluster::spans_of_body(body), first, last, key };
+        let (mut pieces, mut read) = (std::pin::pin!(self.path.read_stream(GROUP, plan)), Vec::new());
         while let Some(piece) = pieces.next().await {
             read.extend_from_slice(&piece?);
         }
@@ -91,20 +99,20 @@ impl Rig {
     }
 
     async fn assert_reads(&self, body: &NewBody, data: &[u8]) {
-        assert!(self.read_with(body, 0..data.len(), None).await.unwrap() == data);
+        assert!(self.read_range(body, 0..data.len(), None).await.unwrap() == data);
     }
 
     /// Replaces all pieces by those of the chunk `data` in `form`, as conversion does.
-    fn convert(&self, data: &[u8], form: &str) {
-        let id = ChunkId::of(GROUP, data);
-        let form: Form = form.parse().unwrap();
+    fn convert_chunk(&self, data: &[u8], form: &str) {
+        let id = ChunkId::from_content(GROUP, data);
+        let form: StorageForm = form.parse().unwrap();
         let pieces = match form {
-            Form::Copies => vec![vec![Bytes::copy_from_slice(data)]; 3],
-            Form::Shards(scheme) => stripe::encode(id, scheme, &[Bytes::copy_from_slice(data)]).unwrap(),
+            StorageForm::Copies => vec![vec![Bytes::copy_from_slice(data)]; 3],
+            StorageForm::Shards(scheme) => stripe::encode_shards(id, scheme, &[Bytes::copy_from_slice(data)]).unwrap(),
         };
-        self.fake.disks.iter().for_each(|disk| disk.chunks.lock().retain(|piece, _| piece.chunk() != id));
+        self.fake.disks.iter().for_each(|disk| disk.chunks.lock().retain(|piece, _| piece.chunk_id() != id));
         for (position, piece) in pieces.iter().enumerate() {
-            self.fake.disks[position].chunks.lock().insert(id.piece(form, position).unwrap(), piece.concat());
+            self.fake.disks[position].chunks.lock().insert(id.piece_id(form, position).unwrap(), piece.concat());
         }
     }
 
@@ -129,7 +137,7 @@ impl Rig {
     }
 
     /// Waits for pending reports, and returns whether a read has queued a repair.
-    async fn has_reported(&self) -> bool {
+    async fn has_queued_repair(&self) -> bool {
         tokio::time::sleep(Duration::from_secs(1)).await;
         self.fake.commands.lock().iter().any(|(_, command)| matches!(command, Command::QueueRepair { .. }))
     }

@@ -4,23 +4,25 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, RangeService, RepairService};
-use cairn_storage_api::status::{Listed, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus};
+use cairn_storage_api::status::{
+    ChunkCopyStat, ListedChunk, PieceRelease, PieceStat, RangeReport, ScanStatus, ScrubStatus,
+};
 use cairn_storage_base::types::{ChunkId, Epoch};
 use futures::future::BoxFuture;
 
 use super::FakeDisk;
 
-type Response<T> = BoxFuture<'static, Result<T, DiskError>>;
+type FakeDiskFuture<T> = BoxFuture<'static, Result<T, DiskError>>;
 
-fn refused<T: Send + 'static>() -> Response<T> {
+fn unsupported_operation<T: Send + 'static>() -> FakeDiskFuture<T> {
     Box::pin(std::future::ready(Err(DiskError::Refused("not an operation of the data path".into()))))
 }
 
 impl RangeService for FakeDisk {
-    fn lookup(&self, ids: Vec<ChunkId>) -> Response<Vec<Option<PieceInfo>>> {
+    fn lookup(&self, ids: Vec<ChunkId>) -> FakeDiskFuture<Vec<Option<PieceStat>>> {
         let chunks = self.chunks.lock();
         let info = |id| {
-            Some(PieceInfo { id, len: chunks.get(&id)?.len() as u32, stored_ms: 0, touched_ms: 0, is_marked: false })
+            Some(PieceStat { id, len: chunks.get(&id)?.len() as u32, stored_ms: 0, touched_ms: 0, is_marked: false })
         };
         let response = match self.faults.lock().get_error.clone() {
             Some(error @ DiskError::Unavailable(_)) => Err(error),
@@ -29,28 +31,28 @@ impl RangeService for FakeDisk {
         Box::pin(std::future::ready(response))
     }
 
-    fn list_spans(&self, _: Vec<RangeInclusive<ChunkId>>, _: u32) -> Response<Vec<PieceInfo>> {
-        refused()
+    fn list_spans(&self, _: Vec<RangeInclusive<ChunkId>>, _: u32) -> FakeDiskFuture<Vec<PieceStat>> {
+        unsupported_operation()
     }
 
-    fn fetch(&self, _: Vec<(ChunkId, u32)>) -> Response<Vec<Option<Bytes>>> {
-        refused()
+    fn fetch(&self, _: Vec<(ChunkId, u32)>) -> FakeDiskFuture<Vec<Option<Bytes>>> {
+        unsupported_operation()
     }
 
-    fn confirm(&self, _: Vec<(ChunkId, Epoch)>) -> Response<Vec<bool>> {
-        refused()
+    fn confirm(&self, _: Vec<(ChunkId, Epoch)>) -> FakeDiskFuture<Vec<bool>> {
+        unsupported_operation()
     }
 
-    fn release(&self, _: Vec<Release>) -> Response<Vec<bool>> {
-        refused()
+    fn release(&self, _: Vec<PieceRelease>) -> FakeDiskFuture<Vec<bool>> {
+        unsupported_operation()
     }
 
-    fn hint_garbage(&self, _: Vec<ChunkId>) -> Response<()> {
-        refused()
+    fn hint_garbage(&self, _: Vec<ChunkId>) -> FakeDiskFuture<()> {
+        unsupported_operation()
     }
 
-    fn range_report(&self) -> Response<RangeReport> {
-        refused()
+    fn range_report(&self) -> FakeDiskFuture<RangeReport> {
+        unsupported_operation()
     }
 }
 
@@ -59,27 +61,27 @@ impl RepairService for FakeDisk {
         Ok(self)
     }
 
-    fn list(&self, _: Option<ChunkId>, _: u32) -> Response<Vec<Listed>> {
-        refused()
+    fn list(&self, _: Option<ChunkId>, _: u32) -> FakeDiskFuture<Vec<ListedChunk>> {
+        unsupported_operation()
     }
 
-    fn stat(&self, _: Vec<ChunkId>) -> Response<Vec<Option<Stat>>> {
-        refused()
+    fn stat(&self, _: Vec<ChunkId>) -> FakeDiskFuture<Vec<Option<ChunkCopyStat>>> {
+        unsupported_operation()
     }
 
-    fn scrub(&self, _: bool) -> Response<ScrubStatus> {
-        refused()
+    fn scrub(&self, _: bool) -> FakeDiskFuture<ScrubStatus> {
+        unsupported_operation()
     }
 
-    fn walk(&self, _: bool) -> Response<WalkStatus> {
-        refused()
+    fn walk(&self, _: bool) -> FakeDiskFuture<ScanStatus> {
+        unsupported_operation()
     }
 
-    fn verify(&self, _: ChunkId) -> Response<()> {
-        refused()
+    fn verify(&self, _: ChunkId) -> FakeDiskFuture<()> {
+        unsupported_operation()
     }
 
-    fn hold(&self, _: ChunkId, _: Epoch) -> Response<()> {
-        refused()
+    fn hold(&self, _: ChunkId, _: Epoch) -> FakeDiskFuture<()> {
+        unsupported_operation()
     }
 }

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{
-    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
+    Client, ClusterDisks, CommandResult, DiskError, DiskService, MetaService, RepairService, ServiceError,
 };
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::garbage::GarbageState;
 use cairn_storage_api::meta::record::ChunkSpan;
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
-use cairn_storage_api::status::Overview;
-use cairn_storage_base::buffer::BUFFER;
-use cairn_storage_base::shard::is_intact;
+use cairn_storage_api::meta::{Command, CommandEnvelope, CommandOutcome, Query, QueryResponse};
+use cairn_storage_api::status::ClusterOverview;
+use cairn_storage_base::buffer::BUFFER_LEN;
+use cairn_storage_base::shard::is_piece_intact;
 use cairn_storage_base::types::{
     ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupId, ManifestId, NodeId,
 };
@@ -27,12 +27,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{DataPath, DataSettings};
-use crate::response_budget::attach;
+use crate::response_budget::attach_guard;
 
 pub(crate) const GROUP: GroupId = GroupId(1);
 
 /// A cluster of disks in memory. Chunks are placed in the order of the map.
-pub(crate) struct Fake {
+pub(crate) struct FakeDataCluster {
     pub disks: Vec<Arc<FakeDisk>>,
     map: Mutex<Arc<ClusterMap>>,
     down: Mutex<HashSet<DiskId>>,
@@ -44,13 +44,13 @@ pub(crate) struct Fake {
     pub newer_map: Mutex<Option<Arc<ClusterMap>>>,
     pub queries: AtomicUsize,
     pub garbage: Mutex<GarbageState>,
-    pub traffic: Arc<Traffic>,
+    pub traffic: Arc<TrafficMeter>,
 }
 
 /// Tracks the in-flight writes to all disks, and the memory of their responses.
 #[derive(Default)]
-pub(super) struct Traffic {
-    under_way: Mutex<HashMap<ChunkId, (usize, usize)>>,
+pub(super) struct TrafficMeter {
+    in_flight: Mutex<HashMap<ChunkId, (usize, usize)>>,
     /// Peak total size of distinct chunks being written concurrently.
     pub peak_bytes: AtomicUsize,
     /// Total size of the pieces that were read and are still referenced.
@@ -61,16 +61,16 @@ pub(super) struct Traffic {
 pub(super) struct FakeDisk {
     pub id: DiskId,
     pub chunks: Mutex<HashMap<ChunkId, Vec<u8>>>,
-    pub faults: Mutex<Faults>,
+    pub faults: Mutex<InjectedDiskFaults>,
     pub puts: AtomicUsize,
     pub touched: Mutex<Vec<ChunkId>>,
     pub gets: Mutex<Vec<(ChunkId, Range<u32>)>>,
-    traffic: Arc<Traffic>,
+    traffic: Arc<TrafficMeter>,
 }
 
 /// The faults and delays injected into a disk.
 #[derive(Clone, Default)]
-pub(super) struct Faults {
+pub(super) struct InjectedDiskFaults {
     pub put_error: Option<DiskError>,
     pub get_error: Option<DiskError>,
     /// Number of upcoming gets that fail with `Busy`.
@@ -85,9 +85,9 @@ pub(super) struct Faults {
 /// Longer than any test waits.
 pub(crate) const FOREVER: Duration = Duration::from_secs(1 << 30);
 
-impl Fake {
+impl FakeDataCluster {
     pub(super) fn new(disks: usize) -> Arc<Self> {
-        let traffic = Arc::new(Traffic::default());
+        let traffic = Arc::new(TrafficMeter::default());
         let disks: Vec<_> = (0..disks)
             .map(|number| {
                 Arc::new(FakeDisk {
@@ -123,8 +123,8 @@ impl Fake {
         Client::new(self.clone(), self.clone())
     }
 
-    pub(super) fn path(self: &Arc<Self>, settings: DataSettings) -> DataPath {
-        DataPath::with_placement(self.client(), settings, map_order)
+    pub(super) fn data_path(self: &Arc<Self>, settings: DataSettings) -> DataPath {
+        DataPath::with_placement(self.client(), settings, place_in_map_order)
     }
 
     pub(super) fn set_down(&self, disk: usize) {
@@ -135,7 +135,7 @@ impl Fake {
         self.local.lock().insert(self.disks[disk].id);
     }
 
-    pub(super) fn set_state(&self, disk: usize, state: DiskState) {
+    pub(super) fn set_disk_state(&self, disk: usize, state: DiskState) {
         self.change_map(|map| map.disks[disk].state = state);
     }
 
@@ -155,16 +155,16 @@ impl Fake {
         fake
     }
 
-    pub(super) fn faults(&self, disk: usize, change: impl FnOnce(&mut Faults)) {
+    pub(super) fn set_faults(&self, disk: usize, change: impl FnOnce(&mut InjectedDiskFaults)) {
         change(&mut self.disks[disk].faults.lock());
     }
 
     /// Puts `chunks` on all disks and makes a manifest of them.
-    pub(super) fn manifest(&self, chunks: &[Vec<u8>]) -> (ManifestId, Vec<ChunkSpan>) {
+    pub(super) fn store_manifest(&self, chunks: &[Vec<u8>]) -> (ManifestId, Vec<ChunkSpan>) {
         let mut spans = Vec::new();
         let mut offset = 0;
         for chunk in chunks {
-            let id = ChunkId::of(GROUP, chunk);
+            let id = ChunkId::from_content(GROUP, chunk);
             for disk in &self.disks {
                 disk.chunks.lock().insert(id, chunk.clone());
             }
@@ -177,23 +177,23 @@ impl Fake {
     }
 
     /// The chunks of a body, as its manifest would have them.
-    pub(super) fn spans(body: &NewBody) -> Vec<ChunkSpan> {
+    pub(super) fn spans_of_body(body: &NewBody) -> Vec<ChunkSpan> {
         let NewBody::Chunks { chunks, .. } = body else { return Vec::new() };
         let mut offset = 0;
         let span = |chunk: &cairn_storage_api::meta::record::ChunkEntry| {
             offset += u64::from(chunk.len);
-            chunk.at(offset - u64::from(chunk.len))
+            chunk.to_span(offset - u64::from(chunk.len))
         };
         chunks.iter().map(span).collect()
     }
 }
 
 /// Placement for tests: all disks with a nonzero weight, in map order.
-fn map_order(_: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+fn place_in_map_order(_: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
     map.disks.iter().filter(|disk| disk.weight > 0).map(|disk| disk.id).collect()
 }
 
-impl Disks for Fake {
+impl ClusterDisks for FakeDataCluster {
     fn map(&self) -> Arc<ClusterMap> {
         self.map.lock().clone()
     }
@@ -223,28 +223,28 @@ impl Disks for Fake {
         self.local.lock().contains(&id)
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
         std::future::ready(Err(ServiceError::Unavailable)).boxed()
     }
 }
 
-impl MetaService for Fake {
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
+impl MetaService for FakeDataCluster {
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
         self.commands.lock().push((group, envelope.command));
         let delay = *self.command_delay.lock();
         async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            Ok(Ok(Outcome::Done))
+            Ok(Ok(CommandOutcome::Done))
         }
         .boxed()
     }
 
-    fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         self.queries.fetch_add(1, Ordering::Relaxed);
         if let Query::Garbage(_) = query {
-            return std::future::ready(Ok(Answer::Garbage(Box::new(self.garbage.lock().clone())))).boxed();
+            return std::future::ready(Ok(QueryResponse::Garbage(Box::new(self.garbage.lock().clone())))).boxed();
         }
         let Query::Chunks { manifest, offset, limit } = query else {
             return async { Err(ServiceError::Unavailable) }.boxed();
@@ -255,7 +255,7 @@ impl MetaService for Fake {
         let limit = limit.min(3) as usize;
         let spans = spans.iter().filter(|span| span.offset + u64::from(span.len) > offset).take(limit);
         let spans = spans.cloned().collect();
-        async { Ok(Answer::Chunks(spans)) }.boxed()
+        async { Ok(QueryResponse::Chunks(spans)) }.boxed()
     }
 }
 
@@ -264,21 +264,21 @@ impl DiskService for FakeDisk {
         self.puts.fetch_add(1, Ordering::Relaxed);
         let faults = {
             let mut faults = self.faults.lock();
-            let mut now = faults.clone();
+            let mut current_faults = faults.clone();
             if faults.busy_puts > 0 {
                 faults.busy_puts -= 1;
-                now.put_error = Some(DiskError::Busy);
+                current_faults.put_error = Some(DiskError::Busy);
             }
-            now
+            current_faults
         };
         async move {
-            let _passing = self.traffic.enter(id, data.iter().map(Bytes::len).sum());
+            let _in_flight = self.traffic.track_put(id, data.iter().map(Bytes::len).sum());
             tokio::time::sleep(faults.put_delay).await;
             if let Some(error) = faults.put_error {
                 return Err(error);
             }
             let bytes = data.concat();
-            assert!(is_intact(&id, &data), "the bytes do not match the id");
+            assert!(is_piece_intact(&id, &data), "the bytes do not match the id");
             self.chunks.lock().insert(id, bytes);
             Ok(())
         }
@@ -289,12 +289,12 @@ impl DiskService for FakeDisk {
         self.gets.lock().push((id, range.clone()));
         let faults = {
             let mut faults = self.faults.lock();
-            let mut now = faults.clone();
+            let mut current_faults = faults.clone();
             if faults.busy_gets > 0 {
                 faults.busy_gets -= 1;
-                now.get_error = Some(DiskError::Busy);
+                current_faults.get_error = Some(DiskError::Busy);
             }
-            now
+            current_faults
         };
         async move {
             tokio::time::sleep(faults.get_delay).await;
@@ -305,8 +305,8 @@ impl DiskService for FakeDisk {
             let bytes = chunks.get(&id).ok_or(DiskError::NotFound)?;
             let bytes = bytes.get(range.start as usize..range.end as usize);
             let bytes = bytes.ok_or_else(|| DiskError::Refused("a bad range".into()))?;
-            let pieces = bytes.chunks(bytes.len().div_ceil(2).clamp(1, BUFFER));
-            Ok(pieces.map(|piece| self.traffic.pin(piece)).collect())
+            let buffers = bytes.chunks(bytes.len().div_ceil(2).clamp(1, BUFFER_LEN));
+            Ok(buffers.map(|buffer| self.traffic.track_buffer(buffer)).collect())
         }
         .boxed()
     }
@@ -314,46 +314,46 @@ impl DiskService for FakeDisk {
     fn touch(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         let chunks = self.chunks.lock();
         self.touched.lock().extend(&ids);
-        let there = ids.iter().map(|id| chunks.contains_key(id)).collect();
-        tokio::time::sleep(self.faults.lock().touch_delay).map(|()| Ok(there)).boxed()
+        let present = ids.iter().map(|id| chunks.contains_key(id)).collect();
+        tokio::time::sleep(self.faults.lock().touch_delay).map(|()| Ok(present)).boxed()
     }
 }
 
-struct Pinned(Arc<Traffic>, usize);
+struct PinnedBytesGuard(Arc<TrafficMeter>, usize);
 
-impl Drop for Pinned {
+impl Drop for PinnedBytesGuard {
     fn drop(&mut self) {
         self.0.pinned_bytes.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
-impl Traffic {
-    fn pin(self: &Arc<Self>, piece: &[u8]) -> Bytes {
-        self.pinned_bytes.fetch_add(piece.len(), Ordering::Relaxed);
-        attach(Bytes::copy_from_slice(piece), Pinned(self.clone(), piece.len()))
+impl TrafficMeter {
+    fn track_buffer(self: &Arc<Self>, buffer: &[u8]) -> Bytes {
+        self.pinned_bytes.fetch_add(buffer.len(), Ordering::Relaxed);
+        attach_guard(Bytes::copy_from_slice(buffer), PinnedBytesGuard(self.clone(), buffer.len()))
     }
 
-    fn enter(self: &Arc<Self>, id: ChunkId, len: usize) -> impl Drop + use<> {
-        let mut under_way = self.under_way.lock();
-        under_way.entry(id).or_insert((0, len)).0 += 1;
-        let total: usize = under_way.values().map(|(_, len)| len).sum();
+    fn track_put(self: &Arc<Self>, id: ChunkId, len: usize) -> impl Drop + use<> {
+        let mut in_flight = self.in_flight.lock();
+        in_flight.entry(id).or_insert((0, len)).0 += 1;
+        let total: usize = in_flight.values().map(|(_, len)| len).sum();
         self.peak_bytes.fetch_max(total, Ordering::Relaxed);
-        InFlight { traffic: self.clone(), id }
+        InFlightPutGuard { traffic: self.clone(), id }
     }
 }
 
-struct InFlight {
-    traffic: Arc<Traffic>,
+struct InFlightPutGuard {
+    traffic: Arc<TrafficMeter>,
     id: ChunkId,
 }
 
-impl Drop for InFlight {
+impl Drop for InFlightPutGuard {
     fn drop(&mut self) {
-        let mut under_way = self.traffic.under_way.lock();
-        if let Some(entry) = under_way.get_mut(&self.id) {
+        let mut in_flight = self.traffic.in_flight.lock();
+        if let Some(entry) = in_flight.get_mut(&self.id) {
             entry.0 -= 1;
             if entry.0 == 0 {
-                under_way.remove(&self.id);
+                in_flight.remove(&self.id);
             }
         }
     }

@@ -3,23 +3,23 @@
 use bytes::{Buf, Bytes};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::block_memory::{BLOCK, BlockMemory, PAGE};
-use crate::cipher::{DataKey, plaintext_len, sealed_len};
+use crate::block_memory::{BlockMemory, PAGE_LEN, UPLOAD_BLOCK_LEN};
+use crate::cipher::{DataKey, encrypted_len, max_plaintext_len};
 
 /// Blocks up to this length, in bytes, are not aligned for direct writes. The spare page would put them into a larger
 /// size class of the allocator.
 const MAX_UNALIGNED_LEN: usize = 128 << 10;
 
 /// Reserved pool capacity. Capacity not used for a block is released on drop.
-pub(crate) struct Reservation {
+pub(crate) struct UploadBufferReservation {
     permit: OwnedSemaphorePermit,
     /// The offset within a memory page at which each block begins, chosen so that a disk can write it without a copy.
-    place: usize,
+    page_offset: usize,
 }
 
-impl Reservation {
-    pub(super) fn new(permit: OwnedSemaphorePermit, place: usize) -> Self {
-        Self { permit, place }
+impl UploadBufferReservation {
+    pub(super) fn new(permit: OwnedSemaphorePermit, page_offset: usize) -> Self {
+        Self { permit, page_offset }
     }
 
     /// Adds the capacity of another reservation from the same pool.
@@ -29,25 +29,26 @@ impl Reservation {
 
     /// Moves `bytes` of the capacity into a new reservation. Returns `None` if fewer are left.
     pub(crate) fn split(&mut self, bytes: usize) -> Option<Self> {
-        Some(Self { permit: self.permit.split(bytes)?, place: self.place })
+        Some(Self { permit: self.permit.split(bytes)?, page_offset: self.page_offset })
     }
 
-    /// Returns the next empty block: [`BLOCK`] bytes, or the rest of the reservation. With `is_to_be_sealed`, the block
+    /// Returns the next empty block: [`UPLOAD_BLOCK_LEN`] bytes, or the rest of the reservation. With `will_encrypt`, the block
     /// accepts less data, so that the data still fits after encryption.
-    pub(crate) fn block(&mut self, is_to_be_sealed: bool) -> Option<Block> {
-        let capacity = self.permit.num_permits().min(BLOCK);
+    pub(crate) fn take_block(&mut self, will_encrypt: bool) -> Option<UploadBlock> {
+        let capacity = self.permit.num_permits().min(UPLOAD_BLOCK_LEN);
         let permit = self.permit.split(capacity).filter(|_| capacity > 0)?;
         let is_aligned = capacity > MAX_UNALIGNED_LEN;
-        let bytes = BlockMemory::new(if is_aligned { capacity + PAGE } else { capacity });
-        let start = if is_aligned { (PAGE + self.place - bytes.as_ptr().addr() % PAGE) % PAGE } else { 0 };
-        let limit = if is_to_be_sealed { plaintext_len(capacity) } else { capacity };
-        Some(Block { bytes, start, end: start, limit, capacity, is_to_be_sealed, permit })
+        let bytes = BlockMemory::new(if is_aligned { capacity + PAGE_LEN } else { capacity });
+        let start =
+            if is_aligned { (PAGE_LEN + self.page_offset - bytes.as_ptr().addr() % PAGE_LEN) % PAGE_LEN } else { 0 };
+        let limit = if will_encrypt { max_plaintext_len(capacity) } else { capacity };
+        Some(UploadBlock { bytes, start, end: start, limit, capacity, will_encrypt, permit })
     }
 }
 
 /// A fixed-size buffer. Freezing it (making it immutable) yields [`Bytes`] that release the pool capacity when the last
 /// clone is dropped.
-pub(crate) struct Block {
+pub(crate) struct UploadBlock {
     bytes: BlockMemory,
     /// Maximum number of body bytes that the block accepts.
     limit: usize,
@@ -56,22 +57,22 @@ pub(crate) struct Block {
     /// Offset in `bytes` at which it ends. Later bytes may belong to an earlier upload.
     end: usize,
     capacity: usize,
-    is_to_be_sealed: bool,
+    will_encrypt: bool,
     permit: OwnedSemaphorePermit,
 }
 
-impl Block {
-    /// Moves as many bytes as fit, and at most `limit`, from the front of `from`. Returns the number of bytes moved.
-    pub(crate) fn fill(&mut self, from: &mut Bytes, limit: usize) -> usize {
-        let count = self.append(&from[..from.len().min(limit)]);
-        from.advance(count);
+impl UploadBlock {
+    /// Moves as many bytes as fit, and at most `limit`, from the front of `source`. Returns the number of bytes moved.
+    pub(crate) fn fill_from(&mut self, source: &mut Bytes, limit: usize) -> usize {
+        let count = self.append(&source[..source.len().min(limit)]);
+        source.advance(count);
         count
     }
 
-    /// Copies as many bytes as fit from the front of `from`, and returns their number.
-    pub(crate) fn append(&mut self, from: &[u8]) -> usize {
-        let count = (self.limit - self.as_ref().len()).min(from.len());
-        self.bytes[self.end..][..count].copy_from_slice(&from[..count]);
+    /// Copies as many bytes as fit from the front of `source`, and returns their number.
+    pub(crate) fn append(&mut self, source: &[u8]) -> usize {
+        let count = (self.limit - self.as_ref().len()).min(source.len());
+        self.bytes[self.end..][..count].copy_from_slice(&source[..count]);
         self.end += count;
         count
     }
@@ -85,25 +86,25 @@ impl Block {
     pub(crate) fn truncate(&mut self, len: usize) {
         self.end = self.end.min(self.start + len);
         let len = self.as_ref().len();
-        let needed = if self.is_to_be_sealed { sealed_len(len) } else { len };
-        if needed < self.capacity / 2 {
-            let mut exact = BlockMemory::new(needed);
+        let needed_len = if self.will_encrypt { encrypted_len(len) } else { len };
+        if needed_len < self.capacity / 2 {
+            let mut exact = BlockMemory::new(needed_len);
             exact[..len].copy_from_slice(self.as_ref());
-            drop(self.permit.split(self.capacity - needed));
-            (self.bytes, self.start, self.end, self.capacity) = (exact, 0, len, needed);
+            drop(self.permit.split(self.capacity - needed_len));
+            (self.bytes, self.start, self.end, self.capacity) = (exact, 0, len, needed_len);
         }
         self.limit = len;
     }
 
-    /// Encrypts the block as the piece of its chunk that begins at encryption segment `first`. Returns false on
+    /// Encrypts the block as the piece of its chunk that begins at encryption segment `first_segment`. Returns false on
     /// failure.
-    pub(crate) fn seal(&mut self, key: &DataKey, first: usize) -> bool {
+    pub(crate) fn encrypt(&mut self, key: &DataKey, first_segment: usize) -> bool {
         let len = self.as_ref().len();
-        let is_sealed = key.seal_segments(first, &mut self.bytes[self.start..], len);
-        if is_sealed {
-            self.end = self.start + sealed_len(len);
+        let is_encrypted = key.encrypt_segments(first_segment, &mut self.bytes[self.start..], len);
+        if is_encrypted {
+            self.end = self.start + encrypted_len(len);
         }
-        is_sealed
+        is_encrypted
     }
 
     pub(crate) fn freeze(self) -> Bytes {
@@ -111,13 +112,13 @@ impl Block {
     }
 }
 
-impl AsRef<[u8]> for Block {
+impl AsRef<[u8]> for UploadBlock {
     fn as_ref(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 }
 
-impl AsMut<[u8]> for Block {
+impl AsMut<[u8]> for UploadBlock {
     fn as_mut(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..self.end]
     }

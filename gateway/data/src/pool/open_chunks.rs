@@ -11,14 +11,14 @@ const SLACK_PER_CHUNK: usize = 1 << 10;
 /// The open chunks that have not been evicted.
 #[derive(Default)]
 pub(super) struct OpenChunks {
-    entries: HashMap<u64, Entry>,
+    entries: HashMap<u64, OpenChunkUsage>,
     bytes: usize,
     next_id: u64,
 }
 
-struct Entry {
+struct OpenChunkUsage {
     bytes: usize,
-    opened: Instant,
+    opened_at: Instant,
     /// A pinned chunk is never evicted.
     is_pinned: bool,
     eviction: CancellationToken,
@@ -30,10 +30,11 @@ impl OpenChunks {
     }
 
     /// Adds an empty chunk. Returns its id, and a token that is cancelled when the chunk must end.
-    pub(super) fn insert(&mut self, opened: Instant) -> (u64, CancellationToken) {
+    pub(super) fn insert(&mut self, opened_at: Instant) -> (u64, CancellationToken) {
         let eviction = CancellationToken::new();
         self.next_id += 1;
-        self.entries.insert(self.next_id, Entry { bytes: 0, opened, is_pinned: false, eviction: eviction.clone() });
+        self.entries
+            .insert(self.next_id, OpenChunkUsage { bytes: 0, opened_at, is_pinned: false, eviction: eviction.clone() });
         (self.next_id, eviction)
     }
 
@@ -60,7 +61,8 @@ impl OpenChunks {
             return;
         }
         let target = limit.saturating_sub(self.entries.len() * SLACK_PER_CHUNK);
-        let score = |entry: &Entry| entry.bytes as u128 * (now.duration_since(entry.opened).as_millis() + 1);
+        let score =
+            |entry: &OpenChunkUsage| entry.bytes as u128 * (now.duration_since(entry.opened_at).as_millis() + 1);
         let candidates = self.entries.iter().filter(|(_, entry)| entry.bytes > 0 && !entry.is_pinned);
         let mut candidates: BinaryHeap<_> = candidates.map(|(id, entry)| (score(entry), *id)).collect();
         while self.bytes > target

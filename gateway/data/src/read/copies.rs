@@ -9,42 +9,58 @@ use cairn_storage_base::types::{ClusterMap, DiskId, DiskState};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
 
-use super::findings::Findings;
-use super::holders::{self, Holder, Reach};
-use super::{BUSY_ATTEMPTS, Reader, Unit};
+use super::diagnosis::ReadDiagnosis;
+use super::holders::{self, CandidateDisk, ReadSearchScope};
+use super::{ChunkFetcher, ChunkRange, MAX_BUSY_ATTEMPTS};
 
 /// The disks that a read has yet to ask. Those outside the chunk's row are ranked only when they are needed, because
 /// that takes time in proportion to the size of the cluster.
-struct Candidates<'a> {
-    reader: &'a Reader,
+struct CopyCandidates<'a> {
+    reader: &'a ChunkFetcher,
     map: &'a ClusterMap,
-    unit: &'a Unit,
-    reach: Reach<'a>,
-    row: Vec<Holder>,
-    ranked: VecDeque<Holder>,
+    chunk_range: &'a ChunkRange,
+    scope: ReadSearchScope<'a>,
+    row: Vec<CandidateDisk>,
+    ranked: VecDeque<CandidateDisk>,
     has_ranked_all: bool,
-    asked: Vec<DiskId>,
+    tried_disks: Vec<DiskId>,
     /// The disks that were busy, each with the number of its next attempt.
-    retries: VecDeque<(Holder, u32)>,
+    retries: VecDeque<(CandidateDisk, u32)>,
 }
 
-impl<'a> Candidates<'a> {
-    fn new(reader: &'a Reader, map: &'a ClusterMap, unit: &'a Unit, reach: Reach<'a>) -> Self {
-        let row = holders::in_row(map, &unit.id, unit.len);
-        let mut ranked: Vec<Holder> = row.iter().copied().filter(|holder| reader.is_prompt(holder)).collect();
+impl<'a> CopyCandidates<'a> {
+    fn new(
+        reader: &'a ChunkFetcher,
+        map: &'a ClusterMap,
+        chunk_range: &'a ChunkRange,
+        scope: ReadSearchScope<'a>,
+    ) -> Self {
+        let row = holders::candidates_in_row(map, &chunk_range.id, chunk_range.chunk_len);
+        let mut ranked: Vec<CandidateDisk> =
+            row.iter().copied().filter(|holder| reader.is_responsive(holder)).collect();
         ranked.sort_by_key(|holder| !(holder.is_expected && reader.client.is_local(holder.disk)));
         reader.promote_least_loaded(&mut ranked);
-        let (asked, retries) = (Vec::new(), VecDeque::new());
-        Self { reader, map, unit, reach, row, ranked: ranked.into(), has_ranked_all: false, asked, retries }
+        let (tried_disks, retries) = (Vec::new(), VecDeque::new());
+        Self {
+            reader,
+            map,
+            chunk_range,
+            scope,
+            row,
+            ranked: ranked.into(),
+            has_ranked_all: false,
+            tried_disks,
+            retries,
+        }
     }
 
     /// Returns the next disk to ask, and the number of the attempt on it.
-    fn next(&mut self) -> Option<(Holder, u32)> {
+    fn next_holder(&mut self) -> Option<(CandidateDisk, u32)> {
         if self.ranked.is_empty() && !std::mem::replace(&mut self.has_ranked_all, true) {
-            self.ranked = self.rank_others().into();
+            self.ranked = self.rank_untried_disks().into();
         }
         let Some(holder) = self.ranked.pop_front() else { return self.retries.pop_front() };
-        self.asked.push(holder.disk);
+        self.tried_disks.push(holder.disk);
         Some((holder, 1))
     }
 
@@ -55,41 +71,44 @@ impl<'a> Candidates<'a> {
     /// Ranks the disks that were not asked yet. The base order is the row, placement order, and disks that no longer
     /// accept chunks. It is then sorted to prefer disks that are up, then those not recently slow, then assigned disks
     /// in this process.
-    fn rank_others(&self) -> Vec<Holder> {
+    fn rank_untried_disks(&self) -> Vec<CandidateDisk> {
         let (map, client) = (self.map, &self.reader.client);
-        let mut order = (self.reader.place)(&self.unit.id, map);
-        let assigned = if map.layout.uses_ranges() { 0 } else { map.copies() };
-        let may_be_coded = holders::may_be_coded(&map.layout, self.unit.len);
+        let mut order = (self.reader.placement_fn)(&self.chunk_range.id, map);
+        let assigned_count = if map.layout.uses_ranges() { 0 } else { map.copy_count() };
+        let may_be_coded = holders::may_be_coded(&map.layout, self.chunk_range.chunk_len);
         if may_be_coded {
             // The assigned disks and their first stand-ins, which include the disks that rendezvous hashing chose.
-            order.truncate(2 * map.copies());
-            order.splice(0..0, self.reach.found(self.unit.id));
+            order.truncate(2 * map.copy_count());
+            order.splice(0..0, self.scope.located_disks(self.chunk_range.id));
         } else {
             order.extend(map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| disk.id));
         }
-        let others = order.into_iter().enumerate().map(|(rank, disk)| Holder { disk, is_expected: rank < assigned });
-        let mut seen: HashSet<DiskId> = self.asked.iter().copied().collect();
-        let mut ranked: Vec<Holder> =
+        let others = order
+            .into_iter()
+            .enumerate()
+            .map(|(rank, disk)| CandidateDisk { disk, is_expected: rank < assigned_count });
+        let mut seen: HashSet<DiskId> = self.tried_disks.iter().copied().collect();
+        let mut ranked: Vec<CandidateDisk> =
             self.row.iter().copied().chain(others).filter(|it| seen.insert(it.disk)).collect();
-        if may_be_coded && matches!(self.reach, Reach::Likely) {
+        if may_be_coded && matches!(self.scope, ReadSearchScope::Likely) {
             ranked.retain(|holder| client.is_up(holder.disk));
         }
-        ranked.sort_by_cached_key(|Holder { disk, is_expected }| {
-            (!client.is_up(*disk), self.reader.slow.contains(*disk), !(*is_expected && client.is_local(*disk)))
+        ranked.sort_by_cached_key(|CandidateDisk { disk, is_expected }| {
+            (!client.is_up(*disk), self.reader.slow_disks.is_slow(*disk), !(*is_expected && client.is_local(*disk)))
         });
         self.reader.promote_least_loaded(&mut ranked);
         ranked
     }
 }
 
-impl Reader {
-    fn is_prompt(&self, holder: &Holder) -> bool {
-        self.client.is_up(holder.disk) && !self.slow.contains(holder.disk)
+impl ChunkFetcher {
+    fn is_responsive(&self, holder: &CandidateDisk) -> bool {
+        self.client.is_up(holder.disk) && !self.slow_disks.is_slow(holder.disk)
     }
 
     /// Chooses by load among the leading disks of `ranked` that are prompt and should have the copy.
-    fn promote_least_loaded(&self, ranked: &mut [Holder]) {
-        let choices = ranked.iter().take_while(|holder| holder.is_expected && self.is_prompt(holder)).count();
+    fn promote_least_loaded(&self, ranked: &mut [CandidateDisk]) {
+        let choices = ranked.iter().take_while(|holder| holder.is_expected && self.is_responsive(holder)).count();
         self.loads.promote_best(&mut ranked[..choices]);
     }
 
@@ -99,49 +118,51 @@ impl Reader {
     pub(super) async fn read_copies(
         &self,
         map: &ClusterMap,
-        unit: &Unit,
-        reach: Reach<'_>,
-        findings: &Findings,
+        chunk_range: &ChunkRange,
+        scope: ReadSearchScope<'_>,
+        diagnosis: &ReadDiagnosis,
     ) -> Option<Vec<Bytes>> {
-        let id = unit.id;
-        let ask = |(holder, attempt): (Holder, u32)| async move {
-            (holder, attempt, self.read_from_disk(holder.disk, attempt, id, unit.range.clone()).await)
+        let id = chunk_range.id;
+        let read_copy = |(holder, attempt): (CandidateDisk, u32)| async move {
+            (holder, attempt, self.read_from_disk(holder.disk, attempt, id, chunk_range.range.clone()).await)
         };
-        let mut candidates = Candidates::new(self, map, unit, reach);
+        let mut candidates = CopyCandidates::new(self, map, chunk_range, scope);
         let (mut calls, mut hedges, mut damaged) = (FuturesUnordered::new(), Vec::new(), Vec::new());
         loop {
             if calls.is_empty() {
-                let Some(next) = candidates.next() else { break };
-                calls.push(ask(next));
+                let Some(next) = candidates.next_holder() else { break };
+                calls.push(read_copy(next));
             }
             let hedge = async {
                 sleep(self.settings.hedge_after).await;
-                self.hedges.acquire_many((unit.range.len() >> 20).max(1) as u32).await
+                self.hedge_permits.acquire_many((chunk_range.range.len() >> 20).max(1) as u32).await
             };
             let may_hedge = candidates.may_have_more();
             let response = tokio::select! {
                 biased;
                 response = calls.next() => response,
                 permit = hedge, if may_hedge => {
-                    let slow = candidates.asked.len();
-                    if let Some(next) = candidates.next() {
+                    let slow_count = candidates.tried_disks.len();
+                    if let Some(next) = candidates.next_holder() {
                         metrics::counter!("cairn_reads_hedged_total").increment(1);
-                        self.slow.mark(&candidates.asked[..slow]);
+                        self.slow_disks.record_slow(&candidates.tried_disks[..slow_count]);
                         hedges.extend(permit);
-                        calls.push(ask(next));
+                        calls.push(read_copy(next));
                     }
                     None
                 }
             };
             let Some((holder, attempt, response)) = response else { continue };
             match response {
-                Ok(pieces) => {
-                    findings.note_intact_copy(holder.disk);
-                    return Some(pieces);
+                Ok(buffers) => {
+                    diagnosis.record_intact_copy(holder.disk);
+                    return Some(buffers);
                 }
-                Err(DiskError::Busy) if attempt < BUSY_ATTEMPTS => candidates.retries.push_back((holder, attempt + 1)),
+                Err(DiskError::Busy) if attempt < MAX_BUSY_ATTEMPTS => {
+                    candidates.retries.push_back((holder, attempt + 1))
+                }
                 Err(error) => {
-                    findings.note(holder.disk, id, &error, holder.is_expected);
+                    diagnosis.record_failure(holder.disk, id, &error, holder.is_expected);
                     if matches!(error, DiskError::Corrupt | DiskError::Unreadable(_)) {
                         damaged.push(holder.disk);
                     }
@@ -149,11 +170,12 @@ impl Reader {
             }
         }
         if damaged.len() > 1 {
-            let by_block = read_by_block(unit.range.clone(), damaged, |disk, at| self.read_with_retries(disk, id, at));
+            let by_block =
+                read_by_block(chunk_range.range.clone(), damaged, |disk, at| self.read_with_retries(disk, id, at));
             match Box::pin(by_block).await {
-                Ok(pieces) => return Some(pieces),
+                Ok(buffers) => return Some(buffers),
                 Err(DiskError::Corrupt) => {}
-                Err(_) => findings.note_unreachable(),
+                Err(_) => diagnosis.record_unreachable(),
             }
         }
         None

@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 use super::load::{LATENCY_LIFETIME, MIN_SLOW_TIME};
 use super::*;
 use crate::coded_test::set_redundancy;
-use crate::fake::{Fake, GROUP};
-use crate::response_budget::Pace;
+use crate::fake::{FakeDataCluster, GROUP};
+use crate::response_budget::ConsumerPace;
 use crate::{DataPath, ReadPlan};
 
 const MIB: usize = 1 << 20;
@@ -28,27 +28,27 @@ enum Encoding {
 
 /// A cluster with one chunk, which its objects repeat.
 #[derive(Clone)]
-struct Rig {
-    fake: Arc<Fake>,
+struct DownloadRig {
+    fake: Arc<FakeDataCluster>,
     path: DataPath,
     data: Bytes,
     span: ChunkSpan,
     key: Option<DataKey>,
 }
 
-impl Rig {
+impl DownloadRig {
     async fn new(form: &str, encoding: Encoding, chunk_mib: usize, budget_mib: usize) -> Self {
-        let fake = Fake::new(6);
+        let fake = FakeDataCluster::new(6);
         fake.change_map(|map| set_redundancy(map, form));
-        let path = fake.path(DataSettings { read_pool_bytes: budget_mib * MIB, ..DataSettings::default() });
+        let path = fake.data_path(DataSettings { read_pool_bytes: budget_mib * MIB, ..DataSettings::default() });
         let pattern: Vec<u8> = (0..1031u32).map(|at| (at * at % 61) as u8).collect();
         let data = Bytes::from(pattern.repeat(chunk_mib << 10)).slice(..chunk_mib * MIB);
         let key = DataKey::random(false).filter(|_| encoding == Encoding::Encrypted);
         let zstd = StorageRule { compression: Compression::Zstd, ..StorageRule::default() };
-        let path = if encoding == Encoding::Compressed { path.with_rule(zstd) } else { path };
+        let path = if encoding == Encoding::Compressed { path.with_storage_rule(zstd) } else { path };
         let (body, len) = (futures::stream::iter([Ok(data.clone())]), data.len() as u64);
         let stored = path.store_stream(GROUP, body, len, RequestedChecksum::default(), false, key.clone()).await;
-        let span = Fake::spans(&stored.unwrap().body).remove(0);
+        let span = FakeDataCluster::spans_of_body(&stored.unwrap().body).remove(0);
         assert_eq!((span.len as usize, span.compressed_len.is_some()), (data.len(), encoding == Encoding::Compressed));
         Self { fake, path, data, span, key }
     }
@@ -59,11 +59,11 @@ impl Rig {
     }
 
     async fn open(&self, len: usize) -> Body {
-        self.path.open(GROUP, self.plan(len)).await.unwrap()
+        self.path.open_response_body(GROUP, self.plan(len)).await.unwrap()
     }
 
     /// Checks a frame at `position` of an object, and advances the position.
-    fn check(&self, position: &mut usize, frame: &[u8]) {
+    fn assert_frame(&self, position: &mut usize, frame: &[u8]) {
         assert!(self.data[*position % self.data.len()..].starts_with(frame));
         *position += frame.len();
     }
@@ -73,15 +73,15 @@ impl Rig {
         self.take_reads();
         let (mut frames, mut position, mut peak) = (self.open(len).await.into_data_stream(), 0, 0);
         while let Some(frame) = frames.next().await {
-            self.check(&mut position, &frame.unwrap());
-            peak = peak.max(self.charged());
+            self.assert_frame(&mut position, &frame.unwrap());
+            peak = peak.max(self.budget_used());
         }
         assert_eq!(position, len);
         (self.take_reads().concat(), peak)
     }
 
     /// Reads as a connection to a client at 50 KiB/s: the socket takes the first bytes at once, and 128 KiB are queued.
-    async fn trickle(self, progress: Arc<AtomicUsize>) {
+    async fn download_slowly(self, progress: Arc<AtomicUsize>) {
         let (mut frames, mut position) = (self.open(64 * MIB).await.into_data_stream(), 0);
         let mut queue = VecDeque::new();
         loop {
@@ -94,7 +94,7 @@ impl Rig {
             if position >= 128 << 10 {
                 sleep(Duration::from_secs(frame.len() as u64) / (50 << 10)).await;
             }
-            self.check(&mut position, &frame);
+            self.assert_frame(&mut position, &frame);
             progress.store(position, Relaxed);
         }
     }
@@ -103,61 +103,62 @@ impl Rig {
         self.fake.disks.iter().map(|disk| disk.gets.lock().drain(..).map(|(_, range)| range.len()).collect()).collect()
     }
 
-    fn charged(&self) -> usize {
-        self.path.0.budget.used()
+    fn budget_used(&self) -> usize {
+        self.path.0.response_budget.used_bytes()
     }
 
     fn set_latency(&self, disks: Range<usize>, ms: u64) {
-        disks.for_each(|disk| self.fake.faults(disk, |faults| faults.get_delay = Duration::from_millis(ms)));
+        disks.for_each(|disk| self.fake.set_faults(disk, |faults| faults.get_delay = Duration::from_millis(ms)));
     }
 }
 
 /// Runs 500 slow readers that start at once, and then a fast one beside them.
-async fn crowd(form: &str, encoding: Encoding, budget_mib: usize) -> Vec<usize> {
-    let rig = Rig::new(form, encoding, 4, budget_mib).await;
+async fn run_slow_readers(form: &str, encoding: Encoding, budget_mib: usize) -> Vec<usize> {
+    let rig = DownloadRig::new(form, encoding, 4, budget_mib).await;
     rig.set_latency(0..6, 1);
     let progress: Vec<Arc<AtomicUsize>> = (0..500).map(|_| Arc::default()).collect();
-    let mut readers: JoinSet<()> = progress.iter().map(|progress| rig.clone().trickle(progress.clone())).collect();
+    let mut readers: JoinSet<()> =
+        progress.iter().map(|progress| rig.clone().download_slowly(progress.clone())).collect();
     for _ in 0..70 {
         sleep(Duration::from_millis(100)).await;
         assert!(rig.fake.traffic.pinned_bytes.load(Relaxed) <= budget_mib * MIB);
     }
-    let least = progress.iter().map(|bytes| bytes.load(Relaxed)).min().unwrap();
-    assert!(least >= 256 << 10, "a reader got only {least} bytes");
+    let min_progress = progress.iter().map(|bytes| bytes.load(Relaxed)).min().unwrap();
+    assert!(min_progress >= 256 << 10, "a reader got only {min_progress} bytes");
     let (reads, _) = rig.download(16 * MIB).await;
     assert!(readers.try_join_next().is_none());
     readers.shutdown().await;
-    assert_eq!(rig.charged(), 0);
+    assert_eq!(rig.budget_used(), 0);
     reads
 }
 
-fn count_long(reads: &[usize]) -> usize {
+fn count_long_reads(reads: &[usize]) -> usize {
     reads.iter().filter(|len| **len > MIB * 3 / 4).count()
 }
 
 // A server's responses get about 80 MiB of a budget of 1 GiB, and 24 MiB of 384 MiB.
 
 #[tokio::test(start_paused = true)]
-async fn a_crowd_progresses_and_leaves_long_reads_to_a_fast_reader() {
-    assert_eq!(count_long(&crowd("copies", Encoding::Plain, 24).await), 16);
+async fn many_slow_readers_progress_and_leave_long_reads_to_a_fast_reader() {
+    assert_eq!(count_long_reads(&run_slow_readers("copies", Encoding::Plain, 24).await), 16);
     // Here the fast reader starts while the crowd's reads hold the memory, so its first MiB comes in pieces.
-    assert_eq!(count_long(&crowd("copies", Encoding::Plain, 80).await), 15);
+    assert_eq!(count_long_reads(&run_slow_readers("copies", Encoding::Plain, 80).await), 15);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crowd_progresses_on_encrypted_shards() {
-    assert_eq!(count_long(&crowd("4+2", Encoding::Encrypted, 24).await), 16);
+async fn many_slow_readers_progress_on_encrypted_shards() {
+    assert_eq!(count_long_reads(&run_slow_readers("4+2", Encoding::Encrypted, 24).await), 16);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crowd_progresses_on_compressed_chunks() {
-    crowd("copies", Encoding::Compressed, 24).await;
+async fn many_slow_readers_progress_on_compressed_chunks() {
+    run_slow_readers("copies", Encoding::Compressed, 24).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fast_reader_of_distant_disks_has_tens_of_mebibytes_in_flight_in_whole_chunks_or_shards() {
     for (form, piece_mib) in [("copies", 8), ("4+2", 2)] {
-        let rig = Rig::new(form, Encoding::Plain, 8, 80).await;
+        let rig = DownloadRig::new(form, Encoding::Plain, 8, 80).await;
         rig.set_latency(0..6, 30);
         let (reads, peak) = rig.download(128 * MIB).await;
         let whole_mib = reads.iter().filter(|len| **len == piece_mib * MIB).count() * piece_mib;
@@ -168,7 +169,7 @@ async fn a_fast_reader_of_distant_disks_has_tens_of_mebibytes_in_flight_in_whole
 
 #[tokio::test(start_paused = true)]
 async fn prompt_disks_are_read_in_units_that_fit_the_cpu_cache() {
-    let rig = Rig::new("copies", Encoding::Plain, 4, 256).await;
+    let rig = DownloadRig::new("copies", Encoding::Plain, 4, 256).await;
     assert_eq!(rig.download(MIB).await.0, [MIB]);
     assert_eq!(rig.download(64 * MIB).await, (vec![MIB; 64], 4 * MIB - (256 << 10)));
 }
@@ -176,43 +177,43 @@ async fn prompt_disks_are_read_in_units_that_fit_the_cpu_cache() {
 #[tokio::test(start_paused = true)]
 async fn a_paused_reader_gives_back_its_read_ahead_and_resumes_at_the_right_byte() {
     for encoding in [Encoding::Plain, Encoding::Encrypted, Encoding::Compressed] {
-        let rig = Rig::new("copies", encoding, 1, 256).await;
+        let rig = DownloadRig::new("copies", encoding, 1, 256).await;
         rig.set_latency(0..6, 30);
         let (mut frames, mut position) = (rig.open(48 * MIB).await.into_data_stream(), 0);
         for pause_at in [1, 30 * MIB + 1, 48 * MIB] {
             while position < pause_at {
-                rig.check(&mut position, &frames.next().await.unwrap().unwrap());
+                rig.assert_frame(&mut position, &frames.next().await.unwrap().unwrap());
             }
-            assert!(rig.charged() > MIB || position == 48 * MIB);
+            assert!(rig.budget_used() > MIB || position == 48 * MIB);
             sleep(Duration::from_secs(3)).await;
-            assert_eq!((rig.charged(), rig.fake.traffic.pinned_bytes.load(Relaxed)), (0, 0));
+            assert_eq!((rig.budget_used(), rig.fake.traffic.pinned_bytes.load(Relaxed)), (0, 0));
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn stalled_copies_block_neither_copies_nor_downloads_and_pin_no_more_than_is_charged() {
-    let rig = Rig::new("copies", Encoding::Plain, 1, 24).await;
+    let rig = DownloadRig::new("copies", Encoding::Plain, 1, 24).await;
     let mut stalled = Vec::new();
     for _ in 0..500 {
-        let mut frames = rig.path.read(GROUP, rig.plan(8 * MIB)).boxed();
+        let mut frames = rig.path.read_stream(GROUP, rig.plan(8 * MIB)).boxed();
         stalled.push((frames.next().await.unwrap().unwrap(), frames));
     }
     sleep(Duration::from_secs(3)).await;
-    assert!(rig.fake.traffic.pinned_bytes.load(Relaxed) <= rig.charged() && rig.charged() < 12 * MIB);
+    assert!(rig.fake.traffic.pinned_bytes.load(Relaxed) <= rig.budget_used() && rig.budget_used() < 12 * MIB);
     assert_eq!(rig.download(8 * MIB).await.0, [MIB; 8]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_body_can_be_collected_beyond_the_long_frames() {
-    let rig = Rig::new("copies", Encoding::Plain, 1, 32).await;
+    let rig = DownloadRig::new("copies", Encoding::Plain, 1, 32).await;
     let collected = timeout(Duration::from_secs(1), axum::body::to_bytes(rig.open(8 * MIB).await, usize::MAX)).await;
     assert!(collected.unwrap().unwrap() == rig.data.repeat(8));
 }
 
 #[tokio::test(start_paused = true)]
 async fn reads_avoid_a_distant_or_queued_copy_and_return_when_it_recovers() {
-    let rig = Rig::new("copies", Encoding::Plain, 1, 256).await;
+    let rig = DownloadRig::new("copies", Encoding::Plain, 1, 256).await;
     let reads_by_disk = async |concurrency: usize| {
         futures::stream::iter(0..60).for_each_concurrent(concurrency, |_| rig.open(1000).map(drop)).await;
         rig.take_reads().iter().map(Vec::len).collect::<Vec<_>>()
@@ -229,7 +230,7 @@ async fn reads_avoid_a_distant_or_queued_copy_and_return_when_it_recovers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_late_reads_keeps_the_copy_and_the_read_length_but_lasting_latency_changes_both() {
-    let rig = Rig::new("copies", Encoding::Plain, 8, 256).await;
+    let rig = DownloadRig::new("copies", Encoding::Plain, 8, 256).await;
     let reads_by_disk = async |latency_ms: u64, mib: usize| {
         rig.set_latency(0..3, latency_ms);
         rig.open(mib * MIB).await.into_data_stream().for_each(async |frame| drop(frame.unwrap())).await;
@@ -246,8 +247,9 @@ async fn a_burst_of_late_reads_keeps_the_copy_and_the_read_length_but_lasting_la
 
 #[tokio::test(start_paused = true)]
 async fn a_short_body_can_be_collected_while_others_hold_the_long_frames() {
-    let rig = Rig::new("copies", Encoding::Plain, 1, 32).await;
-    let _held: Vec<_> = std::iter::from_fn(|| rig.path.0.budget.try_long_frame(1, Pace::Fast)).collect();
+    let rig = DownloadRig::new("copies", Encoding::Plain, 1, 32).await;
+    let _held: Vec<_> =
+        std::iter::from_fn(|| rig.path.0.response_budget.try_reserve_long_frame(1, ConsumerPace::Fast)).collect();
     let collecting = axum::body::to_bytes(rig.open(MIB).await, usize::MAX);
     let collected = timeout(2 * DataSettings::default().pool_wait, collecting).await;
     assert!(collected.unwrap().unwrap() == rig.data);
@@ -255,16 +257,16 @@ async fn a_short_body_can_be_collected_while_others_hold_the_long_frames() {
 
 #[tokio::test(start_paused = true)]
 async fn hedged_reads_are_limited_by_their_length() {
-    let rig = Rig::new("copies", Encoding::Plain, 8, 256).await;
+    let rig = DownloadRig::new("copies", Encoding::Plain, 8, 256).await;
     rig.set_latency(0..6, 30);
     let (mut frames, mut position) = (rig.open(256 * MIB).await.into_data_stream(), 0);
     while position < 64 * MIB {
-        rig.check(&mut position, &frames.next().await.unwrap().unwrap());
+        rig.assert_frame(&mut position, &frames.next().await.unwrap().unwrap());
     }
     sleep(Duration::from_millis(100)).await;
     rig.take_reads();
     rig.set_latency(0..6, 5_000);
     assert!(timeout(Duration::from_secs(4), frames.count()).await.is_err());
     let requested: usize = rig.take_reads().concat().iter().sum();
-    assert_eq!(requested, DataSettings::default().read_ahead_bytes + MAX_HEDGED * MIB);
+    assert_eq!(requested, DataSettings::default().read_ahead_bytes + MAX_HEDGED_READS * MIB);
 }

@@ -1,20 +1,20 @@
 //! The order in which a read tries a chunk's forms, and the disks of a row. No I/O.
 
-use cairn_storage_base::types::{ChunkId, ClusterMap, DataLayout, DiskId, DiskState, Form};
-use cairn_storage_erasure::locate::Located;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DataLayout, DiskId, DiskState, StorageForm};
+use cairn_storage_erasure::locate::LocatedPieces;
 
 /// Which disks a read of a chunk that may be coded asks. A chunk that can only be in copies is sought on all disks.
 #[derive(Clone, Copy)]
-pub(super) enum Reach<'a> {
+pub(super) enum ReadSearchScope<'a> {
     /// The disks on which placement puts the chunk, if they are up.
     Likely,
     /// Also those that are down, and the disks on which a search found pieces.
-    Located(&'a Located),
+    Located(&'a LocatedPieces),
 }
 
-impl Reach<'_> {
+impl ReadSearchScope<'_> {
     /// Returns the disks on which the search found the piece `id`.
-    pub(super) fn found(self, id: ChunkId) -> Vec<DiskId> {
+    pub(super) fn located_disks(self, id: ChunkId) -> Vec<DiskId> {
         let Self::Located(located) = self else { return Vec::new() };
         located.pieces.iter().filter(|(_, piece)| piece.id == id).map(|(disk, _)| *disk).collect()
     }
@@ -22,7 +22,7 @@ impl Reach<'_> {
 
 /// A disk that may have a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Holder {
+pub(super) struct CandidateDisk {
     pub(super) disk: DiskId,
     /// Whether the piece needs repair if this disk lacks it.
     pub(super) is_expected: bool,
@@ -30,15 +30,15 @@ pub(super) struct Holder {
 
 /// Whether a chunk of `len` stored bytes may be in a current or retiring scheme.
 pub(super) fn may_be_coded(layout: &DataLayout, len: u32) -> bool {
-    layout.shards.iter().chain(&layout.retiring).any(|shards| shards.scheme.applies_to(len))
+    layout.shards.iter().chain(&layout.retiring).any(|shards| shards.scheme.applies_to_len(len))
 }
 
-/// Returns the forms in which to seek a chunk of `len` stored bytes: `first` if it is possible, then the current form,
+/// Returns the forms in which to seek a chunk of `len` stored bytes: `preferred_form` if it is possible, then the current form,
 /// copies and the retiring forms, then the current form again, because conversion may have overtaken the read.
-pub(super) fn forms_to_try(layout: &DataLayout, len: u32, first: Option<Form>) -> Vec<Form> {
-    let applies = |form: &Form| !matches!(form, Form::Shards(scheme) if !scheme.applies_to(len));
-    let mut forms: Vec<Form> = layout.tables().map(|(form, _)| form).filter(applies).collect();
-    forms.sort_by_key(|form| Some(*form) != first);
+pub(super) fn forms_to_try(layout: &DataLayout, len: u32, preferred_form: Option<StorageForm>) -> Vec<StorageForm> {
+    let applies = |form: &StorageForm| !matches!(form, StorageForm::Shards(scheme) if !scheme.applies_to_len(len));
+    let mut forms: Vec<StorageForm> = layout.tables().map(|(form, _)| form).filter(applies).collect();
+    forms.sort_by_key(|form| Some(*form) != preferred_form);
     forms.push(layout.form_for(len));
     forms.dedup();
     forms
@@ -46,27 +46,27 @@ pub(super) fn forms_to_try(layout: &DataLayout, len: u32, first: Option<Form>) -
 
 /// Returns the disks that the row of the piece `id` names for it, in a chunk of `len` stored bytes: the slots, then the
 /// leavers, and last the slots that are still filling.
-pub(super) fn in_row(map: &ClusterMap, id: &ChunkId, len: u32) -> Vec<Holder> {
+pub(super) fn candidates_in_row(map: &ClusterMap, id: &ChunkId, len: u32) -> Vec<CandidateDisk> {
     let Some(row) = map.layout.table(id.form()).map(|table| table.row_of(id)) else { return Vec::new() };
     let is_current = map.layout.form_for(len) == id.form();
     let stores = |position: usize| id.shard().is_none_or(|shard| shard.index() == position);
     let slots = |filling: bool| {
         let slots = row.slots.iter().enumerate().filter(move |(at, slot)| stores(*at) && slot.filling == filling);
-        slots.map(move |(_, slot)| Holder { disk: slot.disk, is_expected: is_current && !filling })
+        slots.map(move |(_, slot)| CandidateDisk { disk: slot.disk, is_expected: is_current && !filling })
     };
     let leavers = row.leaving.iter().filter(|leaver| stores(leaver.position.into()));
-    let leavers = leavers.map(|leaver| Holder { disk: leaver.disk, is_expected: false });
+    let leavers = leavers.map(|leaver| CandidateDisk { disk: leaver.disk, is_expected: false });
     let mut holders = Vec::with_capacity(row.slots.len());
     for holder in slots(false).chain(leavers).chain(slots(true)) {
         if map.disk(holder.disk).is_some_and(|entry| entry.state != DiskState::Removed) {
-            add(&mut holders, holder);
+            push_unique(&mut holders, holder);
         }
     }
     holders
 }
 
 /// Appends `holder` unless its disk is listed already.
-pub(super) fn add(holders: &mut Vec<Holder>, holder: Holder) {
+pub(super) fn push_unique(holders: &mut Vec<CandidateDisk>, holder: CandidateDisk) {
     if holders.iter().all(|other| other.disk != holder.disk) {
         holders.push(holder);
     }

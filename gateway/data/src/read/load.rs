@@ -7,8 +7,8 @@ use cairn_storage_base::types::DiskId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::holders::Holder;
-use super::latency::{JitterFilter, PROMPT, delay};
+use super::holders::CandidateDisk;
+use super::latency::{JitterFilter, MAX_PROMPT_DELAY, size_adjusted_delay};
 
 /// A latency is forgotten after this time, so that a disk that reads avoid is measured again.
 pub(super) const LATENCY_LIFETIME: Duration = Duration::from_secs(10);
@@ -17,90 +17,92 @@ pub(super) const LATENCY_LIFETIME: Duration = Duration::from_secs(10);
 pub(super) const MIN_SLOW_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Default)]
-struct Load {
+struct ReadLoad {
     /// Zero if unknown.
     latency: Duration,
     /// This process's unfinished reads.
-    queue: u32,
+    queue_len: u32,
 }
 
 /// Returns the index of the copy to read. The first is preferred, because it saves the network or keeps a hot chunk in
 /// only one page cache. Another is chosen if it should respond in less than half the time.
-fn choose(mut loads: impl Iterator<Item = Load>) -> usize {
-    let wait = |load: Load| load.latency.max(PROMPT).saturating_mul(load.queue + 1);
-    let Some(preferred) = loads.next().filter(|load| load.latency > PROMPT) else { return 0 };
-    let best = loads.map(wait).zip(1..).min();
-    best.filter(|(best, _)| *best < wait(preferred) / 2).map_or(0, |(_, index)| index)
+fn choose_copy(mut loads: impl Iterator<Item = ReadLoad>) -> usize {
+    let expected_wait = |load: ReadLoad| load.latency.max(MAX_PROMPT_DELAY).saturating_mul(load.queue_len + 1);
+    let Some(preferred) = loads.next().filter(|load| load.latency > MAX_PROMPT_DELAY) else { return 0 };
+    let best = loads.map(expected_wait).zip(1..).min();
+    best.filter(|(best, _)| *best < expected_wait(preferred) / 2).map_or(0, |(_, index)| index)
 }
 
 /// Adds a sample to a latency. It falls at once and rises gradually, so that one late read moves no others.
-fn smooth(latency: Duration, sample: Duration) -> Duration {
+fn smooth_latency(latency: Duration, sample: Duration) -> Duration {
     sample.min((latency * 7 + sample) / 8)
 }
 
 #[derive(Default)]
-struct Entry {
-    load: Load,
+struct DiskReadStats {
+    load: ReadLoad,
     jitter: JitterFilter,
-    measured: Option<Instant>,
+    measured_at: Option<Instant>,
     slow_since: Option<Instant>,
 }
 
-impl Entry {
-    fn record(&mut self, delay: Duration) {
-        if !self.jitter.accepts(delay) {
+impl DiskReadStats {
+    fn record_delay(&mut self, delay: Duration) {
+        if !self.jitter.accept_sample(delay) {
             return;
         }
         let now = Instant::now();
-        (self.load.latency, self.measured) = (smooth(self.load.latency, delay), Some(now));
-        if delay > PROMPT {
+        (self.load.latency, self.measured_at) = (smooth_latency(self.load.latency, delay), Some(now));
+        if delay > MAX_PROMPT_DELAY {
             self.slow_since.get_or_insert(now);
         } else if self.jitter.is_mostly_prompt() {
             self.slow_since = None;
         }
     }
 
-    fn current(&self) -> Load {
-        let is_fresh = self.measured.is_some_and(|at| at.elapsed() < LATENCY_LIFETIME);
-        if is_fresh { self.load } else { Load { latency: Duration::ZERO, ..self.load } }
+    fn current_load(&self) -> ReadLoad {
+        let is_fresh = self.measured_at.is_some_and(|at| at.elapsed() < LATENCY_LIFETIME);
+        if is_fresh { self.load } else { ReadLoad { latency: Duration::ZERO, ..self.load } }
     }
 }
 
 #[derive(Default)]
-pub(super) struct DiskLoads(Mutex<HashMap<DiskId, Entry>>);
+pub(super) struct DiskLoadTracker(Mutex<HashMap<DiskId, DiskReadStats>>);
 
-impl DiskLoads {
+impl DiskLoadTracker {
     /// Moves the best of `holders` to the front, and keeps the order of the others.
-    pub(super) fn promote_best(&self, holders: &mut [Holder]) {
+    pub(super) fn promote_best(&self, holders: &mut [CandidateDisk]) {
         let disks = self.0.lock();
         let slow_since = holders.first().and_then(|preferred| disks.get(&preferred.disk)?.slow_since);
         if slow_since.is_none_or(|since| since.elapsed() < MIN_SLOW_TIME) {
             return;
         }
-        let best = choose(holders.iter().map(|holder| disks.get(&holder.disk).map(Entry::current).unwrap_or_default()));
+        let best = choose_copy(
+            holders.iter().map(|holder| disks.get(&holder.disk).map(DiskReadStats::current_load).unwrap_or_default()),
+        );
         if best > 0 {
             holders[..=best].rotate_right(1);
         }
     }
 
     /// Counts a read in the disk's queue until the result is dropped.
-    pub(super) fn enqueue(&self, disk: DiskId) -> QueuedRead<'_> {
-        self.0.lock().entry(disk).or_default().load.queue += 1;
-        QueuedRead { loads: self, disk, began: Instant::now(), latency: None }
+    pub(super) fn track_read(&self, disk: DiskId) -> QueuedRead<'_> {
+        self.0.lock().entry(disk).or_default().load.queue_len += 1;
+        QueuedRead { loads: self, disk, started_at: Instant::now(), latency: None }
     }
 }
 
 pub(super) struct QueuedRead<'a> {
-    loads: &'a DiskLoads,
+    loads: &'a DiskLoadTracker,
     disk: DiskId,
-    began: Instant,
+    started_at: Instant,
     latency: Option<Duration>,
 }
 
 impl QueuedRead<'_> {
     /// Records the latency of a successful read.
-    pub(super) fn succeed(mut self, bytes: usize) {
-        self.latency = Some(delay(bytes, self.began.elapsed()));
+    pub(super) fn record_success(mut self, bytes: usize) {
+        self.latency = Some(size_adjusted_delay(bytes, self.started_at.elapsed()));
     }
 }
 
@@ -108,9 +110,9 @@ impl Drop for QueuedRead<'_> {
     fn drop(&mut self) {
         let mut disks = self.loads.0.lock();
         let Some(entry) = disks.get_mut(&self.disk) else { return };
-        entry.load.queue -= 1;
+        entry.load.queue_len -= 1;
         if let Some(delay) = self.latency {
-            entry.record(delay);
+            entry.record_delay(delay);
         }
     }
 }
@@ -131,7 +133,9 @@ mod tests {
             (&[(10, 4), (10, 3), (10, 0)], 2),
             (&[(30, 0), (10, 5)], 0),
         ] {
-            let chosen = choose(loads.iter().map(|&(ms, queue)| Load { latency: Duration::from_millis(ms), queue }));
+            let chosen = choose_copy(
+                loads.iter().map(|&(ms, queue_len)| ReadLoad { latency: Duration::from_millis(ms), queue_len }),
+            );
             assert_eq!(chosen, expected, "{loads:?}");
         }
     }

@@ -3,7 +3,7 @@
 //! memory budget.
 
 mod copies;
-mod naming;
+mod locations;
 mod pending;
 mod puts;
 mod shards;
@@ -20,169 +20,175 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkEntry;
-use cairn_storage_base::queue::{Permits, Size};
-use cairn_storage_base::request_context::{Phase, Timer, inherit};
-use cairn_storage_base::shard::payload_len;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, ManifestId, now_ms};
+use cairn_storage_base::queue::{FairSemaphore, SizeClass};
+use cairn_storage_base::request_context::{PhaseTimer, WaitPhase, inherit_context};
+use cairn_storage_base::shard::shard_payload_len;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, ManifestId, StorageForm, now_ms};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::copies::FanOut;
-use self::naming::{Piece, Placed, name_disks};
-use self::pending::Confirmations;
+use self::copies::CopyFanOut;
+use self::locations::{AckedPlacement, PieceOnDisk, encode_disk_masks};
+use self::pending::PendingConfirmations;
 pub use self::pending::PendingPieces;
-use self::puts::Puts;
-use self::stragglers::Stragglers;
-pub(crate) use self::touch::Sought;
-use crate::pool::{BLOCK, Reservation};
+use self::puts::PiecePuts;
+use self::stragglers::StragglerTracker;
+pub(crate) use self::touch::TouchTarget;
+use crate::age_timer::AgeTimer;
+use crate::pool::{UPLOAD_BLOCK_LEN, UploadBufferReservation};
 use crate::quorum::Durability;
-use crate::rounds::KnownRounds;
+use crate::rounds::GcRoundCache;
 use crate::settings::{DataSettings, PlacementFn};
-use crate::since::Since;
 use crate::slow_disks::SlowDisks;
-use crate::space_wait::SpaceWait;
+use crate::space_wait::FreeSpaceWaiter;
 
 /// The most bytes of chunks that are written at once, apart from background writes. The upload pool can hold far more,
 /// but a node refuses a chunk that has waited a few seconds for its memory, so the rest queues here.
-const MAX_IN_FLIGHT: usize = 256 << 20;
+const MAX_IN_FLIGHT_BYTES: usize = 256 << 20;
 
 /// Sends chunks to disks.
 #[derive(Clone)]
-pub(crate) struct Writer {
+pub(crate) struct ChunkSender {
     client: Client,
-    place: PlacementFn,
-    timeout: Duration,
+    placement_fn: PlacementFn,
+    disk_timeout: Duration,
     /// How long after the last response the pending copies of a chunk count as late.
     late_after: Duration,
     /// The disks for whose shards a write recently stopped waiting.
-    slow: Arc<SlowDisks>,
+    slow_disks: Arc<SlowDisks>,
     /// The disks whose lack of space made a write give up its shards, and that have accepted none since.
-    full: Arc<Mutex<HashSet<DiskId>>>,
-    /// One permit per byte of [`MAX_IN_FLIGHT`], and how long a chunk may wait for its permits.
-    in_flight: Arc<Permits>,
+    full_disks: Arc<Mutex<HashSet<DiskId>>>,
+    /// One permit per byte of [`MAX_IN_FLIGHT_BYTES`], and how long a chunk may wait for its permits.
+    in_flight_budget: Arc<FairSemaphore>,
     queue_timeout: Duration,
     /// The memory budget for pieces that are written in the background, as one permit per byte.
-    background: Arc<Semaphore>,
-    /// How long a chunk waits for its last pieces when the memory budget `background` is used up.
-    max_wait: Duration,
-    stragglers: Arc<Mutex<Stragglers>>,
-    confirmations: Arc<Mutex<Confirmations>>,
-    pub(crate) rounds: Arc<KnownRounds>,
-    pub(crate) space: Arc<SpaceWait>,
+    background_budget: Arc<Semaphore>,
+    /// How long a chunk waits for its last pieces when the memory budget `background_budget` is used up.
+    background_timeout: Duration,
+    stragglers: Arc<Mutex<StragglerTracker>>,
+    confirmations: Arc<Mutex<PendingConfirmations>>,
+    pub(crate) gc_rounds: Arc<GcRoundCache>,
+    pub(crate) space_waiter: Arc<FreeSpaceWaiter>,
 }
 
 /// A chunk that a quorum of disks has fsynced.
-pub(crate) struct Written {
+pub(crate) struct WrittenChunk {
     id: ChunkId,
     entry: ChunkEntry,
     /// The chunk's length after encryption or compression.
     stored_len: u32,
-    form: Form,
+    form: StorageForm,
     /// The form that the cluster map of `epoch` asked for.
-    intended: Form,
+    intended_form: StorageForm,
     /// The disks assigned to `form`, according to the cluster map of `epoch`.
-    homes: Vec<DiskId>,
+    assigned_disks: Vec<DiskId>,
     epoch: Epoch,
     /// The pieces that disks have acknowledged. Grows while more are in flight.
-    stored: Arc<Mutex<Vec<Piece>>>,
-    began: Since,
+    stored_pieces: Arc<Mutex<Vec<PieceOnDisk>>>,
+    age_timer: AgeTimer,
     /// A round of early garbage collection that had begun before the chunk was written.
-    round: u64,
-    rest: Option<JoinHandle<()>>,
+    gc_round: u64,
+    background_task: Option<JoinHandle<()>>,
     /// The disks that had a write in flight when the quorum was reached.
-    pending: Vec<DiskId>,
+    pending_disks: Vec<DiskId>,
 }
 
-impl Written {
+impl WrittenChunk {
     /// Records that the chunk's stored bytes are compressed.
-    pub(crate) fn compressed(mut self) -> Self {
+    pub(crate) fn into_compressed(mut self) -> Self {
         let saved = self.entry.len.saturating_sub(self.stored_len);
         metrics::counter!("cairn_compression_saved_bytes_total").increment(saved.into());
         self.entry.compressed_len = NonZeroU32::new(self.stored_len);
         self
     }
 
-    pub(crate) fn sought(&self) -> Sought {
-        Sought { id: self.id, len: self.stored_len, recorded: self.stored.lock().clone() }
+    pub(crate) fn touch_target(&self) -> TouchTarget {
+        TouchTarget { id: self.id, len: self.stored_len, recorded_pieces: self.stored_pieces.lock().clone() }
     }
 
     /// Returns the chunk's disks under `map`, or `None` if its acknowledgements no longer show that it is durable.
-    fn placed(&self, map: &ClusterMap, place: PlacementFn) -> Option<Placed> {
-        let stored = self.stored.lock().clone();
+    fn placement_under(&self, map: &ClusterMap, placement_fn: PlacementFn) -> Option<AckedPlacement> {
+        let stored_pieces = self.stored_pieces.lock().clone();
         if self.epoch == map.epoch {
-            return Some((stored.into_iter().map(|(disk, _)| disk).collect(), self.homes.clone()));
+            return Some((stored_pieces.into_iter().map(|(disk, _)| disk).collect(), self.assigned_disks.clone()));
         }
-        let target = map.layout.form_for(self.stored_len);
-        let is_retiring = self.form != Form::Copies && self.form != target;
-        let has_lost_disks = stored.iter().any(|(disk, _)| !naming::exists(map, *disk));
-        if is_retiring || has_lost_disks && naming::durability(map, self.form, &stored) == Durability::Insufficient {
+        let target_form = map.layout.form_for(self.stored_len);
+        let is_retiring = self.form != StorageForm::Copies && self.form != target_form;
+        let has_lost_disks = stored_pieces.iter().any(|(disk, _)| !locations::is_member_disk(map, *disk));
+        if is_retiring
+            || has_lost_disks
+                && locations::durability_in_form(map, self.form, &stored_pieces) == Durability::Insufficient
+        {
             return None;
         }
         // After a change of scheme, no disk has a piece of the new form, which queues a repair.
-        let form = if target == self.intended { self.form } else { target };
-        Some((naming::holding(map, form, &stored), naming::assigned(map, place, &self.id, form)))
+        let form = if target_form == self.intended_form { self.form } else { target_form };
+        Some((
+            locations::disks_with_piece(map, form, &stored_pieces),
+            locations::assigned_disks(map, placement_fn, &self.id, form),
+        ))
     }
 }
 
 /// Returns the disks that were outside a chunk's quorum and have not acknowledged their piece since.
-fn pending_disks(chunks: &[Written]) -> Vec<DiskId> {
+fn pending_disks(chunks: &[WrittenChunk]) -> Vec<DiskId> {
     let mut disks = Vec::new();
     for chunk in chunks {
-        let stored = chunk.stored.lock();
-        disks.extend(chunk.pending.iter().filter(|disk| stored.iter().all(|(holder, _)| holder != *disk)));
+        let stored_pieces = chunk.stored_pieces.lock();
+        disks.extend(chunk.pending_disks.iter().filter(|disk| stored_pieces.iter().all(|(holder, _)| holder != *disk)));
     }
     disks
 }
 
 /// The pieces of a durable chunk that are still to be written.
-enum Rest {
-    Copies(Box<FanOut>),
-    Shards(Puts),
+enum UnwrittenPieces {
+    Copies(Box<CopyFanOut>),
+    Shards(PiecePuts),
 }
 
-impl Rest {
-    fn pending(&self) -> &[DiskId] {
+impl UnwrittenPieces {
+    fn pending_disks(&self) -> &[DiskId] {
         match self {
-            Self::Copies(fan) => &fan.puts.pending,
-            Self::Shards(puts) => &puts.pending,
+            Self::Copies(fan_out) => &fan_out.puts.pending_disks,
+            Self::Shards(puts) => &puts.pending_disks,
         }
     }
 
     /// Writes the pieces. Cancel-safe.
-    async fn finish(&mut self) {
+    async fn write_remaining(&mut self) {
         match self {
-            Self::Copies(fan) => fan.finish().await,
-            Self::Shards(puts) => while puts.next_response().await {},
+            Self::Copies(fan_out) => fan_out.write_remaining().await,
+            Self::Shards(puts) => while puts.await_next_response().await {},
         }
     }
 }
 
-impl Writer {
-    pub(super) fn new(client: Client, place: PlacementFn, settings: &DataSettings) -> Self {
-        let rounds = Arc::new(KnownRounds::new(client.clone()));
+impl ChunkSender {
+    pub(super) fn new(client: Client, placement_fn: PlacementFn, settings: &DataSettings) -> Self {
+        let gc_rounds = Arc::new(GcRoundCache::new(client.clone()));
         Self {
-            space: Arc::new(SpaceWait::new(client.clone(), rounds.clone())),
-            rounds,
+            space_waiter: Arc::new(FreeSpaceWaiter::new(client.clone(), gc_rounds.clone())),
+            gc_rounds,
             client,
-            place,
-            timeout: settings.disk_timeout,
+            placement_fn,
+            disk_timeout: settings.disk_timeout,
             late_after: settings.hedge_after,
-            slow: Arc::default(),
-            full: Arc::default(),
+            slow_disks: Arc::default(),
+            full_disks: Arc::default(),
             confirmations: Arc::default(),
-            in_flight: Permits::new(MAX_IN_FLIGHT),
+            in_flight_budget: FairSemaphore::new(MAX_IN_FLIGHT_BYTES),
             queue_timeout: settings.pool_wait,
-            background: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
-            max_wait: settings.third_copy_patience,
-            stragglers: Arc::new(Mutex::new(Stragglers::new(settings.hedge_after))),
+            background_budget: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
+            background_timeout: settings.third_copy_patience,
+            stragglers: Arc::new(Mutex::new(StragglerTracker::new(settings.hedge_after))),
         }
     }
 
     /// Fails with `ServiceUnavailable` if a new body could reach only one node of a cluster that requires two. This holds
     /// for inline bodies too, because voters also move off the disks that are out.
-    pub(super) fn check_second_node(&self) -> Result<(), S3Error> {
+    pub(super) fn require_second_node(&self) -> Result<(), S3Error> {
         if self.client.map().lacks_second_node() {
             let message = "An upload must be stored on two nodes, and too many nodes are out. See `cairn status`.";
             return Err(S3Error::with(Code::ServiceUnavailable, message));
@@ -193,110 +199,126 @@ impl Writer {
     /// Stores the chunk made of `data`, which holds `len` bytes of the body. Without memory for its `parity`, it is
     /// stored as copies. Fails with `StorageFull` if disks are full, `SlowDown` if they are busy or garbage collection
     /// takes too long to free them, and `ServiceUnavailable` if too few are available.
-    pub(super) async fn write(
+    pub(super) async fn write_chunk(
         &self,
         id: ChunkId,
         data: Vec<Bytes>,
         len: u32,
-        parity: Option<Reservation>,
-        upload_began: Instant,
-    ) -> Result<Written, S3Error> {
+        parity: Option<UploadBufferReservation>,
+        upload_started: Instant,
+    ) -> Result<WrittenChunk, S3Error> {
         let stored_len = u32::try_from(data.iter().map(Bytes::len).sum::<usize>()).map_err(|_| Code::InternalError)?;
-        let _timer = Timer::start(Phase::Chunks);
-        let queued = self.in_flight.acquire(stored_len, Size::of(stored_len.into()), stored_len as usize);
+        let _timer = PhaseTimer::start(WaitPhase::Chunks);
+        let queued =
+            self.in_flight_budget.acquire(stored_len, SizeClass::for_len(stored_len.into()), stored_len as usize);
         let _permit = timeout(self.queue_timeout, queued).await.ok().flatten().ok_or(Code::SlowDown)?;
-        let (began, round, mut map) = (Since::now(), self.rounds.of(id.group).current, self.client.map());
+        let (age_timer, gc_round, mut map) =
+            (AgeTimer::start(), self.gc_rounds.cached_rounds(id.group).current, self.client.map());
         let mut started = Instant::now();
-        let mut coded = None;
-        if let (Form::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
+        let mut shard_puts = None;
+        if let (StorageForm::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
             let puts = Box::pin(self.write_shards(&map, (id, &data, stored_len), scheme, parity)).await;
-            coded = puts.map(|puts| (scheme, puts));
-            if coded.is_none() {
+            shard_puts = puts.map(|puts| (scheme, puts));
+            if shard_puts.is_none() {
                 metrics::counter!("cairn_shard_writes_given_up_total").increment(1);
                 map = self.client.map();
             }
         }
-        let (form, homes, stored, held, rest) = if let Some((scheme, puts)) = coded {
+        let (form, assigned_disks, stored_pieces, held_bytes, remaining) = if let Some((scheme, puts)) = shard_puts {
             drop(data);
-            let (form, payload) = (Form::Shards(scheme), payload_len(scheme, stored_len));
+            let (form, payload) = (StorageForm::Shards(scheme), shard_payload_len(scheme, stored_len));
             // A shard keeps alive the blocks at both of its ends.
-            let held = puts.pending.len() as u32 * (payload + 2 * BLOCK as u32);
-            let held = held.min(scheme.width() as u32 * payload);
-            (form, naming::assigned(&map, self.place, &id, form), puts.stored.clone(), held, Rest::Shards(puts))
+            let held_bytes = puts.pending_disks.len() as u32 * (payload + 2 * UPLOAD_BLOCK_LEN as u32);
+            let held_bytes = held_bytes.min(scheme.width() as u32 * payload);
+            (
+                form,
+                locations::assigned_disks(&map, self.placement_fn, &id, form),
+                puts.stored_pieces.clone(),
+                held_bytes,
+                UnwrittenPieces::Shards(puts),
+            )
         } else {
-            let mut full_since = self.space.queued_since(upload_began);
-            let (homes, fan) = loop {
-                if map.copies() == 0 {
+            let mut full_since = self.space_waiter.inherited_wait_start(upload_started);
+            let (assigned_disks, fan_out) = loop {
+                if map.copy_count() == 0 {
                     return Err(Code::ServiceUnavailable.into());
                 }
-                let order = (self.place)(&id, &map);
-                let homes = order.iter().take(map.copies()).copied().collect();
-                let mut fan = FanOut::new(self.clone(), map.clone(), order, id, data.clone());
-                match fan.reach_quorum().await {
-                    Ok(()) => break (homes, fan),
-                    Err(error) if error.code == Code::StorageFull => self.space.wait(&mut full_since).await?,
+                let order = (self.placement_fn)(&id, &map);
+                let assigned_disks = order.iter().take(map.copy_count()).copied().collect();
+                let mut fan_out = CopyFanOut::new(self.clone(), map.clone(), order, id, data.clone());
+                match fan_out.write_to_quorum().await {
+                    Ok(()) => break (assigned_disks, fan_out),
+                    Err(error) if error.code == Code::StorageFull => {
+                        self.space_waiter.wait_for_space(&mut full_since).await?
+                    }
                     Err(error) => return Err(error),
                 }
                 (map, started) = (self.client.map(), Instant::now());
             };
             drop(data);
-            (Form::Copies, homes, fan.puts.stored.clone(), len, Rest::Copies(Box::new(fan)))
+            (
+                StorageForm::Copies,
+                assigned_disks,
+                fan_out.puts.stored_pieces.clone(),
+                len,
+                UnwrittenPieces::Copies(Box::new(fan_out)),
+            )
         };
         metrics::counter!("cairn_chunks_written_total").increment(1);
-        self.stragglers.lock().record_quorum(stored.lock().iter().map(|(disk, _)| *disk), started.elapsed());
-        let pending = rest.pending().to_vec();
-        let rest = self.complete(rest, held).await;
-        let (entry, intended) = (ChunkEntry::new(id.hash, len), map.layout.form_for(stored_len));
-        Ok(Written {
+        self.stragglers.lock().record_quorum(stored_pieces.lock().iter().map(|(disk, _)| *disk), started.elapsed());
+        let pending = remaining.pending_disks().to_vec();
+        let remaining = self.finish_in_background(remaining, held_bytes).await;
+        let (entry, intended_form) = (ChunkEntry::new(id.hash, len), map.layout.form_for(stored_len));
+        Ok(WrittenChunk {
             id,
             entry,
             stored_len,
             form,
-            intended,
-            homes,
+            intended_form,
+            assigned_disks,
             epoch: map.epoch,
-            stored,
-            began,
-            round,
-            rest,
-            pending,
+            stored_pieces,
+            age_timer,
+            gc_round,
+            background_task: remaining,
+            pending_disks: pending,
         })
     }
 
     /// Writes the pieces of a chunk beyond its quorum, which hold `bytes` of memory, in a background task as soon as the
     /// memory budget allows. If they neither finish nor fit the budget in time, they are left to the repair process,
     /// because one slow disk must not stall all uploads.
-    async fn complete(&self, mut rest: Rest, bytes: u32) -> Option<JoinHandle<()>> {
-        let budget = tokio::select! {
+    async fn finish_in_background(&self, mut remaining: UnwrittenPieces, bytes: u32) -> Option<JoinHandle<()>> {
+        let reservation = tokio::select! {
             biased;
-            () = rest.finish() => return None,
-            budget = self.background.clone().acquire_many_owned(bytes) => budget.ok()?,
-            () = sleep(self.max_wait) => {
+            () = remaining.write_remaining() => return None,
+            reservation = self.background_budget.clone().acquire_many_owned(bytes) => reservation.ok()?,
+            () = sleep(self.background_timeout) => {
                 metrics::counter!("cairn_third_copies_given_up_total").increment(1);
                 return None;
             }
         };
-        Some(tokio::spawn(inherit(async move {
-            rest.finish().await;
-            drop(budget);
+        Some(tokio::spawn(inherit_context(async move {
+            remaining.write_remaining().await;
+            drop(reservation);
         })))
     }
 
     /// Returns how long the pieces in flight are worth waiting for.
-    fn straggler_wait(&self, chunks: &[Written]) -> Duration {
+    fn straggler_timeout(&self, chunks: &[WrittenChunk]) -> Duration {
         let pending = pending_disks(chunks);
         let are_up = pending.iter().all(|disk| self.client.is_up(*disk));
-        if are_up { self.stragglers.lock().wait_for(&pending, Instant::now()) } else { Duration::ZERO }
+        if are_up { self.stragglers.lock().timeout_for(&pending, Instant::now()) } else { Duration::ZERO }
     }
 
     /// Waits for the pieces that are still in flight, with a timeout of at least `min_wait`.
-    async fn wait_for_stragglers(&self, chunks: &mut [Written], min_wait: Duration) {
-        let rest: Vec<_> = chunks.iter_mut().filter_map(|chunk| chunk.rest.take()).collect();
-        if rest.is_empty() {
+    async fn wait_for_stragglers(&self, chunks: &mut [WrittenChunk], min_wait: Duration) {
+        let tasks: Vec<_> = chunks.iter_mut().filter_map(|chunk| chunk.background_task.take()).collect();
+        if tasks.is_empty() {
             return;
         }
-        let wait = self.straggler_wait(chunks);
-        if timeout(wait.max(min_wait), futures::future::join_all(rest)).await.is_err() && !wait.is_zero() {
+        let wait = self.straggler_timeout(chunks);
+        if timeout(wait.max(min_wait), futures::future::join_all(tasks)).await.is_err() && !wait.is_zero() {
             let late = pending_disks(chunks);
             self.stragglers.lock().record_timeout(&late, Instant::now());
         }
@@ -306,34 +328,38 @@ impl Writer {
     /// pieces. Assigned disks come from the latest cluster map, so that repair adds any pieces that became necessary
     /// during a long upload. Fails with `ServiceUnavailable` if disk removals or a change of scheme have left a chunk
     /// without a quorum.
-    pub(super) async fn body(&self, mut chunks: Vec<Written>, min_wait: Duration) -> Result<(NewBody, Since), S3Error> {
+    pub(super) async fn finish_body(
+        &self,
+        mut chunks: Vec<WrittenChunk>,
+        min_wait: Duration,
+    ) -> Result<(NewBody, AgeTimer), S3Error> {
         self.wait_for_stragglers(&mut chunks, min_wait).await;
-        self.describe(&chunks).await
+        self.describe_body(&chunks).await
     }
 
-    async fn describe(&self, chunks: &[Written]) -> Result<(NewBody, Since), S3Error> {
+    async fn describe_body(&self, chunks: &[WrittenChunk]) -> Result<(NewBody, AgeTimer), S3Error> {
         let map = self.client.map();
-        let (mut placed, mut doubtful) = (Vec::with_capacity(chunks.len()), Vec::new());
+        let (mut placements, mut unverified) = (Vec::with_capacity(chunks.len()), Vec::new());
         for chunk in chunks {
-            match chunk.placed(&map, self.place) {
-                Some(disks) => placed.push(disks),
+            match chunk.placement_under(&map, self.placement_fn) {
+                Some(disks) => placements.push(disks),
                 None => {
-                    doubtful.push(placed.len());
-                    placed.push(Placed::default());
+                    unverified.push(placements.len());
+                    placements.push(AckedPlacement::default());
                 }
             }
         }
-        if !doubtful.is_empty() {
-            let sought: Vec<Sought> = doubtful.iter().map(|at| chunks[*at].sought()).collect();
-            let found = Box::pin(self.find_and_touch(map, &sought)).await?;
-            doubtful.into_iter().zip(found).for_each(|(at, disks)| placed[at] = disks);
+        if !unverified.is_empty() {
+            let targets: Vec<TouchTarget> = unverified.iter().map(|at| chunks[*at].touch_target()).collect();
+            let verified = Box::pin(self.find_and_touch(map, &targets)).await?;
+            unverified.into_iter().zip(verified).for_each(|(at, disks)| placements[at] = disks);
         }
-        let (disks, acknowledged, homes) = name_disks(&placed);
-        let since = Since::now();
-        let chunks_age_ms = chunks.iter().map(|chunk| chunk.began.age_ms()).max().unwrap_or(0);
+        let (disks, acknowledged, homes) = encode_disk_masks(&placements);
+        let age_timer = AgeTimer::start();
+        let chunks_age_ms = chunks.iter().map(|chunk| chunk.age_timer.age_ms()).max().unwrap_or(0);
         let body = NewBody::Chunks {
-            id: ManifestId::ascending(now_ms()),
-            round: chunks.iter().map(|chunk| chunk.round).min().unwrap_or(0),
+            id: ManifestId::time_ordered(now_ms()),
+            round: chunks.iter().map(|chunk| chunk.gc_round).min().unwrap_or(0),
             chunks: chunks.iter().map(|chunk| chunk.entry.clone()).collect(),
             disks,
             acknowledged,
@@ -341,7 +367,7 @@ impl Writer {
             oldest_touch_age_ms: chunks_age_ms,
             is_pending: false,
         };
-        Ok((body, since))
+        Ok((body, age_timer))
     }
 }
 

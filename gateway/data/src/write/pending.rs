@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::meta::command::NewBody;
-use cairn_storage_api::meta::pending::{Confirm, Fail, MAX_WRITES};
-use cairn_storage_base::types::{GroupId, Level, ManifestId};
+use cairn_storage_api::meta::pending::{Confirm, Fail, MAX_WRITES_PER_COMMAND};
+use cairn_storage_base::types::{ClusterLevel, GroupId, ManifestId};
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Writer, Written, pending_disks};
-use crate::since::Since;
+use super::{ChunkSender, WrittenChunk, pending_disks};
+use crate::age_timer::AgeTimer;
 
 /// How long confirmations are collected for one command, which costs every voter an fsync.
 const CONFIRM_DELAY: Duration = Duration::from_millis(500);
 /// How long a response waits for a missing piece to be recorded. The node that lost it may have led the group.
-const FAIL_TIMEOUT: Duration = Duration::from_secs(2);
+const FAILURE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The confirmations that have not been sent yet. Each entry has a task that removes it after [`CONFIRM_DELAY`].
-pub(super) type Confirmations = HashMap<GroupId, Vec<ManifestId>>;
+pub(super) type PendingConfirmations = HashMap<GroupId, Vec<ManifestId>>;
 
 /// The copies or shards of a stored body that are still in flight, if any. If this is dropped after the commit, the
 /// group's leader queues a repair a few seconds later.
@@ -28,63 +28,64 @@ pub(super) type Confirmations = HashMap<GroupId, Vec<ManifestId>>;
 pub struct PendingPieces(Option<Box<PendingWrite>>);
 
 struct PendingWrite {
-    writer: Writer,
+    writer: ChunkSender,
     manifest: ManifestId,
-    chunk: Written,
+    chunk: WrittenChunk,
     deadline: Instant,
 }
 
 impl PendingPieces {
     /// Waits briefly for the pieces, and queues a repair if one is still missing. Call it between the commit and the
     /// response.
-    pub fn finish(self) -> BoxFuture<'static, ()> {
-        self.0.map_or_else(|| ready(()).boxed(), |write| write.finish().boxed())
+    pub fn wait_or_queue_repair(self) -> BoxFuture<'static, ()> {
+        self.0.map_or_else(|| ready(()).boxed(), |write| write.wait_or_queue_repair().boxed())
     }
 }
 
 impl PendingWrite {
-    async fn finish(self) {
+    async fn wait_or_queue_repair(self) {
         let Self { writer, manifest, mut chunk, deadline } = self;
         metrics::counter!("cairn_pending_writes_total").increment(1);
-        if let Some(rest) = chunk.rest.take()
-            && timeout_at(deadline, rest).await.is_err()
+        if let Some(task) = chunk.background_task.take()
+            && timeout_at(deadline, task).await.is_err()
         {
             writer.stragglers.lock().record_timeout(&pending_disks(std::slice::from_ref(&chunk)), Instant::now());
         }
-        let placed = chunk.placed(&writer.client.map(), writer.place);
-        if placed.is_some_and(|(stored, assigned)| assigned.iter().all(|disk| stored.contains(disk))) {
-            writer.confirm(chunk.id.group, manifest);
+        let placement = chunk.placement_under(&writer.client.map(), writer.placement_fn);
+        if placement.is_some_and(|(stored, assigned)| assigned.iter().all(|disk| stored.contains(disk))) {
+            writer.queue_confirmation(chunk.id.group, manifest);
         } else {
             // The object is committed either way. If this fails, the write expires.
-            let _ = timeout(FAIL_TIMEOUT, writer.client.submit(chunk.id.group, Fail { manifest })).await;
+            let _ = timeout(FAILURE_REPORT_TIMEOUT, writer.client.submit(chunk.id.group, Fail { manifest })).await;
         }
     }
 }
 
-impl Writer {
-    /// Like [`Self::body`], but returns at once if the body has one chunk, and its missing pieces are expected soon. A
+impl ChunkSender {
+    /// Like [`Self::finish_body`], but returns at once if the body has one chunk, and its missing pieces are expected soon. A
     /// longer body would gain too little.
-    pub(crate) async fn body_at_quorum(
+    pub(crate) async fn finish_body_at_quorum(
         &self,
-        mut chunks: Vec<Written>,
+        mut chunks: Vec<WrittenChunk>,
         min_wait: Duration,
-    ) -> Result<((NewBody, Since), PendingPieces), S3Error> {
-        let may_overlap = self.client.level() >= Level::V6 && matches!(&chunks[..], [chunk] if is_completing(chunk));
-        let wait = if may_overlap { self.straggler_wait(&chunks) } else { Duration::ZERO };
+    ) -> Result<((NewBody, AgeTimer), PendingPieces), S3Error> {
+        let may_overlap =
+            self.client.level() >= ClusterLevel::V6 && matches!(&chunks[..], [chunk] if is_completing(chunk));
+        let wait = if may_overlap { self.straggler_timeout(&chunks) } else { Duration::ZERO };
         if wait.is_zero() {
-            return Ok((self.body(chunks, min_wait).await?, PendingPieces::default()));
+            return Ok((self.finish_body(chunks, min_wait).await?, PendingPieces::default()));
         }
         let deadline = Instant::now() + wait.max(min_wait);
-        let (mut body, since) = self.describe(&chunks).await?;
+        let (mut body, age_timer) = self.describe_body(&chunks).await?;
         let mut write = None;
         if let (NewBody::Chunks { id, is_pending, .. }, Some(chunk)) = (&mut body, chunks.pop()) {
             *is_pending = true;
             write = Some(Box::new(PendingWrite { writer: self.clone(), manifest: *id, chunk, deadline }));
         }
-        Ok(((body, since), PendingPieces(write)))
+        Ok(((body, age_timer), PendingPieces(write)))
     }
 
-    fn confirm(self, group: GroupId, manifest: ManifestId) {
+    fn queue_confirmation(self, group: GroupId, manifest: ManifestId) {
         let mut confirmations = self.confirmations.lock();
         let batch = confirmations.entry(group).or_default();
         batch.push(manifest);
@@ -96,7 +97,7 @@ impl Writer {
     async fn send_confirmations(self, group: GroupId) {
         sleep(CONFIRM_DELAY).await;
         let batch = self.confirmations.lock().remove(&group).unwrap_or_default();
-        for manifests in batch.chunks(MAX_WRITES) {
+        for manifests in batch.chunks(MAX_WRITES_PER_COMMAND) {
             if let Err(error) = self.client.submit(group, Confirm { manifests: manifests.to_vec() }).await {
                 tracing::debug!(%group, %error, "failed to confirm writes; repair will check them");
                 return;
@@ -106,10 +107,11 @@ impl Writer {
 }
 
 /// Whether pieces are in flight, and will complete the chunk.
-fn is_completing(chunk: &Written) -> bool {
-    let stored = chunk.stored.lock();
-    let is_expected = |disk| chunk.pending.contains(disk) || stored.iter().any(|(holder, _)| holder == disk);
-    chunk.rest.as_ref().is_some_and(|rest| !rest.is_finished()) && chunk.homes.iter().all(is_expected)
+fn is_completing(chunk: &WrittenChunk) -> bool {
+    let stored = chunk.stored_pieces.lock();
+    let is_expected = |disk| chunk.pending_disks.contains(disk) || stored.iter().any(|(holder, _)| holder == disk);
+    chunk.background_task.as_ref().is_some_and(|task| !task.is_finished())
+        && chunk.assigned_disks.iter().all(is_expected)
 }
 
 #[cfg(test)]

@@ -6,81 +6,82 @@ use cairn_storage_base::types::DiskState;
 use proptest::prelude::*;
 use tokio::time::Instant;
 
-use super::super::fake::{FOREVER, Fake, GROUP};
-use super::super::{DataPath, DataSettings, Stored};
-use super::naming::MAX_NAMED_DISKS;
+use super::super::fake::{FOREVER, FakeDataCluster, GROUP};
+use super::super::{DataPath, DataSettings, UploadedBody};
+use super::locations::MAX_LISTED_DISKS;
 use super::*;
 
-const LEN: usize = 20_000;
+const LAST_CHUNK_LEN: usize = 20_000;
 
 fn settings() -> DataSettings {
     DataSettings { chunk_size: 64 << 10, third_copy_wait: Duration::ZERO, ..DataSettings::default() }
 }
 
 /// Stores chunks of 64 KiB and a last one of 20,000 bytes.
-async fn store(path: &DataPath, chunks: usize) -> Result<Stored, S3Error> {
+async fn store_chunks(data_path: &DataPath, chunks: usize) -> Result<UploadedBody, S3Error> {
     let bytes: Vec<Bytes> = (1..chunks).map(|n| vec![n as u8; 64 << 10].into()).collect();
-    let length = (chunks - 1) * (64 << 10) + LEN;
-    let pieces: Vec<_> = bytes.into_iter().chain([vec![0; LEN].into()]).map(Ok).collect();
-    path.store_stream(GROUP, futures::stream::iter(pieces), length as u64, RequestedChecksum::default(), true, None)
+    let length = (chunks - 1) * (64 << 10) + LAST_CHUNK_LEN;
+    let pieces: Vec<_> = bytes.into_iter().chain([vec![0; LAST_CHUNK_LEN].into()]).map(Ok).collect();
+    data_path
+        .store_stream(GROUP, futures::stream::iter(pieces), length as u64, RequestedChecksum::default(), true, None)
         .await
 }
 
 /// Returns the numbers of the (acknowledging, assigned) disks of one of a body's chunks.
-fn recorded(body: &NewBody, chunk: usize) -> (Vec<u8>, Vec<u8>) {
-    let NewBody::Chunks { disks, acknowledged, homes, .. } = body else { panic!("not in chunks") };
+fn recorded_disks(body: &NewBody, chunk: usize) -> (Vec<u8>, Vec<u8>) {
+    let NewBody::Chunks { disks, acknowledged, homes: assigned, .. } = body else { panic!("not in chunks") };
     let named = |bits: u32| {
         let mut named: Vec<u8> =
             (0..disks.len()).filter(|place| bits >> place & 1 == 1).map(|i| disks[i].0[0]).collect();
         named.sort_unstable();
         named
     };
-    (named(acknowledged[chunk]), named(homes[chunk]))
+    (named(acknowledged[chunk]), named(assigned[chunk]))
 }
 
-fn holders(fake: &Fake) -> Vec<usize> {
+fn holders(fake: &FakeDataCluster) -> Vec<usize> {
     (0..fake.disks.len()).filter(|disk| !fake.disks[*disk].chunks.lock().is_empty()).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn three_copies_are_written_and_recorded() {
-    let fake = Fake::new(4);
-    let path = fake.path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
-    let stored = store(&path, 3).await.unwrap();
+    let fake = FakeDataCluster::new(4);
+    let data_path = fake.data_path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
+    let stored = store_chunks(&data_path, 3).await.unwrap();
     for chunk in 0..3 {
-        assert_eq!(recorded(&stored.body, chunk), (vec![0, 1, 2], vec![0, 1, 2]));
+        assert_eq!(recorded_disks(&stored.body, chunk), (vec![0, 1, 2], vec![0, 1, 2]));
     }
     assert_eq!(holders(&fake), [0, 1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_acknowledgements_suffice_and_the_third_copy_follows() {
-    let fake = Fake::new(3);
-    fake.faults(1, |faults| faults.put_delay = Duration::from_secs(5));
-    let path = fake.path(settings());
-    let began = Instant::now();
-    let stored = store(&path, 2).await.unwrap();
-    assert!(began.elapsed() < Duration::from_secs(1));
-    assert_eq!(recorded(&stored.body, 0), (vec![0, 2], vec![0, 1, 2]));
-    assert!(path.0.pool.in_use() > 0, "the third copy's buffer is still counted");
+    let fake = FakeDataCluster::new(3);
+    fake.set_faults(1, |faults| faults.put_delay = Duration::from_secs(5));
+    let data_path = fake.data_path(settings());
+    let started = Instant::now();
+    let stored = store_chunks(&data_path, 2).await.unwrap();
+    assert!(started.elapsed() < Duration::from_secs(1));
+    assert_eq!(recorded_disks(&stored.body, 0), (vec![0, 2], vec![0, 1, 2]));
+    assert!(data_path.0.upload_budget.bytes_in_use() > 0, "the third copy's buffer is still counted");
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(holders(&fake), [0, 1, 2]);
-    assert_eq!(path.0.pool.in_use(), 0);
+    assert_eq!(data_path.0.upload_budget.bytes_in_use(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_third_copy_that_arrives_soon_is_recorded() {
-    let fake = Fake::new(3);
-    fake.faults(1, |faults| faults.put_delay = Duration::from_millis(10));
-    let path = fake.path(DataSettings { third_copy_wait: Duration::from_millis(20), ..settings() });
-    let stored = store(&path, 1).await.unwrap();
-    assert_eq!(recorded(&stored.body, 0).0, [0, 1, 2]);
+    let fake = FakeDataCluster::new(3);
+    fake.set_faults(1, |faults| faults.put_delay = Duration::from_millis(10));
+    let data_path = fake.data_path(DataSettings { third_copy_wait: Duration::from_millis(20), ..settings() });
+    let stored = store_chunks(&data_path, 1).await.unwrap();
+    assert_eq!(recorded_disks(&stored.body, 0).0, [0, 1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_disks_get_a_longer_wait_and_a_hung_one_gets_it_only_once() {
-    let fake = Fake::new(3);
-    let path = fake.path(DataSettings { third_copy_wait: Duration::from_millis(20), ..settings() });
+    let fake = FakeDataCluster::new(3);
+    let data_path = fake.data_path(DataSettings { third_copy_wait: Duration::from_millis(20), ..settings() });
     // The delays of the disks, the copies that the commit records, and the upload's duration.
     for (delays_ms, copies, took_ms) in [
         ([50, 50, 300], 3, 300),
@@ -90,59 +91,63 @@ async fn slow_disks_get_a_longer_wait_and_a_hung_one_gets_it_only_once() {
         ([50, 50, 300], 3, 300),
     ] {
         for (disk, delay_ms) in (0..).zip(delays_ms) {
-            fake.faults(disk, |faults| faults.put_delay = Duration::from_millis(delay_ms));
+            fake.set_faults(disk, |faults| faults.put_delay = Duration::from_millis(delay_ms));
         }
-        let began = Instant::now();
-        let stored = store(&path, 1).await.unwrap();
-        assert_eq!((recorded(&stored.body, 0).0.len(), began.elapsed().as_millis()), (copies, took_ms));
+        let started = Instant::now();
+        let stored = store_chunks(&data_path, 1).await.unwrap();
+        assert_eq!((recorded_disks(&stored.body, 0).0.len(), started.elapsed().as_millis()), (copies, took_ms));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn past_the_budget_the_third_copy_is_waited_for() {
-    let fake = Fake::new(3);
-    fake.faults(2, |faults| faults.put_delay = Duration::from_millis(1_500));
-    let path = fake.path(DataSettings { background_bytes: LEN, ..settings() });
-    let began = Instant::now();
-    store(&path, 1).await.unwrap();
-    assert!(began.elapsed() < Duration::from_secs(1));
-    let stored = store(&path, 1).await.unwrap();
-    assert!(began.elapsed() >= Duration::from_millis(1_500));
-    assert!(recorded(&stored.body, 0).0.len() >= 2);
+    let fake = FakeDataCluster::new(3);
+    fake.set_faults(2, |faults| faults.put_delay = Duration::from_millis(1_500));
+    let data_path = fake.data_path(DataSettings { background_bytes: LAST_CHUNK_LEN, ..settings() });
+    let started = Instant::now();
+    store_chunks(&data_path, 1).await.unwrap();
+    assert!(started.elapsed() < Duration::from_secs(1));
+    let stored = store_chunks(&data_path, 1).await.unwrap();
+    assert!(started.elapsed() >= Duration::from_millis(1_500));
+    assert!(recorded_disks(&stored.body, 0).0.len() >= 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn past_the_budget_a_third_copy_that_takes_long_is_left_to_repair() {
-    let fake = Fake::new(3);
-    fake.faults(2, |faults| faults.put_delay = FOREVER);
-    let path = fake.path(DataSettings { background_bytes: 0, ..settings() });
-    let began = Instant::now();
-    let stored = store(&path, 1).await.unwrap();
-    assert_eq!(began.elapsed().as_secs(), 2);
-    assert_eq!(recorded(&stored.body, 0), (vec![0, 1], vec![0, 1, 2]));
+    let fake = FakeDataCluster::new(3);
+    fake.set_faults(2, |faults| faults.put_delay = FOREVER);
+    let data_path = fake.data_path(DataSettings { background_bytes: 0, ..settings() });
+    let started = Instant::now();
+    let stored = store_chunks(&data_path, 1).await.unwrap();
+    assert_eq!(started.elapsed().as_secs(), 2);
+    assert_eq!(recorded_disks(&stored.body, 0), (vec![0, 1], vec![0, 1, 2]));
     drop(stored);
-    assert_eq!(path.0.pool.in_use(), 0);
+    assert_eq!(data_path.0.upload_budget.bytes_in_use(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn chunks_beyond_the_limit_queue_in_the_gateway_and_a_small_one_overtakes_them() {
     const CHUNKS: u8 = 100;
-    let fake = Fake::new(3);
+    let fake = FakeDataCluster::new(3);
     for disk in 0..3 {
-        fake.faults(disk, |faults| {
+        fake.set_faults(disk, |faults| {
             (faults.put_delay, faults.put_error) = (Duration::from_secs(5), Some(DiskError::Full))
         });
     }
-    let (writer, block) = (fake.path(settings()).0.writer.clone(), Bytes::from(vec![0; BLOCK]));
+    let (writer, block) = (fake.data_path(settings()).0.writer.clone(), Bytes::from(vec![0; UPLOAD_BLOCK_LEN]));
     let write = |number: u8, blocks: usize| {
-        let (writer, data, id) = (writer.clone(), vec![block.clone(); blocks], ChunkId::of(GROUP, &[number]));
+        let (writer, data, id) = (writer.clone(), vec![block.clone(); blocks], ChunkId::from_content(GROUP, &[number]));
         tokio::spawn(async move {
-            writer.write(id, data, (blocks * BLOCK) as u32, None, Instant::now()).await.err().map(|it| it.code)
+            writer
+                .write_chunk(id, data, (blocks * UPLOAD_BLOCK_LEN) as u32, None, Instant::now())
+                .await
+                .err()
+                .map(|it| it.code)
         })
     };
     let large: Vec<_> = (0..CHUNKS).map(|number| write(number, 8)).collect();
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(fake.disks[0].puts.load(Ordering::Relaxed), MAX_IN_FLIGHT / (8 * BLOCK));
+    assert_eq!(fake.disks[0].puts.load(Ordering::Relaxed), MAX_IN_FLIGHT_BYTES / (8 * UPLOAD_BLOCK_LEN));
     write(CHUNKS, 1).await.unwrap();
     assert!(!large[usize::from(CHUNKS) - 1].is_finished());
     for write in large {
@@ -152,87 +157,88 @@ async fn chunks_beyond_the_limit_queue_in_the_gateway_and_a_small_one_overtakes_
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_disk_is_retried() {
-    let fake = Fake::new(1);
-    fake.faults(0, |faults| faults.busy_puts = 2);
-    let path = fake.path(settings());
-    store(&path, 1).await.unwrap();
-    fake.faults(0, |faults| faults.busy_puts = 100);
-    assert_eq!(store(&path, 1).await.unwrap_err().code, Code::SlowDown);
+    let fake = FakeDataCluster::new(1);
+    fake.set_faults(0, |faults| faults.busy_puts = 2);
+    let data_path = fake.data_path(settings());
+    store_chunks(&data_path, 1).await.unwrap();
+    fake.set_faults(0, |faults| faults.busy_puts = 100);
+    assert_eq!(store_chunks(&data_path, 1).await.unwrap_err().code, Code::SlowDown);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_is_down_is_replaced_by_the_next() {
-    let fake = Fake::new(5);
+    let fake = FakeDataCluster::new(5);
     fake.set_down(1);
-    let path = fake.path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
-    let stored = store(&path, 1).await.unwrap();
-    assert_eq!(recorded(&stored.body, 0), (vec![0, 2, 3], vec![0, 1, 2]));
+    let data_path = fake.data_path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
+    let stored = store_chunks(&data_path, 1).await.unwrap();
+    assert_eq!(recorded_disks(&stored.body, 0), (vec![0, 2, 3], vec![0, 1, 2]));
     assert_eq!(fake.disks[1].puts.load(Ordering::Relaxed), 0);
     assert_eq!(fake.disks[4].puts.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_fails_is_replaced_by_the_next() {
-    let fake = Fake::new(5);
-    fake.faults(0, |faults| faults.put_error = Some(DiskError::Unavailable("gone".into())));
-    fake.faults(1, |faults| faults.put_error = Some(DiskError::Full));
-    let path = fake.path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
-    let stored = store(&path, 1).await.unwrap();
-    assert_eq!(recorded(&stored.body, 0), (vec![2, 3, 4], vec![0, 1, 2]));
+    let fake = FakeDataCluster::new(5);
+    fake.set_faults(0, |faults| faults.put_error = Some(DiskError::Unavailable("gone".into())));
+    fake.set_faults(1, |faults| faults.put_error = Some(DiskError::Full));
+    let data_path = fake.data_path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
+    let stored = store_chunks(&data_path, 1).await.unwrap();
+    assert_eq!(recorded_disks(&stored.body, 0), (vec![2, 3, 4], vec![0, 1, 2]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_hangs_is_replaced_in_the_background() {
-    let fake = Fake::new(4);
-    fake.faults(0, |faults| faults.put_delay = FOREVER);
-    let path = fake.path(settings());
-    let stored = store(&path, 1).await.unwrap();
-    assert_eq!(recorded(&stored.body, 0).0, [1, 2]);
+    let fake = FakeDataCluster::new(4);
+    fake.set_faults(0, |faults| faults.put_delay = FOREVER);
+    let data_path = fake.data_path(settings());
+    let stored = store_chunks(&data_path, 1).await.unwrap();
+    assert_eq!(recorded_disks(&stored.body, 0).0, [1, 2]);
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert_eq!(holders(&fake), [1, 2, 3]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_disks_of_three_are_enough_and_one_is_not() {
-    let fake = Fake::new(3);
+    let fake = FakeDataCluster::new(3);
     fake.set_down(2);
-    let path = fake.path(settings());
-    let stored = store(&path, 2).await.unwrap();
-    assert_eq!(recorded(&stored.body, 1), (vec![0, 1], vec![0, 1, 2]));
+    let data_path = fake.data_path(settings());
+    let stored = store_chunks(&data_path, 2).await.unwrap();
+    assert_eq!(recorded_disks(&stored.body, 1), (vec![0, 1], vec![0, 1, 2]));
     for number in [0, 2] {
         fake.set_down(number);
-        fake.faults(number, |faults| faults.put_error = Some(DiskError::Unavailable("down".into())));
+        fake.set_faults(number, |faults| faults.put_error = Some(DiskError::Unavailable("down".into())));
     }
-    assert_eq!(store(&path, 1).await.unwrap_err().code, Code::ServiceUnavailable);
+    assert_eq!(store_chunks(&data_path, 1).await.unwrap_err().code, Code::ServiceUnavailable);
 }
 
 #[tokio::test(start_paused = true)]
 async fn disks_reported_down_are_tried_if_too_few_are_up() {
-    let fake = Fake::new(3);
+    let fake = FakeDataCluster::new(3);
     (0..3).for_each(|number| fake.set_down(number));
-    let path = fake.path(settings());
-    assert_eq!(recorded(&store(&path, 1).await.unwrap().body, 0).0.len(), 2);
-    fake.faults(0, |faults| faults.put_delay = FOREVER);
-    let began = tokio::time::Instant::now();
-    assert_eq!(recorded(&store(&path, 1).await.unwrap().body, 0).0, [1, 2]);
-    assert!(began.elapsed() < Duration::from_secs(5));
+    let data_path = fake.data_path(settings());
+    assert_eq!(recorded_disks(&store_chunks(&data_path, 1).await.unwrap().body, 0).0.len(), 2);
+    fake.set_faults(0, |faults| faults.put_delay = FOREVER);
+    let started = tokio::time::Instant::now();
+    assert_eq!(recorded_disks(&store_chunks(&data_path, 1).await.unwrap().body, 0).0, [1, 2]);
+    assert!(started.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test(start_paused = true)]
 async fn copies_on_a_disk_removed_during_the_upload_do_not_count() {
     for (removed, enough) in [(1, true), (2, false)] {
-        let fake = Fake::new(5);
-        let path = fake.path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
+        let fake = FakeDataCluster::new(5);
+        let data_path = fake.data_path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
         let pieces = futures::stream::unfold((0, fake.clone()), move |(piece, fake)| async move {
             tokio::time::sleep(Duration::from_millis(100)).await;
             if piece == 2 {
-                (0..removed).for_each(|disk| fake.set_state(disk, DiskState::Removed));
+                (0..removed).for_each(|disk| fake.set_disk_state(disk, DiskState::Removed));
             }
             (piece < 3).then_some((Ok(Bytes::from(vec![piece as u8; 64 << 10])), (piece + 1, fake)))
         });
-        let stored = path.store_stream(GROUP, pieces, 3 * (64 << 10), RequestedChecksum::default(), true, None).await;
+        let stored =
+            data_path.store_stream(GROUP, pieces, 3 * (64 << 10), RequestedChecksum::default(), true, None).await;
         match stored {
-            Ok(stored) => assert!(enough && recorded(&stored.body, 0).0 == [1, 2]),
+            Ok(stored) => assert!(enough && recorded_disks(&stored.body, 0).0 == [1, 2]),
             Err(error) => assert!(!enough && error.code == Code::ServiceUnavailable),
         }
     }
@@ -241,9 +247,9 @@ async fn copies_on_a_disk_removed_during_the_upload_do_not_count() {
 #[tokio::test(start_paused = true)]
 async fn one_node_of_three_takes_writes_only_if_the_others_left_on_purpose() {
     for (state, is_accepted) in [(DiskState::Out, false), (DiskState::Draining, true), (DiskState::Removed, true)] {
-        let fake = Fake::on_nodes(&[1, 1, 2, 3]);
-        (2..4).for_each(|disk| fake.set_state(disk, state));
-        assert_eq!(store(&fake.path(settings()), 1).await.is_ok(), is_accepted, "{state:?}");
+        let fake = FakeDataCluster::on_nodes(&[1, 1, 2, 3]);
+        (2..4).for_each(|disk| fake.set_disk_state(disk, state));
+        assert_eq!(store_chunks(&fake.data_path(settings()), 1).await.is_ok(), is_accepted, "{state:?}");
         let map = fake.client().map();
         assert_eq!(map.pins_pieces_on(map.disks[3].id), !is_accepted);
         assert!(!map.pins_pieces_on(map.disks[0].id));
@@ -252,17 +258,17 @@ async fn one_node_of_three_takes_writes_only_if_the_others_left_on_purpose() {
 
 #[tokio::test(start_paused = true)]
 async fn clusters_of_one_or_two_disks_need_all_of_them() {
-    let fake = Fake::new(2);
-    let path = fake.path(settings());
-    assert_eq!(recorded(&store(&path, 1).await.unwrap().body, 0), (vec![0, 1], vec![0, 1]));
-    fake.faults(1, |faults| faults.put_error = Some(DiskError::Unavailable("down".into())));
-    assert_eq!(store(&path, 1).await.unwrap_err().code, Code::ServiceUnavailable);
+    let fake = FakeDataCluster::new(2);
+    let data_path = fake.data_path(settings());
+    assert_eq!(recorded_disks(&store_chunks(&data_path, 1).await.unwrap().body, 0), (vec![0, 1], vec![0, 1]));
+    fake.set_faults(1, |faults| faults.put_error = Some(DiskError::Unavailable("down".into())));
+    assert_eq!(store_chunks(&data_path, 1).await.unwrap_err().code, Code::ServiceUnavailable);
 
-    let fake = Fake::new(1);
-    let path = fake.path(settings());
-    assert_eq!(recorded(&store(&path, 1).await.unwrap().body, 0), (vec![0], vec![0]));
-    fake.set_state(0, DiskState::Draining);
-    assert_eq!(store(&path, 1).await.unwrap_err().code, Code::ServiceUnavailable);
+    let fake = FakeDataCluster::new(1);
+    let data_path = fake.data_path(settings());
+    assert_eq!(recorded_disks(&store_chunks(&data_path, 1).await.unwrap().body, 0), (vec![0], vec![0]));
+    fake.set_disk_state(0, DiskState::Draining);
+    assert_eq!(store_chunks(&data_path, 1).await.unwrap_err().code, Code::ServiceUnavailable);
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,24 +280,24 @@ async fn the_error_code_reflects_the_disk_errors() {
         (DiskError::Refused(String::new()), DiskError::Unavailable(String::new()), Code::ServiceUnavailable),
     ];
     for (first, second, code) in cases {
-        let fake = Fake::new(3);
-        fake.faults(0, |faults| faults.put_error = Some(first));
-        fake.faults(1, |faults| faults.put_error = Some(second));
-        let path = fake.path(settings());
-        assert_eq!(store(&path, 2).await.unwrap_err().code, code);
+        let fake = FakeDataCluster::new(3);
+        fake.set_faults(0, |faults| faults.put_error = Some(first));
+        fake.set_faults(1, |faults| faults.put_error = Some(second));
+        let data_path = fake.data_path(settings());
+        assert_eq!(store_chunks(&data_path, 2).await.unwrap_err().code, code);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_age_is_that_of_the_first_chunk() {
-    let fake = Fake::new(1);
-    fake.faults(0, |faults| faults.put_delay = Duration::from_secs(2));
-    let path = fake.path(DataSettings { chunks_in_flight: 1, ..settings() });
-    let mut body = store(&path, 3).await.unwrap().body;
+    let fake = FakeDataCluster::new(1);
+    fake.set_faults(0, |faults| faults.put_delay = Duration::from_secs(2));
+    let data_path = fake.data_path(DataSettings { chunks_in_flight: 1, ..settings() });
+    let mut body = store_chunks(&data_path, 3).await.unwrap().body;
     let NewBody::Chunks { oldest_touch_age_ms, .. } = &body else { panic!("not in chunks") };
     assert!((6_000..6_100).contains(oldest_touch_age_ms));
 
-    path.retouch(GROUP, &mut body).await.unwrap();
+    data_path.retouch_chunks(GROUP, &mut body).await.unwrap();
     let NewBody::Chunks { oldest_touch_age_ms, acknowledged, .. } = &body else { panic!("not in chunks") };
     assert!(*oldest_touch_age_ms < 100);
     assert_eq!(*acknowledged, [1, 1, 1]);
@@ -299,11 +305,11 @@ async fn the_age_is_that_of_the_first_chunk() {
 
 #[tokio::test(start_paused = true)]
 async fn time_between_the_body_and_its_command_adds_to_its_age() {
-    let fake = Fake::new(1);
-    let body = store(&fake.path(settings()), 2).await.unwrap().body;
-    let since = Since::now();
+    let fake = FakeDataCluster::new(1);
+    let body = store_chunks(&fake.data_path(settings()), 2).await.unwrap().body;
+    let age_timer = AgeTimer::start();
     tokio::time::sleep(Duration::from_secs(100)).await;
-    let NewBody::Chunks { oldest_touch_age_ms, .. } = super::super::aged(&body, &since) else {
+    let NewBody::Chunks { oldest_touch_age_ms, .. } = super::super::with_current_age(&body, &age_timer) else {
         panic!("not in chunks")
     };
     assert!((100_000..101_000).contains(&oldest_touch_age_ms), "{oldest_touch_age_ms}");
@@ -311,82 +317,82 @@ async fn time_between_the_body_and_its_command_adds_to_its_age() {
 
 #[tokio::test(start_paused = true)]
 async fn a_touch_forgets_copies_that_are_gone_and_fails_without_a_quorum() {
-    let fake = Fake::new(3);
-    let path = fake.path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
-    let mut body = store(&path, 2).await.unwrap().body;
-    let gone = ChunkId { group: GROUP, hash: Fake::spans(&body)[1].hash };
-    fake.disks[1].chunks.lock().remove(&gone);
-    path.retouch(GROUP, &mut body).await.unwrap();
-    assert_eq!(recorded(&body, 0), (vec![0, 1, 2], vec![0, 1, 2]));
-    assert_eq!(recorded(&body, 1), (vec![0, 2], vec![0, 1, 2]));
+    let fake = FakeDataCluster::new(3);
+    let data_path = fake.data_path(DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() });
+    let mut body = store_chunks(&data_path, 2).await.unwrap().body;
+    let lost_chunk = ChunkId { group: GROUP, hash: FakeDataCluster::spans_of_body(&body)[1].hash };
+    fake.disks[1].chunks.lock().remove(&lost_chunk);
+    data_path.retouch_chunks(GROUP, &mut body).await.unwrap();
+    assert_eq!(recorded_disks(&body, 0), (vec![0, 1, 2], vec![0, 1, 2]));
+    assert_eq!(recorded_disks(&body, 1), (vec![0, 2], vec![0, 1, 2]));
     fake.disks[2].chunks.lock().clear();
-    assert_eq!(path.retouch(GROUP, &mut body).await.unwrap_err().code, Code::ServiceUnavailable);
-    path.retouch(GROUP, &mut NewBody::Empty).await.unwrap();
+    assert_eq!(data_path.retouch_chunks(GROUP, &mut body).await.unwrap_err().code, Code::ServiceUnavailable);
+    data_path.retouch_chunks(GROUP, &mut NewBody::Empty).await.unwrap();
 }
 
 /// Three nodes with three disks each, of which the third node is down. Chunks are assigned to disks 0, 1 and 2.
-fn with_one_node_down() -> Arc<Fake> {
-    let fake = Fake::on_nodes(&[1, 2, 3, 1, 1, 2, 2, 3, 3]);
+fn cluster_with_one_node_down() -> Arc<FakeDataCluster> {
+    let fake = FakeDataCluster::on_nodes(&[1, 2, 3, 1, 1, 2, 2, 3, 3]);
     for disk in [2, 7, 8] {
         fake.set_down(disk);
-        fake.faults(disk, |faults| faults.put_error = Some(DiskError::Unavailable("down".into())));
+        fake.set_faults(disk, |faults| faults.put_error = Some(DiskError::Unavailable("down".into())));
     }
     fake
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_one_of_three_nodes_down_a_write_waits_for_both_others() {
-    let fake = with_one_node_down();
-    fake.faults(1, |faults| faults.put_delay = Duration::from_secs(5));
-    assert_eq!(recorded(&store(&fake.path(settings()), 1).await.unwrap().body, 0).0, [0, 1, 3]);
+    let fake = cluster_with_one_node_down();
+    fake.set_faults(1, |faults| faults.put_delay = Duration::from_secs(5));
+    assert_eq!(recorded_disks(&store_chunks(&fake.data_path(settings()), 1).await.unwrap().body, 0).0, [0, 1, 3]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_disk_is_replaced_on_a_second_node_or_the_write_fails() {
-    let fake = with_one_node_down();
-    let path = fake.path(settings());
+    let fake = cluster_with_one_node_down();
+    let data_path = fake.data_path(settings());
     for disk in [1, 5] {
-        fake.faults(disk, |faults| faults.put_error = Some(DiskError::Full));
+        fake.set_faults(disk, |faults| faults.put_error = Some(DiskError::Full));
     }
-    assert!(recorded(&store(&path, 1).await.unwrap().body, 0).0.contains(&6));
-    fake.faults(6, |faults| faults.put_error = Some(DiskError::Full));
-    assert_eq!(store(&path, 1).await.unwrap_err().code, Code::StorageFull);
+    assert!(recorded_disks(&store_chunks(&data_path, 1).await.unwrap().body, 0).0.contains(&6));
+    fake.set_faults(6, |faults| faults.put_error = Some(DiskError::Full));
+    assert_eq!(store_chunks(&data_path, 1).await.unwrap_err().code, Code::StorageFull);
 }
 
 #[tokio::test(start_paused = true)]
 async fn of_two_nodes_the_second_is_waited_for_as_long_as_it_is_up() {
-    let fake = Fake::on_nodes(&[1, 2, 1]);
-    let path = fake.path(settings());
-    fake.faults(1, |faults| faults.put_delay = Duration::from_secs(5));
-    assert_eq!(recorded(&store(&path, 1).await.unwrap().body, 0).0, [0, 1, 2]);
+    let fake = FakeDataCluster::on_nodes(&[1, 2, 1]);
+    let data_path = fake.data_path(settings());
+    fake.set_faults(1, |faults| faults.put_delay = Duration::from_secs(5));
+    assert_eq!(recorded_disks(&store_chunks(&data_path, 1).await.unwrap().body, 0).0, [0, 1, 2]);
 
-    fake.faults(1, |faults| faults.put_delay = FOREVER);
-    let began = Instant::now();
-    let (stored, ()) = tokio::join!(store(&path, 1), async {
+    fake.set_faults(1, |faults| faults.put_delay = FOREVER);
+    let started = Instant::now();
+    let (stored, ()) = tokio::join!(store_chunks(&data_path, 1), async {
         tokio::time::sleep(Duration::from_secs(3)).await;
         fake.set_down(1);
     });
-    assert_eq!((recorded(&stored.unwrap().body, 0).0, began.elapsed().as_secs()), (vec![0, 2], 3));
-    let mut body = store(&path, 1).await.unwrap().body;
+    assert_eq!((recorded_disks(&stored.unwrap().body, 0).0, started.elapsed().as_secs()), (vec![0, 2], 3));
+    let mut body = store_chunks(&data_path, 1).await.unwrap().body;
     fake.disks[1].chunks.lock().clear();
-    path.retouch(GROUP, &mut body).await.unwrap();
+    data_path.retouch_chunks(GROUP, &mut body).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_touch_needs_copies_on_two_nodes() {
-    let fake = with_one_node_down();
-    let path = fake.path(settings());
-    let mut body = store(&path, 1).await.unwrap().body;
+    let fake = cluster_with_one_node_down();
+    let data_path = fake.data_path(settings());
+    let mut body = store_chunks(&data_path, 1).await.unwrap().body;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let chunks = std::mem::take(&mut *fake.disks[1].chunks.lock());
     fake.disks[4].chunks.lock().clone_from(&chunks);
-    assert_eq!(path.retouch(GROUP, &mut body).await.unwrap_err().code, Code::ServiceUnavailable);
+    assert_eq!(data_path.retouch_chunks(GROUP, &mut body).await.unwrap_err().code, Code::ServiceUnavailable);
     *fake.disks[6].chunks.lock() = chunks;
-    path.retouch(GROUP, &mut body).await.unwrap();
+    data_path.retouch_chunks(GROUP, &mut body).await.unwrap();
 }
 
 /// Places each chunk on three consecutive disks of a ring of forty.
-fn in_a_circle(id: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+fn place_on_ring(id: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
     let mut order: Vec<DiskId> = map.disks.iter().map(|disk| disk.id).collect();
     let count = order.len();
     order.rotate_left(usize::from(id.hash[0]) % count);
@@ -394,29 +400,29 @@ fn in_a_circle(id: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_on_more_disks_than_it_can_name_is_touched_again() {
-    let fake = Fake::new(40);
+async fn a_body_on_more_disks_than_it_can_list_is_touched_again() {
+    let fake = FakeDataCluster::new(40);
     let settings = DataSettings { third_copy_wait: Duration::from_secs(1), ..settings() };
-    let path = DataPath::with_placement(fake.client(), settings, in_a_circle);
-    let mut body = store(&path, 200).await.unwrap().body;
+    let data_path = DataPath::with_placement(fake.client(), settings, place_on_ring);
+    let mut body = store_chunks(&data_path, 200).await.unwrap().body;
     assert_eq!(holders(&fake).len(), 40);
-    path.retouch(GROUP, &mut body).await.unwrap();
+    data_path.retouch_chunks(GROUP, &mut body).await.unwrap();
     // A chunk that is not on its assigned disks is still found, and is reported as needing repair.
-    let moved = ChunkId { group: GROUP, hash: Fake::spans(&body)[7].hash };
+    let moved = ChunkId { group: GROUP, hash: FakeDataCluster::spans_of_body(&body)[7].hash };
     let mut bytes = None;
     for disk in &fake.disks {
         bytes = disk.chunks.lock().remove(&moved).or(bytes);
     }
-    let homes = in_a_circle(&moved, &fake.client().map());
+    let assigned = place_on_ring(&moved, &fake.client().map());
     let number = |disk: &DiskId| usize::from(disk.0[0]);
-    for disk in &homes[20..22] {
+    for disk in &assigned[20..22] {
         fake.disks[number(disk)].chunks.lock().insert(moved, bytes.clone().unwrap());
     }
-    path.retouch(GROUP, &mut body).await.unwrap();
+    data_path.retouch_chunks(GROUP, &mut body).await.unwrap();
     let NewBody::Chunks { acknowledged, homes: recorded, .. } = &body else { panic!("not in chunks") };
     assert!(recorded[7] & !acknowledged[7] != 0);
-    fake.disks[number(&homes[20])].chunks.lock().remove(&moved);
-    assert_eq!(path.retouch(GROUP, &mut body).await.unwrap_err().code, Code::ServiceUnavailable);
+    fake.disks[number(&assigned[20])].chunks.lock().remove(&moved);
+    assert_eq!(data_path.retouch_chunks(GROUP, &mut body).await.unwrap_err().code, Code::ServiceUnavailable);
 }
 
 proptest! {
@@ -427,18 +433,18 @@ proptest! {
         let disk = |number: &u8| DiskId([*number; 16]);
         let chunks: Vec<(Vec<DiskId>, Vec<DiskId>)> = chunks
             .iter()
-            .map(|(acknowledged, homes)| (acknowledged.iter().map(disk).collect(), homes.iter().map(disk).collect()))
+            .map(|(acknowledged, assigned)| (acknowledged.iter().map(disk).collect(), assigned.iter().map(disk).collect()))
             .collect();
-        let (disks, acknowledged, homes) = name_disks(&chunks);
-        prop_assert!(disks.len() <= MAX_NAMED_DISKS);
+        let (disks, acknowledged, assigned) = encode_disk_masks(&chunks);
+        prop_assert!(disks.len() <= MAX_LISTED_DISKS);
         prop_assert_eq!(acknowledged.len(), chunks.len());
-        prop_assert_eq!(homes.len(), chunks.len());
+        prop_assert_eq!(assigned.len(), chunks.len());
         for (place, chunk) in chunks.iter().enumerate() {
             for (bit, disk) in disks.iter().enumerate() {
                 prop_assert_eq!(acknowledged[place] >> bit & 1 == 1, chunk.0.contains(disk));
             }
-            let lacks = chunk.1.iter().any(|home| !chunk.0.contains(home));
-            prop_assert_eq!(homes[place] & !acknowledged[place] != 0, lacks);
+            let lacks = chunk.1.iter().any(|assigned_disk| !chunk.0.contains(assigned_disk));
+            prop_assert_eq!(assigned[place] & !acknowledged[place] != 0, lacks);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_outbound::Certificates;
+use cairn_gateway_outbound::OutboundCertificates;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use tokio_rustls::rustls::ClientConfig;
@@ -13,7 +13,7 @@ use super::Result;
 const MAX_VALUE_LEN: usize = 255;
 
 /// A broker's address and login credentials.
-pub(super) struct Address {
+pub(super) struct BrokerAddress {
     /// The host name or IP address. An IPv6 address is in brackets.
     pub host: String,
     pub port: u16,
@@ -23,9 +23,9 @@ pub(super) struct Address {
     pub tls: Option<Arc<ClientConfig>>,
 }
 
-impl Address {
+impl BrokerAddress {
     /// Returns the host as certificates name it, without IPv6 brackets.
-    pub(super) fn name(&self) -> &str {
+    pub(super) fn server_name(&self) -> &str {
         self.host.trim_matches(['[', ']'])
     }
 
@@ -35,7 +35,7 @@ impl Address {
     }
 
     /// Masks the password in an error message, because a server may echo what it was sent.
-    pub(super) fn without_password(&self, text: String) -> String {
+    pub(super) fn mask_password(&self, text: String) -> String {
         match &self.password {
             Some(password) => text.replace(password, "***"),
             None => text,
@@ -44,19 +44,21 @@ impl Address {
 }
 
 /// A parsed URL from which each protocol consumes the parts it supports. Leftover parts are an error.
-pub(super) struct Options {
+pub(super) struct BrokerUrl {
     url: Url,
     path: String,
     parameters: Vec<(String, String)>,
 }
 
-impl Options {
+impl BrokerUrl {
     pub(super) fn parse(text: &str) -> Result<Self> {
         // An `@` after the host indicates a password that contains an unescaped `/` or `?`.
-        let is_split = |url: &Url| url.path().contains('@') || url.query().is_some_and(|query| query.contains('@'));
-        let url = Url::parse(text).ok().filter(|url| url.has_host() && url.fragment().is_none() && !is_split(url));
+        let has_stray_at_sign =
+            |url: &Url| url.path().contains('@') || url.query().is_some_and(|query| query.contains('@'));
+        let url =
+            Url::parse(text).ok().filter(|url| url.has_host() && url.fragment().is_none() && !has_stray_at_sign(url));
         let url = url.ok_or("not a valid URL with a host; percent-encode `/?#@,` in passwords and parameters")?;
-        let path = decode(url.path().strip_prefix('/').unwrap_or_default())?;
+        let path = percent_decode(url.path().strip_prefix('/').unwrap_or_default())?;
         let parameters: Vec<_> = url.query_pairs().into_owned().collect();
         if parameters.iter().map(|(_, value)| value).chain([&path]).any(|value| value.len() > MAX_VALUE_LEN) {
             return Err(format!("the path or a parameter is longer than {MAX_VALUE_LEN} bytes").into());
@@ -65,39 +67,45 @@ impl Options {
     }
 
     /// Returns the protocol and whether it uses TLS.
-    pub(super) fn scheme(&self) -> (&str, bool) {
+    pub(super) fn protocol_and_tls(&self) -> (&str, bool) {
         let scheme = self.url.scheme();
         let suffix = if matches!(scheme, "amqps" | "mqtts" | "rediss") { "s" } else { "+tls" };
         scheme.strip_suffix(suffix).map_or((scheme, false), |plain| (plain, true))
     }
 
-    pub(super) fn path(&mut self) -> Option<String> {
+    pub(super) fn take_path(&mut self) -> Option<String> {
         Some(std::mem::take(&mut self.path)).filter(|path| !path.is_empty())
     }
 
-    pub(super) fn optional(&mut self, name: &str) -> Option<String> {
-        let at = self.parameters.iter().position(|(own, _)| own == name)?;
-        Some(self.parameters.remove(at).1)
+    pub(super) fn take_parameter(&mut self, name: &str) -> Option<String> {
+        let index = self.parameters.iter().position(|(parameter, _)| parameter == name)?;
+        Some(self.parameters.remove(index).1)
     }
 
-    pub(super) fn required(&mut self, name: &str, is_valid: impl Fn(&str) -> bool) -> Result<String> {
-        let value = self.optional(name).filter(|value| !value.is_empty() && is_valid(value));
+    pub(super) fn take_required_parameter(&mut self, name: &str, is_valid: impl Fn(&str) -> bool) -> Result<String> {
+        let value = self.take_parameter(name).filter(|value| !value.is_empty() && is_valid(value));
         value.ok_or_else(|| format!("the parameter `{name}` is missing or not valid").into())
     }
 
-    /// Takes a URL parameter whose value must be one of `among`. The first entry is the default.
-    pub(super) fn choice<T: Copy, const N: usize>(&mut self, name: &str, among: [(&str, T); N]) -> Result<T> {
-        let given = self.optional(name);
-        match among.iter().find(|(word, _)| given.as_deref().is_none_or(|given| given == *word)) {
+    /// Takes a URL parameter whose value must be one of `choices`. The first entry is the default.
+    pub(super) fn take_choice<T: Copy, const N: usize>(&mut self, name: &str, choices: [(&str, T); N]) -> Result<T> {
+        let value = self.take_parameter(name);
+        match choices.iter().find(|(word, _)| value.as_deref().is_none_or(|value| value == *word)) {
             Some((_, chosen)) => Ok(*chosen),
             None => {
-                Err(format!("the parameter `{name}` must be one of {}", among.map(|(word, _)| word).join(", ")).into())
+                Err(format!("the parameter `{name}` must be one of {}", choices.map(|(word, _)| word).join(", "))
+                    .into())
             }
         }
     }
 
-    /// Checks that the whole URL was consumed and returns the address. `ports` are the defaults without and with TLS.
-    pub(super) fn finish(self, ports: (u16, u16), password: Option<&str>, tls: Certificates<'_>) -> Result<Address> {
+    /// Checks that the whole URL was consumed and returns the address. `default_ports` are the defaults without and with TLS.
+    pub(super) fn into_address(
+        self,
+        default_ports: (u16, u16),
+        password: Option<&str>,
+        tls: OutboundCertificates<'_>,
+    ) -> Result<BrokerAddress> {
         if !self.path.is_empty() || !self.parameters.is_empty() {
             return Err("the URL has a path or a parameter that this kind of target does not support".into());
         }
@@ -107,21 +115,21 @@ impl Options {
                             event_token_file; set only one"
                     .into());
             }
-            (Some(encoded), None) => Some(decode(encoded)?),
-            (None, given) => given.map(str::to_owned),
+            (Some(encoded), None) => Some(percent_decode(encoded)?),
+            (None, configured) => configured.map(str::to_owned),
         };
-        let is_secure = self.scheme().1;
-        Ok(Address {
+        let is_secure = self.protocol_and_tls().1;
+        Ok(BrokerAddress {
             host: self.url.host_str().unwrap_or_default().to_owned(),
-            port: self.url.port().unwrap_or(if is_secure { ports.1 } else { ports.0 }),
-            user: decode(self.url.username())?,
+            port: self.url.port().unwrap_or(if is_secure { default_ports.1 } else { default_ports.0 }),
+            user: percent_decode(self.url.username())?,
             password: password.filter(|password| !password.is_empty()),
             tls: is_secure.then(|| tls.tls_config()).transpose()?.map(Arc::new),
         })
     }
 }
 
-fn decode(text: &str) -> Result<String> {
+fn percent_decode(text: &str) -> Result<String> {
     Ok(percent_decode_str(text)
         .decode_utf8()
         .map_err(|_| "the URL is not in UTF-8 after percent-decoding")?

@@ -12,88 +12,89 @@ use async_trait::async_trait;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 
-use super::address::{Address, Options};
-use super::{Connection, Protocol, Result};
+use super::address::{BrokerAddress, BrokerUrl};
+use super::{BrokerConnection, BrokerProtocol, Result};
 use crate::message;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
-pub(super) struct Exchange {
+pub(super) struct AmqpExchange {
     virtual_host: String,
     route: BasicPublishArguments,
 }
 
-impl Exchange {
-    pub(super) fn new(options: &mut Options) -> Result<Self> {
-        let [exchange, key] = ["exchange", "routing_key"].map(|name| options.optional(name).unwrap_or_default());
+impl AmqpExchange {
+    pub(super) fn from_url(url: &mut BrokerUrl) -> Result<Self> {
+        let [exchange, key] = ["exchange", "routing_key"].map(|name| url.take_parameter(name).unwrap_or_default());
         if exchange.is_empty() && key.is_empty() {
             return Err("the URL needs the parameter `exchange` or `routing_key`".into());
         }
         let route = BasicPublishArguments::new(&exchange, &key).mandatory(true).finish();
-        Ok(Self { virtual_host: options.path().unwrap_or_else(|| "/".to_owned()), route })
+        Ok(Self { virtual_host: url.take_path().unwrap_or_else(|| "/".to_owned()), route })
     }
 }
 
 #[async_trait]
-impl Protocol for Exchange {
-    async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>> {
+impl BrokerProtocol for AmqpExchange {
+    async fn connect(&self, address: &BrokerAddress) -> Result<Box<dyn BrokerConnection>> {
         let password = address.password.as_deref().unwrap_or_default();
         let mut arguments = OpenConnectionArguments::new(&address.host, address.port, &address.user, password);
         arguments.virtual_host(&self.virtual_host).connection_name("cairn");
         if let Some(tls) = &address.tls {
-            arguments.tls_adaptor(TlsAdaptor::new(tls.clone().into(), address.name().to_owned()));
+            arguments.tls_adaptor(TlsAdaptor::new(tls.clone().into(), address.server_name().to_owned()));
         }
-        let (answer, answers) = mpsc::channel(1);
+        let (confirm_sender, confirms) = mpsc::channel(1);
         let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("amqp").enable_all().build()?;
-        let opening = runtime.spawn(async move {
+        let connect_task = runtime.spawn(async move {
             let connection = amqprs::connection::Connection::open(&arguments).await?;
             let channel = connection.open_channel(None).await?;
-            channel.register_callback(ConfirmHandler(answer)).await?;
+            channel.register_callback(ConfirmHandler(confirm_sender)).await?;
             channel.confirm_select(ConfirmSelectArguments::default()).await?;
-            Handled::Ok((connection, channel))
+            AmqpResult::Ok((connection, channel))
         });
-        let tasks = Tasks { runtime: Some(runtime), open: None };
-        let mut publisher = Publisher { route: self.route.clone(), answers, tasks };
-        publisher.tasks.open = Some(opening.await??);
+        let connection_runtime = ConnectionRuntime { runtime: Some(runtime), connection: None };
+        let mut publisher = AmqpPublisher { route: self.route.clone(), confirms, runtime: connection_runtime };
+        publisher.runtime.connection = Some(connect_task.await??);
         Ok(Box::new(publisher))
     }
 }
 
 /// A connection with its own runtime. The library's tasks keep the socket until the broker agrees to close it, which a
 /// broker that blocks publishers never does. Only shutting down their runtime stops them.
-struct Tasks {
+struct ConnectionRuntime {
     runtime: Option<Runtime>,
-    open: Option<(amqprs::connection::Connection, Channel)>,
+    connection: Option<(amqprs::connection::Connection, Channel)>,
 }
 
-impl Drop for Tasks {
+impl Drop for ConnectionRuntime {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
         // The destructors of the connection and the channel spawn tasks.
-        let entered = runtime.enter();
-        self.open = None;
-        drop(entered);
+        let runtime_guard = runtime.enter();
+        self.connection = None;
+        drop(runtime_guard);
         runtime.shutdown_background();
     }
 }
 
-struct Publisher {
+struct AmqpPublisher {
     route: BasicPublishArguments,
-    answers: mpsc::Receiver<Result<()>>,
-    tasks: Tasks,
+    confirms: mpsc::Receiver<Result<()>>,
+    runtime: ConnectionRuntime,
 }
 
 #[async_trait]
-impl Connection for Publisher {
-    async fn publish(&mut self, event: &Notification) -> Result<()> {
+impl BrokerConnection for AmqpPublisher {
+    async fn publish(&mut self, event: &EventNotification) -> Result<()> {
         const CLOSED: &str = "the connection is closed";
-        let (_, channel) = self.tasks.open.as_ref().filter(|(connection, _)| connection.is_open()).ok_or(CLOSED)?;
+        let (_, channel) =
+            self.runtime.connection.as_ref().filter(|(connection, _)| connection.is_open()).ok_or(CLOSED)?;
         let mut headers = FieldTable::new();
         headers.insert("minio-bucket".try_into()?, event.bucket.as_str().into());
         headers.insert("minio-event".try_into()?, event.kind.name().into());
         let mut properties = BasicProperties::default();
         properties.with_content_type("application/json").with_persistence(true).with_headers(headers);
-        channel.basic_publish(properties, message::for_broker(event), self.route.clone()).await?;
-        self.answers.recv().await.ok_or(CLOSED)?
+        channel.basic_publish(properties, message::encode_for_broker(event), self.route.clone()).await?;
+        self.confirms.recv().await.ok_or(CLOSED)?
     }
 }
 
@@ -106,7 +107,7 @@ impl ConfirmHandler {
     }
 }
 
-type Handled<T> = std::result::Result<T, amqprs::error::Error>;
+type AmqpResult<T> = std::result::Result<T, amqprs::error::Error>;
 
 #[async_trait]
 impl ChannelCallback for ConfirmHandler {
@@ -122,16 +123,16 @@ impl ChannelCallback for ConfirmHandler {
         self.fail(format!("the broker returned the message: {returned}"));
     }
 
-    async fn close(&mut self, _: &Channel, close: CloseChannel) -> Handled<()> {
+    async fn close(&mut self, _: &Channel, close: CloseChannel) -> AmqpResult<()> {
         self.fail(format!("the broker closed the channel: {close}"));
         Ok(())
     }
 
-    async fn cancel(&mut self, _: &Channel, _: Cancel) -> Handled<()> {
+    async fn cancel(&mut self, _: &Channel, _: Cancel) -> AmqpResult<()> {
         Ok(())
     }
 
-    async fn flow(&mut self, _: &Channel, active: bool) -> Handled<bool> {
+    async fn flow(&mut self, _: &Channel, active: bool) -> AmqpResult<bool> {
         Ok(active)
     }
 }

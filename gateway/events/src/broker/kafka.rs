@@ -17,40 +17,44 @@ use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandl
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
 
-use super::address::{Address, Options};
-use super::{Connection, Protocol, Result};
+use super::address::{BrokerAddress, BrokerUrl};
+use super::{BrokerConnection, BrokerProtocol, Result};
 use crate::message;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
 /// How long the Kafka client library retries internally before it reports an error.
-const RETRY_FOR: Duration = Duration::from_millis(500);
+const CLIENT_RETRY_TIMEOUT: Duration = Duration::from_millis(500);
 
-type Mechanism = fn(Credentials) -> SaslConfig;
+type SaslMechanism = fn(Credentials) -> SaslConfig;
 
-pub(super) struct Topic {
+pub(super) struct KafkaTopic {
     name: String,
     /// Bootstrap brokers in addition to the URL's host.
     brokers: Vec<String>,
-    mechanism: Mechanism,
+    mechanism: SaslMechanism,
 }
 
-impl Topic {
-    pub(super) fn new(options: &mut Options) -> Result<Self> {
+impl KafkaTopic {
+    pub(super) fn from_url(url: &mut BrokerUrl) -> Result<Self> {
         let is_valid = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-        let mechanisms: [(_, Mechanism); 3] = [
+        let mechanisms: [(_, SaslMechanism); 3] = [
             ("plain", SaslConfig::Plain),
             ("scram-sha-256", SaslConfig::ScramSha256),
             ("scram-sha-512", SaslConfig::ScramSha512),
         ];
-        let brokers: Vec<_> = std::iter::from_fn(|| options.optional("broker")).collect();
+        let brokers: Vec<_> = std::iter::from_fn(|| url.take_parameter("broker")).collect();
         if !brokers.iter().all(|broker| broker.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())) {
             return Err("a parameter `broker` is not HOST:PORT".into());
         }
-        Ok(Self { name: options.required("topic", is_valid)?, brokers, mechanism: options.choice("sasl", mechanisms)? })
+        Ok(Self {
+            name: url.take_required_parameter("topic", is_valid)?,
+            brokers,
+            mechanism: url.take_choice("sasl", mechanisms)?,
+        })
     }
 
-    fn builder(&self, broker: String, address: &Address) -> ClientBuilder {
-        let backoff = BackoffConfig { deadline: Some(RETRY_FOR), ..BackoffConfig::default() };
+    fn client_builder(&self, broker: String, address: &BrokerAddress) -> ClientBuilder {
+        let backoff = BackoffConfig { deadline: Some(CLIENT_RETRY_TIMEOUT), ..BackoffConfig::default() };
         let mut builder = ClientBuilder::new(vec![broker]).client_id("cairn").backoff_config(backoff);
         if let Some(tls) = &address.tls {
             builder = builder.tls_config(tls.clone());
@@ -63,15 +67,16 @@ impl Topic {
 }
 
 #[async_trait]
-impl Protocol for Topic {
-    async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>> {
+impl BrokerProtocol for KafkaTopic {
+    async fn connect(&self, address: &BrokerAddress) -> Result<Box<dyn BrokerConnection>> {
         // Try all brokers concurrently: the library tries them in turn, and waits forever on an unresponsive one.
         let brokers = self.brokers.iter().cloned().chain([address.authority()]);
-        let attempts: Vec<_> = brokers.map(|broker| Box::pin(self.builder(broker, address).build())).collect();
+        let attempts: Vec<_> = brokers.map(|broker| Box::pin(self.client_builder(broker, address).build())).collect();
         let client = select_ok(attempts).await?.0;
         let topic = client.list_topics().await?.into_iter().find(|topic| topic.name == self.name);
-        let count = topic.ok_or("there is no such topic; create the topic in Kafka")?.partitions.len().try_into()?;
-        Ok(Box::new(Producer { client, topic: self.name.clone(), count, partitions: HashMap::new() }))
+        let partition_count =
+            topic.ok_or("there is no such topic; create the topic in Kafka")?.partitions.len().try_into()?;
+        Ok(Box::new(KafkaProducer { client, topic: self.name.clone(), partition_count, partitions: HashMap::new() }))
     }
 
     fn is_refusal(&self, error: &(dyn std::error::Error + 'static)) -> bool {
@@ -86,32 +91,32 @@ impl Protocol for Topic {
 /// Maximum number of partition clients per producer. The library opens a socket for each.
 const MAX_OPEN_PARTITIONS: usize = 32;
 
-struct Producer {
+struct KafkaProducer {
     client: Client,
     topic: String,
     /// Number of partitions in the topic.
-    count: i32,
+    partition_count: i32,
     partitions: HashMap<i32, PartitionClient>,
 }
 
 #[async_trait]
-impl Connection for Producer {
-    async fn publish(&mut self, event: &Notification) -> Result<()> {
-        let key = message::path(event);
-        let number = partition(&key, self.count).ok_or("the topic has no partitions")?;
+impl BrokerConnection for KafkaProducer {
+    async fn publish(&mut self, event: &EventNotification) -> Result<()> {
+        let key = message::object_path(event);
+        let number = partition_for_key(&key, self.partition_count).ok_or("the topic has no partitions")?;
         let is_full = self.partitions.len() >= MAX_OPEN_PARTITIONS && !self.partitions.contains_key(&number);
-        if is_full && let Some(any) = self.partitions.keys().next().copied() {
-            self.partitions.remove(&any);
+        if is_full && let Some(evicted) = self.partitions.keys().next().copied() {
+            self.partitions.remove(&evicted);
         }
         let partition = match self.partitions.entry(number) {
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(occupied) => occupied.into_mut(),
             Entry::Vacant(slot) => {
                 slot.insert(self.client.partition_client(&self.topic, number, UnknownTopicHandling::Error).await?)
             }
         };
         let record = Record {
             key: Some(key.into_bytes()),
-            value: Some(message::for_broker(event)),
+            value: Some(message::encode_for_broker(event)),
             headers: [].into(),
             // Use the current time, not the event's. Otherwise the time that the event spent in Cairn's queue would
             // count against the topic's retention.
@@ -124,7 +129,7 @@ impl Connection for Producer {
 
 /// Picks the partition for `key` by its signed FNV-1a hash, like MinIO's Kafka client, so that each object keeps its
 /// partition after a migration from MinIO.
-fn partition(key: &str, count: i32) -> Option<i32> {
+fn partition_for_key(key: &str, partition_count: i32) -> Option<i32> {
     let hash = key.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    hash.cast_signed().checked_rem(count).map(i32::abs)
+    hash.cast_signed().checked_rem(partition_count).map(i32::abs)
 }

@@ -16,30 +16,30 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cairn_gateway_outbound::{CallFailure, Certificates, FailureKind, with_causes};
+use cairn_gateway_outbound::{CallFailure, CallFailureKind, OutboundCertificates, format_with_causes};
 use cairn_storage_api::meta::record::EventKind;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use self::address::{Address, Options};
+use self::address::{BrokerAddress, BrokerUrl};
 
 use crate::limits::RESPONSE_TIMEOUT;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
 /// Maximum number of connections from one process to one target.
 const MAX_CONNECTIONS: usize = 8;
 
 /// Maximum age of a connection. Reconnecting picks up new addresses and partitions.
-const CONNECTION_LIFE: Duration = Duration::from_secs(10 * 60);
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(10 * 60);
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The protocol-specific settings from a broker's URL. Opens connections with those settings.
 #[async_trait]
-trait Protocol: Send + Sync {
-    async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>>;
+trait BrokerProtocol: Send + Sync {
+    async fn connect(&self, address: &BrokerAddress) -> Result<Box<dyn BrokerConnection>>;
 
     /// Returns whether an error from publishing, or one of its causes, means that the server will never accept this
     /// event. An error that could also concern other events is not a refusal.
@@ -50,17 +50,17 @@ trait Protocol: Send + Sync {
 
 /// An open connection, closed on drop.
 #[async_trait]
-trait Connection: Send {
+trait BrokerConnection: Send {
     /// Publishes one event. Returns `Ok` only after the server has acknowledged the event.
-    async fn publish(&mut self, event: &Notification) -> Result<()>;
+    async fn publish(&mut self, event: &EventNotification) -> Result<()>;
 }
 
 pub(crate) struct Broker {
-    address: Address,
-    protocol: Box<dyn Protocol>,
-    turns: Semaphore,
+    address: BrokerAddress,
+    protocol: Box<dyn BrokerProtocol>,
+    permits: Semaphore,
     /// Idle connections, each with its creation time.
-    idle: Mutex<Vec<(Instant, Box<dyn Connection>)>>,
+    idle_connections: Mutex<Vec<(Instant, Box<dyn BrokerConnection>)>>,
 }
 
 impl Broker {
@@ -68,18 +68,24 @@ impl Broker {
     ///
     /// # Errors
     /// The URL or the certificates are invalid. The message contains no part of the URL.
-    pub(super) fn new(url: &str, password: Option<&str>, tls: Certificates<'_>) -> Result<(&'static str, Self)> {
-        let mut options = Options::parse(url)?;
-        let (kind, ports, protocol): (_, _, Box<dyn Protocol>) = match options.scheme().0 {
-            "amqp" => ("amqp", (5672, 5671), Box::new(amqp::Exchange::new(&mut options)?)),
-            "kafka" => ("kafka", (9092, 9093), Box::new(kafka::Topic::new(&mut options)?)),
-            "mqtt" => ("mqtt", (1883, 8883), Box::new(mqtt::Topic::new(&mut options)?)),
-            "nats" => ("nats", (4222, 4222), Box::new(nats::Subject::new(&mut options)?)),
-            "postgres" | "postgresql" => ("postgresql", (5432, 5432), Box::new(postgresql::Table::new(&mut options)?)),
-            "redis" => ("redis", (6379, 6379), Box::new(redis::Key::new(&mut options)?)),
+    pub(super) fn new(
+        url: &str,
+        password: Option<&str>,
+        tls: OutboundCertificates<'_>,
+    ) -> Result<(&'static str, Self)> {
+        let mut options = BrokerUrl::parse(url)?;
+        let (kind, default_ports, protocol): (_, _, Box<dyn BrokerProtocol>) = match options.protocol_and_tls().0 {
+            "amqp" => ("amqp", (5672, 5671), Box::new(amqp::AmqpExchange::from_url(&mut options)?)),
+            "kafka" => ("kafka", (9092, 9093), Box::new(kafka::KafkaTopic::from_url(&mut options)?)),
+            "mqtt" => ("mqtt", (1883, 8883), Box::new(mqtt::MqttTopic::from_url(&mut options)?)),
+            "nats" => ("nats", (4222, 4222), Box::new(nats::NatsSubject::from_url(&mut options)?)),
+            "postgres" | "postgresql" => {
+                ("postgresql", (5432, 5432), Box::new(postgresql::PostgresTable::from_url(&mut options)?))
+            }
+            "redis" => ("redis", (6379, 6379), Box::new(redis::RedisKey::from_url(&mut options)?)),
             _ => return Err("the scheme must be one of amqp, kafka, mqtt, nats, postgresql and redis".into()),
         };
-        let address = options.finish(ports, password, tls)?;
+        let address = options.into_address(default_ports, password, tls)?;
         let needs_user = match kind {
             "amqp" | "postgresql" => true,
             "kafka" | "mqtt" => address.password.is_some(),
@@ -88,31 +94,34 @@ impl Broker {
         if needs_user && address.user.is_empty() {
             return Err("the URL needs a user, as in SCHEME://USER@HOST".into());
         }
-        Ok((kind, Self { address, protocol, turns: Semaphore::new(MAX_CONNECTIONS), idle: Mutex::default() }))
+        Ok((
+            kind,
+            Self { address, protocol, permits: Semaphore::new(MAX_CONNECTIONS), idle_connections: Mutex::default() },
+        ))
     }
 
     /// Waits for a permit to use one of the target's connections, which the caller must hold during `send`.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.turns.acquire().await.ok()
+    pub(super) async fn acquire_permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.permits.acquire().await.ok()
     }
 
     /// Publishes one event.
     ///
     /// # Errors
     /// The event was not acknowledged within [`RESPONSE_TIMEOUT`]. The message never contains the password.
-    pub(super) async fn send(&self, event: &Notification) -> std::result::Result<(), CallFailure> {
+    pub(super) async fn send(&self, event: &EventNotification) -> std::result::Result<(), CallFailure> {
         let mut is_connecting = false;
         let publish = AssertUnwindSafe(self.publish(event, &mut is_connecting)).catch_unwind();
-        let mut kind = FailureKind::Temporary;
+        let mut kind = CallFailureKind::Temporary;
         let outcome = timeout(RESPONSE_TIMEOUT, publish).await;
         let problem = match outcome {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(error))) => {
                 let mut causes = std::iter::successors(Some(&*error as &dyn Error), |&cause| cause.source());
                 if !is_connecting && causes.any(|cause| self.protocol.is_refusal(cause)) {
-                    kind = FailureKind::Refused;
+                    kind = CallFailureKind::Refused;
                 }
-                self.address.without_password(with_causes(&*error))
+                self.address.mask_password(format_with_causes(&*error))
             }
             Ok(Err(_)) => "the client library panicked".to_owned(),
             Err(_) => "the target did not acknowledge the event in time".to_owned(),
@@ -120,45 +129,46 @@ impl Broker {
         // Close the idle connections, because they may hang as this one did. Keep them if only connecting failed, which
         // says nothing about them.
         if !is_connecting {
-            self.idle.lock().clear();
+            self.idle_connections.lock().clear();
         }
         Err(CallFailure::new(kind, problem))
     }
 
-    async fn publish(&self, event: &Notification, is_connecting: &mut bool) -> Result<()> {
-        let idle = self.idle.lock().pop().filter(|(made, _)| made.elapsed() < CONNECTION_LIFE);
+    async fn publish(&self, event: &EventNotification, is_connecting: &mut bool) -> Result<()> {
+        let idle =
+            self.idle_connections.lock().pop().filter(|(created_at, _)| created_at.elapsed() < MAX_CONNECTION_AGE);
         // The server may have closed an idle connection long ago, so only a failure on a new connection counts.
-        if let Some((made, mut connection)) = idle
+        if let Some((created_at, mut connection)) = idle
             && connection.publish(event).await.is_ok()
         {
-            self.idle.lock().push((made, connection));
+            self.idle_connections.lock().push((created_at, connection));
             return Ok(());
         }
         *is_connecting = true;
         let mut connection = self.protocol.connect(&self.address).await?;
         *is_connecting = false;
         connection.publish(event).await?;
-        self.idle.lock().push((Instant::now(), connection));
+        self.idle_connections.lock().push((Instant::now(), connection));
         Ok(())
     }
 }
 
 /// How a database stores events, using MinIO's format names.
 #[derive(Clone, Copy)]
-enum Format {
+enum TableFormat {
     /// Keeps only the latest event of each object key. A removal event deletes the entry.
     Namespace,
     /// Keeps every event.
     Access,
 }
 
-impl Format {
-    fn new(options: &mut Options) -> Result<Self> {
-        options.choice("format", [("namespace", Self::Namespace), ("access", Self::Access)])
+impl TableFormat {
+    fn from_url(options: &mut BrokerUrl) -> Result<Self> {
+        options.take_choice("format", [("namespace", Self::Namespace), ("access", Self::Access)])
     }
 }
 
-fn is_removal(event: &Notification) -> bool {
+fn is_removal(event: &EventNotification) -> bool {
     matches!(event.kind, EventKind::Delete | EventKind::Mark | EventKind::ExpireDelete | EventKind::ExpireMark)
 }
 

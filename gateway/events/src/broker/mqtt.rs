@@ -4,29 +4,29 @@ use async_trait::async_trait;
 use rumqttc::{AsyncClient, MqttOptions, PublishOptions, TlsConfiguration, Transport};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::address::{Address, Options};
-use super::{Connection, Protocol, Result};
+use super::address::{BrokerAddress, BrokerUrl};
+use super::{BrokerConnection, BrokerProtocol, Result};
 use crate::message;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
 /// Maximum packet size in bytes. The MQTT library's default is too small for an event with a long, fully escaped object
 /// key.
 const MAX_PACKET_LEN: usize = 64 << 10;
 
-pub(super) struct Topic(String);
+pub(super) struct MqttTopic(String);
 
-impl Topic {
-    pub(super) fn new(options: &mut Options) -> Result<Self> {
-        options.required("topic", |name| !name.contains(['+', '#', '\0'])).map(Self)
+impl MqttTopic {
+    pub(super) fn from_url(url: &mut BrokerUrl) -> Result<Self> {
+        url.take_required_parameter("topic", |name| !name.contains(['+', '#', '\0'])).map(Self)
     }
 }
 
 #[async_trait]
-impl Protocol for Topic {
-    async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>> {
+impl BrokerProtocol for MqttTopic {
+    async fn connect(&self, address: &BrokerAddress) -> Result<Box<dyn BrokerConnection>> {
         // Use a random client id, because a broker closes the older of two connections with the same id.
         let id = format!("cairn{:016x}", rand::random::<u64>());
-        let mut options = MqttOptions::new(id, (address.name(), address.port));
+        let mut options = MqttOptions::new(id, (address.server_name(), address.port));
         options.set_max_packet_size(MAX_PACKET_LEN, MAX_PACKET_LEN);
         if let Some(password) = &address.password {
             options.set_credentials(&address.user, password.clone());
@@ -40,20 +40,20 @@ impl Protocol for Topic {
         // The first poll connects. Polling after an error would reconnect, so the driver stops there.
         Box::pin(events.poll()).await?;
         let driver = tokio::spawn(async move { while Box::pin(events.poll()).await.is_ok() {} });
-        Ok(Box::new(Publisher { topic: self.0.clone(), client, driver: AbortOnDropHandle::new(driver) }))
+        Ok(Box::new(MqttPublisher { topic: self.0.clone(), client, driver: AbortOnDropHandle::new(driver) }))
     }
 }
 
-struct Publisher {
+struct MqttPublisher {
     topic: String,
     client: AsyncClient,
     driver: AbortOnDropHandle<()>,
 }
 
 #[async_trait]
-impl Connection for Publisher {
-    async fn publish(&mut self, event: &Notification) -> Result<()> {
-        let (topic, payload) = (self.topic.clone(), message::for_broker(event));
+impl BrokerConnection for MqttPublisher {
+    async fn publish(&mut self, event: &EventNotification) -> Result<()> {
+        let (topic, payload) = (self.topic.clone(), message::encode_for_broker(event));
         let notice = self.client.publish_tracked(topic, payload, PublishOptions::at_least_once()).await?;
         tokio::select! {
             acknowledged = notice.wait_completion_async() => Ok(acknowledged?),

@@ -7,33 +7,33 @@ use bytes::Bytes;
 use futures::StreamExt;
 use tokio::sync::mpsc;
 
-use super::address::{Address, Options};
-use super::{Connection, Protocol, Result};
+use super::address::{BrokerAddress, BrokerUrl};
+use super::{BrokerConnection, BrokerProtocol, Result};
 use crate::limits::RESPONSE_TIMEOUT;
 use crate::message;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
-pub(super) struct Subject {
+pub(super) struct NatsSubject {
     name: String,
     jetstream: bool,
 }
 
-impl Subject {
-    pub(super) fn new(options: &mut Options) -> Result<Self> {
+impl NatsSubject {
+    pub(super) fn from_url(url: &mut BrokerUrl) -> Result<Self> {
         let is_token = |token: &str| !matches!(token, "" | "*" | ">") && !token.contains(char::is_whitespace);
-        let name = options.required("subject", |name| name.split('.').all(is_token))?;
-        Ok(Self { name, jetstream: options.choice("jetstream", [("off", false), ("on", true)])? })
+        let name = url.take_required_parameter("subject", |name| name.split('.').all(is_token))?;
+        Ok(Self { name, jetstream: url.take_choice("jetstream", [("off", false), ("on", true)])? })
     }
 }
 
 #[async_trait]
-impl Protocol for Subject {
-    async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>> {
-        let (fail, failures) = mpsc::channel(1);
+impl BrokerProtocol for NatsSubject {
+    async fn connect(&self, address: &BrokerAddress) -> Result<Box<dyn BrokerConnection>> {
+        let (failure_sender, failures) = mpsc::channel(1);
         let mut options = ConnectOptions::new().name("cairn").connection_timeout(RESPONSE_TIMEOUT).max_reconnects(1);
         options = options.ignore_discovered_servers().event_callback(move |event| {
             if matches!(event, async_nats::Event::Disconnected | async_nats::Event::ServerError(_)) {
-                let _ = fail.try_send(event.to_string());
+                let _ = failure_sender.try_send(event.to_string());
             }
             std::future::ready(())
         });
@@ -52,7 +52,7 @@ impl Protocol for Subject {
             context.set_timeout(RESPONSE_TIMEOUT);
             context
         });
-        Ok(Box::new(Publisher { subject: self.name.clone(), client, jetstream, failures }))
+        Ok(Box::new(NatsPublisher { subject: self.name.clone(), client, jetstream, failures }))
     }
 
     fn is_refusal(&self, error: &(dyn std::error::Error + 'static)) -> bool {
@@ -67,7 +67,7 @@ impl Protocol for Subject {
     }
 }
 
-struct Publisher {
+struct NatsPublisher {
     subject: String,
     client: Client,
     jetstream: Option<jetstream::Context>,
@@ -75,13 +75,13 @@ struct Publisher {
 }
 
 #[async_trait]
-impl Connection for Publisher {
-    async fn publish(&mut self, event: &Notification) -> Result<()> {
-        let (subject, payload) = (self.subject.clone(), Bytes::from(message::for_broker(event)));
+impl BrokerConnection for NatsPublisher {
+    async fn publish(&mut self, event: &EventNotification) -> Result<()> {
+        let (subject, payload) = (self.subject.clone(), Bytes::from(message::encode_for_broker(event)));
         let acknowledged = async {
             match &self.jetstream {
-                Some(jetstream) => store(jetstream, subject, payload).await,
-                None => echo(&self.client, subject, payload).await,
+                Some(jetstream) => publish_to_jetstream(jetstream, subject, payload).await,
+                None => publish_and_await_echo(&self.client, subject, payload).await,
             }
         };
         tokio::select! {
@@ -92,7 +92,7 @@ impl Connection for Publisher {
     }
 }
 
-async fn store(jetstream: &jetstream::Context, subject: String, payload: Bytes) -> Result<()> {
+async fn publish_to_jetstream(jetstream: &jetstream::Context, subject: String, payload: Bytes) -> Result<()> {
     // The stream uses the message id to deduplicate redelivered events.
     let mut headers = HeaderMap::new();
     headers.insert(header::NATS_MESSAGE_ID, blake3::hash(&payload).to_hex().as_str());
@@ -100,7 +100,7 @@ async fn store(jetstream: &jetstream::Context, subject: String, payload: Bytes) 
     Ok(())
 }
 
-async fn echo(client: &Client, subject: String, payload: Bytes) -> Result<()> {
+async fn publish_and_await_echo(client: &Client, subject: String, payload: Bytes) -> Result<()> {
     let mut messages = client.subscribe(subject.clone()).await?;
     client.publish(subject, payload.clone()).await?;
     while messages.next().await.ok_or("the connection is closed")?.payload != payload {}

@@ -1,7 +1,7 @@
 //! Writes events to a PostgreSQL table with MinIO's columns, created if missing. An event is delivered once committed.
 
 use async_trait::async_trait;
-use cairn_gateway_protocol::xml::rfc_3339;
+use cairn_gateway_protocol::xml::format_rfc_3339;
 use futures::FutureExt;
 use serde_json::json;
 use tokio_postgres::config::SslMode;
@@ -11,38 +11,38 @@ use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::address::{Address, Options};
-use super::{Connection, Format, Protocol, Result, is_removal};
+use super::address::{BrokerAddress, BrokerUrl};
+use super::{BrokerConnection, BrokerProtocol, Result, TableFormat, is_removal};
 use crate::limits::RESPONSE_TIMEOUT;
 use crate::message;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
 #[derive(Clone)]
-pub(super) struct Table {
+pub(super) struct PostgresTable {
     database: String,
     /// The table's name, quoted for SQL, with its schema if the URL names one.
     name: String,
-    format: Format,
+    format: TableFormat,
 }
 
-impl Table {
-    pub(super) fn new(options: &mut Options) -> Result<Self> {
-        let is_word = |word: &str| {
+impl PostgresTable {
+    pub(super) fn from_url(url: &mut BrokerUrl) -> Result<Self> {
+        let is_identifier = |word: &str| {
             (1..64).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
         };
-        let name = options.required("table", |name| name.splitn(2, '.').all(is_word))?;
+        let name = url.take_required_parameter("table", |name| name.splitn(2, '.').all(is_identifier))?;
         // Fold to lower case, as SQL does for unquoted names.
         let name = format!("\"{}\"", name.to_ascii_lowercase().replace('.', "\".\""));
-        let database = options.path().ok_or("the URL needs a database as its path")?;
-        Ok(Self { database, name, format: Format::new(options)? })
+        let database = url.take_path().ok_or("the URL needs a database as its path")?;
+        Ok(Self { database, name, format: TableFormat::from_url(url)? })
     }
 }
 
 #[async_trait]
-impl Protocol for Table {
-    async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>> {
+impl BrokerProtocol for PostgresTable {
+    async fn connect(&self, address: &BrokerAddress) -> Result<Box<dyn BrokerConnection>> {
         let mut config = Config::new();
-        config.host(address.name()).port(address.port).user(&address.user).dbname(&self.database);
+        config.host(address.server_name()).port(address.port).user(&address.user).dbname(&self.database);
         config.application_name("cairn");
         if let Some(password) = &address.password {
             config.password(password);
@@ -55,7 +55,7 @@ impl Protocol for Table {
             }
         };
         let _driver = AbortOnDropHandle::new(tokio::spawn(driver.map(drop)));
-        let writer = Writer { table: self.clone(), client, _driver };
+        let writer = PostgresWriter { table: self.clone(), client, _driver };
         writer.create_table().await?;
         Ok(Box::new(writer))
     }
@@ -71,25 +71,25 @@ impl Protocol for Table {
     }
 }
 
-struct Writer {
-    table: Table,
+struct PostgresWriter {
+    table: PostgresTable,
     client: Client,
     _driver: AbortOnDropHandle<()>,
 }
 
-impl Writer {
+impl PostgresWriter {
     async fn create_table(&self) -> Result<()> {
         let name = &self.table.name;
-        let exists = async || self.commit("SELECT 1 WHERE to_regclass($1) IS NOT NULL", &[name]).await;
+        let exists = async || self.execute_in_transaction("SELECT 1 WHERE to_regclass($1) IS NOT NULL", &[name]).await;
         // Check for the table first, because even CREATE TABLE IF NOT EXISTS needs the right to create tables.
         if exists().await? {
             return Ok(());
         }
         let columns = match self.table.format {
-            Format::Namespace => "key varchar PRIMARY KEY, value jsonb",
-            Format::Access => "event_time timestamptz NOT NULL, event_data jsonb",
+            TableFormat::Namespace => "key varchar PRIMARY KEY, value jsonb",
+            TableFormat::Access => "event_time timestamptz NOT NULL, event_data jsonb",
         };
-        let created = self.commit(&format!("CREATE TABLE {name} ({columns})"), &[]).await;
+        let created = self.execute_in_transaction(&format!("CREATE TABLE {name} ({columns})"), &[]).await;
         // Another connection may have created it first.
         if exists().await? { Ok(()) } else { created.map(drop) }
     }
@@ -97,7 +97,7 @@ impl Writer {
     /// Runs a statement in a transaction with a timeout, and returns whether it produced rows. Without the transaction
     /// and the timeout, a statement that still waits for a lock when its connection is abandoned could apply after
     /// later events, or keep a server process busy.
-    async fn commit(&self, statement: &str, values: &[&String]) -> Result<bool> {
+    async fn execute_in_transaction(&self, statement: &str, values: &[&String]) -> Result<bool> {
         let begin = format!("BEGIN; SET LOCAL statement_timeout = {}", RESPONSE_TIMEOUT.as_millis());
         self.client.batch_execute(&begin).await?;
         let values: Vec<_> = values.iter().map(|value| (*value as &(dyn ToSql + Sync), Type::TEXT)).collect();
@@ -108,22 +108,22 @@ impl Writer {
 }
 
 #[async_trait]
-impl Connection for Writer {
-    async fn publish(&mut self, event: &Notification) -> Result<()> {
+impl BrokerConnection for PostgresWriter {
+    async fn publish(&mut self, event: &EventNotification) -> Result<()> {
         // PostgreSQL's text cannot hold a NUL.
-        let (key, time) = (message::path(event).replace('\0', "\u{fffd}"), rfc_3339(event.at_ms));
+        let (key, time) = (message::object_path(event).replace('\0', "\u{fffd}"), format_rfc_3339(event.at_ms));
         let (table, value) = (&self.table.name, json!({ "Records": [message::minio_record(event)] }).to_string());
         let (statement, values): (_, &[_]) = match self.table.format {
-            Format::Namespace if is_removal(event) => (format!("DELETE FROM {table} WHERE key = $1"), &[&key]),
-            Format::Namespace => {
+            TableFormat::Namespace if is_removal(event) => (format!("DELETE FROM {table} WHERE key = $1"), &[&key]),
+            TableFormat::Namespace => {
                 let replace = "ON CONFLICT (key) DO UPDATE SET value = excluded.value";
                 (format!("INSERT INTO {table} (key, value) VALUES ($1, $2::jsonb) {replace}"), &[&key, &value])
             }
-            Format::Access => {
+            TableFormat::Access => {
                 let row = "(event_time, event_data) VALUES ($1::timestamptz, $2::jsonb)";
                 (format!("INSERT INTO {table} {row}"), &[&time, &value])
             }
         };
-        self.commit(&statement, values).await.map(drop)
+        self.execute_in_transaction(&statement, values).await.map(drop)
     }
 }

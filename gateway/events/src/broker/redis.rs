@@ -9,29 +9,29 @@ use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::address::{Address, Options};
-use super::{Connection, Format, Protocol, Result, is_removal};
+use super::address::{BrokerAddress, BrokerUrl};
+use super::{BrokerConnection, BrokerProtocol, Result, TableFormat, is_removal};
 use crate::message;
-use crate::notice::Notification;
+use crate::notification::EventNotification;
 
 #[derive(Clone)]
-pub(super) struct Key {
+pub(super) struct RedisKey {
     database: u16,
     name: String,
-    format: Format,
+    format: TableFormat,
 }
 
-impl Key {
-    pub(super) fn new(options: &mut Options) -> Result<Self> {
-        let database = options.path().map_or(Ok(0), |path| path.parse());
+impl RedisKey {
+    pub(super) fn from_url(url: &mut BrokerUrl) -> Result<Self> {
+        let database = url.take_path().map_or(Ok(0), |path| path.parse());
         let database = database.map_err(|_| "the URL's path must be a database number")?;
-        Ok(Self { database, name: options.required("key", |_| true)?, format: Format::new(options)? })
+        Ok(Self { database, name: url.take_required_parameter("key", |_| true)?, format: TableFormat::from_url(url)? })
     }
 }
 
 #[async_trait]
-impl Protocol for Key {
-    async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>> {
+impl BrokerProtocol for RedisKey {
+    async fn connect(&self, address: &BrokerAddress) -> Result<Box<dyn BrokerConnection>> {
         let mut login = RedisConnectionInfo::default().set_db(self.database.into()).set_skip_set_lib_name();
         if !address.user.is_empty() {
             login = login.set_username(&address.user);
@@ -44,30 +44,34 @@ impl Protocol for Key {
         let stream = match &address.tls {
             None => Either::Left(stream),
             Some(tls) => {
-                let name = address.name().to_owned().try_into()?;
+                let name = address.server_name().to_owned().try_into()?;
                 Either::Right(Box::new(TlsConnector::from(tls.clone()).connect(name, stream).await?))
             }
         };
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
         let (connection, driver) = MultiplexedConnection::new_with_config(&login, stream, config).await?;
-        Ok(Box::new(Writer { key: self.clone(), connection, _driver: AbortOnDropHandle::new(tokio::spawn(driver)) }))
+        Ok(Box::new(RedisWriter {
+            key: self.clone(),
+            connection,
+            _driver: AbortOnDropHandle::new(tokio::spawn(driver)),
+        }))
     }
 }
 
-struct Writer {
-    key: Key,
+struct RedisWriter {
+    key: RedisKey,
     connection: MultiplexedConnection,
     _driver: AbortOnDropHandle<()>,
 }
 
 #[async_trait]
-impl Connection for Writer {
-    async fn publish(&mut self, event: &Notification) -> Result<()> {
-        let (key, field, record) = (&self.key.name, message::path(event), message::minio_record(event));
+impl BrokerConnection for RedisWriter {
+    async fn publish(&mut self, event: &EventNotification) -> Result<()> {
+        let (key, field, record) = (&self.key.name, message::object_path(event), message::minio_record(event));
         let command = match self.key.format {
-            Format::Namespace if is_removal(event) => Cmd::hdel(key, field),
-            Format::Namespace => Cmd::hset(key, field, json!({ "Records": [record] }).to_string()),
-            Format::Access => {
+            TableFormat::Namespace if is_removal(event) => Cmd::hdel(key, field),
+            TableFormat::Namespace => Cmd::hset(key, field, json!({ "Records": [record] }).to_string()),
+            TableFormat::Access => {
                 Cmd::rpush(key, json!([{ "Event": [record], "EventTime": record["eventTime"] }]).to_string())
             }
         };

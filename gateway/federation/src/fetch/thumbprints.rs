@@ -16,27 +16,27 @@ use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
 #[derive(Debug)]
-struct Verifier {
+struct ThumbprintVerifier {
     thumbprints: Vec<String>,
     crypto: Arc<CryptoProvider>,
 }
 
 /// Builds the TLS configuration. `thumbprints` are SHA-1 hashes of DER certificates, in hex of either case.
-pub(super) fn config(thumbprints: &[String]) -> Result<ClientConfig, Error> {
+pub(super) fn pinned_tls_config(thumbprints: &[String]) -> Result<ClientConfig, Error> {
     let crypto = Arc::new(crypto::aws_lc_rs::default_provider());
-    let verifier = Arc::new(Verifier { thumbprints: thumbprints.to_vec(), crypto: crypto.clone() });
+    let verifier = Arc::new(ThumbprintVerifier { thumbprints: thumbprints.to_vec(), crypto: crypto.clone() });
     let builder = ClientConfig::builder_with_provider(crypto).with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
-impl Verifier {
+impl ThumbprintVerifier {
     fn is_pinned(&self, certificate: &[u8]) -> bool {
         let thumbprint = hex::encode(Sha1::digest(certificate));
         self.thumbprints.iter().any(|pinned| pinned.eq_ignore_ascii_case(&thumbprint))
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for ThumbprintVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -47,7 +47,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         // Anyone can include a pinned certificate in a chain, so treat it as a CA that must have signed the leaf.
         let mut pinned = RootCertStore::empty();
-        pinned.add_parsable_certificates(chain.iter().filter(|one| self.is_pinned(one)).cloned());
+        pinned.add_parsable_certificates(chain.iter().filter(|certificate| self.is_pinned(certificate)).cloned());
         let (parsed, algorithms) =
             (ParsedCertificate::try_from(leaf)?, self.crypto.signature_verification_algorithms.all);
         if self.is_pinned(leaf)

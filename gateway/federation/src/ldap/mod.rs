@@ -12,24 +12,24 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, SearchEntry};
 use zeroize::Zeroizing;
 
-use self::filter::{fill, name_rules, names};
-use self::search::{Gap, MAX_ENTRIES, SearchOutcome, search, search_all};
+use self::filter::{extract_login_names, fill_placeholders, parse_name_rules};
+use self::search::{IncompleteReason, MAX_SEARCH_ENTRIES, SearchOutcome, search_subtree, search_with_paging};
 
 /// Timeout for all directory requests of one login together.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of login names of one user. Each name costs one directory search.
-const MAX_NAMES: usize = 64;
+const MAX_LOGIN_NAMES: usize = 64;
 
 /// The attribute list that requests no attributes (RFC 4511, 4.5.1.8).
 const NO_ATTRIBUTES: &str = "1.1";
 
-/// The scheme of a [`Directory`] whose `ldap://` connection is upgraded to TLS.
+/// The scheme of a [`LdapDirectory`] whose `ldap://` connection is upgraded to TLS.
 const STARTTLS_SCHEME: &str = "ldap+starttls://";
 
 /// The address of an LDAP directory, and how to search it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Directory {
+pub struct LdapDirectory {
     /// `ldaps://HOST[:PORT]`, or unencrypted `ldap://`. See also [`Self::with_starttls`].
     pub url: String,
     /// The bind DN and password for searches. Without them, searches are anonymous.
@@ -45,7 +45,7 @@ pub struct Directory {
     pub group_filter: String,
 }
 
-impl std::fmt::Debug for Directory {
+impl std::fmt::Debug for LdapDirectory {
     /// Formats the settings without the password.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Directory").field("url", &self.url).field("user_base", &self.user_base).finish_non_exhaustive()
@@ -53,13 +53,13 @@ impl std::fmt::Debug for Directory {
 }
 
 /// Why an LDAP login could not be completed.
-pub enum LoginError {
+pub enum LdapLoginError {
     Directory { step: &'static str, error: String },
     Refused(S3Error),
 }
 
-pub fn failed(step: &'static str) -> impl Fn(LdapError) -> LoginError {
-    move |error| LoginError::Directory { step, error: error.to_string() }
+pub fn directory_error_at(step: &'static str) -> impl Fn(LdapError) -> LdapLoginError {
+    move |error| LdapLoginError::Directory { step, error: error.to_string() }
 }
 
 /// An authenticated directory user.
@@ -73,7 +73,7 @@ pub struct DirectoryUser {
     pub groups: Vec<String>,
 }
 
-impl Directory {
+impl LdapDirectory {
     /// Enables StartTLS: an `ldap://` connection is upgraded to TLS before anything else is sent, and the login fails
     /// if the upgrade does. This changes the scheme of `url` to `ldap+starttls://`; other schemes are left unchanged.
     #[must_use]
@@ -90,26 +90,27 @@ impl Directory {
         self.url.strip_prefix(STARTTLS_SCHEME).map_or_else(|| self.url.clone(), |rest| format!("ldap://{rest}"))
     }
 
-    /// Authenticates a user. Returns `None` for an unknown or ambiguous name, or a wrong password. `count` is called
+    /// Authenticates a user. Returns `None` for an unknown or ambiguous name, or a wrong password. `count_attempt` is called
     /// with the user's DN before the password is tried, and can refuse the attempt to enforce a rate limit.
     pub async fn sign_in(
         &self,
         name: &str,
         password: &str,
-        count: impl Fn(&str) -> Result<(), S3Error>,
-    ) -> Result<Option<DirectoryUser>, LoginError> {
+        count_attempt: impl Fn(&str) -> Result<(), S3Error>,
+    ) -> Result<Option<DirectoryUser>, LdapLoginError> {
         let (url, starttls) = (self.server_url(), self.url.starts_with(STARTTLS_SCHEME));
-        let settings = LdapConnSettings::new().set_conn_timeout(TIMEOUT).set_starttls(starttls);
+        let settings = LdapConnSettings::new().set_conn_timeout(LOGIN_TIMEOUT).set_starttls(starttls);
         let step = if starttls { "connect with StartTLS" } else { "connect" };
-        let (connection, mut ldap) = LdapConnAsync::with_settings(settings, &url).await.map_err(failed(step))?;
+        let (connection, mut ldap) =
+            LdapConnAsync::with_settings(settings, &url).await.map_err(directory_error_at(step))?;
         tokio::spawn(async move {
             if let Err(error) = connection.drive().await {
                 tracing::debug!(%error, "a connection to the LDAP directory ended");
             }
         });
-        let found = self.authenticate(&mut ldap, name, password, count).await;
+        let result = self.authenticate(&mut ldap, name, password, count_attempt).await;
         let _ = ldap.unbind().await;
-        found
+        result
     }
 
     async fn authenticate(
@@ -117,33 +118,39 @@ impl Directory {
         ldap: &mut Ldap,
         name: &str,
         password: &str,
-        count: impl Fn(&str) -> Result<(), S3Error>,
-    ) -> Result<Option<DirectoryUser>, LoginError> {
+        count_attempt: impl Fn(&str) -> Result<(), S3Error>,
+    ) -> Result<Option<DirectoryUser>, LdapLoginError> {
         self.bind_lookup_account(ldap).await?;
-        let mut attributes: Vec<_> = name_rules(&self.user_filter).iter().map(|rule| rule.attribute).collect();
+        let mut attributes: Vec<_> = parse_name_rules(&self.user_filter).iter().map(|rule| rule.attribute).collect();
         attributes.push(NO_ATTRIBUTES);
-        let Ok([person]) = <[SearchEntry; 1]>::try_from(self.find_users(ldap, name, &attributes).await?) else {
+        let Ok([user_entry]) = <[SearchEntry; 1]>::try_from(self.find_users(ldap, name, &attributes).await?) else {
             return Ok(None);
         };
-        count(&person.dn).map_err(LoginError::Refused)?;
+        count_attempt(&user_entry.dn).map_err(LdapLoginError::Refused)?;
         // Reject an empty password: directories treat it as an unauthenticated bind (RFC 4513, 5.1.2).
-        if password.is_empty() || !is_bound(&person.dn, ldap.simple_bind(&person.dn, password).await)? {
+        if password.is_empty() || !check_bind_result(&user_entry.dn, ldap.simple_bind(&user_entry.dn, password).await)?
+        {
             return Ok(None);
         }
         self.bind_lookup_account(ldap).await?;
-        let filter = self.filter_of_groups(ldap, &person, name).await?;
-        let groups = search_all(ldap, &self.group_base, &filter, &["cn"]).await.map_err(failed("search for groups"))?;
-        let groups = group_names(groups).map_err(|problem| {
-            tracing::warn!(dn = person.dn, problem, "refused an LDAP login: the user's groups are not all known");
-            let problem = format!("The groups of {} are not all known. {problem}", person.dn);
-            LoginError::Refused(S3Error::with(Code::AccessDenied, problem))
+        let filter = self.build_group_filter(ldap, &user_entry, name).await?;
+        let groups = search_with_paging(ldap, &self.group_base, &filter, &["cn"])
+            .await
+            .map_err(directory_error_at("search for groups"))?;
+        let groups = complete_group_names(groups).map_err(|problem| {
+            tracing::warn!(dn = user_entry.dn, problem, "refused an LDAP login: the user's groups are not all known");
+            let problem = format!("The groups of {} are not all known. {problem}", user_entry.dn);
+            LdapLoginError::Refused(S3Error::with(Code::AccessDenied, problem))
         })?;
-        let folded = |name: &str| name.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
-        let login = names(&name_rules(&self.user_filter), person.attrs.values().flatten().map(String::as_str))
-            .into_iter()
-            .find(|stored| folded(stored) == folded(name))
-            .map(str::to_owned);
-        Ok(Some(DirectoryUser { dn: person.dn, login, groups }))
+        let normalize = |name: &str| name.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
+        let login = extract_login_names(
+            &parse_name_rules(&self.user_filter),
+            user_entry.attrs.values().flatten().map(String::as_str),
+        )
+        .into_iter()
+        .find(|stored| normalize(stored) == normalize(name))
+        .map(str::to_owned);
+        Ok(Some(DirectoryUser { dn: user_entry.dn, login, groups }))
     }
 
     /// Searches for the user entries that match a login name.
@@ -152,16 +159,20 @@ impl Directory {
         ldap: &mut Ldap,
         name: &str,
         attributes: &[&str],
-    ) -> Result<Vec<SearchEntry>, LoginError> {
-        let found = search(ldap, &self.user_base, &fill(&self.user_filter, name, "%d"), attributes).await;
+    ) -> Result<Vec<SearchEntry>, LdapLoginError> {
+        let outcome =
+            search_subtree(ldap, &self.user_base, &fill_placeholders(&self.user_filter, name, "%d"), attributes).await;
         const STEP: &str = "search for the user";
-        match found.map_err(failed(STEP))? {
-            SearchOutcome { gap: Some(Gap::ServerLimit | Gap::TooMany), .. } => {
+        match outcome.map_err(directory_error_at(STEP))? {
+            SearchOutcome {
+                incomplete: Some(IncompleteReason::ServerLimit | IncompleteReason::TooManyEntries),
+                ..
+            } => {
                 let error = "the search reached a size limit; ldap_user_filter must find one entry".to_owned();
-                Err(LoginError::Directory { step: STEP, error })
+                Err(LdapLoginError::Directory { step: STEP, error })
             }
             // Users behind a referral cannot log in, so they make no name ambiguous.
-            SearchOutcome { entries, gap: None | Some(Gap::Referral(_)) } => Ok(entries),
+            SearchOutcome { entries, incomplete: None | Some(IncompleteReason::Referral(_)) } => Ok(entries),
         }
     }
 
@@ -170,62 +181,70 @@ impl Directory {
     /// Refuses the login if the search also finds other users. Users may be able to edit an attribute such as `mail`,
     /// so accepting the name could give them another user's groups, and skipping it could drop a group of their own
     /// whose policy has a Deny.
-    async fn is_name_of(&self, ldap: &mut Ldap, name: &str, dn: &str) -> Result<bool, LoginError> {
-        let found = self.find_users(ldap, name, &[NO_ATTRIBUTES]).await?;
-        let is_own = found.iter().any(|entry| entry.dn == dn);
-        if is_own && found.len() > 1 {
+    async fn name_identifies_user(&self, ldap: &mut Ldap, name: &str, dn: &str) -> Result<bool, LdapLoginError> {
+        let entries = self.find_users(ldap, name, &[NO_ATTRIBUTES]).await?;
+        let finds_user = entries.iter().any(|entry| entry.dn == dn);
+        if finds_user && entries.len() > 1 {
             tracing::warn!(dn, name, "refused an LDAP login: one of the user's names also finds another entry");
             let problem = format!(
                 "The login name {name:?} of {dn} also finds another entry of the directory, so the user's groups are \
                  ambiguous. Have the directory's administrator make that name unique."
             );
-            return Err(LoginError::Refused(S3Error::with(Code::AccessDenied, problem)));
+            return Err(LdapLoginError::Refused(S3Error::with(Code::AccessDenied, problem)));
         }
-        Ok(is_own)
+        Ok(finds_user)
     }
 
     /// Builds the filter that finds a user's LDAP groups, under every name with which that user can log in.
     ///
     /// The name as typed is not used, because `uid` ignores case and spaces but `memberUid` does not. A user could
     /// otherwise escape a group whose policy has a Deny by typing another spelling or an alias.
-    async fn filter_of_groups(&self, ldap: &mut Ldap, person: &SearchEntry, typed: &str) -> Result<String, LoginError> {
+    async fn build_group_filter(
+        &self,
+        ldap: &mut Ldap,
+        user_entry: &SearchEntry,
+        typed_name: &str,
+    ) -> Result<String, LdapLoginError> {
         if !self.group_filter.contains("%s") {
-            return Ok(fill(&self.group_filter, "", &person.dn));
+            return Ok(fill_placeholders(&self.group_filter, "", &user_entry.dn));
         }
-        let unusable = |problem: &str| LoginError::Directory {
+        let name_error = |problem: &str| LdapLoginError::Directory {
             step: "read the user's name",
-            error: format!("the attributes of ldap_user_filter in {} {problem}", person.dn),
+            error: format!("the attributes of ldap_user_filter in {} {problem}", user_entry.dn),
         };
-        let names = names(&name_rules(&self.user_filter), person.attrs.values().flatten().map(String::as_str));
-        if names.len() > MAX_NAMES {
-            return Err(unusable(&format!("have more than {MAX_NAMES} values")));
+        let names = extract_login_names(
+            &parse_name_rules(&self.user_filter),
+            user_entry.attrs.values().flatten().map(String::as_str),
+        );
+        if names.len() > MAX_LOGIN_NAMES {
+            return Err(name_error(&format!("have more than {MAX_LOGIN_NAMES} values")));
         }
         let mut filters = String::new();
         for name in names {
-            if name == typed || self.is_name_of(ldap, name, &person.dn).await? {
-                let filter = fill(self.group_filter.trim(), name, &person.dn);
+            if name == typed_name || self.name_identifies_user(ldap, name, &user_entry.dn).await? {
+                let filter = fill_placeholders(self.group_filter.trim(), name, &user_entry.dn);
                 filters += &if filter.starts_with('(') { filter } else { format!("({filter})") };
             }
         }
         if filters.is_empty() {
-            return Err(unusable(
+            return Err(name_error(
                 "show no login name; let ldap_bind_dn read them, or use only %d in ldap_group_filter",
             ));
         }
         Ok(format!("(|{filters})"))
     }
 
-    async fn bind_lookup_account(&self, ldap: &mut Ldap) -> Result<(), LoginError> {
+    async fn bind_lookup_account(&self, ldap: &mut Ldap) -> Result<(), LdapLoginError> {
         let (dn, password) = self.lookup.as_ref().map_or(("", ""), |(dn, password)| (dn, password));
-        let bound = ldap.simple_bind(dn, password).await.and_then(LdapResult::success);
-        bound.map(drop).map_err(failed("bind as ldap_bind_dn"))
+        let result = ldap.simple_bind(dn, password).await.and_then(LdapResult::success);
+        result.map(drop).map_err(directory_error_at("bind as ldap_bind_dn"))
     }
 }
 
 /// Returns whether a user's bind succeeded. Every failure except a wrong password is logged. The result codes are in
 /// RFC 4511, 4.1.9.
-fn is_bound(dn: &str, result: Result<LdapResult, LdapError>) -> Result<bool, LoginError> {
-    let result = result.map_err(failed("bind as the user"))?;
+fn check_bind_result(dn: &str, result: Result<LdapResult, LdapError>) -> Result<bool, LdapLoginError> {
+    let result = result.map_err(directory_error_at("bind as the user"))?;
     match result.rc {
         0 => Ok(true),
         // Active Directory returns 49 for locked and expired accounts too, but only a wrong password has `data 52e`.
@@ -235,21 +254,21 @@ fn is_bound(dn: &str, result: Result<LdapResult, LdapError>) -> Result<bool, Log
             tracing::warn!(dn, error = %result, "the LDAP server refused a user's account");
             Ok(false)
         }
-        _ => Err(LoginError::Directory { step: "bind as the user", error: format!("{dn}: {result}") }),
+        _ => Err(LdapLoginError::Directory { step: "bind as the user", error: format!("{dn}: {result}") }),
     }
 }
 
 /// Returns the sorted common names of a user's groups. Fails with the cause and its remedy if one may be missing,
 /// because that group might name a policy with a Deny.
-fn group_names(SearchOutcome { entries, gap }: SearchOutcome) -> Result<Vec<String>, String> {
+fn complete_group_names(SearchOutcome { entries, incomplete: gap }: SearchOutcome) -> Result<Vec<String>, String> {
     const NARROW: &str = "narrow --ldap-group-base or --ldap-group-filter";
     if let Some(gap) = gap {
         return Err(match gap {
-            Gap::ServerLimit => format!(
+            IncompleteReason::ServerLimit => format!(
                 "The search reached a limit of the directory. Raise its size limit for --ldap-bind-dn, or {NARROW}."
             ),
-            Gap::TooMany => format!("There are more than {MAX_ENTRIES}, so {NARROW}."),
-            Gap::Referral(url) => format!(
+            IncompleteReason::TooManyEntries => format!("There are more than {MAX_SEARCH_ENTRIES}, so {NARROW}."),
+            IncompleteReason::Referral(url) => format!(
                 "The directory refers to {url} for a part of --ldap-group-base, and Cairn follows no referrals. Choose \
                  a base without referrals."
             ),
@@ -276,7 +295,7 @@ mod tests {
     fn starttls_needs_no_field_and_keeps_the_issuer() {
         for (url, expected) in [("ldap://host:389", "ldap+starttls://host:389"), ("ldaps://host", "ldaps://host")] {
             let (lookup, user_base, user_filter, group_base, group_filter) = Default::default();
-            let plain = Directory { url: url.to_owned(), lookup, user_base, user_filter, group_base, group_filter };
+            let plain = LdapDirectory { url: url.to_owned(), lookup, user_base, user_filter, group_base, group_filter };
             let upgraded = plain.with_starttls();
             assert_eq!((upgraded.url.as_str(), upgraded.server_url().as_str()), (expected, url));
         }
@@ -286,7 +305,7 @@ mod tests {
     fn a_failure_of_the_server_is_not_taken_for_a_wrong_password() {
         let bound = |rc| {
             let (matched, text, refs, ctrls) = Default::default();
-            is_bound("uid=anna", Ok(LdapResult { rc, matched, text, refs, ctrls })).ok()
+            check_bind_result("uid=anna", Ok(LdapResult { rc, matched, text, refs, ctrls })).ok()
         };
         assert_eq!([0, 49, 53, 13, 51].map(bound), [Some(true), Some(false), Some(false), None, None]);
     }

@@ -6,7 +6,7 @@ use ldap3::adapters::{Adapter, EntriesOnly, PagedResults};
 use ldap3::{Ldap, LdapError, Scope, SearchEntry};
 
 /// The most entries that one search reads.
-pub(super) const MAX_ENTRIES: usize = 10_000;
+pub(super) const MAX_SEARCH_ENTRIES: usize = 10_000;
 
 /// The number of entries in a page. OpenLDAP's default limit is 500, and Active Directory's 1,000.
 const PAGE_LEN: i32 = 500;
@@ -21,44 +21,46 @@ const PARTITIONS_WITHOUT_GROUPS: [&str; 4] =
 pub(super) struct SearchOutcome {
     pub entries: Vec<SearchEntry>,
     /// Why more entries than `entries` may match.
-    pub gap: Option<Gap>,
+    pub incomplete: Option<IncompleteReason>,
 }
 
 /// Why the result of a search is incomplete.
-pub(super) enum Gap {
+pub(super) enum IncompleteReason {
     /// The server stopped at one of its limits.
     ServerLimit,
-    /// More than [`MAX_ENTRIES`] entries match.
-    TooMany,
+    /// More than [`MAX_SEARCH_ENTRIES`] entries match.
+    TooManyEntries,
     /// A part of the tree is on the server with this URL. Cairn sends its password to no other server.
     Referral(String),
 }
 
 /// Searches the subtree below `base`.
-pub(super) async fn search(
+pub(super) async fn search_subtree(
     ldap: &mut Ldap,
     base: &str,
     filter: &str,
     attributes: &[&str],
 ) -> Result<SearchOutcome, LdapError> {
-    run(ldap, base, filter, attributes, None).await
+    run_search(ldap, base, filter, attributes, None).await
 }
 
-/// Like [`search`], but repeats the search in pages if it reaches the server's limit. Pages are not the first choice,
+/// Like [`search_subtree`], but repeats the search in pages if it reaches the server's limit. Pages are not the first choice,
 /// because a server can be configured to refuse them.
-pub(super) async fn search_all(
+pub(super) async fn search_with_paging(
     ldap: &mut Ldap,
     base: &str,
     filter: &str,
     attributes: &[&str],
 ) -> Result<SearchOutcome, LdapError> {
-    match search(ldap, base, filter, attributes).await? {
-        SearchOutcome { gap: Some(Gap::ServerLimit), .. } => run(ldap, base, filter, attributes, Some(PAGE_LEN)).await,
+    match search_subtree(ldap, base, filter, attributes).await? {
+        SearchOutcome { incomplete: Some(IncompleteReason::ServerLimit), .. } => {
+            run_search(ldap, base, filter, attributes, Some(PAGE_LEN)).await
+        }
         outcome => Ok(outcome),
     }
 }
 
-async fn run(
+async fn run_search(
     ldap: &mut Ldap,
     base: &str,
     filter: &str,
@@ -73,18 +75,18 @@ async fn run(
     let mut stream = ldap.streaming_search_with(adapters, base, Scope::Subtree, filter, attributes).await?;
     let mut entries = Vec::new();
     while let Some(entry) = stream.next().await? {
-        if entries.len() == MAX_ENTRIES {
+        if entries.len() == MAX_SEARCH_ENTRIES {
             stream.finish().await;
-            return Ok(SearchOutcome { entries, gap: Some(Gap::TooMany) });
+            return Ok(SearchOutcome { entries, incomplete: Some(IncompleteReason::TooManyEntries) });
         }
         entries.push(SearchEntry::construct(entry));
     }
     let result = stream.finish().await;
-    let gap = match result.rc {
-        SIZE_LIMIT_EXCEEDED | ADMIN_LIMIT_EXCEEDED => Some(Gap::ServerLimit),
-        _ => result.success()?.refs.into_iter().find(|url| may_hold_groups(url)).map(Gap::Referral),
+    let incomplete = match result.rc {
+        SIZE_LIMIT_EXCEEDED | ADMIN_LIMIT_EXCEEDED => Some(IncompleteReason::ServerLimit),
+        _ => result.success()?.refs.into_iter().find(|url| may_hold_groups(url)).map(IncompleteReason::Referral),
     };
-    Ok(SearchOutcome { entries, gap })
+    Ok(SearchOutcome { entries, incomplete })
 }
 
 fn may_hold_groups(referral: &str) -> bool {

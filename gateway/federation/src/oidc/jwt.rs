@@ -13,10 +13,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Claims, texts};
+use super::{TokenClaims, claim_strings};
 
 /// The accepted algorithms besides ES512. All are asymmetric: the provider publishes the public key.
-const ALGORITHMS: [Algorithm; 9] = [
+const ACCEPTED_ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
     Algorithm::RS512,
@@ -29,32 +29,32 @@ const ALGORITHMS: [Algorithm; 9] = [
 ];
 
 /// How far the provider's clock may be from ours, in seconds.
-const LEEWAY: f64 = 60.0;
+const CLOCK_SKEW_SECS: f64 = 60.0;
 
 /// The length of a coordinate on P-521, in bytes.
 const P521_COORDINATE_LEN: usize = 66;
 
 /// The header of a token.
 #[derive(Deserialize)]
-pub(super) struct Header {
+pub(super) struct JwtHeader {
     alg: String,
     kid: Option<String>,
     crit: Option<Value>,
 }
 
 /// A public key, with the algorithm to use it for.
-pub(super) enum Key {
+pub(super) enum VerificationKey {
     Common(DecodingKey, Algorithm),
     /// A P-521 key for ES512, as an uncompressed curve point.
     Es512(Vec<u8>),
 }
 
-impl Header {
+impl JwtHeader {
     /// Parses the header of a JWT, and checks that its signature algorithm is accepted.
     ///
     /// # Errors
     /// `InvalidIdentityToken`: the token is malformed, or its algorithm is not accepted.
-    pub fn of(token: &str) -> Result<Self, S3Error> {
+    pub fn from_token(token: &str) -> Result<Self, S3Error> {
         let header: Self = token.split('.').next().and_then(decode_json).ok_or(Code::InvalidIdentityToken)?;
         let is_supported = header.common_algorithm().is_some() || header.alg == "ES512" && header.crit.is_none();
         if !is_supported {
@@ -64,34 +64,36 @@ impl Header {
     }
 
     fn common_algorithm(&self) -> Option<Algorithm> {
-        self.alg.parse().ok().filter(|algorithm| ALGORITHMS.contains(algorithm))
+        self.alg.parse().ok().filter(|algorithm| ACCEPTED_ALGORITHMS.contains(algorithm))
     }
 
     /// Returns the signing key whose ID the header names. If the header names none, returns the key that suits its
     /// algorithm, provided that there is exactly one.
-    pub fn find_key(&self, keys: &[Jwk]) -> Option<Key> {
-        let named = keys.iter().filter(|key| self.kid.is_none() || key.common.key_id == self.kid);
-        let signing = named.filter(|key| matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature)));
-        let mut found = signing.filter_map(|key| match self.common_algorithm() {
-            Some(algorithm) => common_key(key, algorithm),
-            None => es512_key(key),
+    pub fn find_key(&self, keys: &[Jwk]) -> Option<VerificationKey> {
+        let matching_id = keys.iter().filter(|key| self.kid.is_none() || key.common.key_id == self.kid);
+        let signing_keys =
+            matching_id.filter(|key| matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature)));
+        let mut candidates = signing_keys.filter_map(|key| match self.common_algorithm() {
+            Some(algorithm) => common_key_from_jwk(key, algorithm),
+            None => es512_key_from_jwk(key),
         });
-        let first = found.next()?;
-        (self.kid.is_some() || found.next().is_none()).then_some(first)
+        let first = candidates.next()?;
+        (self.kid.is_some() || candidates.next().is_none()).then_some(first)
     }
 }
 
-fn common_key(key: &Jwk, algorithm: Algorithm) -> Option<Key> {
-    let is_meant = key.common.key_algorithm.is_none_or(|of| of.to_string() == format!("{algorithm:?}"));
-    let key = DecodingKey::from_jwk(key).ok().filter(|key| is_meant && key.family() == algorithm.family())?;
-    Some(Key::Common(key, algorithm))
+fn common_key_from_jwk(key: &Jwk, algorithm: Algorithm) -> Option<VerificationKey> {
+    let algorithm_matches =
+        key.common.key_algorithm.is_none_or(|key_algorithm| key_algorithm.to_string() == format!("{algorithm:?}"));
+    let key = DecodingKey::from_jwk(key).ok().filter(|key| algorithm_matches && key.family() == algorithm.family())?;
+    Some(VerificationKey::Common(key, algorithm))
 }
 
-fn es512_key(key: &Jwk) -> Option<Key> {
+fn es512_key_from_jwk(key: &Jwk) -> Option<VerificationKey> {
     let AlgorithmParameters::EllipticCurve(point) = &key.algorithm else { return None };
     // The library parses `"alg": "ES512"` as unknown.
-    let is_meant = matches!(key.common.key_algorithm, None | Some(KeyAlgorithm::UNKNOWN_ALGORITHM));
-    if !is_meant || point.curve != EllipticCurve::P521 {
+    let algorithm_matches = matches!(key.common.key_algorithm, None | Some(KeyAlgorithm::UNKNOWN_ALGORITHM));
+    if !algorithm_matches || point.curve != EllipticCurve::P521 {
         return None;
     }
     let mut bytes = vec![4];
@@ -101,12 +103,12 @@ fn es512_key(key: &Jwk) -> Option<Key> {
         bytes.extend(std::iter::repeat_n(0, P521_COORDINATE_LEN.checked_sub(coordinate.len())?));
         bytes.extend(coordinate);
     }
-    Some(Key::Es512(bytes))
+    Some(VerificationKey::Es512(bytes))
 }
 
-impl Key {
+impl VerificationKey {
     /// Returns a token's claims if this key has signed the token. Only the signature is checked, not the claims.
-    pub fn signed_claims(&self, token: &str) -> Option<Claims> {
+    pub fn verify_signature(&self, token: &str) -> Option<TokenClaims> {
         match self {
             Self::Common(key, algorithm) => {
                 let mut validation = Validation::new(*algorithm);
@@ -129,15 +131,15 @@ impl Key {
 ///
 /// # Errors
 /// `InvalidIdentityToken`, `ExpiredTokenException`.
-pub(super) fn check_claims(claims: &Claims, issuer: &str, now: f64) -> Result<(), S3Error> {
+pub(super) fn check_claims(claims: &TokenClaims, issuer: &str, now: f64) -> Result<(), S3Error> {
     let expires = claims.get("exp").and_then(Value::as_f64).ok_or(Code::InvalidIdentityToken)?;
-    if expires < now - LEEWAY {
+    if expires < now - CLOCK_SKEW_SECS {
         return Err(Code::ExpiredTokenException.into());
     }
     let not_before = claims.get("nbf").filter(|time| !time.is_null());
-    let has_begun = not_before.is_none_or(|time| time.as_f64().is_some_and(|time| time <= now + LEEWAY));
+    let has_begun = not_before.is_none_or(|time| time.as_f64().is_some_and(|time| time <= now + CLOCK_SKEW_SECS));
     let has_subject = claims.get("sub").is_some_and(Value::is_string);
-    match has_begun && has_subject && texts(claims, "iss").any(|named| named == issuer) {
+    match has_begun && has_subject && claim_strings(claims, "iss").any(|claimed| claimed == issuer) {
         true => Ok(()),
         false => Err(Code::InvalidIdentityToken.into()),
     }

@@ -11,63 +11,69 @@ mod create;
 mod keys;
 mod state;
 
-use cairn_gateway_admin_types::history::{Failure, ForkStep, NamedPoint};
-use cairn_gateway_core::audit::{Subject, Trail};
+use cairn_gateway_admin_types::history::{ForkStep, KeyFailure, NamedPoint};
+use cairn_gateway_core::audit::{AuditSubject, AuditTrail};
 use cairn_gateway_core::bucket::Bucket;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::gate::history::{self, Action, Transfer};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::gate::history::{self, HistoryAction, KeyTransfer};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::Request;
+use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::Rejection;
-use cairn_storage_api::meta::history::{Copied, Difference, HistoryCommand, Point};
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::history::{HistoryCommand, HistoryPoint, KeyCopyOutcome, VersionDifference};
+use cairn_storage_api::meta::record::BucketSetting;
 
-pub use self::abort::abort;
-use self::keys::keys_after;
-use self::state::State;
-use super::diff::{self, PAGE_LEN, Page};
-use super::step::{Deadline, MAX_TRIES, failure, rejected, send};
+pub use self::abort::abort_fork;
+use self::keys::list_keys_after;
+use self::state::ForkState;
+use super::diff::{self, DifferencePage, PAGE_LEN};
+use super::step::{MAX_ATTEMPTS, StepDeadline, history_rejection_to_s3, render_key_failure, submit_history_command};
 use super::{input, snapshots};
 
 /// One step of a fork.
-struct Fork<'a> {
-    source: &'a Access,
-    target: &'a Access,
-    trail: &'a Trail,
-    state: State,
-    copied: u64,
-    bytes: u64,
-    failures: Vec<Failure>,
+struct ForkJob<'a> {
+    source: &'a BucketAccess,
+    target: &'a BucketAccess,
+    trail: &'a AuditTrail,
+    state: ForkState,
+    copied_keys: u64,
+    copied_bytes: u64,
+    failures: Vec<KeyFailure>,
 }
 
-pub async fn step(gateway: &Gateway, mut request: Request) -> Result<ForkStep, S3Error> {
+pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Result<ForkStep, S3Error> {
     // Authorization needs the moment, which is in the body.
-    let NamedPoint { name, at } = input::body(gateway, &mut request, r#"{"name", "at"}"#).await?;
-    request.trail.subject(Subject::Bucket, &name);
-    let at = input::point(&request, "at", at.as_deref().unwrap_or("now"))?;
+    let NamedPoint { name, at: point } = input::read_json_body(gateway, &mut request, r#"{"name", "at"}"#).await?;
+    request.trail.record_subject(AuditSubject::Bucket, &name);
+    let point = input::parse_point_parameter(&request, "at", point.as_deref().unwrap_or("now"))?;
     if !bucket_name::is_valid(&name) {
         return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", name));
     }
-    let source = history::admit(gateway, &request, Action::Fork { of_past: at != Point::Now }).await?;
-    let from = source.settings().await?.entry.clone();
-    let pass = history::admit_to_new_fork(&source, &name)?;
-    Box::pin(create::ensure(&source, pass, &name, &at)).await?;
+    let source = history::authorize_history_action(
+        gateway,
+        &request,
+        HistoryAction::Fork { is_of_past: point != HistoryPoint::Now },
+    )
+    .await?;
+    let source_entry = source.refresh_bucket().await?.entry.clone();
+    let pass = history::authorize_create_fork(&source, &name)?;
+    Box::pin(create::ensure_fork_bucket(&source, pass, &name, &point)).await?;
 
-    let target = history::admit_to_fill_fork(&source, &name).await?;
-    let state = State::of(&target.found())?;
-    if (state.source, &state.at) != (from.id, &at) {
-        let problem = format!(
+    let target = history::authorize_fill_fork(&source, &name).await?;
+    let state = ForkState::from_bucket(&target.loaded_bucket())?;
+    if (state.source, &state.at) != (source_entry.id, &point) {
+        let message = format!(
             "The bucket {name} is an unfinished fork of another bucket or moment. Resume it with the command that \
              started it, or delete it with `cairn fork --abort {name}`."
         );
-        return Err(S3Error::with(Code::InvalidBucketState, problem));
+        return Err(S3Error::with(Code::InvalidBucketState, message));
     }
     let (trail, failures) = (&request.trail, Vec::new());
-    let mut fork = Fork { source: &source, target: &target, trail, state, copied: 0, bytes: 0, failures };
-    check_not_aborted(&target.found())?;
-    let done = Box::pin(fork.fill()).await.map_err(|error| match error.code {
+    let mut fork =
+        ForkJob { source: &source, target: &target, trail, state, copied_keys: 0, copied_bytes: 0, failures };
+    check_not_aborted(&target.loaded_bucket())?;
+    let done = Box::pin(fork.copy_pages()).await.map_err(|error| match error.code {
         Code::NoSuchSnapshot => S3Error::with(
             Code::InvalidBucketState,
             format!(
@@ -77,17 +83,17 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<ForkStep, S
         ),
         _ => error,
     })?;
-    Box::pin(fork.save(done)).await?;
+    Box::pin(fork.save_progress(done)).await?;
     if done {
-        snapshots::unpin(gateway, pass, (from.group, from.id), &fork.state.pin).await;
+        snapshots::delete_pin(gateway, pass, (source_entry.group, source_entry.id), &fork.state.pin).await;
     }
-    Ok(ForkStep { bucket: name, copied: fork.copied, bytes: fork.bytes, failures: fork.failures, done })
+    Ok(ForkStep { bucket: name, copied: fork.copied_keys, bytes: fork.copied_bytes, failures: fork.failures, done })
 }
 
-impl Fork<'_> {
+impl ForkJob<'_> {
     /// Copies pages until the step is over or a key fails. Returns whether every key has been copied.
-    async fn fill(&mut self) -> Result<bool, S3Error> {
-        let deadline = Deadline::start();
+    async fn copy_pages(&mut self) -> Result<bool, S3Error> {
+        let deadline = StepDeadline::start();
         while !deadline.has_passed() {
             let next = self.copy_page().await?;
             if !self.failures.is_empty() {
@@ -103,34 +109,36 @@ impl Fork<'_> {
 
     /// Copies the next page, or records the keys that fail. Returns the key after which the following page starts.
     async fn copy_page(&mut self) -> Result<Option<String>, S3Error> {
-        let at = Point::Snapshot(self.state.pin.clone());
-        for attempt in 0..MAX_TRIES {
+        let point = HistoryPoint::Snapshot(self.state.pin.clone());
+        for attempt in 0..MAX_ATTEMPTS {
             let after = self.state.after.as_deref();
-            let Page { mut entries, next } = diff::page(self.source, (None, &at), "", after, PAGE_LEN).await?;
+            let DifferencePage { mut entries, next } =
+                diff::fetch_diff_page(self.source, (None, &point), "", after, PAGE_LEN).await?;
             if attempt > 0 {
-                self.drop_copied(&mut entries).await?;
+                self.remove_copied_entries(&mut entries).await?;
             }
             // The transfer is bound to the settings that are checked here.
-            check_not_aborted(&self.target.found())?;
-            let mut transfer = Transfer::new(self.source, self.target);
-            let results = Box::pin(transfer.add_all(&entries, &at)).await?;
+            check_not_aborted(&self.target.loaded_bucket())?;
+            let mut transfer = KeyTransfer::new(self.source, self.target);
+            let results = Box::pin(transfer.authorize_and_add_all(&entries, &point)).await?;
             for (entry, result) in entries.iter().zip(results) {
                 if let Err(error) = result {
-                    self.fail(&entry.key, &error);
+                    self.record_failure(&entry.key, &error);
                 }
             }
             if !self.failures.is_empty() {
                 return Ok(None);
             }
             let mut has_conflicts = false;
-            for (entry, result) in entries.iter().zip(Box::pin(transfer.send(&at)).await?) {
+            for (entry, result) in entries.iter().zip(Box::pin(transfer.copy_keys(&point)).await?) {
                 match result {
-                    Ok(Copied::Written { size, .. }) => {
-                        (self.copied, self.bytes) = (self.copied + 1, self.bytes.saturating_add(size));
+                    Ok(KeyCopyOutcome::Written { size, .. }) => {
+                        (self.copied_keys, self.copied_bytes) =
+                            (self.copied_keys + 1, self.copied_bytes.saturating_add(size));
                     }
-                    Ok(Copied::Deleted(_)) => {}
+                    Ok(KeyCopyOutcome::Deleted(_)) => {}
                     Err(Rejection::SourceChanged) => has_conflicts = true,
-                    Err(rejection) => self.fail(&entry.key, &rejected(rejection)),
+                    Err(rejection) => self.record_failure(&entry.key, &history_rejection_to_s3(rejection)),
                 }
             }
             if !has_conflicts || !self.failures.is_empty() {
@@ -141,10 +149,10 @@ impl Fork<'_> {
     }
 
     /// Removes the entries that an interrupted or concurrent step has copied. Nothing else writes to the fork.
-    async fn drop_copied(&self, entries: &mut Vec<Difference>) -> Result<(), S3Error> {
+    async fn remove_copied_entries(&self, entries: &mut Vec<VersionDifference>) -> Result<(), S3Error> {
         let mut after = self.state.after.clone();
         while entries.last().is_some_and(|last| after.as_ref().is_none_or(|after| *after < last.key)) {
-            let mut keys = keys_after(self.target, after.as_deref()).await?;
+            let mut keys = list_keys_after(self.target, after.as_deref()).await?;
             entries.retain(|entry| keys.binary_search(&entry.key).is_err());
             let Some(last) = keys.pop() else { break };
             after = Some(last);
@@ -152,33 +160,35 @@ impl Fork<'_> {
         Ok(())
     }
 
-    fn fail(&mut self, key: &str, error: &S3Error) {
-        self.trail.changed_key("s3:PutObject", key, Err(error.code));
-        self.failures.push(failure(key, error));
+    fn record_failure(&mut self, key: &str, error: &S3Error) {
+        self.trail.log_changed_key("s3:PutObject", key, Err(error.code));
+        self.failures.push(render_key_failure(key, error));
     }
 
     /// Stores the progress, or opens the bucket if `is_done`.
-    async fn save(&self, is_done: bool) -> Result<(), S3Error> {
+    async fn save_progress(&self, is_done: bool) -> Result<(), S3Error> {
         if is_done {
-            let sent = send(self.target, |bucket| HistoryCommand::SetWindow { bucket, window_ms: None }).await?;
-            sent.map_err(rejected)?;
+            let result =
+                submit_history_command(self.target, |bucket| HistoryCommand::SetWindow { bucket, window_ms: None })
+                    .await?;
+            result.map_err(history_rejection_to_s3)?;
         }
-        let value = |found: &Bucket| {
-            let stored = check_not_aborted(found)?;
+        let new_setting = |fork_bucket: &Bucket| {
+            let stored = check_not_aborted(fork_bucket)?;
             // A concurrent step may be further on.
             let after = stored.after.clone().max(self.state.after.clone());
-            (!is_done).then(|| State { after, ..stored }.encode()).transpose()
+            (!is_done).then(|| ForkState { after, ..stored }.encode()).transpose()
         };
-        self.target.change(Setting::Fork, value).await
+        self.target.update_bucket_setting(BucketSetting::Fork, new_setting).await
     }
 }
 
 /// Returns the state of a fork that can still be finished.
-fn check_not_aborted(found: &Bucket) -> Result<State, S3Error> {
-    let (state, name) = (State::of(found)?, &found.entry.name);
+fn check_not_aborted(fork_bucket: &Bucket) -> Result<ForkState, S3Error> {
+    let (state, name) = (ForkState::from_bucket(fork_bucket)?, &fork_bucket.entry.name);
     if state.is_aborted {
-        let problem = format!("The fork {name} is being deleted. Finish that with `cairn fork --abort {name}`.");
-        return Err(S3Error::with(Code::InvalidBucketState, problem));
+        let message = format!("The fork {name} is being deleted. Finish that with `cairn fork --abort {name}`.");
+        return Err(S3Error::with(Code::InvalidBucketState, message));
     }
     Ok(state)
 }

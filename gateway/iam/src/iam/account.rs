@@ -1,19 +1,22 @@
 //! Account-level IAM actions: entity counts and quotas.
 
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::{
-    MAX_ATTACHED_POLICIES, MAX_GROUPS, MAX_GROUPS_OF_USER, MAX_KEYS_OF_USER, MAX_POLICIES, MAX_POLICY_VERSIONS,
+    MAX_ATTACHED_POLICIES, MAX_GROUPS_PER_USER, MAX_IAM_GROUPS, MAX_KEYS_PER_USER, MAX_POLICIES, MAX_POLICY_VERSIONS,
 };
 
-use super::input::CallInput;
+use super::input::IamCallInput;
 
 /// Roughly how many users with short names fit into `MAX_USERS_LEN`. The real limit is in bytes.
 const USERS_QUOTA: u64 = 100_000;
 
 /// Handles `GetAccountSummary`: writes the entity counts and their quotas.
-pub(super) fn summary(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn get_account_summary(
+    input: &IamCallInput<'_>,
+    document: &mut XmlDocument,
+) -> Result<Option<RootCommand>, S3Error> {
     let table = input.table;
     document.open("SummaryMap");
     for (key, value) in [
@@ -23,10 +26,10 @@ pub(super) fn summary(input: &CallInput<'_>, document: &mut Document) -> Result<
         ("Policies", table.policies.len() as u64),
         ("Providers", super::input::provider_names(input).len() as u64),
         ("UsersQuota", USERS_QUOTA),
-        ("GroupsQuota", MAX_GROUPS),
+        ("GroupsQuota", MAX_IAM_GROUPS),
         ("PoliciesQuota", MAX_POLICIES),
-        ("AccessKeysPerUserQuota", MAX_KEYS_OF_USER as u64),
-        ("GroupsPerUserQuota", MAX_GROUPS_OF_USER as u64),
+        ("AccessKeysPerUserQuota", MAX_KEYS_PER_USER as u64),
+        ("GroupsPerUserQuota", MAX_GROUPS_PER_USER as u64),
         ("AttachedPoliciesPerUserQuota", MAX_ATTACHED_POLICIES as u64),
         ("AttachedPoliciesPerGroupQuota", MAX_ATTACHED_POLICIES as u64),
         ("AttachedPoliciesPerRoleQuota", MAX_ATTACHED_POLICIES as u64),
@@ -39,7 +42,10 @@ pub(super) fn summary(input: &CallInput<'_>, document: &mut Document) -> Result<
 }
 
 /// Handles `ListVirtualMFADevices`. The list is always empty, but clients call this before they delete a user.
-pub(super) fn no_devices(_: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn list_virtual_mfa_devices(
+    _: &IamCallInput<'_>,
+    document: &mut XmlDocument,
+) -> Result<Option<RootCommand>, S3Error> {
     document.open("VirtualMFADevices").close().text("IsTruncated", "false");
     Ok(None)
 }

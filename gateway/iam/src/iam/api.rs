@@ -1,7 +1,7 @@
 //! The two services that speak the query protocol.
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Api {
+pub struct QueryApi {
     /// The service's name in logs and metrics.
     pub name: &'static str,
     /// The service's name in signature scopes and policy actions.
@@ -10,8 +10,16 @@ pub struct Api {
     pub(super) namespace: &'static str,
 }
 
-pub static IAM: Api =
-    Api { name: "Iam", service: "iam", version: "2010-05-08", namespace: "https://iam.amazonaws.com/doc/2010-05-08/" };
+pub static IAM: QueryApi = QueryApi {
+    name: "Iam",
+    service: "iam",
+    version: "2010-05-08",
+    namespace: "https://iam.amazonaws.com/doc/2010-05-08/",
+};
 
-pub static STS: Api =
-    Api { name: "Sts", service: "sts", version: "2011-06-15", namespace: "https://sts.amazonaws.com/doc/2011-06-15/" };
+pub static STS: QueryApi = QueryApi {
+    name: "Sts",
+    service: "sts",
+    version: "2011-06-15",
+    namespace: "https://sts.amazonaws.com/doc/2011-06-15/",
+};

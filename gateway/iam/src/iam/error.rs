@@ -1,12 +1,12 @@
 //! Error responses in the format of IAM and STS.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 
-use super::api::Api;
+use super::api::QueryApi;
 
 /// Maps an S3 or admin API error code to its IAM and STS equivalent.
-pub(super) fn code(code: Code) -> Code {
+pub(super) fn to_iam_error_code(code: Code) -> Code {
     match code {
         Code::InvalidAccessKeyId | Code::InvalidToken => Code::InvalidClientTokenId,
         Code::AuthorizationHeaderMalformed
@@ -24,10 +24,10 @@ pub(super) fn code(code: Code) -> Code {
 }
 
 /// Returns the mapped error code and the error document.
-pub fn error(api: &Api, error: &S3Error, request_id: &str) -> (Code, Document) {
-    let code = code(error.code);
+pub fn render_error(api: &QueryApi, error: &S3Error, request_id: &str) -> (Code, XmlDocument) {
+    let code = to_iam_error_code(error.code);
     let kind = if code.status().is_server_error() { "Receiver" } else { "Sender" };
-    let mut document = Document::within("ErrorResponse", api.namespace);
+    let mut document = XmlDocument::with_namespace("ErrorResponse", api.namespace);
     document.open("Error").text("Type", kind).text("Code", code.as_str()).text("Message", error.message()).close();
     document.text("RequestId", request_id);
     (code, document)

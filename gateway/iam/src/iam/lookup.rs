@@ -2,23 +2,23 @@
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::record::{Details, Entity, OidcProvider};
+use cairn_storage_api::meta::record::{EntityDetails, IamEntityKind, OidcProvider};
 
-use super::input::{CallInput, no_such, no_such_policy, provider_in_arn};
-use super::show::Managed;
-use crate::identities::all_built_in;
+use super::input::{IamCallInput, no_such_entity, no_such_policy, provider_name_from_arn};
+use super::render::ManagedPolicyView;
+use crate::identities::all_builtin_policies;
 
 /// Returns the managed policy that the `PolicyArn` parameter names.
-pub(super) fn named_policy<'a>(input: &CallInput<'a>) -> Result<Managed<'a>, S3Error> {
-    let (name, arn) = input.policy_arn()?;
+pub(super) fn requested_policy<'a>(input: &IamCallInput<'a>) -> Result<ManagedPolicyView<'a>, S3Error> {
+    let (name, arn) = input.policy_name_and_arn()?;
     all_policies(input.table)
-        .find(|policy| policy.name == name && input.arn(Entity::Policy, name) == arn)
+        .find(|policy| policy.name == name && input.entity_arn(IamEntityKind::Policy, name) == arn)
         .ok_or_else(|| no_such_policy(arn))
 }
 
 /// Returns the name of the requested policy. Fails for a built-in policy, which cannot be modified.
-pub(super) fn own_policy<'a>(input: &CallInput<'a>) -> Result<&'a str, S3Error> {
-    let policy = named_policy(input)?;
+pub(super) fn modifiable_policy_name<'a>(input: &IamCallInput<'a>) -> Result<&'a str, S3Error> {
+    let policy = requested_policy(input)?;
     match policy.is_built_in {
         true => Err(S3Error::with(Code::UnmodifiableEntity, "The policy is built in and cannot be modified.")),
         false => Ok(policy.name),
@@ -26,23 +26,23 @@ pub(super) fn own_policy<'a>(input: &CallInput<'a>) -> Result<&'a str, S3Error> 
 }
 
 /// Returns the name of the requested provider, which must exist.
-pub(super) fn named_provider<'a>(input: &CallInput<'a>) -> Result<&'a str, S3Error> {
-    let name = provider_in_arn(input)?;
-    input.known_name(Entity::Provider, name).ok_or_else(|| no_such("OpenID Connect provider", name))
+pub(super) fn requested_provider_name<'a>(input: &IamCallInput<'a>) -> Result<&'a str, S3Error> {
+    let name = provider_name_from_arn(input)?;
+    input.stored_name(IamEntityKind::Provider, name).ok_or_else(|| no_such_entity("OpenID Connect provider", name))
 }
 
 /// Returns the requested provider. Fails for the provider that the operator configured, which cannot be modified.
-pub(super) fn own_provider<'a>(input: &CallInput<'a>) -> Result<&'a OidcProvider, S3Error> {
-    let name = named_provider(input)?;
-    let found = input.table.providers.iter().find(|provider| provider.name == name);
-    found.ok_or_else(|| {
+pub(super) fn modifiable_provider<'a>(input: &IamCallInput<'a>) -> Result<&'a OidcProvider, S3Error> {
+    let name = requested_provider_name(input)?;
+    let stored_provider = input.table.providers.iter().find(|provider| provider.name == name);
+    stored_provider.ok_or_else(|| {
         S3Error::with(Code::UnmodifiableEntity, "This provider is set by --oidc-issuer and cannot be modified.")
     })
 }
 
-pub(super) fn all_policies(table: &UserTable) -> impl Iterator<Item = Managed<'_>> {
-    let details = move |name: &str| Details::among(&table.details, Entity::Policy, name);
-    let builtin = all_built_in(table).map(move |(name, text)| Managed {
+pub(super) fn all_policies(table: &UserTable) -> impl Iterator<Item = ManagedPolicyView<'_>> {
+    let details = move |name: &str| EntityDetails::find_or_default(&table.details, IamEntityKind::Policy, name);
+    let builtin = all_builtin_policies(table).map(move |(name, text)| ManagedPolicyView {
         name,
         text,
         created_ms: 0,
@@ -50,7 +50,7 @@ pub(super) fn all_policies(table: &UserTable) -> impl Iterator<Item = Managed<'_
         details: details(name),
         is_built_in: true,
     });
-    let own = table.policies.iter().map(move |policy| Managed {
+    let stored = table.policies.iter().map(move |policy| ManagedPolicyView {
         name: &policy.name,
         text: &policy.text,
         created_ms: policy.created_ms,
@@ -58,5 +58,5 @@ pub(super) fn all_policies(table: &UserTable) -> impl Iterator<Item = Managed<'_
         details: details(&policy.name),
         is_built_in: false,
     });
-    builtin.chain(own)
+    builtin.chain(stored)
 }

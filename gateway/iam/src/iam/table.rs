@@ -1,32 +1,32 @@
 //! The table of supported IAM and STS actions, with one row each.
 
-use Handle::{Does, Grants, Makes, Shows};
+use IamHandler::{BuildCommand, CreateEntity, IssueCredentials, WriteResult};
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::RootCommand;
-use cairn_storage_api::meta::record::Entity;
+use cairn_storage_api::meta::record::IamEntityKind;
 
-use super::api::{Api, IAM, STS};
-use super::change::Change;
-use super::input::{ActionTarget, CallInput};
+use super::api::{IAM, QueryApi, STS};
+use super::change::IamChange;
+use super::input::{ActionTarget, IamCallInput};
 use super::{account, details, entity_policies, groups, keys, policies, providers, roles, simulate, users, versions};
-use crate::sts::Grant;
+use crate::sts::StsAction;
 
 /// An action's handler.
 #[derive(Clone, Copy)]
-pub(super) enum Handle {
+pub(super) enum IamHandler {
     /// Writes the response's result element, and returns a command if the action also changes something.
-    Shows(fn(&CallInput<'_>, &mut Document) -> Result<Option<RootCommand>, S3Error>),
+    WriteResult(fn(&IamCallInput<'_>, &mut XmlDocument) -> Result<Option<RootCommand>, S3Error>),
     /// Creates an entity, and writes the response's result element once the entity exists.
-    Makes(fn(&CallInput<'_>) -> Result<Change, S3Error>),
+    CreateEntity(fn(&IamCallInput<'_>) -> Result<IamChange, S3Error>),
     /// Returns the command to apply. The response has no result element.
-    Does(fn(&CallInput<'_>) -> Result<RootCommand, S3Error>),
+    BuildCommand(fn(&IamCallInput<'_>) -> Result<RootCommand, S3Error>),
     /// Issues temporary credentials.
-    Grants(Grant),
+    IssueCredentials(StsAction),
 }
 
-pub(super) struct Action {
-    pub api: &'static Api,
+pub(super) struct IamAction {
+    pub api: &'static QueryApi,
     pub name: &'static str,
     /// The name of the response's root element.
     pub response: &'static str,
@@ -35,10 +35,10 @@ pub(super) struct Action {
     pub target: ActionTarget,
     /// The supported parameters. For a list, this is the part before the first dot.
     pub parameters: &'static [&'static str],
-    pub handle: Handle,
+    pub handle: IamHandler,
 }
 
-impl std::fmt::Debug for Action {
+impl std::fmt::Debug for IamAction {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name)
     }
@@ -47,12 +47,12 @@ impl std::fmt::Debug for Action {
 macro_rules! rows {
     ($($api:ident $name:ident $target:ident $([$entity:ident])? ($($parameters:literal)*) $handle:expr;)*) => {
         /// All supported actions.
-        pub(super) static ACTIONS: &[Action] = &[$(Action {
+        pub(super) static ACTIONS: &[IamAction] = &[$(IamAction {
             api: &$api,
             name: stringify!($name),
             response: concat!(stringify!($name), "Response"),
             result: concat!(stringify!($name), "Result"),
-            target: ActionTarget::$target $((Entity::$entity))?,
+            target: ActionTarget::$target $((IamEntityKind::$entity))?,
             parameters: &[$($parameters),*],
             handle: $handle,
         },)*];
@@ -60,127 +60,127 @@ macro_rules! rows {
 }
 
 rows! {
-    STS GetCallerIdentity Caller () Shows(users::caller);
-    STS GetSessionToken Caller ("DurationSeconds") Grants(Grant::User);
-    STS GetFederationToken Caller ("Name" "Policy" "PolicyArns" "DurationSeconds" "Tags") Grants(Grant::Federation);
+    STS GetCallerIdentity Caller () WriteResult(users::get_caller_identity);
+    STS GetSessionToken Caller ("DurationSeconds") IssueCredentials(StsAction::GetSessionToken);
+    STS GetFederationToken Caller ("Name" "Policy" "PolicyArns" "DurationSeconds" "Tags") IssueCredentials(StsAction::GetFederationToken);
     STS AssumeRole Caller
         ("RoleArn" "RoleSessionName" "Policy" "PolicyArns" "DurationSeconds" "ExternalId" "Tags" "TransitiveTagKeys")
-        Grants(Grant::Role);
+        IssueCredentials(StsAction::AssumeRole);
     STS AssumeRoleWithWebIdentity Caller
         ("WebIdentityToken" "RoleArn" "RoleSessionName" "Policy" "PolicyArns" "DurationSeconds")
-        Grants(Grant::WebIdentity);
+        IssueCredentials(StsAction::AssumeRoleWithWebIdentity);
     STS AssumeRoleWithLDAPIdentity Caller
-        ("LDAPUsername" "LDAPPassword" "Policy" "DurationSeconds") Grants(Grant::Ldap);
+        ("LDAPUsername" "LDAPPassword" "Policy" "DurationSeconds") IssueCredentials(StsAction::AssumeRoleWithLdapIdentity);
 
-    IAM CreateUser New[User] ("UserName" "Path" "Tags" "OwnBuckets") Makes(users::create);
-    IAM UpdateUser User ("UserName" "NewUserName" "NewPath") Does(details::rename);
-    IAM GetUser User ("UserName") Shows(users::get);
-    IAM ListUsers All[User] ("PathPrefix" "Marker" "MaxItems") Shows(users::list);
-    IAM DeleteUser User ("UserName") Does(users::delete);
+    IAM CreateUser New[User] ("UserName" "Path" "Tags" "OwnBuckets") CreateEntity(users::create_user);
+    IAM UpdateUser User ("UserName" "NewUserName" "NewPath") BuildCommand(details::rename_entity);
+    IAM GetUser User ("UserName") WriteResult(users::get_user);
+    IAM ListUsers All[User] ("PathPrefix" "Marker" "MaxItems") WriteResult(users::list_users);
+    IAM DeleteUser User ("UserName") BuildCommand(users::delete_user);
 
-    IAM CreateAccessKey User ("UserName" "Description" "Expiration" "PolicyDocument") Makes(keys::create);
-    IAM ListAccessKeys User ("UserName" "Marker" "MaxItems" "Details") Shows(keys::list);
-    IAM UpdateAccessKey User ("UserName" "AccessKeyId" "Status") Does(keys::update);
-    IAM DeleteAccessKey User ("UserName" "AccessKeyId") Does(keys::delete);
+    IAM CreateAccessKey User ("UserName" "Description" "Expiration" "PolicyDocument") CreateEntity(keys::create_access_key);
+    IAM ListAccessKeys User ("UserName" "Marker" "MaxItems" "Details") WriteResult(keys::list_access_keys);
+    IAM UpdateAccessKey User ("UserName" "AccessKeyId" "Status") BuildCommand(keys::update_access_key);
+    IAM DeleteAccessKey User ("UserName" "AccessKeyId") BuildCommand(keys::delete_access_key);
 
-    IAM PutUserPolicy User ("UserName" "PolicyName" "PolicyDocument") Does(entity_policies::put);
-    IAM GetUserPolicy User ("UserName" "PolicyName") Shows(entity_policies::get);
-    IAM ListUserPolicies User ("UserName" "Marker" "MaxItems") Shows(entity_policies::list);
-    IAM DeleteUserPolicy User ("UserName" "PolicyName") Does(entity_policies::delete);
-    IAM AttachUserPolicy User ("UserName" "PolicyArn") Does(entity_policies::attach);
-    IAM DetachUserPolicy User ("UserName" "PolicyArn") Does(entity_policies::detach);
-    IAM ListAttachedUserPolicies User ("UserName" "PathPrefix" "Marker" "MaxItems") Shows(entity_policies::list_attached);
+    IAM PutUserPolicy User ("UserName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy);
+    IAM GetUserPolicy User ("UserName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
+    IAM ListUserPolicies User ("UserName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
+    IAM DeleteUserPolicy User ("UserName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
+    IAM AttachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::attach_policy);
+    IAM DetachUserPolicy User ("UserName" "PolicyArn") BuildCommand(entity_policies::detach_policy);
+    IAM ListAttachedUserPolicies User ("UserName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
-    IAM CreateGroup New[Group] ("GroupName" "Path") Makes(groups::create);
-    IAM UpdateGroup Group ("GroupName" "NewGroupName" "NewPath") Does(details::rename);
-    IAM GetGroup Group ("GroupName" "Marker" "MaxItems") Shows(groups::get);
-    IAM ListGroups All[Group] ("PathPrefix" "Marker" "MaxItems") Shows(groups::list);
-    IAM DeleteGroup Group ("GroupName") Does(groups::delete);
-    IAM AddUserToGroup Group ("GroupName" "UserName") Does(groups::add);
-    IAM RemoveUserFromGroup Group ("GroupName" "UserName") Does(groups::remove);
-    IAM ListGroupsForUser User ("UserName" "Marker" "MaxItems") Shows(groups::list_for_user);
+    IAM CreateGroup New[Group] ("GroupName" "Path") CreateEntity(groups::create_group);
+    IAM UpdateGroup Group ("GroupName" "NewGroupName" "NewPath") BuildCommand(details::rename_entity);
+    IAM GetGroup Group ("GroupName" "Marker" "MaxItems") WriteResult(groups::get_group);
+    IAM ListGroups All[Group] ("PathPrefix" "Marker" "MaxItems") WriteResult(groups::list_groups);
+    IAM DeleteGroup Group ("GroupName") BuildCommand(groups::delete_group);
+    IAM AddUserToGroup Group ("GroupName" "UserName") BuildCommand(groups::add_user_to_group);
+    IAM RemoveUserFromGroup Group ("GroupName" "UserName") BuildCommand(groups::remove_user_from_group);
+    IAM ListGroupsForUser User ("UserName" "Marker" "MaxItems") WriteResult(groups::list_groups_for_user);
 
-    IAM PutGroupPolicy Group ("GroupName" "PolicyName" "PolicyDocument") Does(entity_policies::put);
-    IAM GetGroupPolicy Group ("GroupName" "PolicyName") Shows(entity_policies::get);
-    IAM ListGroupPolicies Group ("GroupName" "Marker" "MaxItems") Shows(entity_policies::list);
-    IAM DeleteGroupPolicy Group ("GroupName" "PolicyName") Does(entity_policies::delete);
-    IAM AttachGroupPolicy Group ("GroupName" "PolicyArn") Does(entity_policies::attach);
-    IAM DetachGroupPolicy Group ("GroupName" "PolicyArn") Does(entity_policies::detach);
-    IAM ListAttachedGroupPolicies Group ("GroupName" "PathPrefix" "Marker" "MaxItems") Shows(entity_policies::list_attached);
+    IAM PutGroupPolicy Group ("GroupName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy);
+    IAM GetGroupPolicy Group ("GroupName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
+    IAM ListGroupPolicies Group ("GroupName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
+    IAM DeleteGroupPolicy Group ("GroupName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
+    IAM AttachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::attach_policy);
+    IAM DetachGroupPolicy Group ("GroupName" "PolicyArn") BuildCommand(entity_policies::detach_policy);
+    IAM ListAttachedGroupPolicies Group ("GroupName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
     IAM CreateRole New[Role] ("RoleName" "AssumeRolePolicyDocument" "Description" "MaxSessionDuration" "Path" "Tags")
-        Makes(roles::create);
-    IAM GetRole Role ("RoleName") Shows(roles::get);
-    IAM ListRoles All[Role] ("PathPrefix" "Marker" "MaxItems") Shows(roles::list);
-    IAM UpdateRole Role ("RoleName" "Description" "MaxSessionDuration") Shows(roles::update);
-    IAM UpdateRoleDescription Role ("RoleName" "Description") Shows(roles::describe);
-    IAM UpdateAssumeRolePolicy Role ("RoleName" "PolicyDocument") Does(roles::update_trust);
-    IAM DeleteRole Role ("RoleName") Does(roles::delete);
+        CreateEntity(roles::create_role);
+    IAM GetRole Role ("RoleName") WriteResult(roles::get_role);
+    IAM ListRoles All[Role] ("PathPrefix" "Marker" "MaxItems") WriteResult(roles::list_roles);
+    IAM UpdateRole Role ("RoleName" "Description" "MaxSessionDuration") WriteResult(roles::update_role);
+    IAM UpdateRoleDescription Role ("RoleName" "Description") WriteResult(roles::update_role_description);
+    IAM UpdateAssumeRolePolicy Role ("RoleName" "PolicyDocument") BuildCommand(roles::update_trust_policy);
+    IAM DeleteRole Role ("RoleName") BuildCommand(roles::delete_role);
 
-    IAM PutRolePolicy Role ("RoleName" "PolicyName" "PolicyDocument") Does(entity_policies::put);
-    IAM GetRolePolicy Role ("RoleName" "PolicyName") Shows(entity_policies::get);
-    IAM ListRolePolicies Role ("RoleName" "Marker" "MaxItems") Shows(entity_policies::list);
-    IAM DeleteRolePolicy Role ("RoleName" "PolicyName") Does(entity_policies::delete);
-    IAM AttachRolePolicy Role ("RoleName" "PolicyArn") Does(entity_policies::attach);
-    IAM DetachRolePolicy Role ("RoleName" "PolicyArn") Does(entity_policies::detach);
-    IAM ListAttachedRolePolicies Role ("RoleName" "PathPrefix" "Marker" "MaxItems") Shows(entity_policies::list_attached);
+    IAM PutRolePolicy Role ("RoleName" "PolicyName" "PolicyDocument") BuildCommand(entity_policies::put_inline_policy);
+    IAM GetRolePolicy Role ("RoleName" "PolicyName") WriteResult(entity_policies::get_inline_policy);
+    IAM ListRolePolicies Role ("RoleName" "Marker" "MaxItems") WriteResult(entity_policies::list_inline_policies);
+    IAM DeleteRolePolicy Role ("RoleName" "PolicyName") BuildCommand(entity_policies::delete_inline_policy);
+    IAM AttachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::attach_policy);
+    IAM DetachRolePolicy Role ("RoleName" "PolicyArn") BuildCommand(entity_policies::detach_policy);
+    IAM ListAttachedRolePolicies Role ("RoleName" "PathPrefix" "Marker" "MaxItems") WriteResult(entity_policies::list_attached_policies);
 
-    IAM CreatePolicy New[Policy] ("PolicyName" "PolicyDocument" "Path" "Description" "Tags") Makes(policies::create);
-    IAM GetPolicy Policy ("PolicyArn") Shows(policies::get);
+    IAM CreatePolicy New[Policy] ("PolicyName" "PolicyDocument" "Path" "Description" "Tags") CreateEntity(policies::create_policy);
+    IAM GetPolicy Policy ("PolicyArn") WriteResult(policies::get_policy);
     IAM ListPolicies All[Policy] ("Scope" "OnlyAttached" "PathPrefix" "PolicyUsageFilter" "Marker" "MaxItems")
-        Shows(policies::list);
+        WriteResult(policies::list_policies);
     IAM ListEntitiesForPolicy Policy ("PolicyArn" "EntityFilter" "PathPrefix" "PolicyUsageFilter" "Marker" "MaxItems")
-        Shows(policies::list_entities);
-    IAM DeletePolicy Policy ("PolicyArn") Does(policies::delete);
-    IAM CreatePolicyVersion Policy ("PolicyArn" "PolicyDocument" "SetAsDefault") Makes(versions::create);
-    IAM GetPolicyVersion Policy ("PolicyArn" "VersionId") Shows(versions::get);
-    IAM ListPolicyVersions Policy ("PolicyArn" "Marker" "MaxItems") Shows(versions::list);
-    IAM SetDefaultPolicyVersion Policy ("PolicyArn" "VersionId") Does(versions::set_default);
-    IAM DeletePolicyVersion Policy ("PolicyArn" "VersionId") Does(versions::delete);
-    IAM SimulatePrincipalPolicy Source ("PolicySourceArn" "ActionNames" "ResourceArns" "ContextEntries") Shows(simulate::simulate);
+        WriteResult(policies::list_entities_for_policy);
+    IAM DeletePolicy Policy ("PolicyArn") BuildCommand(policies::delete_policy);
+    IAM CreatePolicyVersion Policy ("PolicyArn" "PolicyDocument" "SetAsDefault") CreateEntity(versions::create_policy_version);
+    IAM GetPolicyVersion Policy ("PolicyArn" "VersionId") WriteResult(versions::get_policy_version);
+    IAM ListPolicyVersions Policy ("PolicyArn" "Marker" "MaxItems") WriteResult(versions::list_policy_versions);
+    IAM SetDefaultPolicyVersion Policy ("PolicyArn" "VersionId") BuildCommand(versions::set_default_policy_version);
+    IAM DeletePolicyVersion Policy ("PolicyArn" "VersionId") BuildCommand(versions::delete_policy_version);
+    IAM SimulatePrincipalPolicy PolicySource ("PolicySourceArn" "ActionNames" "ResourceArns" "ContextEntries") WriteResult(simulate::simulate_principal_policy);
 
-    IAM TagUser User ("UserName" "Tags") Does(details::tag);
-    IAM UntagUser User ("UserName" "TagKeys") Does(details::tag);
-    IAM ListUserTags User ("UserName" "Marker" "MaxItems") Shows(details::list_tags);
-    IAM TagRole Role ("RoleName" "Tags") Does(details::tag);
-    IAM UntagRole Role ("RoleName" "TagKeys") Does(details::tag);
-    IAM ListRoleTags Role ("RoleName" "Marker" "MaxItems") Shows(details::list_tags);
-    IAM TagPolicy Policy ("PolicyArn" "Tags") Does(details::tag);
-    IAM UntagPolicy Policy ("PolicyArn" "TagKeys") Does(details::tag);
-    IAM ListPolicyTags Policy ("PolicyArn" "Marker" "MaxItems") Shows(details::list_tags);
+    IAM TagUser User ("UserName" "Tags") BuildCommand(details::update_tags);
+    IAM UntagUser User ("UserName" "TagKeys") BuildCommand(details::update_tags);
+    IAM ListUserTags User ("UserName" "Marker" "MaxItems") WriteResult(details::list_tags);
+    IAM TagRole Role ("RoleName" "Tags") BuildCommand(details::update_tags);
+    IAM UntagRole Role ("RoleName" "TagKeys") BuildCommand(details::update_tags);
+    IAM ListRoleTags Role ("RoleName" "Marker" "MaxItems") WriteResult(details::list_tags);
+    IAM TagPolicy Policy ("PolicyArn" "Tags") BuildCommand(details::update_tags);
+    IAM UntagPolicy Policy ("PolicyArn" "TagKeys") BuildCommand(details::update_tags);
+    IAM ListPolicyTags Policy ("PolicyArn" "Marker" "MaxItems") WriteResult(details::list_tags);
 
-    IAM GetAccountSummary Account () Shows(account::summary);
+    IAM GetAccountSummary Account () WriteResult(account::get_account_summary);
 
-    IAM CreateOpenIDConnectProvider New[Provider] ("Url" "ClientIDList" "ThumbprintList" "Tags") Makes(providers::create);
-    IAM GetOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") Shows(providers::get);
-    IAM ListOpenIDConnectProviders Account () Shows(providers::list);
-    IAM DeleteOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") Does(providers::delete);
+    IAM CreateOpenIDConnectProvider New[Provider] ("Url" "ClientIDList" "ThumbprintList" "Tags") CreateEntity(providers::create_provider);
+    IAM GetOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") WriteResult(providers::get_provider);
+    IAM ListOpenIDConnectProviders Account () WriteResult(providers::list_providers);
+    IAM DeleteOpenIDConnectProvider Provider ("OpenIDConnectProviderArn") BuildCommand(providers::delete_provider);
     IAM AddClientIDToOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "ClientID")
-        Does(providers::add_client_id);
+        BuildCommand(providers::add_client_id);
     IAM RemoveClientIDFromOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "ClientID")
-        Does(providers::remove_client_id);
+        BuildCommand(providers::remove_client_id);
     IAM UpdateOpenIDConnectProviderThumbprint Provider ("OpenIDConnectProviderArn" "ThumbprintList")
-        Does(providers::set_thumbprints);
-    IAM TagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "Tags") Does(details::tag);
-    IAM UntagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "TagKeys") Does(details::tag);
+        BuildCommand(providers::set_thumbprints);
+    IAM TagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "Tags") BuildCommand(details::update_tags);
+    IAM UntagOpenIDConnectProvider Provider ("OpenIDConnectProviderArn" "TagKeys") BuildCommand(details::update_tags);
     IAM ListOpenIDConnectProviderTags Provider ("OpenIDConnectProviderArn" "Marker" "MaxItems")
-        Shows(details::list_tags);
+        WriteResult(details::list_tags);
 
     // Always empty. Clients call this before they delete a role.
     IAM ListInstanceProfilesForRole Role ("RoleName" "Marker" "MaxItems")
-        Shows(|input, out| roles::none(input, out, "InstanceProfiles"));
+        WriteResult(|input, out| roles::write_empty_list(input, out, "InstanceProfiles"));
 
     // Always empty. Clients call these before they delete a user.
-    IAM ListMFADevices User ("UserName" "Marker" "MaxItems") Shows(|input, out| users::none(input, out, "MFADevices"));
+    IAM ListMFADevices User ("UserName" "Marker" "MaxItems") WriteResult(|input, out| users::write_empty_list(input, out, "MFADevices"));
     IAM ListSSHPublicKeys User ("UserName" "Marker" "MaxItems")
-        Shows(|input, out| users::none(input, out, "SSHPublicKeys"));
+        WriteResult(|input, out| users::write_empty_list(input, out, "SSHPublicKeys"));
     IAM ListSigningCertificates User ("UserName" "Marker" "MaxItems")
-        Shows(|input, out| users::none(input, out, "Certificates"));
+        WriteResult(|input, out| users::write_empty_list(input, out, "Certificates"));
     IAM ListServiceSpecificCredentials User ("UserName" "ServiceName" "Marker" "MaxItems")
-        Shows(|input, out| users::none(input, out, "ServiceSpecificCredentials"));
-    IAM ListVirtualMFADevices Account ("AssignmentStatus" "Marker" "MaxItems") Shows(account::no_devices);
-    IAM GetLoginProfile User ("UserName") Does(users::no_password);
-    IAM DeleteLoginProfile User ("UserName") Does(users::no_password);
+        WriteResult(|input, out| users::write_empty_list(input, out, "ServiceSpecificCredentials"));
+    IAM ListVirtualMFADevices Account ("AssignmentStatus" "Marker" "MaxItems") WriteResult(account::list_virtual_mfa_devices);
+    IAM GetLoginProfile User ("UserName") BuildCommand(users::reject_login_profile);
+    IAM DeleteLoginProfile User ("UserName") BuildCommand(users::reject_login_profile);
 }
 
 /// The IAM and STS actions that Cairn does not implement, to distinguish unimplemented actions from unknown ones.

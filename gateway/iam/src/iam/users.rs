@@ -1,7 +1,7 @@
 //! IAM user actions, and `GetCallerIdentity`.
 //!
 //! Every user is stored with one access key, the user's first key. For users created here it is an unusable
-//! placeholder: see [`NO_KEY`].
+//! placeholder: see [`PLACEHOLDER_KEY_PREFIX`].
 //!
 //! IAM finds users, groups and roles whatever the case of their names, and rejects a new name that differs from another
 //! only in case. The admin APIs are case-sensitive, so such pairs can exist; IAM then finds each by its exact spelling.
@@ -9,78 +9,78 @@
 
 use cairn_gateway_admin_types::identities::NewUser;
 use cairn_gateway_core::identity::new_user::new_user;
-use cairn_gateway_core::identity::{ACCOUNT, NO_KEY, NO_KEY_NOR_BUCKETS};
+use cairn_gateway_core::identity::{ACCOUNT_ID, NO_OWN_BUCKETS_KEY_PREFIX, PLACEHOLDER_KEY_PREFIX};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::command::NewEntity;
-use cairn_storage_api::meta::record::{Entity, UserRecord};
+use cairn_storage_api::meta::record::{IamEntityKind, UserRecord};
 
-use super::change::Change;
-use super::input::CallInput;
-use super::{details, show};
+use super::change::IamChange;
+use super::input::IamCallInput;
+use super::{details, render};
 
 /// Returns whether the access key that is stored with a user is a real key rather than a placeholder.
 pub(super) fn has_first_key(user: &UserRecord) -> bool {
-    !user.access_key.starts_with(NO_KEY)
+    !user.access_key.starts_with(PLACEHOLDER_KEY_PREFIX)
 }
 
 /// Handles `CreateUser`. The parameter `OwnBuckets`, which lets the user create and list buckets without a policy, is a
 /// Cairn extension.
-pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
-    let mut user = new_user(NewUser { name: input.name("UserName")?.to_owned(), ..NewUser::default() })?;
-    let mark = if input.flag("OwnBuckets")? { NO_KEY } else { NO_KEY_NOR_BUCKETS };
-    user.access_key = format!("{mark}{}", user.id);
-    let (command, details) = details::create(input, NewEntity::User(user.clone()))?;
-    Ok(Change::creating(command, "User", move |document, created_ms, _| {
-        show::user(document, &UserRecord { created_ms, ..user }, &details);
-        show::tags(document, &details);
+pub(super) fn create_user(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+    let mut user = new_user(NewUser { name: input.name_param("UserName")?.to_owned(), ..NewUser::default() })?;
+    let placeholder = if input.bool_param("OwnBuckets")? { PLACEHOLDER_KEY_PREFIX } else { NO_OWN_BUCKETS_KEY_PREFIX };
+    user.access_key = format!("{placeholder}{}", user.id);
+    let (command, details) = details::create_entity_command(input, NewEntity::User(user.clone()))?;
+    Ok(IamChange::for_new_entity(command, "User", move |document, created_ms, _| {
+        render::write_user(document, &UserRecord { created_ms, ..user }, &details);
+        render::write_tags(document, &details);
     }))
 }
 
 /// Handles `GetUser`.
-pub(super) fn get(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn get_user(input: &IamCallInput<'_>, document: &mut XmlDocument) -> Result<Option<RootCommand>, S3Error> {
     let user = input.user_or_caller()?;
-    let details = input.details(Entity::User, &user.name);
-    show::user(document.open("User"), user, details);
-    show::tags(document, details);
+    let details = input.entity_details(IamEntityKind::User, &user.name);
+    render::write_user(document.open("User"), user, details);
+    render::write_tags(document, details);
     document.close();
     Ok(None)
 }
 
 /// Handles `ListUsers`.
-pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    page(input, document, |user| !user.root && input.is_at_prefix(Entity::User, &user.name))
+pub(super) fn list_users(input: &IamCallInput<'_>, document: &mut XmlDocument) -> Result<Option<RootCommand>, S3Error> {
+    write_user_page(input, document, |user| !user.root && input.matches_path_prefix(IamEntityKind::User, &user.name))
 }
 
-/// Writes a page of the users that match `is_wanted`.
-pub(super) fn page(
-    input: &CallInput<'_>,
-    document: &mut Document,
-    is_wanted: impl Fn(&UserRecord) -> bool,
+/// Writes a page of the users that match `predicate`.
+pub(super) fn write_user_page(
+    input: &IamCallInput<'_>,
+    document: &mut XmlDocument,
+    predicate: impl Fn(&UserRecord) -> bool,
 ) -> Result<Option<RootCommand>, S3Error> {
-    let users: Vec<_> = input.table.users.iter().filter(|user| is_wanted(user)).collect();
-    let show = |document: &mut Document, user: &&UserRecord| {
-        show::user(document, user, input.details(Entity::User, &user.name))
+    let users: Vec<_> = input.table.users.iter().filter(|user| predicate(user)).collect();
+    let write_item = |document: &mut XmlDocument, user: &&UserRecord| {
+        render::write_user(document, user, input.entity_details(IamEntityKind::User, &user.name))
     };
-    input.page(document, "Users", &users, |user| &user.name, show)?;
+    input.write_page(document, "Users", &users, |user| &user.name, write_item)?;
     Ok(None)
 }
 
 /// Handles `DeleteUser`. The user must have no additional access keys, policies or IAM groups; the first key is deleted
 /// with the user. The root group checks that the user has no buckets.
-pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let user = input.user()?;
-    let rights = input.rights(user);
-    let has = [
+pub(super) fn delete_user(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+    let user = input.requested_user()?;
+    let rights = input.user_rights(user);
+    let blockers = [
         (input.table.keys.iter().any(|key| key.user == user.id), "delete access keys"),
         (rights.is_some_and(|rights| !rights.policies.is_empty()), "detach all policies"),
         (rights.is_some_and(|rights| !rights.inline.is_empty()), "delete policies"),
-        (!input.groups_of(user).is_empty(), "remove users from group"),
+        (!input.groups_of_user(user).is_empty(), "remove users from group"),
     ];
-    match has.iter().find(|(has, _)| *has) {
-        Some((_, first)) => {
-            Err(S3Error::with(Code::DeleteConflict, format!("Cannot delete entity, must {first} first.")))
+    match blockers.iter().find(|(blockers, _)| *blockers) {
+        Some((_, remedy)) => {
+            Err(S3Error::with(Code::DeleteConflict, format!("Cannot delete entity, must {remedy} first.")))
         }
         // The root group repeats these checks, because the user may have changed since.
         None => Ok(RootCommand::RemoveBareUser { name: user.name.clone() }),
@@ -88,17 +88,20 @@ pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
 }
 
 /// Handles `GetCallerIdentity`.
-pub(super) fn caller(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn get_caller_identity(
+    input: &IamCallInput<'_>,
+    document: &mut XmlDocument,
+) -> Result<Option<RootCommand>, S3Error> {
     document.text("Arn", input.caller.arn());
-    document.text("UserId", input.caller.user_id()).text("Account", ACCOUNT);
+    document.text("UserId", input.caller.aws_userid()).text("Account", ACCOUNT_ID);
     Ok(None)
 }
 
 /// Writes an empty list, for resources that users never have in Cairn. Clients list such resources before they delete a
 /// user.
-pub(super) fn none(
-    input: &CallInput<'_>,
-    document: &mut Document,
+pub(super) fn write_empty_list(
+    input: &IamCallInput<'_>,
+    document: &mut XmlDocument,
     list: &'static str,
 ) -> Result<Option<RootCommand>, S3Error> {
     input.user_or_caller()?;
@@ -107,8 +110,8 @@ pub(super) fn none(
 }
 
 /// Handles `GetLoginProfile` and `DeleteLoginProfile`. Both always fail, because users have no passwords.
-pub(super) fn no_password(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn reject_login_profile(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     let user = input.user_or_caller()?;
-    let problem = format!("Login Profile for User {} cannot be found.", user.name);
-    Err(S3Error::with(Code::NoSuchEntity, problem))
+    let message = format!("Login Profile for User {} cannot be found.", user.name);
+    Err(S3Error::with(Code::NoSuchEntity, message))
 }

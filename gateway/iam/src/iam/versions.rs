@@ -4,14 +4,14 @@
 //! overwrite the default version, and remove a policy with all its versions.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::RootCommand;
 
-use super::change::Change;
-use super::input::{CallInput, no_such};
-use super::{lookup, policies, show};
+use super::change::IamChange;
+use super::input::{IamCallInput, no_such_entity};
+use super::{lookup, policies, render};
 
-struct Version<'a> {
+struct PolicyVersionView<'a> {
     number: u32,
     text: &'a str,
     created_ms: u64,
@@ -19,52 +19,65 @@ struct Version<'a> {
 }
 
 /// Handles `CreatePolicyVersion`.
-pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
-    let (name, is_default) = (lookup::own_policy(input)?.to_owned(), input.flag("SetAsDefault")?);
-    let command = RootCommand::AddPolicyVersion { name, text: policies::text(input)?, as_default: is_default };
-    Ok(Change::creating(command, "PolicyVersion", move |document, created_ms, number| {
-        write(document, &Version { number, text: "", created_ms, is_default });
+pub(super) fn create_policy_version(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
+    let (name, is_default) = (lookup::modifiable_policy_name(input)?.to_owned(), input.bool_param("SetAsDefault")?);
+    let command =
+        RootCommand::AddPolicyVersion { name, text: policies::parse_policy_document(input)?, as_default: is_default };
+    Ok(IamChange::for_new_entity(command, "PolicyVersion", move |document, created_ms, number| {
+        write_version(document, &PolicyVersionView { number, text: "", created_ms, is_default });
     }))
 }
 
 /// Handles `GetPolicyVersion`.
-pub(super) fn get(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let version = named(input)?;
-    write(document.open("PolicyVersion"), &version);
-    show::text(document, "Document", version.text);
+pub(super) fn get_policy_version(
+    input: &IamCallInput<'_>,
+    document: &mut XmlDocument,
+) -> Result<Option<RootCommand>, S3Error> {
+    let version = requested_version(input)?;
+    write_version(document.open("PolicyVersion"), &version);
+    render::write_policy_document(document, "Document", version.text);
     document.close();
     Ok(None)
 }
 
 /// Handles `ListPolicyVersions`, listing the newest version first.
-pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn list_policy_versions(
+    input: &IamCallInput<'_>,
+    document: &mut XmlDocument,
+) -> Result<Option<RootCommand>, S3Error> {
     let versions: Vec<_> =
-        all(input)?.into_iter().map(|version| (format!("{:08x}", !version.number), version)).collect();
-    input.page(document, "Versions", &versions, |(key, _)| key, |document, (_, version)| write(document, version))?;
+        all_versions(input)?.into_iter().map(|version| (format!("{:08x}", !version.number), version)).collect();
+    input.write_page(
+        document,
+        "Versions",
+        &versions,
+        |(key, _)| key,
+        |document, (_, version)| write_version(document, version),
+    )?;
     Ok(None)
 }
 
 /// Handles `SetDefaultPolicyVersion`.
-pub(super) fn set_default(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+pub(super) fn set_default_policy_version(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
     Ok(RootCommand::SetDefaultPolicyVersion {
-        name: lookup::own_policy(input)?.to_owned(),
-        version: named(input)?.number,
+        name: lookup::modifiable_policy_name(input)?.to_owned(),
+        version: requested_version(input)?.number,
     })
 }
 
 /// Handles `DeletePolicyVersion`.
-pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (name, version) = (lookup::own_policy(input)?.to_owned(), named(input)?);
+pub(super) fn delete_policy_version(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
+    let (name, version) = (lookup::modifiable_policy_name(input)?.to_owned(), requested_version(input)?);
     match version.is_default {
         true => Err(S3Error::with(Code::DeleteConflict, "Cannot delete the default version of a policy.")),
         false => Ok(RootCommand::RemovePolicyVersion { name, version: version.number }),
     }
 }
 
-fn all<'a>(input: &CallInput<'a>) -> Result<Vec<Version<'a>>, S3Error> {
-    let show::Managed { text, updated_ms, details, .. } = lookup::named_policy(input)?;
-    let default = Version { number: details.default_version, text, created_ms: updated_ms, is_default: true };
-    let others = details.other_versions.iter().map(|other| Version {
+fn all_versions<'a>(input: &IamCallInput<'a>) -> Result<Vec<PolicyVersionView<'a>>, S3Error> {
+    let render::ManagedPolicyView { text, updated_ms, details, .. } = lookup::requested_policy(input)?;
+    let default = PolicyVersionView { number: details.default_version, text, created_ms: updated_ms, is_default: true };
+    let others = details.other_versions.iter().map(|other| PolicyVersionView {
         number: other.number,
         text: &other.text,
         created_ms: other.created_ms,
@@ -74,15 +87,15 @@ fn all<'a>(input: &CallInput<'a>) -> Result<Vec<Version<'a>>, S3Error> {
 }
 
 /// Returns the version that `VersionId` names.
-fn named<'a>(input: &CallInput<'a>) -> Result<Version<'a>, S3Error> {
-    let id = input.name("VersionId")?;
-    all(input)?
+fn requested_version<'a>(input: &IamCallInput<'a>) -> Result<PolicyVersionView<'a>, S3Error> {
+    let id = input.name_param("VersionId")?;
+    all_versions(input)?
         .into_iter()
         .find(|version| format!("v{}", version.number) == id)
-        .ok_or_else(|| no_such("policy version", id))
+        .ok_or_else(|| no_such_entity("policy version", id))
 }
 
-fn write(document: &mut Document, version: &Version<'_>) {
+fn write_version(document: &mut XmlDocument, version: &PolicyVersionView<'_>) {
     document.text("VersionId", &format!("v{}", version.number)).display("IsDefaultVersion", version.is_default);
     document.time("CreateDate", version.created_ms);
 }

@@ -7,69 +7,73 @@
 //! access key suspends a login.
 
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::{Caller, Identity, Signer};
+use cairn_gateway_core::identity::{Caller, CallerIdentity, SignerCredentials};
 use cairn_gateway_core::logouts::LoginId;
-use cairn_gateway_protocol::auth::Rules;
-use cairn_gateway_protocol::auth::sign::{self, Unsigned, uri_encode};
+use cairn_gateway_protocol::auth::SignatureRules;
+use cairn_gateway_protocol::auth::sign::{self, RequestToSign, uri_encode};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::now_ms;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 
-use super::session::{Extras, Session, SessionIdentity, SessionIssuer, failed};
-use super::signer::{instance, issuing_key, maker, resolve_signer};
+use super::session::{SessionExtras, SessionIdentity, SessionIssuer, StsSession, seal_error};
+use super::signer::{find_issuing_key, key_instance, resolve_issuer, resolve_signer};
 
 /// The maximum length of an encrypted login, in bytes. This much fits into four cookies.
-const MAX_LEN: usize = 16_000;
+const MAX_SEALED_LEN: usize = 16_000;
 
 /// The context string under which logins are encrypted. Change it when the format changes, so that old cookies are
 /// rejected.
-const PURPOSE: &str = "console 2";
+const SEAL_PURPOSE: &str = "console 2";
 
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Login {
+pub struct ConsoleLogin {
     /// A random ID, which also serves as the CSRF token.
     id: [u8; 16],
     by: SessionIssuer,
     expires_ms: u64,
-    guest: Option<Box<Guest>>,
+    guest: Option<Box<OidcGuest>>,
 }
 
 /// A user without an access key, authenticated by the identity provider.
 #[derive(Clone, Serialize, Deserialize)]
-struct Guest {
+struct OidcGuest {
     name: String,
-    session: Session,
-    /// The session's tags and managed policies, kept here because `Session` does not serialize them.
-    extras: Extras,
+    session: StsSession,
+    /// The session's tags and managed policies, kept here because `StsSession` does not serialize them.
+    extras: SessionExtras,
 }
 
-impl Guest {
-    fn session(&self) -> Session {
-        Session { extras: self.extras.clone(), ..self.session.clone() }
+impl OidcGuest {
+    fn session(&self) -> StsSession {
+        StsSession { extras: self.extras.clone(), ..self.session.clone() }
     }
 }
 
-impl Login {
+impl ConsoleLogin {
     /// Verifies an access key and its secret, and starts a login.
     ///
     /// # Errors
     /// `AccessDenied`, which does not say whether there is such a key; `ServiceUnavailable`.
-    pub async fn begin(gateway: &Gateway, access_key: &str, secret_key: &str) -> Result<Self, S3Error> {
-        let refused = || S3Error::with(Code::AccessDenied, "The access key or the secret key is wrong.");
-        Signer::new(access_key, None).map_err(|_| refused())?;
+    pub async fn log_in_with_key(gateway: &Gateway, access_key: &str, secret_key: &str) -> Result<Self, S3Error> {
+        let wrong_credentials = || S3Error::with(Code::AccessDenied, "The access key or the secret key is wrong.");
+        SignerCredentials::new(access_key, None).map_err(|_| wrong_credentials())?;
         let expires_ms = now_ms() + gateway.settings().console_options.session.as_secs() * 1_000;
-        let login =
-            Self { id: rand::random(), by: SessionIssuer::key(access_key, secret_key), expires_ms, guest: None };
-        login.find(gateway).await?.ok_or_else(refused)?;
+        let login = Self {
+            id: rand::random(),
+            by: SessionIssuer::for_access_key(access_key, secret_key),
+            expires_ms,
+            guest: None,
+        };
+        login.resolve_caller(gateway).await?.ok_or_else(wrong_credentials)?;
         Ok(login)
     }
 
-    pub(super) fn of_guest(session: Session, name: &str) -> Self {
-        let (by, expires_ms, extras) = (session.by.clone(), session.expires_ms, session.extras.clone());
-        let guest = Guest { name: name.chars().take(64).collect(), session, extras };
-        Self { id: rand::random(), by, expires_ms, guest: Some(Box::new(guest)) }
+    pub(super) fn for_guest(session: StsSession, name: &str) -> Self {
+        let (issuer, expires_ms, extras) = (session.by.clone(), session.expires_ms, session.extras.clone());
+        let guest = OidcGuest { name: name.chars().take(64).collect(), session, extras };
+        Self { id: rand::random(), by: issuer, expires_ms, guest: Some(Box::new(guest)) }
     }
 
     /// Returns the user's name at the identity provider, for a login without an access key.
@@ -86,9 +90,9 @@ impl Login {
         self.csrf_token().as_bytes().ct_eq(token).into()
     }
 
-    /// Logs out, so that this gateway also rejects copies of the cookie. `caller` is the result of [`Self::find`].
-    pub fn end(&self, gateway: &Gateway, caller: &Identity) {
-        gateway.logged_out().record(caller.id, self.login_id(), now_ms());
+    /// Logs out, so that this gateway also rejects copies of the cookie. `caller` is the result of [`Self::resolve_caller`].
+    pub fn log_out(&self, gateway: &Gateway, caller: &CallerIdentity) {
+        gateway.revoked_logins().revoke(caller.id, self.login_id(), now_ms());
     }
 
     fn login_id(&self) -> LoginId {
@@ -100,12 +104,12 @@ impl Login {
     ///
     /// # Errors
     /// `InternalError` if there is no master key.
-    pub fn signer(&self, gateway: &Gateway) -> Result<Signer, S3Error> {
+    pub fn signer(&self, gateway: &Gateway) -> Result<SignerCredentials, S3Error> {
         if let SessionIssuer::Key { access_key, .. } = &self.by {
-            return Signer::new(access_key, None);
+            return SignerCredentials::new(access_key, None);
         }
-        let made = self.guest.as_ref().ok_or(Code::InvalidToken)?.session().seal(&gateway.settings().keyring)?;
-        Signer::new(&made.access_key, Some(made.token))
+        let temporary = self.guest.as_ref().ok_or(Code::InvalidToken)?.session().seal(&gateway.settings().keyring)?;
+        SignerCredentials::new(&temporary.access_key, Some(temporary.token))
     }
 
     /// Encrypts the login into the text of its cookie.
@@ -114,14 +118,14 @@ impl Login {
     /// `InternalError` if there is no master key; `PackedPolicyTooLarge` if the provider's claims make the login too
     /// large for the cookies.
     pub fn seal(&self, keyring: &Keyring) -> Result<String, S3Error> {
-        let plain = postcard::to_stdvec(self).map_err(|error| failed(&error))?;
-        let sealed = keyring.seal_text(PURPOSE, &plain).map_err(|error| failed(&error))?;
-        if sealed.len() > MAX_LEN { Err(Code::PackedPolicyTooLarge.into()) } else { Ok(sealed) }
+        let plain = postcard::to_stdvec(self).map_err(|error| seal_error(&error))?;
+        let sealed = keyring.seal_to_base64(SEAL_PURPOSE, &plain).map_err(|error| seal_error(&error))?;
+        if sealed.len() > MAX_SEALED_LEN { Err(Code::PackedPolicyTooLarge.into()) } else { Ok(sealed) }
     }
 
     /// Decrypts a login from the text of its cookie. Returns `None` if it is invalid or expired.
-    pub fn open(keyring: &Keyring, sealed: &str) -> Option<Self> {
-        let plain = keyring.open_text(PURPOSE, sealed).ok().filter(|_| sealed.len() <= MAX_LEN)?;
+    pub fn unseal(keyring: &Keyring, sealed: &str) -> Option<Self> {
+        let plain = keyring.unseal_token(SEAL_PURPOSE, sealed).ok().filter(|_| sealed.len() <= MAX_SEALED_LEN)?;
         let (login, rest) = postcard::take_from_bytes::<Self>(&plain).ok()?;
         (rest.is_empty() && login.expires_ms > now_ms()).then_some(login)
     }
@@ -131,21 +135,21 @@ impl Login {
     ///
     /// # Errors
     /// `ServiceUnavailable`.
-    pub async fn find(&self, gateway: &Gateway) -> Result<Option<(Caller, String)>, S3Error> {
+    pub async fn resolve_caller(&self, gateway: &Gateway) -> Result<Option<(Caller, String)>, S3Error> {
         if self.expires_ms <= now_ms() {
             return Ok(None);
         }
-        let Some(maker) = maker(gateway, &self.by, None).await? else { return Ok(None) };
+        let Some(issuer_identity) = resolve_issuer(gateway, &self.by, None).await? else { return Ok(None) };
         let (caller, access_key) = match &self.by {
-            SessionIssuer::Key { access_key, .. } => (maker, access_key.clone()),
+            SessionIssuer::Key { access_key, .. } => (issuer_identity, access_key.clone()),
             _ => (resolve_signer(&self.signer(gateway)?, gateway).await?.caller.clone(), String::new()),
         };
-        Ok((!gateway.logged_out().contains(caller.id, self.login_id())).then_some((caller, access_key)))
+        Ok((!gateway.revoked_logins().is_revoked(caller.id, self.login_id())).then_some((caller, access_key)))
     }
 
     /// Returns the maximum validity of a presigned URL, in seconds. For a login through the identity provider, the URL
     /// ends with the login, because there is no access key whose removal would revoke it.
-    fn longest_link(&self) -> u64 {
+    fn max_presign_seconds(&self) -> u64 {
         if self.guest.is_some() { self.expires_ms.saturating_sub(now_ms()) / 1_000 } else { u64::MAX }
     }
 
@@ -155,94 +159,105 @@ impl Login {
     ///
     /// # Errors
     /// `AccessDenied` if the login's access key is gone; `InternalError` if there is no master key.
-    pub async fn presign(&self, gateway: &Gateway, request: &Unsigned<'_>, seconds: u64) -> Result<String, S3Error> {
+    pub async fn presign(
+        &self,
+        gateway: &Gateway,
+        request: &RequestToSign<'_>,
+        seconds: u64,
+    ) -> Result<String, S3Error> {
         let settings = gateway.settings();
         let session = match &self.guest {
             Some(guest) => guest.session(),
             None => {
-                let key = issuing_key(gateway, &self.by, None).await?.ok_or(Code::AccessDenied)?;
-                Session::begin(self.by.clone(), SessionIdentity::User, None, seconds).bound_to(instance(&key))
+                let key = find_issuing_key(gateway, &self.by, None).await?.ok_or(Code::AccessDenied)?;
+                StsSession::new(self.by.clone(), SessionIdentity::User, None, seconds).bind_to_key(key_instance(&key))
             }
         };
-        let seconds = seconds.min(self.longest_link()).max(1);
-        let made = session.seal(&settings.keyring)?;
-        let mark = if request.raw_query.is_empty() { "" } else { "&" };
-        let query = format!("{}{mark}X-Amz-Security-Token={}", request.raw_query, uri_encode(&made.token));
-        let credentials = sign::Credentials { access_key: &made.access_key, secret_key: &made.secret_key };
-        let request = Unsigned { raw_query: &query, ..*request };
-        Ok(sign::presign(&request, credentials, &Rules::s3(&settings.region), now_ms(), seconds))
+        let seconds = seconds.min(self.max_presign_seconds()).max(1);
+        let temporary = session.seal(&settings.keyring)?;
+        let separator = if request.raw_query.is_empty() { "" } else { "&" };
+        let query = format!("{}{separator}X-Amz-Security-Token={}", request.raw_query, uri_encode(&temporary.token));
+        let credentials =
+            sign::SigningCredentials { access_key: &temporary.access_key, secret_key: &temporary.secret_key };
+        let request = RequestToSign { raw_query: &query, ..*request };
+        Ok(sign::presign(&request, credentials, &SignatureRules::for_s3(&settings.region), now_ms(), seconds))
     }
 }
 
 #[cfg(test)]
 mod tests {
 
-    use cairn_gateway_testing::{Fake, settings};
+    use cairn_gateway_testing::{FakeCluster, test_gateway_settings};
 
     use super::*;
 
     #[tokio::test]
     async fn a_login_ends_when_it_expires_or_its_secret_changes() {
-        let fake = Fake::default();
+        let fake = FakeCluster::default();
         fake.add_user("anna", false);
         let gateway = fake.gateway();
-        let keyring = &settings().keyring;
-        let login = Login::begin(&gateway, "KEYanna", "secret of anna").await.unwrap();
+        let keyring = &test_gateway_settings().keyring;
+        let login = ConsoleLogin::log_in_with_key(&gateway, "KEYanna", "secret of anna").await.unwrap();
         let sealed = login.seal(keyring).unwrap();
-        assert!(!sealed.contains("anna") && sealed.len() < MAX_LEN);
-        let opened = Login::open(keyring, &sealed).unwrap();
-        assert_eq!(opened.find(&gateway).await.unwrap().unwrap().0.name, "anna");
+        assert!(!sealed.contains("anna") && sealed.len() < MAX_SEALED_LEN);
+        let unsealed = ConsoleLogin::unseal(keyring, &sealed).unwrap();
+        assert_eq!(unsealed.resolve_caller(&gateway).await.unwrap().unwrap().0.name, "anna");
 
-        let past = Login { expires_ms: now_ms() - 1, ..login.clone() };
-        assert!(Login::open(keyring, &past.seal(keyring).unwrap()).is_none(), "it has ended");
-        assert!(past.find(&gateway).await.unwrap().is_none());
-        assert!(Login::open(keyring, &sealed.replace(|_: char| true, "A")).is_none());
-        assert!(Login::open(keyring, "").is_none());
+        let expired = ConsoleLogin { expires_ms: now_ms() - 1, ..login.clone() };
+        assert!(ConsoleLogin::unseal(keyring, &expired.seal(keyring).unwrap()).is_none(), "it has ended");
+        assert!(expired.resolve_caller(&gateway).await.unwrap().is_none());
+        assert!(ConsoleLogin::unseal(keyring, &sealed.replace(|_: char| true, "A")).is_none());
+        assert!(ConsoleLogin::unseal(keyring, "").is_none());
 
         fake.0.lock().users[0].secret_key = "another".to_owned();
         gateway.refresh_users().await;
-        assert!(opened.find(&gateway).await.unwrap().is_none(), "the secret has changed");
+        assert!(unsealed.resolve_caller(&gateway).await.unwrap().is_none(), "the secret has changed");
     }
 
     #[tokio::test]
     async fn no_number_of_logouts_revives_the_login_of_another_user() {
-        let fake = Fake::default();
-        let [anna, ben] = ["anna", "ben"].map(|name| Identity::from(&*fake.add_user(name, false)));
+        let fake = FakeCluster::default();
+        let [anna, ben] = ["anna", "ben"].map(|name| CallerIdentity::from(&*fake.add_user(name, false)));
         let gateway = fake.gateway();
-        let ended = Login::begin(&gateway, "KEYanna", "secret of anna").await.unwrap();
-        let current = Login::begin(&gateway, "KEYanna", "secret of anna").await.unwrap();
-        let of_ben = Login::begin(&gateway, "KEYben", "secret of ben").await.unwrap();
-        ended.end(&gateway, &anna);
+        let ended = ConsoleLogin::log_in_with_key(&gateway, "KEYanna", "secret of anna").await.unwrap();
+        let current = ConsoleLogin::log_in_with_key(&gateway, "KEYanna", "secret of anna").await.unwrap();
+        let bens_login = ConsoleLogin::log_in_with_key(&gateway, "KEYben", "secret of ben").await.unwrap();
+        ended.log_out(&gateway, &anna);
         for number in 0..100_001_u128 {
-            Login { id: number.to_be_bytes(), ..of_ben.clone() }.end(&gateway, &ben);
+            ConsoleLogin { id: number.to_be_bytes(), ..bens_login.clone() }.log_out(&gateway, &ben);
         }
-        assert!(ended.find(&gateway).await.unwrap().is_none());
-        assert!(current.find(&gateway).await.unwrap().is_some());
+        assert!(ended.resolve_caller(&gateway).await.unwrap().is_none());
+        assert!(current.resolve_caller(&gateway).await.unwrap().is_some());
     }
 
     #[tokio::test]
     async fn a_wrong_key_and_a_wrong_secret_give_the_same_error() {
-        let fake = Fake::default();
+        let fake = FakeCluster::default();
         fake.add_user("anna", false);
         let gateway = fake.gateway();
-        let mut told = Vec::new();
+        let mut errors = Vec::new();
         for (access_key, secret_key) in
             [("KEYanna", "x"), ("KEYanna", ""), ("KEYben", "secret of anna"), ("ü", "x"), ("", "")]
         {
-            let error = Login::begin(&gateway, access_key, secret_key).await.err().unwrap();
-            told.push((error.code, error.message().to_owned()));
+            let error = ConsoleLogin::log_in_with_key(&gateway, access_key, secret_key).await.err().unwrap();
+            errors.push((error.code, error.message().to_owned()));
         }
-        told.dedup();
-        assert_eq!(told.len(), 1, "{told:?}");
+        errors.dedup();
+        assert_eq!(errors.len(), 1, "{errors:?}");
     }
 
     /// A session's token and a login are sealed under the same keys.
     #[tokio::test]
-    async fn a_token_of_a_session_is_no_login() {
-        let keyring = &settings().keyring;
-        let made = Session::begin(SessionIssuer::key("KEYanna", "secret of anna"), SessionIdentity::User, None, 900)
-            .seal(keyring)
-            .unwrap();
-        assert!(Login::open(keyring, &made.token).is_none());
+    async fn a_session_token_is_not_accepted_as_a_login() {
+        let keyring = &test_gateway_settings().keyring;
+        let temporary = StsSession::new(
+            SessionIssuer::for_access_key("KEYanna", "secret of anna"),
+            SessionIdentity::User,
+            None,
+            900,
+        )
+        .seal(keyring)
+        .unwrap();
+        assert!(ConsoleLogin::unseal(keyring, &temporary.token).is_none());
     }
 }

@@ -8,18 +8,18 @@
 //!
 //! Source: Security Token Service API Reference; IAM User Guide, "Temporary security credentials in IAM".
 
-mod code;
 mod grant;
 mod ldap;
 mod login;
+mod oidc_login;
 mod rejection;
 mod session;
 mod signer;
 mod tags;
-mod web;
+mod web_identity;
 
-pub use self::code::{ATTEMPT_SECONDS, Attempt};
-pub(crate) use self::grant::{Grant, respond};
-pub use self::login::Login;
-pub use self::rejection::{record_rejection, resolve_and_record};
+pub(crate) use self::grant::{StsAction, issue_credentials};
+pub use self::login::ConsoleLogin;
+pub use self::oidc_login::{OIDC_LOGIN_TIMEOUT_SECONDS, OidcLoginAttempt};
+pub use self::rejection::{record_rejected_credentials, resolve_and_record_signer};
 pub use self::signer::resolve_signer;

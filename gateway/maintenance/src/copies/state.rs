@@ -4,18 +4,18 @@ use std::collections::HashSet;
 
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_storage_api::client::blocks::can_rebuild;
-use cairn_storage_base::placement::Tolerance;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form};
+use cairn_storage_base::placement::FailureTolerance;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, StorageForm};
 
 /// A copy or shard that was looked for on a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Piece {
+pub struct ProbedPiece {
     pub disk: DiskId,
     pub id: ChunkId,
     pub state: PieceState,
 }
 
-impl Piece {
+impl ProbedPiece {
     fn exists(&self) -> bool {
         !matches!(self.state, PieceState::Missing | PieceState::Unreachable)
     }
@@ -23,119 +23,136 @@ impl Piece {
 
 /// The pieces found of a chunk.
 #[derive(Debug)]
-pub struct Copies {
+pub struct ChunkPieces {
     pub chunk: ChunkId,
     /// The form that protects the chunk best. During a conversion, a chunk has pieces of two forms.
-    pub form: Form,
+    pub form: StorageForm,
     /// The pieces of `form` on their assigned disks, in any state.
-    pub assigned: Vec<Piece>,
+    pub assigned: Vec<ProbedPiece>,
     /// The other pieces that exist. If the chunk cannot be recovered, also one entry for each other unreachable disk.
-    pub elsewhere: Vec<Piece>,
+    pub unassigned: Vec<ProbedPiece>,
     /// Each corrupt piece, with a bit mask of its bad 64 KiB blocks.
     bad_blocks: Vec<(ChunkId, u128)>,
 }
 
-impl Copies {
+impl ChunkPieces {
     /// Evaluates the `assigned` pieces of every form, the current form first, and the pieces on `other` disks.
-    pub fn new(chunk: ChunkId, assigned: &[Piece], other: &[Piece], bad_blocks: Vec<(ChunkId, u128)>) -> Self {
+    pub fn new(
+        chunk: ChunkId,
+        assigned: &[ProbedPiece],
+        other: &[ProbedPiece],
+        bad_blocks: Vec<(ChunkId, u128)>,
+    ) -> Self {
         let all = || assigned.iter().chain(other);
-        let rank = |form: &Form| {
-            let spare = spare(*form, all());
+        let rank = |form: &StorageForm| {
+            let spare = spare_piece_count(*form, all());
             let is_recoverable = spare.is_some() || has_every_block(*form, all(), &bad_blocks);
-            let mut own = assigned.iter().filter(|piece| piece.id.form() == *form);
-            let is_complete =
-                is_recoverable && own.all(|piece| matches!(piece.state, PieceState::Whole | PieceState::Unreachable));
+            let mut form_pieces = assigned.iter().filter(|piece| piece.id.form() == *form);
+            let is_complete = is_recoverable
+                && form_pieces.all(|piece| matches!(piece.state, PieceState::Whole | PieceState::Unreachable));
             let exists = all().any(|piece| piece.id.form() == *form && piece.exists());
-            (is_recoverable, is_complete, spare, exists, !exists && *form == Form::Copies)
+            (is_recoverable, is_complete, spare, exists, !exists && *form == StorageForm::Copies)
         };
-        let mut forms: Vec<Form> = assigned.iter().map(|piece| piece.id.form()).chain([Form::Copies]).collect();
+        let mut forms: Vec<StorageForm> =
+            assigned.iter().map(|piece| piece.id.form()).chain([StorageForm::Copies]).collect();
         forms.dedup();
         // Of equal forms, `max_by_key` returns the last.
         let form = forms.into_iter().rev().max_by_key(rank).unwrap_or_default();
         let (is_recoverable, ..) = rank(&form);
 
-        let (assigned, rest): (Vec<Piece>, Vec<Piece>) = assigned.iter().partition(|piece| piece.id.form() == form);
-        let mut listed: HashSet<DiskId> =
+        let (assigned, rest): (Vec<ProbedPiece>, Vec<ProbedPiece>) =
+            assigned.iter().partition(|piece| piece.id.form() == form);
+        let mut listed_disks: HashSet<DiskId> =
             assigned.iter().filter(|piece| piece.state == PieceState::Unreachable).map(|piece| piece.disk).collect();
-        let elsewhere = rest.iter().chain(other).filter(|piece| match piece.state {
-            PieceState::Unreachable => !is_recoverable && listed.insert(piece.disk),
+        let unassigned = rest.iter().chain(other).filter(|piece| match piece.state {
+            PieceState::Unreachable => !is_recoverable && listed_disks.insert(piece.disk),
             _ => piece.exists(),
         });
-        let elsewhere = elsewhere.copied().collect();
-        Self { chunk, form, assigned, elsewhere, bad_blocks }
+        let unassigned = unassigned.copied().collect();
+        Self { chunk, form, assigned, unassigned, bad_blocks }
     }
 
-    fn all(&self) -> impl Iterator<Item = &Piece> + Clone {
-        self.assigned.iter().chain(&self.elsewhere)
+    fn all_pieces(&self) -> impl Iterator<Item = &ProbedPiece> + Clone {
+        self.assigned.iter().chain(&self.unassigned)
     }
 
     /// Whether a piece has this state. Pieces of other forms count only if the chunk cannot be recovered without them.
-    pub fn has(&self, state: PieceState) -> bool {
-        self.all().any(|piece| piece.state == state && (piece.id.form() == self.form || !self.is_recoverable()))
+    pub fn has_piece_in_state(&self, state: PieceState) -> bool {
+        self.all_pieces().any(|piece| piece.state == state && (piece.id.form() == self.form || !self.is_recoverable()))
     }
 
     /// Whether a piece was read and found bad.
     pub fn is_damaged(&self) -> bool {
-        self.has(PieceState::Corrupt) || self.has(PieceState::Unreadable)
+        self.has_piece_in_state(PieceState::Corrupt) || self.has_piece_in_state(PieceState::Unreadable)
     }
 
     /// Whether there is an intact copy, or enough intact shards of one scheme.
     pub fn is_readable(&self) -> bool {
-        self.spare_without(|_| false).is_some()
+        self.spare_pieces_without(|_| false).is_some()
     }
 
     /// Whether the chunk is readable, or can be rebuilt from the good blocks of damaged pieces.
     pub fn is_recoverable(&self) -> bool {
-        self.is_readable() || has_every_block(self.form, self.all(), &self.bad_blocks)
+        self.is_readable() || has_every_block(self.form, self.all_pieces(), &self.bad_blocks)
     }
 
     /// Returns how many more pieces could be lost after the disks for which `is_lost` holds; `None` if the chunk would
     /// be unreadable.
-    pub fn spare_without(&self, is_lost: impl Fn(DiskId) -> bool) -> Option<usize> {
-        let left: Vec<&Piece> = self.all().filter(|piece| !is_lost(piece.disk)).collect();
-        let forms: HashSet<Form> = left.iter().map(|piece| piece.id.form()).collect();
-        forms.into_iter().filter_map(|form| spare(form, left.iter().copied())).max()
+    pub fn spare_pieces_without(&self, is_lost: impl Fn(DiskId) -> bool) -> Option<usize> {
+        let remaining: Vec<&ProbedPiece> = self.all_pieces().filter(|piece| !is_lost(piece.disk)).collect();
+        let forms: HashSet<StorageForm> = remaining.iter().map(|piece| piece.id.form()).collect();
+        forms.into_iter().filter_map(|form| spare_piece_count(form, remaining.iter().copied())).max()
     }
 
     /// Returns the failures that the chunk survives in its best form; `None` if it has too few intact pieces.
-    pub fn tolerance(&self, map: &ClusterMap) -> Option<Tolerance> {
-        let forms: HashSet<Form> = self.all().map(|piece| piece.id.form()).collect();
-        let of_form = |form: Form| {
+    pub fn tolerance(&self, map: &ClusterMap) -> Option<FailureTolerance> {
+        let forms: HashSet<StorageForm> = self.all_pieces().map(|piece| piece.id.form()).collect();
+        let form_tolerance = |form: StorageForm| {
             // Two shards on one disk, or one shard on two disks, count once.
             let (mut disks, mut ids) = (Vec::new(), HashSet::new());
-            for piece in self.all().filter(|piece| piece.state == PieceState::Whole && piece.id.form() == form) {
-                if !disks.contains(&piece.disk) && (form == Form::Copies || ids.insert(piece.id)) {
+            for piece in self.all_pieces().filter(|piece| piece.state == PieceState::Whole && piece.id.form() == form) {
+                if !disks.contains(&piece.disk) && (form == StorageForm::Copies || ids.insert(piece.id)) {
                     disks.push(piece.disk);
                 }
             }
-            Tolerance::of(map, &disks, if let Form::Shards(scheme) = form { scheme.data() } else { 1 })
+            FailureTolerance::for_disks(
+                map,
+                &disks,
+                if let StorageForm::Shards(scheme) = form { scheme.data_shards() } else { 1 },
+            )
         };
-        forms.into_iter().filter_map(of_form).max_by_key(|it| (it.nodes, it.disks, it.racks))
+        forms.into_iter().filter_map(form_tolerance).max_by_key(|it| (it.nodes, it.disks, it.racks))
     }
 
     /// The disks that have an intact piece.
-    pub fn holders(&self) -> impl Iterator<Item = DiskId> {
-        self.all().filter(|piece| piece.state == PieceState::Whole).map(|piece| piece.disk)
+    pub fn disks_with_intact_piece(&self) -> impl Iterator<Item = DiskId> {
+        self.all_pieces().filter(|piece| piece.state == PieceState::Whole).map(|piece| piece.disk)
     }
 }
 
 /// Returns how many intact pieces of `form` there are beyond those that a read needs; `None` if there are too few.
-fn spare<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>) -> Option<usize> {
+fn spare_piece_count<'a>(form: StorageForm, pieces: impl Iterator<Item = &'a ProbedPiece>) -> Option<usize> {
     let intact = pieces.filter(|piece| piece.state == PieceState::Whole && piece.id.form() == form);
     match form {
-        Form::Copies => intact.count().checked_sub(1),
-        Form::Shards(scheme) => intact.map(|piece| piece.id).collect::<HashSet<_>>().len().checked_sub(scheme.data()),
+        StorageForm::Copies => intact.count().checked_sub(1),
+        StorageForm::Shards(scheme) => {
+            intact.map(|piece| piece.id).collect::<HashSet<_>>().len().checked_sub(scheme.data_shards())
+        }
     }
 }
 
 /// Whether every block is good in one copy, or in as many distinct shards as a read of `form` needs.
-fn has_every_block<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>, bad_blocks: &[(ChunkId, u128)]) -> bool {
+fn has_every_block<'a>(
+    form: StorageForm,
+    pieces: impl Iterator<Item = &'a ProbedPiece>,
+    bad_blocks: &[(ChunkId, u128)],
+) -> bool {
     let intact = pieces.filter(|piece| piece.state == PieceState::Whole).map(|piece| (piece.id, 0));
     let masks: Vec<_> = intact.chain(bad_blocks.iter().copied()).filter(|(id, _)| id.form() == form).collect();
-    let Form::Shards(scheme) = form else { return can_rebuild(masks.iter().map(|(_, mask)| *mask)) };
+    let StorageForm::Shards(scheme) = form else { return can_rebuild(masks.iter().map(|(_, mask)| *mask)) };
     (0..u128::BITS).all(|block| {
         let good = masks.iter().filter(|(_, mask)| mask >> block & 1 == 0);
-        good.map(|(id, _)| id).collect::<HashSet<_>>().len() >= scheme.data()
+        good.map(|(id, _)| id).collect::<HashSet<_>>().len() >= scheme.data_shards()
     })
 }
 
@@ -148,12 +165,12 @@ pub mod tests {
     const CHUNK: ChunkId = ChunkId { group: GroupId(1), hash: [0; 32] };
 
     /// Builds pieces from text such as `2+1:wm? copies:wcu`, with one letter for the state on each disk.
-    fn pieces(text: &str) -> Vec<Piece> {
+    fn parse_pieces(text: &str) -> Vec<ProbedPiece> {
         let row = |row: &str| {
             let (form, states) = row.split_once(':').unwrap();
-            let piece = |(letter, at): (char, u8)| Piece {
-                disk: DiskId([at; 16]),
-                id: CHUNK.piece(form.parse().unwrap(), at.into()).unwrap(),
+            let piece = |(letter, index): (char, u8)| ProbedPiece {
+                disk: DiskId([index; 16]),
+                id: CHUNK.piece_id(form.parse().unwrap(), index.into()).unwrap(),
                 state: match letter {
                     'w' => PieceState::Whole,
                     'm' => PieceState::Missing,
@@ -167,8 +184,8 @@ pub mod tests {
         text.split_whitespace().flat_map(row).collect()
     }
 
-    pub fn found(assigned: &str) -> Copies {
-        Copies::new(CHUNK, &pieces(assigned), &[], Vec::new())
+    pub fn chunk_from_states(assigned: &str) -> ChunkPieces {
+        ChunkPieces::new(CHUNK, &parse_pieces(assigned), &[], Vec::new())
     }
 
     #[test]
@@ -184,26 +201,27 @@ pub mod tests {
             ("4+2:wwwmmm copies:mmm", "4+2"),
             ("4+2:???mmm copies:???", "copies"),
         ] {
-            assert_eq!(found(assigned).form.to_string(), form, "{assigned}");
+            assert_eq!(chunk_from_states(assigned).form.to_string(), form, "{assigned}");
         }
     }
 
     #[test]
     fn forms_and_duplicate_shards_do_not_add_up() {
-        assert!(!found("4+2:wwwmmm copies:mmm 2+2:mmmw").is_recoverable());
-        let moved = |other: &str| {
-            let other: Vec<_> = pieces(other).into_iter().map(|it| Piece { disk: DiskId([9; 16]), ..it }).collect();
-            Copies::new(CHUNK, &pieces("4+2:wwwmmm copies:mmm"), &other, Vec::new())
+        assert!(!chunk_from_states("4+2:wwwmmm copies:mmm 2+2:mmmw").is_recoverable());
+        let with_unassigned = |other: &str| {
+            let other: Vec<_> =
+                parse_pieces(other).into_iter().map(|it| ProbedPiece { disk: DiskId([9; 16]), ..it }).collect();
+            ChunkPieces::new(CHUNK, &parse_pieces("4+2:wwwmmm copies:mmm"), &other, Vec::new())
         };
-        assert!(!moved("4+2:w").is_recoverable());
-        assert!(moved("4+2:mmmw").is_readable());
+        assert!(!with_unassigned("4+2:w").is_recoverable());
+        assert!(with_unassigned("4+2:mmmw").is_readable());
     }
 
     #[test]
     fn damaged_shards_are_recoverable_if_each_block_is_good_in_enough_of_them() {
         let with_masks = |masks: [u128; 3]| {
-            let pieces = pieces("2+2:cccw copies:mmm");
-            Copies::new(CHUNK, &pieces, &[], pieces.iter().map(|piece| piece.id).zip(masks).collect())
+            let pieces = parse_pieces("2+2:cccw copies:mmm");
+            ChunkPieces::new(CHUNK, &pieces, &[], pieces.iter().map(|piece| piece.id).zip(masks).collect())
         };
         assert!(with_masks([1, 1, 2]).is_recoverable() && !with_masks([1, 1, 2]).is_readable());
         assert!(!with_masks([1, 1, 3]).is_recoverable());
@@ -211,13 +229,13 @@ pub mod tests {
 
     #[test]
     fn a_damaged_leftover_of_another_form_is_no_damage() {
-        assert!(!found("4+2:wwwwww copies:cmm").is_damaged());
-        assert!(found("4+2:wwcwww copies:mmm").is_damaged());
+        assert!(!chunk_from_states("4+2:wwwwww copies:cmm").is_damaged());
+        assert!(chunk_from_states("4+2:wwcwww copies:mmm").is_damaged());
     }
 
     #[test]
     fn the_loss_of_disks_is_counted_in_the_form_that_survives_it_best() {
-        let without = |assigned, lost: u8| found(assigned).spare_without(|disk| disk.0[0] < lost);
+        let without = |assigned, lost: u8| chunk_from_states(assigned).spare_pieces_without(|disk| disk.0[0] < lost);
         assert_eq!([0, 1, 2, 3].map(|lost| without("4+2:wwwwww copies:mmm", lost)), [Some(2), Some(1), Some(0), None]);
         assert_eq!(without("2+1:www copies:mmw", 2), Some(0));
     }

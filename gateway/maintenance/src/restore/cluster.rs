@@ -2,19 +2,19 @@
 
 use std::collections::HashSet;
 
-use cairn_gateway_admin_types::backup::ChunkPage;
+use cairn_gateway_admin_types::backup::RestoreCheckPage;
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::client::{Client, restore};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{ChunkId, GroupId};
-use cairn_storage_erasure::locate::{Search, locate};
+use cairn_storage_erasure::locate::{SearchScope, locate_pieces};
 use futures::future::BoxFuture;
 
 use crate::{copies, fsck};
 
 /// The number of chunks that [`check_chunks`] examines.
-const PAGE: u32 = 1_000;
+const PAGE_SIZE: u32 = 1_000;
 
 /// Checks the chunks with hashes above `after` as fsck does, without reading them. With `repair`, queues the incomplete
 /// ones, so that the status reports those that are lost.
@@ -27,42 +27,47 @@ pub fn check_chunks<'a>(
     group: GroupId,
     after: Option<&'a str>,
     repair: bool,
-) -> BoxFuture<'a, Result<ChunkPage, S3Error>> {
-    Box::pin(check(client, group, after, repair))
+) -> BoxFuture<'a, Result<RestoreCheckPage, S3Error>> {
+    Box::pin(check_chunks_unboxed(client, group, after, repair))
 }
 
-async fn check(client: &Client, group: GroupId, after: Option<&str>, repair: bool) -> Result<ChunkPage, S3Error> {
+async fn check_chunks_unboxed(
+    client: &Client,
+    group: GroupId,
+    after: Option<&str>,
+    repair: bool,
+) -> Result<RestoreCheckPage, S3Error> {
     let hashes =
-        client.read(group, queries::References { after: after.map(parse_hash).transpose()?, limit: PAGE }).await?;
-    let next = hashes.last().filter(|_| hashes.len() == PAGE as usize).map(hex::encode);
+        client.read(group, queries::References { after: after.map(parse_hash).transpose()?, limit: PAGE_SIZE }).await?;
+    let next = hashes.last().filter(|_| hashes.len() == PAGE_SIZE as usize).map(hex::encode);
     let ids: Vec<ChunkId> = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
     let (map, mut present, mut incomplete) = (client.map(), Vec::new(), Vec::new());
-    // For each absent chunk, `copies::locate` would search all disks.
-    for (id, located) in ids.iter().zip(locate(client, &map, &ids, Search::Rows).await) {
+    // For each absent chunk, `copies::locate_pieces` would search all disks.
+    for (id, located) in ids.iter().zip(locate_pieces(client, &map, &ids, SearchScope::Rows).await) {
         if map.layout.uses_ranges() && located.pieces.is_empty() { incomplete.push(id.hash) } else { present.push(*id) }
     }
     let (mut complete, mut unchecked, mut recoverable) = (0, 0, HashSet::new());
-    for copies in copies::locate(client, &map, &present, false).await {
-        match fsck::problem(&copies) {
+    for copies in copies::locate_pieces(client, &map, &present, false).await {
+        match fsck::worst_problem(&copies) {
             Some(_) => {
                 incomplete.push(copies.chunk.hash);
                 recoverable.extend(copies.is_recoverable().then_some(copies.chunk.hash));
             }
-            None if copies.has(PieceState::Unreachable) => unchecked += 1,
+            None if copies.has_piece_in_state(PieceState::Unreachable) => unchecked += 1,
             None => complete += 1,
         }
     }
-    let mut needed = client.needed(group, incomplete.clone()).await?.into_iter();
+    let mut needed = client.check_chunks_needed(group, incomplete.clone()).await?.into_iter();
     incomplete.retain(|_| needed.next() != Some(false));
     if repair && !incomplete.is_empty() {
         // Repair would drop the entry of a chunk that is still awaited.
-        restore::stop_awaiting(client, group, incomplete.clone()).await?;
+        restore::stop_awaiting_chunks(client, group, incomplete.clone()).await?;
         let command = Command::QueueRepair { hashes: incomplete.clone(), known: Vec::new() };
         client.submit(group, command).await?.map_err(unexpected_rejection)?;
     }
     let (degraded, incomplete) = incomplete.into_iter().partition(|hash| recoverable.contains(hash));
     let to_ids = |hashes: Vec<_>| hashes.into_iter().map(|hash| ChunkId { group, hash }.to_string()).collect();
-    Ok(ChunkPage { complete, unchecked, degraded: to_ids(degraded), incomplete: to_ids(incomplete), next })
+    Ok(RestoreCheckPage { complete, unchecked, degraded: to_ids(degraded), incomplete: to_ids(incomplete), next })
 }
 
 /// Removes the record of an unfinished restore, if there is one.
@@ -70,7 +75,7 @@ async fn check(client: &Client, group: GroupId, after: Option<&str>, repair: boo
 /// # Errors
 /// A group does not respond.
 pub async fn end_restore(client: &Client) -> Result<(), S3Error> {
-    if let Some(restore) = restore::end(client).await? {
+    if let Some(restore) = restore::end_restore(client).await? {
         tracing::info!(backup = restore.backup, "the restore of the cluster ended");
     }
     Ok(())

@@ -9,7 +9,7 @@ use http::StatusCode;
 use crate::rotate;
 
 /// Returns the HTTP status of an error from this module or from the data path; `None` for any other error.
-pub fn status_of(error: &(dyn std::error::Error + 'static)) -> Option<StatusCode> {
+pub fn http_status_of_error(error: &(dyn std::error::Error + 'static)) -> Option<StatusCode> {
     error.downcast_ref::<S3Error>().map(|error| error.code.status())
 }
 
@@ -25,9 +25,9 @@ pub fn reseal_secrets<'a>(client: &'a Client, keyring: &'a Keyring) -> BoxFuture
 
 async fn reseal_secrets_unboxed(client: &Client, keyring: &Keyring) -> Result<Vec<String>, S3Error> {
     loop {
-        let rotated = rotate::reseal_batch(client, keyring, false).await?;
-        if !rotated.more {
-            return Ok(rotated.locked);
+        let batch = rotate::reseal_batch(client, keyring, false).await?;
+        if !batch.has_more {
+            return Ok(batch.undecryptable);
         }
     }
 }

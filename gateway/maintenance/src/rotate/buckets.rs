@@ -2,11 +2,11 @@
 //! key other than this gateway's first (current) one.
 
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_gateway_sse::key_check::{StoredBucketKeys, key_of};
-use cairn_gateway_sse::{Resealed, reseal};
+use cairn_gateway_sse::key_check::{StoredBucketKeys, fetch_bucket_keys};
+use cairn_gateway_sse::{ResealedBucketKeys, reseal_keys_of_bucket};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::history::HistoryCommand;
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::GroupId;
@@ -19,49 +19,54 @@ const KEYS_PER_REQUEST: usize = 1_000;
 
 /// The result of re-encrypting one batch of keys.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Rotated {
-    pub sealed: usize,
+pub struct ResealedBatch {
+    pub resealed_count: usize,
     /// Whether keys remain to be resealed, because one changed concurrently or the batch limit was reached.
-    pub more: bool,
+    pub has_more: bool,
     /// The names of the keys that the master keys cannot decrypt.
-    pub locked: Vec<String>,
+    pub undecryptable: Vec<String>,
 }
 
 /// Re-encrypts one batch of bucket keys under the current master key. With `replaces_lost`, a bucket whose key cannot
 /// be decrypted gets a new one; data encrypted under the old key stays unreadable.
-pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> Result<Rotated, S3Error> {
+pub async fn reseal_bucket_keys(
+    client: &Client,
+    keyring: &Keyring,
+    replaces_lost: bool,
+) -> Result<ResealedBatch, S3Error> {
     let groups: Vec<GroupId> = client.map().metadata_groups().collect();
-    let mut rotated = Rotated::default();
+    let mut batch = ResealedBatch::default();
     for group in groups {
-        let buckets = client.read(group, queries::BucketsWith { setting: Setting::Keys }).await?;
+        let buckets = client.read(group, queries::BucketsWith { setting: BucketSetting::Keys }).await?;
 
-        let kept = futures::stream::iter(buckets).map(|bucket| key_of(client, group, bucket));
-        let mut kept = kept.buffered(CONCURRENT_QUERIES);
-        while let Some((bucket, key)) = kept.try_next().await? {
+        let stored_keys = futures::stream::iter(buckets).map(|bucket| fetch_bucket_keys(client, group, bucket));
+        let mut stored_keys = stored_keys.buffered(CONCURRENT_QUERIES);
+        while let Some((bucket, key)) = stored_keys.try_next().await? {
             let Some(StoredBucketKeys { epoch, sealed_keys: old }) = key else { continue };
-            let Resealed { value, is_locked } = reseal(keyring, bucket, &old, replaces_lost).map_err(|error| {
+            let ResealedBucketKeys { value, is_locked } = reseal_keys_of_bucket(keyring, bucket, &old, replaces_lost)
+                .map_err(|error| {
                 S3Error::with(Code::InternalError, format!("The bucket keys cannot be sealed: {error}."))
             })?;
             if is_locked {
-                rotated.locked.push(format!("bucket {bucket}"));
+                batch.undecryptable.push(format!("bucket {bucket}"));
             }
             let Some(new) = value else { continue };
-            if rotated.sealed == KEYS_PER_REQUEST {
-                rotated.more = true;
-                return Ok(rotated);
+            if batch.resealed_count == KEYS_PER_REQUEST {
+                batch.has_more = true;
+                return Ok(batch);
             }
             let command = match epoch {
-                Some(_) => Command::SetBucketSetting { bucket, setting: Setting::Keys, value: Some(new) },
+                Some(_) => Command::SetBucketSetting { bucket, setting: BucketSetting::Keys, value: Some(new) },
                 None => Command::History(Box::new(HistoryCommand::ResealDeleted { bucket, old, new })),
             };
-            let expected = epoch.map(|epoch| (bucket, epoch)).into_iter().collect();
-            match client.submit_as(None, expected, group, command).await? {
-                Ok(_) => rotated.sealed += 1,
+            let settings_epochs = epoch.map(|epoch| (bucket, epoch)).into_iter().collect();
+            match client.submit_authorized(None, settings_epochs, group, command).await? {
+                Ok(_) => batch.resealed_count += 1,
                 // A bucket that was just deleted may be retained, and then still needs its key.
-                Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => rotated.more = true,
+                Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => batch.has_more = true,
                 Err(rejection) => return Err(unexpected_rejection(rejection)),
             }
         }
     }
-    Ok(rotated)
+    Ok(batch)
 }

@@ -3,10 +3,10 @@
 
 mod buckets;
 
-use cairn_gateway_admin_types::identities::Rotation;
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_admin_types::identities::RotationBatch;
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_state};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::ResealedSecret;
 use cairn_storage_api::meta::query::UserTable;
@@ -15,7 +15,7 @@ use cairn_storage_api::seal::{Keyring, SealError, is_sealed};
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::ROOT_GROUP;
 
-pub use self::buckets::Rotated;
+pub use self::buckets::ResealedBatch;
 
 /// The maximum number of secret keys re-encrypted per Raft command.
 const KEYS_PER_COMMAND: usize = 500;
@@ -27,88 +27,98 @@ const MAX_REPORTED_KEYS: usize = 20;
 
 /// The secret keys to re-encrypt under the current master key, and those that cannot be decrypted.
 #[derive(Debug, Default)]
-struct Plan {
+struct ResealPlan {
     resealed: Vec<ResealedSecret>,
     /// The access keys whose secrets cannot be decrypted.
-    locked: Vec<String>,
+    undecryptable: Vec<String>,
 }
 
-impl Plan {
+impl ResealPlan {
     fn new(table: UserTable, keyring: &Keyring) -> Result<Self, SealError> {
         let mut plan = Self::default();
-        let of_users = table.users.into_iter().map(|user| (user.access_key, user.secret_key));
-        let further = table.keys.into_iter().map(|key| (key.access_key, key.secret_key));
-        for (access_key, kept) in of_users.chain(further) {
-            let Ok(secret_key) = keyring.open_secret_key(&access_key, &kept) else {
-                plan.locked.push(access_key);
+        let first_keys = table.users.into_iter().map(|user| (user.access_key, user.secret_key));
+        let additional_keys = table.keys.into_iter().map(|key| (key.access_key, key.secret_key));
+        for (access_key, stored) in first_keys.chain(additional_keys) {
+            let Ok(secret_key) = keyring.unseal_secret_key(&access_key, &stored) else {
+                plan.undecryptable.push(access_key);
                 continue;
             };
             let new = keyring.seal_secret_key(&access_key, &secret_key)?;
-            if new != kept {
-                plan.resealed.push(ResealedSecret { access_key, old: is_sealed(&kept).then_some(kept), new });
+            if new != stored {
+                plan.resealed.push(ResealedSecret { access_key, old: is_sealed(&stored).then_some(stored), new });
             }
         }
         Ok(plan)
     }
 }
 
-pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Result<Rotation, S3Error> {
+pub async fn rotate_master_key(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    replaces_lost: bool,
+) -> Result<RotationBatch, S3Error> {
     // Read the warning first, because if the cluster level rises during the request, some secrets may already have been
     // skipped.
-    let warning = gateway.settings().keyring.warning();
+    let warning = gateway.settings().keyring.misread_key_warning();
     if let Some(line) = gateway.settings().keyring.ambiguous_line() {
-        let problem = format!(
+        let message = format!(
             "Nothing was rotated: line {line} of the master keys looks like a key, but counts as a comment because it \
              starts with #. Move that line to the end, where it still decrypts. If it was meant as the new key, put one \
              that does not start with # first. Then restart all processes and rotate again."
         );
-        return Err(S3Error::with(Code::InvalidRequest, problem));
+        return Err(S3Error::with(Code::InvalidRequest, message));
     }
-    let rotated = reseal_batch(gateway.client(pass), &gateway.settings().keyring, replaces_lost).await;
-    if !matches!(rotated, Ok(Rotated { sealed: 0, .. })) {
+    let batch = reseal_batch(gateway.client(pass), &gateway.settings().keyring, replaces_lost).await;
+    if !matches!(batch, Ok(ResealedBatch { resealed_count: 0, .. })) {
         gateway.refresh_users().await;
     }
-    let Rotated { sealed, more, locked } = rotated?;
-    let locked_keys = locked.iter().take(MAX_REPORTED_KEYS).cloned().collect();
-    Ok(Rotation { sealed: sealed as u64, more, locked: locked.len() as u64, locked_keys, warning })
+    let ResealedBatch { resealed_count, has_more, undecryptable } = batch?;
+    let locked_keys = undecryptable.iter().take(MAX_REPORTED_KEYS).cloned().collect();
+    Ok(RotationBatch {
+        sealed: resealed_count as u64,
+        more: has_more,
+        locked: undecryptable.len() as u64,
+        locked_keys,
+        warning,
+    })
 }
 
 /// Re-encrypts one batch of users' secret keys and of bucket keys under the first master key of `keyring`.
-pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: bool) -> Result<Rotated, S3Error> {
+pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: bool) -> Result<ResealedBatch, S3Error> {
     let users = client.read(ROOT_GROUP, queries::UserTable { known: u64::MAX }).await?;
-    let (_, table) = users.ok_or_else(|| unexpected("UserTable"))?;
+    let (_, table) = users.ok_or_else(|| unexpected_state("UserTable"))?;
     let master_keys = keyring.clone();
-    let planned = runtime::spawn_blocking(move || Plan::new(*table, &master_keys)).await;
-    let Plan { resealed, locked } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
+    let planned = runtime::spawn_blocking(move || ResealPlan::new(*table, &master_keys)).await;
+    let ResealPlan { resealed, undecryptable } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
         tracing::error!(%error, "failed to reseal secret keys");
         S3Error::with(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))
     })?;
-    let (wanted, mut sealed) = (resealed.len(), 0);
+    let (planned_count, mut resealed_count) = (resealed.len(), 0);
     for part in resealed.chunks(KEYS_PER_COMMAND).take(KEYS_PER_REQUEST / KEYS_PER_COMMAND) {
         match client.submit(ROOT_GROUP, commands::SealAnew { secret_keys: part.to_vec() }).await? {
-            Ok(taken) => sealed += taken as usize,
+            Ok(count) => resealed_count += count as usize,
             Err(Rejection::LimitExceeded) => return Err(Code::LimitExceeded.into()),
             Err(rejection) => return Err(unexpected_rejection(rejection)),
         }
     }
-    if sealed > 0 {
-        tracing::info!(sealed, "resealed secret keys");
+    if resealed_count > 0 {
+        tracing::info!(sealed = resealed_count, "resealed secret keys");
     }
-    let of_buckets = buckets::rotate(client, keyring, replaces_lost).await?;
-    Ok(Rotated {
-        sealed: sealed + of_buckets.sealed,
+    let bucket_batch = buckets::reseal_bucket_keys(client, keyring, replaces_lost).await?;
+    Ok(ResealedBatch {
+        resealed_count: resealed_count + bucket_batch.resealed_count,
         // A key that changed concurrently is retried by the next batch.
-        more: sealed < wanted || of_buckets.more,
-        locked: locked.into_iter().chain(of_buckets.locked).collect(),
+        has_more: resealed_count < planned_count || bucket_batch.has_more,
+        undecryptable: undecryptable.into_iter().chain(bucket_batch.undecryptable).collect(),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use cairn_gateway_core::settings::Settings;
+    use cairn_gateway_core::settings::GatewaySettings;
     use cairn_gateway_data::{DataPath, DataSettings};
-    use cairn_gateway_testing::{Cluster, test_pass};
-    use cairn_storage_api::meta::Outcome;
+    use cairn_gateway_testing::{InMemoryCluster, root_test_pass};
+    use cairn_storage_api::meta::CommandOutcome;
     use cairn_storage_api::meta::RootCommand;
     use cairn_storage_api::meta::record::{AccessKey, UserRecord};
     use cairn_storage_base::types::UserId;
@@ -123,59 +133,62 @@ mod tests {
     }
 
     /// The same cluster, behind a gateway with these master keys.
-    fn with_keys(gateway: &Gateway, keys: &[&str]) -> Gateway {
-        let client = gateway.client(test_pass()).clone();
-        let settings = Settings { keyring: Keyring::new(keys.iter().copied()).unwrap(), ..Settings::default() };
+    fn gateway_with_keys(gateway: &Gateway, keys: &[&str]) -> Gateway {
+        let client = gateway.client(root_test_pass()).clone();
+        let settings =
+            GatewaySettings { keyring: Keyring::new(keys.iter().copied()).unwrap(), ..GatewaySettings::default() };
         Gateway::new(client.clone(), DataPath::new(client, DataSettings::default()), settings)
     }
 
-    async fn rotation(gateway: &Gateway) -> (u64, bool, u64) {
-        let rotation = rotate(gateway, test_pass(), false).await.unwrap();
+    async fn rotate_once(gateway: &Gateway) -> (u64, bool, u64) {
+        let rotation = rotate_master_key(gateway, root_test_pass(), false).await.unwrap();
         (rotation.sealed, rotation.more, rotation.locked)
     }
 
     #[tokio::test]
-    async fn all_secrets_are_sealed_under_the_first_master_key_which_opens_them_alone_then() {
-        let cluster = Cluster::new().await;
+    async fn after_rotation_the_first_master_key_alone_unseals_all_secrets() {
+        let cluster = InMemoryCluster::new().await;
         let [old, both, new] = [
             &["the old key of the cluster"][..],
             &["the new key of the cluster", "the old key of the cluster"],
             &["the new key of the cluster"],
         ]
-        .map(|keys| with_keys(&cluster.gateway, keys));
-        assert_eq!(rotation(&old).await, (1, false, 0), "one was in the clear");
+        .map(|keys| gateway_with_keys(&cluster.gateway, keys));
+        assert_eq!(rotate_once(&old).await, (1, false, 0), "one was in the clear");
         for number in 0..KEYS_PER_COMMAND {
-            let made = old.root_command(test_pass(), RootCommand::AddUser { user: user(number) }).await.unwrap();
-            let Ok(Outcome::User(made)) = made else { panic!("{made:?}") };
-            let key = AccessKey::new(made.id, format!("F{number}"), "a further one", 0);
+            let created =
+                old.root_command(root_test_pass(), RootCommand::AddUser { user: user(number) }).await.unwrap();
+            let Ok(CommandOutcome::User(created)) = created else { panic!("{created:?}") };
+            let key = AccessKey::new(created.id, format!("F{number}"), "a further one", 0);
             if number < 2 {
-                old.root_command(test_pass(), RootCommand::AddKey { key }).await.unwrap().unwrap();
+                old.root_command(root_test_pass(), RootCommand::AddKey { key }).await.unwrap().unwrap();
             }
         }
         let count = KEYS_PER_COMMAND as u64 + 3;
         let secret = async |gateway: &Gateway, access_key: &str| {
-            let known = gateway.user_by_access_key(access_key).await.unwrap().unwrap();
-            known.secret_key(&gateway.settings().keyring, access_key).map(|secret| secret.to_string()).ok()
+            let key_entry = gateway.find_access_key(access_key).await.unwrap().unwrap();
+            key_entry.unseal_secret_key(&gateway.settings().keyring, access_key).map(|secret| secret.to_string()).ok()
         };
         assert_eq!((secret(&both, "K1").await.as_deref(), secret(&new, "K1").await), (Some("secret 1"), None));
-        assert_eq!(rotation(&old).await, (0, false, 0));
-        assert_eq!(rotation(&new).await, (0, false, count), "it can open none");
-        assert_eq!(rotation(&both).await, (count, false, 0));
-        assert_eq!(rotation(&both).await, (0, false, 0));
+        assert_eq!(rotate_once(&old).await, (0, false, 0));
+        assert_eq!(rotate_once(&new).await, (0, false, count), "it can open none");
+        assert_eq!(rotate_once(&both).await, (count, false, 0));
+        assert_eq!(rotate_once(&both).await, (0, false, 0));
         new.refresh_users().await;
         for (access_key, expected) in [("K1", "secret 1"), ("F1", "a further one"), ("AK", "SK")] {
             assert_eq!(secret(&new, access_key).await.as_deref(), Some(expected));
         }
-        assert_eq!(rotation(&old).await, (0, false, count));
+        assert_eq!(rotate_once(&old).await, (0, false, count));
     }
 
     #[tokio::test]
     async fn the_root_group_never_stores_or_returns_a_plaintext_secret() {
-        let cluster = Cluster::new().await;
-        let made = cluster.gateway.root_command(test_pass(), RootCommand::AddUser { user: user(1) }).await.unwrap();
-        let Ok(Outcome::User(made)) = made else { panic!("{made:?}") };
-        assert!(is_sealed(&made.secret_key) && !made.secret_key.contains("secret 1"));
-        let table = cairn_gateway_iam::identities::table(&cluster.gateway, test_pass()).await.unwrap();
-        assert_eq!(table.users.iter().find(|user| user.name == "user1"), Some(&*made));
+        let cluster = InMemoryCluster::new().await;
+        let created =
+            cluster.gateway.root_command(root_test_pass(), RootCommand::AddUser { user: user(1) }).await.unwrap();
+        let Ok(CommandOutcome::User(created)) = created else { panic!("{created:?}") };
+        assert!(is_sealed(&created.secret_key) && !created.secret_key.contains("secret 1"));
+        let table = cairn_gateway_iam::identities::load_user_table(&cluster.gateway, root_test_pass()).await.unwrap();
+        assert_eq!(table.users.iter().find(|user| user.name == "user1"), Some(&*created));
     }
 }

@@ -6,59 +6,65 @@
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_core::gate::abac::check_bucket_tags;
-use cairn_gateway_core::gate::{Pass, admit_to_new_bucket, history, policy_allows_creating};
+use cairn_gateway_core::gate::{AuthorizedPass, authorize_create_bucket, history, policy_allows_create_bucket};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::settings::Settings;
-use cairn_gateway_protocol::acl::{self, EXACT_OWNER, Ownership};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::settings::GatewaySettings;
+use cairn_gateway_protocol::acl::{self, EXACT_OWNER_HEADER, ObjectOwnership};
 pub use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_gateway_protocol::tags::{Of, Tags};
+use cairn_gateway_protocol::tags::{TagSet, TaggedResource};
 use cairn_gateway_protocol::xml::CreateBucketConfiguration;
-use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting};
+use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
 use cairn_storage_base::types::{GroupId, UserId};
 use http::{HeaderMap, HeaderValue, Response, header};
 
-use super::free_if_sealed;
+use super::free_name_if_deleting;
 
 /// Maximum attempts to create a bucket while other requests delete a bucket of that name.
-const ATTEMPTS: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
-pub async fn handle(gateway: &Gateway, _: Pass, mut request: Request) -> Reply {
+pub async fn handle(gateway: &Gateway, _: AuthorizedPass, mut request: GatewayRequest) -> HandlerResult {
     if !bucket_name::is_valid(&request.bucket) {
         return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", request.bucket));
     }
-    let ignores_acl = |ownership, acl: &acl::Asked| gateway.ignores_acl(ownership, acl);
-    let mut requested = NewBucket::from_headers(&request.headers, gateway.settings().object_ownership, ignores_acl)?;
-    if let acl::Asked::Grants(list) = &requested.acl {
-        gateway.check_grantees(list).await?;
+    let ignores_acl = |ownership, acl: &acl::RequestedAcl| gateway.ignores_acl(ownership, acl);
+    let mut requested =
+        RequestedBucket::from_headers(&request.headers, gateway.settings().object_ownership, ignores_acl)?;
+    if let acl::RequestedAcl::Grants(acl_grants) = &requested.acl {
+        gateway.check_grantees_exist(acl_grants).await?;
     }
     let mut configuration = {
         let document = request.read_document(gateway).await?;
         CreateBucketConfiguration::parse(&document)?
     };
-    requested.tags = Tags::new(Of::Bucket, configuration.tags.take().unwrap_or_default())?;
+    requested.tags = TagSet::new(TaggedResource::Bucket, configuration.tags.take().unwrap_or_default())?;
     check_bucket_tags(&requested.tags)?;
-    let pass = admit_to_new_bucket(gateway, &request, &requested.tags)?;
-    let pass = pass.with_location(gateway, &request, &requested.tags, configuration.location_constraint.as_deref())?;
-    let region = region(gateway.settings(), configuration)?;
-    for attempt in 0..ATTEMPTS {
-        requested.is_first = attempt == 0;
-        if create(gateway, pass, &request, &region, &requested).await? {
-            return created(&request.bucket);
+    let pass = authorize_create_bucket(gateway, &request, &requested.tags)?;
+    let pass = pass.reauthorize_with_location(
+        gateway,
+        &request,
+        &requested.tags,
+        configuration.location_constraint.as_deref(),
+    )?;
+    let region = resolve_region(gateway.settings(), configuration)?;
+    for attempt in 0..MAX_ATTEMPTS {
+        requested.is_first_attempt = attempt == 0;
+        if try_create_bucket(gateway, pass, &request, &region, &requested).await? {
+            return created_response(&request.bucket);
         }
     }
     Err(Code::OperationAborted.into())
 }
 
 /// Makes one attempt to create the bucket. Returns false if another request changed the bucket concurrently.
-async fn create(
+async fn try_create_bucket(
     gateway: &Gateway,
-    pass: Pass,
-    request: &Request,
+    pass: AuthorizedPass,
+    request: &GatewayRequest,
     region: &str,
-    requested: &NewBucket,
+    requested: &RequestedBucket,
 ) -> Result<bool, S3Error> {
     let reserve = commands::ReserveBucket {
         name: request.bucket.clone(),
@@ -68,46 +74,54 @@ async fn create(
     };
     let entry = match gateway.submit_to_root(pass, reserve).await? {
         Ok(entry) => entry,
-        Err(Rejection::BucketTaken(entry)) => return taken(gateway, pass, request, *entry, requested).await,
+        Err(Rejection::BucketTaken(entry)) => {
+            return handle_existing_name(gateway, pass, request, *entry, requested).await;
+        }
         Err(Rejection::NoSuchUser) => {
             gateway.refresh_users().await;
             return Err(Code::AccessDenied.into());
         }
         Err(rejection) => return Err(unexpected_rejection(rejection)),
     };
-    finish(gateway, pass, entry, requested).await
+    create_and_activate(gateway, pass, entry, requested).await
 }
 
 /// Handles a name that is already in the cluster's list of buckets: resumes the caller's interrupted creation,
 /// completes an interrupted delete, or reports that the bucket exists. Returns false if the creation must be retried.
-async fn taken(
+async fn handle_existing_name(
     gateway: &Gateway,
-    pass: Pass,
-    request: &Request,
+    pass: AuthorizedPass,
+    request: &GatewayRequest,
     entry: DirectoryEntry,
-    requested: &NewBucket,
+    requested: &RequestedBucket,
 ) -> Result<bool, S3Error> {
-    let own = entry.owner == request.caller.owner;
+    let is_own_bucket = entry.owner == request.caller.owner;
     if entry.state == DirectoryState::Creating {
-        return if own { finish(gateway, pass, entry, requested).await } else { Err(Code::BucketAlreadyExists.into()) };
+        return if is_own_bucket {
+            create_and_activate(gateway, pass, entry, requested).await
+        } else {
+            Err(Code::BucketAlreadyExists.into())
+        };
     }
-    if free_if_sealed(gateway, pass, &entry).await? {
+    if free_name_if_deleting(gateway, pass, &entry).await? {
         return Ok(false);
     }
-    if !own {
+    if !is_own_bucket {
         // Clients such as rclone create the bucket before each upload, and continue only if their account owns it.
         // Never return 200 here: a client would apply its settings for a new bucket to another user's bucket.
-        return Err(match !request.headers.contains_key(EXACT_OWNER) && policy_allows_creating(gateway, request)? {
-            true => S3Error::with(Code::BucketAlreadyOwnedByYou, "The bucket already exists in this account."),
-            false => Code::BucketAlreadyExists.into(),
-        });
+        return Err(
+            match !request.headers.contains_key(EXACT_OWNER_HEADER) && policy_allows_create_bucket(gateway, request)? {
+                true => S3Error::with(Code::BucketAlreadyOwnedByYou, "The bucket already exists in this account."),
+                false => Code::BucketAlreadyExists.into(),
+            },
+        );
     }
-    let values = settings(gateway, pass, &entry).await?;
-    if let Some((_, fork)) = values.iter().flatten().find(|(setting, _)| *setting == Setting::Fork) {
-        return Err(history::unfinished(&entry.name, fork));
+    let values = read_initial_settings(gateway, pass, &entry).await?;
+    if let Some((_, fork)) = values.iter().flatten().find(|(setting, _)| *setting == BucketSetting::Fork) {
+        return Err(history::unfinished_fork_error(&entry.name, fork));
     }
     match gateway.settings().region == "us-east-1"
-        && values.is_some_and(|values| requested.is_met_by(&values, entry.owner))
+        && values.is_some_and(|values| requested.is_satisfied_by(&values, entry.owner))
     {
         true => Ok(true),
         false => Err(Code::BucketAlreadyOwnedByYou.into()),
@@ -121,9 +135,14 @@ async fn taken(
 /// describe the bucket, and if that request never finishes, its settings must not take effect. So the bucket's settings
 /// are never modified. Instead, if the bucket is not yet active, its name is released and a new bucket is created. Each
 /// request releases the name at most once, so that two requests cannot livelock.
-async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested: &NewBucket) -> Result<bool, S3Error> {
+async fn create_and_activate(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    entry: DirectoryEntry,
+    requested: &RequestedBucket,
+) -> Result<bool, S3Error> {
     let bucket = BucketRecord::from(entry.clone());
-    let command = match requested.settings(entry.owner) {
+    let command = match requested.encode_settings(entry.owner) {
         settings if settings.is_empty() => Command::CreateBucket { bucket },
         settings => Command::CreateBucketWith { bucket, settings },
     };
@@ -139,17 +158,18 @@ async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested:
             return Err(Code::InternalError.into());
         }
     }
-    let is_as_asked =
-        settings(gateway, pass, &entry).await?.is_some_and(|values| values == requested.settings(entry.owner));
+    let matches_request = read_initial_settings(gateway, pass, &entry)
+        .await?
+        .is_some_and(|values| values == requested.encode_settings(entry.owner));
     let (name, bucket) = (entry.name.clone(), entry.id);
-    let command = match is_as_asked {
+    let command = match matches_request {
         true => RootCommand::ActivateBucket { name, bucket },
-        false if requested.is_first => RootCommand::GiveUpBucket { name, bucket },
+        false if requested.is_first_attempt => RootCommand::GiveUpBucket { name, bucket },
         false => return Err(Code::OperationAborted.into()),
     };
     match gateway.submit_to_root(pass, command).await? {
-        Ok(_) if is_as_asked => {
-            gateway.forget_bucket(&entry.name);
+        Ok(_) if matches_request => {
+            gateway.invalidate_bucket(&entry.name);
             Ok(true)
         }
         // This request or another abandoned the bucket, so it is unreachable. If sealing fails, little space leaks.
@@ -164,19 +184,20 @@ async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested:
 
 /// Fetches, from the bucket's Raft group, the settings that CreateBucket can set, and the one that marks an unfinished
 /// fork. Returns `None` if the group has no such bucket.
-async fn settings(
+async fn read_initial_settings(
     gateway: &Gateway,
-    pass: Pass,
+    pass: AuthorizedPass,
     entry: &DirectoryEntry,
-) -> Result<Option<Vec<(Setting, Bytes)>>, S3Error> {
+) -> Result<Option<Vec<(BucketSetting, Bytes)>>, S3Error> {
     let query = queries::BucketSettings { bucket: entry.id };
-    let queries::Settings { epoch, mut values } = gateway.client(pass).read(entry.group, query).await?;
-    values.retain(|(setting, _)| NewBucket::SETTINGS.contains(setting) || *setting == Setting::Fork);
+    let queries::BucketSettingValues { epoch, mut values } = gateway.client(pass).read(entry.group, query).await?;
+    values
+        .retain(|(setting, _)| RequestedBucket::INITIAL_SETTINGS.contains(setting) || *setting == BucketSetting::Fork);
     Ok(epoch.map(|_| values))
 }
 
 /// Chooses the Raft group that will store the bucket's metadata, by hashing the bucket's name.
-fn choose_group(gateway: &Gateway, pass: Pass, name: &str) -> Result<GroupId, S3Error> {
+fn choose_group(gateway: &Gateway, pass: AuthorizedPass, name: &str) -> Result<GroupId, S3Error> {
     let groups: Vec<GroupId> = gateway.client(pass).map().metadata_groups().collect();
     let hash = blake3::hash(name.as_bytes());
     let number = u64::from_le_bytes(hash.as_bytes()[..8].try_into().unwrap_or_default());
@@ -186,29 +207,29 @@ fn choose_group(gateway: &Gateway, pass: Pass, name: &str) -> Result<GroupId, S3
 }
 
 /// The requested settings of a new bucket.
-struct NewBucket {
-    ownership: Ownership,
+struct RequestedBucket {
+    ownership: ObjectOwnership,
     /// Whether the request sets `ownership` explicitly.
     has_explicit_ownership: bool,
-    acl: acl::Asked,
-    tags: Tags,
+    acl: acl::RequestedAcl,
+    tags: TagSet,
     /// Whether Object Lock is enabled, which implies versioning.
-    lockable: bool,
+    has_object_lock: bool,
     /// Whether this is the request's first attempt to create the bucket. If an unfinished CreateBucket has reserved the
-    /// name with different [`Self::SETTINGS`], only the first attempt cancels that reservation; later ones fail with
+    /// name with different [`Self::INITIAL_SETTINGS`], only the first attempt cancels that reservation; later ones fail with
     /// `OperationAborted`.
-    is_first: bool,
+    is_first_attempt: bool,
 }
 
-impl NewBucket {
+impl RequestedBucket {
     fn from_headers(
         headers: &HeaderMap,
-        default: Ownership,
-        ignores_acl: impl Fn(Ownership, &acl::Asked) -> bool,
+        default: ObjectOwnership,
+        ignores_acl: impl Fn(ObjectOwnership, &acl::RequestedAcl) -> bool,
     ) -> Result<Self, S3Error> {
         let ownership = match headers.get("x-amz-object-ownership") {
             None => default,
-            Some(name) => name.to_str().ok().and_then(Ownership::named).ok_or_else(|| {
+            Some(name) => name.to_str().ok().and_then(ObjectOwnership::from_name).ok_or_else(|| {
                 let name = String::from_utf8_lossy(name.as_bytes());
                 let problem = format!("Invalid x-amz-object-ownership header: {name}");
                 S3Error::with(Code::InvalidArgument, problem)
@@ -216,11 +237,11 @@ impl NewBucket {
                     .detail("ArgumentValue", name)
             })?,
         };
-        let acl = acl::Asked::from_headers(headers)?;
-        if !ownership.has_acls() && !acl.is_owners() && !ignores_acl(ownership, &acl) {
+        let acl = acl::RequestedAcl::from_headers(headers)?;
+        if !ownership.has_acls() && !acl.is_owner_only() && !ignores_acl(ownership, &acl) {
             return Err(Code::InvalidBucketAclWithObjectOwnership.into());
         }
-        let lockable = match headers.get("x-amz-bucket-object-lock-enabled").map(HeaderValue::as_bytes) {
+        let has_object_lock = match headers.get("x-amz-bucket-object-lock-enabled").map(HeaderValue::as_bytes) {
             None => false,
             Some(text) if text.eq_ignore_ascii_case(b"false") => false,
             Some(text) if text.eq_ignore_ascii_case(b"true") => true,
@@ -230,57 +251,78 @@ impl NewBucket {
             }
         };
         let has_explicit_ownership = headers.contains_key("x-amz-object-ownership");
-        Ok(Self { ownership, has_explicit_ownership, acl, tags: Tags::default(), lockable, is_first: true })
+        Ok(Self {
+            ownership,
+            has_explicit_ownership,
+            acl,
+            tags: TagSet::default(),
+            has_object_lock,
+            is_first_attempt: true,
+        })
     }
 
     /// The settings that CreateBucket can set.
-    const SETTINGS: [Setting; 5] =
-        [Setting::OwnershipControls, Setting::Acl, Setting::Tagging, Setting::Versioning, Setting::ObjectLock];
+    const INITIAL_SETTINGS: [BucketSetting; 5] = [
+        BucketSetting::OwnershipControls,
+        BucketSetting::Acl,
+        BucketSetting::Tagging,
+        BucketSetting::Versioning,
+        BucketSetting::ObjectLock,
+    ];
 
     /// Returns the encoded settings for a new bucket of `owner`.
-    fn settings(&self, owner: UserId) -> Vec<(Setting, Bytes)> {
-        let list = match &self.acl {
-            acl::Asked::Nothing => None,
-            acl::Asked::Canned(canned) => canned.list(owner, owner).encode(owner),
-            acl::Asked::Grants(list) => list.encode(owner),
+    fn encode_settings(&self, owner: UserId) -> Vec<(BucketSetting, Bytes)> {
+        let acl_grants = match &self.acl {
+            acl::RequestedAcl::Nothing => None,
+            acl::RequestedAcl::Canned(canned) => canned.to_acl(owner, owner).encode(owner),
+            acl::RequestedAcl::Grants(acl_grants) => acl_grants.encode(owner),
         };
-        let list = list.filter(|_| self.ownership.has_acls());
+        let acl_grants = acl_grants.filter(|_| self.ownership.has_acls());
         let (versioning, lock) = (Bytes::from_static(b"Enabled"), Bytes::from_static(b"{}"));
-        let locked = |value| self.lockable.then_some(value);
-        let values = [self.ownership.encode(), list, self.tags.encode(), locked(versioning), locked(lock)];
-        let set = Self::SETTINGS.into_iter().zip(values);
+        let if_lock_enabled = |value| self.has_object_lock.then_some(value);
+        let values = [
+            self.ownership.encode(),
+            acl_grants,
+            self.tags.encode(),
+            if_lock_enabled(versioning),
+            if_lock_enabled(lock),
+        ];
+        let set = Self::INITIAL_SETTINGS.into_iter().zip(values);
         set.filter_map(|(setting, value)| Some((setting, value?))).collect()
     }
 
     /// Returns whether an existing bucket has every setting that the request specifies.
-    fn is_met_by(&self, values: &[(Setting, Bytes)], owner: UserId) -> bool {
-        let wanted = self.settings(owner);
+    fn is_satisfied_by(&self, values: &[(BucketSetting, Bytes)], owner: UserId) -> bool {
+        let requested_settings = self.encode_settings(owner);
         let is_same = |setting| {
-            let of = |values: &[(Setting, Bytes)]| values.iter().find(|(own, _)| *own == setting).cloned();
-            of(&wanted) == of(values)
+            let value_in =
+                |values: &[(BucketSetting, Bytes)]| values.iter().find(|(candidate, _)| *candidate == setting).cloned();
+            value_in(&requested_settings) == value_in(values)
         };
-        let is_lockable = values.iter().any(|(setting, _)| *setting == Setting::ObjectLock);
-        (!self.lockable || is_lockable)
-            && (self.tags.is_empty() || is_same(Setting::Tagging))
-            && (!self.has_explicit_ownership || is_same(Setting::OwnershipControls))
-            && (self.acl == acl::Asked::Nothing || is_same(Setting::Acl))
+        let is_lockable = values.iter().any(|(setting, _)| *setting == BucketSetting::ObjectLock);
+        (!self.has_object_lock || is_lockable)
+            && (self.tags.is_empty() || is_same(BucketSetting::Tagging))
+            && (!self.has_explicit_ownership || is_same(BucketSetting::OwnershipControls))
+            && (self.acl == acl::RequestedAcl::Nothing || is_same(BucketSetting::Acl))
     }
 }
 
 /// Returns the new bucket's region, which is always the cluster's. If no region is configured, any location constraint
 /// is accepted.
-fn region(settings: &Settings, configuration: CreateBucketConfiguration) -> Result<String, S3Error> {
-    let ours = settings.region.as_str();
+fn resolve_region(settings: &GatewaySettings, configuration: CreateBucketConfiguration) -> Result<String, S3Error> {
+    let cluster_region = settings.region.as_str();
     match configuration.location_constraint.as_deref() {
-        None | Some("") => Ok(ours.to_owned()),
-        Some(_) if settings.any_region => Ok(ours.to_owned()),
-        Some("EU") if ours == "eu-west-1" => Ok(ours.to_owned()),
-        Some(asked) if asked == ours => Ok(ours.to_owned()),
-        Some(asked) => Err(S3Error::new(Code::InvalidLocationConstraint).detail("LocationConstraint", asked)),
+        None | Some("") => Ok(cluster_region.to_owned()),
+        Some(_) if settings.any_region => Ok(cluster_region.to_owned()),
+        Some("EU") if cluster_region == "eu-west-1" => Ok(cluster_region.to_owned()),
+        Some(requested_region) if requested_region == cluster_region => Ok(cluster_region.to_owned()),
+        Some(requested_region) => {
+            Err(S3Error::new(Code::InvalidLocationConstraint).detail("LocationConstraint", requested_region))
+        }
     }
 }
 
-fn created(name: &str) -> Reply {
+fn created_response(name: &str) -> HandlerResult {
     let mut response = Response::new(Body::empty());
     if let Ok(location) = HeaderValue::from_str(&format!("/{name}")) {
         response.headers_mut().insert(header::LOCATION, location);
@@ -290,35 +332,42 @@ fn created(name: &str) -> Reply {
 
 #[cfg(test)]
 mod tests {
-    use cairn_gateway_testing::{Cluster, test_pass};
-    use cairn_storage_api::meta::Answer;
-    use cairn_storage_api::meta::Outcome;
+    use cairn_gateway_testing::{InMemoryCluster, root_test_pass};
+    use cairn_storage_api::meta::CommandOutcome;
     use cairn_storage_api::meta::Query;
+    use cairn_storage_api::meta::QueryResponse;
 
     use super::*;
 
-    fn constraint(name: &str) -> CreateBucketConfiguration {
+    fn with_location_constraint(name: &str) -> CreateBucketConfiguration {
         CreateBucketConfiguration { location_constraint: Some(name.to_owned()), tags: None }
     }
 
     #[test]
     fn the_location_constraint_names_our_region_or_nothing() {
-        let chosen = |region: &str| Settings { region: region.to_owned(), any_region: false, ..Settings::default() };
-        assert_eq!(region(&chosen("us-east-1"), CreateBucketConfiguration::default()).unwrap(), "us-east-1");
-        assert_eq!(region(&chosen("eu-west-1"), constraint("EU")).unwrap(), "eu-west-1");
-        assert_eq!(region(&chosen("eu-west-1"), constraint("eu-west-1")).unwrap(), "eu-west-1");
-        let error = region(&chosen("us-east-1"), constraint("eu-west-1")).unwrap_err();
+        let chosen = |region: &str| GatewaySettings {
+            region: region.to_owned(),
+            any_region: false,
+            ..GatewaySettings::default()
+        };
+        assert_eq!(resolve_region(&chosen("us-east-1"), CreateBucketConfiguration::default()).unwrap(), "us-east-1");
+        assert_eq!(resolve_region(&chosen("eu-west-1"), with_location_constraint("EU")).unwrap(), "eu-west-1");
+        assert_eq!(resolve_region(&chosen("eu-west-1"), with_location_constraint("eu-west-1")).unwrap(), "eu-west-1");
+        let error = resolve_region(&chosen("us-east-1"), with_location_constraint("eu-west-1")).unwrap_err();
         assert_eq!(error.code, Code::InvalidLocationConstraint);
         // No region is configured.
-        assert_eq!(region(&Settings::default(), constraint("eu-west-1")).unwrap(), "us-east-1");
+        assert_eq!(
+            resolve_region(&GatewaySettings::default(), with_location_constraint("eu-west-1")).unwrap(),
+            "us-east-1"
+        );
     }
 
     #[test]
     fn invalid_or_conflicting_bucket_headers_are_rejected() {
         let check = |name: &'static str, value: &'static str| {
             let headers = HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_static(value))]);
-            let requested = NewBucket::from_headers(&headers, Ownership::default(), |_, _| false);
-            requested.map(|requested| requested.settings(UserId([1; 16])).len()).map_err(|error| error.code)
+            let requested = RequestedBucket::from_headers(&headers, ObjectOwnership::default(), |_, _| false);
+            requested.map(|requested| requested.encode_settings(UserId([1; 16])).len()).map_err(|error| error.code)
         };
         assert_eq!(check("x-amz-object-ownership", "BucketOwnerEnforced"), Ok(0));
         assert_eq!(check("x-amz-object-ownership", "ObjectWriter"), Ok(1));
@@ -330,59 +379,61 @@ mod tests {
         assert_eq!(check("x-amz-bucket-object-lock-enabled", "false"), Ok(0));
     }
 
-    const LISTS: [(&str, &str); 2] = [("x-amz-object-ownership", "ObjectWriter"), ("x-amz-acl", "public-read")];
+    const ACL_HEADERS: [(&str, &str); 2] = [("x-amz-object-ownership", "ObjectWriter"), ("x-amz-acl", "public-read")];
 
     /// Simulates a concurrent or interrupted creation: performs every step except activation.
-    async fn begin(cluster: &Cluster, name: &str) -> DirectoryEntry {
+    async fn create_without_activating(cluster: &InMemoryCluster, name: &str) -> DirectoryEntry {
         let (owner, group) = (cluster.caller.id, GroupId(1));
         let reserve = RootCommand::ReserveBucket { name: name.to_owned(), owner, region: String::new(), group };
-        let reserved = cluster.gateway.root_command(test_pass(), reserve).await.unwrap();
-        let Ok(Outcome::Directory(entry)) = reserved else { panic!("{reserved:?}") };
-        let headers = LISTS.map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
+        let reserved = cluster.gateway.root_command(root_test_pass(), reserve).await.unwrap();
+        let Ok(CommandOutcome::Directory(entry)) = reserved else { panic!("{reserved:?}") };
+        let headers = ACL_HEADERS.map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
         let requested =
-            NewBucket::from_headers(&HeaderMap::from_iter(headers), Ownership::default(), |_, _| false).unwrap();
+            RequestedBucket::from_headers(&HeaderMap::from_iter(headers), ObjectOwnership::default(), |_, _| false)
+                .unwrap();
         let (id, name, region) = (entry.id, entry.name.clone(), String::new());
         let bucket = BucketRecord { id, name, owner, region, created_ms: 0, sealed: false };
-        let command = Command::CreateBucketWith { bucket, settings: requested.settings(owner) };
-        cluster.gateway.client(test_pass()).command(group, command).await.unwrap().unwrap();
+        let command = Command::CreateBucketWith { bucket, settings: requested.encode_settings(owner) };
+        cluster.gateway.client(root_test_pass()).command(group, command).await.unwrap().unwrap();
         entry
     }
 
     /// Performs the last step of a creation.
-    async fn activate(cluster: &Cluster, entry: &DirectoryEntry) -> Result<Outcome, Rejection> {
+    async fn activate(cluster: &InMemoryCluster, entry: &DirectoryEntry) -> Result<CommandOutcome, Rejection> {
         let activate = RootCommand::ActivateBucket { name: entry.name.clone(), bucket: entry.id };
-        cluster.gateway.root_command(test_pass(), activate).await.unwrap()
+        cluster.gateway.root_command(root_test_pass(), activate).await.unwrap()
     }
 
     #[tokio::test]
     async fn a_half_created_bucket_with_other_settings_is_recreated_and_its_first_creator_fails() {
-        let cluster = Cluster::new().await;
-        let first = begin(&cluster, "half").await;
+        let cluster = InMemoryCluster::new().await;
+        let first = create_without_activating(&cluster, "half").await;
         cluster.send("PUT", "/half", &[], "").await.unwrap();
         assert_eq!(activate(&cluster, &first).await, Err(Rejection::UnknownBucket));
-        let shown = cluster.send("GET", "/half?ownershipControls", &[], "").await.unwrap();
-        assert_eq!(shown.element("ObjectOwnership"), "BucketOwnerEnforced");
+        let response = cluster.send("GET", "/half?ownershipControls", &[], "").await.unwrap();
+        assert_eq!(response.xml_element("ObjectOwnership"), "BucketOwnerEnforced");
         let query = Query::Bucket { bucket: first.id };
-        let left = cluster.gateway.client(test_pass()).query(first.group, query).await.unwrap();
-        assert_eq!(left, Answer::Bucket(None), "the abandoned bucket is gone");
+        let abandoned_bucket = cluster.gateway.client(root_test_pass()).query(first.group, query).await.unwrap();
+        assert_eq!(abandoned_bucket, QueryResponse::Bucket(None), "the abandoned bucket is gone");
 
-        let second = begin(&cluster, "same").await;
-        cluster.send("PUT", "/same", &LISTS, "").await.unwrap();
+        let second = create_without_activating(&cluster, "same").await;
+        cluster.send("PUT", "/same", &ACL_HEADERS, "").await.unwrap();
         assert!(activate(&cluster, &second).await.is_ok(), "both requests created the same bucket");
     }
 
     #[tokio::test]
     async fn recreating_a_bucket_succeeds_only_with_matching_settings() {
-        let cluster = Cluster::new().await;
-        let first = begin(&cluster, "there").await;
+        let cluster = InMemoryCluster::new().await;
+        let first = create_without_activating(&cluster, "there").await;
         activate(&cluster, &first).await.unwrap();
-        for headers in [&LISTS[..], &LISTS[..1], &[]] {
+        for headers in [&ACL_HEADERS[..], &ACL_HEADERS[..1], &[]] {
             cluster.send("PUT", "/there", headers, "").await.unwrap();
         }
-        for other in
-            [&[LISTS[0], ("x-amz-acl", "public-read-write")][..], &[("x-amz-object-ownership", "BucketOwnerEnforced")]]
-        {
-            assert_eq!(cluster.fail("PUT", "/there", other, "").await, "BucketAlreadyOwnedByYou");
+        for other in [
+            &[ACL_HEADERS[0], ("x-amz-acl", "public-read-write")][..],
+            &[("x-amz-object-ownership", "BucketOwnerEnforced")],
+        ] {
+            assert_eq!(cluster.send_expecting_error("PUT", "/there", other, "").await, "BucketAlreadyOwnedByYou");
         }
     }
 }

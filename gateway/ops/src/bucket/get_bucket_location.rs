@@ -1,16 +1,16 @@
 //! GetBucketLocation: returns the bucket's region. As in S3, the value is empty for us-east-1.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::xml::XmlDocument;
 
-use super::bucket_record;
+use super::load_bucket_record;
 
-pub async fn handle(access: Access, _: Request) -> Reply {
-    let record = bucket_record(&access).await?;
-    let mut document = Document::new("LocationConstraint");
+pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
+    let record = load_bucket_record(&access).await?;
+    let mut document = XmlDocument::new("LocationConstraint");
     if record.region != "us-east-1" {
-        document.content(&record.region);
+        document.write_text(&record.region);
     }
-    Ok(document.reply())
+    Ok(document.into_response())
 }

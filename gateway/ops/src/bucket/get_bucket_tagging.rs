@@ -1,16 +1,16 @@
 //! GetBucketTagging: returns a bucket's tags.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::Code;
-use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_protocol::tags::TagSet;
 use cairn_gateway_protocol::xml::write_tagging;
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 
-use crate::setting::setting;
+use crate::setting::load_bucket_setting;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetBucketTagging.html>
-pub async fn handle(access: Access, _: Request) -> Reply {
-    let kept = setting(&access, Setting::Tagging).await?.ok_or(Code::NoSuchTagSet)?;
-    Ok(write_tagging(&Tags::decode(Some(&kept))?).reply())
+pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
+    let stored_tags = load_bucket_setting(&access, BucketSetting::Tagging).await?.ok_or(Code::NoSuchTagSet)?;
+    Ok(write_tagging(&TagSet::decode(Some(&stored_tags))?).into_response())
 }

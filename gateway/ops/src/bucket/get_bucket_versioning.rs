@@ -1,18 +1,18 @@
 //! GetBucketVersioning: returns a bucket's versioning status, which is omitted if the bucket was never versioned.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::record::Versioning;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetBucketVersioning.html>
-pub async fn handle(access: Access, _: Request) -> Reply {
-    let status = match access.settings().await?.versioning {
+pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
+    let status = match access.refresh_bucket().await?.versioning {
         Versioning::Unversioned => None,
         Versioning::Enabled => Some("Enabled"),
         Versioning::Suspended => Some("Suspended"),
     };
-    let mut document = Document::new("VersioningConfiguration");
+    let mut document = XmlDocument::new("VersioningConfiguration");
     document.text_opt("Status", status);
-    Ok(document.reply())
+    Ok(document.into_response())
 }

@@ -1,25 +1,25 @@
 //! GetObjectLockConfiguration: returns a bucket's Object Lock status and default retention.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::Code;
-use cairn_gateway_protocol::lock::mode_name;
-use cairn_gateway_protocol::xml::Document;
-use cairn_storage_api::meta::record::Period;
+use cairn_gateway_protocol::lock::lock_mode_name;
+use cairn_gateway_protocol::xml::XmlDocument;
+use cairn_storage_api::meta::record::RetentionPeriod;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObjectLockConfiguration.html>
-pub async fn handle(access: Access, _: Request) -> Reply {
-    let found = access.settings().await?;
-    let lock = found.lock.as_ref().ok_or(Code::ObjectLockConfigurationNotFoundError)?;
-    let mut document = Document::new("ObjectLockConfiguration");
+pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
+    let bucket = access.refresh_bucket().await?;
+    let lock = bucket.lock.as_ref().ok_or(Code::ObjectLockConfigurationNotFoundError)?;
+    let mut document = XmlDocument::new("ObjectLockConfiguration");
     document.text("ObjectLockEnabled", "Enabled");
     if let Some(default) = lock.default {
-        document.open("Rule").open("DefaultRetention").text("Mode", mode_name(default.mode));
+        document.open("Rule").open("DefaultRetention").text("Mode", lock_mode_name(default.mode));
         match default.period {
-            Period::Days(days) => document.display("Days", days),
-            Period::Years(years) => document.display("Years", years),
+            RetentionPeriod::Days(days) => document.display("Days", days),
+            RetentionPeriod::Years(years) => document.display("Years", years),
         };
         document.close().close();
     }
-    Ok(document.reply())
+    Ok(document.into_response())
 }

@@ -1,11 +1,11 @@
 //! Code shared by ListObjects, ListObjectsV2 and ListObjectVersions: parameters, paging and XML output.
 
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::checksum::name as checksum_name;
+use cairn_gateway_protocol::checksum::algorithm_name as checksum_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::{Params, max_entries};
-use cairn_gateway_protocol::xml::{Document, Encoding, can_carry};
+use cairn_gateway_protocol::params::{RequestParams, parse_page_limit};
+use cairn_gateway_protocol::xml::{KeyEncoding, XmlDocument, is_xml_representable};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{ListEntry, ListFrom};
 use cairn_storage_api::meta::record::{ChecksumKind, VersionRecord};
@@ -14,7 +14,7 @@ use cairn_storage_base::types::UserId;
 use crate::write_user;
 
 /// Approximate size of one entry in the XML response, in bytes.
-const ENTRY_LEN: usize = 384;
+const XML_ENTRY_LEN: usize = 384;
 
 /// The parameters common to all listings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,22 +25,22 @@ pub struct ListParams {
     /// Maximum number of entries in the page, from 0 to 1,000.
     pub max_keys: u32,
     /// The encoding of keys and prefixes in the response.
-    pub encoding: Encoding,
+    pub encoding: KeyEncoding,
 }
 
 impl ListParams {
-    pub fn parse(query: &Params) -> Result<Self, S3Error> {
+    pub fn parse(query: &RequestParams) -> Result<Self, S3Error> {
         Ok(Self {
             prefix: query.get("prefix").unwrap_or_default().to_owned(),
-            delimiter: non_empty(query, "delimiter"),
-            max_keys: max_entries(query, "max-keys")?,
-            encoding: encoding(query)?,
+            delimiter: non_empty_param(query, "delimiter"),
+            max_keys: parse_page_limit(query, "max-keys")?,
+            encoding: parse_encoding_type(query)?,
         })
     }
 
     /// Returns the position at which a listing resumes after `marker`. If the marker is itself a common prefix, as
     /// `NextMarker` can be, all keys under it are skipped.
-    pub fn after_marker(&self, marker: &str) -> ListFrom {
+    pub fn position_after_marker(&self, marker: &str) -> ListFrom {
         if marker.is_empty() {
             return ListFrom::Start;
         }
@@ -55,73 +55,78 @@ impl ListParams {
 
     /// Turns on URL encoding, even if not requested, when the page contains characters that XML cannot represent. The
     /// response declares the encoding.
-    pub fn encode_where_needed(&mut self, query: &Params, page: &Page) {
+    pub fn enable_encoding_if_needed(&mut self, query: &RequestParams, page: &ObjectListPage) {
         let names = page.entries.iter().map(|entry| match entry {
             ListEntry::Key(text, _) | ListEntry::CommonPrefix(text) => text.as_str(),
         });
-        self.encoding = with_need(self.encoding, query, names);
+        self.encoding = effective_encoding(self.encoding, query, names);
     }
 
     /// Writes the elements that echo the request parameters, except the markers.
-    pub fn write_echo(&self, document: &mut Document) {
+    pub fn write_request_params(&self, document: &mut XmlDocument) {
         self.write_prefix(document);
         self.write_options(document);
     }
 
     /// Echoes the prefix, which S3 writes before the markers.
-    pub(super) fn write_prefix(&self, document: &mut Document) {
-        document.encoded("Prefix", &self.prefix, self.encoding);
+    pub(super) fn write_prefix(&self, document: &mut XmlDocument) {
+        document.encoded_text("Prefix", &self.prefix, self.encoding);
     }
 
     /// Echoes the page size, the delimiter and the encoding, which S3 writes after the markers.
-    pub(super) fn write_options(&self, document: &mut Document) {
+    pub(super) fn write_options(&self, document: &mut XmlDocument) {
         document.display("MaxKeys", self.max_keys);
         if let Some(delimiter) = &self.delimiter {
-            document.encoded("Delimiter", delimiter, self.encoding);
+            document.encoded_text("Delimiter", delimiter, self.encoding);
         }
-        if self.encoding != Encoding::Plain {
+        if self.encoding != KeyEncoding::Plain {
             document.text("EncodingType", "url");
         }
     }
 }
 
 /// Returns a parameter's value if it is present and not empty.
-pub fn non_empty(query: &Params, name: &str) -> Option<String> {
+pub fn non_empty_param(query: &RequestParams, name: &str) -> Option<String> {
     query.get(name).filter(|value| !value.is_empty()).map(str::to_owned)
 }
 
 /// Parses `encoding-type`. Any value other than `url` fails with `InvalidArgument`.
-pub fn encoding(query: &Params) -> Result<Encoding, S3Error> {
+pub fn parse_encoding_type(query: &RequestParams) -> Result<KeyEncoding, S3Error> {
     match query.get("encoding-type") {
-        None | Some("") => Ok(Encoding::Plain),
-        Some(text) if text.eq_ignore_ascii_case("url") => Ok(Encoding::Url),
+        None | Some("") => Ok(KeyEncoding::Plain),
+        Some(text) if text.eq_ignore_ascii_case("url") => Ok(KeyEncoding::Url),
         Some(other) => Err(S3Error::with(Code::InvalidArgument, "Invalid Encoding Method specified in Request")
             .detail("ArgumentName", "encoding-type")
             .detail("ArgumentValue", other)),
     }
 }
 
-/// Returns the encoding to use: `asked`, or minimal URL encoding if none was requested and a parameter or name contains
+/// Returns the encoding to use: `requested`, or minimal URL encoding if none was requested and a parameter or name contains
 /// characters that XML cannot represent.
-pub fn with_need<'a>(asked: Encoding, query: &Params, mut names: impl Iterator<Item = &'a str>) -> Encoding {
-    let mut is_plain = || query.0.iter().all(|(_, value)| can_carry(value)) && names.all(can_carry);
-    if asked == Encoding::Url || is_plain() { asked } else { Encoding::Least }
+pub fn effective_encoding<'a>(
+    requested: KeyEncoding,
+    query: &RequestParams,
+    mut names: impl Iterator<Item = &'a str>,
+) -> KeyEncoding {
+    let mut is_plain =
+        || query.0.iter().all(|(_, value)| is_xml_representable(value)) && names.all(is_xml_representable);
+    if requested == KeyEncoding::Url || is_plain() { requested } else { KeyEncoding::Least }
 }
 
 /// One page of an object listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
+pub struct ObjectListPage {
     /// The object keys and common prefixes, in byte order.
     pub entries: Vec<ListEntry>,
     /// Whether more entries follow this page.
     pub more: bool,
 }
 
-impl Page {
+impl ObjectListPage {
     /// Fetches the entries after `from`. With `max-keys=0` the page is empty and not truncated, as in S3.
-    pub async fn fetch(access: &Access, params: &ListParams, from: &ListFrom) -> Result<Self, S3Error> {
+    pub async fn fetch(access: &BucketAccess, params: &ListParams, from: &ListFrom) -> Result<Self, S3Error> {
         if params.max_keys == 0 {
-            super::bucket_record(access).await?;
+            super::load_bucket_record(access).await?;
             return Ok(Self { entries: Vec::new(), more: false });
         }
         let query = |bucket| queries::List {
@@ -131,13 +136,13 @@ impl Page {
             from: from.clone(),
             limit: params.max_keys,
         };
-        let queries::Page { mut entries, more } = access.read(query).await?.1;
-        let found = access.found();
-        if !found.ownership.has_acls() {
+        let queries::ListingPage { mut entries, more } = access.query_bucket_group(query).await?.1;
+        let bucket_state = access.loaded_bucket();
+        if !bucket_state.ownership.has_acls() {
             // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.
             for entry in &mut entries {
                 if let ListEntry::Key(_, record) = entry {
-                    record.owner = found.entry.owner;
+                    record.owner = bucket_state.entry.owner;
                 }
             }
         }
@@ -145,7 +150,7 @@ impl Page {
     }
 
     /// Where the next page starts, if there is one.
-    pub fn next(&self) -> Option<ListFrom> {
+    pub fn next_position(&self) -> Option<ListFrom> {
         match self.entries.last().filter(|_| self.more)? {
             ListEntry::Key(key, _) => Some(ListFrom::AfterKey(key.clone())),
             ListEntry::CommonPrefix(prefix) => Some(ListFrom::AfterPrefix(prefix.clone())),
@@ -160,34 +165,34 @@ impl Page {
     }
 
     /// Creates an XML response document with capacity for all entries.
-    pub fn document(&self, root: &'static str) -> Document {
-        Document::with_capacity(root, 1_024 + self.entries.len() * ENTRY_LEN)
+    pub fn new_document(&self, root: &'static str) -> XmlDocument {
+        XmlDocument::with_capacity(root, 1_024 + self.entries.len() * XML_ENTRY_LEN)
     }
 
     /// Looks up the display names of the listed objects' owners.
-    pub async fn owners(&self, gateway: &Gateway) -> Result<Owners, S3Error> {
-        let keys = self.entries.iter().filter_map(|entry| match entry {
+    pub async fn load_owner_names(&self, gateway: &Gateway) -> Result<OwnerNames, S3Error> {
+        let owner_ids = self.entries.iter().filter_map(|entry| match entry {
             ListEntry::Key(_, record) => Some(record.owner),
             ListEntry::CommonPrefix(_) => None,
         });
-        Owners::of(gateway, keys).await
+        OwnerNames::load(gateway, owner_ids).await
     }
 
-    /// Writes each object by calling `key`, and then the common prefixes.
-    pub fn write(
+    /// Writes each object by calling `write_object`, and then the common prefixes.
+    pub fn write_entries(
         &self,
-        document: &mut Document,
-        encoding: Encoding,
-        mut key: impl FnMut(&mut Document, &str, &VersionRecord),
+        document: &mut XmlDocument,
+        encoding: KeyEncoding,
+        mut write_object: impl FnMut(&mut XmlDocument, &str, &VersionRecord),
     ) {
         for entry in &self.entries {
             if let ListEntry::Key(name, record) = entry {
-                key(document, name, record);
+                write_object(document, name, record);
             }
         }
         for entry in &self.entries {
             if let ListEntry::CommonPrefix(prefix) = entry {
-                document.open("CommonPrefixes").encoded("Prefix", prefix, encoding).close();
+                document.open("CommonPrefixes").encoded_text("Prefix", prefix, encoding).close();
             }
         }
     }
@@ -195,36 +200,36 @@ impl Page {
 
 /// Object owners and their display names. There are usually few, and only one if ACLs are disabled.
 #[derive(Debug, Default)]
-pub struct Owners(Vec<(UserId, String)>);
+pub struct OwnerNames(Vec<(UserId, String)>);
 
-impl Owners {
+impl OwnerNames {
     /// Looks up the display name of each distinct user once.
-    pub async fn of(gateway: &Gateway, ids: impl Iterator<Item = UserId>) -> Result<Self, S3Error> {
+    pub async fn load(gateway: &Gateway, ids: impl Iterator<Item = UserId>) -> Result<Self, S3Error> {
         let mut owners = Self::default();
         for id in ids {
-            if owners.name(id).is_none() {
+            if owners.display_name(id).is_none() {
                 owners.0.push((id, gateway.display_name(id).await?));
             }
         }
         Ok(owners)
     }
 
-    pub fn name(&self, id: UserId) -> Option<&str> {
-        self.0.iter().find(|(known, _)| *known == id).map(|(_, name)| name.as_str())
+    pub fn display_name(&self, id: UserId) -> Option<&str> {
+        self.0.iter().find(|(owner_id, _)| *owner_id == id).map(|(_, name)| name.as_str())
     }
 
     /// Writes the `Owner` element for the user `id`.
-    pub fn write(&self, document: &mut Document, id: UserId) {
-        write_user(document, "Owner", id, self.name(id).unwrap_or_default());
+    pub fn write_owner(&self, document: &mut XmlDocument, id: UserId) {
+        write_user(document, "Owner", id, self.display_name(id).unwrap_or_default());
     }
 }
 
 /// Writes the XML elements that describe an object version in all listings, from `LastModified` to `Size`.
-pub fn write_version(document: &mut Document, record: &VersionRecord) {
+pub fn write_version_fields(document: &mut XmlDocument, record: &VersionRecord) {
     document.time("LastModified", record.modified_ms).etag("ETag", record.etag);
     if let Some(checksum) = &record.checksum {
-        document.word("ChecksumAlgorithm", checksum_name(checksum.algorithm));
-        document.word(
+        document.static_text("ChecksumAlgorithm", checksum_name(checksum.algorithm));
+        document.static_text(
             "ChecksumType",
             match checksum.kind {
                 ChecksumKind::FullObject => "FULL_OBJECT",

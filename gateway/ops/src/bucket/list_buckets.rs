@@ -1,18 +1,18 @@
 //! ListBuckets: lists the account's buckets that the caller may see, sorted by name.
 
-use cairn_gateway_core::gate::{Pass, VisibleBuckets};
+use cairn_gateway_core::gate::{AuthorizedPass, VisibleBuckets};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::Identity;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::identity::CallerIdentity;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::params::RequestParams;
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::queries::Page;
+use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::query::ListFrom;
 use cairn_storage_api::meta::record::DirectoryEntry;
 
-use super::list::non_empty;
+use super::list::non_empty_param;
 use crate::{token, write_user};
 
 /// Maximum buckets per page.
@@ -20,40 +20,41 @@ const MAX_BUCKETS: u32 = 10_000;
 
 /// Number of buckets read from the cluster's list of buckets per query, when policies decide which buckets the caller
 /// sees.
-const SCAN_BATCH: u32 = 1_000;
+const SCAN_BATCH_SIZE: u32 = 1_000;
 
-pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
-    let limit = max_buckets(&request.query)?;
-    let after = match non_empty(&request.query, "continuation-token") {
-        Some(token) => match token::decode(&token)? {
+pub async fn handle(gateway: &Gateway, pass: AuthorizedPass, request: GatewayRequest) -> HandlerResult {
+    let limit = parse_max_buckets(&request.query)?;
+    let after = match non_empty_param(&request.query, "continuation-token") {
+        Some(token) => match token::decode_token(&token)? {
             ListFrom::Start => None,
             ListFrom::AfterKey(name) | ListFrom::AfterPrefix(name) => Some(name),
         },
         None => None,
     };
     let prefix = request.query.get("prefix").unwrap_or_default();
-    let visible = VisibleBuckets::of(gateway, &request)?;
-    let (entries, more) = page(gateway, pass, &visible, (prefix, after), limit).await?;
-    Ok(document(&request.caller, &request.query, &entries, more).reply())
+    let visible = VisibleBuckets::authorize_listing(gateway, &request)?;
+    let (entries, more) = list_visible_buckets(gateway, pass, &visible, (prefix, after), limit).await?;
+    Ok(build_document(&request.caller, &request.query, &entries, more).into_response())
 }
 
 /// Returns up to `limit` buckets that the caller may see, and whether there are more.
 ///
 /// The scan continues until the page is full. A short page would hide buckets from clients that do not paginate, and
 /// its continuation token would reveal the name of a bucket that the caller may not see.
-async fn page(
+async fn list_visible_buckets(
     gateway: &Gateway,
-    pass: Pass,
+    pass: AuthorizedPass,
     visible: &VisibleBuckets,
     (prefix, mut after): (&str, Option<String>),
     limit: u32,
 ) -> Result<(Vec<DirectoryEntry>, bool), S3Error> {
     let is_filtered = matches!(visible, VisibleBuckets::Listable(..));
-    let batch = if is_filtered { SCAN_BATCH } else { limit };
+    let batch = if is_filtered { SCAN_BATCH_SIZE } else { limit };
     let mut page = Vec::new();
     loop {
-        let query = queries::DirectoryList { owner: visible.owner(), prefix: prefix.to_owned(), after, limit: batch };
-        let Page { entries, more } = gateway.read_root(pass, query).await?;
+        let query =
+            queries::DirectoryList { owner: visible.sole_owner(), prefix: prefix.to_owned(), after, limit: batch };
+        let ListingPage { entries, more } = gateway.query_root_group(pass, query).await?;
         if !is_filtered {
             return Ok((entries, more));
         }
@@ -73,7 +74,7 @@ async fn page(
     }
 }
 
-fn max_buckets(query: &Params) -> Result<u32, S3Error> {
+fn parse_max_buckets(query: &RequestParams) -> Result<u32, S3Error> {
     let Some(text) = query.get("max-buckets") else {
         return Ok(MAX_BUCKETS);
     };
@@ -84,10 +85,15 @@ fn max_buckets(query: &Params) -> Result<u32, S3Error> {
     })
 }
 
-fn document(caller: &Identity, query: &Params, entries: &[DirectoryEntry], more: bool) -> Document {
+fn build_document(
+    caller: &CallerIdentity,
+    query: &RequestParams,
+    entries: &[DirectoryEntry],
+    more: bool,
+) -> XmlDocument {
     // All buckets are in the same region, so filtering by region never leaves a partial page.
-    let region = non_empty(query, "bucket-region");
-    let mut document = Document::with_capacity("ListAllMyBucketsResult", 512 + entries.len() * 160);
+    let region = non_empty_param(query, "bucket-region");
+    let mut document = XmlDocument::with_capacity("ListAllMyBucketsResult", 512 + entries.len() * 160);
     write_user(&mut document, "Owner", caller.owner, &caller.display_name);
     document.open("Buckets");
     for entry in entries.iter().filter(|entry| region.as_ref().is_none_or(|region| *region == entry.region)) {
@@ -96,7 +102,7 @@ fn document(caller: &Identity, query: &Params, entries: &[DirectoryEntry], more:
     }
     document.close();
     if let Some(last) = entries.last().filter(|_| more) {
-        document.text("ContinuationToken", &token::encode(&ListFrom::AfterKey(last.name.clone())));
+        document.text("ContinuationToken", &token::encode_token(&ListFrom::AfterKey(last.name.clone())));
     }
     document.text_opt("Prefix", query.get("prefix"));
     document
@@ -113,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_page_has_the_owner_and_a_continuation_token() {
-        let caller = Identity::from(&UserRecord {
+        let caller = CallerIdentity::from(&UserRecord {
             display_name: "A & B".to_owned(),
             ..UserRecord::new(UserId([1; 16]), "n", "", "")
         });
@@ -127,8 +133,8 @@ mod tests {
             state: DirectoryState::Active,
         };
         let query = parse_query("prefix=b").unwrap();
-        let document = document(&caller, &query, &[entry], true).finish();
-        let token = token::encode(&ListFrom::AfterKey("bucket".to_owned()));
+        let document = build_document(&caller, &query, &[entry], true).finish();
+        let token = token::encode_token(&ListFrom::AfterKey("bucket".to_owned()));
         for part in [
             "<Owner><ID>01010101010101010101010101010101</ID><DisplayName>A &amp; B</DisplayName></Owner>",
             "<Buckets><Bucket><Name>bucket</Name><CreationDate>1970-01-01T00:00:00.000Z</CreationDate>",
@@ -140,11 +146,11 @@ mod tests {
 
     #[test]
     fn pages_have_1_to_10_000_buckets() {
-        let ask = |query: &str| max_buckets(&parse_query(query).unwrap()).map_err(|error| error.code);
-        assert_eq!(ask(""), Ok(10_000));
-        assert_eq!(ask("max-buckets=1"), Ok(1));
+        let parse_limit = |query: &str| parse_max_buckets(&parse_query(query).unwrap()).map_err(|error| error.code);
+        assert_eq!(parse_limit(""), Ok(10_000));
+        assert_eq!(parse_limit("max-buckets=1"), Ok(1));
         for query in ["max-buckets=0", "max-buckets=10001", "max-buckets=x", "max-buckets=-1"] {
-            assert_eq!(ask(query), Err(Code::InvalidArgument), "{query}");
+            assert_eq!(parse_limit(query), Err(Code::InvalidArgument), "{query}");
         }
     }
 }

@@ -1,38 +1,44 @@
 //! ListObjects, version 1: resumes from a marker, which is a key or a common prefix.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 
-use super::list::{ListParams, Owners, Page, write_version};
+use super::list::{ListParams, ObjectListPage, OwnerNames, write_version_fields};
 
-pub async fn handle(access: Access, request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let gateway = access.gateway();
     let mut params = ListParams::parse(&request.query)?;
     let marker = request.query.get("marker").unwrap_or_default();
-    let page = Page::fetch(&access, &params, &params.after_marker(marker)).await?;
-    params.encode_where_needed(&request.query, &page);
-    let owners = page.owners(gateway).await?;
-    Ok(document(&request.bucket, &params, marker, &page, &owners).reply())
+    let page = ObjectListPage::fetch(&access, &params, &params.position_after_marker(marker)).await?;
+    params.enable_encoding_if_needed(&request.query, &page);
+    let owners = page.load_owner_names(gateway).await?;
+    Ok(build_document(&request.bucket, &params, marker, &page, &owners).into_response())
 }
 
-fn document(bucket: &str, params: &ListParams, marker: &str, page: &Page, owners: &Owners) -> Document {
-    let mut document = page.document("ListBucketResult");
+fn build_document(
+    bucket: &str,
+    params: &ListParams,
+    marker: &str,
+    page: &ObjectListPage,
+    owners: &OwnerNames,
+) -> XmlDocument {
+    let mut document = page.new_document("ListBucketResult");
     document.text("Name", bucket);
     params.write_prefix(&mut document);
-    document.encoded("Marker", marker, params.encoding);
+    document.encoded_text("Marker", marker, params.encoding);
     // S3 returns `NextMarker` only with a delimiter. Without one, clients use the last key.
     if let Some(next) = page.next_marker().filter(|_| params.delimiter.is_some()) {
-        document.encoded("NextMarker", next, params.encoding);
+        document.encoded_text("NextMarker", next, params.encoding);
     }
     params.write_options(&mut document);
     document.display("IsTruncated", page.more);
-    page.write(&mut document, params.encoding, |document, key, record| {
-        document.open("Contents").encoded("Key", key, params.encoding);
-        write_version(document, record);
-        owners.write(document, record.owner);
-        document.word("StorageClass", storage_class::name(&record.attributes)).close();
+    page.write_entries(&mut document, params.encoding, |document, key, record| {
+        document.open("Contents").encoded_text("Key", key, params.encoding);
+        write_version_fields(document, record);
+        owners.write_owner(document, record.owner);
+        document.static_text("StorageClass", storage_class::from_attributes(&record.attributes)).close();
     });
     document
 }
@@ -41,22 +47,27 @@ fn document(bucket: &str, params: &ListParams, marker: &str, page: &Page, owners
 mod tests {
 
     use super::*;
-    use crate::bucket::list::tests::{page, params};
+    use crate::bucket::list::tests::{list_params, page_of};
 
     #[test]
     fn a_next_marker_comes_with_a_delimiter_only() {
-        let owners = Owners::default();
-        let page = page(&["a", "b/"], true);
-        let with = document("bucket", &params("delimiter=/"), "", &page, &owners).finish();
-        assert!(with.contains("<Marker></Marker><NextMarker>b/</NextMarker><MaxKeys>"), "{with}");
-        let without = document("bucket", &params(""), "", &page, &owners).finish();
-        assert!(!without.contains("NextMarker") && without.contains("<Marker></Marker>"), "{without}");
+        let owners = OwnerNames::default();
+        let page = page_of(&["a", "b/"], true);
+        let with_delimiter = build_document("bucket", &list_params("delimiter=/"), "", &page, &owners).finish();
+        assert!(with_delimiter.contains("<Marker></Marker><NextMarker>b/</NextMarker><MaxKeys>"), "{with_delimiter}");
+        let without_delimiter = build_document("bucket", &list_params(""), "", &page, &owners).finish();
+        assert!(
+            !without_delimiter.contains("NextMarker") && without_delimiter.contains("<Marker></Marker>"),
+            "{without_delimiter}"
+        );
     }
 
     #[test]
     fn keys_markers_and_prefixes_are_encoded_on_request() {
-        let params = params("prefix=a%20&delimiter=%2B&encoding-type=url");
-        let document = document("bucket", &params, "a b", &page(&["a b", "a c+/"], true), &Owners::default()).finish();
+        let params = list_params("prefix=a%20&delimiter=%2B&encoding-type=url");
+        let document =
+            build_document("bucket", &params, "a b", &page_of(&["a b", "a c+/"], true), &OwnerNames::default())
+                .finish();
         for part in [
             "<Prefix>a%20</Prefix>",
             "<Delimiter>%2B</Delimiter>",

@@ -46,24 +46,28 @@ pub mod resource_tags;
 pub mod unsupported;
 pub mod website;
 
-use cairn_gateway_core::gate::{Access, Pass};
+use cairn_gateway_core::gate::{AuthorizedPass, BucketAccess};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{S3Error, no_such_bucket};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
 
 /// Fetches the bucket's basic metadata (name, owner, region and creation time) from its Raft group.
-async fn bucket_record(access: &Access) -> Result<BucketRecord, S3Error> {
-    let (_, found) = access.read(|bucket| queries::Bucket { bucket }).await?;
-    found.map(|(record, _)| record).ok_or_else(|| no_such_bucket(access.bucket()))
+async fn load_bucket_record(access: &BucketAccess) -> Result<BucketRecord, S3Error> {
+    let (_, record_entry) = access.query_bucket_group(|bucket| queries::Bucket { bucket }).await?;
+    record_entry.map(|(record, _)| record).ok_or_else(|| no_such_bucket(access.bucket_name()))
 }
 
 /// Returns whether an interrupted DeleteBucket has closed the bucket but left its `entry` in the list of buckets
 /// active. If so, completes that delete by freeing the name.
-async fn free_if_sealed(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<bool, S3Error> {
-    let sealed = gateway.client(pass).read(entry.group, queries::Bucket { bucket: entry.id }).await?.is_none();
-    if sealed {
+async fn free_name_if_deleting(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    entry: &DirectoryEntry,
+) -> Result<bool, S3Error> {
+    let is_deleting = gateway.client(pass).read(entry.group, queries::Bucket { bucket: entry.id }).await?.is_none();
+    if is_deleting {
         gateway.free_bucket_name(pass, entry).await?;
     }
-    Ok(sealed)
+    Ok(is_deleting)
 }

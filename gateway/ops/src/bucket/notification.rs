@@ -2,47 +2,49 @@
 //! The bucket's Raft group records the events, and the `events` crate delivers them.
 
 use axum::body::Body;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{read_notification, write_notification};
-use cairn_storage_api::meta::notification::{self, Rule};
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::notification::{self, NotificationRule};
+use cairn_storage_api::meta::record::BucketSetting;
 use http::Response;
 use percent_encoding::percent_decode_str;
 
-use crate::setting::setting;
+use crate::setting::load_bucket_setting;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetBucketNotificationConfiguration.html>
-pub async fn get(access: Access, _: Request) -> Reply {
-    let rules = setting(&access, Setting::Notification).await?.map(|value| notification::decode(&value));
-    Ok(write_notification(&rules.flatten().unwrap_or_default()).reply())
+pub async fn get(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
+    let rules = load_bucket_setting(&access, BucketSetting::Notification)
+        .await?
+        .map(|value| notification::decode_notification_rules(&value));
+    Ok(write_notification(&rules.flatten().unwrap_or_default()).into_response())
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketNotificationConfiguration.html>
 ///
 /// Each target is sent an `s3:TestEvent`, without waiting for its response. A configuration without rules disables all
 /// notifications.
-pub async fn put(access: Access, mut request: Request) -> Reply {
+pub async fn put(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let mut rules = {
         let document = request.read_document(access.gateway()).await?;
         read_notification(&document)?
     };
     for rule in &mut rules {
-        let target = access.gateway().settings().events.target(&rule.arn);
+        let target = access.gateway().settings().events.resolve_arn(&rule.arn);
         rule.target = target.map_err(|problem| {
             S3Error::with(Code::InvalidArgument, problem)
                 .detail("ArgumentName", &rule.arn)
                 .detail("ArgumentValue", "The destination does not exist")
         })?;
     }
-    let decoded: Vec<Rule> = rules.iter().flat_map(decoded_variants).collect();
+    let decoded: Vec<NotificationRule> = rules.iter().flat_map(url_decoded_variants).collect();
     rules.extend(decoded);
     let value = match rules.is_empty() {
         true => None,
         false => Some(serde_json::to_vec(&rules).map_err(|_| Code::InternalError)?.into()),
     };
-    access.set(Setting::Notification, value, |_| Ok(())).await?;
+    access.set_bucket_setting(BucketSetting::Notification, value, |_| Ok(())).await?;
     Ok(Response::new(Body::empty()))
 }
 
@@ -52,8 +54,8 @@ pub async fn put(access: Access, mut request: Request) -> Reply {
 /// The state machine compares literally and uses the first matching rule, so the copies are stored after all submitted
 /// rules. Their `element` (the kind of target that the client declared) is empty, which keeps them out of
 /// GetBucketNotificationConfiguration.
-fn decoded_variants(rule: &Rule) -> Vec<Rule> {
-    let mut variants = vec![Rule { element: String::new(), arn: String::new(), ..rule.clone() }];
+fn url_decoded_variants(rule: &NotificationRule) -> Vec<NotificationRule> {
+    let mut variants = vec![NotificationRule { element: String::new(), arn: String::new(), ..rule.clone() }];
     for (index, (_, value)) in rule.filters.iter().enumerate() {
         let spaced = value.replace('+', " ");
         let Ok(decoded) = percent_decode_str(&spaced).decode_utf8() else { continue };

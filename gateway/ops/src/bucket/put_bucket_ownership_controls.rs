@@ -2,28 +2,33 @@
 
 use axum::body::Body;
 use cairn_gateway_core::bucket::Bucket;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::acl::{Acl, Ownership};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::acl::{Acl, ObjectOwnership};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{invalid_element, read_object_ownership};
-use cairn_storage_api::meta::record::Setting;
+use cairn_gateway_protocol::xml::{invalid_element_error, read_object_ownership};
+use cairn_storage_api::meta::record::BucketSetting;
 use http::Response;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketOwnershipControls.html>
-pub async fn handle(access: Access, mut request: Request) -> Reply {
-    let wanted = {
+pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
+    let ownership = {
         let document = request.read_document(access.gateway()).await?;
-        Ownership::named(&read_object_ownership(&document)?).ok_or_else(|| invalid_element("ObjectOwnership"))?
+        ObjectOwnership::from_name(&read_object_ownership(&document)?)
+            .ok_or_else(|| invalid_element_error("ObjectOwnership"))?
     };
-    access.set(Setting::OwnershipControls, wanted.encode(), |found| check(wanted, found)).await?;
+    access
+        .set_bucket_setting(BucketSetting::OwnershipControls, ownership.encode(), |bucket| {
+            check_ownership_change(ownership, bucket)
+        })
+        .await?;
     Ok(Response::new(Body::empty()))
 }
 
 /// Allows disabling ACLs only if the bucket ACL has no grants besides the owner's. Object ACLs are kept but ignored.
-fn check(wanted: Ownership, found: &Bucket) -> Result<(), S3Error> {
-    let is_owners = found.acl == Acl::of_owner(found.entry.owner);
-    if wanted.has_acls() || !found.ownership.has_acls() || is_owners {
+fn check_ownership_change(ownership: ObjectOwnership, bucket: &Bucket) -> Result<(), S3Error> {
+    let is_owner_only = bucket.acl == Acl::owner_only(bucket.entry.owner);
+    if ownership.has_acls() || !bucket.ownership.has_acls() || is_owner_only {
         return Ok(());
     }
     Err(Code::InvalidBucketAclWithObjectOwnership.into())

@@ -1,20 +1,20 @@
 //! PutBucketTagging: replaces all of a bucket's tags. An empty set is equivalent to DeleteBucketTagging.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::tags::Of;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::tags::TaggedResource;
 use cairn_gateway_protocol::xml::read_tagging;
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::record::BucketSetting;
 
 use super::abac;
 use crate::no_content;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketTagging.html>
-pub async fn handle(access: Access, mut request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let tags = {
         let document = request.read_document(access.gateway()).await?;
-        read_tagging(&document, Of::Bucket)?
+        read_tagging(&document, TaggedResource::Bucket)?
     };
-    access.set(Setting::Tagging, tags.encode(), abac::check_disabled).await?;
+    access.set_bucket_setting(BucketSetting::Tagging, tags.encode(), abac::require_abac_disabled).await?;
     Ok(no_content())
 }

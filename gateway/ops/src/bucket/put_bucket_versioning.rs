@@ -2,15 +2,15 @@
 
 use axum::body::Body;
 use cairn_gateway_core::bucket::Bucket;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{invalid_element, read_versioning};
-use cairn_storage_api::meta::record::{Setting, Versioning};
+use cairn_gateway_protocol::xml::{invalid_element_error, read_versioning};
+use cairn_storage_api::meta::record::{BucketSetting, Versioning};
 use http::Response;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketVersioning.html>
-pub async fn handle(access: Access, mut request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let (status, mfa_delete) = {
         let document = request.read_document(access.gateway()).await?;
         read_versioning(&document)?
@@ -20,23 +20,23 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         Some("Enabled") => {
             return Err(S3Error::with(Code::NotImplemented, "Cairn does not implement this yet: MfaDelete"));
         }
-        Some(_) => return Err(invalid_element("MfaDelete")),
+        Some(_) => return Err(invalid_element_error("MfaDelete")),
     }
     let status = status.ok_or(Code::IllegalVersioningConfigurationException)?;
-    let wanted = Versioning::named(status.as_bytes()).ok_or_else(|| invalid_element("Status"))?;
-    let check = |found: &Bucket| match wanted {
-        Versioning::Suspended if found.lock.is_some() => {
+    let versioning = Versioning::from_setting(status.as_bytes()).ok_or_else(|| invalid_element_error("Status"))?;
+    let check = |bucket: &Bucket| match versioning {
+        Versioning::Suspended if bucket.lock.is_some() => {
             let problem =
                 "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.";
             Err(S3Error::with(Code::InvalidBucketState, problem))
         }
-        Versioning::Suspended if found.replicates => {
+        Versioning::Suspended if bucket.replicates => {
             let problem = "A replication configuration is present on this bucket, so versioning cannot be suspended. \
                            Delete the replication configuration first.";
             Err(S3Error::with(Code::InvalidBucketState, problem))
         }
         _ => Ok(()),
     };
-    access.set(Setting::Versioning, Some(status.into()), check).await?;
+    access.set_bucket_setting(BucketSetting::Versioning, Some(status.into()), check).await?;
     Ok(Response::new(Body::empty()))
 }

@@ -3,76 +3,76 @@
 //! if an operation is not implemented.
 
 use axum::body::Body;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{Document, Reader, invalid_element, malformed, trim};
+use cairn_gateway_protocol::xml::{XmlDocument, XmlReader, invalid_element_error, malformed_xml, trim_xml_whitespace};
 use http::Response;
 
-use super::bucket_record;
+use super::load_bucket_record;
 
 /// Serves GetBucketAccelerateConfiguration: returns an empty `root` element.
-pub async fn empty(access: Access, root: &'static str) -> Reply {
-    bucket_record(&access).await?;
-    Ok(Document::new(root).reply())
+pub async fn empty_configuration(access: BucketAccess, root: &'static str) -> HandlerResult {
+    load_bucket_record(&access).await?;
+    Ok(XmlDocument::new(root).into_response())
 }
 
 /// Serves ListBucketIntelligentTieringConfigurations: returns an empty list.
-pub async fn empty_list(access: Access, root: &'static str) -> Reply {
-    bucket_record(&access).await?;
-    let mut document = Document::new(root);
+pub async fn empty_configuration_list(access: BucketAccess, root: &'static str) -> HandlerResult {
+    load_bucket_record(&access).await?;
+    let mut document = XmlDocument::new(root);
     document.text("IsTruncated", "false");
-    Ok(document.reply())
+    Ok(document.into_response())
 }
 
 /// Serves GetBucketRequestPayment: reports that the bucket owner pays.
-pub async fn owner_pays(access: Access) -> Reply {
-    bucket_record(&access).await?;
-    let mut document = Document::new("RequestPaymentConfiguration");
+pub async fn get_request_payment(access: BucketAccess) -> HandlerResult {
+    load_bucket_record(&access).await?;
+    let mut document = XmlDocument::new("RequestPaymentConfiguration");
     document.text("Payer", "BucketOwner");
-    Ok(document.reply())
+    Ok(document.into_response())
 }
 
 /// Serves PutBucketAccelerateConfiguration: accepts only `Suspended`.
-pub async fn put_acceleration(access: Access, request: Request) -> Reply {
-    put_default(access, request, ["AccelerateConfiguration", "Status"], ["Suspended", "Enabled"]).await
+pub async fn put_acceleration(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+    accept_only_default(access, request, ["AccelerateConfiguration", "Status"], ["Suspended", "Enabled"]).await
 }
 
 /// Serves PutBucketRequestPayment: accepts only `BucketOwner`.
-pub async fn put_payer(access: Access, request: Request) -> Reply {
-    put_default(access, request, ["RequestPaymentConfiguration", "Payer"], ["BucketOwner", "Requester"]).await
+pub async fn put_request_payment(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+    accept_only_default(access, request, ["RequestPaymentConfiguration", "Payer"], ["BucketOwner", "Requester"]).await
 }
 
 /// Handles a put of a setting that has two valid values. Accepts `default` without storing it, and rejects `other` with
 /// `NotImplemented`.
-async fn put_default(
-    access: Access,
-    mut request: Request,
+async fn accept_only_default(
+    access: BucketAccess,
+    mut request: GatewayRequest,
     [root, element]: [&'static str; 2],
     [default, other]: [&'static str; 2],
-) -> Reply {
-    bucket_record(&access).await?;
+) -> HandlerResult {
+    load_bucket_record(&access).await?;
     let document = request.read_document(access.gateway()).await?;
-    let value = Reader::of_setting(&document, root)?.read(|reader| {
-        reader.child()?.filter(|name| name == element).ok_or_else(malformed)?;
-        let value = reader.text()?;
-        if reader.child()?.is_some() {
-            return Err(malformed());
+    let value = XmlReader::for_setting(&document, root)?.parse_with(|reader| {
+        reader.next_child()?.filter(|name| name == element).ok_or_else(malformed_xml)?;
+        let value = reader.read_text()?;
+        if reader.next_child()?.is_some() {
+            return Err(malformed_xml());
         }
-        reader.end()?;
+        reader.expect_end()?;
         Ok(value)
     })?;
-    match trim(&value) {
+    match trim_xml_whitespace(&value) {
         value if value == default => Ok(Response::new(Body::empty())),
         value if value == other => {
             Err(S3Error::with(Code::NotImplemented, format!("{element} can only be {default}.")))
         }
-        _ => Err(invalid_element(element)),
+        _ => Err(invalid_element_error(element)),
     }
 }
 
 /// Fails with `code`, S3's error for an unset configuration.
-pub async fn missing(access: Access, code: Code) -> Reply {
-    bucket_record(&access).await?;
+pub async fn unset_configuration_error(access: BucketAccess, code: Code) -> HandlerResult {
+    load_bucket_record(&access).await?;
     Err(code.into())
 }

@@ -10,68 +10,75 @@ mod report;
 mod schedule;
 
 use cairn_gateway_core::encryption;
-use cairn_gateway_core::gate::{self, Access};
-use cairn_gateway_core::request::Request;
+use cairn_gateway_core::gate::{self, BucketAccess};
+use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
-use cairn_gateway_protocol::xml::{Element, invalid_element};
+use cairn_gateway_protocol::xml::{XmlElement, invalid_element_error};
 use http::{HeaderMap, HeaderValue};
 
-use self::columns::Column;
-use self::format::Format;
-pub use self::schedule::run;
+use self::columns::InventoryColumn;
+use self::format::InventoryFormat;
+pub use self::schedule::run_inventory_scheduler;
 
-const BUCKET_ARN: &str = "arn:aws:s3:::";
+const BUCKET_ARN_PREFIX: &str = "arn:aws:s3:::";
 
 /// Maximum length of the destination prefix, in bytes. The limit leaves space for the rest of a report's object key.
 const MAX_PREFIX_LEN: usize = 800;
 
 /// A parsed inventory configuration.
-pub struct Inventory {
+pub struct InventoryConfig {
     id: String,
     is_enabled: bool,
     /// Days between reports.
-    days: u64,
+    period_days: u64,
     /// Prefix of the object keys to list.
-    filter: String,
+    filter_prefix: String,
     all_versions: bool,
-    columns: Vec<&'static Column>,
-    format: Format,
-    /// The bucket to which reports are written, under `prefix`.
-    target: String,
-    prefix: String,
+    columns: Vec<&'static InventoryColumn>,
+    format: InventoryFormat,
+    /// The bucket to which reports are written, under `destination_prefix`.
+    destination_bucket: String,
+    destination_prefix: String,
     /// The encryption headers with which reports are written.
-    encryption: HeaderMap,
+    encryption_headers: HeaderMap,
 }
 
-impl Inventory {
+impl InventoryConfig {
     /// Builds the configuration from a document that has been validated against its schema.
     ///
     /// # Errors
     /// `InvalidArgument`; `NotImplemented` for ORC and for unsupported fields.
-    pub fn of(root: &Element) -> Result<Self, S3Error> {
-        let inner = |outer, inner| root.find(outer).map_or("", |outer| outer.get(inner));
-        let to = root
-            .find("Destination")
-            .and_then(|to| to.find("S3BucketDestination"))
-            .ok_or_else(|| invalid_element("Destination"))?;
-        let target =
-            to.get("Bucket").strip_prefix(BUCKET_ARN).ok_or_else(|| invalid_argument("Invalid bucket ARN."))?;
-        if to.get("Prefix").len() > MAX_PREFIX_LEN {
+    pub fn from_xml(root: &XmlElement) -> Result<Self, S3Error> {
+        let nested_text = |outer, nested_text| root.child(outer).map_or("", |outer| outer.child_text(nested_text));
+        let destination = root
+            .child("Destination")
+            .and_then(|destination| destination.child("S3BucketDestination"))
+            .ok_or_else(|| invalid_element_error("Destination"))?;
+        let target = destination
+            .child_text("Bucket")
+            .strip_prefix(BUCKET_ARN_PREFIX)
+            .ok_or_else(|| invalid_argument("Invalid bucket ARN."))?;
+        if destination.child_text("Prefix").len() > MAX_PREFIX_LEN {
             return Err(invalid_argument("The prefix of the destination is longer than 800 bytes."));
         }
-        let all_versions = root.get("IncludedObjectVersions") == "All";
-        let fields = root.all("OptionalFields").flat_map(|fields| &fields.children).map(|field| field.text.as_str());
+        let all_versions = root.child_text("IncludedObjectVersions") == "All";
+        let fields =
+            root.children_named("OptionalFields").flat_map(|fields| &fields.children).map(|field| field.text.as_str());
         Ok(Self {
-            id: root.get("Id").to_owned(),
-            is_enabled: root.get("IsEnabled") == "true",
-            days: if inner("Schedule", "Frequency") == "Weekly" { 7 } else { 1 },
-            filter: inner("Filter", "Prefix").to_owned(),
+            id: root.child_text("Id").to_owned(),
+            is_enabled: root.child_text("IsEnabled") == "true",
+            period_days: if nested_text("Schedule", "Frequency") == "Weekly" { 7 } else { 1 },
+            filter_prefix: nested_text("Filter", "Prefix").to_owned(),
             all_versions,
-            columns: columns::chosen(all_versions, &fields.collect::<Vec<_>>()).map_err(not_built)?,
-            format: Format::named(to.get("Format")).ok_or_else(|| not_built(to.get("Format")))?,
-            target: target.to_owned(),
-            prefix: to.get("Prefix").to_owned(),
-            encryption: encryption(to.find("Encryption").and_then(|kinds| kinds.children.first()))?,
+            columns: columns::select_columns(all_versions, &fields.collect::<Vec<_>>())
+                .map_err(not_implemented_error)?,
+            format: InventoryFormat::from_name(destination.child_text("Format"))
+                .ok_or_else(|| not_implemented_error(destination.child_text("Format")))?,
+            destination_bucket: target.to_owned(),
+            destination_prefix: destination.child_text("Prefix").to_owned(),
+            encryption_headers: encryption_headers(
+                destination.child("Encryption").and_then(|kinds| kinds.children.first()),
+            )?,
         })
     }
 
@@ -81,11 +88,23 @@ impl Inventory {
     /// # Errors
     /// `AccessDenied` if the caller may not list the bucket; `InvalidArgument` if the destination is missing, has
     /// another owner, or is not writable by the caller.
-    pub async fn admit(&self, access: &Access, request: &Request) -> Result<(), S3Error> {
-        access.also(self.actions()[0], "").await?;
-        let key = self.key(access.bucket(), "");
-        match gate::authorize_delivery_target(access, &self.target, &key, request, self.encryption.clone()).await {
-            Ok(target) if target.owner() == access.owner() => Ok(()),
+    pub async fn authorize_configuration(
+        &self,
+        access: &BucketAccess,
+        request: &GatewayRequest,
+    ) -> Result<(), S3Error> {
+        access.authorize_also(self.list_actions()[0], "").await?;
+        let key = self.report_key(access.bucket_name(), "");
+        match gate::authorize_delivery_target(
+            access,
+            &self.destination_bucket,
+            &key,
+            request,
+            self.encryption_headers.clone(),
+        )
+        .await
+        {
+            Ok(target) if target.bucket_owner() == access.bucket_owner() => Ok(()),
             Err(error) if error.code.status().is_server_error() => Err(error),
             _ => Err(invalid_argument(
                 "The destination must be a bucket with the same owner that you are allowed to write to.",
@@ -94,31 +113,34 @@ impl Inventory {
     }
 
     /// Returns the IAM action required to list the objects that the report covers.
-    fn actions(&self) -> &'static [&'static str; 1] {
+    fn list_actions(&self) -> &'static [&'static str; 1] {
         if self.all_versions { &["s3:ListBucketVersions"] } else { &["s3:ListBucket"] }
     }
 
     /// Returns the object key of the file `name` in a report on `bucket`.
-    fn key(&self, bucket: &str, name: &str) -> String {
-        let separator = if self.prefix.is_empty() || self.prefix.ends_with('/') { "" } else { "/" };
-        format!("{}{separator}{bucket}/{}/{name}", self.prefix, self.id)
+    fn report_key(&self, bucket: &str, name: &str) -> String {
+        let separator =
+            if self.destination_prefix.is_empty() || self.destination_prefix.ends_with('/') { "" } else { "/" };
+        format!("{}{separator}{bucket}/{}/{name}", self.destination_prefix, self.id)
     }
 }
 
-fn encryption(kind: Option<&Element>) -> Result<HeaderMap, S3Error> {
+fn encryption_headers(kind: Option<&XmlElement>) -> Result<HeaderMap, S3Error> {
     let mut headers = HeaderMap::new();
     let Some(kind) = kind else { return Ok(headers) };
-    let key = kind.find("KeyId");
-    headers.insert(encryption::SSE, HeaderValue::from_static(if key.is_some() { "aws:kms" } else { "AES256" }));
+    let key = kind.child("KeyId");
+    headers.insert(encryption::SSE_HEADER, HeaderValue::from_static(if key.is_some() { "aws:kms" } else { "AES256" }));
     if let Some(key) = key {
         headers.insert(
-            encryption::KEY_ID,
-            encryption::check_key_id(key.text.clone())?.try_into().map_err(|_| invalid_element("KeyId"))?,
+            encryption::KMS_KEY_ID_HEADER,
+            encryption::validate_kms_key_id(key.text.clone())?
+                .try_into()
+                .map_err(|_| invalid_element_error("KeyId"))?,
         );
     }
     Ok(headers)
 }
 
-fn not_built(what: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this inventory option yet: {what}"))
+fn not_implemented_error(option: &str) -> S3Error {
+    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this inventory option yet: {option}"))
 }

@@ -9,13 +9,13 @@
 
 use std::time::Duration;
 
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::iso_8601;
+use cairn_gateway_protocol::xml::format_iso_8601;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::queries::Page;
-use cairn_storage_api::meta::query::{ListEntry, ListFrom, VersionEntry, Wanted};
-use cairn_storage_api::meta::record::{Attributes, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::queries::ListingPage;
+use cairn_storage_api::meta::query::{ByteSelection, ListEntry, ListFrom, VersionEntry};
+use cairn_storage_api::meta::record::{ObjectAttributes, VersionRecord, VersionSelector};
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::now_ms;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -23,164 +23,188 @@ use md5::{Digest, Md5};
 use serde::Serialize;
 use serde_json::json;
 
-use super::columns::Row;
-use super::schedule::Lease;
-use super::{BUCKET_ARN, Inventory};
+use super::columns::InventoryRow;
+use super::schedule::ReportLease;
+use super::{BUCKET_ARN_PREFIX, InventoryConfig};
 use crate::as_owner;
 
 /// Number of versions fetched per query.
-const PAGE: u32 = 1_000;
+const PAGE_SIZE: u32 = 1_000;
 /// Maximum concurrent queries for the encryption and Object Lock state of versions, which listings omit.
-const CONCURRENT_LOOKUPS: usize = 16;
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
 /// Memory that buffered rows may use before they are written as one data file, in bytes: about 60,000 rows. The limit
 /// is checked after each page.
-const FILE_LEN: usize = 32 << 20;
+const MAX_BUFFERED_ROW_BYTES: usize = 32 << 20;
 /// How many times a page is retried while the metadata is unavailable, so that an election does not restart the report.
-const RETRIES: usize = 10;
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const MAX_RETRIES: usize = 10;
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The key and version after which a page begins.
-type Position = (ListFrom, Option<VersionSelector>);
+type ReportPosition = (ListFrom, Option<VersionSelector>);
 
 #[derive(Serialize)]
-struct File {
+struct ReportFile {
     key: String,
     size: usize,
     #[serde(rename = "MD5checksum")]
     md5: String,
 }
 
-pub struct Report<'a> {
-    pub access: &'a Access,
-    pub inventory: &'a Inventory,
+pub struct InventoryReport<'a> {
+    pub access: &'a BucketAccess,
+    pub inventory: &'a InventoryConfig,
 }
 
-impl Report<'_> {
+impl InventoryReport<'_> {
     /// Lists the bucket and writes the report's data files and manifests, renewing `lease`, this gateway's exclusive
     /// claim on the report, as needed.
     ///
     /// # Errors
     /// Any read or write error, or loss of the lease. Files already written remain, but no manifest lists them.
-    pub async fn generate(&self, lease: &mut Lease<'_>) -> Result<(), S3Error> {
-        let began_ms = now_ms();
+    pub async fn generate(&self, lease: &mut ReportLease<'_>) -> Result<(), S3Error> {
+        let started_ms = now_ms();
         let (mut files, mut rows, mut len) = (Vec::new(), Vec::new(), 0);
         let mut next = Some((ListFrom::Start, None));
         while let Some(position) = next {
-            lease.keep().await?;
+            lease.renew_if_due().await?;
             let page;
-            (page, next) = retry(|| self.labelled_page(position.clone())).await?;
-            len += page.iter().map(weight).sum::<usize>();
+            (page, next) = retry_transient(|| self.read_page_with_labels(position.clone())).await?;
+            len += page.iter().map(row_memory_size).sum::<usize>();
             rows.extend(page);
-            if len >= FILE_LEN || next.is_none() && !rows.is_empty() {
-                files.push(self.put_rows(std::mem::take(&mut rows)).await?);
+            if len >= MAX_BUFFERED_ROW_BYTES || next.is_none() && !rows.is_empty() {
+                files.push(self.put_data_file(std::mem::take(&mut rows)).await?);
                 len = 0;
             }
         }
-        self.put_manifests(&files, began_ms).await
+        self.put_manifests(&files, started_ms).await
     }
 
     /// Returns one page of rows with their labels, and the position of the next page, if any.
-    async fn labelled_page(&self, (from, after): Position) -> Result<(Vec<Row>, Option<Position>), S3Error> {
-        let (page, more) = self.page(from, after).await?;
-        let behind =
-            |last: &Row| (ListFrom::AfterKey(last.key.clone()), Some(VersionSelector::Id(last.record.version)));
-        let next = page.last().filter(|_| more).map(behind);
-        let rows = stream::iter(page).map(|row| self.with_labels(row)).buffered(CONCURRENT_LOOKUPS);
+    async fn read_page_with_labels(
+        &self,
+        (from, after): ReportPosition,
+    ) -> Result<(Vec<InventoryRow>, Option<ReportPosition>), S3Error> {
+        let (page, more) = self.read_page(from, after).await?;
+        let position_after = |last: &InventoryRow| {
+            (ListFrom::AfterKey(last.key.clone()), Some(VersionSelector::Id(last.record.version)))
+        };
+        let next = page.last().filter(|_| more).map(position_after);
+        let rows = stream::iter(page).map(|row| self.load_labels(row)).buffered(MAX_CONCURRENT_LOOKUPS);
         Ok((rows.try_collect::<Vec<_>>().await?.into_iter().flatten().collect(), next))
     }
 
     /// Returns one page of rows, and whether more follow.
-    async fn page(&self, from: ListFrom, after: Option<VersionSelector>) -> Result<(Vec<Row>, bool), S3Error> {
-        let (prefix, from, limit) = (|| self.inventory.filter.clone(), || from.clone(), PAGE);
+    async fn read_page(
+        &self,
+        from: ListFrom,
+        after: Option<VersionSelector>,
+    ) -> Result<(Vec<InventoryRow>, bool), S3Error> {
+        let (prefix, from, limit) = (|| self.inventory.filter_prefix.clone(), || from.clone(), PAGE_SIZE);
         let row = |key, record: VersionRecord, is_latest| {
-            Some(Row { bucket: self.access.bucket().to_owned(), key, record, is_latest })
+            Some(InventoryRow { bucket: self.access.bucket_name().to_owned(), key, record, is_latest })
         };
-        let of_object = |entry| match entry {
+        let object_row = |entry| match entry {
             ListEntry::Key(key, record) => row(key, record, true),
             ListEntry::CommonPrefix(_) => None,
         };
-        let of_version = |entry| match entry {
+        let version_row = |entry| match entry {
             VersionEntry::Version { key, record, is_latest } => row(key, *record, is_latest),
             VersionEntry::CommonPrefix(_) => None,
         };
         if self.inventory.all_versions {
             let query =
                 |bucket| queries::Versions { bucket, prefix: prefix(), delimiter: None, from: from(), after, limit };
-            let Page { entries, more } = self.access.read(query).await?.1;
-            return Ok((entries.into_iter().filter_map(of_version).collect(), more));
+            let ListingPage { entries, more } = self.access.query_bucket_group(query).await?.1;
+            return Ok((entries.into_iter().filter_map(version_row).collect(), more));
         }
         let query = |bucket| queries::List { bucket, prefix: prefix(), delimiter: None, from: from(), limit };
-        let Page { entries, more } = self.access.read(query).await?.1;
-        Ok((entries.into_iter().filter_map(of_object).collect(), more))
+        let ListingPage { entries, more } = self.access.query_bucket_group(query).await?.1;
+        Ok((entries.into_iter().filter_map(object_row).collect(), more))
     }
 
     /// Adds the version's labels (its encryption and Object Lock state) to `row` if a column needs them. Returns `None`
     /// if the version was deleted after it was listed.
-    async fn with_labels(&self, row: Row) -> Result<Option<Row>, S3Error> {
+    async fn load_labels(&self, row: InventoryRow) -> Result<Option<InventoryRow>, S3Error> {
         if row.record.is_delete_marker() || !self.inventory.columns.iter().any(|column| column.needs_labels) {
             return Ok(Some(row));
         }
         // Look up a null version as such, so that a key that was overwritten meanwhile is still found.
-        let which = if row.record.null { VersionSelector::Null } else { VersionSelector::Id(row.record.version) };
-        let query = |bucket| queries::Object { bucket, key: row.key.clone(), which, wanted: Wanted::Nothing, limit: 0 };
-        let object = self.access.read(query).await?.1.object;
+        let selector = if row.record.null { VersionSelector::Null } else { VersionSelector::Id(row.record.version) };
+        let query = |bucket| queries::Object {
+            bucket,
+            key: row.key.clone(),
+            which: selector,
+            wanted: ByteSelection::Nothing,
+            limit: 0,
+        };
+        let object = self.access.query_bucket_group(query).await?.1.object;
         Ok(object.map(|object| {
             let mut record = object.record;
-            record.attributes = Attributes { labels: record.attributes.labels, ..Attributes::default() };
-            Row { record, ..row }
+            record.attributes = ObjectAttributes { labels: record.attributes.labels, ..ObjectAttributes::default() };
+            InventoryRow { record, ..row }
         }))
     }
 
-    async fn put_rows(&self, rows: Vec<Row>) -> Result<File, S3Error> {
+    async fn put_data_file(&self, rows: Vec<InventoryRow>) -> Result<ReportFile, S3Error> {
         let (format, columns) = (self.inventory.format, self.inventory.columns.clone());
-        let written = runtime::spawn_blocking(move || format.write(&columns, &rows)).await;
-        let bytes = written.unwrap_or_else(|error| Err(error.into()));
+        let encoded = runtime::spawn_blocking(move || format.encode_rows(&columns, &rows)).await;
+        let bytes = encoded.unwrap_or_else(|error| Err(error.into()));
         let bytes = bytes.map_err(|error| S3Error::with(Code::InternalError, error.to_string()))?;
-        self.put(&format!("data/{:032x}.{}", rand::random::<u128>(), format.extension()), bytes).await
+        self.put_report_file(&format!("data/{:032x}.{}", rand::random::<u128>(), format.extension()), bytes).await
     }
 
-    async fn put_manifests(&self, files: &[File], began_ms: u64) -> Result<(), S3Error> {
-        let Inventory { target, format, columns, .. } = self.inventory;
-        let minute: String = iso_8601(began_ms).replace(':', "-").chars().take("YYYY-MM-DDTHH-MM".len()).collect();
+    async fn put_manifests(&self, files: &[ReportFile], started_ms: u64) -> Result<(), S3Error> {
+        let InventoryConfig { destination_bucket: target, format, columns, .. } = self.inventory;
+        let minute: String =
+            format_iso_8601(started_ms).replace(':', "-").chars().take("YYYY-MM-DDTHH-MM".len()).collect();
         let links: Vec<String> = files.iter().map(|file| format!("s3://{target}/{}", file.key)).collect();
-        self.put(&format!("hive/dt={}/symlink.txt", minute.replace('T', "-")), links.join("\n").into()).await?;
+        self.put_report_file(&format!("hive/dt={}/symlink.txt", minute.replace('T', "-")), links.join("\n").into())
+            .await?;
         let manifest = json!({
-            "sourceBucket": self.access.bucket(),
-            "destinationBucket": format!("{BUCKET_ARN}{target}"),
+            "sourceBucket": self.access.bucket_name(),
+            "destinationBucket": format!("{BUCKET_ARN_PREFIX}{target}"),
             "version": "2016-11-30",
-            "creationTimestamp": began_ms.to_string(),
+            "creationTimestamp": started_ms.to_string(),
             "fileFormat": format.name(),
-            "fileSchema": format.schema(columns),
+            "fileSchema": format.file_schema(columns),
             "files": files,
         });
-        let manifest = self.put(&format!("{minute}Z/manifest.json"), format!("{manifest:#}").into()).await?;
-        self.put(&format!("{minute}Z/manifest.checksum"), manifest.md5.into()).await.map(drop)
+        let manifest =
+            self.put_report_file(&format!("{minute}Z/manifest.json"), format!("{manifest:#}").into()).await?;
+        self.put_report_file(&format!("{minute}Z/manifest.checksum"), manifest.md5.into()).await.map(drop)
     }
 
-    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<File, S3Error> {
+    async fn put_report_file(&self, name: &str, bytes: Vec<u8>) -> Result<ReportFile, S3Error> {
         let Self { access, inventory } = self;
-        let key = inventory.key(access.bucket(), name);
-        let file = File { key, size: bytes.len(), md5: hex::encode(Md5::digest(&bytes)) };
-        let place = (inventory.target.as_str(), file.key.as_str());
-        as_owner::put(access.gateway(), access.owner(), place, inventory.encryption.clone(), bytes.into()).await?;
+        let key = inventory.report_key(access.bucket_name(), name);
+        let file = ReportFile { key, size: bytes.len(), md5: hex::encode(Md5::digest(&bytes)) };
+        let destination = (inventory.destination_bucket.as_str(), file.key.as_str());
+        as_owner::put_object_as_owner(
+            access.gateway(),
+            access.bucket_owner(),
+            destination,
+            inventory.encryption_headers.clone(),
+            bytes.into(),
+        )
+        .await?;
         Ok(file)
     }
 }
 
 /// Estimates a row's memory use, in bytes.
-fn weight(row: &Row) -> usize {
+fn row_memory_size(row: &InventoryRow) -> usize {
     let labels: usize = row.record.attributes.labels.iter().map(|(_, label)| label.len()).sum();
-    size_of::<Row>() + row.bucket.len() + row.key.len() + labels
+    size_of::<InventoryRow>() + row.bucket.len() + row.key.len() + labels
 }
 
-/// Repeats a read after temporary failures, at most [`RETRIES`] times.
-async fn retry<T, F: Future<Output = Result<T, S3Error>>>(read: impl Fn() -> F) -> Result<T, S3Error> {
-    for _ in 0..RETRIES {
+/// Repeats a read after temporary failures, at most [`MAX_RETRIES`] times.
+async fn retry_transient<T, F: Future<Output = Result<T, S3Error>>>(read: impl Fn() -> F) -> Result<T, S3Error> {
+    for _ in 0..MAX_RETRIES {
         match read().await {
             Err(error) if matches!(error.code, Code::ServiceUnavailable | Code::SlowDown) => {}
             result => return result,
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     read().await
 }
@@ -193,13 +217,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_page_is_retried_only_after_temporary_failures() {
-        for (code, expected) in [(Code::ServiceUnavailable, RETRIES + 1), (Code::AccessDenied, 1)] {
+        for (code, expected) in [(Code::ServiceUnavailable, MAX_RETRIES + 1), (Code::AccessDenied, 1)] {
             let reads = Cell::new(0);
             let read = || {
                 reads.set(reads.get() + 1);
                 std::future::ready(Err::<(), S3Error>(code.into()))
             };
-            assert_eq!((retry(read).await.unwrap_err().code, reads.get()), (code, expected));
+            assert_eq!((retry_transient(read).await.unwrap_err().code, reads.get()), (code, expected));
         }
     }
 }

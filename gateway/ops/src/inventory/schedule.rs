@@ -7,38 +7,38 @@
 
 use std::time::Duration;
 
-use cairn_gateway_core::gate::{Access, owner};
+use cairn_gateway_core::gate::{BucketAccess, owner};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_api::meta::record::{BucketRecord, Setting};
+use cairn_storage_api::meta::record::{BucketRecord, BucketSetting};
 use cairn_storage_base::types::{UnixMillis, now_ms};
 use futures::future::BoxFuture;
 
-use super::Inventory;
-use super::report::Report;
-use crate::configurations::{Configuration, Configurations, INVENTORY};
+use super::InventoryConfig;
+use super::report::InventoryReport;
+use crate::configurations::{ConfigurationsById, INVENTORY, StoredConfiguration};
 
 const LEASE_MS: u64 = 60 * 60 * 1000;
 /// Days from Sunday, on which weeks begin, to Thursday, the weekday of 1 January 1970.
-const THURSDAY: u64 = 4;
+const EPOCH_WEEKDAY: u64 = 4;
 
 /// Generates the inventory reports that are due, one at a time, forever. A `day` shorter than 24 hours is for testing.
 #[inline(never)]
-pub fn run(gateway: Gateway, day: Duration) -> BoxFuture<'static, ()> {
-    Box::pin(run_unboxed(gateway, day))
+pub fn run_inventory_scheduler(gateway: Gateway, day: Duration) -> BoxFuture<'static, ()> {
+    Box::pin(run_scheduler_unboxed(gateway, day))
 }
 
-async fn run_unboxed(gateway: Gateway, day: Duration) {
+async fn run_scheduler_unboxed(gateway: Gateway, day: Duration) {
     let day_ms = u64::try_from(day.as_millis()).unwrap_or(u64::MAX).max(1);
-    let mut rest = Duration::from_secs(1);
+    let mut delay = Duration::from_secs(1);
     loop {
-        tokio::time::sleep(rest).await;
-        rest = (day / 24).clamp(Duration::from_secs(1), Duration::from_secs(600));
-        for bucket in owner::buckets_with(&gateway, Setting::Inventory).await {
+        tokio::time::sleep(delay).await;
+        delay = (day / 24).clamp(Duration::from_secs(1), Duration::from_secs(600));
+        for bucket in owner::list_buckets_with_setting(&gateway, BucketSetting::Inventory).await {
             match Box::pin(run_one_report(&gateway, &bucket, day_ms)).await {
-                Ok(true) => rest = Duration::from_secs(1),
+                Ok(true) => delay = Duration::from_secs(1),
                 Ok(false) => {}
-                Err(error) => failed(&bucket, "", &error),
+                Err(error) => record_report_failure(&bucket, "", &error),
             }
         }
     }
@@ -47,34 +47,34 @@ async fn run_unboxed(gateway: Gateway, day: Duration) {
 /// Generates at most one of a bucket's reports, so that a bucket with hundreds of them cannot starve other buckets.
 /// Returns whether one was due.
 async fn run_one_report(gateway: &Gateway, bucket: &BucketRecord, day_ms: u64) -> Result<bool, S3Error> {
-    let access = &owner::admit(gateway, bucket, &["s3:GetInventoryConfiguration"]).await?;
-    for (id, seen) in INVENTORY.read(access).await? {
-        let inventory = &Inventory::of(&INVENTORY.schema.read(seen.xml.as_bytes())?)?;
-        let next_ms = next_period(now_ms(), inventory.days, day_ms);
-        if !inventory.is_enabled || !is_due(seen.due_ms, now_ms(), day_ms) {
+    let access = &owner::authorize_as_owner(gateway, bucket, &["s3:GetInventoryConfiguration"]).await?;
+    for (id, configuration) in INVENTORY.load_all(access).await? {
+        let inventory = &InventoryConfig::from_xml(&INVENTORY.schema.parse(configuration.xml.as_bytes())?)?;
+        let next_ms = next_period_start(now_ms(), inventory.period_days, day_ms);
+        if !inventory.is_enabled || !is_due(configuration.due_ms, now_ms(), day_ms) {
             continue;
         }
-        let mut lease = Lease { access, id: &id, seen };
-        match lease.set(now_ms() + LEASE_MS).await {
+        let mut lease = ReportLease { access, id: &id, configuration };
+        match lease.set_due_time(now_ms() + LEASE_MS).await {
             // Another gateway holds the lease, or the configuration has changed.
             Err(error) if error.code == Code::PreconditionFailed => continue,
-            taken => taken?,
+            lease_result => lease_result?,
         }
         let report = async {
-            let access = &owner::admit(gateway, bucket, inventory.actions()).await?;
-            Report { access, inventory }.generate(&mut lease).await?;
-            lease.set(next_ms).await
+            let access = &owner::authorize_as_owner(gateway, bucket, inventory.list_actions()).await?;
+            InventoryReport { access, inventory }.generate(&mut lease).await?;
+            lease.set_due_time(next_ms).await
         };
         match report.await {
             Ok(()) => metrics::counter!("cairn_inventory_reports_total").increment(1),
-            Err(error) => failed(bucket, &id, &error),
+            Err(error) => record_report_failure(bucket, &id, &error),
         }
         return Ok(true);
     }
     Ok(false)
 }
 
-fn failed(bucket: &BucketRecord, id: &str, error: &S3Error) {
+fn record_report_failure(bucket: &BucketRecord, id: &str, error: &S3Error) {
     metrics::counter!("cairn_inventory_failures_total").increment(1);
     tracing::warn!(bucket = bucket.name, id, %error, "failed to generate inventory report; will retry");
 }
@@ -86,34 +86,42 @@ fn is_due(due_ms: UnixMillis, now_ms: UnixMillis, day_ms: u64) -> bool {
 }
 
 /// Returns the start of the next day (`days` is 1) or week (`days` is 7), in UTC.
-fn next_period(now_ms: UnixMillis, days: u64, day_ms: u64) -> UnixMillis {
+fn next_period_start(now_ms: UnixMillis, days: u64, day_ms: u64) -> UnixMillis {
     let today = now_ms / day_ms;
-    (today + days - (today + THURSDAY) % days).saturating_mul(day_ms)
+    (today + days - (today + EPOCH_WEEKDAY) % days).saturating_mul(day_ms)
 }
 
 /// This gateway's lease on generating the report of one configuration.
-pub struct Lease<'a> {
-    access: &'a Access,
+pub struct ReportLease<'a> {
+    access: &'a BucketAccess,
     id: &'a str,
-    seen: Configuration,
+    configuration: StoredConfiguration,
 }
 
-impl Lease<'_> {
+impl ReportLease<'_> {
     /// Renews the lease if half of its duration has elapsed.
     ///
     /// # Errors
     /// `PreconditionFailed` if the lease was lost.
-    pub async fn keep(&mut self) -> Result<(), S3Error> {
-        if now_ms() + LEASE_MS / 2 < self.seen.due_ms { Ok(()) } else { self.set(now_ms() + LEASE_MS).await }
+    pub async fn renew_if_due(&mut self) -> Result<(), S3Error> {
+        if now_ms() + LEASE_MS / 2 < self.configuration.due_ms {
+            Ok(())
+        } else {
+            self.set_due_time(now_ms() + LEASE_MS).await
+        }
     }
 
-    async fn set(&mut self, due_ms: UnixMillis) -> Result<(), S3Error> {
-        let set = |all: &mut Configurations| {
-            all.get_mut(self.id).filter(|kept| **kept == self.seen).ok_or(Code::PreconditionFailed)?.due_ms = due_ms;
+    async fn set_due_time(&mut self, due_ms: UnixMillis) -> Result<(), S3Error> {
+        let update_due_time = |configurations: &mut ConfigurationsById| {
+            configurations
+                .get_mut(self.id)
+                .filter(|stored| **stored == self.configuration)
+                .ok_or(Code::PreconditionFailed)?
+                .due_ms = due_ms;
             Ok(())
         };
-        INVENTORY.change(self.access, set).await?;
-        self.seen.due_ms = due_ms;
+        INVENTORY.update(self.access, update_due_time).await?;
+        self.configuration.due_ms = due_ms;
         Ok(())
     }
 }
@@ -121,7 +129,7 @@ impl Lease<'_> {
 #[cfg(test)]
 mod tests {
 
-    use cairn_gateway_protocol::xml::http_date;
+    use cairn_gateway_protocol::xml::format_http_date;
 
     use super::*;
 
@@ -131,10 +139,10 @@ mod tests {
 
     #[test]
     fn the_next_report_is_at_midnight_or_on_sunday() {
-        assert_eq!(http_date(next_period(NOW_MS, 1, DAY_MS)), "Sat, 04 Feb 2006 00:00:00 GMT");
-        let sunday = next_period(NOW_MS, 7, DAY_MS);
-        assert_eq!(http_date(sunday), "Sun, 05 Feb 2006 00:00:00 GMT");
-        assert_eq!(next_period(sunday, 7, DAY_MS), sunday + 7 * DAY_MS);
+        assert_eq!(format_http_date(next_period_start(NOW_MS, 1, DAY_MS)), "Sat, 04 Feb 2006 00:00:00 GMT");
+        let sunday = next_period_start(NOW_MS, 7, DAY_MS);
+        assert_eq!(format_http_date(sunday), "Sun, 05 Feb 2006 00:00:00 GMT");
+        assert_eq!(next_period_start(sunday, 7, DAY_MS), sunday + 7 * DAY_MS);
     }
 
     #[test]

@@ -4,24 +4,24 @@
 
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{CompletedPart, trim};
-use cairn_storage_api::meta::command::NamedPart;
+use cairn_gateway_protocol::xml::{CompletedPart, trim_xml_whitespace};
+use cairn_storage_api::meta::command::CompletedPartRef;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind, ETag, PartRecord};
 use http::HeaderMap;
 use md5::{Digest, Md5};
 
-use super::checksum::{UploadChecksum, kind, lower, type_mismatch};
+use super::checksum::{UploadChecksum, checksum_mismatch_error, lowercase_name, parse_checksum_type};
 use crate::object::conditions::parse_etag;
-use crate::object::response::kind_name;
+use crate::object::response::checksum_type_name;
 
 /// Minimum size of every part except the last: 5 MiB.
 pub const MIN_PART_LEN: u64 = 5 << 20;
 
 /// The parts, size, ETag and checksum of the object that a completed upload creates.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Assembled {
+pub struct AssembledObject {
     /// The parts, in the order in which they appear in the object.
-    pub parts: Vec<NamedPart>,
+    pub parts: Vec<CompletedPartRef>,
     pub size: u64,
     pub etag: ETag,
     pub checksum: Option<Checksum>,
@@ -29,30 +29,30 @@ pub struct Assembled {
 
 /// The checksum, checksum type and size that the CompleteMultipartUpload headers declare for the object.
 #[derive(Debug, Default)]
-pub struct Expected {
+pub struct DeclaredObject {
     /// The declared checksum's algorithm and its base64 value, as sent.
     checksum: Option<(ChecksumAlgorithm, String)>,
     kind: Option<ChecksumKind>,
     size: Option<u64>,
 }
 
-impl Expected {
+impl DeclaredObject {
     /// Parses the headers and removes the checksum header, which describes the object and must not be mistaken for a
     /// checksum of the request body.
     ///
     /// # Errors
     /// `InvalidRequest` for a malformed checksum, multiple checksums or an invalid size.
-    pub fn take_from(headers: &mut HeaderMap) -> Result<Self, S3Error> {
-        let mut expected = Self { kind: kind(headers)?, ..Self::default() };
+    pub fn take_from_headers(headers: &mut HeaderMap) -> Result<Self, S3Error> {
+        let mut declared = Self { kind: parse_checksum_type(headers)?, ..Self::default() };
         for algorithm in checksum::ALGORITHMS {
-            let Some(value) = headers.remove(checksum::header(algorithm)) else { continue };
+            let Some(value) = headers.remove(checksum::header_name(algorithm)) else { continue };
             let text = String::from_utf8_lossy(value.as_bytes()).trim().to_owned();
             // A composite checksum is accepted with or without its part count; base64 has no `-`.
-            if checksum::decode(algorithm, text.split('-').next().unwrap_or_default()).is_none() {
-                let message = format!("Value for {} header is invalid.", checksum::header(algorithm));
+            if checksum::decode_checksum(algorithm, text.split('-').next().unwrap_or_default()).is_none() {
+                let message = format!("Value for {} header is invalid.", checksum::header_name(algorithm));
                 return Err(S3Error::with(Code::InvalidRequest, message));
             }
-            if expected.checksum.replace((algorithm, text)).is_some() {
+            if declared.checksum.replace((algorithm, text)).is_some() {
                 return Err(S3Error::with(
                     Code::InvalidRequest,
                     "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.",
@@ -61,15 +61,15 @@ impl Expected {
         }
         if let Some(value) = headers.get("x-amz-mp-object-size") {
             let size = value.to_str().ok().and_then(|text| text.trim().parse().ok());
-            expected.size = Some(size.ok_or_else(|| {
+            declared.size = Some(size.ok_or_else(|| {
                 S3Error::with(Code::InvalidRequest, "Value for x-amz-mp-object-size header is invalid.")
             })?);
         }
-        Ok(expected)
+        Ok(declared)
     }
 
     /// Returns the algorithm of the declared checksum.
-    pub(super) fn algorithm(&self) -> Option<ChecksumAlgorithm> {
+    pub(super) fn checksum_algorithm(&self) -> Option<ChecksumAlgorithm> {
         self.checksum.as_ref().map(|(algorithm, _)| *algorithm)
     }
 
@@ -83,8 +83,8 @@ impl Expected {
 ///
 /// # Errors
 /// `InvalidPartOrder`.
-pub fn check_order(asked: &[CompletedPart]) -> Result<(), S3Error> {
-    if asked.iter().zip(asked.iter().skip(1)).all(|(one, next)| one.number < next.number) {
+pub fn check_part_order(requested_parts: &[CompletedPart]) -> Result<(), S3Error> {
+    if requested_parts.iter().zip(requested_parts.iter().skip(1)).all(|(one, next)| one.number < next.number) {
         return Ok(());
     }
     Err(Code::InvalidPartOrder.into())
@@ -92,22 +92,22 @@ pub fn check_order(asked: &[CompletedPart]) -> Result<(), S3Error> {
 
 /// Returns a digest that identifies retries of a request: requests with the same parts and the same declared checksum
 /// and size have the same digest. Checksums are hashed only if `with_checksums` is set.
-pub fn digest(asked: &[CompletedPart], expected: &Expected, with_checksums: bool) -> [u8; 32] {
+pub fn request_digest(requested_parts: &[CompletedPart], declared: &DeclaredObject, with_checksums: bool) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
-    for part in asked {
+    for part in requested_parts {
         hasher.update(&part.number.to_be_bytes());
         hasher.update(part.etag.as_bytes());
         for (algorithm, value) in part.checksums.iter().filter(|_| with_checksums) {
-            hasher.update(format!("\t{}={value}", checksum::name(*algorithm)).as_bytes());
+            hasher.update(format!("\t{}={value}", checksum::algorithm_name(*algorithm)).as_bytes());
         }
         hasher.update(b"\n");
     }
-    let Expected { checksum, kind, size } = expected;
+    let DeclaredObject { checksum, kind, size } = declared;
     if let Some((algorithm, value)) = checksum.as_ref().filter(|_| with_checksums) {
-        hasher.update(format!("checksum={}={value}\n", checksum::name(*algorithm)).as_bytes());
+        hasher.update(format!("checksum={}={value}\n", checksum::algorithm_name(*algorithm)).as_bytes());
     }
     if let Some(kind) = kind {
-        hasher.update(format!("type={}\n", kind_name(*kind)).as_bytes());
+        hasher.update(format!("type={}\n", checksum_type_name(*kind)).as_bytes());
     }
     if let Some(size) = size {
         hasher.update(format!("size={size}\n").as_bytes());
@@ -120,23 +120,23 @@ pub fn digest(asked: &[CompletedPart], expected: &Expected, with_checksums: bool
 ///
 /// # Errors
 /// `InvalidPart`, `EntityTooSmall`, `BadDigest`, `InvalidRequest`.
-pub fn assemble(
-    asked: &[CompletedPart],
+pub fn assemble_object(
+    requested_parts: &[CompletedPart],
     uploaded: &[PartRecord],
-    upload: UploadChecksum,
-    expected: &Expected,
+    upload_checksum: UploadChecksum,
+    declared: &DeclaredObject,
     min_part_len: u64,
-) -> Result<Assembled, S3Error> {
-    let parts = matched(asked, uploaded)?;
-    check_sizes(&parts, min_part_len)?;
+) -> Result<AssembledObject, S3Error> {
+    let parts = match_uploaded_parts(requested_parts, uploaded)?;
+    check_part_sizes(&parts, min_part_len)?;
     let size = parts.iter().map(|part| part.size).sum();
-    let checksum = object_checksum(&parts, upload)?;
-    check_expected(expected, size, checksum.as_ref(), asked.len(), upload)?;
-    if let Some((algorithm, ChecksumKind::Composite)) = upload {
-        require_part_checksums(asked, algorithm)?;
+    let checksum = object_checksum(&parts, upload_checksum)?;
+    check_declared_values(declared, size, checksum.as_ref(), requested_parts.len(), upload_checksum)?;
+    if let Some((algorithm, ChecksumKind::Composite)) = upload_checksum {
+        require_part_checksums(requested_parts, algorithm)?;
     }
-    Ok(Assembled {
-        parts: parts.iter().map(|part| NamedPart { number: part.number, id: part.id }).collect(),
+    Ok(AssembledObject {
+        parts: parts.iter().map(|part| CompletedPartRef { number: part.number, id: part.id }).collect(),
         size,
         etag: object_etag(&parts),
         checksum,
@@ -144,8 +144,11 @@ pub fn assemble(
 }
 
 /// Returns the stored metadata of each requested part, after checking its ETag and checksums.
-fn matched<'a>(asked: &[CompletedPart], uploaded: &'a [PartRecord]) -> Result<Vec<&'a PartRecord>, S3Error> {
-    asked
+fn match_uploaded_parts<'a>(
+    requested_parts: &[CompletedPart],
+    uploaded: &'a [PartRecord],
+) -> Result<Vec<&'a PartRecord>, S3Error> {
+    requested_parts
         .iter()
         .map(|part| {
             let at = uploaded.binary_search_by_key(&part.number, |record| record.number).ok();
@@ -158,16 +161,18 @@ fn matched<'a>(asked: &[CompletedPart], uploaded: &'a [PartRecord]) -> Result<Ve
         .collect()
 }
 
-fn matches_record(asked: &CompletedPart, record: &PartRecord) -> bool {
+fn matches_record(requested_part: &CompletedPart, record: &PartRecord) -> bool {
     let same_checksum = |(algorithm, text): &(ChecksumAlgorithm, String)| {
-        record.checksum.as_ref().is_some_and(|kept| {
-            kept.algorithm == *algorithm && checksum::decode(*algorithm, trim(text)).as_ref() == Some(&kept.value)
+        record.checksum.as_ref().is_some_and(|stored| {
+            stored.algorithm == *algorithm
+                && checksum::decode_checksum(*algorithm, trim_xml_whitespace(text)).as_ref() == Some(&stored.value)
         })
     };
-    parse_etag(&asked.etag) == Some(ETag { md5: record.md5, parts: None }) && asked.checksums.iter().all(same_checksum)
+    parse_etag(&requested_part.etag) == Some(ETag { md5: record.md5, parts: None })
+        && requested_part.checksums.iter().all(same_checksum)
 }
 
-fn check_sizes(parts: &[&PartRecord], min_part_len: u64) -> Result<(), S3Error> {
+fn check_part_sizes(parts: &[&PartRecord], min_part_len: u64) -> Result<(), S3Error> {
     let Some((_, all_but_last)) = parts.split_last() else { return Err(Code::MalformedXML.into()) };
     match all_but_last.iter().find(|part| part.size < min_part_len) {
         None => Ok(()),
@@ -188,16 +193,18 @@ fn object_etag(parts: &[&PartRecord]) -> ETag {
     ETag { md5: md5.finalize().into(), parts: u16::try_from(parts.len()).ok() }
 }
 
-fn object_checksum(parts: &[&PartRecord], upload: UploadChecksum) -> Result<Option<Checksum>, S3Error> {
-    let Some((algorithm, kind)) = upload else { return common_checksum(parts) };
-    let made = part_checksums(parts, algorithm).and_then(|values| match kind {
-        ChecksumKind::FullObject => checksum::full_object(algorithm, values),
-        ChecksumKind::Composite => Some(checksum::composite(algorithm, values.into_iter().map(|(value, _)| value))),
+fn object_checksum(parts: &[&PartRecord], upload_checksum: UploadChecksum) -> Result<Option<Checksum>, S3Error> {
+    let Some((algorithm, kind)) = upload_checksum else { return common_checksum(parts) };
+    let computed = part_checksums(parts, algorithm).and_then(|values| match kind {
+        ChecksumKind::FullObject => checksum::combine_full_object(algorithm, values),
+        ChecksumKind::Composite => {
+            Some(checksum::combine_composite(algorithm, values.into_iter().map(|(value, _)| value)))
+        }
     });
-    match made {
+    match computed {
         Some(checksum) => Ok(Some(checksum)),
         None => {
-            let (algorithm, kind) = (checksum::name(algorithm), kind_name(kind));
+            let (algorithm, kind) = (checksum::algorithm_name(algorithm), checksum_type_name(kind));
             tracing::error!(algorithm, kind, "stored part lacks the checksum that its multipart upload requires");
             Err(Code::InternalError.into())
         }
@@ -215,78 +222,80 @@ fn common_checksum(parts: &[&PartRecord]) -> Result<Option<Checksum>, S3Error> {
     let algorithms = parts.iter().map(|part| Some((part.number, part.checksum.as_ref()?.algorithm)));
     let Some(algorithms) = algorithms.collect::<Option<Vec<_>>>() else { return Ok(None) };
     let Some(&(_, first)) = algorithms.first() else { return Ok(None) };
-    let by_itself = |algorithm| algorithm == checksum::DEFAULT;
+    let is_default = |algorithm| algorithm == checksum::DEFAULT_ALGORITHM;
     match algorithms.iter().find(|(_, algorithm)| *algorithm != first) {
         // The client sent no checksum for a part and it got the default, so the mismatch is not the client's fault.
-        Some((_, other)) if by_itself(first) || by_itself(*other) => Ok(None),
-        None => Ok(part_checksums(parts, first).and_then(|values| checksum::full_object(first, values))),
-        Some((number, other)) => {
-            Err(type_mismatch(&lower(first), &lower(*other)).detail("PartNumber", number.to_string()))
-        }
+        Some((_, other)) if is_default(first) || is_default(*other) => Ok(None),
+        None => Ok(part_checksums(parts, first).and_then(|values| checksum::combine_full_object(first, values))),
+        Some((number, other)) => Err(checksum_mismatch_error(&lowercase_name(first), &lowercase_name(*other))
+            .detail("PartNumber", number.to_string())),
     }
 }
 
 /// Returns each part's raw checksum and size, or `None` if any part lacks a checksum in `algorithm`.
 fn part_checksums<'a>(parts: &[&'a PartRecord], algorithm: ChecksumAlgorithm) -> Option<Vec<(&'a [u8], u64)>> {
     let value = |part: &&'a PartRecord| {
-        let kept = part.checksum.as_ref().filter(|kept| kept.algorithm == algorithm)?;
-        Some((&kept.value[..], part.size))
+        let stored = part.checksum.as_ref().filter(|stored| stored.algorithm == algorithm)?;
+        Some((&stored.value[..], part.size))
     };
     parts.iter().map(value).collect()
 }
 
 /// Checks the size, checksum type and checksum that the request declares for an object of `count` parts.
-pub(super) fn check_expected(
-    expected: &Expected,
+pub(super) fn check_declared_values(
+    declared: &DeclaredObject,
     size: u64,
     checksum: Option<&Checksum>,
     count: usize,
-    upload: UploadChecksum,
+    upload_checksum: UploadChecksum,
 ) -> Result<(), S3Error> {
-    if let Some(expected) = expected.size.filter(|expected| *expected != size) {
+    if let Some(declared) = declared.size.filter(|declared| *declared != size) {
         return Err(S3Error::with(
             Code::InvalidRequest,
             format!(
-                "The provided 'x-amz-mp-object-size' header value {expected} does not match what was computed: {size}"
+                "The provided 'x-amz-mp-object-size' header value {declared} does not match what was computed: {size}"
             ),
         ));
     }
-    let created = upload.map_or(ChecksumKind::FullObject, |(_, kind)| kind);
-    if expected.kind.is_some_and(|kind| kind != created) {
+    let upload_kind = upload_checksum.map_or(ChecksumKind::FullObject, |(_, kind)| kind);
+    if declared.kind.is_some_and(|kind| kind != upload_kind) {
         return Err(S3Error::with(
             Code::InvalidRequest,
             format!(
                 "The upload was created using the {} checksum mode. The complete request must use the same checksum \
                  mode.",
-                kind_name(created)
+                checksum_type_name(upload_kind)
             ),
         ));
     }
-    let Some((algorithm, text)) = &expected.checksum else { return Ok(()) };
-    let name = checksum::name(*algorithm);
-    let Some(made) = checksum.filter(|made| made.algorithm == *algorithm) else {
+    let Some((algorithm, text)) = &declared.checksum else { return Ok(()) };
+    let name = checksum::algorithm_name(*algorithm);
+    let Some(computed) = checksum.filter(|computed| computed.algorithm == *algorithm) else {
         return Err(S3Error::with(
             Code::InvalidRequest,
             format!("The {name} checksum cannot be verified: the upload was not created with that algorithm."),
         ));
     };
-    if *text == checksum::encode(made, None) || *text == checksum::encode(made, u16::try_from(count).ok()) {
+    if *text == checksum::encode_checksum(computed, None)
+        || *text == checksum::encode_checksum(computed, u16::try_from(count).ok())
+    {
         return Ok(());
     }
     Err(S3Error::with(Code::BadDigest, format!("The {name} you specified did not match the calculated checksum.")))
 }
 
 /// Checks that the request lists a checksum for every part, as a composite checksum requires.
-fn require_part_checksums(asked: &[CompletedPart], algorithm: ChecksumAlgorithm) -> Result<(), S3Error> {
-    let lacks = |part: &&CompletedPart| !part.checksums.iter().any(|(given, _)| *given == algorithm);
-    match asked.iter().find(lacks) {
+fn require_part_checksums(requested_parts: &[CompletedPart], algorithm: ChecksumAlgorithm) -> Result<(), S3Error> {
+    let lacks_checksum =
+        |part: &&CompletedPart| !part.checksums.iter().any(|(listed_algorithm, _)| *listed_algorithm == algorithm);
+    match requested_parts.iter().find(lacks_checksum) {
         None => Ok(()),
         Some(part) => Err(S3Error::with(
             Code::InvalidRequest,
             format!(
                 "The upload was created using a {} checksum. The complete request must include the checksum for each \
                  part. It was missing for part {} in the request.",
-                checksum::name(algorithm).to_ascii_lowercase(),
+                checksum::algorithm_name(algorithm).to_ascii_lowercase(),
                 part.number
             ),
         )),

@@ -7,7 +7,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::{ChecksumAlgorithm, ChecksumKind};
 use http::HeaderMap;
 
-use crate::object::response::kind_name;
+use crate::object::response::checksum_type_name;
 
 /// The checksum algorithm and type that an upload was created with.
 pub type UploadChecksum = Option<(ChecksumAlgorithm, ChecksumKind)>;
@@ -17,12 +17,12 @@ pub type UploadChecksum = Option<(ChecksumAlgorithm, ChecksumKind)>;
 /// # Errors
 /// `InvalidRequest` for unknown values and invalid combinations: only CRCs support `FULL_OBJECT`, and CRC64NVME
 /// supports nothing else.
-pub fn of_upload(headers: &HeaderMap) -> Result<UploadChecksum, S3Error> {
-    let kind = kind(headers)?;
-    let Some(algorithm) = checksum::wanted(headers)? else {
+pub fn parse_upload_checksum(headers: &HeaderMap) -> Result<UploadChecksum, S3Error> {
+    let kind = parse_checksum_type(headers)?;
+    let Some(algorithm) = checksum::parse_algorithm_header(headers)? else {
         return match kind {
             None => Ok(None),
-            Some(_) => Err(invalid(
+            Some(_) => Err(invalid_request(
                 "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.".to_owned(),
             )),
         };
@@ -31,17 +31,17 @@ pub fn of_upload(headers: &HeaderMap) -> Result<UploadChecksum, S3Error> {
         ChecksumAlgorithm::Crc64Nvme => ChecksumKind::FullObject,
         _ => ChecksumKind::Composite,
     });
-    let possible = match kind {
-        ChecksumKind::FullObject => checksum::combines(algorithm),
+    let is_supported = match kind {
+        ChecksumKind::FullObject => checksum::is_combinable(algorithm),
         ChecksumKind::Composite => algorithm != ChecksumAlgorithm::Crc64Nvme,
     };
-    if possible {
+    if is_supported {
         return Ok(Some((algorithm, kind)));
     }
-    Err(invalid(format!(
+    Err(invalid_request(format!(
         "The {} checksum type cannot be used with the {} checksum algorithm.",
-        kind_name(kind),
-        lower(algorithm)
+        checksum_type_name(kind),
+        lowercase_name(algorithm)
     )))
 }
 
@@ -49,12 +49,12 @@ pub fn of_upload(headers: &HeaderMap) -> Result<UploadChecksum, S3Error> {
 ///
 /// # Errors
 /// `InvalidRequest` for an unknown type.
-pub fn kind(headers: &HeaderMap) -> Result<Option<ChecksumKind>, S3Error> {
+pub fn parse_checksum_type(headers: &HeaderMap) -> Result<Option<ChecksumKind>, S3Error> {
     let Some(value) = headers.get("x-amz-checksum-type") else { return Ok(None) };
-    let is = |kind| value.as_bytes().eq_ignore_ascii_case(kind_name(kind).as_bytes());
-    match [ChecksumKind::FullObject, ChecksumKind::Composite].into_iter().find(|kind| is(*kind)) {
+    let matches_kind = |kind| value.as_bytes().eq_ignore_ascii_case(checksum_type_name(kind).as_bytes());
+    match [ChecksumKind::FullObject, ChecksumKind::Composite].into_iter().find(|kind| matches_kind(*kind)) {
         Some(kind) => Ok(Some(kind)),
-        None => Err(invalid("Value for x-amz-checksum-type header is invalid.".to_owned())),
+        None => Err(invalid_request("Value for x-amz-checksum-type header is invalid.".to_owned())),
     }
 }
 
@@ -62,38 +62,45 @@ pub fn kind(headers: &HeaderMap) -> Result<Option<ChecksumKind>, S3Error> {
 ///
 /// # Errors
 /// `InvalidRequest` if the algorithm differs from the upload's, or if a part of a composite upload has no checksum.
-pub fn of_part(upload: UploadChecksum, asked: RequestedChecksum) -> Result<RequestedChecksum, S3Error> {
-    match (upload, asked.algorithm) {
+pub fn resolve_part_checksum(
+    upload: UploadChecksum,
+    requested: RequestedChecksum,
+) -> Result<RequestedChecksum, S3Error> {
+    match (upload, requested.algorithm) {
         // S3 rejects every algorithm here. CRCs are accepted because they combine into a full-object checksum.
-        (None, Some(actual)) if !checksum::combines(actual) => Err(type_mismatch("null", &lower(actual))),
-        (None, _) => Ok(asked.or(checksum::DEFAULT)),
-        (Some((expected, _)), Some(actual)) if expected != actual => {
-            Err(type_mismatch(&lower(expected), &lower(actual)))
+        (None, Some(actual)) if !checksum::is_combinable(actual) => {
+            Err(checksum_mismatch_error("null", &lowercase_name(actual)))
         }
-        (Some((expected, ChecksumKind::Composite)), None) => Err(type_mismatch(&lower(expected), "null")),
-        (Some((expected, _)), _) => Ok(asked.or(expected)),
+        (None, _) => Ok(requested.or_algorithm(checksum::DEFAULT_ALGORITHM)),
+        (Some((expected, _)), Some(actual)) if expected != actual => {
+            Err(checksum_mismatch_error(&lowercase_name(expected), &lowercase_name(actual)))
+        }
+        (Some((expected, ChecksumKind::Composite)), None) => {
+            Err(checksum_mismatch_error(&lowercase_name(expected), "null"))
+        }
+        (Some((expected, _)), _) => Ok(requested.or_algorithm(expected)),
     }
 }
 
 /// Returns whether a response must omit a part's default checksum, which is the case for an SSE-C upload created
 /// without an algorithm. Clients repeat a returned checksum when they complete the upload. Verifying that checksum
 /// would need the SSE-C key, which S3 does not require to complete such an upload.
-pub(super) fn hides_default(upload: UploadChecksum, request: &HeaderMap) -> bool {
-    upload.is_none() && cairn_gateway_sse::has_customer_key(request)
+pub(super) fn hides_default_checksum(upload: UploadChecksum, request_headers: &HeaderMap) -> bool {
+    upload.is_none() && cairn_gateway_sse::has_customer_key(request_headers)
 }
 
 /// Returns the error for an algorithm mismatch between a part and its upload, or between parts.
-pub(super) fn type_mismatch(expected: &str, actual: &str) -> S3Error {
-    invalid(format!(
+pub(super) fn checksum_mismatch_error(expected: &str, actual: &str) -> S3Error {
+    invalid_request(format!(
         "Checksum Type mismatch occurred, expected checksum Type: {expected}, actual checksum Type: {actual}"
     ))
 }
 
-pub(super) fn lower(algorithm: ChecksumAlgorithm) -> String {
-    checksum::name(algorithm).to_ascii_lowercase()
+pub(super) fn lowercase_name(algorithm: ChecksumAlgorithm) -> String {
+    checksum::algorithm_name(algorithm).to_ascii_lowercase()
 }
 
-fn invalid(message: String) -> S3Error {
+fn invalid_request(message: String) -> S3Error {
     S3Error::with(Code::InvalidRequest, message)
 }
 
@@ -104,35 +111,35 @@ mod tests {
 
     use super::*;
 
-    fn upload(algorithm: Option<&'static str>, kind: Option<&'static str>) -> Result<UploadChecksum, Code> {
+    fn parse_upload(algorithm: Option<&'static str>, kind: Option<&'static str>) -> Result<UploadChecksum, Code> {
         let pairs = [("x-amz-checksum-algorithm", algorithm), ("x-amz-checksum-type", kind)];
         let headers = pairs
             .into_iter()
             .filter_map(|(name, value)| Some((HeaderName::from_static(name), HeaderValue::from_static(value?))))
             .collect();
-        of_upload(&headers).map_err(|error| error.code)
+        parse_upload_checksum(&headers).map_err(|error| error.code)
     }
 
     #[test]
     fn each_algorithm_has_its_default_type() {
         use ChecksumAlgorithm::*;
-        assert_eq!(upload(None, None), Ok(None));
-        assert_eq!(upload(Some("CRC32"), None), Ok(Some((Crc32, ChecksumKind::Composite))));
-        assert_eq!(upload(Some("CRC32C"), None), Ok(Some((Crc32c, ChecksumKind::Composite))));
-        assert_eq!(upload(Some("CRC64NVME"), None), Ok(Some((Crc64Nvme, ChecksumKind::FullObject))));
-        assert_eq!(upload(Some("SHA1"), None), Ok(Some((Sha1, ChecksumKind::Composite))));
-        assert_eq!(upload(Some("sha256"), None), Ok(Some((Sha256, ChecksumKind::Composite))));
-        assert_eq!(upload(Some("XXHASH3"), None), Ok(Some((XxHash3, ChecksumKind::Composite))));
+        assert_eq!(parse_upload(None, None), Ok(None));
+        assert_eq!(parse_upload(Some("CRC32"), None), Ok(Some((Crc32, ChecksumKind::Composite))));
+        assert_eq!(parse_upload(Some("CRC32C"), None), Ok(Some((Crc32c, ChecksumKind::Composite))));
+        assert_eq!(parse_upload(Some("CRC64NVME"), None), Ok(Some((Crc64Nvme, ChecksumKind::FullObject))));
+        assert_eq!(parse_upload(Some("SHA1"), None), Ok(Some((Sha1, ChecksumKind::Composite))));
+        assert_eq!(parse_upload(Some("sha256"), None), Ok(Some((Sha256, ChecksumKind::Composite))));
+        assert_eq!(parse_upload(Some("XXHASH3"), None), Ok(Some((XxHash3, ChecksumKind::Composite))));
     }
 
     #[test]
     fn types_and_algorithms_must_go_together() {
         for algorithm in ["CRC32", "CRC32C", "CRC64NVME"] {
-            let full = upload(Some(algorithm), Some("FULL_OBJECT")).unwrap().unwrap();
+            let full = parse_upload(Some(algorithm), Some("FULL_OBJECT")).unwrap().unwrap();
             assert_eq!(full.1, ChecksumKind::FullObject, "{algorithm}");
         }
         for algorithm in ["CRC32", "CRC32C", "SHA1", "SHA256", "SHA512", "MD5", "XXHASH64", "XXHASH3", "XXHASH128"] {
-            let composite = upload(Some(algorithm), Some("composite")).unwrap().unwrap();
+            let composite = parse_upload(Some(algorithm), Some("composite")).unwrap().unwrap();
             assert_eq!(composite.1, ChecksumKind::Composite, "{algorithm}");
         }
         for (algorithm, kind) in [
@@ -148,16 +155,16 @@ mod tests {
             (Some("CRC32"), Some("HALF_OBJECT")),
             (None, Some("FULL_OBJECT")),
         ] {
-            assert_eq!(upload(algorithm, kind), Err(Code::InvalidRequest), "{algorithm:?} {kind:?}");
+            assert_eq!(parse_upload(algorithm, kind), Err(Code::InvalidRequest), "{algorithm:?} {kind:?}");
         }
     }
 
     #[test]
     fn a_part_comes_with_its_uploads_algorithm() {
         use ChecksumAlgorithm::*;
-        let part = |upload, asked| {
-            let asked = RequestedChecksum { algorithm: asked, ..RequestedChecksum::default() };
-            of_part(upload, asked).map(|asked| asked.algorithm).map_err(|error| error.code)
+        let part = |upload, requested| {
+            let requested = RequestedChecksum { algorithm: requested, ..RequestedChecksum::default() };
+            resolve_part_checksum(upload, requested).map(|requested| requested.algorithm).map_err(|error| error.code)
         };
         let composite = Some((Sha256, ChecksumKind::Composite));
         let full = Some((Crc32, ChecksumKind::FullObject));

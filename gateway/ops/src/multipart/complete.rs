@@ -4,147 +4,173 @@
 use std::sync::Arc;
 
 use cairn_gateway_core::encryption;
-use cairn_gateway_core::gate::{Access, upload};
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::{BucketAccess, upload};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::acl::Acl;
-use cairn_gateway_protocol::checksum::DEFAULT;
+use cairn_gateway_protocol::checksum::DEFAULT_ALGORITHM;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
 use cairn_gateway_protocol::url_encoding::url_encode;
-use cairn_gateway_protocol::xml::{CompleteMultipartUpload, CompletedPart, Document};
+use cairn_gateway_protocol::xml::{CompleteMultipartUpload, CompletedPart, XmlDocument};
 use cairn_gateway_sse as sse;
-use cairn_storage_api::meta::commands::{MaybeReplica, Written};
-use cairn_storage_api::meta::queries::Page;
+use cairn_storage_api::meta::commands::{MaybeReplica, ReplicaWriteOutcome};
+use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::query::UploadState;
-use cairn_storage_api::meta::record::{Checksum, ETag, Label, PartRecord, UploadRecord, Versioning};
+use cairn_storage_api::meta::record::{Checksum, ETag, PartRecord, UploadRecord, VersionLabel, Versioning};
 use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_base::types::{ManifestId, UploadId, VersionId};
 use http::HeaderValue;
 use http::header::HOST;
 
-use super::assemble::{self, Expected, MIN_PART_LEN, assemble};
+use super::assemble::{self, DeclaredObject, MIN_PART_LEN, assemble_object};
 use super::condition::{authorize_upload_condition, completion_error};
-use super::{recompute, upload_id};
+use super::{parse_upload_id, recompute};
 use crate::object::response::{insert_expiration, write_checksum};
-use crate::object::{check_object_length, conditions, group, replica, version};
+use crate::object::{check_object_length, conditions, metadata, replica, version};
 
 /// Number of parts fetched per query.
-const PAGE: u32 = 1_000;
+const PARTS_PAGE_SIZE: u32 = 1_000;
 
 /// Maximum attempts when the parts or the bucket's settings change between reading the parts and committing the object.
-const MAX_TRIES: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
 ///
 /// A retry within a day, with the same parts and the same declared checksum and size, gets the same response as the
 /// first request.
-pub async fn handle(access: Access, mut request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
     let gateway = access.gateway();
-    gateway.data().check_second_node()?;
-    let condition = conditions::write_condition(&request.headers)?;
-    let expected = Expected::take_from(Arc::make_mut(&mut request.headers))?;
-    let id = upload_id(&request.query)?;
-    let imported_etag = replica::imported_etag(&access, &request)?;
-    group::admit_condition(&access, &condition).await?;
+    gateway.data_path().require_second_node()?;
+    let condition = conditions::parse_write_condition(&request.headers)?;
+    let declared = DeclaredObject::take_from_headers(Arc::make_mut(&mut request.headers))?;
+    let requested_id = parse_upload_id(&request.query)?;
+    let imported_etag = replica::authorize_imported_etag(&access, &request)?;
+    metadata::authorize_write_condition(&access, &condition).await?;
     // Reject unauthorized callers and unknown uploads before spending memory on the body.
-    match upload::upload(&access, id).await?.1 {
+    match upload::fetch_upload_state(&access, requested_id).await?.1 {
         UploadState::Open(upload) => {
-            access.admit_to_upload(&upload)?;
-            if upload.attributes.label(Label::Replication).is_some() {
-                access.also(replica::REPLICATE_OBJECT, access.key()).await?;
-            } else if upload.attributes.label(Label::Lineage).is_some() {
-                replica::admit_import(&access, &request)?;
+            access.authorize_adding_to_upload(&upload)?;
+            if upload.attributes.label(VersionLabel::Replication).is_some() {
+                access.authorize_also(replica::REPLICATE_OBJECT, access.key()).await?;
+            } else if upload.attributes.label(VersionLabel::Lineage).is_some() {
+                replica::authorize_import(&access, &request)?;
             }
-            sse::of_parts(&access, &upload, &request.headers, upload.checksum.is_some()).await?;
+            sse::data_key_for_stored_parts(&access, &upload, &request.headers, upload.checksum.is_some()).await?;
         }
         UploadState::Completed(_) => {}
-        UploadState::Unknown => return Err(no_such_upload(&id.to_string())),
+        UploadState::Unknown => return Err(no_such_upload(&requested_id.to_string())),
     }
-    let asked = {
+    let requested_parts = {
         let document = request.read_document(gateway).await?;
         CompleteMultipartUpload::parse(&document)?.parts
     };
-    assemble::check_order(&asked)?;
+    assemble::check_part_order(&requested_parts)?;
     // Encrypted uploads store the digest without checksums, so that it reveals nothing about the plaintext.
-    let digests = [true, false].map(|with_checksums| assemble::digest(&asked, &expected, with_checksums));
-    let declares_checksums = expected.algorithm().is_some() || asked.iter().any(|part| !part.checksums.is_empty());
+    let request_digests =
+        [true, false].map(|with_checksums| assemble::request_digest(&requested_parts, &declared, with_checksums));
+    let declares_checksums =
+        declared.checksum_algorithm().is_some() || requested_parts.iter().any(|part| !part.checksums.is_empty());
     // S3 returns the default checksum even if the client did not ask for it, but minio-java 8.5 then finds no ETag.
-    let is_omitted =
-        |checksum: &Checksum| gateway.has_minio_defaults() && !declares_checksums && checksum.algorithm == DEFAULT;
-    let mut tries = MAX_TRIES;
+    let is_omitted = |checksum: &Checksum| {
+        gateway.has_minio_defaults() && !declares_checksums && checksum.algorithm == DEFAULT_ALGORITHM
+    };
+    let mut attempts_left = MAX_ATTEMPTS;
     loop {
-        tries -= 1;
-        let (upload, mut uploaded) = match read_parts(&access, id, &asked).await? {
-            (UploadState::Open(upload), uploaded) => (upload, uploaded),
-            (UploadState::Completed(done), _) if digests.contains(&done.request_digest) => {
-                let null = access.found().versioning != Versioning::Enabled;
-                let mut checksum = done.checksum;
-                sse::open_checksum(None, &mut checksum);
+        attempts_left -= 1;
+        let (upload, mut uploaded_parts) = match read_parts(&access, requested_id, &requested_parts).await? {
+            (UploadState::Open(upload), uploaded_parts) => (upload, uploaded_parts),
+            (UploadState::Completed(completed), _) if request_digests.contains(&completed.request_digest) => {
+                let is_null_version = access.loaded_bucket().versioning != Versioning::Enabled;
+                let mut checksum = completed.checksum;
+                sse::decrypt_checksum(None, &mut checksum);
                 // A completed upload does not record whether it was created with the default algorithm, or with none.
                 checksum.take_if(|checksum| is_omitted(checksum));
-                return Ok(build_response(&request, (done.version, null), &done.etag, checksum.as_ref()));
+                return Ok(build_response(
+                    &request,
+                    (completed.version, is_null_version),
+                    &completed.etag,
+                    checksum.as_ref(),
+                ));
             }
-            (UploadState::Completed(_) | UploadState::Unknown, _) => return Err(no_such_upload(&id.to_string())),
+            (UploadState::Completed(_) | UploadState::Unknown, _) => {
+                return Err(no_such_upload(&requested_id.to_string()));
+            }
         };
         let with_checksums = upload.checksum.is_some() || declares_checksums;
-        let key = sse::of_parts(&access, &upload, &request.headers, with_checksums).await?;
-        uploaded.iter_mut().for_each(|part| sse::open_checksum(key.as_ref(), &mut part.checksum));
+        let data_key = sse::data_key_for_stored_parts(&access, &upload, &request.headers, with_checksums).await?;
+        uploaded_parts.iter_mut().for_each(|part| sse::decrypt_checksum(data_key.as_ref(), &mut part.checksum));
         let UploadRecord { checksum, attributes, owner, .. } = *upload;
-        let found = access.found();
+        let bucket_state = access.loaded_bucket();
         let stored_condition = authorize_upload_condition(&access, &attributes).await?;
         // An ACL that was allowed when the upload began may be blocked by now.
-        found.check_kept_acl(&Acl::decode(attributes.label(Label::Acl), owner))?;
+        bucket_state.check_stored_acl(&Acl::decode(attributes.label(VersionLabel::Acl), owner))?;
         // An upload without an algorithm has the default one, whichever checksums its parts were sent with.
-        let object = if checksum.is_none() && expected.algorithm() == Some(DEFAULT) {
-            let mut object = assemble(&asked, &uploaded, None, &expected.without_checksum(), MIN_PART_LEN)?;
+        let object = if checksum.is_none() && declared.checksum_algorithm() == Some(DEFAULT_ALGORITHM) {
+            let mut object =
+                assemble_object(&requested_parts, &uploaded_parts, None, &declared.without_checksum(), MIN_PART_LEN)?;
             check_object_length(&access, object.size)?;
-            let whole = Box::pin(recompute::default_checksum(&access, &object.parts, &uploaded, key.as_ref())).await?;
-            assemble::check_expected(&expected, object.size, Some(&whole), asked.len(), None)?;
-            object.checksum = Some(whole);
+            let object_checksum = Box::pin(recompute::compute_default_checksum(
+                &access,
+                &object.parts,
+                &uploaded_parts,
+                data_key.as_ref(),
+            ))
+            .await?;
+            assemble::check_declared_values(
+                &declared,
+                object.size,
+                Some(&object_checksum),
+                requested_parts.len(),
+                None,
+            )?;
+            object.checksum = Some(object_checksum);
             object
         } else {
-            let object = assemble(&asked, &uploaded, checksum, &expected, MIN_PART_LEN)?;
+            let object = assemble_object(&requested_parts, &uploaded_parts, checksum, &declared, MIN_PART_LEN)?;
             check_object_length(&access, object.size)?;
             object
         };
         // The number in an ETag also tells clients which parts they can read.
         let etag = imported_etag.filter(|etag| etag.parts == object.etag.parts).unwrap_or(object.etag);
         let manifest = ManifestId::random();
-        let is_sealed = attributes.label(Label::Encryption).is_some();
-        let kept = sse::kept_checksum(key.as_ref(), object.checksum.as_ref())?;
-        let reported_checksum = object.checksum.as_ref().filter(|whole| checksum.is_some() || !is_omitted(whole));
+        let is_encrypted = attributes.label(VersionLabel::Encryption).is_some();
+        let stored_checksum = sse::encrypt_checksum(data_key.as_ref(), object.checksum.as_ref())?;
+        let reported_checksum =
+            object.checksum.as_ref().filter(|object_checksum| checksum.is_some() || !is_omitted(object_checksum));
         let command = |bucket| {
             MaybeReplica(commands::CompleteUpload {
                 bucket,
                 key: request.key.clone(),
-                upload: id,
+                upload: requested_id,
                 condition: condition.clone(),
                 parts: object.parts.clone(),
                 manifest,
                 size: object.size,
                 etag,
-                checksum: kept.clone(),
-                request_digest: digests[usize::from(is_sealed)],
+                checksum: stored_checksum.clone(),
+                request_digest: request_digests[usize::from(is_encrypted)],
             })
         };
-        match access.submit_under(&found, command).await? {
-            Ok(Written::New(record)) => {
-                let named = (record.version, record.null);
-                let mut response = build_response(&request, named, &record.etag, reported_checksum);
-                encryption::insert(response.headers_mut(), &record.attributes, &request.headers);
-                insert_expiration(response.headers_mut(), &found, &request.key, &record);
+        match access.submit_under_settings(&bucket_state, command).await? {
+            Ok(ReplicaWriteOutcome::New(record)) => {
+                let new_version = (record.version, record.null);
+                let mut response = build_response(&request, new_version, &record.etag, reported_checksum);
+                encryption::insert_encryption_headers(response.headers_mut(), &record.attributes, &request.headers);
+                insert_expiration(response.headers_mut(), &bucket_state, &request.key, &record);
                 return Ok(response);
             }
-            Ok(Written::AlreadyReplicated(version)) => {
-                let named = (version.unwrap_or_default(), version.is_none());
-                return Ok(build_response(&request, named, &etag, reported_checksum));
+            Ok(ReplicaWriteOutcome::AlreadyReplicated(version)) => {
+                let new_version = (version.unwrap_or_default(), version.is_none());
+                return Ok(build_response(&request, new_version, &etag, reported_checksum));
             }
-            Err(Rejection::SettingsChanged) if tries > 0 => group::admit_condition(&access, &condition).await?,
+            Err(Rejection::SettingsChanged) if attempts_left > 0 => {
+                metadata::authorize_write_condition(&access, &condition).await?
+            }
             Err(Rejection::SettingsChanged) => return Err(Code::OperationAborted.into()),
             // A part was uploaded again, or an identical request won the race.
-            Err(Rejection::UploadChanged | Rejection::NoSuchUpload) if tries > 0 => {}
-            Err(Rejection::NoSuchUpload) => return Err(no_such_upload(&id.to_string())),
-            Err(Rejection::Invalid) if attributes.label(Label::Replication).is_some() => {
-                return Err(replica::not_versioned());
+            Err(Rejection::UploadChanged | Rejection::NoSuchUpload) if attempts_left > 0 => {}
+            Err(Rejection::NoSuchUpload) => return Err(no_such_upload(&requested_id.to_string())),
+            Err(Rejection::Invalid) if attributes.label(VersionLabel::Replication).is_some() => {
+                return Err(replica::unversioned_bucket_error());
             }
             Err(rejection) => return Err(completion_error(rejection, &request.key, &condition, &stored_condition)),
         }
@@ -155,28 +181,29 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
 /// not one snapshot. That is safe because the commit command lists the parts that were read, and is rejected if they
 /// have changed.
 async fn read_parts(
-    access: &Access,
+    access: &BucketAccess,
     upload: UploadId,
-    asked: &[CompletedPart],
+    requested_parts: &[CompletedPart],
 ) -> Result<(UploadState, Vec<PartRecord>), S3Error> {
-    let mut after = asked.first().map_or(0, |part| part.number.saturating_sub(1));
-    let last = asked.last().map_or(0, |part| part.number);
-    let mut uploaded: Vec<PartRecord> = Vec::with_capacity(asked.len());
+    let mut after = requested_parts.first().map_or(0, |part| part.number.saturating_sub(1));
+    let last = requested_parts.last().map_or(0, |part| part.number);
+    let mut uploaded_parts: Vec<PartRecord> = Vec::with_capacity(requested_parts.len());
     loop {
-        let query = |bucket| queries::Parts { bucket, key: access.key().to_owned(), upload, after, limit: PAGE };
-        let (state, Page { entries: parts, more }) = access.read(query).await?.1;
-        uploaded.extend(parts);
-        let reached = uploaded.last().map_or(0, |part| part.number);
-        if !more || reached >= last || reached <= after {
-            return Ok((state, uploaded));
+        let query =
+            |bucket| queries::Parts { bucket, key: access.key().to_owned(), upload, after, limit: PARTS_PAGE_SIZE };
+        let (state, ListingPage { entries: parts, more }) = access.query_bucket_group(query).await?.1;
+        uploaded_parts.extend(parts);
+        let last_read = uploaded_parts.last().map_or(0, |part| part.number);
+        if !more || last_read >= last || last_read <= after {
+            return Ok((state, uploaded_parts));
         }
-        after = reached;
+        after = last_read;
     }
 }
 
 /// Returns the object's URL in the request's scheme and addressing style. A proxy that terminates TLS reports the
 /// scheme in `x-forwarded-proto`.
-pub fn location(request: &Request) -> String {
+pub fn object_url(request: &GatewayRequest) -> String {
     let text = |name| request.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let host = text(HOST.as_str()).unwrap_or("localhost");
     let secure = text("x-forwarded-proto")
@@ -192,21 +219,21 @@ pub fn location(request: &Request) -> String {
 }
 
 fn build_response(
-    request: &Request,
-    named: (VersionId, bool),
+    request: &GatewayRequest,
+    new_version: (VersionId, bool),
     etag: &ETag,
     checksum: Option<&Checksum>,
 ) -> http::Response<axum::body::Body> {
-    let mut document = Document::new("CompleteMultipartUploadResult");
+    let mut document = XmlDocument::new("CompleteMultipartUploadResult");
     document
-        .text("Location", &location(request))
+        .text("Location", &object_url(request))
         .text("Bucket", &request.bucket)
         .text("Key", &request.key)
         .etag("ETag", *etag);
     if let Some(checksum) = checksum {
         write_checksum(&mut document, checksum, etag.parts, true);
     }
-    let mut response = document.reply();
-    version::insert_new(response.headers_mut(), named);
+    let mut response = document.into_response();
+    version::insert_new_version_id(response.headers_mut(), new_version);
     response
 }

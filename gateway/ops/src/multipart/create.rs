@@ -3,73 +3,73 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
-use cairn_gateway_protocol::acl::Asked;
+use cairn_gateway_protocol::acl::RequestedAcl;
 use cairn_gateway_protocol::attributes;
-use cairn_gateway_protocol::checksum::name;
+use cairn_gateway_protocol::checksum::algorithm_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::tags::Tags;
-use cairn_gateway_protocol::xml::Document;
-use cairn_gateway_sse::{self as sse, Sealing};
-use cairn_storage_api::meta::record::{Attributes, Label};
+use cairn_gateway_protocol::tags::TagSet;
+use cairn_gateway_protocol::xml::XmlDocument;
+use cairn_gateway_sse::{self as sse, ObjectEncryption};
+use cairn_storage_api::meta::record::{ObjectAttributes, VersionLabel};
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{UploadId, now_ms};
 use futures::future::join_all;
 use http::{HeaderName, HeaderValue};
 
 use super::checksum;
-use super::condition::check_new_upload;
-use crate::object::response::{insert_abort, kind_name};
-use crate::object::{conditions, group, replica};
+use super::condition::check_upload_condition;
+use crate::object::response::{checksum_type_name, insert_abort_date};
+use crate::object::{conditions, metadata, replica};
 
 const CHECKSUM_ALGORITHM: HeaderName = HeaderName::from_static("x-amz-checksum-algorithm");
 const CHECKSUM_TYPE: HeaderName = HeaderName::from_static("x-amz-checksum-type");
 
 /// Maximum attempts when the bucket's settings change concurrently.
-const MAX_TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Timeout for querying another Raft group for the caller's number of open uploads.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+const UPLOAD_COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A caller's remaining allowance of open uploads is cached, for `COUNT_CACHE_TTL`, only if it is at least this large.
-const MIN_LEFT_TO_CACHE: u32 = 10_000;
+const MIN_ALLOWANCE_TO_CACHE: u32 = 10_000;
 const COUNT_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CreateMultipartUpload.html>
-pub async fn handle(access: Access, request: Request) -> Reply {
-    let attributes = attributes::from_headers(&request.headers)?;
-    cairn_gateway_protocol::limits::check_stored_headers(&attributes)?;
-    let acl = Asked::from_headers(&request.headers)?;
-    let tags = Tags::from_headers(&request.headers)?.encode();
-    access.admit_acl(&acl).await?;
-    let lock = group::requested_lock(&access, &request.headers).await?;
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+    let attributes = attributes::parse_attribute_headers(&request.headers)?;
+    cairn_gateway_protocol::limits::check_stored_headers_size(&attributes)?;
+    let acl = RequestedAcl::from_headers(&request.headers)?;
+    let tags = TagSet::from_headers(&request.headers)?.encode();
+    access.authorize_new_object_acl(&acl).await?;
+    let lock = metadata::authorize_requested_lock(&access, &request.headers).await?;
     if tags.is_some() {
-        access.admit_tags().await?;
+        access.authorize_new_object_tags().await?;
     }
-    let marks = replica::marks(&access, &request)?;
-    replica::admit(&access, marks.as_deref(), replica::REPLICATE_OBJECT).await?;
-    let checksum = checksum::of_upload(&request.headers)?;
-    let condition = conditions::write_condition(&request.headers)?;
-    check_new_upload(&access, &condition).await?;
+    let provenance = replica::parse_write_provenance(&access, &request)?;
+    replica::authorize_replica(&access, provenance.as_deref(), replica::REPLICATE_OBJECT).await?;
+    let checksum = checksum::parse_upload_checksum(&request.headers)?;
+    let condition = conditions::parse_write_condition(&request.headers)?;
+    check_upload_condition(&access, &condition).await?;
     let upload = UploadId::random();
-    let most = access.gateway().settings().open_uploads;
-    let most_of_user = upload_limit_for_group(&access).await?;
-    let class = storage_class::wanted(&request.headers, access.gateway().settings())?;
-    let command = |bucket, kept: &Attributes| {
-        let (owner, label) = access.new_object_owner_and_acl(&acl);
-        let mut attributes = kept.clone();
-        attributes.set_label(Label::Acl, label);
-        attributes.set_label(Label::Lock, lock.label_of_upload());
-        attributes.set_label(Label::Tags, tags.clone());
-        attributes.set_label(Label::StorageClass, class.clone());
-        attributes.set_label(Label::Condition, condition.to_label());
-        if let Some(marks) = &marks {
-            marks.insert(&mut attributes);
+    let bucket_limit = access.gateway().settings().open_uploads;
+    let user_limit = upload_limit_for_group(&access).await?;
+    let class_label = storage_class::parse_enabled_class(&request.headers, access.gateway().settings())?;
+    let command = |bucket, stored_attributes: &ObjectAttributes| {
+        let (owner, acl_label) = access.new_object_owner_and_acl(&acl);
+        let mut attributes = stored_attributes.clone();
+        attributes.set_label(VersionLabel::Acl, acl_label);
+        attributes.set_label(VersionLabel::Lock, lock.encode_for_upload());
+        attributes.set_label(VersionLabel::Tags, tags.clone());
+        attributes.set_label(VersionLabel::StorageClass, class_label.clone());
+        attributes.set_label(VersionLabel::Condition, condition.to_label());
+        if let Some(provenance) = &provenance {
+            provenance.set_labels(&mut attributes);
         }
         let caller = access.caller().id;
-        attributes.set_label(Label::Initiator, (caller != owner).then(|| Bytes::copy_from_slice(&caller.0)));
+        attributes.set_label(VersionLabel::Initiator, (caller != owner).then(|| Bytes::copy_from_slice(&caller.0)));
         Command::CreateUploadBy {
             bucket,
             key: request.key.clone(),
@@ -77,45 +77,45 @@ pub async fn handle(access: Access, request: Request) -> Reply {
             owner,
             attributes,
             checksum,
-            most,
+            most: bucket_limit,
             user: caller,
-            most_of_user,
+            most_of_user: user_limit,
         }
     };
-    let mut tries = MAX_TRIES;
-    let kept = loop {
-        let sealing = Sealing::new(&access, &request.headers).await?;
-        let kept = sse::kept(sealing.as_ref(), attributes.clone(), None)?;
-        let found = access.found();
-        let made = match sse::holds(&access, sealing.as_ref()) {
-            true => access.submit_under(&found, |bucket| command(bucket, &kept)).await?,
+    let mut attempts_left = MAX_ATTEMPTS;
+    let stored_attributes = loop {
+        let encryption = ObjectEncryption::for_request(&access, &request.headers).await?;
+        let stored_attributes = sse::encrypt_attributes(encryption.as_ref(), attributes.clone(), None)?;
+        let bucket_state = access.loaded_bucket();
+        let result = match sse::is_encryption_current(&access, encryption.as_ref()) {
+            true => access.submit_under_settings(&bucket_state, |bucket| command(bucket, &stored_attributes)).await?,
             false => Err(Rejection::SettingsChanged),
         };
-        tries -= 1;
-        match made {
-            Ok(_) => break kept,
-            Err(Rejection::SettingsChanged) if tries > 0 => {}
+        attempts_left -= 1;
+        match result {
+            Ok(_) => break stored_attributes,
+            Err(Rejection::SettingsChanged) if attempts_left > 0 => {}
             Err(Rejection::SettingsChanged) => return Err(Code::OperationAborted.into()),
             // S3 has no such limit, and so no error code for it.
             Err(Rejection::LimitExceeded) => {
                 let problem = format!(
-                    "The bucket has too many open multipart uploads: the limit is {most}. Complete or abort some."
+                    "The bucket has too many open multipart uploads: the limit is {bucket_limit}. Complete or abort some."
                 );
                 return Err(S3Error::with(Code::InvalidRequest, problem));
             }
-            Err(Rejection::TooManyUploads) => return Err(too_many(&access)),
-            Err(rejection) => return Err(group::rejected(rejection, &request.key)),
+            Err(Rejection::TooManyUploads) => return Err(too_many_uploads_error(&access)),
+            Err(rejection) => return Err(metadata::rejection_to_error(rejection, &request.key)),
         }
     };
-    let mut document = Document::new("InitiateMultipartUploadResult");
+    let mut document = XmlDocument::new("InitiateMultipartUploadResult");
     document.text("Bucket", &request.bucket).text("Key", &request.key).display("UploadId", upload);
-    let mut response = document.reply();
+    let mut response = document.into_response();
     let headers = response.headers_mut();
-    insert_abort(headers, &access.found(), &request.key, now_ms());
-    sse::insert_new(headers, &kept, &request.headers);
+    insert_abort_date(headers, &access.loaded_bucket(), &request.key, now_ms());
+    sse::insert_new_object_headers(headers, &stored_attributes, &request.headers);
     if let Some((algorithm, kind)) = checksum {
-        headers.insert(CHECKSUM_ALGORITHM, HeaderValue::from_static(name(algorithm)));
-        headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(kind_name(kind)));
+        headers.insert(CHECKSUM_ALGORITHM, HeaderValue::from_static(algorithm_name(algorithm)));
+        headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(checksum_type_name(kind)));
     }
     Ok(response)
 }
@@ -123,35 +123,37 @@ pub async fn handle(access: Access, request: Request) -> Reply {
 /// Returns how many open uploads the caller may have in the bucket's Raft group, after subtracting those in other
 /// groups; 0 means unlimited. A group that does not respond counts as having no uploads, so that its outage cannot
 /// block uploads elsewhere.
-async fn upload_limit_for_group(access: &Access) -> Result<u32, S3Error> {
-    let most = access.gateway().settings().bounds.open_uploads_per_user;
-    if most == 0 {
+async fn upload_limit_for_group(access: &BucketAccess) -> Result<u32, S3Error> {
+    let user_limit = access.gateway().settings().bounds.open_uploads_per_user;
+    if user_limit == 0 {
         return Ok(0);
     }
     let (client, user) = (access.gateway().client(access.pass()), access.caller().id);
-    let (known, name) = (access.gateway().uploads_left(), format!("{user} {}", access.entry().group));
-    if let Some(left) = known.get(&name) {
-        return Ok(left);
+    let (allowance_cache, name) =
+        (access.gateway().upload_allowances(), format!("{user} {}", access.directory_entry().group));
+    if let Some(allowance) = allowance_cache.get(&name) {
+        return Ok(allowance);
     }
-    let others: Vec<_> = client.map().metadata_groups().filter(|group| *group != access.entry().group).collect();
+    let others: Vec<_> =
+        client.map().metadata_groups().filter(|group| *group != access.directory_entry().group).collect();
     let count = |group| async move {
-        match tokio::time::timeout(COUNT_TIMEOUT, client.read(group, queries::OfUser { user })).await {
+        match tokio::time::timeout(UPLOAD_COUNT_TIMEOUT, client.read(group, queries::OfUser { user })).await {
             Ok(Ok((_, open_uploads))) => u32::try_from(open_uploads).unwrap_or(u32::MAX),
             _ => 0,
         }
     };
-    match join_all(others.into_iter().map(count)).await.into_iter().fold(most, u32::saturating_sub) {
-        0 => Err(too_many(access)),
-        left => {
-            if left >= MIN_LEFT_TO_CACHE {
-                known.insert(&name, left, COUNT_CACHE_TTL);
+    match join_all(others.into_iter().map(count)).await.into_iter().fold(user_limit, u32::saturating_sub) {
+        0 => Err(too_many_uploads_error(access)),
+        allowance => {
+            if allowance >= MIN_ALLOWANCE_TO_CACHE {
+                allowance_cache.insert(&name, allowance, COUNT_CACHE_TTL);
             }
-            Ok(left)
+            Ok(allowance)
         }
     }
 }
 
-fn too_many(access: &Access) -> S3Error {
+fn too_many_uploads_error(access: &BucketAccess) -> S3Error {
     let limit = access.gateway().settings().bounds.open_uploads_per_user;
     let problem = format!("You have too many open multipart uploads: the limit is {limit}. Complete or abort some.");
     S3Error::with(Code::InvalidRequest, problem)

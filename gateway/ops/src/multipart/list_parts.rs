@@ -1,61 +1,62 @@
 //! ListParts: lists the parts of an open upload, sorted by part number.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::gate::upload::initiator;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::gate::upload::upload_initiator;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
-use cairn_gateway_protocol::params::{Params, max_entries};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::params::{RequestParams, parse_page_limit};
+use cairn_gateway_protocol::xml::XmlDocument;
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UploadState;
 use cairn_storage_api::meta::record::{ETag, PartRecord, UploadRecord};
 
-use super::upload_id;
-use crate::bucket::list::non_empty;
-use crate::object::response::{insert_abort, kind_name, write_checksum};
+use super::parse_upload_id;
+use crate::bucket::list::non_empty_param;
+use crate::object::response::{checksum_type_name, insert_abort_date, write_checksum};
 use crate::write_user;
 
 /// One page of an upload's parts.
-struct Page {
+struct PartListPage {
     after: u16,
-    max: u32,
+    max_parts: u32,
     parts: Vec<PartRecord>,
-    more: bool,
+    is_truncated: bool,
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListParts.html>
-pub async fn handle(access: Access, request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let gateway = access.gateway();
-    let max = max_entries(&request.query, "max-parts")?;
-    let after = marker(&request.query)?;
-    let id = upload_id(&request.query)?;
+    let max_parts = parse_page_limit(&request.query, "max-parts")?;
+    let after = parse_part_marker(&request.query)?;
+    let id = parse_upload_id(&request.query)?;
     // Request at least one entry, because a metadata query need not support a limit of zero.
-    let query = |bucket| queries::Parts { bucket, key: request.key.clone(), upload: id, after, limit: max.max(1) };
-    let (upload, queries::Page { entries: mut parts, more }) = access.read(query).await?.1;
+    let query =
+        |bucket| queries::Parts { bucket, key: request.key.clone(), upload: id, after, limit: max_parts.max(1) };
+    let (upload, queries::ListingPage { entries: mut parts, more }) = access.query_bucket_group(query).await?.1;
     let UploadState::Open(upload) = upload else { return Err(no_such_upload(&id.to_string())) };
-    if max == 0 {
+    if max_parts == 0 {
         parts.clear();
     }
-    let key = sse::of_parts(&access, &upload, &request.headers, false).await?;
-    parts.iter_mut().for_each(|part| sse::open_checksum(key.as_ref(), &mut part.checksum));
-    if super::checksum::hides_default(upload.checksum, &request.headers) {
+    let data_key = sse::data_key_for_stored_parts(&access, &upload, &request.headers, false).await?;
+    parts.iter_mut().for_each(|part| sse::decrypt_checksum(data_key.as_ref(), &mut part.checksum));
+    if super::checksum::hides_default_checksum(upload.checksum, &request.headers) {
         for part in &mut parts {
-            part.checksum.take_if(|kept| kept.algorithm == checksum::DEFAULT);
+            part.checksum.take_if(|stored| stored.algorithm == checksum::DEFAULT_ALGORITHM);
         }
     }
-    let names = [gateway.display_name(initiator(&upload)).await?, gateway.display_name(upload.owner).await?];
-    let page = Page { after, max, parts, more: more && max > 0 };
-    let mut response = document(&request.bucket, &upload, &names, &page).reply();
-    insert_abort(response.headers_mut(), &access.found(), &request.key, upload.initiated_ms);
+    let names = [gateway.display_name(upload_initiator(&upload)).await?, gateway.display_name(upload.owner).await?];
+    let page = PartListPage { after, max_parts, parts, is_truncated: more && max_parts > 0 };
+    let mut response = build_document(&request.bucket, &upload, &names, &page).into_response();
+    insert_abort_date(response.headers_mut(), &access.loaded_bucket(), &request.key, upload.initiated_ms);
     Ok(response)
 }
 
 /// Parses `part-number-marker`. A value above the highest part number gives an empty page.
-fn marker(query: &Params) -> Result<u16, S3Error> {
-    let Some(text) = non_empty(query, "part-number-marker") else { return Ok(0) };
+fn parse_part_marker(query: &RequestParams) -> Result<u16, S3Error> {
+    let Some(text) = non_empty_param(query, "part-number-marker") else { return Ok(0) };
     match text.parse::<u32>() {
         Ok(number) => Ok(u16::try_from(number).unwrap_or(u16::MAX)),
         Err(_) => Err(S3Error::with(
@@ -68,20 +69,22 @@ fn marker(query: &Params) -> Result<u16, S3Error> {
 }
 
 /// Builds the response. `names` holds the display names of the upload's initiator and owner.
-fn document(bucket: &str, upload: &UploadRecord, names: &[String; 2], page: &Page) -> Document {
-    let mut document = Document::with_capacity("ListPartsResult", 1024 + 256 * page.parts.len());
+fn build_document(bucket: &str, upload: &UploadRecord, names: &[String; 2], page: &PartListPage) -> XmlDocument {
+    let mut document = XmlDocument::with_capacity("ListPartsResult", 1024 + 256 * page.parts.len());
     document.text("Bucket", bucket).text("Key", &upload.key).display("UploadId", upload.id);
-    write_user(&mut document, "Initiator", initiator(upload), &names[0]);
+    write_user(&mut document, "Initiator", upload_initiator(upload), &names[0]);
     write_user(&mut document, "Owner", upload.owner, &names[1]);
-    document.text("StorageClass", storage_class::name(&upload.attributes));
+    document.text("StorageClass", storage_class::from_attributes(&upload.attributes));
     let next = page.parts.last().map_or(page.after, |part| part.number);
     document
         .display("PartNumberMarker", page.after)
         .display("NextPartNumberMarker", next)
-        .display("MaxParts", page.max)
-        .display("IsTruncated", page.more);
+        .display("MaxParts", page.max_parts)
+        .display("IsTruncated", page.is_truncated);
     if let Some((algorithm, kind)) = upload.checksum {
-        document.text("ChecksumAlgorithm", checksum::name(algorithm)).text("ChecksumType", kind_name(kind));
+        document
+            .text("ChecksumAlgorithm", checksum::algorithm_name(algorithm))
+            .text("ChecksumType", checksum_type_name(kind));
     }
     for part in &page.parts {
         document
@@ -101,7 +104,7 @@ fn document(bucket: &str, upload: &UploadRecord, names: &[String; 2], page: &Pag
 #[cfg(test)]
 mod tests {
 
-    use cairn_storage_api::meta::record::{Attributes, Body, Checksum, ChecksumAlgorithm, ChecksumKind};
+    use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind, ObjectAttributes, StoredBody};
     use cairn_storage_base::types::{ManifestId, UploadId, UserId};
 
     use super::*;
@@ -113,7 +116,7 @@ mod tests {
             key: "a&b".into(),
             owner: UserId([2; 16]),
             initiated_ms: 0,
-            attributes: Attributes::default(),
+            attributes: ObjectAttributes::default(),
             checksum: Some((ChecksumAlgorithm::Crc32, ChecksumKind::FullObject)),
         };
         let part = PartRecord {
@@ -127,10 +130,10 @@ mod tests {
                 kind: ChecksumKind::FullObject,
                 value: vec![0; 4].into(),
             }),
-            body: Body::Empty,
+            body: StoredBody::Empty,
         };
-        let page = Page { after: 2, max: 1, parts: vec![part], more: true };
-        let shown = document("bucket", &upload, &["Ann", "Ben"].map(str::to_owned), &page).finish();
+        let page = PartListPage { after: 2, max_parts: 1, parts: vec![part], is_truncated: true };
+        let xml = build_document("bucket", &upload, &["Ann", "Ben"].map(str::to_owned), &page).finish();
         for expected in [
             "<Key>a&amp;b</Key>",
             "<Initiator><ID>02020202020202020202020202020202</ID><DisplayName>Ann</DisplayName></Initiator>",
@@ -140,13 +143,13 @@ mod tests {
             "<Part><PartNumber>3</PartNumber><LastModified>1994-11-06T08:49:37.000Z</LastModified>",
             "<Size>5</Size><ChecksumCRC32>AAAAAA==</ChecksumCRC32></Part>",
         ] {
-            assert!(shown.contains(expected), "{expected} in {shown}");
+            assert!(xml.contains(expected), "{expected} in {xml}");
         }
     }
 
     #[test]
-    fn a_marker_past_the_last_part_number_is_taken() {
-        let marker = |text: &str| marker(&Params(vec![("part-number-marker".into(), text.into())]));
+    fn a_marker_past_the_last_part_number_is_accepted() {
+        let marker = |text: &str| parse_part_marker(&RequestParams(vec![("part-number-marker".into(), text.into())]));
         assert_eq!(marker("").unwrap(), 0);
         assert_eq!(marker("17").unwrap(), 17);
         assert_eq!(marker("2000000000").unwrap(), u16::MAX);

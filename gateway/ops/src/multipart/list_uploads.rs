@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::gate::upload::initiator;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::gate::upload::upload_initiator;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::{Params, max_entries};
-use cairn_gateway_protocol::xml::{Document, Encoding};
+use cairn_gateway_protocol::params::{RequestParams, parse_page_limit};
+use cairn_gateway_protocol::xml::{KeyEncoding, XmlDocument};
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::queries::Page;
+use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry};
 use cairn_storage_api::meta::record::UploadRecord;
 use cairn_storage_base::types::{UploadId, UserId};
 
-use crate::bucket::list::{encoding, non_empty, with_need};
-use crate::object::response::kind_name;
+use crate::bucket::list::{effective_encoding, non_empty_param, parse_encoding_type};
+use crate::object::response::checksum_type_name;
 use crate::write_user;
 
 /// The query parameters of a ListMultipartUploads request.
@@ -28,31 +28,31 @@ struct ListUploadsParams {
     delimiter: Option<String>,
     key_marker: String,
     upload_id_marker: String,
-    max: u32,
+    max_uploads: u32,
     /// The encoding of keys and prefixes in the response.
-    encoding: Encoding,
+    encoding: KeyEncoding,
 }
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListMultipartUploads.html>
-pub async fn handle(access: Access, request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let gateway = access.gateway();
-    let mut asked = ListUploadsParams::from_query(&request.query)?;
-    let (from, after_upload) = asked.from()?;
+    let mut params = ListUploadsParams::from_query(&request.query)?;
+    let (from, after_upload) = params.start_position()?;
     let query = |bucket| queries::Uploads {
         bucket,
-        prefix: asked.prefix.clone(),
-        delimiter: asked.delimiter.clone(),
+        prefix: params.prefix.clone(),
+        delimiter: params.delimiter.clone(),
         from: from.clone(),
         after_upload,
         // Request at least one entry, because a metadata query need not support a limit of zero.
-        limit: asked.max.max(1),
+        limit: params.max_uploads.max(1),
     };
-    let Page { mut entries, more } = access.read(query).await?.1;
-    if asked.max == 0 {
+    let ListingPage { mut entries, more } = access.query_bucket_group(query).await?.1;
+    if params.max_uploads == 0 {
         entries.clear();
     }
-    asked.encoding = with_need(
-        asked.encoding,
+    params.encoding = effective_encoding(
+        params.encoding,
         &request.query,
         entries.iter().map(|entry| match entry {
             UploadEntry::Upload(upload) => upload.key.as_str(),
@@ -62,30 +62,30 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let mut names = BTreeMap::new();
     for entry in &entries {
         let UploadEntry::Upload(upload) = entry else { continue };
-        for user in [upload.owner, initiator(upload)] {
-            if let Entry::Vacant(place) = names.entry(user) {
-                place.insert(gateway.display_name(user).await?);
+        for user in [upload.owner, upload_initiator(upload)] {
+            if let Entry::Vacant(vacant) = names.entry(user) {
+                vacant.insert(gateway.display_name(user).await?);
             }
         }
     }
-    Ok(document(&request.bucket, &asked, &entries, more && asked.max > 0, &names).reply())
+    Ok(build_document(&request.bucket, &params, &entries, more && params.max_uploads > 0, &names).into_response())
 }
 
 impl ListUploadsParams {
-    fn from_query(query: &Params) -> Result<Self, S3Error> {
+    fn from_query(query: &RequestParams) -> Result<Self, S3Error> {
         let text = |name| query.get(name).unwrap_or_default().to_owned();
         Ok(Self {
             prefix: text("prefix"),
-            delimiter: non_empty(query, "delimiter"),
+            delimiter: non_empty_param(query, "delimiter"),
             key_marker: text("key-marker"),
             upload_id_marker: text("upload-id-marker"),
-            max: max_entries(query, "max-uploads")?,
-            encoding: encoding(query)?,
+            max_uploads: parse_page_limit(query, "max-uploads")?,
+            encoding: parse_encoding_type(query)?,
         })
     }
 
     /// Returns the position at which the listing resumes. A marker that is a common prefix skips all keys under it.
-    fn from(&self) -> Result<(ListFrom, Option<UploadId>), S3Error> {
+    fn start_position(&self) -> Result<(ListFrom, Option<UploadId>), S3Error> {
         if self.key_marker.is_empty() {
             return Ok((ListFrom::Start, None));
         }
@@ -109,55 +109,62 @@ impl ListUploadsParams {
     }
 }
 
-fn document(
+fn build_document(
     bucket: &str,
-    asked: &ListUploadsParams,
+    params: &ListUploadsParams,
     entries: &[UploadEntry],
     more: bool,
     names: &BTreeMap<UserId, String>,
-) -> Document {
-    let mut document = Document::with_capacity("ListMultipartUploadsResult", 1024 + 512 * entries.len());
+) -> XmlDocument {
+    let mut document = XmlDocument::with_capacity("ListMultipartUploadsResult", 1024 + 512 * entries.len());
     document
         .text("Bucket", bucket)
-        .encoded("KeyMarker", &asked.key_marker, asked.encoding)
-        .text("UploadIdMarker", &asked.upload_id_marker);
+        .encoded_text("KeyMarker", &params.key_marker, params.encoding)
+        .text("UploadIdMarker", &params.upload_id_marker);
     // S3 sends these elements on the last page too.
     let (key, upload) = match entries.last().filter(|_| more) {
         Some(UploadEntry::Upload(upload)) => (upload.key.as_str(), upload.id.to_string()),
         Some(UploadEntry::CommonPrefix(prefix)) => (prefix.as_str(), String::new()),
         None => ("", String::new()),
     };
-    document.encoded("NextKeyMarker", key, asked.encoding).text("NextUploadIdMarker", &upload);
-    document.encoded("Prefix", &asked.prefix, asked.encoding);
-    if let Some(delimiter) = &asked.delimiter {
-        document.encoded("Delimiter", delimiter, asked.encoding);
+    document.encoded_text("NextKeyMarker", key, params.encoding).text("NextUploadIdMarker", &upload);
+    document.encoded_text("Prefix", &params.prefix, params.encoding);
+    if let Some(delimiter) = &params.delimiter {
+        document.encoded_text("Delimiter", delimiter, params.encoding);
     }
-    if asked.encoding != Encoding::Plain {
+    if params.encoding != KeyEncoding::Plain {
         document.text("EncodingType", "url");
     }
-    document.display("MaxUploads", asked.max).display("IsTruncated", more);
+    document.display("MaxUploads", params.max_uploads).display("IsTruncated", more);
     for entry in entries {
         if let UploadEntry::Upload(upload) = entry {
-            write_upload(&mut document, upload, asked.encoding, names);
+            write_upload(&mut document, upload, params.encoding, names);
         }
     }
     for entry in entries {
         if let UploadEntry::CommonPrefix(prefix) = entry {
-            document.open("CommonPrefixes").encoded("Prefix", prefix, asked.encoding).close();
+            document.open("CommonPrefixes").encoded_text("Prefix", prefix, params.encoding).close();
         }
     }
     document
 }
 
-fn write_upload(document: &mut Document, upload: &UploadRecord, encoding: Encoding, names: &BTreeMap<UserId, String>) {
-    document.open("Upload").encoded("Key", &upload.key, encoding).display("UploadId", upload.id);
-    for (role, user) in [("Initiator", initiator(upload)), ("Owner", upload.owner)] {
+fn write_upload(
+    document: &mut XmlDocument,
+    upload: &UploadRecord,
+    encoding: KeyEncoding,
+    names: &BTreeMap<UserId, String>,
+) {
+    document.open("Upload").encoded_text("Key", &upload.key, encoding).display("UploadId", upload.id);
+    for (role, user) in [("Initiator", upload_initiator(upload)), ("Owner", upload.owner)] {
         write_user(document, role, user, names.get(&user).map_or("", String::as_str));
     }
-    let class = storage_class::name(&upload.attributes);
+    let class = storage_class::from_attributes(&upload.attributes);
     document.text("StorageClass", class).time("Initiated", upload.initiated_ms);
     if let Some((algorithm, kind)) = upload.checksum {
-        document.text("ChecksumAlgorithm", checksum::name(algorithm)).text("ChecksumType", kind_name(kind));
+        document
+            .text("ChecksumAlgorithm", checksum::algorithm_name(algorithm))
+            .text("ChecksumType", checksum_type_name(kind));
     }
     document.close();
 }
@@ -165,31 +172,36 @@ fn write_upload(document: &mut Document, upload: &UploadRecord, encoding: Encodi
 #[cfg(test)]
 mod tests {
 
-    use cairn_storage_api::meta::record::Attributes;
+    use cairn_storage_api::meta::record::ObjectAttributes;
 
     use super::*;
 
-    fn asked(pairs: &[(&str, &str)]) -> ListUploadsParams {
+    fn parse_params(pairs: &[(&str, &str)]) -> ListUploadsParams {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        ListUploadsParams::from_query(&Params(pairs)).unwrap()
+        ListUploadsParams::from_query(&RequestParams(pairs)).unwrap()
     }
 
     #[test]
     fn markers_select_the_start_position() {
         let id = UploadId([7; 16]);
         let key = |key: &str| ListFrom::AfterKey(key.to_owned());
-        assert_eq!(asked(&[]).from().unwrap(), (ListFrom::Start, None));
-        assert_eq!(asked(&[("upload-id-marker", &id.to_string())]).from().unwrap(), (ListFrom::Start, None));
-        assert_eq!(asked(&[("key-marker", "a/")]).from().unwrap(), (key("a/"), None));
-        let both = asked(&[("key-marker", "a"), ("upload-id-marker", &id.to_string())]);
-        assert_eq!(both.from().unwrap(), (key("a"), Some(id)));
-        let wrong = asked(&[("key-marker", "a"), ("upload-id-marker", "x")]);
-        assert_eq!(wrong.from().unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(parse_params(&[]).start_position().unwrap(), (ListFrom::Start, None));
+        assert_eq!(
+            parse_params(&[("upload-id-marker", &id.to_string())]).start_position().unwrap(),
+            (ListFrom::Start, None)
+        );
+        assert_eq!(parse_params(&[("key-marker", "a/")]).start_position().unwrap(), (key("a/"), None));
+        let both = parse_params(&[("key-marker", "a"), ("upload-id-marker", &id.to_string())]);
+        assert_eq!(both.start_position().unwrap(), (key("a"), Some(id)));
+        let wrong = parse_params(&[("key-marker", "a"), ("upload-id-marker", "x")]);
+        assert_eq!(wrong.start_position().unwrap_err().code, Code::InvalidArgument);
     }
 
     #[test]
     fn a_common_prefix_as_marker_skips_all_below_it() {
-        let from = |prefix, marker| asked(&[("prefix", prefix), ("delimiter", "/"), ("key-marker", marker)]).from();
+        let from = |prefix, marker| {
+            parse_params(&[("prefix", prefix), ("delimiter", "/"), ("key-marker", marker)]).start_position()
+        };
         let below = |prefix: &str| (ListFrom::AfterPrefix(prefix.to_owned()), None);
         assert_eq!(from("", "a/").unwrap(), below("a/"));
         assert_eq!(from("a/", "a/b/").unwrap(), below("a/b/"));
@@ -206,23 +218,23 @@ mod tests {
                 key: key.to_owned(),
                 owner: UserId([2; 16]),
                 initiated_ms: 0,
-                attributes: Attributes::default(),
+                attributes: ObjectAttributes::default(),
                 checksum: None,
             })
         };
         let names = BTreeMap::from([(UserId([2; 16]), "Ann".to_owned())]);
-        let asked = asked(&[("delimiter", "/"), ("encoding-type", "url"), ("max-uploads", "2")]);
+        let params = parse_params(&[("delimiter", "/"), ("encoding-type", "url"), ("max-uploads", "2")]);
         let entries = [UploadEntry::CommonPrefix("a b/".into()), upload("c d")];
-        let shown = document("bucket", &asked, &entries, true, &names).finish();
+        let xml = build_document("bucket", &params, &entries, true, &names).finish();
         for expected in [
             "<NextKeyMarker>c%20d</NextKeyMarker><NextUploadIdMarker>07070707070707070707070707070707<",
             "<MaxUploads>2</MaxUploads><IsTruncated>true</IsTruncated><Upload><Key>c%20d</Key>",
             "<Owner><ID>02020202020202020202020202020202</ID><DisplayName>Ann</DisplayName></Owner>",
             "<CommonPrefixes><Prefix>a%20b/</Prefix></CommonPrefixes>",
         ] {
-            assert!(shown.contains(expected), "{expected} in {shown}");
+            assert!(xml.contains(expected), "{expected} in {xml}");
         }
-        let last = document("bucket", &asked, &entries, false, &names).finish();
+        let last = build_document("bucket", &params, &entries, false, &names).finish();
         assert!(last.contains("<NextKeyMarker></NextKeyMarker><NextUploadIdMarker></NextUploadIdMarker>"));
     }
 }

@@ -18,9 +18,9 @@ mod recompute;
 
 use std::sync::Arc;
 
-use cairn_gateway_core::gate::{Access, upload};
+use cairn_gateway_core::gate::{BucketAccess, upload};
 use cairn_gateway_protocol::error::{S3Error, no_such_upload};
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::params::RequestParams;
 use cairn_storage_api::meta::query::UploadState;
 use cairn_storage_api::meta::record::{DirectoryEntry, UploadRecord};
 use cairn_storage_base::types::UploadId;
@@ -29,7 +29,7 @@ use cairn_storage_base::types::UploadId;
 ///
 /// # Errors
 /// `NoSuchUpload` if the id is malformed.
-fn upload_id(query: &Params) -> Result<UploadId, S3Error> {
+fn parse_upload_id(query: &RequestParams) -> Result<UploadId, S3Error> {
     let text = query.get("uploadId").unwrap_or_default();
     text.parse().map_err(|_| no_such_upload(text))
 }
@@ -38,10 +38,10 @@ fn upload_id(query: &Params) -> Result<UploadId, S3Error> {
 ///
 /// # Errors
 /// `NoSuchUpload` if the upload is unknown or completed; `AccessDenied`.
-async fn open_upload(access: &Access, id: UploadId) -> Result<(Arc<DirectoryEntry>, UploadRecord), S3Error> {
-    match upload::upload(access, id).await? {
+async fn load_open_upload(access: &BucketAccess, id: UploadId) -> Result<(Arc<DirectoryEntry>, UploadRecord), S3Error> {
+    match upload::fetch_upload_state(access, id).await? {
         (entry, UploadState::Open(upload)) => {
-            access.admit_to_upload(&upload)?;
+            access.authorize_adding_to_upload(&upload)?;
             Ok((entry, *upload))
         }
         (_, UploadState::Unknown | UploadState::Completed(_)) => Err(no_such_upload(&id.to_string())),

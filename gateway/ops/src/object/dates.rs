@@ -2,7 +2,7 @@
 //!
 //! Source: RFC 9110, section 5.6.7.
 
-use cairn_gateway_protocol::xml::trim;
+use cairn_gateway_protocol::xml::trim_xml_whitespace;
 use time::format_description::BorrowedFormatItem;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
@@ -23,7 +23,7 @@ const ASCTIME: &[BorrowedFormatItem<'_>] =
 
 /// Parses a date in any of HTTP's three formats into seconds since the Unix epoch.
 pub fn parse_http_date(text: &str) -> Option<i64> {
-    let text = trim(text);
+    let text = trim_xml_whitespace(text);
     let date = PrimitiveDateTime::parse(text, IMF_FIXDATE)
         .or_else(|_| PrimitiveDateTime::parse(text, ASCTIME))
         .ok()
@@ -33,7 +33,8 @@ pub fn parse_http_date(text: &str) -> Option<i64> {
 
 /// Parses an HTTP date or an ISO 8601 date, as found in the body of DeleteObjects.
 pub fn parse_any_date(text: &str) -> Option<i64> {
-    parse_http_date(text).or_else(|| Some(OffsetDateTime::parse(trim(text), &Rfc3339).ok()?.unix_timestamp()))
+    parse_http_date(text)
+        .or_else(|| Some(OffsetDateTime::parse(trim_xml_whitespace(text), &Rfc3339).ok()?.unix_timestamp()))
 }
 
 /// Parses an RFC 850 date. As in POSIX, two-digit years below 70 are in the 21st century.
@@ -60,7 +61,7 @@ mod tests {
     #[test]
     fn written_values_round_trip() {
         for seconds in [0, 784_111_777, 1_767_225_599, 4_102_444_800] {
-            let text = cairn_gateway_protocol::xml::http_date(seconds * 1000 + 999);
+            let text = cairn_gateway_protocol::xml::format_http_date(seconds * 1000 + 999);
             assert_eq!(parse_http_date(text.to_str().unwrap()), i64::try_from(seconds).ok(), "{text:?}");
         }
     }

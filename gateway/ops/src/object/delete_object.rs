@@ -1,157 +1,172 @@
 //! DeleteObject: removes a version or adds a delete marker, if the request's conditions hold.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::acl::Asked;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::acl::RequestedAcl;
 use cairn_gateway_protocol::error::{self, Code, S3Error};
-use cairn_gateway_protocol::lock::wants_bypass;
-use cairn_storage_api::meta::command::{DeleteTarget, Deletion, WriteCondition};
-use cairn_storage_api::meta::commands::{MaybeReplica, Written};
+use cairn_gateway_protocol::lock::requests_governance_bypass;
+use cairn_storage_api::meta::command::{DeleteOutcome, DeleteTarget, WriteCondition};
+use cairn_storage_api::meta::commands::{MaybeReplica, ReplicaWriteOutcome};
 use cairn_storage_api::meta::record::VersionSelector;
 use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::UnixMillis;
 use futures::future::Either;
 use http::HeaderMap;
 
-use super::conditions::{delete_condition, header_name, precondition_failed};
+use super::conditions::{condition_header_name, parse_delete_condition, precondition_failed_error};
 use super::dates::parse_any_date;
-use super::{force_delete, group, replica, version};
+use super::{force_delete, metadata, replica, version};
 use crate::no_content;
 
 /// The IAM action required to delete a version that is locked in `GOVERNANCE` mode.
-pub(crate) const BYPASS: &str = "s3:BypassGovernanceRetention";
+pub(crate) const BYPASS_GOVERNANCE_ACTION: &str = "s3:BypassGovernanceRetention";
 
 const IF_MATCH_TIME: &str = "x-amz-if-match-last-modified-time";
 const IF_MATCH_SIZE: &str = "x-amz-if-match-size";
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteObject.html>
-pub async fn handle(access: Access, request: Request) -> Reply {
-    let which = request.version.which()?;
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+    let selector = request.version.to_selector()?;
     let target = DeleteTarget {
         key: access.key().to_owned(),
-        condition: delete_condition(&request.headers)?,
-        modified_ms: header(&request.headers, IF_MATCH_TIME, modified_ms)?,
-        size: header(&request.headers, IF_MATCH_SIZE, |text| text.parse().ok())?,
+        condition: parse_delete_condition(&request.headers)?,
+        modified_ms: parse_optional_header(&request.headers, IF_MATCH_TIME, parse_modified_ms)?,
+        size: parse_optional_header(&request.headers, IF_MATCH_SIZE, |text| text.parse().ok())?,
     };
-    let marks = replica::marks(&access, &request)?;
-    if let Some(marks) = &marks {
-        replica::admit(&access, Some(marks), replica::REPLICATE_DELETE).await?;
-        let is_supported = marks.replica.is_none() && target.modified_ms.is_none() && target.size.is_none();
-        if which != VersionSelector::Current || target.demands() && !is_supported {
+    let provenance = replica::parse_write_provenance(&access, &request)?;
+    if let Some(provenance) = &provenance {
+        replica::authorize_replica(&access, Some(provenance), replica::REPLICATE_DELETE).await?;
+        let is_supported = provenance.replica.is_none() && target.modified_ms.is_none() && target.size.is_none();
+        if selector != VersionSelector::Current || target.has_precondition() && !is_supported {
             let problem =
                 "The copy of a delete marker cannot have a version id, or a condition but an import's If-Match.";
             return Err(S3Error::with(Code::InvalidArgument, problem));
         }
     }
-    if target.demands() {
-        access.admit_to_read_version(&target.key, &request.version).await?;
+    if target.has_precondition() {
+        access.authorize_read_version(&target.key, &request.version).await?;
     }
-    if let Some(marks) = &marks {
-        return Box::pin(receive_marker(&access, marks, &target.condition)).await;
+    if let Some(provenance) = &provenance {
+        return Box::pin(receive_delete_marker(&access, provenance, &target.condition)).await;
     }
-    if which == VersionSelector::Current && force_delete::is_requested(&request.headers) {
-        Box::pin(force_delete::check(&access)).await?;
+    if selector == VersionSelector::Current && force_delete::is_requested(&request.headers) {
+        Box::pin(force_delete::reject_prefix_delete(&access)).await?;
     }
-    let bypass = wants_bypass(&request.headers);
-    if bypass {
-        access.also(BYPASS, &target.key).await?;
+    let bypass_governance = requests_governance_bypass(&request.headers);
+    if bypass_governance {
+        access.authorize_also(BYPASS_GOVERNANCE_ACTION, &target.key).await?;
     }
-    let deletion = match <[_; 1]>::try_from(send(&access, &[(target.clone(), which)], bypass).await?) {
-        Ok([result]) => check_outcome(result, &target)?,
-        Err(results) => return Err(error::unexpected_response(&results)),
-    };
+    let deletion =
+        match <[_; 1]>::try_from(submit_deletes(&access, &[(target.clone(), selector)], bypass_governance).await?) {
+            Ok([result]) => map_delete_result(result, &target)?,
+            Err(results) => return Err(error::unexpected_response(&results)),
+        };
     let mut response = no_content();
     let headers = response.headers_mut();
-    if let Deletion::Removed { version, null, .. } | Deletion::Marked { version, null } = deletion {
-        version::insert(headers, version::VERSION_ID, &access.found(), (version, null));
+    if let DeleteOutcome::Removed { version, null, .. } | DeleteOutcome::Marked { version, null } = deletion {
+        version::insert_version_header(headers, version::VERSION_ID, &access.loaded_bucket(), (version, null));
     }
-    if let Deletion::Removed { marker: true, .. } | Deletion::Marked { .. } = deletion {
-        version::insert_marker(headers);
+    if let DeleteOutcome::Removed { marker: true, .. } | DeleteOutcome::Marked { .. } = deletion {
+        version::insert_delete_marker(headers);
     }
     Ok(response)
 }
 
 /// Adds a replicated or imported delete marker, unless the key already has it.
-async fn receive_marker(access: &Access, marks: &replica::Marks, condition: &WriteCondition) -> Reply {
-    let mark =
-        marks.arrival.map(Either::Left).or(marks.replica.as_ref().map(Either::Right)).ok_or(Code::InvalidArgument)?;
+async fn receive_delete_marker(
+    access: &BucketAccess,
+    provenance: &replica::WriteProvenance,
+    condition: &WriteCondition,
+) -> HandlerResult {
+    let marker_origin = provenance
+        .arrival
+        .map(Either::Left)
+        .or(provenance.replica.as_ref().map(Either::Right))
+        .ok_or(Code::InvalidArgument)?;
     let command = |bucket| {
-        let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&Asked::Nothing));
-        MaybeReplica(match mark {
+        let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&RequestedAcl::Nothing));
+        MaybeReplica(match marker_origin {
             Either::Left(arrival) => Either::Left(commands::ReceiveMarker {
                 bucket,
                 key,
                 owner,
                 condition: condition.clone(),
-                replica: marks.replica.clone(),
+                replica: provenance.replica.clone(),
                 arrival,
             }),
             Either::Right(replica) => Either::Right(commands::Mark { bucket, key, owner, replica: replica.clone() }),
         })
     };
-    let rejected = |rejection| match rejection {
-        Rejection::Invalid => replica::not_versioned(),
-        rejection => group::rejected_write(rejection, access.key(), condition),
+    let to_s3_error = |rejection| match rejection {
+        Rejection::Invalid => replica::unversioned_bucket_error(),
+        rejection => metadata::write_rejection_to_error(rejection, access.key(), condition),
     };
-    let marker = match access.submit(command).await?.1.map_err(rejected)? {
-        Written::AlreadyReplicated(version) => version,
-        Written::New(results) => match results[..] {
-            [Ok(Deletion::Marked { version, null })] => (!null).then_some(version),
+    let marker = match access.submit_command(command).await?.1.map_err(to_s3_error)? {
+        ReplicaWriteOutcome::AlreadyReplicated(version) => version,
+        ReplicaWriteOutcome::New(results) => match results[..] {
+            [Ok(DeleteOutcome::Marked { version, null })] => (!null).then_some(version),
             // An import into a bucket without versioning.
             [Ok(_)] => return Ok(no_content()),
             _ => return Err(error::unexpected_response(&results)),
         },
     };
     let mut response = no_content();
-    version::insert_replica(response.headers_mut(), marker);
-    version::insert_marker(response.headers_mut());
+    version::insert_replica_version_id(response.headers_mut(), marker);
+    version::insert_delete_marker(response.headers_mut());
     Ok(response)
 }
 
 /// Sends the delete command to the bucket's Raft group and returns one result per object or version to delete.
-pub(super) async fn send(
-    access: &Access,
+pub(super) async fn submit_deletes(
+    access: &BucketAccess,
     targets: &[(DeleteTarget, VersionSelector)],
-    bypass: bool,
-) -> Result<Vec<Result<Deletion, Rejection>>, S3Error> {
+    bypass_governance: bool,
+) -> Result<Vec<Result<DeleteOutcome, Rejection>>, S3Error> {
     let command = |bucket| {
-        let (owner, _) = access.new_object_owner_and_acl(&Asked::Nothing);
-        commands::DeleteVersions { bucket, owner, targets: targets.to_vec(), bypass }
+        let (owner, _) = access.new_object_owner_and_acl(&RequestedAcl::Nothing);
+        commands::DeleteVersions { bucket, owner, targets: targets.to_vec(), bypass: bypass_governance }
     };
-    match access.submit(command).await?.1 {
+    match access.submit_command(command).await?.1 {
         Ok(results) if results.len() == targets.len() => Ok(results),
         Ok(results) => Err(error::unexpected_response(&results)),
-        Err(rejection) => Err(group::rejected(rejection, "")),
+        Err(rejection) => Err(metadata::rejection_to_error(rejection, "")),
     }
 }
 
 /// Maps the result of deleting one object or version to S3 semantics: a missing key is not an error unless `If-Match`
 /// was given.
-pub(super) fn check_outcome(result: Result<Deletion, Rejection>, target: &DeleteTarget) -> Result<Deletion, S3Error> {
+pub(super) fn map_delete_result(
+    result: Result<DeleteOutcome, Rejection>,
+    target: &DeleteTarget,
+) -> Result<DeleteOutcome, S3Error> {
     match result {
         Ok(deletion) => Ok(deletion),
-        Err(Rejection::NoSuchKey) if target.condition == WriteCondition::Always => Ok(Deletion::Nothing),
+        Err(Rejection::NoSuchKey) if target.condition == WriteCondition::Always => Ok(DeleteOutcome::Nothing),
         Err(Rejection::PreconditionFailed) => {
             // The rejection does not say which of several conditions failed, so all are named.
-            let sent = [
-                header_name(&target.condition),
+            let condition_headers = [
+                condition_header_name(&target.condition),
                 target.modified_ms.and(Some(IF_MATCH_TIME)),
                 target.size.and(Some(IF_MATCH_SIZE)),
             ];
-            Err(precondition_failed(&sent.into_iter().flatten().collect::<Vec<_>>().join(",")))
+            Err(precondition_failed_error(&condition_headers.into_iter().flatten().collect::<Vec<_>>().join(",")))
         }
-        Err(rejection) => Err(group::rejected(rejection, &target.key)),
+        Err(rejection) => Err(metadata::rejection_to_error(rejection, &target.key)),
     }
 }
 
 /// Parses a date into Unix milliseconds, truncated to the second. A date before 1970 maps to a value that matches no
 /// object.
-pub(super) fn modified_ms(text: &str) -> Option<UnixMillis> {
+pub(super) fn parse_modified_ms(text: &str) -> Option<UnixMillis> {
     let seconds = u64::try_from(parse_any_date(text)?).ok();
     Some(seconds.and_then(|seconds| seconds.checked_mul(1000)).unwrap_or(u64::MAX))
 }
 
-fn header<T>(headers: &HeaderMap, name: &'static str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, S3Error> {
+fn parse_optional_header<T>(
+    headers: &HeaderMap,
+    name: &'static str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<Option<T>, S3Error> {
     let Some(value) = headers.get(name) else { return Ok(None) };
     value.to_str().ok().and_then(|text| parse(text.trim())).map(Some).ok_or_else(|| {
         S3Error::from(Code::InvalidArgument)
@@ -166,12 +181,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_key_fails_only_where_if_match_asks_for_it() {
+    fn a_missing_key_fails_only_with_if_match() {
         let code = |condition, result| {
             let target = DeleteTarget { key: "k".into(), condition, modified_ms: None, size: Some(3) };
-            check_outcome(result, &target).map(drop).map_err(|error| error.code)
+            map_delete_result(result, &target).map(drop).map_err(|error| error.code)
         };
-        assert_eq!(code(WriteCondition::Always, Ok(Deletion::Nothing)), Ok(()));
+        assert_eq!(code(WriteCondition::Always, Ok(DeleteOutcome::Nothing)), Ok(()));
         assert_eq!(code(WriteCondition::Always, Err(Rejection::NoSuchKey)), Ok(()));
         assert_eq!(code(WriteCondition::Exists, Err(Rejection::NoSuchKey)), Err(Code::NoSuchKey));
         assert_eq!(code(WriteCondition::Always, Err(Rejection::PreconditionFailed)), Err(Code::PreconditionFailed));
@@ -179,8 +194,8 @@ mod tests {
 
     #[test]
     fn a_time_before_1970_matches_no_object() {
-        assert_eq!(modified_ms("Sun, 06 Nov 1994 08:49:37 GMT"), Some(784_111_777_000));
-        assert_eq!(modified_ms("1969-12-31T23:59:59Z"), Some(u64::MAX));
-        assert_eq!(modified_ms("soon"), None);
+        assert_eq!(parse_modified_ms("Sun, 06 Nov 1994 08:49:37 GMT"), Some(784_111_777_000));
+        assert_eq!(parse_modified_ms("1969-12-31T23:59:59Z"), Some(u64::MAX));
+        assert_eq!(parse_modified_ms("soon"), None);
     }
 }

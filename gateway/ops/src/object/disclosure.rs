@@ -2,8 +2,8 @@
 //!
 //! Source: Amazon S3 API Reference, GetObject and HeadObject.
 
-use cairn_gateway_core::gate::Access;
-use cairn_storage_api::meta::record::{Label, VersionRecord};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_storage_api::meta::record::{VersionLabel, VersionRecord};
 use http::HeaderMap;
 
 /// The Object Lock response headers, grouped by the IAM action required to see them.
@@ -13,11 +13,11 @@ const LOCK_HEADERS: [(&str, &[&str]); 2] = [
 ];
 
 /// Removes the Object Lock headers that the caller may not read.
-pub fn hide_lock(access: &Access, object: &VersionRecord, headers: &mut HeaderMap) {
-    if object.attributes.label(Label::Lock).is_none() {
+pub fn redact_lock_headers(access: &BucketAccess, object: &VersionRecord, headers: &mut HeaderMap) {
+    if object.attributes.label(VersionLabel::Lock).is_none() {
         return;
     }
-    for (_, names) in LOCK_HEADERS.into_iter().filter(|(action, _)| !access.may_also(action, object)) {
+    for (_, names) in LOCK_HEADERS.into_iter().filter(|(action, _)| !access.is_also_allowed(action, object)) {
         for name in names {
             headers.remove(*name);
         }

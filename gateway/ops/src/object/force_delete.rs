@@ -3,19 +3,19 @@
 //! Cairn does not implement it. Applications also set the header for single objects, so it is refused only where an
 //! ordinary delete would leave other objects behind. A versioned key gets a delete marker, as in S3.
 
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::ListFrom;
 use http::{HeaderMap, HeaderName};
 
-const HEADER: &str = "x-minio-force-delete";
+const FORCE_DELETE_HEADER: &str = "x-minio-force-delete";
 
-const REFUSAL: &str = "Cairn does not implement the forced delete of a prefix. Delete each object, \
+const NOT_IMPLEMENTED_MESSAGE: &str = "Cairn does not implement the forced delete of a prefix. Delete each object, \
                        for example with `mc rm --recursive --force`.";
 
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
-    let value = headers.get(const { HeaderName::from_static(HEADER) });
+    let value = headers.get(const { HeaderName::from_static(FORCE_DELETE_HEADER) });
     value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
@@ -23,16 +23,16 @@ pub(super) fn is_requested(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// `NotImplemented` if the key is a prefix of other objects.
-pub(super) async fn check(access: &Access) -> Result<(), S3Error> {
-    if is_prefix(access).await? {
-        return Err(S3Error::with(Code::NotImplemented, REFUSAL).detail("Header", HEADER));
+pub(super) async fn reject_prefix_delete(access: &BucketAccess) -> Result<(), S3Error> {
+    if is_prefix_of_other_keys(access).await? {
+        return Err(S3Error::with(Code::NotImplemented, NOT_IMPLEMENTED_MESSAGE).detail("Header", FORCE_DELETE_HEADER));
     }
     Ok(())
 }
 
-async fn is_prefix(access: &Access) -> Result<bool, S3Error> {
+async fn is_prefix_of_other_keys(access: &BucketAccess) -> Result<bool, S3Error> {
     let key = access.key();
-    match access.missing(Code::NoSuchKey.into()).await {
+    match access.missing_key_error(Code::NoSuchKey.into()).await {
         error if error.code == Code::NoSuchKey => {}
         // The response must not reveal other keys to a caller who may not list them.
         error if error.code == Code::AccessDenied => return Ok(key.ends_with('/')),
@@ -45,5 +45,5 @@ async fn is_prefix(access: &Access) -> Result<bool, S3Error> {
         from: ListFrom::AfterKey(key.to_owned()),
         limit: 1,
     };
-    Ok(!access.read(query).await?.1.entries.is_empty())
+    Ok(!access.query_bucket_group(query).await?.1.entries.is_empty())
 }

@@ -1,56 +1,57 @@
 //! GetObject: fetches the object's metadata and the location of its bytes in one query, then streams the bytes.
 
-use cairn_gateway_core::encryption::Customer;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_storage_api::meta::query::{Wanted, WantedBytes};
+use cairn_gateway_core::encryption::CustomerKey;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes};
 use cairn_storage_base::types::now_ms;
 
 use super::overrides::HeaderOverrides;
-use super::response::{RequestedBytes, ServedBytes, build_response};
-use super::{conditions, disclosure, group, lineage, locate, range, tagging};
+use super::response::{RequestedBytes, ServedBytes, build_object_response};
+use super::{conditions, disclosure, lineage, locate, metadata, range, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
 ///
 /// Conditions are evaluated before any data is read.
-pub async fn handle(access: Access, request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let overrides = HeaderOverrides::from_request(&request, access.gateway().has_minio_defaults())?;
     let gateway = access.gateway();
-    let mut asked = RequestedBytes::from_request(&request)?;
-    let customer = Customer::from_headers(&request.headers, || access.is_confidential())?;
-    let get = |wanted| group::open(&access, wanted, customer.as_ref());
-    let wanted = match asked {
-        RequestedBytes::Whole => Wanted::All,
-        RequestedBytes::Range(wanted) => wanted,
-        RequestedBytes::Part(number) => Wanted::Part(number),
+    let mut requested = RequestedBytes::from_request(&request)?;
+    let customer_key = CustomerKey::from_headers(&request.headers, || access.is_transport_confidential())?;
+    let load_object = |selection| metadata::load_and_unseal(&access, selection, customer_key.as_ref());
+    let selection = match requested {
+        RequestedBytes::Whole => ByteSelection::All,
+        RequestedBytes::Range(selection) => selection,
+        RequestedBytes::Part(number) => ByteSelection::Part(number),
     };
-    let (mut entry, mut object) = get(wanted).await?;
+    let (mut entry, mut object) = load_object(selection).await?;
     conditions::check_read_conditions(&request.headers, &object.record, now_ms())?;
-    if matches!(asked, RequestedBytes::Range(_)) && !conditions::range_applies(&request.headers, &object.record) {
+    if matches!(requested, RequestedBytes::Range(_)) && !conditions::range_applies(&request.headers, &object.record) {
         // `If-Range` does not match, so the client's partial copy is stale: return the whole object.
-        asked = RequestedBytes::Whole;
-        (entry, object) = get(Wanted::All).await?;
+        requested = RequestedBytes::Whole;
+        (entry, object) = load_object(ByteSelection::All).await?;
         conditions::check_read_conditions(&request.headers, &object.record, now_ms())?;
     }
-    if let RequestedBytes::Range(wanted) = asked
-        && range::is_suffix_of_empty_object(wanted, object.record.size)
+    if let RequestedBytes::Range(selection) = requested
+        && range::is_suffix_of_empty_object(selection, object.record.size)
     {
-        let given = ServedBytes { span: None, part: None };
-        let mut response = build_response(&request, &access.found(), &object.record, RequestedBytes::Whole, &given);
+        let served = ServedBytes { span: None, part: None };
+        let mut response =
+            build_object_response(&request, &access.loaded_bucket(), &object.record, RequestedBytes::Whole, &served);
         overrides.apply(response.headers_mut())?;
-        disclosure::hide_lock(&access, &object.record, response.headers_mut());
+        disclosure::redact_lock_headers(&access, &object.record, response.headers_mut());
         return Ok(response);
     }
-    if object.bytes == WantedBytes::Unsatisfiable {
-        return Err(asked.unsatisfiable(&request, &object.record));
+    if object.bytes == LocatedBytes::Unsatisfiable {
+        return Err(requested.unsatisfiable_error(&request, &object.record));
     }
-    let found = locate::find(&object.record, object.bytes, object.key)?;
-    let given = ServedBytes { span: found.span, part: found.part };
-    let mut response = build_response(&request, &access.found(), &object.record, asked, &given);
+    let located = locate::locate_bytes(&object.record, object.bytes, object.key)?;
+    let served = ServedBytes { span: located.span, part: located.part };
+    let mut response = build_object_response(&request, &access.loaded_bucket(), &object.record, requested, &served);
     overrides.apply(response.headers_mut())?;
-    disclosure::hide_lock(&access, &object.record, response.headers_mut());
-    lineage::insert(&access, &request.headers, &object.record, response.headers_mut());
-    tagging::insert_count(&access, &request.version, &object.record, response.headers_mut());
-    *response.body_mut() = found.place.open(gateway.data(), entry.group).await?;
+    disclosure::redact_lock_headers(&access, &object.record, response.headers_mut());
+    lineage::insert_lineage_headers(&access, &request.headers, &object.record, response.headers_mut());
+    tagging::insert_tag_count(&access, &request.version, &object.record, response.headers_mut());
+    *response.body_mut() = located.location.into_body(gateway.data_path(), entry.group).await?;
     Ok(response)
 }

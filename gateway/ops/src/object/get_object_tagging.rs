@@ -1,19 +1,19 @@
 //! GetObjectTagging: returns an object's tag set, which may be empty.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::tags::TagSet;
 use cairn_gateway_protocol::xml::write_tagging;
-use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::Label;
+use cairn_storage_api::meta::query::ByteSelection;
+use cairn_storage_api::meta::record::VersionLabel;
 
-use super::{group, version};
+use super::{metadata, version};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObjectTagging.html>
-pub async fn handle(access: Access, _: Request) -> Reply {
-    let (_, object) = group::get(&access, Wanted::Nothing).await?;
-    let tags = Tags::decode(object.record.attributes.label(Label::Tags))?;
-    let mut response = write_tagging(&tags).reply();
-    version::insert_of(response.headers_mut(), &access.found(), &object.record);
+pub async fn handle(access: BucketAccess, _: GatewayRequest) -> HandlerResult {
+    let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
+    let tags = TagSet::decode(object.record.attributes.label(VersionLabel::Tags))?;
+    let mut response = write_tagging(&tags).into_response();
+    version::insert_version_id(response.headers_mut(), &access.loaded_bucket(), &object.record);
     Ok(response)
 }

@@ -1,59 +1,65 @@
 //! HeadObject: returns GetObject's headers without the body. Reads no chunks.
 
-use cairn_gateway_core::encryption::Customer;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::encryption::CustomerKey;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::error;
-use cairn_gateway_protocol::lineage::{FIND_COPY, from_header};
-use cairn_storage_api::meta::query::{Wanted, WantedBytes};
+use cairn_gateway_protocol::lineage::{FIND_COPY_HEADER, parse_lineage_header};
+use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes};
 use cairn_storage_base::types::now_ms;
 
 use super::overrides::HeaderOverrides;
-use super::response::{RequestedBytes, ServedBytes, build_response};
-use super::{conditions, disclosure, group, lineage, range, tagging};
+use super::response::{RequestedBytes, ServedBytes, build_object_response};
+use super::{conditions, disclosure, lineage, metadata, range, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadObject.html>
-pub async fn handle(access: Access, request: Request) -> Reply {
-    if let Some(wanted) = from_header(&request.headers, FIND_COPY)?.filter(|_| lineage::is_ordered(&access)) {
-        return Box::pin(lineage::find_copy(&access, wanted)).await;
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
+    if let Some(selection) =
+        parse_lineage_header(&request.headers, FIND_COPY_HEADER)?.filter(|_| lineage::orders_by_lineage(&access))
+    {
+        return Box::pin(lineage::handle_find_copy(&access, selection)).await;
     }
     let overrides = HeaderOverrides::from_request(&request, access.gateway().has_minio_defaults())?;
-    let mut asked = RequestedBytes::from_request(&request)?;
-    let wanted = match asked {
-        RequestedBytes::Part(number) => Wanted::PartHead(number),
-        RequestedBytes::Whole | RequestedBytes::Range(_) => Wanted::Nothing,
+    let mut requested = RequestedBytes::from_request(&request)?;
+    let selection = match requested {
+        RequestedBytes::Part(number) => ByteSelection::PartHead(number),
+        RequestedBytes::Whole | RequestedBytes::Range(_) => ByteSelection::Nothing,
     };
-    let customer = Customer::from_headers(&request.headers, || access.is_confidential())?;
+    let customer_key = CustomerKey::from_headers(&request.headers, || access.is_transport_confidential())?;
     let mode = request.headers.get("x-amz-checksum-mode");
     let object = match mode.is_some_and(|mode| mode.as_bytes().eq_ignore_ascii_case(b"enabled")) {
-        true => group::open(&access, wanted, customer.as_ref()).await?.1,
-        false => group::open_metadata(&access, wanted, customer.as_ref()).await?,
+        true => metadata::load_and_unseal(&access, selection, customer_key.as_ref()).await?.1,
+        false => metadata::load_and_unseal_metadata(&access, selection, customer_key.as_ref()).await?,
     };
     let record = object.record;
     conditions::check_read_conditions(&request.headers, &record, now_ms())?;
-    if let RequestedBytes::Range(wanted) = asked
+    if let RequestedBytes::Range(selection) = requested
         && (!conditions::range_applies(&request.headers, &record)
-            || range::is_suffix_of_empty_object(wanted, record.size))
+            || range::is_suffix_of_empty_object(selection, record.size))
     {
-        asked = RequestedBytes::Whole;
+        requested = RequestedBytes::Whole;
     }
-    let given = match (asked, object.bytes) {
-        (RequestedBytes::Whole, _) => ServedBytes { span: range::resolve(Wanted::All, record.size), part: None },
-        (RequestedBytes::Range(wanted), _) => match range::resolve(wanted, record.size) {
+    let served = match (requested, object.bytes) {
+        (RequestedBytes::Whole, _) => {
+            ServedBytes { span: range::resolve_range(ByteSelection::All, record.size), part: None }
+        }
+        (RequestedBytes::Range(selection), _) => match range::resolve_range(selection, record.size) {
             Some(span) => ServedBytes { span: Some(span), part: None },
-            None => return Err(asked.unsatisfiable(&request, &record)),
+            None => return Err(requested.unsatisfiable_error(&request, &record)),
         },
         (
             RequestedBytes::Part(_),
-            WantedBytes::Inline { first, last, part, .. } | WantedBytes::Chunks { first, last, part, .. },
+            LocatedBytes::Inline { first, last, part, .. } | LocatedBytes::Chunks { first, last, part, .. },
         ) => ServedBytes { span: (first <= last).then_some((first, last)), part },
-        (RequestedBytes::Part(_), WantedBytes::Unsatisfiable) => return Err(asked.unsatisfiable(&request, &record)),
-        (RequestedBytes::Part(_), bytes @ WantedBytes::Nothing) => return Err(error::unexpected_response(&bytes)),
+        (RequestedBytes::Part(_), LocatedBytes::Unsatisfiable) => {
+            return Err(requested.unsatisfiable_error(&request, &record));
+        }
+        (RequestedBytes::Part(_), bytes @ LocatedBytes::Nothing) => return Err(error::unexpected_response(&bytes)),
     };
-    let mut response = build_response(&request, &access.found(), &record, asked, &given);
+    let mut response = build_object_response(&request, &access.loaded_bucket(), &record, requested, &served);
     overrides.apply(response.headers_mut())?;
-    disclosure::hide_lock(&access, &record, response.headers_mut());
-    lineage::insert(&access, &request.headers, &record, response.headers_mut());
-    tagging::insert_count(&access, &request.version, &record, response.headers_mut());
+    disclosure::redact_lock_headers(&access, &record, response.headers_mut());
+    lineage::insert_lineage_headers(&access, &request.headers, &record, response.headers_mut());
+    tagging::insert_tag_count(&access, &request.version, &record, response.headers_mut());
     Ok(response)
 }

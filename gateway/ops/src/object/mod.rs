@@ -24,9 +24,9 @@ pub(crate) mod conditions;
 pub(super) mod dates;
 mod disclosure;
 mod force_delete;
-pub mod group;
 pub(crate) mod lineage;
 pub mod locate;
+pub mod metadata;
 mod overrides;
 pub mod range;
 pub(crate) mod replica;
@@ -38,32 +38,32 @@ pub mod version;
 #[cfg(test)]
 mod flow_test;
 
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_protocol::error::{Code, S3Error};
 
 /// Maximum size of a single PutObject or part: 5 GiB.
 pub(super) const MAX_PUT_LEN: u64 = 5 << 30;
 
 /// Checks a body's declared length against the maximum size of a PutObject or part, before its first byte is read.
-pub(crate) fn check_put_length(access: &Access, length: u64) -> Result<(), S3Error> {
-    check_length(length, max_put_length(access))
+pub(crate) fn check_put_length(access: &BucketAccess, length: u64) -> Result<(), S3Error> {
+    check_max_length(length, max_put_length(access))
 }
 
 /// Returns the maximum body size, in bytes.
-pub(crate) fn max_put_length(access: &Access) -> u64 {
+pub(crate) fn max_put_length(access: &BucketAccess) -> u64 {
     MAX_PUT_LEN.min(access.gateway().settings().max_object_len)
 }
 
 /// Checks the total length of a multipart or appended object against the configured maximum object size.
-pub(crate) fn check_object_length(access: &Access, length: u64) -> Result<(), S3Error> {
-    check_length(length, access.gateway().settings().max_object_len)
+pub(crate) fn check_object_length(access: &BucketAccess, length: u64) -> Result<(), S3Error> {
+    check_max_length(length, access.gateway().settings().max_object_len)
 }
 
-fn check_length(length: u64, most: u64) -> Result<(), S3Error> {
-    if length <= most {
+fn check_max_length(length: u64, max_length: u64) -> Result<(), S3Error> {
+    if length <= max_length {
         return Ok(());
     }
     Err(S3Error::from(Code::EntityTooLarge)
         .detail("ProposedSize", length.to_string())
-        .detail("MaxSizeAllowed", most.to_string()))
+        .detail("MaxSizeAllowed", max_length.to_string()))
 }

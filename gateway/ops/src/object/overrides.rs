@@ -6,18 +6,18 @@
 //!
 //! Source: Amazon S3 API Reference, GetObject and HeadObject.
 
-use cairn_gateway_core::request::Request;
-use cairn_gateway_protocol::attributes::{self, DISPOSITION_OVERRIDE, OVERRIDES};
+use cairn_gateway_core::request::GatewayRequest;
+use cairn_gateway_protocol::attributes::{self, DISPOSITION_OVERRIDE, RESPONSE_OVERRIDES};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::params::RequestParams;
 use http::HeaderMap;
 use http::header::CONTENT_DISPOSITION;
 
-const ANONYMOUS_REFUSAL: &str = "Request specific response headers cannot be used for anonymous GET requests.";
+const ANONYMOUS_OVERRIDE_MESSAGE: &str = "Request specific response headers cannot be used for anonymous GET requests.";
 
 /// A request's overrides, which its caller may use.
 pub(super) struct HeaderOverrides<'a> {
-    query: &'a Params,
+    query: &'a RequestParams,
     is_anonymous: bool,
     minio_defaults: bool,
 }
@@ -27,11 +27,11 @@ impl<'a> HeaderOverrides<'a> {
     ///
     /// # Errors
     /// `InvalidRequest`.
-    pub(super) fn from_request(request: &'a Request, minio_defaults: bool) -> Result<Self, S3Error> {
+    pub(super) fn from_request(request: &'a GatewayRequest, minio_defaults: bool) -> Result<Self, S3Error> {
         let is_anonymous = request.caller.is_anonymous();
         let is_refused = |name: &str| request.query.has(name) && !(minio_defaults && name == DISPOSITION_OVERRIDE);
-        if is_anonymous && OVERRIDES.iter().any(|(name, _)| is_refused(name)) {
-            return Err(S3Error::with(Code::InvalidRequest, ANONYMOUS_REFUSAL));
+        if is_anonymous && RESPONSE_OVERRIDES.iter().any(|(name, _)| is_refused(name)) {
+            return Err(S3Error::with(Code::InvalidRequest, ANONYMOUS_OVERRIDE_MESSAGE));
         }
         Ok(Self { query: &request.query, is_anonymous, minio_defaults })
     }
@@ -65,8 +65,8 @@ impl<'a> HeaderOverrides<'a> {
 /// if it is requested.
 fn may_replace_anonymously(stored: &[u8], requested: &[u8]) -> bool {
     let has_type = |disposition: &[u8], expected: &[u8]| {
-        let found = disposition.split(|byte| *byte == b';').next().unwrap_or_default();
-        found.trim_ascii().eq_ignore_ascii_case(expected)
+        let disposition_type = disposition.split(|byte| *byte == b';').next().unwrap_or_default();
+        disposition_type.trim_ascii().eq_ignore_ascii_case(expected)
     };
     has_type(stored, b"inline") || has_type(requested, b"attachment")
 }

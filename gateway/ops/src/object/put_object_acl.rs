@@ -2,37 +2,37 @@
 //! is accepted.
 
 use axum::body::Body;
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::acl::Asked;
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_protocol::acl::RequestedAcl;
 use cairn_gateway_protocol::error::Code;
-use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::Label;
+use cairn_storage_api::meta::query::ByteSelection;
+use cairn_storage_api::meta::record::VersionLabel;
 use http::Response;
 
-use super::group;
+use super::metadata;
 use crate::acl;
 
 /// Maximum attempts when the object is replaced concurrently.
-const ATTEMPTS: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectAcl.html>
-pub async fn handle(mut access: Access, mut request: Request) -> Reply {
-    let (asked, named) = acl::wanted(&access, &mut request).await?;
-    access.resolve_acl(&asked).await?;
-    for _ in 0..ATTEMPTS {
-        let (_, object) = group::get(&access, Wanted::Nothing).await?;
-        let found = access.found();
-        if !found.ownership.has_acls() {
-            acl::check_owners(&access, (&asked, named.as_deref())).await?;
+pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> HandlerResult {
+    let (requested_acl, claimed_owner) = acl::read_requested_acl(&access, &mut request).await?;
+    access.reauthorize_with_acl(&requested_acl).await?;
+    for _ in 0..MAX_ATTEMPTS {
+        let (_, object) = metadata::load_version(&access, ByteSelection::Nothing).await?;
+        let bucket = access.loaded_bucket();
+        if !bucket.ownership.has_acls() {
+            acl::check_owner_only_acl(&access, (&requested_acl, claimed_owner.as_deref())).await?;
             return Ok(Response::new(Body::empty()));
         }
         let owner = object.record.owner;
-        let list = acl::resolve((&asked, named.as_deref()), owner, found.entry.owner)?;
-        access.gateway().check_grantees(&list).await?;
-        let value = list.encode(owner);
-        found.check_acl(&Asked::Grants(list))?;
-        if group::set_label(&access, &found, &object.record, Label::Acl, value).await? {
+        let new_acl = acl::build_acl((&requested_acl, claimed_owner.as_deref()), owner, bucket.entry.owner)?;
+        access.gateway().check_grantees_exist(&new_acl).await?;
+        let value = new_acl.encode(owner);
+        bucket.check_acl(&RequestedAcl::Grants(new_acl))?;
+        if metadata::replace_label(&access, &bucket, &object.record, VersionLabel::Acl, value).await? {
             return Ok(Response::new(Body::empty()));
         }
     }

@@ -3,48 +3,50 @@
 //! Sources: RFC 9110, section 14; Amazon S3 API Reference, GetObject and UploadPartCopy.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_api::meta::query::Wanted;
+use cairn_storage_api::meta::query::ByteSelection;
 
 /// The offsets of a range's first and last byte, inclusive.
-pub type Span = (u64, u64);
+pub type ByteSpan = (u64, u64);
 
 /// Parses a `Range` header. Returns `None` in the cases where S3 returns the whole object: multiple ranges, another
 /// unit, invalid syntax (including spaces), or a last byte before the first.
-pub fn parse_range(text: &str) -> Option<Wanted> {
+pub fn parse_range(text: &str) -> Option<ByteSelection> {
     let (unit, range) = text.split_once('=')?;
     if !unit.eq_ignore_ascii_case("bytes") {
         return None;
     }
     match range.split_once('-')? {
-        ("", last) => Some(Wanted::Suffix(number(last)?)),
-        (first, "") => Some(Wanted::From(number(first)?)),
+        ("", last) => Some(ByteSelection::Suffix(parse_offset(last)?)),
+        (first, "") => Some(ByteSelection::From(parse_offset(first)?)),
         (first, last) => {
-            let (first, last) = (number(first)?, number(last)?);
-            (first <= last).then_some(Wanted::Between(first, last))
+            let (first, last) = (parse_offset(first)?, parse_offset(last)?);
+            (first <= last).then_some(ByteSelection::Between(first, last))
         }
     }
 }
 
 /// Resolves a range against an object of `size` bytes. Returns `None` if the range is unsatisfiable. Do not pass a part
 /// number, which would resolve to the whole object.
-pub fn resolve(wanted: Wanted, size: u64) -> Option<Span> {
+pub fn resolve_range(selection: ByteSelection, size: u64) -> Option<ByteSpan> {
     let end = size.checked_sub(1)?;
-    match wanted {
-        Wanted::From(first) => (first <= end).then_some((first, end)),
-        Wanted::Between(first, last) => (first <= end && first <= last).then_some((first, last.min(end))),
-        Wanted::Suffix(count) => (count > 0).then(|| (size.saturating_sub(count), end)),
-        Wanted::All | Wanted::Nothing | Wanted::Part(_) | Wanted::PartHead(_) => Some((0, end)),
+    match selection {
+        ByteSelection::From(first) => (first <= end).then_some((first, end)),
+        ByteSelection::Between(first, last) => (first <= end && first <= last).then_some((first, last.min(end))),
+        ByteSelection::Suffix(count) => (count > 0).then(|| (size.saturating_sub(count), end)),
+        ByteSelection::All | ByteSelection::Nothing | ByteSelection::Part(_) | ByteSelection::PartHead(_) => {
+            Some((0, end))
+        }
     }
 }
 
-/// Returns whether `wanted` is a suffix range of an empty object, for which S3 returns an empty 200. Parquet readers,
+/// Returns whether `selection` is a suffix range of an empty object, for which S3 returns an empty 200. Parquet readers,
 /// which read the end of a file first, depend on that response. Any other range of an empty object is unsatisfiable.
-pub fn is_suffix_of_empty_object(wanted: Wanted, size: u64) -> bool {
-    size == 0 && matches!(wanted, Wanted::Suffix(1..))
+pub fn is_suffix_of_empty_object(selection: ByteSelection, size: u64) -> bool {
+    size == 0 && matches!(selection, ByteSelection::Suffix(1..))
 }
 
 /// Formats the value of `Content-Range`.
-pub fn content_range((first, last): Span, size: u64) -> String {
+pub fn format_content_range((first, last): ByteSpan, size: u64) -> String {
     format!("bytes {first}-{last}/{size}")
 }
 
@@ -52,10 +54,10 @@ pub fn content_range((first, last): Span, size: u64) -> String {
 ///
 /// # Errors
 /// `InvalidArgument` for any other form.
-pub fn parse_copy_range(text: &str) -> Result<Span, S3Error> {
+pub fn parse_copy_range(text: &str) -> Result<ByteSpan, S3Error> {
     let parse = || {
         let (first, last) = text.strip_prefix("bytes=")?.split_once('-')?;
-        let (first, last) = (number(first)?, number(last)?);
+        let (first, last) = (parse_offset(first)?, parse_offset(last)?);
         (first <= last).then_some((first, last))
     };
     parse().ok_or_else(|| {
@@ -73,7 +75,7 @@ pub fn parse_copy_range(text: &str) -> Result<Span, S3Error> {
 ///
 /// # Errors
 /// `InvalidArgument` if the range extends past the end of the source.
-pub fn within((first, last): Span, size: u64) -> Result<Span, S3Error> {
+pub fn check_copy_range((first, last): ByteSpan, size: u64) -> Result<ByteSpan, S3Error> {
     if last < size {
         return Ok((first, last));
     }
@@ -84,7 +86,7 @@ pub fn within((first, last): Span, size: u64) -> Result<Span, S3Error> {
 }
 
 /// Parses a string of digits. Values too large for 64 bits saturate, which puts them past the end of any object.
-fn number(text: &str) -> Option<u64> {
+fn parse_offset(text: &str) -> Option<u64> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -100,13 +102,13 @@ mod tests {
 
     #[test]
     fn the_three_forms_of_a_range_are_read() {
-        assert_eq!(parse_range("bytes=0-0"), Some(Wanted::Between(0, 0)));
-        assert_eq!(parse_range("bytes=4-7"), Some(Wanted::Between(4, 7)));
-        assert_eq!(parse_range("bytes=4-"), Some(Wanted::From(4)));
-        assert_eq!(parse_range("bytes=-7"), Some(Wanted::Suffix(7)));
-        assert_eq!(parse_range("bytes=-0"), Some(Wanted::Suffix(0)));
-        assert_eq!(parse_range("Bytes=1-2"), Some(Wanted::Between(1, 2)));
-        assert_eq!(parse_range("bytes=0-99999999999999999999999"), Some(Wanted::Between(0, u64::MAX)));
+        assert_eq!(parse_range("bytes=0-0"), Some(ByteSelection::Between(0, 0)));
+        assert_eq!(parse_range("bytes=4-7"), Some(ByteSelection::Between(4, 7)));
+        assert_eq!(parse_range("bytes=4-"), Some(ByteSelection::From(4)));
+        assert_eq!(parse_range("bytes=-7"), Some(ByteSelection::Suffix(7)));
+        assert_eq!(parse_range("bytes=-0"), Some(ByteSelection::Suffix(0)));
+        assert_eq!(parse_range("Bytes=1-2"), Some(ByteSelection::Between(1, 2)));
+        assert_eq!(parse_range("bytes=0-99999999999999999999999"), Some(ByteSelection::Between(0, u64::MAX)));
     }
 
     #[test]
@@ -139,15 +141,18 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_an_empty_object_is_in_a_range() {
-        for wanted in [Wanted::From(0), Wanted::Between(0, 0), Wanted::Suffix(5)] {
-            assert_eq!(resolve(wanted, 0), None);
+    fn no_range_of_an_empty_object_is_satisfiable() {
+        for selection in [ByteSelection::From(0), ByteSelection::Between(0, 0), ByteSelection::Suffix(5)] {
+            assert_eq!(resolve_range(selection, 0), None);
         }
-        assert!(is_suffix_of_empty_object(Wanted::Suffix(5), 0));
-        for (wanted, size) in
-            [(Wanted::From(0), 0), (Wanted::Between(0, 0), 0), (Wanted::Suffix(0), 0), (Wanted::Suffix(5), 1)]
-        {
-            assert!(!is_suffix_of_empty_object(wanted, size));
+        assert!(is_suffix_of_empty_object(ByteSelection::Suffix(5), 0));
+        for (selection, size) in [
+            (ByteSelection::From(0), 0),
+            (ByteSelection::Between(0, 0), 0),
+            (ByteSelection::Suffix(0), 0),
+            (ByteSelection::Suffix(5), 1),
+        ] {
+            assert!(!is_suffix_of_empty_object(selection, size));
         }
     }
 
@@ -171,19 +176,19 @@ mod tests {
 
     #[test]
     fn a_copied_range_must_lie_within_its_source() {
-        assert_eq!(within((0, 4), 5).ok(), Some((0, 4)));
-        assert_eq!(within((4, 4), 5).ok(), Some((4, 4)));
-        assert_eq!(within((0, 5), 5).unwrap_err().code, Code::InvalidArgument);
-        assert_eq!(within((0, 0), 0).unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(check_copy_range((0, 4), 5).ok(), Some((0, 4)));
+        assert_eq!(check_copy_range((4, 4), 5).ok(), Some((4, 4)));
+        assert_eq!(check_copy_range((0, 5), 5).unwrap_err().code, Code::InvalidArgument);
+        assert_eq!(check_copy_range((0, 0), 0).unwrap_err().code, Code::InvalidArgument);
     }
 
     /// The bytes of a range, one by one.
-    fn model(wanted: Wanted, size: u64) -> Vec<u64> {
+    fn model_offsets(selection: ByteSelection, size: u64) -> Vec<u64> {
         (0..size)
-            .filter(|at| match wanted {
-                Wanted::From(first) => *at >= first,
-                Wanted::Between(first, last) => (first..=last).contains(at),
-                Wanted::Suffix(count) => *at + count >= size,
+            .filter(|at| match selection {
+                ByteSelection::From(first) => *at >= first,
+                ByteSelection::Between(first, last) => (first..=last).contains(at),
+                ByteSelection::Suffix(count) => *at + count >= size,
                 _ => true,
             })
             .collect()
@@ -191,7 +196,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_range_holds_the_bytes_that_a_model_says(
+        fn a_resolved_range_matches_the_model(
             first in 0u64..40, last in 0u64..40, form in 0..3, size in 0u64..32,
         ) {
             let text = match form {
@@ -201,10 +206,10 @@ mod tests {
             };
             match parse_range(&text) {
                 None => prop_assert!(form == 0 && last < first),
-                Some(wanted) => {
-                    let span = resolve(wanted, size);
+                Some(selection) => {
+                    let span = resolve_range(selection, size);
                     let bytes: Vec<u64> = span.map_or_else(Vec::new, |(first, last)| (first..=last).collect());
-                    prop_assert_eq!(model(wanted, size), bytes);
+                    prop_assert_eq!(model_offsets(selection, size), bytes);
                 }
             }
         }

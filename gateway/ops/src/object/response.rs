@@ -2,22 +2,22 @@
 
 use axum::body::Body;
 use cairn_gateway_core::bucket::Bucket;
-use cairn_gateway_core::request::Request;
+use cairn_gateway_core::request::GatewayRequest;
 use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::Version;
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::operation::RequestedVersion;
+use cairn_gateway_protocol::params::RequestParams;
 use cairn_gateway_protocol::url_encoding::url_encode;
-use cairn_gateway_protocol::xml::{Document, MAX_PARTS, http_date};
+use cairn_gateway_protocol::xml::{MAX_PARTS, XmlDocument, format_http_date};
 use cairn_gateway_protocol::{attributes, checksum, lock, replica};
-use cairn_storage_api::meta::lifecycle::{self, Calendar};
-use cairn_storage_api::meta::query::{PartOfObject, Wanted};
-use cairn_storage_api::meta::record::{Checksum, ChecksumKind, ETag, Label, VersionRecord};
+use cairn_storage_api::meta::lifecycle::{self, LifecycleClock};
+use cairn_storage_api::meta::query::{ByteSelection, SelectedPart};
+use cairn_storage_api::meta::record::{Checksum, ChecksumKind, ETag, VersionLabel, VersionRecord};
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderName, LAST_MODIFIED, RANGE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
-use super::conditions::quoted;
-use super::range::{Span, content_range, parse_range};
+use super::conditions::quote_etag;
+use super::range::{ByteSpan, format_content_range, parse_range};
 use super::version;
 
 const CHECKSUM_MODE: HeaderName = HeaderName::from_static("x-amz-checksum-mode");
@@ -26,14 +26,14 @@ const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
 const PARTS_COUNT: HeaderName = HeaderName::from_static("x-amz-mp-parts-count");
 
 /// The day length (24 hours) used to compute the lifecycle expiration and abort dates that are reported to clients.
-const CALENDAR: Calendar = Calendar { now_ms: 0, day_ms: 24 * 60 * 60 * 1000 };
+const LIFECYCLE_CALENDAR: LifecycleClock = LifecycleClock { now_ms: 0, day_ms: 24 * 60 * 60 * 1000 };
 
 /// Which bytes a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestedBytes {
     Whole,
-    /// A byte range: `Wanted::From`, `Wanted::Between` or `Wanted::Suffix`.
-    Range(Wanted),
+    /// A byte range: `ByteSelection::From`, `ByteSelection::Between` or `ByteSelection::Suffix`.
+    Range(ByteSelection),
     Part(u16),
 }
 
@@ -42,14 +42,14 @@ impl RequestedBytes {
     ///
     /// # Errors
     /// `InvalidArgument` for an invalid part number, `InvalidRequest` if both a part and a range are requested.
-    pub fn from_request(request: &Request) -> Result<Self, S3Error> {
+    pub fn from_request(request: &GatewayRequest) -> Result<Self, S3Error> {
         let range = request.headers.get(RANGE);
         match (request.query.get("partNumber"), range) {
             (Some(_), Some(_)) => Err(S3Error::with(
                 Code::InvalidRequest,
                 "Cannot specify both Range header and partNumber query parameter",
             )),
-            (Some(_), None) => Ok(Self::Part(part_number(&request.query)?)),
+            (Some(_), None) => Ok(Self::Part(parse_part_number(&request.query)?)),
             (None, range) => {
                 Ok(range.and_then(|range| parse_range(range.to_str().ok()?)).map_or(Self::Whole, Self::Range))
             }
@@ -57,17 +57,17 @@ impl RequestedBytes {
     }
 
     /// Returns the error for a range or part that the object does not have.
-    pub fn unsatisfiable(self, request: &Request, record: &VersionRecord) -> S3Error {
+    pub fn unsatisfiable_error(self, request: &GatewayRequest, record: &VersionRecord) -> S3Error {
         let size = record.size;
         match self {
-            Self::Part(number) => no_such_part(number, record),
+            Self::Part(number) => no_such_part_error(number, record),
             Self::Whole | Self::Range(_) => {
                 let range = request.headers.get(RANGE).and_then(|range| range.to_str().ok()).unwrap_or_default();
                 let error = S3Error::from(Code::InvalidRange)
                     .detail("RangeRequested", range)
                     .detail("ActualObjectSize", size.to_string());
                 match HeaderValue::try_from(format!("bytes */{size}")) {
-                    Ok(value) => error.header(CONTENT_RANGE, value),
+                    Ok(value) => error.with_header(CONTENT_RANGE, value),
                     Err(_) => error,
                 }
             }
@@ -79,21 +79,24 @@ impl RequestedBytes {
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub fn part_number(query: &Params) -> Result<u16, S3Error> {
-    part_number_within(query, MAX_PARTS)
+pub fn parse_part_number(query: &RequestParams) -> Result<u16, S3Error> {
+    parse_part_number_up_to(query, MAX_PARTS)
 }
 
-/// Parses `partNumber` for a part that is being uploaded: 1 to `most`.
+/// Parses `partNumber` for a part that is being uploaded: 1 to `max_parts`.
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub fn part_number_within(query: &Params, most: usize) -> Result<u16, S3Error> {
+pub fn parse_part_number_up_to(query: &RequestParams, max_parts: usize) -> Result<u16, S3Error> {
     let text = query.get("partNumber").unwrap_or_default();
-    let number = text.parse().ok().filter(|number| (1..=most).contains(&usize::from(*number)));
+    let number = text.parse().ok().filter(|number| (1..=max_parts).contains(&usize::from(*number)));
     number.ok_or_else(|| {
-        S3Error::with(Code::InvalidArgument, format!("Part number must be an integer between 1 and {most}, inclusive"))
-            .detail("ArgumentName", "partNumber")
-            .detail("ArgumentValue", text)
+        S3Error::with(
+            Code::InvalidArgument,
+            format!("Part number must be an integer between 1 and {max_parts}, inclusive"),
+        )
+        .detail("ArgumentName", "partNumber")
+        .detail("ArgumentValue", text)
     })
 }
 
@@ -101,43 +104,43 @@ pub fn part_number_within(query: &Params, most: usize) -> Result<u16, S3Error> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServedBytes {
     /// The offsets of the first and last byte served; `None` for an empty object or part.
-    pub span: Option<Span>,
-    pub part: Option<PartOfObject>,
+    pub span: Option<ByteSpan>,
+    pub part: Option<SelectedPart>,
 }
 
 /// Builds the status and headers of a GET or HEAD response. The caller adds the body of a GET.
-pub fn build_response(
-    request: &Request,
-    found: &Bucket,
+pub fn build_object_response(
+    request: &GatewayRequest,
+    bucket: &Bucket,
     record: &VersionRecord,
-    asked: RequestedBytes,
-    given: &ServedBytes,
+    requested: RequestedBytes,
+    served: &ServedBytes,
 ) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
     // The capacity also covers the headers that are later added to every response.
     headers.reserve(12);
-    attributes::to_headers(&record.attributes, headers);
+    attributes::insert_attribute_headers(&record.attributes, headers);
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    headers.insert(LAST_MODIFIED, http_date(record.modified_ms));
+    headers.insert(LAST_MODIFIED, format_http_date(record.modified_ms));
     insert_etag(&record.etag, headers);
-    version::insert_of(headers, found, record);
-    lock::insert(headers, record.attributes.label(Label::Lock));
-    encryption::insert(headers, &record.attributes, &request.headers);
+    version::insert_version_id(headers, bucket, record);
+    lock::insert_lock_headers(headers, record.attributes.label(VersionLabel::Lock));
+    encryption::insert_encryption_headers(headers, &record.attributes, &request.headers);
     // As in S3, a request for a specific version gets no expiration date, even if that version is the current one.
-    if request.version == Version::Current {
-        insert_expiration(headers, found, &request.key, record);
+    if request.version == RequestedVersion::Current {
+        insert_expiration(headers, bucket, &request.key, record);
     }
-    storage_class::insert(headers, &record.attributes);
-    replica::insert_status(headers, &record.attributes);
-    let length = given.span.map_or(0, |(first, last)| last - first + 1);
+    storage_class::insert_header(headers, &record.attributes);
+    replica::insert_replication_status(headers, &record.attributes);
+    let length = served.span.map_or(0, |(first, last)| last - first + 1);
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
-    insert_requested_checksum(&request.headers, record, asked, given, headers);
-    if let (Some(part), Some(_)) = (&given.part, record.etag.parts) {
+    insert_requested_checksum(&request.headers, record, requested, served, headers);
+    if let (Some(part), Some(_)) = (&served.part, record.etag.parts) {
         headers.insert(PARTS_COUNT, HeaderValue::from(part.count));
     }
-    if let (RequestedBytes::Range(_) | RequestedBytes::Part(_), Some(span)) = (asked, given.span)
-        && let Ok(value) = HeaderValue::try_from(content_range(span, record.size))
+    if let (RequestedBytes::Range(_) | RequestedBytes::Part(_), Some(span)) = (requested, served.span)
+        && let Ok(value) = HeaderValue::try_from(format_content_range(span, record.size))
     {
         headers.insert(CONTENT_RANGE, value);
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
@@ -146,22 +149,25 @@ pub fn build_response(
 }
 
 /// Adds the date on which the bucket's lifecycle will abort an upload initiated at `initiated_ms`, and the rule's id.
-pub fn insert_abort(headers: &mut HeaderMap, found: &Bucket, key: &str, initiated_ms: u64) {
-    let ends = found.lifecycle.iter().filter_map(|rule| Some((rule.aborts_at(key, initiated_ms, CALENDAR)?, rule)));
-    let Some((end, rule)) = ends.min_by_key(|(end, _)| *end) else { return };
-    headers.insert("x-amz-abort-date", http_date(end));
+pub fn insert_abort_date(headers: &mut HeaderMap, bucket: &Bucket, key: &str, initiated_ms: u64) {
+    let due_dates = bucket
+        .lifecycle
+        .iter()
+        .filter_map(|rule| Some((rule.abort_time(key, initiated_ms, LIFECYCLE_CALENDAR)?, rule)));
+    let Some((due_ms, rule)) = due_dates.min_by_key(|(due_ms, _)| *due_ms) else { return };
+    headers.insert("x-amz-abort-date", format_http_date(due_ms));
     if let Ok(id) = HeaderValue::from_str(&rule.id) {
         headers.insert("x-amz-abort-rule-id", id);
     }
 }
 
 /// Adds `x-amz-expiration`: the date on which the bucket's lifecycle expires the object, and the rule's id.
-pub fn insert_expiration(headers: &mut HeaderMap, found: &Bucket, key: &str, record: &VersionRecord) {
-    let tags = record.attributes.label(Label::Tags);
-    let rules = found.lifecycle.iter().filter(|rule| lifecycle::has_tags(tags, &rule.tags));
-    let ends = rules.filter_map(|rule| Some((rule.ends_at(key, record, CALENDAR)?, rule)));
-    let Some((end, rule)) = ends.min_by_key(|(end, _)| *end) else { return };
-    let mut value = format!("expiry-date=\"{}\", rule-id=\"", http_date(end).to_str().unwrap_or_default());
+pub fn insert_expiration(headers: &mut HeaderMap, bucket: &Bucket, key: &str, record: &VersionRecord) {
+    let tags = record.attributes.label(VersionLabel::Tags);
+    let rules = bucket.lifecycle.iter().filter(|rule| lifecycle::has_all_tags(tags, &rule.tags));
+    let due_dates = rules.filter_map(|rule| Some((rule.expiration_time(key, record, LIFECYCLE_CALENDAR)?, rule)));
+    let Some((due_ms, rule)) = due_dates.min_by_key(|(due_ms, _)| *due_ms) else { return };
+    let mut value = format!("expiry-date=\"{}\", rule-id=\"", format_http_date(due_ms).to_str().unwrap_or_default());
     url_encode(&mut value, &rule.id);
     value.push('"');
     if let Ok(value) = HeaderValue::try_from(value) {
@@ -172,27 +178,29 @@ pub fn insert_expiration(headers: &mut HeaderMap, found: &Bucket, key: &str, rec
 /// Adds the checksum of the returned bytes, if the client requested a checksum and one exists. A range response never
 /// carries the whole object's checksum.
 fn insert_requested_checksum(
-    request: &HeaderMap,
+    request_headers: &HeaderMap,
     record: &VersionRecord,
-    asked: RequestedBytes,
-    given: &ServedBytes,
+    requested: RequestedBytes,
+    served: &ServedBytes,
     headers: &mut HeaderMap,
 ) {
-    if !request.get(CHECKSUM_MODE).is_some_and(|mode| mode.as_bytes().eq_ignore_ascii_case(b"enabled")) {
+    if !request_headers.get(CHECKSUM_MODE).is_some_and(|mode| mode.as_bytes().eq_ignore_ascii_case(b"enabled")) {
         return;
     }
-    match (asked, &given.part, &record.checksum) {
-        (RequestedBytes::Whole, _, Some(whole)) => insert_checksum(whole, record.etag.parts, headers),
-        (RequestedBytes::Part(_), part, whole) if record.etag.parts.is_some() => {
+    match (requested, &served.part, &record.checksum) {
+        (RequestedBytes::Whole, _, Some(object_checksum)) => {
+            insert_checksum(object_checksum, record.etag.parts, headers)
+        }
+        (RequestedBytes::Part(_), part, object_checksum) if record.etag.parts.is_some() => {
             if let Some(checksum) = part.as_ref().and_then(|part| part.checksum.as_ref()) {
                 insert_checksum(checksum, None, headers);
                 // Report the object's checksum type, if any: it describes how the part checksums combine.
-                let kind = whole.as_ref().map_or(checksum.kind, |whole| whole.kind);
-                headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(kind_name(kind)));
+                let kind = object_checksum.as_ref().map_or(checksum.kind, |object_checksum| object_checksum.kind);
+                headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(checksum_type_name(kind)));
             }
         }
         // A single-part object is its own only part.
-        (RequestedBytes::Part(_), _, Some(whole)) => insert_checksum(whole, None, headers),
+        (RequestedBytes::Part(_), _, Some(object_checksum)) => insert_checksum(object_checksum, None, headers),
         (RequestedBytes::Range(_), ..) | (_, _, None) => {}
     }
 }
@@ -200,18 +208,18 @@ fn insert_requested_checksum(
 /// Adds `x-amz-checksum-*` and `x-amz-checksum-type`.
 pub fn insert_checksum(checksum: &Checksum, parts: Option<u16>, headers: &mut HeaderMap) {
     insert_checksum_value(checksum, parts, headers);
-    headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(kind_name(checksum.kind)));
+    headers.insert(CHECKSUM_TYPE, HeaderValue::from_static(checksum_type_name(checksum.kind)));
 }
 
 /// Adds the `x-amz-checksum-*` header that holds the value, without `x-amz-checksum-type`.
 pub fn insert_checksum_value(checksum: &Checksum, parts: Option<u16>, headers: &mut HeaderMap) {
-    if let Ok(value) = HeaderValue::try_from(checksum::encode(checksum, parts)) {
-        headers.insert(checksum::header(checksum.algorithm), value);
+    if let Ok(value) = HeaderValue::try_from(checksum::encode_checksum(checksum, parts)) {
+        headers.insert(checksum::header_name(checksum.algorithm), value);
     }
 }
 
 /// Returns S3's name for a checksum type, as used in headers and XML.
-pub fn kind_name(kind: ChecksumKind) -> &'static str {
+pub fn checksum_type_name(kind: ChecksumKind) -> &'static str {
     match kind {
         ChecksumKind::FullObject => "FULL_OBJECT",
         ChecksumKind::Composite => "COMPOSITE",
@@ -222,24 +230,24 @@ pub fn insert_etag(etag: &ETag, headers: &mut HeaderMap) {
     let mut plain = [b'"'; 34];
     let value = match (etag.parts, hex::encode_to_slice(etag.md5, &mut plain[1..33])) {
         (None, Ok(())) => HeaderValue::from_bytes(&plain),
-        _ => HeaderValue::try_from(quoted(etag)),
+        _ => HeaderValue::try_from(quote_etag(etag)),
     };
     if let Ok(value) = value {
         headers.insert(ETAG, value);
     }
 }
 
-/// Writes the checksum's element, such as `<ChecksumCRC32>`, and `<ChecksumType>` if `with_kind` is set. A composite
+/// Writes the checksum's element, such as `<ChecksumCRC32>`, and `<ChecksumType>` if `with_type` is set. A composite
 /// checksum is suffixed with `parts`, if given.
-pub fn write_checksum(document: &mut Document, checksum: &Checksum, parts: Option<u16>, with_kind: bool) {
-    document.text(checksum::element(checksum.algorithm), &checksum::encode(checksum, parts));
-    if with_kind {
-        document.text("ChecksumType", kind_name(checksum.kind));
+pub fn write_checksum(document: &mut XmlDocument, checksum: &Checksum, parts: Option<u16>, with_type: bool) {
+    document.text(checksum::xml_element_name(checksum.algorithm), &checksum::encode_checksum(checksum, parts));
+    if with_type {
+        document.text("ChecksumType", checksum_type_name(checksum.kind));
     }
 }
 
 /// The error for a `partNumber` that an object does not have.
-pub fn no_such_part(number: u16, record: &VersionRecord) -> S3Error {
+pub fn no_such_part_error(number: u16, record: &VersionRecord) -> S3Error {
     S3Error::from(Code::InvalidPartNumber)
         .detail("PartNumberRequested", number.to_string())
         .detail("ActualPartCount", record.etag.parts.unwrap_or(1).to_string())

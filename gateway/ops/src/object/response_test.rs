@@ -1,24 +1,25 @@
-use cairn_gateway_core::audit::Trail;
-use cairn_gateway_core::identity::Identity;
-use cairn_gateway_core::request::Unread;
-use cairn_gateway_protocol::auth::Payload;
-use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_core::audit::AuditTrail;
+use cairn_gateway_core::identity::CallerIdentity;
+use cairn_gateway_core::request::UnreadBody;
+use cairn_gateway_protocol::auth::PayloadEncoding;
+use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_testing::plain_bucket;
-use cairn_storage_api::meta::record::{Attributes, Body as Kept, ChecksumAlgorithm};
+use cairn_storage_api::meta::record::{ChecksumAlgorithm, ObjectAttributes, StoredBody as Kept};
 use cairn_storage_base::types::{UserId, VersionId};
 use http::Method;
 
 use super::*;
 
-fn request(query: &[(&str, &str)], headers: &[(&'static str, &'static str)]) -> Request {
-    Request {
+fn request(query: &[(&str, &str)], headers: &[(&'static str, &'static str)]) -> GatewayRequest {
+    GatewayRequest {
         id: "0123456789ABCDEF".into(),
-        caller: Identity::anonymous(),
+        caller: CallerIdentity::anonymous(),
         method: Method::GET,
         bucket: "bucket".into(),
         key: "key".into(),
-        query: Params(query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()).into(),
-        version: Version::Current,
+        query: RequestParams(query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+            .into(),
+        version: RequestedVersion::Current,
         document_len: 0,
         virtual_host: false,
         headers: headers
@@ -28,9 +29,9 @@ fn request(query: &[(&str, &str)], headers: &[(&'static str, &'static str)]) -> 
             .into(),
         signature: None,
         peer: None,
-        trail: Trail::default(),
-        payload: Payload::Unsigned,
-        body: Unread::new(Body::empty()),
+        trail: AuditTrail::default(),
+        payload: PayloadEncoding::Unsigned,
+        body: UnreadBody::new(Body::empty()),
     }
 }
 
@@ -41,17 +42,17 @@ fn record(size: u64, parts: Option<u16>) -> VersionRecord {
         modified_ms: 784_111_777_500,
         size,
         etag: ETag { md5: [0xab; 16], parts },
-        checksum: Some(Checksum { kind, ..checksum::of(ChecksumAlgorithm::Crc32, b"object") }),
+        checksum: Some(Checksum { kind, ..checksum::compute(ChecksumAlgorithm::Crc32, b"object") }),
         owner: UserId::default(),
-        attributes: Attributes::default(),
+        attributes: ObjectAttributes::default(),
         body: Kept::Empty,
         null: true,
     }
 }
 
-fn reply(request: &Request, record: &VersionRecord, given: &ServedBytes) -> Response<Body> {
+fn response_for(request: &GatewayRequest, record: &VersionRecord, served: &ServedBytes) -> Response<Body> {
     let bucket = plain_bucket();
-    build_response(request, &bucket, record, RequestedBytes::from_request(request).unwrap(), given)
+    build_object_response(request, &bucket, record, RequestedBytes::from_request(request).unwrap(), served)
 }
 
 const WITH_CHECKSUMS: (&str, &str) = ("x-amz-checksum-mode", "ENABLED");
@@ -59,23 +60,26 @@ const CRC32: &str = "x-amz-checksum-crc32";
 
 #[test]
 fn a_request_selects_the_whole_object_a_range_or_a_part() {
-    let asked = |query: &[(&str, &str)], headers: &[(&'static str, &'static str)]| {
+    let parse_selection = |query: &[(&str, &str)], headers: &[(&'static str, &'static str)]| {
         RequestedBytes::from_request(&request(query, headers)).map_err(|error| error.code)
     };
-    assert_eq!(asked(&[], &[]), Ok(RequestedBytes::Whole));
-    assert_eq!(asked(&[], &[("range", "bytes=1-2")]), Ok(RequestedBytes::Range(Wanted::Between(1, 2))));
-    assert_eq!(asked(&[], &[("range", "bytes=1-2,4-5")]), Ok(RequestedBytes::Whole));
-    assert_eq!(asked(&[("partNumber", "7")], &[]), Ok(RequestedBytes::Part(7)));
-    assert_eq!(asked(&[("partNumber", "7")], &[("range", "bytes=1-2")]), Err(Code::InvalidRequest));
+    assert_eq!(parse_selection(&[], &[]), Ok(RequestedBytes::Whole));
+    assert_eq!(
+        parse_selection(&[], &[("range", "bytes=1-2")]),
+        Ok(RequestedBytes::Range(ByteSelection::Between(1, 2)))
+    );
+    assert_eq!(parse_selection(&[], &[("range", "bytes=1-2,4-5")]), Ok(RequestedBytes::Whole));
+    assert_eq!(parse_selection(&[("partNumber", "7")], &[]), Ok(RequestedBytes::Part(7)));
+    assert_eq!(parse_selection(&[("partNumber", "7")], &[("range", "bytes=1-2")]), Err(Code::InvalidRequest));
     for number in ["0", "10001", "-1", "x", ""] {
-        assert_eq!(asked(&[("partNumber", number)], &[]), Err(Code::InvalidArgument), "{number}");
+        assert_eq!(parse_selection(&[("partNumber", number)], &[]), Err(Code::InvalidArgument), "{number}");
     }
 }
 
 #[test]
 fn a_whole_object_has_its_headers_and_a_200() {
     let request = request(&[], &[]);
-    let response = reply(&request, &record(11, None), &ServedBytes { span: Some((0, 10)), part: None });
+    let response = response_for(&request, &record(11, None), &ServedBytes { span: Some((0, 10)), part: None });
     assert_eq!(response.status(), StatusCode::OK);
     let headers = response.headers();
     assert_eq!(headers[CONTENT_LENGTH], "11");
@@ -89,7 +93,7 @@ fn a_whole_object_has_its_headers_and_a_200() {
 #[test]
 fn a_range_is_a_206_without_a_checksum() {
     let request = request(&[], &[("range", "bytes=4-7"), WITH_CHECKSUMS]);
-    let response = reply(&request, &record(11, None), &ServedBytes { span: Some((4, 7)), part: None });
+    let response = response_for(&request, &record(11, None), &ServedBytes { span: Some((4, 7)), part: None });
     assert_eq!(response.status(), StatusCode::PARTIAL_CONTENT);
     assert_eq!(response.headers()[CONTENT_RANGE], "bytes 4-7/11");
     assert_eq!(response.headers()[CONTENT_LENGTH], "4");
@@ -97,43 +101,43 @@ fn a_range_is_a_206_without_a_checksum() {
 }
 
 #[test]
-fn checksums_come_where_they_are_wanted() {
+fn checksums_are_returned_when_requested() {
     let request = request(&[], &[WITH_CHECKSUMS]);
     let record = record(11, Some(3));
-    let response = reply(&request, &record, &ServedBytes { span: Some((0, 10)), part: None });
-    let shown = checksum::encode(record.checksum.as_ref().unwrap(), Some(3));
-    assert!(shown.ends_with("-3"));
-    assert_eq!(response.headers()[CRC32], shown);
+    let response = response_for(&request, &record, &ServedBytes { span: Some((0, 10)), part: None });
+    let encoded = checksum::encode_checksum(record.checksum.as_ref().unwrap(), Some(3));
+    assert!(encoded.ends_with("-3"));
+    assert_eq!(response.headers()[CRC32], encoded);
     assert_eq!(response.headers()[CHECKSUM_TYPE], "COMPOSITE");
 }
 
 #[test]
 fn a_part_comes_with_its_own_checksum_and_the_count() {
     let request = request(&[("partNumber", "2")], &[WITH_CHECKSUMS]);
-    let own = checksum::of(ChecksumAlgorithm::Crc32, b"part");
-    let part = PartOfObject { number: 2, count: 3, checksum: Some(own.clone()) };
-    let response = reply(&request, &record(11, Some(3)), &ServedBytes { span: Some((5, 9)), part: Some(part) });
+    let part_checksum = checksum::compute(ChecksumAlgorithm::Crc32, b"part");
+    let part = SelectedPart { number: 2, count: 3, checksum: Some(part_checksum.clone()) };
+    let response = response_for(&request, &record(11, Some(3)), &ServedBytes { span: Some((5, 9)), part: Some(part) });
     assert_eq!(response.status(), StatusCode::PARTIAL_CONTENT);
     assert_eq!(response.headers()[CONTENT_RANGE], "bytes 5-9/11");
     assert_eq!(response.headers()[PARTS_COUNT], "3");
-    assert_eq!(response.headers()[CRC32], checksum::encode(&own, None));
+    assert_eq!(response.headers()[CRC32], checksum::encode_checksum(&part_checksum, None));
     assert_eq!(response.headers()[CHECKSUM_TYPE], "COMPOSITE");
 }
 
 #[test]
-fn the_only_part_of_an_object_in_one_piece_has_no_count() {
+fn a_single_part_object_has_no_parts_count() {
     let request = request(&[("partNumber", "1")], &[WITH_CHECKSUMS]);
     let record = record(11, None);
-    let part = PartOfObject { number: 1, count: 1, checksum: None };
-    let response = reply(&request, &record, &ServedBytes { span: Some((0, 10)), part: Some(part) });
+    let part = SelectedPart { number: 1, count: 1, checksum: None };
+    let response = response_for(&request, &record, &ServedBytes { span: Some((0, 10)), part: Some(part) });
     assert!(!response.headers().contains_key(PARTS_COUNT));
-    assert_eq!(response.headers()[CRC32], checksum::encode(record.checksum.as_ref().unwrap(), None));
+    assert_eq!(response.headers()[CRC32], checksum::encode_checksum(record.checksum.as_ref().unwrap(), None));
 }
 
 #[test]
 fn an_empty_object_has_no_content_range() {
     let request = request(&[("partNumber", "1")], &[]);
-    let response = reply(&request, &record(0, None), &ServedBytes { span: None, part: None });
+    let response = response_for(&request, &record(0, None), &ServedBytes { span: None, part: None });
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(response.headers()[CONTENT_LENGTH], "0");
     assert!(!response.headers().contains_key(CONTENT_RANGE));
@@ -142,9 +146,12 @@ fn an_empty_object_has_no_content_range() {
 #[test]
 fn an_unsatisfiable_range_is_a_416_with_the_size() {
     let request = request(&[], &[("range", "bytes=40-50")]);
-    let error = RequestedBytes::Range(Wanted::Between(40, 50)).unsatisfiable(&request, &record(11, None));
+    let error = RequestedBytes::Range(ByteSelection::Between(40, 50)).unsatisfiable_error(&request, &record(11, None));
     assert_eq!(error.code, Code::InvalidRange);
     assert_eq!(error.headers, [(CONTENT_RANGE, HeaderValue::from_static("bytes */11"))]);
     assert!(error.details.contains(&("RangeRequested", "bytes=40-50".to_owned())));
-    assert_eq!(RequestedBytes::Part(5).unsatisfiable(&request, &record(11, Some(4))).code, Code::InvalidPartNumber);
+    assert_eq!(
+        RequestedBytes::Part(5).unsatisfiable_error(&request, &record(11, Some(4))).code,
+        Code::InvalidPartNumber
+    );
 }

@@ -1,23 +1,23 @@
 //! Helpers shared by the object tagging operations.
 
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::BucketAccess;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::limits;
-use cairn_gateway_protocol::operation::Version;
-use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_protocol::operation::RequestedVersion;
+use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::meta::lineage::Lineage;
-use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::{Label, VersionRecord};
-use cairn_storage_api::meta::replication::{Metadata, ReplicationCommand};
+use cairn_storage_api::meta::query::ByteSelection;
+use cairn_storage_api::meta::record::{VersionLabel, VersionRecord};
+use cairn_storage_api::meta::replication::{ReplicatedMetadata, ReplicationCommand};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::{group, replica, version};
+use super::{metadata, replica, version};
 
-const COUNT: HeaderName = HeaderName::from_static("x-amz-tagging-count");
+const TAGGING_COUNT_HEADER: HeaderName = HeaderName::from_static("x-amz-tagging-count");
 
 /// Maximum attempts when the object changes concurrently.
-const ATTEMPTS: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 /// Replaces the tags of the requested object, and adds the version id to the response headers. If the object or the
 /// bucket's settings change after authorization, authorizes and tries again. Tags from another site come with a
@@ -25,31 +25,31 @@ const ATTEMPTS: usize = 8;
 ///
 /// # Errors
 /// `NoSuchKey`, `NoSuchVersion`, `AccessDenied`, or `OperationAborted` if the object keeps changing.
-pub(super) async fn replace(
-    access: &Access,
-    tags: &Tags,
+pub(super) async fn replace_object_tags(
+    access: &BucketAccess,
+    tags: &TagSet,
     lineage: Option<Lineage>,
     headers: &mut HeaderMap,
 ) -> Result<(), S3Error> {
     if lineage.is_some() {
-        access.also(replica::REPLICATE_OBJECT, access.key()).await?;
+        access.authorize_also(replica::REPLICATE_OBJECT, access.key()).await?;
     }
     let value = tags.encode();
-    for _ in 0..ATTEMPTS {
-        let (_, object) = group::get(access, Wanted::Nothing).await?;
-        let found = access.found();
+    for _ in 0..MAX_ATTEMPTS {
+        let (_, object) = metadata::load_version(access, ByteSelection::Nothing).await?;
+        let bucket_state = access.loaded_bucket();
         let command = |bucket| {
             let (key, version, value) = (access.key().to_owned(), object.record.version, value.clone());
-            let expected = object.record.attributes.label(Label::Tags).cloned();
+            let expected = object.record.attributes.label(VersionLabel::Tags).cloned();
             let Some(Lineage { tags: revision, .. }) = lineage else {
-                return Command::SetLabel { bucket, key, version, label: Label::Tags, expected, value };
+                return Command::SetLabel { bucket, key, version, label: VersionLabel::Tags, expected, value };
             };
-            let value = Metadata::Tags { expected, value };
+            let value = ReplicatedMetadata::Tags { expected, value };
             Command::Replication(Box::new(ReplicationCommand::Merge { bucket, key, version, revision, value }))
         };
-        limits::check_label_change(&object.record.attributes, Label::Tags, value.as_ref())?;
-        if group::submit_change(access, &found, command).await? {
-            version::insert_of(headers, &found, &object.record);
+        limits::check_label_change_size(&object.record.attributes, VersionLabel::Tags, value.as_ref())?;
+        if metadata::submit_label_change(access, &bucket_state, command).await? {
+            version::insert_version_id(headers, &bucket_state, &object.record);
             return Ok(());
         }
     }
@@ -57,21 +57,26 @@ pub(super) async fn replace(
 }
 
 /// Returns whether the caller may read the object's tags, in addition to the action that was already authorized.
-pub fn may_read(access: &Access, version: &Version, object: &VersionRecord) -> bool {
+pub fn may_read_tags(access: &BucketAccess, version: &RequestedVersion, object: &VersionRecord) -> bool {
     let action = match version {
-        Version::Current => "s3:GetObjectTagging",
-        Version::Null | Version::Id(_) => "s3:GetObjectVersionTagging",
+        RequestedVersion::Current => "s3:GetObjectTagging",
+        RequestedVersion::Null | RequestedVersion::Id(_) => "s3:GetObjectVersionTagging",
     };
-    access.may_also(action, object)
+    access.is_also_allowed(action, object)
 }
 
 /// Adds `x-amz-tagging-count` if the caller may read the object's tags.
-pub fn insert_count(access: &Access, version: &Version, object: &VersionRecord, headers: &mut HeaderMap) {
-    let Some(label) = object.attributes.label(Label::Tags) else { return };
-    if may_read(access, version, object)
-        && let Ok(tags) = Tags::decode(Some(label))
+pub fn insert_tag_count(
+    access: &BucketAccess,
+    version: &RequestedVersion,
+    object: &VersionRecord,
+    headers: &mut HeaderMap,
+) {
+    let Some(label) = object.attributes.label(VersionLabel::Tags) else { return };
+    if may_read_tags(access, version, object)
+        && let Ok(tags) = TagSet::decode(Some(label))
     {
-        headers.insert(COUNT, HeaderValue::from(tags.len()));
+        headers.insert(TAGGING_COUNT_HEADER, HeaderValue::from(tags.len()));
     }
 }
 

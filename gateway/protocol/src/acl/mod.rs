@@ -9,11 +9,11 @@ use bytes::Bytes;
 use cairn_storage_base::types::UserId;
 use serde::{Deserialize, Serialize};
 
-pub use self::headers::{Asked, invalid_id};
+pub use self::headers::{RequestedAcl, invalid_grantee_id_error};
 
 /// A request header that restricts `BucketAlreadyOwnedByYou` to buckets that the caller itself owns, rather than any
 /// user of the caller's account. `cairn import` sends this header, so as not to fill another user's bucket.
-pub const EXACT_OWNER: &str = "x-cairn-exact-owner";
+pub const EXACT_OWNER_HEADER: &str = "x-cairn-exact-owner";
 
 /// Maximum number of grants in an ACL.
 pub const MAX_GRANTS: usize = 100;
@@ -42,7 +42,7 @@ impl Grantee {
     }
 
     /// Returns the predefined S3 group with this URI.
-    pub fn group(uri: &str) -> Option<Self> {
+    pub fn from_group_uri(uri: &str) -> Option<Self> {
         [Self::AllUsers, Self::AuthenticatedUsers, Self::LogDelivery].into_iter().find(|group| group.uri() == Some(uri))
     }
 
@@ -53,7 +53,7 @@ impl Grantee {
 
 /// The permission that a grant gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Permission {
+pub enum AclPermission {
     Read,
     Write,
     ReadAcp,
@@ -61,7 +61,7 @@ pub enum Permission {
     FullControl,
 }
 
-impl Permission {
+impl AclPermission {
     const ALL: [Self; 5] = [Self::Read, Self::Write, Self::ReadAcp, Self::WriteAcp, Self::FullControl];
 
     pub fn name(self) -> &'static str {
@@ -74,13 +74,13 @@ impl Permission {
         }
     }
 
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|permission| permission.name() == name)
     }
 
     /// Returns the bucket ACL permission that allows an IAM action. Putting and deleting objects count as bucket
     /// actions.
-    pub fn of_bucket(action: &str) -> Option<Self> {
+    pub fn for_bucket_action(action: &str) -> Option<Self> {
         match action {
             "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => Some(Self::Read),
             "s3:PutObject" | "s3:DeleteObject" => Some(Self::Write),
@@ -91,7 +91,7 @@ impl Permission {
     }
 
     /// Returns the object ACL permission that allows an action.
-    pub fn of_object(action: &str) -> Option<Self> {
+    pub fn for_object_action(action: &str) -> Option<Self> {
         match action {
             "s3:GetObject" | "s3:GetObjectVersion" => Some(Self::Read),
             // A caller who can read the whole object can derive its attributes.
@@ -105,7 +105,7 @@ impl Permission {
 
 /// The caller that an ACL is evaluated for.
 #[derive(Debug, Clone, Copy)]
-pub struct Who {
+pub struct AclCaller {
     /// The calling user; `None` for an anonymous caller.
     pub user: Option<UserId>,
     /// Whether to ignore grants to `AllUsers` and `AuthenticatedUsers`.
@@ -114,23 +114,23 @@ pub struct Who {
 
 /// An ACL: a list of grants. A bucket or object without a stored ACL gives only its owner full control.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Acl(pub Vec<(Grantee, Permission)>);
+pub struct Acl(pub Vec<(Grantee, AclPermission)>);
 
 impl Acl {
     /// Returns the default ACL, which gives only the owner full control.
-    pub fn of_owner(owner: UserId) -> Self {
-        Self(vec![(Grantee::User(owner), Permission::FullControl)])
+    pub fn owner_only(owner: UserId) -> Self {
+        Self(vec![(Grantee::User(owner), AclPermission::FullControl)])
     }
 
     /// Encodes the ACL for storage with a bucket or version. Returns `None` for the default ACL.
     pub fn encode(&self, owner: UserId) -> Option<Bytes> {
-        (*self != Self::of_owner(owner)).then(|| Bytes::from(serde_json::to_vec(self).unwrap_or_default()))
+        (*self != Self::owner_only(owner)).then(|| Bytes::from(serde_json::to_vec(self).unwrap_or_default()))
     }
 
     /// Decodes a stored ACL. An unreadable ACL grants nothing.
     pub fn decode(bytes: Option<&Bytes>, owner: UserId) -> Self {
         match bytes {
-            None => Self::of_owner(owner),
+            None => Self::owner_only(owner),
             Some(bytes) => serde_json::from_slice(bytes).unwrap_or_else(|error| {
                 tracing::error!(%error, "failed to decode stored ACL; ignoring its grants");
                 Self(Vec::new())
@@ -138,20 +138,25 @@ impl Acl {
         }
     }
 
-    pub fn grants(&self, who: Who, wanted: Permission) -> bool {
-        self.grants_without(None, who, wanted)
+    pub fn allows(&self, caller: AclCaller, required: AclPermission) -> bool {
+        self.allows_ignoring_user(None, caller, required)
     }
 
-    /// Whether the ACL gives `who` the permission `wanted`, not counting the grants that name the user `ignored`.
-    pub fn grants_without(&self, ignored: Option<UserId>, who: Who, wanted: Permission) -> bool {
+    /// Whether the ACL gives `caller` the permission `required`, not counting the grants that name the user `ignored_user`.
+    pub fn allows_ignoring_user(
+        &self,
+        ignored_user: Option<UserId>,
+        caller: AclCaller,
+        required: AclPermission,
+    ) -> bool {
         self.0.iter().any(|(grantee, permission)| {
-            let is_meant = match *grantee {
-                Grantee::User(user) => who.user == Some(user) && ignored != Some(user),
-                Grantee::AllUsers => !who.ignore_public,
-                Grantee::AuthenticatedUsers => !who.ignore_public && who.user.is_some(),
+            let matches_caller = match *grantee {
+                Grantee::User(user) => caller.user == Some(user) && ignored_user != Some(user),
+                Grantee::AllUsers => !caller.ignore_public,
+                Grantee::AuthenticatedUsers => !caller.ignore_public && caller.user.is_some(),
                 Grantee::LogDelivery => false,
             };
-            is_meant && (*permission == wanted || *permission == Permission::FullControl)
+            matches_caller && (*permission == required || *permission == AclPermission::FullControl)
         })
     }
 
@@ -163,7 +168,7 @@ impl Acl {
 
 /// The canned ACLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Canned {
+pub enum CannedAcl {
     Private,
     PublicRead,
     PublicReadWrite,
@@ -175,7 +180,7 @@ pub enum Canned {
     LogDeliveryWrite,
 }
 
-impl Canned {
+impl CannedAcl {
     const ALL: [(&'static str, Self); 8] = [
         ("private", Self::Private),
         ("public-read", Self::PublicRead),
@@ -187,14 +192,14 @@ impl Canned {
         ("log-delivery-write", Self::LogDeliveryWrite),
     ];
 
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|(own, _)| *own == name).map(|(_, canned)| canned)
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|(candidate, _)| *candidate == name).map(|(_, canned)| canned)
     }
 
     /// Expands the canned ACL for a resource with this owner and bucket owner.
-    pub fn list(self, owner: UserId, bucket_owner: UserId) -> Acl {
-        use {Grantee as G, Permission as P};
-        let others: &[(G, P)] = match self {
+    pub fn to_acl(self, owner: UserId, bucket_owner: UserId) -> Acl {
+        use {AclPermission as P, Grantee as G};
+        let other_grants: &[(G, P)] = match self {
             Self::Private | Self::AwsExecRead => &[],
             Self::PublicRead => &[(G::AllUsers, P::Read)],
             Self::PublicReadWrite => &[(G::AllUsers, P::Read), (G::AllUsers, P::Write)],
@@ -204,15 +209,15 @@ impl Canned {
             Self::BucketOwnerRead | Self::BucketOwnerFullControl => &[],
             Self::LogDeliveryWrite => &[(G::LogDelivery, P::Write), (G::LogDelivery, P::ReadAcp)],
         };
-        let mut grants = others.to_vec();
-        grants.extend(Acl::of_owner(owner).0);
+        let mut grants = other_grants.to_vec();
+        grants.extend(Acl::owner_only(owner).0);
         Acl(grants)
     }
 }
 
 /// A bucket's Object Ownership setting: who owns new objects, and whether ACLs are enabled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Ownership {
+pub enum ObjectOwnership {
     /// The bucket's owner owns all objects, and ACLs are disabled.
     #[default]
     BucketOwnerEnforced,
@@ -224,19 +229,19 @@ pub enum Ownership {
     Unset,
 }
 
-impl Ownership {
+impl ObjectOwnership {
     pub const NAMES: [(&'static str, Self); 3] = [
         ("BucketOwnerEnforced", Self::BucketOwnerEnforced),
         ("BucketOwnerPreferred", Self::BucketOwnerPreferred),
         ("ObjectWriter", Self::ObjectWriter),
     ];
 
-    pub fn named(name: &str) -> Option<Self> {
-        Self::NAMES.into_iter().find(|(own, _)| *own == name).map(|(_, ownership)| ownership)
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::NAMES.into_iter().find(|(candidate, _)| *candidate == name).map(|(_, ownership)| ownership)
     }
 
     pub fn name(self) -> Option<&'static str> {
-        Self::NAMES.into_iter().find(|(_, own)| *own == self).map(|(name, _)| name)
+        Self::NAMES.into_iter().find(|(_, candidate)| *candidate == self).map(|(name, _)| name)
     }
 
     pub fn has_acls(self) -> bool {
@@ -253,7 +258,7 @@ impl Ownership {
         match bytes.map(|bytes| &**bytes) {
             None => Self::BucketOwnerEnforced,
             Some(b"") => Self::Unset,
-            Some(name) => std::str::from_utf8(name).ok().and_then(Self::named).unwrap_or_default(),
+            Some(name) => std::str::from_utf8(name).ok().and_then(Self::from_name).unwrap_or_default(),
         }
     }
 }

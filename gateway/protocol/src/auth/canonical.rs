@@ -7,7 +7,7 @@ use http::HeaderMap;
 use super::query;
 
 /// Everything that goes into a canonical request.
-pub(super) struct Canonical<'a> {
+pub(super) struct CanonicalRequest<'a> {
     pub method: &'a str,
     pub raw_path: &'a str,
     pub normalise_path: bool,
@@ -22,25 +22,28 @@ pub(super) struct Canonical<'a> {
 }
 
 /// A canonical request, and the variant that simple clients sign instead.
-pub(super) struct Forms {
+pub(super) struct CanonicalVariants {
     pub canonical: Vec<u8>,
     /// The form with path and query exactly as sent, if it differs from the canonical form. Some clients sign this form
     /// (curl before 8.3, and clients that escape slashes in object keys). Accepting it is safe: it covers every byte
     /// sent, and it cannot be another request's canonical form, because canonicalization leaves a canonical text
     /// unchanged.
-    pub as_sent: Option<Vec<u8>>,
+    pub raw_variant: Option<Vec<u8>>,
 }
 
-impl Canonical<'_> {
+impl CanonicalRequest<'_> {
     /// Returns the canonical request and its as-sent variant, for verification.
-    pub(super) fn forms(&self) -> Forms {
+    pub(super) fn variants(&self) -> CanonicalVariants {
         let (mut path, mut query) = (Vec::with_capacity(self.raw_path.len() + 16), Vec::new());
         self.write_target(&mut path, &mut query);
         let canonical = self.assemble(&path, &query);
         // A presigned query cannot be signed as sent, because it contains the signature.
-        let sent_query = if self.skip_parameter.is_none() { self.raw_query.as_bytes() } else { &query };
-        let differs = !self.normalise_path && (path != self.raw_path.as_bytes() || query != sent_query);
-        Forms { canonical, as_sent: differs.then(|| self.assemble(self.raw_path.as_bytes(), sent_query)) }
+        let raw_query = if self.skip_parameter.is_none() { self.raw_query.as_bytes() } else { &query };
+        let differs = !self.normalise_path && (path != self.raw_path.as_bytes() || query != raw_query);
+        CanonicalVariants {
+            canonical,
+            raw_variant: differs.then(|| self.assemble(self.raw_path.as_bytes(), raw_query)),
+        }
     }
 
     /// Returns only the canonical form, for signing.
@@ -52,11 +55,11 @@ impl Canonical<'_> {
 
     fn write_target(&self, path: &mut Vec<u8>, query: &mut Vec<u8>) {
         if self.normalise_path {
-            write_path(path, &normalise(self.raw_path));
+            write_path(path, &normalise_path(self.raw_path));
         } else {
             write_path(path, self.raw_path);
         }
-        query::write_canonical(query, self.raw_query, self.skip_parameter);
+        query::write_canonical_query(query, self.raw_query, self.skip_parameter);
     }
 
     fn assemble(&self, path: &[u8], query: &[u8]) -> Vec<u8> {
@@ -73,7 +76,7 @@ impl Canonical<'_> {
                 if index > 0 {
                     out.push(b',');
                 }
-                write_value(&mut out, value.as_bytes());
+                write_header_value(&mut out, value.as_bytes());
             }
             out.push(b'\n');
         }
@@ -91,13 +94,13 @@ fn write_path(out: &mut Vec<u8>, raw_path: &str) {
     if raw_path.is_empty() {
         out.push(b'/');
     }
-    for byte in query::decoded(raw_path.as_bytes()) {
-        if byte == b'/' { out.push(byte) } else { query::write_encoded(out, byte) }
+    for byte in query::percent_decode(raw_path.as_bytes()) {
+        if byte == b'/' { out.push(byte) } else { query::write_uri_encoded(out, byte) }
     }
 }
 
 /// Writes a header value trimmed, with each inner run of white space collapsed to one space.
-fn write_value(out: &mut Vec<u8>, value: &[u8]) {
+fn write_header_value(out: &mut Vec<u8>, value: &[u8]) {
     let mut words = value.split(|byte| matches!(byte, b' ' | b'\t')).filter(|word| !word.is_empty());
     if let Some(first) = words.next() {
         out.extend_from_slice(first);
@@ -109,17 +112,17 @@ fn write_value(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Removes empty, `.` and `..` segments (RFC 3986, 5.2.4).
-fn normalise(raw_path: &str) -> String {
-    let mut kept: Vec<&str> = Vec::new();
+fn normalise_path(raw_path: &str) -> String {
+    let mut segments: Vec<&str> = Vec::new();
     for segment in raw_path.split('/') {
         match segment {
             "" | "." => {}
-            ".." => drop(kept.pop()),
-            other => kept.push(other),
+            ".." => drop(segments.pop()),
+            other => segments.push(other),
         }
     }
-    let end = if raw_path.ends_with('/') && !kept.is_empty() { "/" } else { "" };
-    format!("/{}{end}", kept.join("/"))
+    let end = if raw_path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    format!("/{}{end}", segments.join("/"))
 }
 
 #[cfg(test)]
@@ -127,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    fn path(raw: &str) -> String {
+    fn canonical_path(raw: &str) -> String {
         let mut out = Vec::new();
         write_path(&mut out, raw);
         String::from_utf8(out).unwrap()
@@ -135,14 +138,14 @@ mod tests {
 
     #[test]
     fn a_path_is_encoded_once_and_never_normalised() {
-        assert_eq!(path(""), "/");
-        assert_eq!(path("/b//a/../c/./d"), "/b//a/../c/./d");
-        assert_eq!(path("/b/a%20b+c"), "/b/a%20b%2Bc");
-        assert_eq!(path("/b/a%2Fb%2fc"), "/b/a/b/c");
-        assert_eq!(path("/b/~%7E*'()!"), "/b/~~%2A%27%28%29%21");
-        assert_eq!(path("/b/100%"), "/b/100%25");
-        assert_eq!(path("/b/%zz%4"), "/b/%25zz%254");
-        assert_eq!(path("/b/ü%C3%BC"), "/b/%C3%BC%C3%BC");
+        assert_eq!(canonical_path(""), "/");
+        assert_eq!(canonical_path("/b//a/../c/./d"), "/b//a/../c/./d");
+        assert_eq!(canonical_path("/b/a%20b+c"), "/b/a%20b%2Bc");
+        assert_eq!(canonical_path("/b/a%2Fb%2fc"), "/b/a/b/c");
+        assert_eq!(canonical_path("/b/~%7E*'()!"), "/b/~~%2A%27%28%29%21");
+        assert_eq!(canonical_path("/b/100%"), "/b/100%25");
+        assert_eq!(canonical_path("/b/%zz%4"), "/b/%25zz%254");
+        assert_eq!(canonical_path("/b/ü%C3%BC"), "/b/%C3%BC%C3%BC");
     }
 
     #[test]
@@ -150,7 +153,7 @@ mod tests {
         for (raw, canonical) in [("", ""), ("  ", ""), ("a", "a"), ("  a \t b   c ", "a b c"), ("\"a   b\"", "\"a b\"")]
         {
             let mut out = Vec::new();
-            write_value(&mut out, raw.as_bytes());
+            write_header_value(&mut out, raw.as_bytes());
             assert_eq!(String::from_utf8(out).unwrap(), canonical);
         }
     }

@@ -8,8 +8,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use subtle::ConstantTimeEq;
 
 use super::error::AuthError;
-use super::signature::{self, EMPTY_SHA256, Hex, Key, Scope};
-use crate::payload_hash::PayloadHash;
+use super::signature::{self, CredentialScope, EMPTY_SHA256, HexSignature, SigningKey};
+use crate::payload_hash::PayloadHasher;
 
 /// Maximum length of a chunk's header line: a size, a signature, and any extensions.
 const MAX_LINE_BYTES: usize = 1024;
@@ -22,13 +22,13 @@ const TRAILER_SIGNATURE: &str = "x-amz-trailer-signature";
 #[derive(Clone)]
 pub struct ChunkedPayload {
     /// The signature chain that verifies the chunks; `None` for `STREAMING-UNSIGNED-PAYLOAD-TRAILER`.
-    chain: Option<Box<Chain>>,
+    chain: Option<Box<SignatureChain>>,
     /// The declared trailer names; `None` if this kind of body allows no trailers.
     trailers: Option<Vec<HeaderName>>,
 }
 
 impl ChunkedPayload {
-    pub(super) fn new(chain: Option<Chain>, trailers: Option<Vec<HeaderName>>) -> Self {
+    pub(super) fn new(chain: Option<SignatureChain>, trailers: Option<Vec<HeaderName>>) -> Self {
         Self { chain: chain.map(Box::new), trailers }
     }
 
@@ -56,39 +56,41 @@ impl std::fmt::Debug for ChunkedPayload {
 /// The state of a body's chain of signatures. Each signature covers the previous one, starting from the request's own
 /// signature.
 #[derive(Clone)]
-pub(super) struct Chain {
-    key: Key,
+pub(super) struct SignatureChain {
+    key: SigningKey,
     /// The timestamp and scope, which are common to all strings to sign in the chain.
     context: String,
-    previous: Hex,
+    previous: HexSignature,
 }
 
-impl Chain {
-    pub(super) fn new(key: Key, timestamp: &str, scope: &Scope, seed: Hex) -> Self {
+impl SignatureChain {
+    pub(super) fn new(key: SigningKey, timestamp: &str, scope: &CredentialScope, seed: HexSignature) -> Self {
         Self { key, context: format!("{timestamp}\n{scope}"), previous: seed }
     }
 
     /// Returns the signature of the next chunk, given the SHA-256 of its bytes, and advances the chain.
-    pub(super) fn sign_chunk(&mut self, hash: PayloadHash) -> Hex {
+    pub(super) fn sign_chunk(&mut self, hash: PayloadHasher) -> HexSignature {
         self.sign("AWS4-HMAC-SHA256-PAYLOAD", &format!("{EMPTY_SHA256}\n{}", hex::encode(hash.finish())))
     }
 
     /// The signature of the trailers, given their canonical form: `name:value\n` for each.
-    pub(super) fn sign_trailers(&mut self, canonical: &[u8]) -> Hex {
+    pub(super) fn sign_trailers(&mut self, canonical: &[u8]) -> HexSignature {
         self.sign("AWS4-HMAC-SHA256-TRAILER", &signature::sha256_hex(canonical))
     }
 
-    fn sign(&mut self, algorithm: &str, end: &str) -> Hex {
+    fn sign(&mut self, algorithm: &str, suffix: &str) -> HexSignature {
         let mut text = Vec::with_capacity(360);
         for (index, part) in
-            [algorithm.as_bytes(), self.context.as_bytes(), self.previous.as_slice(), end.as_bytes()].iter().enumerate()
+            [algorithm.as_bytes(), self.context.as_bytes(), self.previous.as_slice(), suffix.as_bytes()]
+                .iter()
+                .enumerate()
         {
             if index > 0 {
                 text.push(b'\n');
             }
             text.extend_from_slice(part);
         }
-        self.previous = signature::sign(&self.key, &text);
+        self.previous = signature::sign_string(&self.key, &text);
         self.previous
     }
 }
@@ -96,30 +98,30 @@ impl Chain {
 /// Removes the framing from an `aws-chunked` body. It buffers at most one line, however the body is split.
 ///
 /// The bytes of a signed chunk are returned as they arrive, before its signature is checked. The caller must not make
-/// anything visible until [`Decoder::finish`] succeeds.
+/// anything visible until [`AwsChunkedDecoder::finish`] succeeds.
 ///
 /// Known client variations are accepted: `\n` instead of `\r\n` at the end of a line, any number of line ends after the
 /// last chunk or trailer, a blank line before the trailers, and extra parameters in a chunk's header line.
-pub struct Decoder {
+pub struct AwsChunkedDecoder {
     payload: ChunkedPayload,
-    state: State,
+    state: DecoderState,
     /// The start of an incomplete line.
     line: Vec<u8>,
     /// The running hash of the current chunk, if chunks are signed.
-    hash: PayloadHash,
+    hash: PayloadHasher,
     /// The signature from the current chunk's header line.
-    claimed: Vec<u8>,
+    claimed_signature: Vec<u8>,
     trailer_bytes: usize,
     trailers: HeaderMap,
     trailer_signature: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum DecoderState {
     /// Before a chunk's header line.
-    Line,
-    /// Inside a chunk, with `left` bytes remaining.
-    Data { left: u64 },
+    ChunkHeader,
+    /// Inside a chunk, with `remaining` bytes remaining.
+    Data { remaining: u64 },
     /// Between a chunk's bytes and the line end after them.
     DataEnd,
     /// After the header line of the final, empty chunk.
@@ -128,14 +130,14 @@ enum State {
     Failed,
 }
 
-impl Decoder {
+impl AwsChunkedDecoder {
     pub fn new(payload: ChunkedPayload) -> Self {
         Self {
             payload,
-            state: State::Line,
+            state: DecoderState::ChunkHeader,
             line: Vec::new(),
-            hash: PayloadHash::default(),
-            claimed: Vec::new(),
+            hash: PayloadHasher::default(),
+            claimed_signature: Vec::new(),
             trailer_bytes: 0,
             trailers: HeaderMap::new(),
             trailer_signature: None,
@@ -147,7 +149,7 @@ impl Decoder {
     pub fn push(&mut self, input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
         let result = self.advance(input, out);
         if result.is_err() {
-            self.state = State::Failed;
+            self.state = DecoderState::Failed;
         }
         result
     }
@@ -155,40 +157,40 @@ impl Decoder {
     fn advance(&mut self, mut input: Bytes, out: &mut Vec<Bytes>) -> Result<(), AuthError> {
         while !input.is_empty() {
             match self.state {
-                State::Line => {
+                DecoderState::ChunkHeader => {
                     let line = self.take_line(
                         &mut input,
                         MAX_LINE_BYTES,
                         AuthError::MalformedChunk("a chunk header is too long"),
                     )?;
                     if let Some(line) = line {
-                        self.begin_chunk(without_end(&line))?;
+                        self.begin_chunk(strip_line_ending(&line))?;
                     }
                 }
-                State::Data { left } => {
-                    let here = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
-                    let piece = input.split_to(here);
+                DecoderState::Data { remaining: left } => {
+                    let take_len = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
+                    let payload = input.split_to(take_len);
                     if self.payload.is_signed() {
-                        self.hash.update(&piece);
+                        self.hash.update(&payload);
                     }
-                    out.push(piece);
-                    // `here` is at most `left`, which is 64 bits wide.
-                    let left = left - here as u64;
-                    self.state = State::Data { left };
+                    out.push(payload);
+                    // `take_len` is at most `left`, which is 64 bits wide.
+                    let left = left - take_len as u64;
+                    self.state = DecoderState::Data { remaining: left };
                     if left == 0 {
                         self.end_chunk()?;
-                        self.state = State::DataEnd;
+                        self.state = DecoderState::DataEnd;
                     }
                 }
-                State::DataEnd => {
+                DecoderState::DataEnd => {
                     let problem = AuthError::MalformedChunk("a chunk is longer than its declared size");
                     match self.take_line(&mut input, 2, problem.clone())? {
-                        Some(line) if line == b"\r\n" => self.state = State::Line,
+                        Some(line) if line == b"\r\n" => self.state = DecoderState::ChunkHeader,
                         Some(_) => return Err(problem),
                         None => {}
                     }
                 }
-                State::Trailers => {
+                DecoderState::Trailers => {
                     let remaining = MAX_TRAILER_BYTES - self.trailer_bytes;
                     let line = self.take_line(
                         &mut input,
@@ -197,10 +199,10 @@ impl Decoder {
                     )?;
                     if let Some(line) = line {
                         self.trailer_bytes += line.len();
-                        self.take_trailer(without_end(&line))?;
+                        self.parse_trailer_line(strip_line_ending(&line))?;
                     }
                 }
-                State::Failed => return Err(AuthError::Truncated),
+                DecoderState::Failed => return Err(AuthError::Truncated),
             }
         }
         Ok(())
@@ -226,19 +228,20 @@ impl Decoder {
     /// Parses a chunk's header line, such as `10000;chunk-signature=...`: a size in hexadecimal, then parameters.
     fn begin_chunk(&mut self, line: &[u8]) -> Result<(), AuthError> {
         let mut parts = line.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-        let size = parts.next().and_then(parse_size).ok_or(AuthError::MalformedChunk("a chunk without a size"))?;
+        let size =
+            parts.next().and_then(parse_chunk_size).ok_or(AuthError::MalformedChunk("a chunk without a size"))?;
         if self.payload.is_signed() {
             let signature = parts
                 .find_map(|part| part.strip_prefix(b"chunk-signature="))
                 .ok_or(AuthError::MalformedChunk("a chunk without a signature"))?;
-            self.claimed.clear();
-            self.claimed.extend_from_slice(signature);
+            self.claimed_signature.clear();
+            self.claimed_signature.extend_from_slice(signature);
         }
         if size == 0 {
             self.end_chunk()?;
-            self.state = State::Trailers;
+            self.state = DecoderState::Trailers;
         } else {
-            self.state = State::Data { left: size };
+            self.state = DecoderState::Data { remaining: size };
         }
         Ok(())
     }
@@ -246,13 +249,13 @@ impl Decoder {
     fn end_chunk(&mut self) -> Result<(), AuthError> {
         let hash = std::mem::take(&mut self.hash);
         match &mut self.payload.chain {
-            Some(chain) => matching(&chain.sign_chunk(hash), &self.claimed),
+            Some(chain) => verify_body_signature(&chain.sign_chunk(hash), &self.claimed_signature),
             None => Ok(()),
         }
     }
 
     /// Parses a trailer line, `name:value`. Blank lines are skipped, because HTTP framing marks the end of the body.
-    fn take_trailer(&mut self, line: &[u8]) -> Result<(), AuthError> {
+    fn parse_trailer_line(&mut self, line: &[u8]) -> Result<(), AuthError> {
         if line.is_empty() {
             return Ok(());
         }
@@ -285,12 +288,12 @@ impl Decoder {
     ///
     /// Errors: the body ended before its last chunk, a declared trailer is missing, or the trailer signature is wrong.
     pub fn finish(mut self) -> Result<HeaderMap, AuthError> {
-        if self.state != State::Trailers {
+        if self.state != DecoderState::Trailers {
             return Err(AuthError::Truncated);
         }
         // The last line's terminator may be missing or incomplete.
         let line = std::mem::take(&mut self.line);
-        self.take_trailer(without_end(&line))?;
+        self.parse_trailer_line(strip_line_ending(&line))?;
         let Some(declared) = &self.payload.trailers else {
             return Ok(self.trailers);
         };
@@ -298,14 +301,15 @@ impl Decoder {
             return Err(AuthError::MalformedTrailer("a declared trailer is missing"));
         }
         if let Some(chain) = &mut self.payload.chain {
-            let claimed = self.trailer_signature.ok_or(AuthError::MalformedTrailer("the signature is missing"))?;
-            matching(&chain.sign_trailers(&canonical_trailers(&self.trailers)), &claimed)?;
+            let claimed_signature =
+                self.trailer_signature.ok_or(AuthError::MalformedTrailer("the signature is missing"))?;
+            verify_body_signature(&chain.sign_trailers(&canonical_trailers(&self.trailers)), &claimed_signature)?;
         }
         Ok(self.trailers)
     }
 }
 
-fn without_end(line: &[u8]) -> &[u8] {
+fn strip_line_ending(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }
@@ -324,12 +328,16 @@ fn canonical_trailers(trailers: &HeaderMap) -> Vec<u8> {
     out
 }
 
-fn matching(expected: &Hex, claimed: &[u8]) -> Result<(), AuthError> {
-    if bool::from(expected.as_slice().ct_eq(claimed)) { Ok(()) } else { Err(AuthError::BodySignatureDoesNotMatch) }
+fn verify_body_signature(expected: &HexSignature, claimed_signature: &[u8]) -> Result<(), AuthError> {
+    if bool::from(expected.as_slice().ct_eq(claimed_signature)) {
+        Ok(())
+    } else {
+        Err(AuthError::BodySignatureDoesNotMatch)
+    }
 }
 
 /// Parses a chunk size of 1 to 16 hexadecimal digits.
-fn parse_size(digits: &[u8]) -> Option<u64> {
+fn parse_chunk_size(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() || digits.len() > 16 {
         return None;
     }

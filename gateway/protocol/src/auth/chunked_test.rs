@@ -1,6 +1,6 @@
 //! Tests of the decoder on client-style bodies, with arbitrary splits and corruption.
 
-use super::target::encode;
+use super::target::encode_chunked;
 
 use proptest::prelude::*;
 
@@ -8,20 +8,20 @@ use super::*;
 
 const TIMESTAMP: &str = "20130524T000000Z";
 
-fn scope() -> Scope {
-    Scope { date: "20130524".to_owned(), region: "us-east-1".to_owned(), service: "s3".to_owned() }
+fn scope() -> CredentialScope {
+    CredentialScope { date: "20130524".to_owned(), region: "us-east-1".to_owned(), service: "s3".to_owned() }
 }
 
-fn chain() -> Chain {
-    Chain::new(scope().key("secret"), TIMESTAMP, &scope(), [b'0'; 64])
+fn signature_chain() -> SignatureChain {
+    SignatureChain::new(scope().derive_key("secret"), TIMESTAMP, &scope(), [b'0'; 64])
 }
 
-fn crc32() -> Vec<HeaderName> {
+fn crc32_trailers() -> Vec<HeaderName> {
     vec![HeaderName::from_static("x-amz-checksum-crc32")]
 }
 
-fn unsigned() -> ChunkedPayload {
-    ChunkedPayload::new(None, Some(crc32()))
+fn unsigned_payload() -> ChunkedPayload {
+    ChunkedPayload::new(None, Some(crc32_trailers()))
 }
 
 /// Decodes a body that arrives in these pieces, and returns the payload and the trailers.
@@ -29,7 +29,7 @@ fn decode<'a>(
     payload: ChunkedPayload,
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<(Vec<u8>, HeaderMap), AuthError> {
-    let mut decoder = Decoder::new(payload);
+    let mut decoder = AwsChunkedDecoder::new(payload);
     let mut bytes = Vec::new();
     for piece in pieces {
         let piece = Bytes::copy_from_slice(piece);
@@ -46,7 +46,7 @@ fn decode<'a>(
 }
 
 fn decode_unsigned(body: &str) -> Result<(Vec<u8>, HeaderMap), AuthError> {
-    decode(unsigned(), [body.as_bytes()])
+    decode(unsigned_payload(), [body.as_bytes()])
 }
 
 #[test]
@@ -74,8 +74,8 @@ fn an_empty_object_has_only_the_last_chunk() {
     let (bytes, trailers) = decode_unsigned("0\r\nx-amz-checksum-crc32:AAAAAA==\r\n\r\n").unwrap();
     assert!(bytes.is_empty());
     assert_eq!(trailers.len(), 1);
-    let signed = encode(Some(chain()), &[b""; 0], None);
-    assert_eq!(decode(ChunkedPayload::new(Some(chain()), None), [&*signed]).unwrap().0, b"");
+    let signed = encode_chunked(Some(signature_chain()), &[b""; 0], None);
+    assert_eq!(decode(ChunkedPayload::new(Some(signature_chain()), None), [&*signed]).unwrap().0, b"");
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn malformed_frames_are_refused() {
     ] {
         assert!(matches!(decode_unsigned(body), Err(AuthError::MalformedChunk(_))), "{body:?}");
     }
-    let unsigned_chunk = decode(ChunkedPayload::new(Some(chain()), None), [&b"1\r\nx\r\n0\r\n\r\n"[..]]);
+    let unsigned_chunk = decode(ChunkedPayload::new(Some(signature_chain()), None), [&b"1\r\nx\r\n0\r\n\r\n"[..]]);
     assert_eq!(unsigned_chunk, Err(AuthError::MalformedChunk("a chunk without a signature")));
 }
 
@@ -135,8 +135,8 @@ fn trailers_are_those_that_were_declared_and_no_others() {
 
 #[test]
 fn signed_trailers_need_a_signature_and_end_with_it() {
-    let payload = || ChunkedPayload::new(Some(chain()), Some(crc32()));
-    let body = String::from_utf8(encode(Some(chain()), &[b""; 0], Some(&b"AAAAAA=="[..]))).unwrap();
+    let payload = || ChunkedPayload::new(Some(signature_chain()), Some(crc32_trailers()));
+    let body = String::from_utf8(encode_chunked(Some(signature_chain()), &[b""; 0], Some(&b"AAAAAA=="[..]))).unwrap();
     assert!(decode(payload(), [body.as_bytes()]).is_ok());
     let (before, signature) = body.split_once(TRAILER_SIGNATURE).unwrap();
     for (altered, error) in [
@@ -166,21 +166,21 @@ fn the_memory_of_a_line_is_bounded() {
         ([b"0\r\n".to_vec(), b"\n".repeat(50_000)].concat(), MAX_TRAILER_BYTES + 3),
     ] {
         for size in [1, 7, 100_000] {
-            let mut decoder = Decoder::new(unsigned());
-            let mut taken = 0;
+            let mut decoder = AwsChunkedDecoder::new(unsigned_payload());
+            let mut consumed = 0;
             let failed = body.chunks(size).any(|piece| {
-                taken += piece.len();
+                consumed += piece.len();
                 assert!(decoder.line.len() <= limit);
                 decoder.push(Bytes::copy_from_slice(piece), &mut Vec::new()).is_err()
             });
-            assert!(failed && (taken <= limit + size), "{taken} {limit}");
+            assert!(failed && (consumed <= limit + size), "{consumed} {limit}");
         }
     }
 }
 
 #[test]
 fn after_an_error_nothing_is_accepted_any_more() {
-    let mut decoder = Decoder::new(unsigned());
+    let mut decoder = AwsChunkedDecoder::new(unsigned_payload());
     let mut out = Vec::new();
     assert!(decoder.push(Bytes::from_static(b"no size\r\n"), &mut out).is_err());
     let good = Bytes::from_static(b"1\r\nx\r\n0\r\nx-amz-checksum-crc32:a\r\n");
@@ -192,12 +192,12 @@ fn after_an_error_nothing_is_accepted_any_more() {
 #[test]
 fn chunks_cannot_be_reordered_dropped_or_repeated() {
     let chunks = [b"one".to_vec(), b"two".to_vec()];
-    let body = encode(Some(chain()), &chunks, None);
+    let body = encode_chunked(Some(signature_chain()), &chunks, None);
     // Each chunk's line has one digit and a signature of 64; each chunk three bytes.
     let length = 1 + ";chunk-signature=".len() + 64 + 2 + 3 + 2;
     let (one, rest) = body.split_at(length);
     let (two, last) = rest.split_at(length);
-    let payload = || ChunkedPayload::new(Some(chain()), None);
+    let payload = || ChunkedPayload::new(Some(signature_chain()), None);
     assert!(decode(payload(), [one, two, last]).is_ok());
     for pieces in [vec![two, one, last], vec![one, last], vec![two, last], vec![one, one, two, last], vec![last]] {
         assert_eq!(decode(payload(), pieces), Err(AuthError::BodySignatureDoesNotMatch));
@@ -205,12 +205,12 @@ fn chunks_cannot_be_reordered_dropped_or_repeated() {
 }
 
 /// Cuts a body at these places, taken modulo its length.
-fn cut<'a>(body: &'a [u8], places: &[usize]) -> Vec<&'a [u8]> {
-    let mut places: Vec<usize> = places.iter().map(|place| place % (body.len() + 1)).collect();
-    places.sort_unstable();
-    places.push(body.len());
+fn split_at_offsets<'a>(body: &'a [u8], offsets: &[usize]) -> Vec<&'a [u8]> {
+    let mut offsets: Vec<usize> = offsets.iter().map(|offset| offset % (body.len() + 1)).collect();
+    offsets.sort_unstable();
+    offsets.push(body.len());
     let mut from = 0;
-    places.into_iter().map(|to| &body[std::mem::replace(&mut from, to)..to]).collect()
+    offsets.into_iter().map(|to| &body[std::mem::replace(&mut from, to)..to]).collect()
 }
 
 fn chunks() -> impl Strategy<Value = Vec<Vec<u8>>> {
@@ -221,17 +221,17 @@ proptest! {
     #[test]
     fn any_split_of_the_body_gives_the_same_bytes(
         chunks in chunks(),
-        places in prop::collection::vec(any::<usize>(), 0..20),
+        offsets in prop::collection::vec(any::<usize>(), 0..20),
         signed: bool,
         with_trailer: bool,
     ) {
-        let chain = signed.then(chain);
-        let trailers = (with_trailer || !signed).then(crc32);
-        let body = encode(chain.clone(), &chunks, trailers.as_ref().map(|_| &b"AAAAAA=="[..]));
+        let chain = signed.then(signature_chain);
+        let trailers = (with_trailer || !signed).then(crc32_trailers);
+        let body = encode_chunked(chain.clone(), &chunks, trailers.as_ref().map(|_| &b"AAAAAA=="[..]));
         let payload = ChunkedPayload::new(chain, trailers.clone());
-        let (bytes, found) = decode(payload.clone(), cut(&body, &places)).unwrap();
+        let (bytes, decoded_trailers) = decode(payload.clone(), split_at_offsets(&body, &offsets)).unwrap();
         prop_assert_eq!(&bytes, &chunks.concat());
-        prop_assert_eq!(found.len(), trailers.map_or(0, |names| names.len()));
+        prop_assert_eq!(decoded_trailers.len(), trailers.map_or(0, |names| names.len()));
         let (one_by_one, _) = decode(payload, body.chunks(1)).unwrap();
         prop_assert_eq!(one_by_one, bytes);
     }
@@ -240,20 +240,20 @@ proptest! {
     fn any_flipped_bit_of_a_signed_body_is_rejected_or_decodes_the_same(
         chunks in chunks(),
         with_trailer: bool,
-        place: prop::sample::Index,
+        offset: prop::sample::Index,
         bit in 0..8u8,
     ) {
-        let trailers = with_trailer.then(crc32);
-        let mut body = encode(Some(chain()), &chunks, trailers.as_ref().map(|_| &b"AAAAAA=="[..]));
-        let payload = ChunkedPayload::new(Some(chain()), trailers);
-        let place = place.index(body.len());
-        let original = body[place];
-        body[place] ^= 1u8 << bit;
-        if let Ok((bytes, found)) = decode(payload, [&*body]) {
+        let trailers = with_trailer.then(crc32_trailers);
+        let mut body = encode_chunked(Some(signature_chain()), &chunks, trailers.as_ref().map(|_| &b"AAAAAA=="[..]));
+        let payload = ChunkedPayload::new(Some(signature_chain()), trailers);
+        let offset = offset.index(body.len());
+        let original = body[offset];
+        body[offset] ^= 1u8 << bit;
+        if let Ok((bytes, decoded_trailers)) = decode(payload, [&*body]) {
             // Only harmless flips pass: the case of a hex digit or of a trailer name, or white space at a line's end.
-            prop_assert!(original.eq_ignore_ascii_case(&body[place]) || original.is_ascii_whitespace(), "{:?}", original);
+            prop_assert!(original.eq_ignore_ascii_case(&body[offset]) || original.is_ascii_whitespace(), "{:?}", original);
             prop_assert_eq!(bytes, chunks.concat());
-            prop_assert!(found.values().all(|value| value == "AAAAAA=="));
+            prop_assert!(decoded_trailers.values().all(|value| value == "AAAAAA=="));
         }
     }
 
@@ -266,16 +266,16 @@ proptest! {
         signed: bool,
         size in 1..50usize,
     ) {
-        let payload = ChunkedPayload::new(signed.then(chain), Some(crc32()));
+        let payload = ChunkedPayload::new(signed.then(signature_chain), Some(crc32_trailers()));
         let _ = decode(payload, body.chunks(size));
     }
 
     #[test]
-    fn random_ends_of_a_good_body_never_panic(chunks in chunks(), garbage: Vec<u8>, place: prop::sample::Index) {
-        let mut body = encode(None, &chunks, Some(&b"AAAAAA=="[..]));
-        let place = place.index(body.len());
-        body.truncate(place);
+    fn random_ends_of_a_good_body_never_panic(chunks in chunks(), garbage: Vec<u8>, offset: prop::sample::Index) {
+        let mut body = encode_chunked(None, &chunks, Some(&b"AAAAAA=="[..]));
+        let offset = offset.index(body.len());
+        body.truncate(offset);
         body.extend(garbage);
-        let _ = decode(unsigned(), [&*body]);
+        let _ = decode(unsigned_payload(), [&*body]);
     }
 }

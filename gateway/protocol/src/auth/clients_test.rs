@@ -2,12 +2,12 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-use super::date::Timestamp;
+use super::date::SigningTime;
 use super::examples_test::{ACCESS_KEY, SECRET_KEY};
-use super::{AuthError, Parsed, Payload, RequestHead, Rules, parse};
+use super::{AuthError, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, parse_authentication};
 
 /// The client, its configured region, its time, and its request head, without the headers that are never signed.
-const HEADS: &[(&str, &str, &str, &str)] = &[
+const CLIENT_REQUESTS: &[(&str, &str, &str, &str)] = &[
     (
         "curl 7.88",
         "us-east-1",
@@ -212,14 +212,14 @@ Content-Type: application/x-www-form-urlencoded"#,
     ),
 ];
 
-struct Head {
+struct RecordedRequest {
     method: Method,
     target: String,
     headers: HeaderMap,
 }
 
-impl Head {
-    fn read(lines: &str) -> Self {
+impl RecordedRequest {
+    fn parse(lines: &str) -> Self {
         let mut lines = lines.lines();
         let mut words = lines.next().unwrap().split(' ');
         let (method, target) = (words.next().unwrap().parse().unwrap(), words.next().unwrap().to_owned());
@@ -230,28 +230,32 @@ impl Head {
         Self { method, target, headers }
     }
 
-    fn verify(&self, region: &str, time: &str) -> Result<Payload, AuthError> {
+    fn verify(&self, region: &str, time: &str) -> Result<PayloadEncoding, AuthError> {
         let (raw_path, raw_query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let head =
             RequestHead { method: &self.method, raw_path, raw_query, headers: &self.headers, bucket_of_host: "" };
-        let now_ms = Timestamp::from_iso_basic(time).unwrap().ms();
-        match parse(&head, &Rules::s3(region), now_ms)? {
-            Parsed::Signed(signed) => {
+        let now_ms = SigningTime::from_iso_basic(time).unwrap().unix_ms();
+        match parse_authentication(&head, &SignatureRules::for_s3(region), now_ms)? {
+            ParsedAuth::Signed(signed) => {
                 assert_eq!(signed.access_key(), ACCESS_KEY);
                 signed.verify(SECRET_KEY)
             }
-            Parsed::Anonymous(_) => panic!("the signature was not seen"),
+            ParsedAuth::Anonymous(_) => panic!("the signature was not seen"),
         }
     }
 }
 
 /// Returns variants that must be rejected: the same head with another method, path, query, host or signed header.
-fn altered(head: &Head) -> Vec<Head> {
-    let copy = || Head { method: head.method.clone(), target: head.target.clone(), headers: head.headers.clone() };
-    let mut all = vec![
-        Head { method: Method::DELETE, ..copy() },
-        Head { target: head.target.replacen("/b", "/c", 1), ..copy() },
-        Head { target: format!("{}{}a=b", head.target, if head.target.contains('?') { '&' } else { '?' }), ..copy() },
+fn altered_variants(head: &RecordedRequest) -> Vec<RecordedRequest> {
+    let copy =
+        || RecordedRequest { method: head.method.clone(), target: head.target.clone(), headers: head.headers.clone() };
+    let mut variants = vec![
+        RecordedRequest { method: Method::DELETE, ..copy() },
+        RecordedRequest { target: head.target.replacen("/b", "/c", 1), ..copy() },
+        RecordedRequest {
+            target: format!("{}{}a=b", head.target, if head.target.contains('?') { '&' } else { '?' }),
+            ..copy()
+        },
     ];
     for name in ["host", "x-amz-date", "x-amz-content-sha256", "x-amz-meta-a", "content-type", "range"] {
         let mut other = copy();
@@ -261,16 +265,16 @@ fn altered(head: &Head) -> Vec<Head> {
             && signed.split([';', '=', ',', '&']).any(|word| word == name)
         {
             *value = HeaderValue::from_static("20261121T000800Z");
-            all.push(other);
+            variants.push(other);
         }
     }
-    all
+    variants
 }
 
 #[test]
 fn real_client_requests_are_accepted_and_altered_ones_are_not() {
-    for (client, region, time, lines) in HEADS {
-        let head = Head::read(lines);
+    for (client, region, time, lines) in CLIENT_REQUESTS {
+        let head = RecordedRequest::parse(lines);
         let no_hash_of_a_body = *client == "curl 7.88"
             && head.headers.contains_key("content-length")
             && !head.headers.contains_key("x-amz-content-sha256");
@@ -280,7 +284,7 @@ fn real_client_requests_are_accepted_and_altered_ones_are_not() {
             Err(error) => panic!("{client}: {error:?}\n{lines}"),
             Ok(_) => assert!(!no_hash_of_a_body, "{client}: {lines}"),
         }
-        for other in altered(&head) {
+        for other in altered_variants(&head) {
             assert!(
                 other.verify(region, time).is_err(),
                 "{client}: {} {} {:?}",

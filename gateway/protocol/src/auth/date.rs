@@ -5,46 +5,48 @@ use time::{Date, Month, OffsetDateTime, Time};
 
 /// A time in whole seconds that a signature can represent: from 1970 through 9999.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Timestamp(OffsetDateTime);
+pub(super) struct SigningTime(OffsetDateTime);
 
-impl Timestamp {
+impl SigningTime {
     /// Parses exactly the format `20130524T000000Z`.
     pub(super) fn from_iso_basic(text: &str) -> Option<Self> {
         let bytes: &[u8; 16] = text.as_bytes().try_into().ok()?;
         if bytes[8] != b'T' || bytes[15] != b'Z' {
             return None;
         }
-        let date = day(bytes.first_chunk()?)?;
-        let time = Time::from_hms(two(bytes, 9)?, two(bytes, 11)?, two(bytes, 13)?).ok()?;
-        Self::checked(date.with_time(time).assume_utc())
+        let date = parse_date(bytes.first_chunk()?)?;
+        let time =
+            Time::from_hms(parse_two_digits(bytes, 9)?, parse_two_digits(bytes, 11)?, parse_two_digits(bytes, 13)?)
+                .ok()?;
+        Self::try_new(date.with_time(time).assume_utc())
     }
 
     /// Parses `20130524T000000Z`, or an HTTP date such as `Fri, 24 May 2013 00:00:00 GMT` (or `UTC`, or `-0000`).
-    pub(super) fn from_any(text: &str) -> Option<Self> {
+    pub(super) fn from_iso_or_http_date(text: &str) -> Option<Self> {
         Self::from_iso_basic(text).or_else(|| {
             // Go programs such as rclone write `UTC`, which RFC 2822 spells `UT`.
             let text = text.strip_suffix('C').filter(|rest| rest.ends_with(" UT")).unwrap_or(text);
             let parsed = OffsetDateTime::parse(text, &Rfc2822).ok()?;
-            Self::checked(parsed.checked_to_offset(time::UtcOffset::UTC)?)
+            Self::try_new(parsed.checked_to_offset(time::UtcOffset::UTC)?)
         })
     }
 
     /// Converts Unix milliseconds, rounding down to the second. Returns `None` past the year 9999.
     pub(super) fn from_ms(unix_ms: u64) -> Option<Self> {
-        Self::checked(OffsetDateTime::from_unix_timestamp(i64::try_from(unix_ms / 1000).ok()?).ok()?)
+        Self::try_new(OffsetDateTime::from_unix_timestamp(i64::try_from(unix_ms / 1000).ok()?).ok()?)
     }
 
-    fn checked(moment: OffsetDateTime) -> Option<Self> {
-        (moment.unix_timestamp() >= 0 && moment.year() <= 9999).then_some(Self(moment))
+    fn try_new(date_time: OffsetDateTime) -> Option<Self> {
+        (date_time.unix_timestamp() >= 0 && date_time.year() <= 9999).then_some(Self(date_time))
     }
 
     /// Returns the time in Unix milliseconds.
-    pub(super) fn ms(self) -> u64 {
+    pub(super) fn unix_ms(self) -> u64 {
         u64::try_from(self.0.unix_timestamp()).unwrap_or(0) * 1000
     }
 
     /// Formats the time as `20130524T000000Z`.
-    pub(super) fn iso_basic(self) -> String {
+    pub(super) fn to_iso_basic(self) -> String {
         let at = self.0;
         let (year, month, day) = at.to_calendar_date();
         let digits = |two: u8| [b'0' + two / 10, b'0' + two % 10];
@@ -56,12 +58,12 @@ impl Timestamp {
     }
 
     /// Whether the time falls on the day `text`, written like `20130524`.
-    pub(super) fn is_on(self, text: &str) -> bool {
-        text.as_bytes().try_into().ok().and_then(day) == Some(self.0.date())
+    pub(super) fn is_on_date(self, text: &str) -> bool {
+        text.as_bytes().try_into().ok().and_then(parse_date) == Some(self.0.date())
     }
 
     /// Formats the time as `2013-05-24T00:00:00Z`, the form used in S3's error details.
-    pub(super) fn iso_extended(self) -> String {
+    pub(super) fn to_iso_extended(self) -> String {
         let at = self.0;
         let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
         format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", at.hour(), at.minute(), at.second())
@@ -69,16 +71,16 @@ impl Timestamp {
 }
 
 /// Whether `text` is a valid date written like `20130524`.
-pub(super) fn is_day(text: &str) -> bool {
-    text.as_bytes().try_into().ok().and_then(day).is_some()
+pub(super) fn is_valid_date(text: &str) -> bool {
+    text.as_bytes().try_into().ok().and_then(parse_date).is_some()
 }
 
-fn day(bytes: &[u8; 8]) -> Option<Date> {
-    let year = i32::from(two(bytes, 0)?) * 100 + i32::from(two(bytes, 2)?);
-    Date::from_calendar_date(year, Month::try_from(two(bytes, 4)?).ok()?, two(bytes, 6)?).ok()
+fn parse_date(bytes: &[u8; 8]) -> Option<Date> {
+    let year = i32::from(parse_two_digits(bytes, 0)?) * 100 + i32::from(parse_two_digits(bytes, 2)?);
+    Date::from_calendar_date(year, Month::try_from(parse_two_digits(bytes, 4)?).ok()?, parse_two_digits(bytes, 6)?).ok()
 }
 
-fn two(bytes: &[u8], at: usize) -> Option<u8> {
+fn parse_two_digits(bytes: &[u8], at: usize) -> Option<u8> {
     let [tens, ones]: [u8; 2] = bytes.get(at..at + 2)?.try_into().ok()?;
     (tens.is_ascii_digit() && ones.is_ascii_digit()).then(|| (tens - b'0') * 10 + (ones - b'0'))
 }
@@ -90,16 +92,16 @@ mod tests {
 
     #[test]
     fn both_forms_name_the_same_moment() {
-        let moment = Timestamp::from_any("20130524T000000Z").unwrap();
+        let date_time = SigningTime::from_iso_or_http_date("20130524T000000Z").unwrap();
         for text in ["Fri, 24 May 2013 00:00:00 GMT", "Fri, 24 May 2013 00:00:00 -0000", "24 May 2013 02:00:00 +0200"] {
-            assert_eq!(Timestamp::from_any(text), Some(moment), "{text}");
+            assert_eq!(SigningTime::from_iso_or_http_date(text), Some(date_time), "{text}");
         }
-        assert_eq!(Timestamp::from_any("Fri, 24 May 2013 00:00:00 UTC"), Some(moment));
-        assert_eq!(moment.ms(), 1_369_353_600_000);
-        assert_eq!(moment.iso_basic(), "20130524T000000Z");
-        assert_eq!(Timestamp::from_any("19991231T235807Z").unwrap().iso_basic(), "19991231T235807Z");
-        assert_eq!(moment.iso_extended(), "2013-05-24T00:00:00Z");
-        assert_eq!(Timestamp::from_ms(1_369_353_600_999), Some(moment));
+        assert_eq!(SigningTime::from_iso_or_http_date("Fri, 24 May 2013 00:00:00 UTC"), Some(date_time));
+        assert_eq!(date_time.unix_ms(), 1_369_353_600_000);
+        assert_eq!(date_time.to_iso_basic(), "20130524T000000Z");
+        assert_eq!(SigningTime::from_iso_or_http_date("19991231T235807Z").unwrap().to_iso_basic(), "19991231T235807Z");
+        assert_eq!(date_time.to_iso_extended(), "2013-05-24T00:00:00Z");
+        assert_eq!(SigningTime::from_ms(1_369_353_600_999), Some(date_time));
     }
 
     #[test]
@@ -119,14 +121,19 @@ mod tests {
             "19500707T215304Z",
             "ééééTééZ",
         ] {
-            assert_eq!(Timestamp::from_any(text), None, "{text}");
+            assert_eq!(SigningTime::from_iso_or_http_date(text), None, "{text}");
         }
-        assert_eq!(Timestamp::from_ms(u64::MAX), None);
+        assert_eq!(SigningTime::from_ms(u64::MAX), None);
     }
 
     #[test]
     fn a_day_is_eight_digits_of_the_calendar() {
-        assert!(is_day("20130524") && is_day("20240229"));
-        assert!(!is_day("20230229") && !is_day("2013052") && !is_day("2013-5-24") && !is_day("201305é"));
+        assert!(is_valid_date("20130524") && is_valid_date("20240229"));
+        assert!(
+            !is_valid_date("20230229")
+                && !is_valid_date("2013052")
+                && !is_valid_date("2013-5-24")
+                && !is_valid_date("201305é")
+        );
     }
 }

@@ -2,17 +2,17 @@
 
 use thiserror::Error;
 
-use super::date::Timestamp;
+use super::date::SigningTime;
 use super::verify::MAX_SKEW_MS;
 use crate::error::{Code, S3Error};
 
-const HEADER_PREFIX: &str = "The authorization header is malformed; ";
+const MALFORMED_HEADER_PREFIX: &str = "The authorization header is malformed; ";
 /// Message prefix for an invalid credential in a presigned URL.
-pub(super) const CREDENTIAL_PREFIX: &str = "Error parsing the X-Amz-Credential parameter; ";
+pub(super) const BAD_CREDENTIAL_PREFIX: &str = "Error parsing the X-Amz-Credential parameter; ";
 
 /// Where a request carries its signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum SignatureLocation {
     /// The `Authorization` header.
     Header,
     /// The parameters of a presigned URL.
@@ -39,10 +39,10 @@ pub enum AuthError {
     #[error("Invalid date (should be seconds since epoch): {0}")]
     InvalidExpires(String),
     /// The header or the query parameters are malformed, as `problem` describes.
-    #[error("{}{problem}", if *place == Place::Header { HEADER_PREFIX } else { "" })]
-    Malformed { place: Place, problem: String },
-    #[error("{}the region '{given}' is wrong; expecting '{expected}'", if *place == Place::Header { HEADER_PREFIX } else { CREDENTIAL_PREFIX })]
-    WrongRegion { place: Place, given: String, expected: String },
+    #[error("{}{problem}", if *place == SignatureLocation::Header { MALFORMED_HEADER_PREFIX } else { "" })]
+    Malformed { place: SignatureLocation, problem: String },
+    #[error("{}the region '{given}' is wrong; expecting '{expected}'", if *place == SignatureLocation::Header { MALFORMED_HEADER_PREFIX } else { BAD_CREDENTIAL_PREFIX })]
+    WrongRegion { place: SignatureLocation, given: String, expected: String },
     #[error("AWS authentication requires a valid Date or x-amz-date header")]
     NoDate,
     #[error("Access Denied: directory buckets and Object Lambda access points are not supported")]
@@ -76,7 +76,7 @@ pub enum AuthError {
         "The request signature we calculated does not match the signature you provided. Check your key and signing \
          method."
     )]
-    SignatureDoesNotMatch(Box<Mismatch>),
+    SignatureDoesNotMatch(Box<SignatureMismatch>),
     /// The signature of a chunk or of the trailers is wrong.
     #[error("{}", Code::SignatureDoesNotMatch.message())]
     BodySignatureDoesNotMatch,
@@ -91,7 +91,7 @@ pub enum AuthError {
 
 /// The details that a client needs to debug a signature mismatch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mismatch {
+pub struct SignatureMismatch {
     pub access_key: String,
     pub signature_provided: String,
     pub string_to_sign: String,
@@ -99,7 +99,7 @@ pub struct Mismatch {
     pub canonical_request: Option<String>,
 }
 
-impl Mismatch {
+impl SignatureMismatch {
     /// Returns the names of the signed headers, in lower case, or `None` if there is no canonical request.
     pub fn signed_headers(&self) -> Option<Vec<&str>> {
         // A canonical request ends with this list and the hash of the body.
@@ -116,15 +116,15 @@ impl Mismatch {
     }
 }
 
-fn place_code(place: Place) -> Code {
+fn malformed_code_for(place: SignatureLocation) -> Code {
     match place {
-        Place::Header => Code::AuthorizationHeaderMalformed,
-        Place::Query => Code::AuthorizationQueryParametersError,
+        SignatureLocation::Header => Code::AuthorizationHeaderMalformed,
+        SignatureLocation::Query => Code::AuthorizationQueryParametersError,
     }
 }
 
 impl AuthError {
-    pub(super) fn malformed(place: Place, problem: impl Into<String>) -> Self {
+    pub(super) fn malformed(place: SignatureLocation, problem: impl Into<String>) -> Self {
         Self::Malformed { place, problem: problem.into() }
     }
 
@@ -136,7 +136,7 @@ impl AuthError {
             | Self::BadContentSha256(_)
             | Self::BadHeader(_) => Code::InvalidArgument,
             Self::UnsupportedMechanism | Self::NoContentSha256 => Code::InvalidRequest,
-            Self::Malformed { place, .. } | Self::WrongRegion { place, .. } => place_code(*place),
+            Self::Malformed { place, .. } | Self::WrongRegion { place, .. } => malformed_code_for(*place),
             Self::NoDate
             | Self::ClosedService
             | Self::NotYetValid { .. }
@@ -165,18 +165,18 @@ impl From<AuthError> for S3Error {
             AuthError::BadHeader(name) => s3_error.detail("ArgumentName", name),
             AuthError::WrongRegion { expected, .. } => s3_error.detail("Region", expected),
             AuthError::TimeTooSkewed { request_ms, now_ms } => s3_error
-                .detail("RequestTime", iso(request_ms))
-                .detail("ServerTime", iso(now_ms))
+                .detail("RequestTime", format_iso_time(request_ms))
+                .detail("ServerTime", format_iso_time(now_ms))
                 .detail("MaxAllowedSkewMilliseconds", MAX_SKEW_MS.to_string()),
-            AuthError::NotYetValid { request_ms, now_ms } => {
-                s3_error.detail("RequestTime", iso(request_ms)).detail("ServerTime", iso(now_ms))
-            }
+            AuthError::NotYetValid { request_ms, now_ms } => s3_error
+                .detail("RequestTime", format_iso_time(request_ms))
+                .detail("ServerTime", format_iso_time(now_ms)),
             AuthError::Expired { expires_seconds, expires_at_ms, now_ms } => {
                 let s3_error = match expires_seconds {
                     Some(seconds) => s3_error.detail("X-Amz-Expires", seconds.to_string()),
                     None => s3_error,
                 };
-                s3_error.detail("Expires", iso(expires_at_ms)).detail("ServerTime", iso(now_ms))
+                s3_error.detail("Expires", format_iso_time(expires_at_ms)).detail("ServerTime", format_iso_time(now_ms))
             }
             AuthError::HeadersNotSigned(names) => s3_error.detail("HeadersNotSigned", names),
             AuthError::SignatureDoesNotMatch(mismatch) => {
@@ -194,6 +194,6 @@ impl From<AuthError> for S3Error {
     }
 }
 
-fn iso(unix_ms: u64) -> String {
-    Timestamp::from_ms(unix_ms).map(Timestamp::iso_extended).unwrap_or_default()
+fn format_iso_time(unix_ms: u64) -> String {
+    SigningTime::from_ms(unix_ms).map(SigningTime::to_iso_extended).unwrap_or_default()
 }

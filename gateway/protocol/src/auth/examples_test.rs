@@ -3,32 +3,36 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-use super::sign::{self, Credentials, Unsigned};
-use super::{AuthError, Decoder, Parsed, Payload, RequestHead, Rules, SignedRequest, parse};
+use super::sign::{self, RequestToSign, SigningCredentials};
+use super::{
+    AuthError, AwsChunkedDecoder, ParsedAuth, PayloadEncoding, RequestHead, SignatureRules, SignedRequest,
+    parse_authentication,
+};
 use crate::error::{Code, S3Error};
 
 pub(super) const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 pub(super) const SECRET_KEY: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
-pub(super) const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+pub(super) const EMPTY_BODY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 /// 2013-05-24T00:00:00Z
 pub(super) const NOW_MS: u64 = 1_369_353_600_000;
 const BUCKET_HOST: &str = "examplebucket.s3.amazonaws.com";
 
 /// A test request under construction.
 #[derive(Clone)]
-pub(super) struct Sent {
+pub(super) struct V4TestRequest {
     pub(super) method: Method,
     pub(super) path: String,
     pub(super) query: String,
     pub(super) headers: HeaderMap,
 }
 
-impl Sent {
+impl V4TestRequest {
     pub(super) fn new(method: Method, target: &str, headers: &[(&str, &str)]) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let mut sent = Self { method, path: path.to_owned(), query: query.to_owned(), headers: HeaderMap::new() };
-        headers.iter().for_each(|(name, value)| sent.set(name, value));
-        sent
+        let mut test_request =
+            Self { method, path: path.to_owned(), query: query.to_owned(), headers: HeaderMap::new() };
+        headers.iter().for_each(|(name, value)| test_request.set_header(name, value));
+        test_request
     }
 
     /// GET Object of the documentation, signed.
@@ -41,9 +45,9 @@ impl Sent {
             &[
                 ("host", BUCKET_HOST),
                 ("range", "bytes=0-9"),
-                ("x-amz-content-sha256", EMPTY),
+                ("x-amz-content-sha256", EMPTY_BODY_SHA256),
                 ("x-amz-date", "20130524T000000Z"),
-                ("authorization", &authorization(signed, signature)),
+                ("authorization", &authorization_header(signed, signature)),
             ],
         )
     }
@@ -57,21 +61,21 @@ impl Sent {
         Self::new(Method::GET, &format!("/test.txt?{query}"), &[("host", BUCKET_HOST)])
     }
 
-    fn set(&mut self, name: &str, value: &str) {
+    fn set_header(&mut self, name: &str, value: &str) {
         self.headers.insert(name.parse::<HeaderName>().unwrap(), HeaderValue::from_str(value).unwrap());
     }
 
-    pub(super) fn with(mut self, name: &str, value: &str) -> Self {
-        self.set(name, value);
+    pub(super) fn with_header(mut self, name: &str, value: &str) -> Self {
+        self.set_header(name, value);
         self
     }
 
-    pub(super) fn without(mut self, name: &str) -> Self {
+    pub(super) fn without_header(mut self, name: &str) -> Self {
         self.headers.remove(name);
         self
     }
 
-    pub(super) fn replace(mut self, from: &str, to: &str) -> Self {
+    pub(super) fn replace_in_query(mut self, from: &str, to: &str) -> Self {
         assert!(self.query.contains(from));
         self.query = self.query.replace(from, to);
         self
@@ -80,10 +84,10 @@ impl Sent {
     pub(super) fn replace_authorization(self, from: &str, to: &str) -> Self {
         let old = self.headers["authorization"].to_str().unwrap().to_owned();
         assert!(old.contains(from));
-        self.with("authorization", &old.replace(from, to))
+        self.with_header("authorization", &old.replace(from, to))
     }
 
-    pub(super) fn parse_at(&self, now_ms: u64) -> Result<Parsed, AuthError> {
+    pub(super) fn parse_at(&self, now_ms: u64) -> Result<ParsedAuth, AuthError> {
         let head = RequestHead {
             method: &self.method,
             raw_path: &self.path,
@@ -91,34 +95,38 @@ impl Sent {
             headers: &self.headers,
             bucket_of_host: "",
         };
-        parse(&head, &Rules::s3("us-east-1"), now_ms)
+        parse_authentication(&head, &SignatureRules::for_s3("us-east-1"), now_ms)
     }
 
-    pub(super) fn signed(&self) -> Result<Box<SignedRequest>, AuthError> {
+    pub(super) fn parse_signed(&self) -> Result<Box<SignedRequest>, AuthError> {
         match self.parse_at(NOW_MS)? {
-            Parsed::Signed(signed) => Ok(signed),
-            Parsed::Anonymous(_) => panic!("the signature was not seen"),
+            ParsedAuth::Signed(signed) => Ok(signed),
+            ParsedAuth::Anonymous(_) => panic!("the signature was not seen"),
         }
     }
 
-    pub(super) fn verify(&self) -> Result<Payload, AuthError> {
-        let signed = self.signed()?;
+    pub(super) fn verify(&self) -> Result<PayloadEncoding, AuthError> {
+        let signed = self.parse_signed()?;
         assert_eq!(signed.access_key(), ACCESS_KEY);
         signed.verify(SECRET_KEY)
     }
 
     pub(super) fn sign(mut self, body_hash: &str) -> Self {
-        let credentials = Credentials { access_key: ACCESS_KEY, secret_key: SECRET_KEY };
-        let request =
-            Unsigned { method: &self.method, raw_path: &self.path, raw_query: &self.query, headers: &self.headers };
-        let rules = Rules::s3("us-east-1");
+        let credentials = SigningCredentials { access_key: ACCESS_KEY, secret_key: SECRET_KEY };
+        let request = RequestToSign {
+            method: &self.method,
+            raw_path: &self.path,
+            raw_query: &self.query,
+            headers: &self.headers,
+        };
+        let rules = SignatureRules::for_s3("us-east-1");
         let added = sign::sign_headers(&request, body_hash, credentials, &rules, NOW_MS).unwrap();
         self.headers.extend(added);
         self
     }
 
     #[track_caller]
-    pub(super) fn is_refused(&self, code: Code, message: &str) -> S3Error {
+    pub(super) fn assert_rejected(&self, code: Code, message: &str) -> S3Error {
         let error = S3Error::from(self.verify().expect_err("it was accepted"));
         assert_eq!(error.code, code, "{error}");
         assert!(error.message().contains(message), "{error}");
@@ -126,26 +134,28 @@ impl Sent {
     }
 }
 
-pub(super) fn authorization(signed_headers: &str, signature: &str) -> String {
+pub(super) fn authorization_header(signed_headers: &str, signature: &str) -> String {
     format!(
         "AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/20130524/us-east-1/s3/aws4_request,\
          SignedHeaders={signed_headers},Signature={signature}"
     )
 }
 
-pub(super) fn detail<'a>(error: &'a S3Error, name: &str) -> &'a str {
+pub(super) fn error_detail<'a>(error: &'a S3Error, name: &str) -> &'a str {
     error.details.iter().find(|(detail, _)| *detail == name).map(|(_, value)| value.as_str()).unwrap_or_default()
 }
 
 #[test]
 fn the_documented_get_object_is_accepted() {
-    assert!(matches!(Sent::get_object().verify(), Ok(Payload::Sha256(hash)) if hex::encode(hash) == EMPTY));
+    assert!(
+        matches!(V4TestRequest::get_object().verify(), Ok(PayloadEncoding::Sha256(hash)) if hex::encode(hash) == EMPTY_BODY_SHA256)
+    );
 }
 
 #[test]
 fn the_documented_put_object_is_accepted() {
     let hash = sign::payload_hash(b"Welcome to Amazon S3.");
-    let put = Sent::new(
+    let put = V4TestRequest::new(
         Method::PUT,
         "/test%24file.text",
         &[
@@ -155,14 +165,14 @@ fn the_documented_put_object_is_accepted() {
         ],
     )
     .sign(&hash);
-    let expected = authorization(
+    let expected = authorization_header(
         "date;host;x-amz-content-sha256;x-amz-date;x-amz-storage-class",
         "98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd",
     );
     // The documentation writes no space after the commas; both are accepted.
     assert_eq!(put.headers["authorization"].to_str().unwrap().replace(", ", ","), expected);
     assert!(put.verify().is_ok());
-    assert!(put.with("authorization", &expected).verify().is_ok());
+    assert!(put.with_header("authorization", &expected).verify().is_ok());
 }
 
 #[test]
@@ -172,29 +182,38 @@ fn the_documented_bucket_requests_are_accepted() {
         ("/?max-keys=2&prefix=J", "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"),
         ("/?prefix=J&max-keys=2", "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"),
     ] {
-        let headers = [("host", BUCKET_HOST), ("x-amz-content-sha256", EMPTY), ("x-amz-date", "20130524T000000Z")];
-        let get = Sent::new(Method::GET, target, &headers)
-            .with("authorization", &authorization("host;x-amz-content-sha256;x-amz-date", signature));
+        let headers =
+            [("host", BUCKET_HOST), ("x-amz-content-sha256", EMPTY_BODY_SHA256), ("x-amz-date", "20130524T000000Z")];
+        let get = V4TestRequest::new(Method::GET, target, &headers)
+            .with_header("authorization", &authorization_header("host;x-amz-content-sha256;x-amz-date", signature));
         assert!(get.verify().is_ok(), "{target}");
     }
 }
 
 #[test]
 fn the_documented_presigned_url_is_accepted_and_reproduced() {
-    let sent = Sent::presigned();
-    assert!(matches!(sent.verify(), Ok(Payload::Unsigned)));
-    let request = Unsigned { method: &sent.method, raw_path: "/test.txt", raw_query: "", headers: &sent.headers };
-    let credentials = Credentials { access_key: ACCESS_KEY, secret_key: SECRET_KEY };
-    assert_eq!(sign::presign(&request, credentials, &Rules::s3("us-east-1"), NOW_MS, 86400), sent.query);
+    let test_request = V4TestRequest::presigned();
+    assert!(matches!(test_request.verify(), Ok(PayloadEncoding::Unsigned)));
+    let request = RequestToSign {
+        method: &test_request.method,
+        raw_path: "/test.txt",
+        raw_query: "",
+        headers: &test_request.headers,
+    };
+    let credentials = SigningCredentials { access_key: ACCESS_KEY, secret_key: SECRET_KEY };
+    assert_eq!(
+        sign::presign(&request, credentials, &SignatureRules::for_s3("us-east-1"), NOW_MS, 86400),
+        test_request.query
+    );
 }
 
-const CHUNKS: [&str; 3] = [
+const CHUNK_SIGNATURES: [&str; 3] = [
     "ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648",
     "0055627c9e194cb4542bae2aa5492e3c1575bbb81b612b7d234b86a503ef5497",
     "b6c6ea8a5354eaf15b3cb7646744f4275b71ea724fed81ceb9323e279d449df9",
 ];
 
-const CHUNKS_BEFORE_TRAILER: [&str; 3] = [
+const TRAILER_CHUNK_SIGNATURES: [&str; 3] = [
     "b474d8862b1487a5145d686f57f013e54db672cee1c953b3010fb58501ef5aa2",
     "1c1344b170168f8e65b41376b44b20fe354e373826ccbbe2c1d40a8cae51e5c7",
     "2ca2aba2005185cf7159c6277faf83795951dd77a3a99e6e65d5c9f85863f992",
@@ -211,8 +230,8 @@ fn chunked_body(signatures: [&str; 3], end: &str) -> Vec<u8> {
     body
 }
 
-fn documented_upload(body_hash: &str, signed: &str, signature: &str) -> Sent {
-    Sent::new(
+fn documented_upload(body_hash: &str, signed: &str, signature: &str) -> V4TestRequest {
+    V4TestRequest::new(
         Method::PUT,
         "/examplebucket/chunkObject.txt",
         &[
@@ -223,14 +242,14 @@ fn documented_upload(body_hash: &str, signed: &str, signature: &str) -> Sent {
             ("content-encoding", "aws-chunked"),
             ("x-amz-decoded-content-length", "66560"),
             ("content-length", "66824"),
-            ("authorization", &authorization(signed, signature)),
+            ("authorization", &authorization_header(signed, signature)),
         ],
     )
 }
 
-fn decode(payload: Payload, body: Vec<u8>) -> Result<(usize, HeaderMap), AuthError> {
-    let Payload::Chunked(chunked) = payload else { panic!("not chunked: {payload:?}") };
-    let mut decoder = Decoder::new(chunked);
+fn decode(payload: PayloadEncoding, body: Vec<u8>) -> Result<(usize, HeaderMap), AuthError> {
+    let PayloadEncoding::Chunked(chunked) = payload else { panic!("not chunked: {payload:?}") };
+    let mut decoder = AwsChunkedDecoder::new(chunked);
     let mut out = Vec::new();
     decoder.push(Bytes::from(body), &mut out)?;
     assert!(out.iter().all(|piece| piece.iter().all(|byte| *byte == b'a')));
@@ -247,12 +266,12 @@ fn the_documented_chunked_upload_is_accepted() {
     );
     let payload = put.verify().unwrap();
     for end in ["\r\n", ""] {
-        let body = chunked_body(CHUNKS, end);
+        let body = chunked_body(CHUNK_SIGNATURES, end);
         let (length, trailers) = decode(payload.clone(), body).unwrap();
         assert_eq!((length, trailers.len()), (66560, 0));
     }
-    let mut altered = CHUNKS;
-    altered[1] = CHUNKS[0];
+    let mut altered = CHUNK_SIGNATURES;
+    altered[1] = CHUNK_SIGNATURES[0];
     assert_eq!(decode(payload, chunked_body(altered, "\r\n")), Err(AuthError::BodySignatureDoesNotMatch));
 }
 
@@ -264,7 +283,7 @@ fn the_documented_upload_with_a_trailer_is_accepted() {
          x-amz-trailer",
         "106e2a8a18243abcf37539882f36619c00e2dfc72633413f02d3b74544bfeb8e",
     )
-    .with("x-amz-trailer", "x-amz-checksum-crc32c");
+    .with_header("x-amz-trailer", "x-amz-checksum-crc32c");
     let payload = put.verify().unwrap();
     let signature = "x-amz-trailer-signature:d81f82fc3505edab99d459891051a732e8730629a2e4a59689829ca17fe2e435";
     for end in [
@@ -274,10 +293,10 @@ fn the_documented_upload_with_a_trailer_is_accepted() {
         format!("\r\nx-amz-checksum-crc32c:sOO8/Q==\r\n{signature}\r\n"),
         format!("x-amz-checksum-crc32c: sOO8/Q== \r\n{signature}"),
     ] {
-        let (length, trailers) = decode(payload.clone(), chunked_body(CHUNKS_BEFORE_TRAILER, &end)).unwrap();
+        let (length, trailers) = decode(payload.clone(), chunked_body(TRAILER_CHUNK_SIGNATURES, &end)).unwrap();
         assert_eq!(length, 66560);
         assert_eq!(trailers["x-amz-checksum-crc32c"], "sOO8/Q==", "{end:?}");
     }
-    let altered = chunked_body(CHUNKS_BEFORE_TRAILER, &format!("x-amz-checksum-crc32c:sOO8/A==\r\n{signature}\r\n"));
+    let altered = chunked_body(TRAILER_CHUNK_SIGNATURES, &format!("x-amz-checksum-crc32c:sOO8/A==\r\n{signature}\r\n"));
     assert_eq!(decode(payload, altered), Err(AuthError::BodySignatureDoesNotMatch));
 }

@@ -4,33 +4,33 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use cairn_storage_testing::inputs::edit;
+use cairn_storage_testing::inputs::apply_edit_script;
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use sha1::Sha1;
 
-use super::canonical::{Canonical, Forms};
-use super::sign::{Credentials, Unsigned, presign, sign_headers, uri_encode};
-use super::{AuthError, Parsed, Payload, Rules, SignedRequest, parse, version2};
-use crate::auth::fuzz_head::{self, Head, parameters, split};
-use crate::operation::Target;
+use super::canonical::{CanonicalRequest, CanonicalVariants};
+use super::sign::{RequestToSign, SigningCredentials, presign, sign_headers, uri_encode};
+use super::{AuthError, ParsedAuth, PayloadEncoding, SignatureRules, SignedRequest, parse_authentication, version2};
+use crate::auth::fuzz_head::{self, FuzzHead, decode_parameters, split_at_nul};
+use crate::operation::RequestTarget;
 
-pub(super) const KEY: &str = "key/with/slashes";
+pub(super) const ACCESS_KEY: &str = "key/with/slashes";
 const SECRET: &str = "a secret";
-const CREDENTIALS: Credentials = Credentials { access_key: KEY, secret_key: SECRET };
+const CREDENTIALS: SigningCredentials = SigningCredentials { access_key: ACCESS_KEY, secret_key: SECRET };
 /// The fixed current time of the fuzz targets: 2023-11-14T22:13:20Z.
 pub(super) const NOW_MS: u64 = 1_700_000_000_000;
 const MINUTE_MS: u64 = 60_000;
 /// The characters that a canonical request percent-encodes: all but the unreserved ones.
-const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ENCODED_CHARACTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The lifetime of a presigned URL.
 const EXPIRES_SECONDS: u64 = 60;
 /// Headers that belong to the authentication itself.
-const OWN_HEADERS: &[&str] =
+const AUTH_HEADERS: &[&str] =
     &["authorization", "x-amz-date", "x-amz-content-sha256", "x-amz-trailer", "x-amz-security-token"];
 /// Query parameters that belong to the authentication itself, in lower case.
-const OWN_PARAMETERS: &[&[u8]] = &[b"awsaccesskeyid", b"signature", b"expires"];
+const AUTH_PARAMETERS: &[&[u8]] = &[b"awsaccesskeyid", b"signature", b"expires"];
 
 /// Returns the seed inputs. Each is a request head, followed by a script of edits to apply after signing.
 pub fn seeds() -> Vec<Vec<u8>> {
@@ -55,8 +55,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     heads.iter().flat_map(|head| scripts.map(|script| [head.as_bytes(), script].concat())).collect()
 }
 
-fn rules() -> Rules {
-    Rules { version2: true, ..Rules::s3("us-east-1") }
+fn rules() -> SignatureRules {
+    SignatureRules { version2: true, ..SignatureRules::for_s3("us-east-1") }
 }
 
 /// Everything that a version 4 signature covers, in separate fields so that different requests never compare equal.
@@ -69,22 +69,25 @@ struct SignedFieldsV4 {
 }
 
 impl SignedFieldsV4 {
-    fn of<'a>(head: &Head, names: impl IntoIterator<Item = &'a str>, skip: Option<&str>) -> Self {
-        let mut parameters = parameters(head.query());
+    fn from_head<'a>(head: &FuzzHead, names: impl IntoIterator<Item = &'a str>, skip: Option<&str>) -> Self {
+        let mut parameters = decode_parameters(head.query());
         parameters.retain(|(name, _)| skip.is_none_or(|skip| name != skip.as_bytes()));
         parameters.sort();
         let path = if head.path().is_empty() { "/" } else { head.path() };
         Self {
             method: head.method.to_string(),
-            path: fuzz_head::decoded(path),
+            path: fuzz_head::percent_decode(path),
             parameters,
-            headers: names.into_iter().map(|name| (name.to_owned(), fuzz_head::header(&head.headers, name))).collect(),
+            headers: names
+                .into_iter()
+                .map(|name| (name.to_owned(), fuzz_head::canonical_header_value(&head.headers, name)))
+                .collect(),
         }
     }
 
     /// Builds the canonical request exactly as documented, without optimizations.
     fn canonical(&self) -> Vec<u8> {
-        let encode = |bytes: &[u8]| percent_encode(bytes, UNRESERVED).to_string();
+        let encode = |bytes: &[u8]| percent_encode(bytes, ENCODED_CHARACTERS).to_string();
         let mut query: Vec<_> = self.parameters.iter().map(|(name, value)| (encode(name), encode(value))).collect();
         query.sort();
         let query: Vec<String> = query.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -100,14 +103,14 @@ impl SignedFieldsV4 {
 }
 
 /// The names of all headers, in order.
-fn names(headers: &HeaderMap) -> Vec<&str> {
+fn sorted_header_names(headers: &HeaderMap) -> Vec<&str> {
     let mut names: Vec<&str> = headers.keys().map(HeaderName::as_str).collect();
     names.sort_unstable();
     names
 }
 
-fn forms(head: &Head, names: &[&str], skip: Option<&str>) -> Forms {
-    let canonical = Canonical {
+fn canonical_variants(head: &FuzzHead, names: &[&str], skip: Option<&str>) -> CanonicalVariants {
+    let canonical = CanonicalRequest {
         method: head.method.as_str(),
         raw_path: head.path(),
         normalise_path: false,
@@ -117,24 +120,24 @@ fn forms(head: &Head, names: &[&str], skip: Option<&str>) -> Forms {
         signed_headers: &names.join(";"),
         body_hash: "UNSIGNED-PAYLOAD",
     };
-    canonical.forms()
+    canonical.variants()
 }
 
 /// Checks that the canonical form is as documented, that two requests share it if and only if they are equivalent, and
 /// that a request's as-sent form is not the canonical form of another.
 pub fn canonical_request(data: &[u8]) -> bool {
-    let (text, script) = split(data);
-    let Some(one) = Head::read(text) else { return false };
+    let (text, script) = split_at_nul(data);
+    let Some(one) = FuzzHead::parse(text) else { return false };
     let skip = (script.len() % 2 == 1).then_some("X-Amz-Signature");
-    let one_names = names(&one.headers);
+    let one_names = sorted_header_names(&one.headers);
     if one_names.is_empty() {
         // A list of signed headers always includes the host.
         return false;
     }
-    let (one_forms, meaning) =
-        (forms(&one, &one_names, skip), SignedFieldsV4::of(&one, one_names.iter().copied(), skip));
-    let text_of = |forms: &Forms| String::from_utf8_lossy(&forms.canonical).into_owned();
-    assert_eq!(text_of(&one_forms), String::from_utf8_lossy(&meaning.canonical()));
+    let (one_forms, signed_fields) =
+        (canonical_variants(&one, &one_names, skip), SignedFieldsV4::from_head(&one, one_names.iter().copied(), skip));
+    let text_of = |forms: &CanonicalVariants| String::from_utf8_lossy(&forms.canonical).into_owned();
+    assert_eq!(text_of(&one_forms), String::from_utf8_lossy(&signed_fields.canonical()));
 
     // Canonicalization is idempotent.
     let text = text_of(&one_forms);
@@ -144,56 +147,56 @@ pub fn canonical_request(data: &[u8]) -> bool {
     if path.starts_with('/')
         && let Ok(uri) = target.parse()
     {
-        let again = forms(&Head { uri, ..one.clone() }, &one_names, skip);
-        assert_eq!(text_of(&again), text);
-        assert!(again.as_sent.is_none());
+        let recanonicalized = canonical_variants(&FuzzHead { uri, ..one.clone() }, &one_names, skip);
+        assert_eq!(text_of(&recanonicalized), text);
+        assert!(recanonicalized.raw_variant.is_none());
     }
 
-    let mut other = split(data).0.to_vec();
-    edit(&mut other, script);
-    if let Some(other) = Head::read(&other) {
-        let other_names = names(&other.headers);
-        let forms = forms(&other, &other_names, skip);
-        let same = SignedFieldsV4::of(&other, other_names.iter().copied(), skip) == meaning;
+    let mut other = split_at_nul(data).0.to_vec();
+    apply_edit_script(&mut other, script);
+    if let Some(other) = FuzzHead::parse(&other) {
+        let other_names = sorted_header_names(&other.headers);
+        let forms = canonical_variants(&other, &other_names, skip);
+        let same = SignedFieldsV4::from_head(&other, other_names.iter().copied(), skip) == signed_fields;
         assert_eq!(forms.canonical == one_forms.canonical, same, "{}\n{}", text_of(&forms), text);
-        assert!(forms.as_sent.is_none() || same || forms.as_sent != one_forms.as_sent);
-        assert_ne!(forms.as_sent.as_ref(), Some(&one_forms.canonical));
-        assert_ne!(one_forms.as_sent.as_ref(), Some(&forms.canonical));
+        assert!(forms.raw_variant.is_none() || same || forms.raw_variant != one_forms.raw_variant);
+        assert_ne!(forms.raw_variant.as_ref(), Some(&one_forms.canonical));
+        assert_ne!(one_forms.raw_variant.as_ref(), Some(&forms.canonical));
     }
     true
 }
 
 /// Parses the head's signature. Returns `None` for an anonymous request.
-fn claim(head: &Head, bucket: &str, now_ms: u64) -> Result<Option<SignedRequest>, AuthError> {
-    match parse(&head.as_signed(bucket), &rules(), now_ms)? {
-        Parsed::Signed(signed) => Ok(Some(*signed)),
-        Parsed::Anonymous(_) => Ok(None),
+fn parse_signature(head: &FuzzHead, bucket: &str, now_ms: u64) -> Result<Option<SignedRequest>, AuthError> {
+    match parse_authentication(&head.as_request_head(bucket), &rules(), now_ms)? {
+        ParsedAuth::Signed(signed) => Ok(Some(*signed)),
+        ParsedAuth::Anonymous(_) => Ok(None),
     }
 }
 
 /// Verifies the head's signature against the test access key and secret.
-pub(super) fn is_ours(head: &Head, bucket: &str, now_ms: u64) -> Result<Payload, AuthError> {
-    match claim(head, bucket, now_ms)? {
-        Some(claim) if claim.access_key() == KEY => claim.verify(SECRET),
+pub(super) fn verify_head(head: &FuzzHead, bucket: &str, now_ms: u64) -> Result<PayloadEncoding, AuthError> {
+    match parse_signature(head, bucket, now_ms)? {
+        Some(claim) if claim.access_key() == ACCESS_KEY => claim.verify(SECRET),
         _ => Err(AuthError::Truncated),
     }
 }
 
 /// Returns the head without authentication, ready to sign. Returns `None` if it cannot be signed.
-pub(super) fn unsigned(data: &[u8]) -> Option<Head> {
-    let mut head = Head::read(split(data).0)?;
+pub(super) fn strip_authentication(data: &[u8]) -> Option<FuzzHead> {
+    let mut head = FuzzHead::parse(split_at_nul(data).0)?;
     // No input can carry a valid signature for an unknown secret.
-    if let Ok(Some(claim)) = claim(&head, "", NOW_MS) {
+    if let Ok(Some(claim)) = parse_signature(&head, "", NOW_MS) {
         assert!(claim.verify("a secret that nobody told").is_err());
     }
-    OWN_HEADERS.iter().for_each(|name| drop(head.headers.remove(*name)));
+    AUTH_HEADERS.iter().for_each(|name| drop(head.headers.remove(*name)));
     head.headers.entry(header::HOST).or_insert(HeaderValue::from_static("localhost:9000"));
-    let is_own = |name: &[u8]| {
+    let is_auth_parameter = |name: &[u8]| {
         let name = name.to_ascii_lowercase();
-        OWN_PARAMETERS.contains(&name.as_slice())
+        AUTH_PARAMETERS.contains(&name.as_slice())
             || name.starts_with(b"x-amz-") && HeaderName::from_bytes(&name).is_err()
     };
-    let of_signature: &[&[u8]] = &[
+    let signature_params: &[&[u8]] = &[
         b"x-amz-algorithm",
         b"x-amz-credential",
         b"x-amz-signedheaders",
@@ -202,26 +205,26 @@ pub(super) fn unsigned(data: &[u8]) -> Option<Head> {
         b"x-amz-expires",
         b"x-amz-content-sha256",
     ];
-    let could_be = |(name, value): &(Vec<u8>, Vec<u8>)| {
-        !is_own(name)
-            && !of_signature.contains(&name.to_ascii_lowercase().as_slice())
+    let is_signable = |(name, value): &(Vec<u8>, Vec<u8>)| {
+        !is_auth_parameter(name)
+            && !signature_params.contains(&name.to_ascii_lowercase().as_slice())
             && HeaderValue::from_bytes(value).is_ok()
     };
-    parameters(head.query()).iter().all(could_be).then_some(head)
+    decode_parameters(head.query()).iter().all(is_signable).then_some(head)
 }
 
 /// Applies the input's edit script to the head. Returns `None` if the result is not valid HTTP.
-fn changed(head: &Head, data: &[u8]) -> Option<Head> {
-    let mut text = head.write();
-    edit(&mut text, split(data).1);
-    Head::read(&text)
+fn apply_edits(head: &FuzzHead, data: &[u8]) -> Option<FuzzHead> {
+    let mut text = head.to_bytes();
+    apply_edit_script(&mut text, split_at_nul(data).1);
+    FuzzHead::parse(&text)
 }
 
 /// Signs the head, with `body` as the payload hash.
 #[allow(clippy::expect_used, reason = "this is a test")]
-pub(super) fn sign(head: &mut Head, body: &str) {
+pub(super) fn sign_head(head: &mut FuzzHead, body: &str) {
     let request =
-        Unsigned { method: &head.method, raw_path: head.path(), raw_query: head.query(), headers: &head.headers };
+        RequestToSign { method: &head.method, raw_path: head.path(), raw_query: head.query(), headers: &head.headers };
     let added =
         sign_headers(&request, body, CREDENTIALS, &rules(), NOW_MS).expect("the credentials are valid in a header");
     head.headers.extend(added);
@@ -229,7 +232,7 @@ pub(super) fn sign(head: &mut Head, body: &str) {
 
 #[allow(clippy::expect_used, reason = "this is a test")]
 pub fn sigv4_header(data: &[u8]) -> bool {
-    let Some(mut head) = unsigned(data) else { return false };
+    let Some(mut head) = strip_authentication(data) else { return false };
     let bodies = [
         "UNSIGNED-PAYLOAD",
         "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
@@ -237,13 +240,13 @@ pub fn sigv4_header(data: &[u8]) -> bool {
         "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER",
     ];
-    sign(&mut head, bodies[data.len() % bodies.len()]);
+    sign_head(&mut head, bodies[data.len() % bodies.len()]);
 
-    let payload = is_ours(&head, "", NOW_MS).expect("a signed request must be accepted");
+    let payload = verify_head(&head, "", NOW_MS).expect("a signed request must be accepted");
     let kind = match payload {
-        Payload::Unsigned | Payload::UpTo => 0,
-        Payload::Sha256(_) => 1,
-        Payload::Chunked(payload) => {
+        PayloadEncoding::Unsigned | PayloadEncoding::UpTo => 0,
+        PayloadEncoding::Sha256(_) => 1,
+        PayloadEncoding::Chunked(payload) => {
             if payload.is_signed() {
                 2
             } else {
@@ -253,49 +256,59 @@ pub fn sigv4_header(data: &[u8]) -> bool {
     };
     assert_eq!(kind, [0, 1, 2, 3, 2][data.len() % bodies.len()]);
     for skew in [16 * MINUTE_MS, 24 * 60 * MINUTE_MS] {
-        assert!(is_ours(&head, "", NOW_MS + skew).is_err() && is_ours(&head, "", NOW_MS - skew).is_err());
+        assert!(verify_head(&head, "", NOW_MS + skew).is_err() && verify_head(&head, "", NOW_MS - skew).is_err());
     }
 
-    let signed: Vec<&str> = names(&head.headers).into_iter().filter(|name| *name != "authorization").collect();
-    if let Some(other) = changed(&head, data)
-        && is_ours(&other, "", NOW_MS).is_ok()
+    let signed: Vec<&str> =
+        sorted_header_names(&head.headers).into_iter().filter(|name| *name != "authorization").collect();
+    if let Some(other) = apply_edits(&head, data)
+        && verify_head(&other, "", NOW_MS).is_ok()
     {
-        let meaning = |head| SignedFieldsV4::of(head, signed.iter().copied(), None);
-        assert_eq!(meaning(&other), meaning(&head), "more than one request for one signature");
-        let added = names(&other.headers).into_iter().find(|name| name.starts_with("x-amz-") && !signed.contains(name));
+        let signed_fields = |head| SignedFieldsV4::from_head(head, signed.iter().copied(), None);
+        assert_eq!(signed_fields(&other), signed_fields(&head), "more than one request for one signature");
+        let added = sorted_header_names(&other.headers)
+            .into_iter()
+            .find(|name| name.starts_with("x-amz-") && !signed.contains(name));
         assert_eq!(added, None, "a header that is not signed");
     }
     true
 }
 
 pub fn sigv4_query(data: &[u8]) -> bool {
-    let Some(head) = unsigned(data) else { return false };
+    let Some(head) = strip_authentication(data) else { return false };
     let request =
-        Unsigned { method: &head.method, raw_path: head.path(), raw_query: head.query(), headers: &head.headers };
+        RequestToSign { method: &head.method, raw_path: head.path(), raw_query: head.query(), headers: &head.headers };
     let query = presign(&request, CREDENTIALS, &rules(), NOW_MS, EXPIRES_SECONDS);
     let Some(head) = head.with_query(&query) else { return false };
 
-    assert!(matches!(is_ours(&head, "", NOW_MS), Ok(Payload::Unsigned)), "a signed request must be accepted: {head:?}");
+    assert!(
+        matches!(verify_head(&head, "", NOW_MS), Ok(PayloadEncoding::Unsigned)),
+        "a signed request must be accepted: {head:?}"
+    );
     let last_ms = NOW_MS + EXPIRES_SECONDS * 1000;
-    assert!(is_ours(&head, "", last_ms).is_ok());
-    assert!(matches!(is_ours(&head, "", last_ms + 1), Err(AuthError::Expired { .. })));
-    assert!(matches!(is_ours(&head, "", NOW_MS - 16 * MINUTE_MS), Err(AuthError::NotYetValid { .. })));
+    assert!(verify_head(&head, "", last_ms).is_ok());
+    assert!(matches!(verify_head(&head, "", last_ms + 1), Err(AuthError::Expired { .. })));
+    assert!(matches!(verify_head(&head, "", NOW_MS - 16 * MINUTE_MS), Err(AuthError::NotYetValid { .. })));
 
-    let signed = names(&head.headers);
-    if let Some(other) = changed(&head, data)
-        && is_ours(&other, "", NOW_MS).is_ok()
+    let signed = sorted_header_names(&head.headers);
+    if let Some(other) = apply_edits(&head, data)
+        && verify_head(&other, "", NOW_MS).is_ok()
     {
-        let meaning = |head| SignedFieldsV4::of(head, signed.iter().copied(), Some("X-Amz-Signature"));
-        assert_eq!(meaning(&other), meaning(&head), "more than one request for one signature");
-        let added = names(&other.headers).into_iter().find(|name| name.starts_with("x-amz-") && !signed.contains(name));
+        let signed_fields = |head| SignedFieldsV4::from_head(head, signed.iter().copied(), Some("X-Amz-Signature"));
+        assert_eq!(signed_fields(&other), signed_fields(&head), "more than one request for one signature");
+        let added = sorted_header_names(&other.headers)
+            .into_iter()
+            .find(|name| name.starts_with("x-amz-") && !signed.contains(name));
         assert_eq!(added, None, "a header that is not signed");
-        let headers = |head| claim(head, "", NOW_MS).ok().flatten().map(|claim| sorted(claim.presigned_headers()));
+        let headers = |head| {
+            parse_signature(head, "", NOW_MS).ok().flatten().map(|claim| sorted_headers(claim.presigned_headers()))
+        };
         assert_eq!(headers(&other), headers(&head));
     }
     true
 }
 
-fn sorted(headers: &[(HeaderName, HeaderValue)]) -> Vec<(String, Vec<u8>)> {
+fn sorted_headers(headers: &[(HeaderName, HeaderValue)]) -> Vec<(String, Vec<u8>)> {
     let mut all: Vec<_> =
         headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec())).collect();
     all.sort();
@@ -314,27 +327,27 @@ struct SignedFieldsV2 {
 }
 
 /// Returns the bucket that the host names, as the middleware determines it, and the request's target.
-fn target(head: &Head) -> Option<(String, Target)> {
+fn parse_target(head: &FuzzHead) -> Option<(String, RequestTarget)> {
     let host = head.headers.get(header::HOST)?.to_str().ok()?;
-    let target = Target::parse(host, head.path(), head.uri.query(), &["localhost".to_owned()]).ok()?;
+    let target = RequestTarget::parse(host, head.path(), head.uri.query(), &["localhost".to_owned()]).ok()?;
     Some((if target.virtual_host { target.bucket.clone() } else { String::new() }, target))
 }
 
 impl SignedFieldsV2 {
     /// Collects the signed fields of `head`. `in_query` is set for a presigned URL.
-    fn of(head: &Head, target: &Target, in_query: bool) -> Self {
+    fn from_head(head: &FuzzHead, target: &RequestTarget, in_query: bool) -> Self {
         let mut amz: BTreeMap<String, Vec<u8>> = BTreeMap::new();
-        let of_query: Vec<_> = parameters(if in_query { head.query() } else { "" });
+        let query_params: Vec<_> = decode_parameters(if in_query { head.query() } else { "" });
         // This is the query parameter, not the `Expires` caching header.
-        let expires = of_query.iter().find(|(name, _)| name == b"Expires").map(|(_, value)| value.clone());
-        let of_query = of_query.iter().filter_map(|(name, value)| {
+        let expires = query_params.iter().find(|(name, _)| name == b"Expires").map(|(_, value)| value.clone());
+        let query_params = query_params.iter().filter_map(|(name, value)| {
             let sent = std::str::from_utf8(name).ok()?;
             // Only `x-amz-*` parameters map to headers case-insensitively.
             let name = Some(sent.to_ascii_lowercase()).filter(|name| name == sent || name.starts_with("x-amz-"))?;
             (!head.headers.contains_key(&name)).then_some((name, value.as_slice()))
         });
-        let of_head = head.headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes()));
-        for (name, value) in of_head.chain(of_query.clone()).filter(|(name, _)| name.starts_with("x-amz-")) {
+        let head_headers = head.headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes()));
+        for (name, value) in head_headers.chain(query_params.clone()).filter(|(name, _)| name.starts_with("x-amz-")) {
             match amz.get_mut(&name) {
                 Some(joined) => *joined = [joined, &b","[..], value.trim_ascii()].concat(),
                 None => drop(amz.insert(name, value.trim_ascii().to_vec())),
@@ -342,8 +355,8 @@ impl SignedFieldsV2 {
         }
         let line = |name: &str| {
             let sent = head.headers.get(name).map(HeaderValue::as_bytes);
-            let of_query = of_query.clone().find(|(given, _)| given == name).map(|(_, value)| value);
-            sent.or(of_query).unwrap_or_default().trim_ascii().to_vec()
+            let query_params = query_params.clone().find(|(param_name, _)| param_name == name).map(|(_, value)| value);
+            sent.or(query_params).unwrap_or_default().trim_ascii().to_vec()
         };
         let date = match head.headers.get("x-amz-date") {
             _ if in_query => expires.unwrap_or_default(),
@@ -360,7 +373,7 @@ impl SignedFieldsV2 {
                 Some((name, value)) => (name, Some(value)),
                 None => (*piece, None),
             })
-            .map(|(name, value)| (parameter(name), value.map(parameter)))
+            .map(|(name, value)| (decode_parameter(name), value.map(decode_parameter)))
             .filter(|(name, _)| std::str::from_utf8(name).is_ok_and(version2::is_subresource))
             .collect();
         subresources.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -375,7 +388,7 @@ impl SignedFieldsV2 {
     }
 
     /// Builds the string to sign, as the Developer Guide describes it.
-    fn string(&self, bucket_of_host: &str, raw_path: &str) -> Vec<u8> {
+    fn string_to_sign(&self, bucket_of_host: &str, raw_path: &str) -> Vec<u8> {
         let mut out = [self.method.as_bytes(), &self.lines[0], &self.lines[1], &self.lines[2], b""].join(&b'\n');
         for (name, value) in &self.amz {
             out.extend([name.as_bytes(), b":", value, b"\n"].concat());
@@ -401,74 +414,78 @@ impl SignedFieldsV2 {
     }
 }
 
-fn parameter(raw: &str) -> Vec<u8> {
-    fuzz_head::decoded(&raw.replace('+', "%20"))
+fn decode_parameter(raw: &str) -> Vec<u8> {
+    fuzz_head::percent_decode(&raw.replace('+', "%20"))
 }
 
-fn signature2(string: &[u8]) -> String {
+fn sign_v2(string: &[u8]) -> String {
     let mut mac = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes()).unwrap_or_else(|_| Hmac::new(&Default::default()));
     mac.update(string);
     BASE64.encode(mac.finalize().into_bytes())
 }
 
 /// Checks that an edited head whose signature is still accepted is equivalent to the original.
-fn check_edits_are_rejected(head: &Head, data: &[u8], target_of_head: &Target, in_query: bool) {
-    let Some(other) = changed(head, data) else { return };
-    let Some((bucket, target_of_other)) = target(&other) else { return };
-    let Ok(Some(claim)) = claim(&other, &bucket, NOW_MS) else { return };
-    if claim.is_version2() && claim.access_key() == KEY && claim.verify(SECRET).is_ok() {
-        let is_in_query = claim.place() == super::Place::Query;
-        let meaning = |head, target, in_query| SignedFieldsV2::of(head, target, in_query).without_equals();
-        let expected = meaning(head, target_of_head, in_query);
-        assert_eq!(meaning(&other, &target_of_other, is_in_query), expected, "more than one request for one signature");
+fn check_edits_are_rejected(head: &FuzzHead, data: &[u8], target_of_head: &RequestTarget, in_query: bool) {
+    let Some(other) = apply_edits(head, data) else { return };
+    let Some((bucket, target_of_other)) = parse_target(&other) else { return };
+    let Ok(Some(claim)) = parse_signature(&other, &bucket, NOW_MS) else { return };
+    if claim.is_version2() && claim.access_key() == ACCESS_KEY && claim.verify(SECRET).is_ok() {
+        let is_in_query = claim.signature_location() == super::SignatureLocation::Query;
+        let signed_fields = |head, target, in_query| SignedFieldsV2::from_head(head, target, in_query).without_equals();
+        let expected = signed_fields(head, target_of_head, in_query);
+        assert_eq!(
+            signed_fields(&other, &target_of_other, is_in_query),
+            expected,
+            "more than one request for one signature"
+        );
     }
 }
 
 pub fn sigv2_header(data: &[u8]) -> bool {
-    let Some(mut head) = unsigned(data) else { return false };
+    let Some(mut head) = strip_authentication(data) else { return false };
     let name = if data.len().is_multiple_of(2) { "x-amz-date" } else { "date" };
     head.headers.insert(name, HeaderValue::from_static("Tue, 14 Nov 2023 22:13:20 GMT"));
-    let Some((bucket, target)) = target(&head) else { return false };
-    let string = SignedFieldsV2::of(&head, &target, false).string(&bucket, head.path());
-    let Ok(value) = HeaderValue::from_str(&format!("AWS {KEY}:{}", signature2(&string))) else { return false };
+    let Some((bucket, target)) = parse_target(&head) else { return false };
+    let string = SignedFieldsV2::from_head(&head, &target, false).string_to_sign(&bucket, head.path());
+    let Ok(value) = HeaderValue::from_str(&format!("AWS {ACCESS_KEY}:{}", sign_v2(&string))) else { return false };
     head.headers.insert(header::AUTHORIZATION, value);
 
-    if let Err(error) = is_ours(&head, &bucket, NOW_MS) {
+    if let Err(error) = verify_head(&head, &bucket, NOW_MS) {
         assert!(is_ambiguous(&head), "a signed request must be accepted: {error}, {head:?}");
         return false;
     }
-    assert!(is_ours(&head, &bucket, NOW_MS + 16 * MINUTE_MS).is_err());
+    assert!(verify_head(&head, &bucket, NOW_MS + 16 * MINUTE_MS).is_err());
     check_edits_are_rejected(&head, data, &target, false);
     true
 }
 
 pub fn sigv2_query(data: &[u8]) -> bool {
-    let Some(head) = unsigned(data) else { return false };
+    let Some(head) = strip_authentication(data) else { return false };
     let expires = NOW_MS / 1000 + EXPIRES_SECONDS;
     let separator = if head.query().is_empty() { "" } else { "&" };
-    let query = format!("{}{separator}AWSAccessKeyId={}&Expires={expires}", head.query(), uri_encode(KEY));
+    let query = format!("{}{separator}AWSAccessKeyId={}&Expires={expires}", head.query(), uri_encode(ACCESS_KEY));
     let Some(head) = head.with_query(&query) else { return false };
-    let Some((bucket, target)) = target(&head) else { return false };
-    let string = SignedFieldsV2::of(&head, &target, true).string(&bucket, head.path());
-    let query = format!("{query}&Signature={}", uri_encode(&signature2(&string)));
+    let Some((bucket, target)) = parse_target(&head) else { return false };
+    let string = SignedFieldsV2::from_head(&head, &target, true).string_to_sign(&bucket, head.path());
+    let query = format!("{query}&Signature={}", uri_encode(&sign_v2(&string)));
     let Some(head) = head.with_query(&query) else { return false };
 
-    if let Err(error) = is_ours(&head, &bucket, NOW_MS) {
+    if let Err(error) = verify_head(&head, &bucket, NOW_MS) {
         assert!(is_ambiguous(&head), "a signed request must be accepted: {error}, {head:?}");
         return false;
     }
     let last_ms = expires * 1000 + 999;
-    assert!(is_ours(&head, &bucket, last_ms).is_ok());
-    assert!(matches!(is_ours(&head, &bucket, last_ms + 1), Err(AuthError::Expired { .. })));
+    assert!(verify_head(&head, &bucket, last_ms).is_ok());
+    assert!(matches!(verify_head(&head, &bucket, last_ms + 1), Err(AuthError::Expired { .. })));
     check_edits_are_rejected(&head, data, &target, true);
     true
 }
 
 /// Whether a subresource's value contains `&` and another subresource's name, and so would look like two parameters in
 /// the string to sign. Such requests are rejected.
-fn is_ambiguous(head: &Head) -> bool {
+fn is_ambiguous(head: &FuzzHead) -> bool {
     let is_subresource = |name: &[u8]| std::str::from_utf8(name).is_ok_and(version2::is_subresource);
-    let mut decoded = parameters(head.query()).into_iter().filter(|(name, _)| is_subresource(name));
+    let mut decoded = decode_parameters(head.query()).into_iter().filter(|(name, _)| is_subresource(name));
     decoded.any(|(_, value)| {
         let names = value.split(|byte| *byte == b'&').skip(1).map(|piece| piece.split(|byte| *byte == b'=').next());
         names.flatten().any(is_subresource)

@@ -8,7 +8,7 @@ use crate::auth::RequestHead;
 
 /// A request's head: `METHOD TARGET`, then a line `name: value` for each header.
 #[derive(Debug, Clone)]
-pub struct Head {
+pub struct FuzzHead {
     pub method: Method,
     pub uri: Uri,
     pub http_1_0: bool,
@@ -16,16 +16,16 @@ pub struct Head {
 }
 
 /// Splits `data` at the first zero byte, which cannot occur in a head.
-pub fn split(data: &[u8]) -> (&[u8], &[u8]) {
+pub fn split_at_nul(data: &[u8]) -> (&[u8], &[u8]) {
     match data.iter().position(|byte| *byte == 0) {
         Some(at) => (&data[..at], &data[at + 1..]),
         None => (data, &[]),
     }
 }
 
-impl Head {
+impl FuzzHead {
     /// Parses a head. Returns `None` for input that an HTTP parser would reject.
-    pub fn read(text: &[u8]) -> Option<Self> {
+    pub fn parse(text: &[u8]) -> Option<Self> {
         let mut lines = text.split(|byte| *byte == b'\n');
         let mut first = lines.next()?.splitn(3, |byte| *byte == b' ');
         let method = Method::from_bytes(first.next()?).ok()?;
@@ -44,8 +44,8 @@ impl Head {
         Some(Self { method, uri, http_1_0, headers })
     }
 
-    /// The inverse of [`Head::read`].
-    pub fn write(&self) -> Vec<u8> {
+    /// The inverse of [`FuzzHead::parse`].
+    pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = format!("{} {}", self.method, self.uri).into_bytes();
         if self.http_1_0 {
             out.extend_from_slice(b" HTTP/1.0");
@@ -71,13 +71,13 @@ impl Head {
     }
 
     /// Returns the head in the form that `auth` takes.
-    pub fn as_signed<'a>(&'a self, bucket_of_host: &'a str) -> RequestHead<'a> {
+    pub fn as_request_head<'a>(&'a self, bucket_of_host: &'a str) -> RequestHead<'a> {
         let (method, headers) = (&self.method, &self.headers);
         RequestHead { method, raw_path: self.path(), raw_query: self.query(), headers, bucket_of_host }
     }
 
     /// Returns the head in the form that the middleware takes.
-    pub fn parts(&self) -> request::Parts {
+    pub fn to_parts(&self) -> request::Parts {
         let version = if self.http_1_0 { Version::HTTP_10 } else { Version::HTTP_11 };
         let mut request = http::Request::new(());
         *request.method_mut() = self.method.clone();
@@ -89,19 +89,19 @@ impl Head {
 }
 
 /// Returns the percent-decoded bytes of a path.
-pub fn decoded(raw_path: &str) -> Vec<u8> {
+pub fn percent_decode(raw_path: &str) -> Vec<u8> {
     percent_decode_str(raw_path).collect()
 }
 
 /// Returns the decoded parameters of a query, in order.
-pub fn parameters(raw_query: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let decode = |text: &str| decoded(&text.replace('+', "%20"));
+pub fn decode_parameters(raw_query: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let decode = |text: &str| percent_decode(&text.replace('+', "%20"));
     let pieces = raw_query.split('&').filter(|piece| !piece.is_empty());
     pieces.map(|piece| piece.split_once('=').unwrap_or((piece, ""))).map(|(n, v)| (decode(n), decode(v))).collect()
 }
 
 /// Returns a header's canonical value: its lines trimmed and joined, with each run of white space as one space.
-pub fn header(headers: &HeaderMap, name: &str) -> Vec<u8> {
+pub fn canonical_header_value(headers: &HeaderMap, name: &str) -> Vec<u8> {
     let words = |value: &HeaderValue| {
         let words = value.as_bytes().split(|byte| matches!(byte, b' ' | b'\t')).filter(|word| !word.is_empty());
         words.collect::<Vec<_>>().join(&b' ')

@@ -1,8 +1,8 @@
 //! Authentication: verifies the signatures of requests and bodies. Uses no clock, network or lookups of its own.
 //!
-//! [`parse`] extracts the claimed access key from a request head, and the caller looks up its secret.
+//! [`parse_authentication`] extracts the claimed access key from a request head, and the caller looks up its secret.
 //! [`SignedRequest::verify`] then checks the signature, and returns how to check the body. An `aws-chunked` body goes
-//! through a [`Decoder`]. Client-side signing is in [`sign`], which uses the same canonical form.
+//! through a [`AwsChunkedDecoder`]. Client-side signing is in [`sign`], which uses the same canonical form.
 //!
 //! A valid signature is accepted, and is valid for no other request.
 //!
@@ -28,11 +28,11 @@ mod version2;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use chunked::target as chunked_target;
-pub use chunked::{ChunkedPayload, Decoder};
-pub use error::{AuthError, Mismatch, Place};
-pub use post::{BadForm, SignedForm};
-pub use signature::{KeyCache, signing_key};
-pub use verify::{Parsed, SignedRequest, parse};
+pub use chunked::{AwsChunkedDecoder, ChunkedPayload};
+pub use error::{AuthError, SignatureLocation, SignatureMismatch};
+pub use post::{FormSignatureError, SignedForm};
+pub use signature::{SigningKeyCache, derive_signing_key};
+pub use verify::{ParsedAuth, SignedRequest, parse_authentication};
 
 #[cfg(test)]
 mod clients_test;
@@ -60,7 +60,7 @@ pub struct RequestHead<'a> {
 
 /// A service's requirements for signatures.
 #[derive(Debug, Clone)]
-pub struct Rules {
+pub struct SignatureRules {
     /// The region that signatures must name, unless `any_region` is set.
     pub region: String,
     /// Whether signatures may name any region.
@@ -77,9 +77,9 @@ pub struct Rules {
     pub assumed_body_hash: Option<String>,
 }
 
-impl Rules {
+impl SignatureRules {
     /// Returns S3's rules for `region`, which accept only version 4 signatures that name that region.
-    pub fn s3(region: impl Into<String>) -> Self {
+    pub fn for_s3(region: impl Into<String>) -> Self {
         Self {
             region: region.into(),
             any_region: false,
@@ -93,7 +93,7 @@ impl Rules {
 
 /// How the body of a request is to be read and checked.
 #[derive(Debug, Clone)]
-pub enum Payload {
+pub enum PayloadEncoding {
     /// `UNSIGNED-PAYLOAD`, or a presigned request without a payload hash. The body is not checked.
     Unsigned,
     /// The SHA-256 of the whole body, as signed. An empty body has one too.
@@ -101,6 +101,6 @@ pub enum Payload {
     /// The file of a POST form. No signature covers its content, and `Content-Length` is only an upper bound on its
     /// size.
     UpTo,
-    /// An `aws-chunked` body, which must be read through a [`Decoder`].
+    /// An `aws-chunked` body, which must be read through a [`AwsChunkedDecoder`].
     Chunked(ChunkedPayload),
 }

@@ -5,21 +5,21 @@
 
 use subtle::ConstantTimeEq;
 
-use super::date::Timestamp;
-use super::error::{AuthError, Mismatch, Place};
-use super::signature::{self, ALGORITHM, Scope};
+use super::date::SigningTime;
+use super::error::{AuthError, SignatureLocation, SignatureMismatch};
+use super::signature::{self, ALGORITHM, CredentialScope};
 use super::verify::{check_scope_date, parse_credential};
-use super::{Rules, version2};
+use super::{SignatureRules, version2};
 
 /// The reason why a form's signature cannot be verified.
 #[derive(Debug)]
-pub enum BadForm {
+pub enum FormSignatureError {
     /// The name of a missing required field.
     Missing(&'static str),
     Wrong(AuthError),
 }
 
-impl From<AuthError> for BadForm {
+impl From<AuthError> for FormSignatureError {
     fn from(error: AuthError) -> Self {
         Self::Wrong(error)
     }
@@ -30,7 +30,7 @@ pub struct SignedForm {
     pub access_key: String,
     signature: String,
     /// The signing time and credential scope. Version 4 only.
-    scope: Option<(Timestamp, Scope)>,
+    scope: Option<(SigningTime, CredentialScope)>,
 }
 
 impl SignedForm {
@@ -39,20 +39,24 @@ impl SignedForm {
     ///
     /// # Errors
     /// Any problem that can be detected without the secret.
-    pub fn parse<'a>(field: impl Fn(&str) -> Option<&'a str>, rules: &Rules) -> Result<Option<Self>, BadForm> {
-        let of_version4 = ["x-amz-signature", "x-amz-algorithm", "x-amz-credential", "x-amz-date"];
-        let needed = |name: &'static str| field(name).ok_or(BadForm::Missing(name));
-        if of_version4.into_iter().any(|name| field(name).is_some()) {
-            let malformed = |problem: &str| AuthError::malformed(Place::Query, problem);
-            if needed("x-amz-algorithm")? != ALGORITHM {
+    pub fn parse<'a>(
+        field: impl Fn(&str) -> Option<&'a str>,
+        rules: &SignatureRules,
+    ) -> Result<Option<Self>, FormSignatureError> {
+        let version4_fields = ["x-amz-signature", "x-amz-algorithm", "x-amz-credential", "x-amz-date"];
+        let required_field = |name: &'static str| field(name).ok_or(FormSignatureError::Missing(name));
+        if version4_fields.into_iter().any(|name| field(name).is_some()) {
+            let malformed = |problem: &str| AuthError::malformed(SignatureLocation::Query, problem);
+            if required_field("x-amz-algorithm")? != ALGORITHM {
                 return Err(malformed("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\".").into());
             }
-            let (access_key, scope) = parse_credential(needed("x-amz-credential")?, Place::Query, rules)?;
-            let moment = Timestamp::from_iso_basic(needed("x-amz-date")?)
+            let (access_key, scope) =
+                parse_credential(required_field("x-amz-credential")?, SignatureLocation::Query, rules)?;
+            let signing_time = SigningTime::from_iso_basic(required_field("x-amz-date")?)
                 .ok_or_else(|| malformed("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"."))?;
-            check_scope_date(&scope, moment, Place::Query)?;
-            let signature = needed("x-amz-signature")?.to_owned();
-            return Ok(Some(Self { access_key, signature, scope: Some((moment, scope)) }));
+            check_scope_date(&scope, signing_time, SignatureLocation::Query)?;
+            let signature = required_field("x-amz-signature")?.to_owned();
+            return Ok(Some(Self { access_key, signature, scope: Some((signing_time, scope)) }));
         }
         if field("awsaccesskeyid").or(field("signature")).is_none() {
             return Ok(None);
@@ -60,13 +64,13 @@ impl SignedForm {
         if !rules.version2 {
             return Err(AuthError::UnsupportedMechanism.into());
         }
-        let access_key = needed("awsaccesskeyid")?.to_owned();
-        Ok(Some(Self { access_key, signature: needed("signature")?.to_owned(), scope: None }))
+        let access_key = required_field("awsaccesskeyid")?.to_owned();
+        Ok(Some(Self { access_key, signature: required_field("signature")?.to_owned(), scope: None }))
     }
 
     /// The signing time, in Unix milliseconds. `None` for Signature Version 2, which has none.
     pub fn signed_ms(&self) -> Option<u64> {
-        self.scope.as_ref().map(|(moment, _)| moment.ms())
+        self.scope.as_ref().map(|(signing_time, _)| signing_time.unix_ms())
     }
 
     /// Verifies the signature of `policy`, which must be exactly as sent in the form.
@@ -74,20 +78,20 @@ impl SignedForm {
     /// # Errors
     /// `SignatureDoesNotMatch`.
     pub fn verify(&self, policy: &str, secret: &str) -> Result<(), AuthError> {
-        let is_good = match &self.scope {
+        let is_valid = match &self.scope {
             Some((_, scope)) => {
-                let expected = signature::sign(&scope.key(secret), policy.as_bytes());
+                let expected = signature::sign_string(&scope.derive_key(secret), policy.as_bytes());
                 expected.ct_eq(self.signature.as_bytes()).into()
             }
-            None => version2::is_signature(&self.signature, &[policy.as_bytes().to_vec()], secret),
+            None => version2::is_valid_signature(&self.signature, &[policy.as_bytes().to_vec()], secret),
         };
-        let mismatch = || Mismatch {
+        let mismatch = || SignatureMismatch {
             access_key: self.access_key.clone(),
             signature_provided: self.signature.clone(),
             string_to_sign: policy.to_owned(),
             canonical_request: None,
         };
-        if is_good { Ok(()) } else { Err(AuthError::SignatureDoesNotMatch(Box::new(mismatch()))) }
+        if is_valid { Ok(()) } else { Err(AuthError::SignatureDoesNotMatch(Box::new(mismatch()))) }
     }
 }
 
@@ -108,9 +112,12 @@ mod tests {
         ("x-amz-signature", "8afdbf4008c03f22c2cd3cdb72e4afbb1f6a588f3255ac628749a66d7f09699e"),
     ];
 
-    fn parse(fields: &[(&str, &str)]) -> Result<Option<SignedForm>, BadForm> {
-        let rules = Rules { version2: true, ..Rules::s3("us-east-1") };
-        SignedForm::parse(|name| fields.iter().find(|(own, _)| *own == name).map(|(_, value)| *value), &rules)
+    fn parse(fields: &[(&str, &str)]) -> Result<Option<SignedForm>, FormSignatureError> {
+        let rules = SignatureRules { version2: true, ..SignatureRules::for_s3("us-east-1") };
+        SignedForm::parse(
+            |name| fields.iter().find(|(field_name, _)| *field_name == name).map(|(_, value)| *value),
+            &rules,
+        )
     }
 
     #[test]
@@ -127,10 +134,10 @@ mod tests {
         for at in 0..FIELDS.len() {
             let mut fields = FIELDS.to_vec();
             let (name, _) = fields.remove(at);
-            assert!(matches!(parse(&fields), Err(BadForm::Missing(missing)) if missing == name), "{name}");
+            assert!(matches!(parse(&fields), Err(FormSignatureError::Missing(missing)) if missing == name), "{name}");
         }
-        assert!(matches!(parse(&[("awsaccesskeyid", "k")]), Err(BadForm::Missing("signature"))));
-        assert!(matches!(parse(&[("signature", "s")]), Err(BadForm::Missing("awsaccesskeyid"))));
+        assert!(matches!(parse(&[("awsaccesskeyid", "k")]), Err(FormSignatureError::Missing("signature"))));
+        assert!(matches!(parse(&[("signature", "s")]), Err(FormSignatureError::Missing("awsaccesskeyid"))));
     }
 
     #[test]
@@ -144,7 +151,7 @@ mod tests {
         ] {
             let mut fields = FIELDS;
             fields[at].1 = value;
-            assert!(matches!(parse(&fields), Err(BadForm::Wrong(_))), "{value}");
+            assert!(matches!(parse(&fields), Err(FormSignatureError::Wrong(_))), "{value}");
         }
     }
 

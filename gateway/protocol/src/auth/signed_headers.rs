@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::error::{AuthError, Place};
+use super::error::{AuthError, SignatureLocation};
 use crate::checksum;
 
 /// Checks that all headers that affect the request's meaning are signed: the host, and every `x-amz-*` and replica
@@ -17,15 +17,15 @@ pub(super) fn check_signed_headers(
     list: &str,
     headers: &HeaderMap,
     body_hash: &str,
-    place: Place,
+    place: SignatureLocation,
 ) -> Result<String, AuthError> {
     let list = list.to_ascii_lowercase();
     // The list is copied into the canonical request, where a line break could forge further lines. Each listed header
     // is copied too, so duplicates would let a short list repeat a long header many times.
     let mut signed: Vec<&str> = list.split(';').collect();
     signed.sort_unstable();
-    let is_usual = |name: &str| matches!(name, "host" | "x-amz-content-sha256" | "x-amz-date");
-    let is_name = |name: &&str| is_usual(name) || HeaderName::from_bytes(name.as_bytes()).is_ok();
+    let is_common_header = |name: &str| matches!(name, "host" | "x-amz-content-sha256" | "x-amz-date");
+    let is_name = |name: &&str| is_common_header(name) || HeaderName::from_bytes(name.as_bytes()).is_ok();
     if !signed.is_sorted_by(|one, next| one != next) || !signed.iter().all(is_name) {
         return Err(AuthError::malformed(
             place,
@@ -36,9 +36,14 @@ pub(super) fn check_signed_headers(
         .keys()
         .map(HeaderName::as_str)
         .filter(|name| {
-            ["x-amz-", crate::replica::PREFIX, crate::lineage::IMPORT_PREFIX, crate::lineage::LINEAGE]
-                .iter()
-                .any(|start| name.starts_with(start))
+            [
+                "x-amz-",
+                crate::replica::REPLICA_HEADER_PREFIX,
+                crate::lineage::IMPORT_HEADER_PREFIX,
+                crate::lineage::LINEAGE_HEADER,
+            ]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
         })
         .filter(|name| signed.binary_search(name).is_err())
         .filter(|name| *name != "x-amz-content-sha256" || headers.get_all(*name).iter().ne([body_hash]))

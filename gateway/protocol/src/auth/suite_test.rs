@@ -3,17 +3,17 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-use super::sign::{self, Credentials, Unsigned};
-use super::{Parsed, RequestHead, Rules, parse};
+use super::sign::{self, RequestToSign, SigningCredentials};
+use super::{ParsedAuth, RequestHead, SignatureRules, parse_authentication};
 
-const CREDENTIALS: Credentials =
-    Credentials { access_key: "AKIDEXAMPLE", secret_key: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY" };
+const CREDENTIALS: SigningCredentials =
+    SigningCredentials { access_key: "AKIDEXAMPLE", secret_key: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY" };
 /// 2015-08-30T12:36:00Z
 const NOW_MS: u64 = 1_440_938_160_000;
 const SHORT_TOKEN: &str = "6e86291e8372ff2a2260956d9b8aae1d763fbf315fa00fa31553b73ebf194267";
 const LONG_TOKEN: &str = "AQoDYXdzEPT//////////wEXAMPLEtc764bNrC9SAPBSM22wDOk4x4HIZ8j4FZTwdQWLWsKWHGBuFqwAeMicRXmxfpSPfIeoIYRqTflfKD8YUuwthAx7mSEI/qkPpKPi/kMcGdQrmGdeehM4IC1NtBmUpp2wUE8phUZampKsburEDy0KPkyQDYwT7WZ0wq5VSXDvp75YU9HFvlRd8Tx6q6fE8YQcHNVXAkiY9q6d+xo0rKwT38xVqr7ZD0u0iPPkUL64lIZbqBAz+scqKmlzm8FDrypNC9Yjc8fPOLn9FX9KSYvKTr4rvx3iSIlTJabIQwj2ICCR/oLxBA==";
 
-struct Case {
+struct SuiteCase {
     name: &'static str,
     normalise: bool,
     method: &'static str,
@@ -40,12 +40,12 @@ fn case(
     session_token: &'static str,
     header_signature: &'static str,
     query_signature: &'static str,
-) -> Case {
-    Case { name, normalise, method, target, headers, body, session_token, header_signature, query_signature }
+) -> SuiteCase {
+    SuiteCase { name, normalise, method, target, headers, body, session_token, header_signature, query_signature }
 }
 
 #[rustfmt::skip]
-fn cases() -> Vec<Case> {
+fn cases() -> Vec<SuiteCase> {
     vec![
         case("get-header-key-duplicate", true, "GET", "/", &[("My-Header1", "value2"), ("My-Header1", "value2"), ("My-Header1", "value1")], "", "", "c9d5ea9f3f72853aea855b47ea873832890dbdd183b4468f858259531a5138ea", "3349ee0b81b4b589da0ff28a395c3591e04de515651dd74f298fa992d1507a97"),
         case("get-header-value-multiline", true, "GET", "/", &[("My-Header1", "value1   value2      value3")], "", "", "cfd34249e4b1c8d6b91ef74165d41a32e5fab3306300901bb65a51a73575eefd", "e6f5def831211aca02987a44b96826706278c7bc078112ae0263659c5b2f2d56"),
@@ -91,7 +91,7 @@ fn cases() -> Vec<Case> {
     ]
 }
 
-impl Case {
+impl SuiteCase {
     fn path_and_query(&self) -> (&'static str, &'static str) {
         self.target.split_once('?').unwrap_or((self.target, ""))
     }
@@ -113,19 +113,19 @@ impl Case {
         sign::payload_hash(self.body.as_bytes())
     }
 
-    fn rules(&self) -> Rules {
-        Rules {
+    fn rules(&self) -> SignatureRules {
+        SignatureRules {
             service: "service".to_owned(),
             normalise_path: self.normalise,
             assumed_body_hash: Some(self.body_hash()),
-            ..Rules::s3("us-east-1")
+            ..SignatureRules::for_s3("us-east-1")
         }
     }
 }
 
-fn accepts(head: &RequestHead, rules: &Rules, name: &str) -> bool {
-    match parse(head, rules, NOW_MS) {
-        Ok(Parsed::Signed(signed)) => {
+fn is_accepted(head: &RequestHead, rules: &SignatureRules, name: &str) -> bool {
+    match parse_authentication(head, rules, NOW_MS) {
+        Ok(ParsedAuth::Signed(signed)) => {
             assert_eq!(signed.access_key(), CREDENTIALS.access_key, "{name}");
             signed.verify(CREDENTIALS.secret_key).is_ok()
         }
@@ -144,7 +144,7 @@ fn each_case_is_signed_and_verified_in_the_header() {
         if !case.body.is_empty() {
             headers.insert("x-amz-content-sha256", HeaderValue::from_str(&case.body_hash()).unwrap());
         }
-        let request = Unsigned { method: &method, raw_path, raw_query, headers: &headers };
+        let request = RequestToSign { method: &method, raw_path, raw_query, headers: &headers };
         let added = sign::sign_headers(&request, &case.body_hash(), CREDENTIALS, &rules, NOW_MS).unwrap();
         let (_, authorization) = added.last().unwrap();
         let signature = authorization.to_str().unwrap().rsplit('=').next().unwrap();
@@ -152,7 +152,7 @@ fn each_case_is_signed_and_verified_in_the_header() {
 
         headers.extend(added);
         let head = RequestHead { method: &method, raw_path, raw_query, headers: &headers, bucket_of_host: "" };
-        assert!(accepts(&head, &rules, case.name), "{}", case.name);
+        assert!(is_accepted(&head, &rules, case.name), "{}", case.name);
     }
 }
 
@@ -165,12 +165,12 @@ fn each_case_is_presigned_and_verified_in_the_query() {
         if !case.session_token.is_empty() {
             raw_query = format!("X-Amz-Security-Token={}", sign::uri_encode(case.session_token));
         }
-        let request = Unsigned { method: &method, raw_path, raw_query: &raw_query, headers: &headers };
+        let request = RequestToSign { method: &method, raw_path, raw_query: &raw_query, headers: &headers };
         let query = sign::presign(&request, CREDENTIALS, &rules, NOW_MS, 3600);
         assert_eq!(query.rsplit('=').next().unwrap(), case.query_signature, "{}", case.name);
 
         let head = RequestHead { method: &method, raw_path, raw_query: &query, headers: &headers, bucket_of_host: "" };
-        assert!(accepts(&head, &rules, case.name), "{}", case.name);
+        assert!(is_accepted(&head, &rules, case.name), "{}", case.name);
     }
 }
 
@@ -179,7 +179,7 @@ fn a_signature_of_the_normalised_path_does_not_hold_for_the_path_as_it_is() {
     let mut tried = 0;
     for case in cases().into_iter().filter(|case| case.normalise && case.target.contains("/.")) {
         let (method, mut headers, rules) = (case.method(), case.headers(), case.rules());
-        let request = Unsigned { method: &method, raw_path: case.target, raw_query: "", headers: &headers };
+        let request = RequestToSign { method: &method, raw_path: case.target, raw_query: "", headers: &headers };
         let added = sign::sign_headers(&request, &case.body_hash(), CREDENTIALS, &rules, NOW_MS).unwrap();
         headers.extend(added);
         let head = RequestHead {
@@ -189,8 +189,8 @@ fn a_signature_of_the_normalised_path_does_not_hold_for_the_path_as_it_is() {
             headers: &headers,
             bucket_of_host: "",
         };
-        assert!(accepts(&head, &rules, case.name));
-        assert!(!accepts(&head, &Rules { normalise_path: false, ..rules }, case.name), "{}", case.name);
+        assert!(is_accepted(&head, &rules, case.name));
+        assert!(!is_accepted(&head, &SignatureRules { normalise_path: false, ..rules }, case.name), "{}", case.name);
         tried += 1;
     }
     assert!(tried >= 4);

@@ -8,13 +8,15 @@ use std::borrow::Cow;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use subtle::ConstantTimeEq;
 
-use super::canonical::{Canonical, Forms};
-use super::chunked::{Chain, ChunkedPayload};
-use super::date::{self, Timestamp};
-use super::error::{AuthError, CREDENTIAL_PREFIX, Mismatch, Place};
-use super::signature::{self, ALGORITHM, EMPTY_SHA256, Hex, KeyCache, Scope, TERMINATOR};
+use super::canonical::{CanonicalRequest, CanonicalVariants};
+use super::chunked::{ChunkedPayload, SignatureChain};
+use super::date::{self, SigningTime};
+use super::error::{AuthError, BAD_CREDENTIAL_PREFIX, SignatureLocation, SignatureMismatch};
+use super::signature::{
+    self, ALGORITHM, CredentialScope, EMPTY_SHA256, HexSignature, SCOPE_TERMINATOR, SigningKeyCache,
+};
 use super::signed_headers::{check_signed_headers, with_listed_parameters};
-use super::{Payload, RequestHead, Rules, query, version2};
+use super::{PayloadEncoding, RequestHead, SignatureRules, query, version2};
 
 /// Maximum difference between a request's time and the server's, in either direction.
 pub(super) const MAX_SKEW_MS: u64 = 15 * 60 * 1000;
@@ -30,9 +32,9 @@ const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
 /// A request's claimed authentication, before verification.
 #[derive(Debug)]
-pub enum Parsed {
+pub enum ParsedAuth {
     /// The request is unsigned. The value says how to check its body.
-    Anonymous(Payload),
+    Anonymous(PayloadEncoding),
     /// The request has a signature that has not been verified yet.
     Signed(Box<SignedRequest>),
 }
@@ -41,38 +43,38 @@ pub enum Parsed {
 pub struct SignedRequest {
     access_key: String,
     signature: String,
-    signs: SignedData,
-    body: Body,
+    signed_data: SignedData,
+    content_sha256: ContentSha256,
     presigned_headers: Vec<(HeaderName, HeaderValue)>,
-    place: Place,
+    location: SignatureLocation,
 }
 
 /// The data that a signature covers.
 enum SignedData {
     Version4 {
-        scope: Scope,
+        scope: CredentialScope,
         timestamp: String,
-        forms: Forms,
+        variants: CanonicalVariants,
     },
     /// The candidate strings to sign. The signature may cover any one of them.
     Version2(Vec<Vec<u8>>),
 }
 
 /// The parsed `x-amz-content-sha256`.
-enum Body {
+enum ContentSha256 {
     Unsigned,
     Sha256([u8; 32]),
     Chunked { signed: bool, trailers: Option<Vec<HeaderName>> },
 }
 
-impl Body {
+impl ContentSha256 {
     /// Returns how to check the body. `chain` is seeded with the request's signature.
-    fn payload(&self, chain: Option<Chain>) -> Payload {
+    fn to_payload(&self, chain: Option<SignatureChain>) -> PayloadEncoding {
         match self {
-            Self::Unsigned => Payload::Unsigned,
-            Self::Sha256(hash) => Payload::Sha256(*hash),
+            Self::Unsigned => PayloadEncoding::Unsigned,
+            Self::Sha256(hash) => PayloadEncoding::Sha256(*hash),
             Self::Chunked { signed, trailers } => {
-                Payload::Chunked(ChunkedPayload::new(chain.filter(|_| *signed), trailers.clone()))
+                PayloadEncoding::Chunked(ChunkedPayload::new(chain.filter(|_| *signed), trailers.clone()))
             }
         }
     }
@@ -80,7 +82,7 @@ impl Body {
 
 /// The components of a signature, as received.
 #[derive(Default)]
-struct Claim<'a> {
+struct SignatureComponents<'a> {
     credential: Option<Cow<'a, str>>,
     signed_headers: Option<Cow<'a, str>>,
     signature: Option<Cow<'a, str>>,
@@ -88,9 +90,9 @@ struct Claim<'a> {
 
 /// The authentication parameters of a query.
 #[derive(Default)]
-struct Presigned<'a> {
+struct PresignedParams<'a> {
     algorithm: Option<Cow<'a, str>>,
-    claim: Claim<'a>,
+    components: SignatureComponents<'a>,
     date: Option<Cow<'a, str>>,
     expires: Option<Cow<'a, str>>,
     content_sha256: Option<Cow<'a, str>>,
@@ -99,58 +101,58 @@ struct Presigned<'a> {
 
 /// Parses a request's authentication, and runs all checks that do not need the secret. `now_ms` is in Unix
 /// milliseconds.
-pub fn parse(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<Parsed, AuthError> {
+pub fn parse_authentication(head: &RequestHead, rules: &SignatureRules, now_ms: u64) -> Result<ParsedAuth, AuthError> {
     let authorization = match head.headers.get(header::AUTHORIZATION) {
         // S3 treats an empty header as absent.
         Some(value) => Some(value.to_str().map_err(|_| AuthError::UnknownMechanism)?.trim()).filter(|v| !v.is_empty()),
         None => None,
     };
-    let mechanism = query_mechanism(head.raw_query);
+    let mechanism = query_signature_version(head.raw_query);
     let signed = match (authorization, mechanism) {
         (None, None) => {
-            return Ok(Parsed::Anonymous(
-                body_without_chain(head.headers.get(CONTENT_SHA256), head.headers)?.payload(None),
+            return Ok(ParsedAuth::Anonymous(
+                parse_unchained_payload(head.headers.get(CONTENT_SHA256), head.headers)?.to_payload(None),
             ));
         }
         (Some(_), Some(_)) => return Err(AuthError::TwoMechanisms),
-        (None, Some(Mechanism::Version2)) if rules.version2 => {
+        (None, Some(SignatureVersion::Version2)) if rules.version2 => {
             from_version2(version2::parse_query(head, now_ms)?, head.headers)?
         }
-        (None, Some(Mechanism::Version2)) => return Err(AuthError::UnsupportedMechanism),
-        (None, Some(Mechanism::Version4)) => parse_query(head, rules, now_ms)?,
-        (Some(authorization), None) => parse_header(head, authorization, rules, now_ms)?,
+        (None, Some(SignatureVersion::Version2)) => return Err(AuthError::UnsupportedMechanism),
+        (None, Some(SignatureVersion::Version4)) => parse_presigned_auth(head, rules, now_ms)?,
+        (Some(authorization), None) => parse_header_auth(head, authorization, rules, now_ms)?,
     };
-    Ok(Parsed::Signed(Box::new(signed)))
+    Ok(ParsedAuth::Signed(Box::new(signed)))
 }
 
-enum Mechanism {
+enum SignatureVersion {
     Version2,
     Version4,
 }
 
 /// Returns the signature version that a query carries, if any.
-fn query_mechanism(raw_query: &str) -> Option<Mechanism> {
+fn query_signature_version(raw_query: &str) -> Option<SignatureVersion> {
     let (mut key, mut signature, mut expires) = (false, false, false);
-    for (name, _) in query::pairs(raw_query) {
+    for (name, _) in query::decoded_pairs(raw_query) {
         match &*name {
-            b"X-Amz-Algorithm" | b"X-Amz-Credential" | b"X-Amz-Signature" => return Some(Mechanism::Version4),
+            b"X-Amz-Algorithm" | b"X-Amz-Credential" | b"X-Amz-Signature" => return Some(SignatureVersion::Version4),
             b"AWSAccessKeyId" => key = true,
             b"Signature" => signature = true,
             b"Expires" => expires = true,
             _ => {}
         }
     }
-    (key || signature && expires).then_some(Mechanism::Version2)
+    (key || signature && expires).then_some(SignatureVersion::Version2)
 }
 
-fn parse_header(
+fn parse_header_auth(
     head: &RequestHead,
     authorization: &str,
-    rules: &Rules,
+    rules: &SignatureRules,
     now_ms: u64,
 ) -> Result<SignedRequest, AuthError> {
     let (algorithm, rest) = authorization.split_once([' ', '\t', ',']).unwrap_or((authorization, ""));
-    let malformed = |problem: &str| AuthError::malformed(Place::Header, problem);
+    let malformed = |problem: &str| AuthError::malformed(SignatureLocation::Header, problem);
     if head.headers.get_all(header::AUTHORIZATION).iter().count() > 1 {
         return Err(malformed("there is more than one authorization header."));
     }
@@ -162,7 +164,7 @@ fn parse_header(
         version2::SCHEME | "AWS4-ECDSA-P256-SHA256" => return Err(AuthError::UnsupportedMechanism),
         _ => return Err(AuthError::UnknownMechanism),
     }
-    let mut claim = Claim::default();
+    let mut claim = SignatureComponents::default();
     for component in rest.split([' ', '\t', ',']).filter(|component| !component.is_empty()) {
         let (name, value) = component.split_once('=').unwrap_or((component, ""));
         let slot = match name {
@@ -182,39 +184,43 @@ fn parse_header(
             "the authorization header requires three components: Credential, SignedHeaders, and Signature.",
         ));
     };
-    let moment = header_timestamp(head.headers).ok_or(AuthError::NoDate)?;
-    let (access_key, scope) = parse_credential(&credential, Place::Header, rules)?;
-    check_scope_date(&scope, moment, Place::Header)?;
-    if moment.ms().abs_diff(now_ms) > MAX_SKEW_MS {
-        return Err(AuthError::TimeTooSkewed { request_ms: moment.ms(), now_ms });
+    let signing_time = header_timestamp(head.headers).ok_or(AuthError::NoDate)?;
+    let (access_key, scope) = parse_credential(&credential, SignatureLocation::Header, rules)?;
+    check_scope_date(&scope, signing_time, SignatureLocation::Header)?;
+    if signing_time.unix_ms().abs_diff(now_ms) > MAX_SKEW_MS {
+        return Err(AuthError::TimeTooSkewed { request_ms: signing_time.unix_ms(), now_ms });
     }
     let body_hash = match (head.headers.get(CONTENT_SHA256), &rules.assumed_body_hash) {
-        (Some(value), _) if !value.is_empty() => text(value)?,
+        (Some(value), _) if !value.is_empty() => content_sha256_text(value)?,
         (_, Some(assumed)) => assumed,
         // S3 requires the header even without a body, but curl before 8 never sends it, and signs this hash.
         _ if has_no_body(head.headers) => EMPTY_SHA256,
         _ => return Err(AuthError::NoContentSha256),
     };
-    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, Place::Header)?;
-    let canonical = canonical(head, rules, &signed_headers, body_hash);
+    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, SignatureLocation::Header)?;
+    let canonical = canonical_request(head, rules, &signed_headers, body_hash);
     Ok(SignedRequest {
-        signs: SignedData::Version4 { scope, timestamp: moment.iso_basic(), forms: canonical.forms() },
+        signed_data: SignedData::Version4 {
+            scope,
+            timestamp: signing_time.to_iso_basic(),
+            variants: canonical.variants(),
+        },
         access_key,
-        signature: check_signature(&signature, Place::Header)?,
-        body: parse_body(body_hash, head.headers)?,
+        signature: require_signature(&signature, SignatureLocation::Header)?,
+        content_sha256: parse_content_sha256(body_hash, head.headers)?,
         presigned_headers: Vec::new(),
-        place: Place::Header,
+        location: SignatureLocation::Header,
     })
 }
 
-fn parse_query(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<SignedRequest, AuthError> {
-    let malformed = |problem: &str| AuthError::malformed(Place::Query, problem);
-    let presigned = read_presigned(head.raw_query)?;
+fn parse_presigned_auth(head: &RequestHead, rules: &SignatureRules, now_ms: u64) -> Result<SignedRequest, AuthError> {
+    let malformed = |problem: &str| AuthError::malformed(SignatureLocation::Query, problem);
+    let presigned = parse_presigned_params(head.raw_query)?;
     let (Some(algorithm), Some(credential), Some(signed_headers), Some(signature), Some(date), Some(expires)) = (
         presigned.algorithm,
-        presigned.claim.credential,
-        presigned.claim.signed_headers,
-        presigned.claim.signature,
+        presigned.components.credential,
+        presigned.components.signed_headers,
+        presigned.components.signature,
         presigned.date,
         presigned.expires,
     ) else {
@@ -226,15 +232,15 @@ fn parse_query(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<SignedR
     if algorithm != ALGORITHM {
         return Err(malformed("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"."));
     }
-    let moment = Timestamp::from_iso_basic(&date)
+    let signing_time = SigningTime::from_iso_basic(&date)
         .ok_or_else(|| malformed("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"."))?;
-    let (access_key, scope) = parse_credential(&credential, Place::Query, rules)?;
-    check_scope_date(&scope, moment, Place::Query)?;
+    let (access_key, scope) = parse_credential(&credential, SignatureLocation::Query, rules)?;
+    check_scope_date(&scope, signing_time, SignatureLocation::Query)?;
     let expires_seconds = parse_expires(&expires)?;
-    if moment.ms() > now_ms.saturating_add(MAX_SKEW_MS) {
-        return Err(AuthError::NotYetValid { request_ms: moment.ms(), now_ms });
+    if signing_time.unix_ms() > now_ms.saturating_add(MAX_SKEW_MS) {
+        return Err(AuthError::NotYetValid { request_ms: signing_time.unix_ms(), now_ms });
     }
-    let expires_at_ms = moment.ms() + expires_seconds * 1000;
+    let expires_at_ms = signing_time.unix_ms() + expires_seconds * 1000;
     if now_ms > expires_at_ms {
         return Err(AuthError::Expired { expires_seconds: Some(expires_seconds), expires_at_ms, now_ms });
     }
@@ -242,74 +248,83 @@ fn parse_query(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<SignedR
     let head = &RequestHead { headers: &headers, ..*head };
     let body_hash = match (&presigned.content_sha256, head.headers.get(CONTENT_SHA256), &rules.assumed_body_hash) {
         (Some(value), ..) if !value.is_empty() => value,
-        (_, Some(value), _) if !value.is_empty() => text(value)?,
+        (_, Some(value), _) if !value.is_empty() => content_sha256_text(value)?,
         (.., Some(assumed)) => assumed,
         _ => UNSIGNED_PAYLOAD,
     };
-    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, Place::Query)?;
-    let canonical =
-        Canonical { skip_parameter: Some("X-Amz-Signature"), ..canonical(head, rules, &signed_headers, body_hash) };
+    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, SignatureLocation::Query)?;
+    let canonical = CanonicalRequest {
+        skip_parameter: Some("X-Amz-Signature"),
+        ..canonical_request(head, rules, &signed_headers, body_hash)
+    };
     Ok(SignedRequest {
-        signs: SignedData::Version4 { scope, timestamp: moment.iso_basic(), forms: canonical.forms() },
+        signed_data: SignedData::Version4 {
+            scope,
+            timestamp: signing_time.to_iso_basic(),
+            variants: canonical.variants(),
+        },
         access_key,
-        signature: check_signature(&signature, Place::Query)?,
-        body: parse_body(body_hash, head.headers)?,
+        signature: require_signature(&signature, SignatureLocation::Query)?,
+        content_sha256: parse_content_sha256(body_hash, head.headers)?,
         presigned_headers: presigned.headers,
-        place: Place::Query,
+        location: SignatureLocation::Query,
     })
 }
 
-fn from_version2(claim: version2::Claim, headers: &HeaderMap) -> Result<SignedRequest, AuthError> {
-    let of_query = claim.headers.iter().find(|(name, _)| *name == CONTENT_SHA256).map(|(_, value)| value);
-    let body = body_without_chain(headers.get(CONTENT_SHA256).or(of_query), headers)?;
-    let version2::Claim { access_key, signature, strings, headers, place } = claim;
+fn from_version2(claim: version2::V2Signature, headers: &HeaderMap) -> Result<SignedRequest, AuthError> {
+    let query_hash = claim.headers.iter().find(|(name, _)| *name == CONTENT_SHA256).map(|(_, value)| value);
+    let body = parse_unchained_payload(headers.get(CONTENT_SHA256).or(query_hash), headers)?;
+    let version2::V2Signature { access_key, signature, strings_to_sign: strings, headers, location } = claim;
     Ok(SignedRequest {
         access_key,
         signature,
-        signs: SignedData::Version2(strings),
-        body,
+        signed_data: SignedData::Version2(strings),
+        content_sha256: body,
         presigned_headers: headers,
-        place,
+        location,
     })
 }
 
 /// Parses the payload hash of a request without a version 4 signature. Rejects signed chunks, because their signatures
 /// are chained to a version 4 request signature.
-fn body_without_chain(hash: Option<&HeaderValue>, headers: &HeaderMap) -> Result<Body, AuthError> {
+fn parse_unchained_payload(hash: Option<&HeaderValue>, headers: &HeaderMap) -> Result<ContentSha256, AuthError> {
     let hash = match hash {
-        Some(value) if !value.is_empty() => text(value)?,
+        Some(value) if !value.is_empty() => content_sha256_text(value)?,
         _ => UNSIGNED_PAYLOAD,
     };
-    match parse_body(hash, headers)? {
-        Body::Chunked { signed: true, .. } => Err(AuthError::BadContentSha256(hash.to_owned())),
+    match parse_content_sha256(hash, headers)? {
+        ContentSha256::Chunked { signed: true, .. } => Err(AuthError::BadContentSha256(hash.to_owned())),
         body => Ok(body),
     }
 }
 
-fn read_presigned(raw_query: &str) -> Result<Presigned<'_>, AuthError> {
-    let mut presigned = Presigned::default();
-    for (name, value) in query::pairs(raw_query) {
+fn parse_presigned_params(raw_query: &str) -> Result<PresignedParams<'_>, AuthError> {
+    let mut presigned = PresignedParams::default();
+    for (name, value) in query::decoded_pairs(raw_query) {
         let slot = match &*name {
             b"X-Amz-Algorithm" => &mut presigned.algorithm,
-            b"X-Amz-Credential" => &mut presigned.claim.credential,
-            b"X-Amz-SignedHeaders" => &mut presigned.claim.signed_headers,
-            b"X-Amz-Signature" => &mut presigned.claim.signature,
+            b"X-Amz-Credential" => &mut presigned.components.credential,
+            b"X-Amz-SignedHeaders" => &mut presigned.components.signed_headers,
+            b"X-Amz-Signature" => &mut presigned.components.signature,
             b"X-Amz-Date" => &mut presigned.date,
             b"X-Amz-Expires" => &mut presigned.expires,
             b"X-Amz-Content-Sha256" => &mut presigned.content_sha256,
             b"X-Amz-Security-Token" => continue,
             other => {
                 if other.get(..6).is_some_and(|start| start.eq_ignore_ascii_case(b"x-amz-")) {
-                    let bad = || AuthError::BadHeader(String::from_utf8_lossy(other).into_owned());
-                    let name = HeaderName::from_bytes(other).map_err(|_| bad())?;
-                    let value = HeaderValue::from_bytes(&value).map_err(|_| bad())?;
+                    let bad_header = || AuthError::BadHeader(String::from_utf8_lossy(other).into_owned());
+                    let name = HeaderName::from_bytes(other).map_err(|_| bad_header())?;
+                    let value = HeaderValue::from_bytes(&value).map_err(|_| bad_header())?;
                     presigned.headers.push((name, value));
                 }
                 continue;
             }
         };
         if slot.replace(into_text(value)?).is_some() {
-            return Err(AuthError::malformed(Place::Query, "an authentication parameter is specified twice."));
+            return Err(AuthError::malformed(
+                SignatureLocation::Query,
+                "an authentication parameter is specified twice.",
+            ));
         }
     }
     Ok(presigned)
@@ -320,10 +335,10 @@ fn into_text(bytes: Cow<'_, [u8]>) -> Result<Cow<'_, str>, AuthError> {
         Cow::Borrowed(bytes) => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
         Cow::Owned(bytes) => String::from_utf8(bytes).ok().map(Cow::Owned),
     };
-    text.ok_or_else(|| AuthError::malformed(Place::Query, "an authentication parameter is not UTF-8."))
+    text.ok_or_else(|| AuthError::malformed(SignatureLocation::Query, "an authentication parameter is not UTF-8."))
 }
 
-fn text(value: &HeaderValue) -> Result<&str, AuthError> {
+fn content_sha256_text(value: &HeaderValue) -> Result<&str, AuthError> {
     value.to_str().map_err(|_| AuthError::BadContentSha256(String::from_utf8_lossy(value.as_bytes()).into_owned()))
 }
 
@@ -335,16 +350,20 @@ fn has_no_body(headers: &HeaderMap) -> bool {
 
 /// Parses the request's time from `x-amz-date`, or from `Date` only if `x-amz-date` is absent. Both accept either
 /// format.
-pub(super) fn header_timestamp(headers: &HeaderMap) -> Option<Timestamp> {
+pub(super) fn header_timestamp(headers: &HeaderMap) -> Option<SigningTime> {
     let value = headers.get(DATE).or_else(|| headers.get(header::DATE))?;
-    Timestamp::from_any(value.to_str().ok()?.trim())
+    SigningTime::from_iso_or_http_date(value.to_str().ok()?.trim())
 }
 
 /// Parses `KEY/20130524/us-east-1/s3/aws4_request`. The access key may itself contain slashes.
-pub(super) fn parse_credential(credential: &str, place: Place, rules: &Rules) -> Result<(String, Scope), AuthError> {
-    let malformed = |problem: String| match place {
-        Place::Header => AuthError::malformed(place, problem),
-        Place::Query => AuthError::malformed(place, format!("{CREDENTIAL_PREFIX}{problem}")),
+pub(super) fn parse_credential(
+    credential: &str,
+    location: SignatureLocation,
+    rules: &SignatureRules,
+) -> Result<(String, CredentialScope), AuthError> {
+    let malformed = |problem: String| match location {
+        SignatureLocation::Header => AuthError::malformed(location, problem),
+        SignatureLocation::Query => AuthError::malformed(location, format!("{BAD_CREDENTIAL_PREFIX}{problem}")),
     };
     let mut parts = credential.rsplitn(5, '/');
     let (Some(terminator), Some(service), Some(region), Some(date), Some(access_key)) =
@@ -357,8 +376,10 @@ pub(super) fn parse_credential(credential: &str, place: Place, rules: &Rules) ->
     if access_key.is_empty() {
         return Err(malformed("a non-empty Access Key (AKID) must be provided in the credential.".to_owned()));
     }
-    if terminator != TERMINATOR {
-        return Err(malformed(format!("incorrect terminal \"{terminator}\". This endpoint uses \"{TERMINATOR}\".")));
+    if terminator != SCOPE_TERMINATOR {
+        return Err(malformed(format!(
+            "incorrect terminal \"{terminator}\". This endpoint uses \"{SCOPE_TERMINATOR}\"."
+        )));
     }
     if service != rules.service {
         if matches!(service, "s3express" | "s3-object-lambda") {
@@ -367,30 +388,38 @@ pub(super) fn parse_credential(credential: &str, place: Place, rules: &Rules) ->
         let expected = &rules.service;
         return Err(malformed(format!("incorrect service \"{service}\". This endpoint belongs to \"{expected}\".")));
     }
-    if !date::is_day(date) {
+    if !date::is_valid_date(date) {
         return Err(malformed(format!(
             "incorrect date format \"{date}\". This date in the credential must be in the format \"yyyyMMdd\"."
         )));
     }
     if region != rules.region && !rules.any_region {
-        return Err(AuthError::WrongRegion { place, given: region.to_owned(), expected: rules.region.clone() });
+        return Err(AuthError::WrongRegion {
+            place: location,
+            given: region.to_owned(),
+            expected: rules.region.clone(),
+        });
     }
-    let scope = Scope { date: date.to_owned(), region: region.to_owned(), service: service.to_owned() };
+    let scope = CredentialScope { date: date.to_owned(), region: region.to_owned(), service: service.to_owned() };
     Ok((access_key.to_owned(), scope))
 }
 
-pub(super) fn check_scope_date(scope: &Scope, moment: Timestamp, place: Place) -> Result<(), AuthError> {
-    if moment.is_on(&scope.date) {
+pub(super) fn check_scope_date(
+    scope: &CredentialScope,
+    signing_time: SigningTime,
+    location: SignatureLocation,
+) -> Result<(), AuthError> {
+    if signing_time.is_on_date(&scope.date) {
         return Ok(());
     }
-    let (given, timestamp) = (&scope.date, moment.iso_basic());
+    let (scope_date, timestamp) = (&scope.date, signing_time.to_iso_basic());
     let problem =
-        format!("Invalid credential date \"{given}\". This date is not the same as X-Amz-Date: \"{timestamp}\".");
-    Err(AuthError::malformed(place, problem))
+        format!("Invalid credential date \"{scope_date}\". This date is not the same as X-Amz-Date: \"{timestamp}\".");
+    Err(AuthError::malformed(location, problem))
 }
 
 fn parse_expires(expires: &str) -> Result<u64, AuthError> {
-    let malformed = |problem: &str| AuthError::malformed(Place::Query, problem);
+    let malformed = |problem: &str| AuthError::malformed(SignatureLocation::Query, problem);
     let seconds: i64 = expires.parse().map_err(|_| malformed("X-Amz-Expires should be a number"))?;
     let seconds = u64::try_from(seconds).map_err(|_| malformed("X-Amz-Expires must be non-negative"))?;
     if seconds > MAX_EXPIRES_SECONDS {
@@ -402,27 +431,27 @@ fn parse_expires(expires: &str) -> Result<u64, AuthError> {
     Ok(seconds)
 }
 
-fn check_signature(signature: &str, place: Place) -> Result<String, AuthError> {
+fn require_signature(signature: &str, location: SignatureLocation) -> Result<String, AuthError> {
     if signature.is_empty() {
-        return Err(AuthError::malformed(place, "a non-empty Signature must be provided."));
+        return Err(AuthError::malformed(location, "a non-empty Signature must be provided."));
     }
     Ok(signature.to_owned())
 }
 
-fn parse_body(body_hash: &str, headers: &HeaderMap) -> Result<Body, AuthError> {
+fn parse_content_sha256(body_hash: &str, headers: &HeaderMap) -> Result<ContentSha256, AuthError> {
     let body = match body_hash {
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => {
-            return Ok(Body::Chunked { signed: true, trailers: Some(declared_trailers(headers)?) });
+            return Ok(ContentSha256::Chunked { signed: true, trailers: Some(declared_trailers(headers)?) });
         }
         "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => {
-            return Ok(Body::Chunked { signed: false, trailers: Some(declared_trailers(headers)?) });
+            return Ok(ContentSha256::Chunked { signed: false, trailers: Some(declared_trailers(headers)?) });
         }
-        "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => Body::Chunked { signed: true, trailers: None },
-        UNSIGNED_PAYLOAD => Body::Unsigned,
+        "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => ContentSha256::Chunked { signed: true, trailers: None },
+        UNSIGNED_PAYLOAD => ContentSha256::Unsigned,
         other => {
             let mut hash = [0; 32];
             hex::decode_to_slice(other, &mut hash).map_err(|_| AuthError::BadContentSha256(other.to_owned()))?;
-            Body::Sha256(hash)
+            ContentSha256::Sha256(hash)
         }
     };
     if headers.contains_key(TRAILER) {
@@ -436,16 +465,16 @@ fn parse_body(body_hash: &str, headers: &HeaderMap) -> Result<Body, AuthError> {
 
 /// Parses the names in `x-amz-trailer`, in lower case.
 fn declared_trailers(headers: &HeaderMap) -> Result<Vec<HeaderName>, AuthError> {
-    let bad = || AuthError::BadHeader("x-amz-trailer".to_owned());
+    let bad_header = || AuthError::BadHeader("x-amz-trailer".to_owned());
     let mut names = Vec::new();
     for value in headers.get_all(TRAILER) {
         for name in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
             if name.is_empty() {
                 continue;
             }
-            names.push(HeaderName::from_bytes(name).map_err(|_| bad())?);
+            names.push(HeaderName::from_bytes(name).map_err(|_| bad_header())?);
             if names.len() > MAX_TRAILERS {
-                return Err(bad());
+                return Err(bad_header());
             }
         }
     }
@@ -459,13 +488,13 @@ impl SignedRequest {
     }
 
     /// Whether the signature is in the `Authorization` header or in the query.
-    pub fn place(&self) -> Place {
-        self.place
+    pub fn signature_location(&self) -> SignatureLocation {
+        self.location
     }
 
     /// Whether the request uses Signature Version 2.
     pub fn is_version2(&self) -> bool {
-        matches!(self.signs, SignedData::Version2(_))
+        matches!(self.signed_data, SignedData::Version2(_))
     }
 
     /// The `x-amz-*` parameters of a presigned URL that count as headers, excluding the authentication parameters. They
@@ -475,59 +504,59 @@ impl SignedRequest {
     }
 
     /// Verifies the signature with `secret`, and returns how to check the body.
-    pub fn verify(&self, secret: &str) -> Result<Payload, AuthError> {
-        self.verify_cached(secret, &KeyCache::default())
+    pub fn verify(&self, secret: &str) -> Result<PayloadEncoding, AuthError> {
+        self.verify_cached(secret, &SigningKeyCache::default())
     }
 
     /// Verifies the signature as [`Self::verify`] does, using the signing key cache that belongs to this secret.
-    pub fn verify_cached(&self, secret: &str, cache: &KeyCache) -> Result<Payload, AuthError> {
-        let mut chained = None;
-        match &self.signs {
-            SignedData::Version4 { scope, timestamp, forms } => {
-                let key = cache.key(scope, secret);
+    pub fn verify_cached(&self, secret: &str, cache: &SigningKeyCache) -> Result<PayloadEncoding, AuthError> {
+        let mut chain_seed = None;
+        match &self.signed_data {
+            SignedData::Version4 { scope, timestamp, variants } => {
+                let key = cache.get_or_derive(scope, secret);
                 let sign = |form: &[u8]| {
                     let string_to_sign = signature::string_to_sign(timestamp, scope, form);
-                    (signature::sign(&key, string_to_sign.as_bytes()), string_to_sign)
+                    (signature::sign_string(&key, string_to_sign.as_bytes()), string_to_sign)
                 };
-                let (mut expected, string_to_sign) = sign(&forms.canonical);
-                if !self.is_signature(&expected) {
-                    let as_sent = forms.as_sent.as_ref().map(|form| sign(form).0);
-                    expected = as_sent
-                        .filter(|other| self.is_signature(other))
-                        .ok_or_else(|| self.mismatch(string_to_sign, Some(&forms.canonical)))?;
+                let (mut expected, string_to_sign) = sign(&variants.canonical);
+                if !self.matches_signature(&expected) {
+                    let raw_signature = variants.raw_variant.as_ref().map(|form| sign(form).0);
+                    expected = raw_signature
+                        .filter(|other| self.matches_signature(other))
+                        .ok_or_else(|| self.mismatch_error(string_to_sign, Some(&variants.canonical)))?;
                 }
-                chained = Some((key, timestamp, scope, expected));
+                chain_seed = Some((key, timestamp, scope, expected));
             }
             SignedData::Version2(strings) => {
-                if !version2::is_signature(&self.signature, strings, secret) {
+                if !version2::is_valid_signature(&self.signature, strings, secret) {
                     let first = strings.first().map(|string| String::from_utf8_lossy(string).into_owned());
-                    return Err(self.mismatch(first.unwrap_or_default(), None));
+                    return Err(self.mismatch_error(first.unwrap_or_default(), None));
                 }
             }
         }
-        let in_chain = matches!(self.body, Body::Chunked { signed: true, .. });
-        let chain = chained
-            .filter(|_| in_chain)
-            .map(|(key, timestamp, scope, expected)| Chain::new(key, timestamp, scope, expected));
-        Ok(self.body.payload(chain))
+        let has_signed_chunks = matches!(self.content_sha256, ContentSha256::Chunked { signed: true, .. });
+        let chain = chain_seed
+            .filter(|_| has_signed_chunks)
+            .map(|(key, timestamp, scope, expected)| SignatureChain::new(key, timestamp, scope, expected));
+        Ok(self.content_sha256.to_payload(chain))
     }
 
     /// The signing time in Unix milliseconds, if the signature has one.
     pub fn signed_ms(&self, headers: &HeaderMap) -> Option<u64> {
-        match &self.signs {
-            SignedData::Version4 { timestamp, .. } => Timestamp::from_any(timestamp),
-            SignedData::Version2(_) if self.place == Place::Header => header_timestamp(headers),
+        match &self.signed_data {
+            SignedData::Version4 { timestamp, .. } => SigningTime::from_iso_or_http_date(timestamp),
+            SignedData::Version2(_) if self.location == SignatureLocation::Header => header_timestamp(headers),
             SignedData::Version2(_) => None,
         }
-        .map(Timestamp::ms)
+        .map(SigningTime::unix_ms)
     }
 
-    fn is_signature(&self, expected: &Hex) -> bool {
+    fn matches_signature(&self, expected: &HexSignature) -> bool {
         expected.as_slice().ct_eq(self.signature.as_bytes()).into()
     }
 
-    fn mismatch(&self, string_to_sign: String, canonical: Option<&[u8]>) -> AuthError {
-        AuthError::SignatureDoesNotMatch(Box::new(Mismatch {
+    fn mismatch_error(&self, string_to_sign: String, canonical: Option<&[u8]>) -> AuthError {
+        AuthError::SignatureDoesNotMatch(Box::new(SignatureMismatch {
             access_key: self.access_key.clone(),
             signature_provided: self.signature.clone(),
             string_to_sign,
@@ -541,15 +570,29 @@ impl std::fmt::Debug for SignedRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SignedRequest")
             .field("access_key", &self.access_key)
-            .field("place", &self.place)
+            .field("place", &self.location)
             .finish_non_exhaustive()
     }
 }
 
-fn canonical<'a>(head: &RequestHead<'a>, rules: &Rules, signed_headers: &'a str, body_hash: &'a str) -> Canonical<'a> {
+fn canonical_request<'a>(
+    head: &RequestHead<'a>,
+    rules: &SignatureRules,
+    signed_headers: &'a str,
+    body_hash: &'a str,
+) -> CanonicalRequest<'a> {
     let RequestHead { raw_path, raw_query, headers, .. } = *head;
     let (method, normalise_path) = (head.method.as_str(), rules.normalise_path);
-    Canonical { method, raw_path, normalise_path, raw_query, skip_parameter: None, headers, signed_headers, body_hash }
+    CanonicalRequest {
+        method,
+        raw_path,
+        normalise_path,
+        raw_query,
+        skip_parameter: None,
+        headers,
+        signed_headers,
+        body_hash,
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 use http::Method;
 
 use super::*;
-use crate::auth::{Parsed, Payload, Rules, parse};
+use crate::auth::{ParsedAuth, PayloadEncoding, SignatureRules, parse_authentication};
 use crate::error::{Code, S3Error};
-use crate::table::ROWS;
+use crate::table::OPERATION_TABLE;
 
 const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET_KEY: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
@@ -12,36 +12,36 @@ const NOW_MS: u64 = 1_175_047_200_000;
 const HOUR_MS: u64 = 3_600_000;
 
 #[derive(Clone)]
-struct Sent {
+struct V2TestRequest {
     method: Method,
     bucket: &'static str,
     target: String,
     headers: Vec<(&'static str, String)>,
 }
 
-impl Sent {
+impl V2TestRequest {
     fn new(line: &str, bucket: &'static str, headers: &[(&'static str, &str)]) -> Self {
         let (method, target) = line.split_once(' ').unwrap();
         let headers = headers.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         Self { method: method.parse().unwrap(), bucket, target: target.to_owned(), headers }
     }
 
-    fn signed(mut self, signature: &str) -> Self {
+    fn with_signature(mut self, signature: &str) -> Self {
         self.headers.push(("authorization", format!("AWS {ACCESS_KEY}:{signature}")));
         self
     }
 
-    fn with(mut self, name: &'static str, value: &str) -> Self {
+    fn with_header(mut self, name: &'static str, value: &str) -> Self {
         self.headers.push((name, value.to_owned()));
         self
     }
 
-    fn to(mut self, target: &str) -> Self {
+    fn with_target(mut self, target: &str) -> Self {
         self.target = target.to_owned();
         self
     }
 
-    fn verify_by(&self, rules: &Rules, secret: &str, now_ms: u64) -> Result<Payload, S3Error> {
+    fn verify_with(&self, rules: &SignatureRules, secret: &str, now_ms: u64) -> Result<PayloadEncoding, S3Error> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             headers.append(HeaderName::from_static(name), HeaderValue::from_str(value).unwrap());
@@ -49,38 +49,39 @@ impl Sent {
         let (raw_path, raw_query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let head =
             RequestHead { method: &self.method, raw_path, raw_query, headers: &headers, bucket_of_host: self.bucket };
-        match parse(&head, rules, now_ms)? {
-            Parsed::Signed(signed) => {
+        match parse_authentication(&head, rules, now_ms)? {
+            ParsedAuth::Signed(signed) => {
                 assert_eq!(signed.access_key(), ACCESS_KEY);
                 Ok(signed.verify(secret)?)
             }
-            Parsed::Anonymous(_) => panic!("the signature was not seen"),
+            ParsedAuth::Anonymous(_) => panic!("the signature was not seen"),
         }
     }
 
-    fn verify_at(&self, now_ms: u64) -> Result<Payload, Code> {
-        let rules = Rules { version2: true, ..Rules::s3("us-east-1") };
-        self.verify_by(&rules, SECRET_KEY, now_ms).map_err(|error| error.code)
+    fn verify_at(&self, now_ms: u64) -> Result<PayloadEncoding, Code> {
+        let rules = SignatureRules { version2: true, ..SignatureRules::for_s3("us-east-1") };
+        self.verify_with(&rules, SECRET_KEY, now_ms).map_err(|error| error.code)
     }
 
     /// Verifies the request at the time in its date header.
-    fn verify(&self) -> Result<Payload, Code> {
-        let moment = |name: &str| {
-            let (_, value) = self.headers.iter().find(|(given, _)| *given == name)?;
-            Some(Timestamp::from_any(value)?.ms())
+    fn verify(&self) -> Result<PayloadEncoding, Code> {
+        let header_time = |name: &str| {
+            let (_, value) = self.headers.iter().find(|(candidate, _)| *candidate == name)?;
+            Some(SigningTime::from_iso_or_http_date(value)?.unix_ms())
         };
-        self.verify_at(moment("x-amz-date").or_else(|| moment("date")).unwrap_or(NOW_MS))
+        self.verify_at(header_time("x-amz-date").or_else(|| header_time("date")).unwrap_or(NOW_MS))
     }
 
     #[track_caller]
-    fn is_refused(&self, code: Code) {
+    fn assert_rejected(&self, code: Code) {
         assert_eq!(self.verify().err(), Some(code), "{} {}", self.method, self.target);
     }
 }
 
 /// The examples of the guide: the request line, the bucket of the host, the headers, the signature.
-fn examples() -> Vec<Sent> {
-    let example = |line, bucket, headers: &[_], signature| Sent::new(line, bucket, headers).signed(signature);
+fn examples() -> Vec<V2TestRequest> {
+    let example =
+        |line, bucket, headers: &[_], signature| V2TestRequest::new(line, bucket, headers).with_signature(signature);
     let upload = [
         ("date", "Tue, 27 Mar 2007 21:06:08 +0000"),
         ("x-amz-acl", "public-read"),
@@ -136,23 +137,28 @@ fn examples() -> Vec<Sent> {
 }
 
 /// The presigned URL of the guide.
-fn presigned() -> Sent {
+fn presigned() -> V2TestRequest {
     let query = "AWSAccessKeyId=AKIAIOSFODNN7EXAMPLE&Signature=NpgCjnDzrM%2BWFzoENXmpNDUsSn8%3D&Expires=1175139620";
-    Sent::new(&format!("GET /photos/puppy.jpg?{query}"), "johnsmith", &[])
+    V2TestRequest::new(&format!("GET /photos/puppy.jpg?{query}"), "johnsmith", &[])
 }
 
 #[test]
 fn the_documented_requests_are_accepted() {
-    for sent in examples() {
-        assert!(matches!(sent.verify(), Ok(Payload::Unsigned)), "{} {}", sent.method, sent.target);
+    for test_request in examples() {
+        assert!(
+            matches!(test_request.verify(), Ok(PayloadEncoding::Unsigned)),
+            "{} {}",
+            test_request.method,
+            test_request.target
+        );
     }
-    assert!(matches!(presigned().verify(), Ok(Payload::Unsigned)));
+    assert!(matches!(presigned().verify(), Ok(PayloadEncoding::Unsigned)));
 }
 
 #[test]
-fn it_can_be_switched_off() {
-    for sent in [presigned(), examples().remove(0)] {
-        let error = sent.verify_by(&Rules::s3("us-east-1"), SECRET_KEY, NOW_MS).unwrap_err();
+fn version_2_can_be_disabled() {
+    for test_request in [presigned(), examples().remove(0)] {
+        let error = test_request.verify_with(&SignatureRules::for_s3("us-east-1"), SECRET_KEY, NOW_MS).unwrap_err();
         assert_eq!(error.code, Code::InvalidRequest);
         assert!(error.message().contains("Please use AWS4-HMAC-SHA256."));
     }
@@ -160,10 +166,10 @@ fn it_can_be_switched_off() {
 
 #[test]
 fn a_wrong_secret_does_not_match_and_the_error_reveals_no_secret() {
-    let rules = Rules { version2: true, ..Rules::s3("us-east-1") };
-    let error = presigned().verify_by(&rules, "other", NOW_MS).unwrap_err();
+    let rules = SignatureRules { version2: true, ..SignatureRules::for_s3("us-east-1") };
+    let error = presigned().verify_with(&rules, "other", NOW_MS).unwrap_err();
     assert_eq!(error.code, Code::SignatureDoesNotMatch);
-    let detail = |name| error.details.iter().find(|(given, _)| *given == name).map(|(_, value)| value.as_str());
+    let detail = |name| error.details.iter().find(|(candidate, _)| *candidate == name).map(|(_, value)| value.as_str());
     assert_eq!(detail("StringToSign"), Some("GET\n\n\n1175139620\n/johnsmith/photos/puppy.jpg"));
     assert_eq!((detail("AWSAccessKeyId"), detail("CanonicalRequest")), (Some(ACCESS_KEY), None));
     assert!(!format!("{error:?}").contains(SECRET_KEY));
@@ -171,7 +177,8 @@ fn a_wrong_secret_does_not_match_and_the_error_reveals_no_secret() {
 
 #[test]
 fn a_signature_is_good_for_one_resource_under_any_host() {
-    let other = |bucket, target: &str| Sent { bucket, ..presigned() }.to(&target.replace('?', &query()));
+    let other =
+        |bucket, target: &str| V2TestRequest { bucket, ..presigned() }.with_target(&target.replace('?', &query()));
     fn query() -> String {
         format!("?{}", presigned().target.split_once('?').unwrap().1)
     }
@@ -188,7 +195,7 @@ fn a_signature_is_good_for_one_resource_under_any_host() {
         ("johnsmith", "/photos/puppy.jpg/?"),
         ("johnsmith", "/johnsmith/photos/puppy.jpg?"),
     ] {
-        other(bucket, target).is_refused(Code::SignatureDoesNotMatch);
+        other(bucket, target).assert_rejected(Code::SignatureDoesNotMatch);
     }
 }
 
@@ -196,18 +203,20 @@ fn a_signature_is_good_for_one_resource_under_any_host() {
 fn everything_that_selects_an_operation_is_signed() {
     let target = presigned().target;
     for more in ["acl", "uploads", "uploadId=x", "partNumber=1", "attributes", "versionId=x", "response-expires=x"] {
-        presigned().to(&format!("{target}&{more}")).is_refused(Code::SignatureDoesNotMatch);
-        presigned().to(&format!("{target}&{}", more.replacen('a', "%61", 1))).is_refused(Code::SignatureDoesNotMatch);
+        presigned().with_target(&format!("{target}&{more}")).assert_rejected(Code::SignatureDoesNotMatch);
+        presigned()
+            .with_target(&format!("{target}&{}", more.replacen('a', "%61", 1)))
+            .assert_rejected(Code::SignatureDoesNotMatch);
     }
     for more in ["x-amz-acl=public-read", "X-Amz-Copy-Source=/b/k", "content-type=text/html", "content-md5=x"] {
-        presigned().to(&format!("{target}&{more}")).is_refused(Code::SignatureDoesNotMatch);
+        presigned().with_target(&format!("{target}&{more}")).assert_rejected(Code::SignatureDoesNotMatch);
     }
-    presigned().with("x-amz-acl", "public-read").is_refused(Code::SignatureDoesNotMatch);
-    presigned().with("content-type", "text/html").is_refused(Code::SignatureDoesNotMatch);
+    presigned().with_header("x-amz-acl", "public-read").assert_rejected(Code::SignatureDoesNotMatch);
+    presigned().with_header("content-type", "text/html").assert_rejected(Code::SignatureDoesNotMatch);
     let mut post = presigned();
     post.method = Method::POST;
-    post.is_refused(Code::SignatureDoesNotMatch);
-    for name in ROWS.iter().map(|row| row.subresource).filter(|name| !name.is_empty()) {
+    post.assert_rejected(Code::SignatureDoesNotMatch);
+    for name in OPERATION_TABLE.iter().map(|row| row.subresource).filter(|name| !name.is_empty()) {
         assert!(is_subresource(name), "{name}");
     }
 }
@@ -219,18 +228,21 @@ fn a_url_expires() {
     assert_eq!(presigned().verify_at(expires_ms + 1_000).err(), Some(Code::AccessDenied));
     let target = presigned().target;
     for expires in ["1175139621", "-1", "+1175139620", "soon", "", "99999999999999999999"] {
-        let sent = presigned().to(&target.replace("1175139620", expires));
-        assert!(matches!(sent.verify_at(NOW_MS), Err(Code::AccessDenied | Code::SignatureDoesNotMatch)), "{expires}");
+        let test_request = presigned().with_target(&target.replace("1175139620", expires));
+        assert!(
+            matches!(test_request.verify_at(NOW_MS), Err(Code::AccessDenied | Code::SignatureDoesNotMatch)),
+            "{expires}"
+        );
     }
     for part in ["&Expires=1175139620", "&Signature=NpgCjnDzrM%2BWFzoENXmpNDUsSn8%3D"] {
-        presigned().to(&target.replace(part, "")).is_refused(Code::AccessDenied);
+        presigned().with_target(&target.replace(part, "")).assert_rejected(Code::AccessDenied);
     }
     let twice = format!("{target}&Expires=9999999999");
-    presigned().to(&twice).is_refused(Code::AuthorizationQueryParametersError);
+    presigned().with_target(&twice).assert_rejected(Code::AuthorizationQueryParametersError);
 }
 
 #[test]
-fn a_header_is_good_for_a_quarter_of_an_hour() {
+fn a_header_signature_is_valid_for_15_minutes() {
     let get = examples().remove(0);
     let date_ms = 1_175_024_202_000;
     for (now_ms, expected) in [
@@ -244,40 +256,40 @@ fn a_header_is_good_for_a_quarter_of_an_hour() {
     }
     let mut undated = get.clone();
     undated.headers.retain(|(name, _)| *name != "date");
-    undated.is_refused(Code::AccessDenied);
+    undated.assert_rejected(Code::AccessDenied);
     // Neither date can be changed: the one that is used is signed.
     let late = "Wed, 28 Mar 2007 01:00:00 +0000";
-    get.with("x-amz-date", late).is_refused(Code::SignatureDoesNotMatch);
+    get.with_header("x-amz-date", late).assert_rejected(Code::SignatureDoesNotMatch);
     let mut delete = examples().remove(4);
     delete.headers[1].1 = late.to_owned();
-    delete.is_refused(Code::SignatureDoesNotMatch);
+    delete.assert_rejected(Code::SignatureDoesNotMatch);
 }
 
 #[test]
 fn a_malformed_header_is_reported_as_malformed() {
-    for given in ["AWS", "AWS ", "AWS key", "AWS :sig", "AWS key:"] {
-        Sent::new("GET /b/k", "", &[("authorization", given)]).is_refused(Code::InvalidArgument);
+    for candidate in ["AWS", "AWS ", "AWS key", "AWS :sig", "AWS key:"] {
+        V2TestRequest::new("GET /b/k", "", &[("authorization", candidate)]).assert_rejected(Code::InvalidArgument);
     }
     let mut two = examples().remove(0);
     two.headers.push(("authorization", "AWS a:b".to_owned()));
-    two.is_refused(Code::AuthorizationHeaderMalformed);
+    two.assert_rejected(Code::AuthorizationHeaderMalformed);
     let mut both = presigned();
     both.headers.push(("authorization", "AWS a:b".to_owned()));
-    both.is_refused(Code::InvalidArgument);
+    both.assert_rejected(Code::InvalidArgument);
 }
 
 #[test]
 fn a_subresource_without_a_value_is_signed_with_or_without_its_equals_sign() {
     let mut acl = examples().remove(3);
     for target in ["/?acl", "/?acl=", "/?x=1&acl", "/?prefix=a&acl="] {
-        acl = acl.to(target);
+        acl = acl.with_target(target);
         assert!(acl.verify().is_ok(), "{target}");
     }
-    acl.to("/?acl=x").is_refused(Code::SignatureDoesNotMatch);
+    acl.with_target("/?acl=x").assert_rejected(Code::SignatureDoesNotMatch);
 }
 
 #[test]
-fn overrides_are_sorted_among_the_subresources_decoded_and_nothing_else_is_one() {
+fn only_subresources_and_overrides_are_signed_sorted_and_decoded() {
     let resource = |query: &str| {
         let headers = HeaderMap::new();
         let method = Method::GET;
@@ -304,17 +316,17 @@ fn overrides_are_sorted_among_the_subresources_decoded_and_nothing_else_is_one()
 fn a_bucket_is_signed_with_or_without_its_slash() {
     let list = examples().remove(2);
     for target in ["/johnsmith", "/johnsmith/", "/johnsmith?prefix=a"] {
-        assert!(Sent { bucket: "", ..list.clone() }.to(target).verify().is_ok(), "{target}");
+        assert!(V2TestRequest { bucket: "", ..list.clone() }.with_target(target).verify().is_ok(), "{target}");
     }
     // The guide's example signs the bucket with a slash. No other path gets one added.
     for (bucket, target) in [("", "/johnsmith%2F"), ("", "/johnsmith//"), ("johnsmith", "//"), ("other", "/johnsmith")]
     {
-        Sent { bucket, ..list.clone() }.to(target).is_refused(Code::SignatureDoesNotMatch);
+        V2TestRequest { bucket, ..list.clone() }.with_target(target).assert_rejected(Code::SignatureDoesNotMatch);
     }
 }
 
 #[test]
-fn a_body_that_is_announced_is_checked() {
+fn a_declared_payload_hash_is_checked() {
     let get = examples().remove(0);
     let string = |hash: &str| {
         let date = "Tue, 27 Mar 2007 19:36:42 +0000";
@@ -323,27 +335,29 @@ fn a_body_that_is_announced_is_checked() {
     let sign = |hash: &str| {
         let mut mac = Hmac::<Sha1>::new_from_slice(SECRET_KEY.as_bytes()).unwrap();
         mac.update(string(hash).as_bytes());
-        let mut sent = get.clone();
-        sent.headers.pop();
-        sent.with("x-amz-content-sha256", hash).signed(&BASE64.encode(mac.finalize().into_bytes()))
+        let mut test_request = get.clone();
+        test_request.headers.pop();
+        test_request
+            .with_header("x-amz-content-sha256", hash)
+            .with_signature(&BASE64.encode(mac.finalize().into_bytes()))
     };
-    assert!(matches!(sign(&"ab".repeat(32)).verify(), Ok(Payload::Sha256(_))));
-    assert!(matches!(sign("UNSIGNED-PAYLOAD").verify(), Ok(Payload::Unsigned)));
-    assert!(matches!(sign("STREAMING-UNSIGNED-PAYLOAD-TRAILER").verify(), Ok(Payload::Chunked(_))));
+    assert!(matches!(sign(&"ab".repeat(32)).verify(), Ok(PayloadEncoding::Sha256(_))));
+    assert!(matches!(sign("UNSIGNED-PAYLOAD").verify(), Ok(PayloadEncoding::Unsigned)));
+    assert!(matches!(sign("STREAMING-UNSIGNED-PAYLOAD-TRAILER").verify(), Ok(PayloadEncoding::Chunked(_))));
     // Signed chunks require version 4.
-    sign("STREAMING-AWS4-HMAC-SHA256-PAYLOAD").is_refused(Code::InvalidArgument);
-    sign("nonsense").is_refused(Code::InvalidArgument);
+    sign("STREAMING-AWS4-HMAC-SHA256-PAYLOAD").assert_rejected(Code::InvalidArgument);
+    sign("nonsense").assert_rejected(Code::InvalidArgument);
 }
 
 #[test]
 fn a_signature_is_not_valid_for_another_query_that_decodes_the_same() {
     let query = |query: &str| format!("AWSAccessKeyId={ACCESS_KEY}&Expires=1175139620&{query}");
-    let signed = |sent: &str, string: &str| {
+    let signed = |test_request: &str, string: &str| {
         let mut mac = Hmac::<Sha1>::new_from_slice(SECRET_KEY.as_bytes()).unwrap();
         mac.update(format!("GET\n\n\n1175139620\n/b/k{string}").as_bytes());
         let signature = super::super::sign::uri_encode(&BASE64.encode(mac.finalize().into_bytes()));
-        Sent::new(&format!("GET /b/k?{}&Signature={signature}", query(sent)), "", &[]).verify_by(
-            &Rules { version2: true, ..Rules::s3("us-east-1") },
+        V2TestRequest::new(&format!("GET /b/k?{}&Signature={signature}", query(test_request)), "", &[]).verify_with(
+            &SignatureRules { version2: true, ..SignatureRules::for_s3("us-east-1") },
             SECRET_KEY,
             NOW_MS,
         )

@@ -3,7 +3,7 @@
 
 mod target;
 
-use cairn_storage_testing::inputs::Target;
+use cairn_storage_testing::inputs::FuzzTarget;
 
 use crate::auth::{self, chunked_target};
 use crate::{post, xml};
@@ -89,15 +89,15 @@ macro_rules! targets {
         $(pub use $($module)::+::$name;)*
 
         /// The fuzz targets of this crate.
-        pub const TARGETS: &[Target] =
-            &[$(Target { name: stringify!($name), run: $name, seeds: $($module)::+::$seeds, words: $words },)*];
+        pub const TARGETS: &[FuzzTarget] =
+            &[$(FuzzTarget { name: stringify!($name), run: $name, seeds: $($module)::+::$seeds, words: $words },)*];
 
         #[cfg(test)]
         mod tests {
             $(#[test]
             fn $name() {
                 let target = super::TARGETS.iter().find(|target| target.name == stringify!($name));
-                cairn_storage_testing::inputs::run(target.unwrap());
+                cairn_storage_testing::inputs::run_fuzz_target(target.unwrap());
             })*
         }
     };

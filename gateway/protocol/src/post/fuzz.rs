@@ -6,8 +6,8 @@ use bytes::Bytes;
 use cairn_storage_base::runtime;
 use futures::TryStreamExt;
 
-use super::multipart::{File, MAX_FIELDS_LEN, Parser};
-use super::{Fields, conditions};
+use super::multipart::{FormFileReader, FormParser, MAX_FIELDS_LEN};
+use super::{FormFields, conditions};
 
 const DELIMITER: &[u8] = b"\r\n--xx";
 
@@ -45,35 +45,35 @@ pub fn seeds() -> Vec<Vec<u8>> {
     vec![form.into_bytes(), file.as_bytes().to_vec()]
 }
 
-type Read = (Vec<(String, String)>, String, Option<Vec<u8>>);
+type ParsedForm = (Vec<(String, String)>, String, Option<Vec<u8>>);
 
 /// Parses a body that arrives in pieces of `piece` bytes.
-fn read(data: &[u8], piece: usize) -> Option<Read> {
-    let mut parser = Parser::new(DELIMITER.to_vec());
+fn parse_form(data: &[u8], piece: usize) -> Option<ParsedForm> {
+    let mut parser = FormParser::new(DELIMITER.to_vec());
     let mut pieces = data.chunks(piece);
-    let begun = loop {
-        if let Some(begun) = parser.push(pieces.next()?).ok()? {
-            break begun;
+    let file_start = loop {
+        if let Some(file_start) = parser.push(pieces.next()?).ok()? {
+            break file_start;
         }
     };
     let rest: Vec<_> = pieces.map(|piece| Ok::<_, std::io::Error>(Bytes::copy_from_slice(piece))).collect();
-    let file = File::new(DELIMITER, begun.rest, Body::from_stream(futures::stream::iter(rest)));
+    let file = FormFileReader::new(DELIMITER, file_start.rest, Body::from_stream(futures::stream::iter(rest)));
     let pieces = runtime::block_on(file.into_stream(0..=u64::MAX).try_collect::<Vec<Bytes>>());
-    Some((begun.fields, begun.file_name, pieces.ok().map(|pieces| pieces.concat())))
+    Some((file_start.fields, file_start.file_name, pieces.ok().map(|pieces| pieces.concat())))
 }
 
 /// Checks that a form parses the same way for any piece size.
 pub fn post_form(data: &[u8]) -> bool {
-    let whole = read(data, data.len().max(1));
-    assert_eq!(whole, read(data, 1));
-    assert_eq!(whole, read(data, 5));
-    let Some((sent, file_name, file)) = whole else { return false };
-    assert!(sent.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= MAX_FIELDS_LEN);
+    let whole = parse_form(data, data.len().max(1));
+    assert_eq!(whole, parse_form(data, 1));
+    assert_eq!(whole, parse_form(data, 5));
+    let Some((form_fields, file_name, file)) = whole else { return false };
+    assert!(form_fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= MAX_FIELDS_LEN);
     if let Some(file) = &file {
         assert!(memchr::memmem::find(file, DELIMITER).is_none());
     }
-    let Ok(fields) = Fields::new(sent, "b", &file_name) else { return false };
+    let Ok(fields) = FormFields::new(form_fields, "b", &file_name) else { return false };
     let policy = fields.get("policy").map(|policy| base64::engine::general_purpose::STANDARD.encode(policy));
-    let is_good = policy.is_some_and(|policy| conditions::check(&policy, &fields, 0).is_ok());
-    file.is_some() && (is_good || fields.key().is_ok())
+    let meets_policy = policy.is_some_and(|policy| conditions::check_post_policy(&policy, &fields, 0).is_ok());
+    file.is_some() && (meets_policy || fields.object_key().is_ok())
 }

@@ -17,11 +17,11 @@ use self::multipart::MAX_FIELDS_LEN;
 use crate::auth::sign::uri_encode;
 use crate::error::{Code, S3Error};
 use crate::operation::MAX_KEY_LEN;
-use crate::tags::Of;
+use crate::tags::TaggedResource;
 use crate::xml::read_tagging;
 
 /// The placeholder for the uploaded file's name.
-const FILE_NAME: &str = "${filename}";
+const FILE_NAME_PLACEHOLDER: &str = "${filename}";
 
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 
@@ -35,48 +35,48 @@ const SIGNATURE_FIELDS: &[&str] =
 
 /// The fields of a form, with unique lowercase names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Fields(Vec<(String, String)>);
+pub struct FormFields(Vec<(String, String)>);
 
-impl Fields {
+impl FormFields {
     /// Builds the fields of a form sent to `bucket`, replacing `${filename}` in all values with the file's name.
     ///
     /// # Errors
     /// `InvalidArgument` for a duplicate field, or `MaxPostPreDataLengthExceeded`.
-    pub fn new(sent: Vec<(String, String)>, bucket: &str, file_name: &str) -> Result<Self, S3Error> {
+    pub fn new(raw_fields: Vec<(String, String)>, bucket: &str, file_name: &str) -> Result<Self, S3Error> {
         let file_name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
         // The bucket is the one that the form was sent to, regardless of any `bucket` field.
         let mut fields = Self(vec![("bucket".to_owned(), bucket.to_owned())]);
         let mut len = 0;
-        for (name, value) in sent.into_iter().filter(|(name, _)| !name.eq_ignore_ascii_case("bucket")) {
+        for (name, value) in raw_fields.into_iter().filter(|(name, _)| !name.eq_ignore_ascii_case("bucket")) {
             let name = name.to_ascii_lowercase();
             if fields.get(&name).is_some() {
                 let problem = "A form field is specified more than once.";
                 return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name));
             }
             // The placeholder may occur many times, so limit the expanded size.
-            len += value.len() + value.matches(FILE_NAME).count() * file_name.len();
+            len += value.len() + value.matches(FILE_NAME_PLACEHOLDER).count() * file_name.len();
             if len > MAX_FIELDS_LEN {
                 return Err(Code::MaxPostPreDataLengthExceeded.into());
             }
-            fields.0.push((name, value.replace(FILE_NAME, file_name)));
+            fields.0.push((name, value.replace(FILE_NAME_PLACEHOLDER, file_name)));
         }
         Ok(fields)
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+        self.0.iter().find(|(field_name, _)| field_name == name).map(|(_, value)| value.as_str())
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Returns the object key from the `key` field.
+    /// Returns the object key from the `object_key` field.
     ///
     /// # Errors
     /// `InvalidArgument` for a missing or empty key, or `KeyTooLongError`.
-    pub fn key(&self) -> Result<&str, S3Error> {
-        let key = self.get("key").ok_or_else(|| missing("key"))?;
+    pub fn object_key(&self) -> Result<&str, S3Error> {
+        let key = self.get("key").ok_or_else(|| missing_field_error("key"))?;
         match key.len() {
             0 => Err(S3Error::with(Code::InvalidArgument, "User key must have a length greater than 0.")
                 .detail("ArgumentName", "key")),
@@ -134,7 +134,7 @@ impl Fields {
 }
 
 /// Returns `InvalidArgument` for a missing required field.
-pub fn missing(name: &str) -> S3Error {
+pub fn missing_field_error(name: &str) -> S3Error {
     let problem = format!(
         "Bucket POST must contain a field named '{name}'.  If it is specified, please check the order of the fields."
     );
@@ -143,7 +143,7 @@ pub fn missing(name: &str) -> S3Error {
 
 /// Converts a `Tagging` document to the format of the `x-amz-tagging` header.
 fn tags_as_query(document: &str) -> Result<String, S3Error> {
-    let tags = read_tagging(document.as_bytes(), Of::Object)?;
+    let tags = read_tagging(document.as_bytes(), TaggedResource::Object)?;
     let pairs: Vec<_> = tags.iter().map(|(key, value)| format!("{}={}", uri_encode(key), uri_encode(value))).collect();
     Ok(pairs.join("&"))
 }
@@ -152,28 +152,32 @@ fn tags_as_query(document: &str) -> Result<String, S3Error> {
 mod tests {
 
     use super::*;
-    use crate::tags::Tags;
+    use crate::tags::TagSet;
 
-    fn fields(sent: &[(&str, &str)]) -> Fields {
-        let sent = sent.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Fields::new(sent, "b", "C:\\photos/a b.jpg").unwrap()
+    fn fields(raw_fields: &[(&str, &str)]) -> FormFields {
+        let raw_fields = raw_fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        FormFields::new(raw_fields, "b", "C:\\photos/a b.jpg").unwrap()
     }
 
     #[test]
     fn the_filename_placeholder_is_substituted() {
         let fields = fields(&[("KEY", "x/${filename}"), ("x-amz-meta-name", "${filename}"), ("bucket", "other")]);
-        assert_eq!((fields.key().unwrap(), fields.get("x-amz-meta-name")), ("x/a b.jpg", Some("a b.jpg")));
+        assert_eq!((fields.object_key().unwrap(), fields.get("x-amz-meta-name")), ("x/a b.jpg", Some("a b.jpg")));
         assert_eq!(fields.get("bucket"), Some("b"));
         let twice = vec![("key".to_owned(), "a".to_owned()), ("Key".to_owned(), "a".to_owned())];
-        assert_eq!(Fields::new(twice, "b", "").unwrap_err().code, Code::InvalidArgument);
-        let often = vec![("key".to_owned(), "${filename}".repeat(100))];
-        assert!(Fields::new(often.clone(), "b", &"n".repeat(100)).is_ok());
-        assert_eq!(Fields::new(often, "b", &"n".repeat(1_000)).unwrap_err().code, Code::MaxPostPreDataLengthExceeded);
+        assert_eq!(FormFields::new(twice, "b", "").unwrap_err().code, Code::InvalidArgument);
+        let repeated = vec![("key".to_owned(), "${filename}".repeat(100))];
+        assert!(FormFields::new(repeated.clone(), "b", &"n".repeat(100)).is_ok());
+        assert_eq!(
+            FormFields::new(repeated, "b", &"n".repeat(1_000)).unwrap_err().code,
+            Code::MaxPostPreDataLengthExceeded
+        );
     }
 
     #[test]
-    fn a_key_is_demanded() {
-        let code = |sent: &[(&str, &str)]| fields(sent).key().map(str::len).map_err(|error| error.code);
+    fn a_key_is_required() {
+        let code =
+            |raw_fields: &[(&str, &str)]| fields(raw_fields).object_key().map(str::len).map_err(|error| error.code);
         let long = "k".repeat(1_025);
         assert_eq!(code(&[]), Err(Code::InvalidArgument));
         assert_eq!(code(&[("key", "")]), Err(Code::InvalidArgument));
@@ -205,9 +209,12 @@ mod tests {
             (&headers["x-amz-acl"], headers["x-amz-meta-a"].as_bytes()),
             (&"private".parse().unwrap(), "é".as_bytes())
         );
-        assert_eq!(Tags::from_headers(&headers).unwrap().iter().collect::<Vec<_>>(), [("a b", "=")]);
-        let twice =
-            Fields::new(vec![("acl".to_owned(), "x".to_owned()), ("x-amz-acl".to_owned(), "x".to_owned())], "b", "");
+        assert_eq!(TagSet::from_headers(&headers).unwrap().iter().collect::<Vec<_>>(), [("a b", "=")]);
+        let twice = FormFields::new(
+            vec![("acl".to_owned(), "x".to_owned()), ("x-amz-acl".to_owned(), "x".to_owned())],
+            "b",
+            "",
+        );
         assert_eq!(twice.unwrap().to_headers(&request, 7).unwrap_err().code, Code::InvalidArgument);
         let signed_elsewhere = HeaderMap::from_iter([pair("x-amz-acl", "public-read")]);
         assert_eq!(fields.to_headers(&signed_elsewhere, 7).unwrap_err().code, Code::InvalidArgument);

@@ -34,26 +34,26 @@ pub fn is_form(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// `MalformedPOSTRequest` if `Content-Type` has no valid boundary.
-pub fn delimiter(headers: &HeaderMap) -> Result<Vec<u8>, S3Error> {
+pub fn parse_delimiter(headers: &HeaderMap) -> Result<Vec<u8>, S3Error> {
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let boundary = parameter(content_type, "boundary").unwrap_or_default();
-    let is_one = (1..=MAX_BOUNDARY_LEN).contains(&boundary.len());
-    if is_one { Ok([b"\r\n--", boundary.as_bytes()].concat()) } else { Err(malformed()) }
+    let boundary = header_parameter(content_type, "boundary").unwrap_or_default();
+    let is_valid = (1..=MAX_BOUNDARY_LEN).contains(&boundary.len());
+    if is_valid { Ok([b"\r\n--", boundary.as_bytes()].concat()) } else { Err(malformed_post_error()) }
 }
 
 /// Incremental parser for the parts before the file. It does no I/O.
-pub struct Parser {
+pub struct FormParser {
     delimiter: Vec<u8>,
     buffer: BytesMut,
     /// The number of buffered bytes that have already been searched without finding the end marker.
     searched: usize,
     /// The total number of bytes consumed.
-    taken: usize,
-    place: ParserState,
+    consumed: usize,
+    state: FormParserState,
     fields: Vec<(String, String)>,
 }
 
-enum ParserState {
+enum FormParserState {
     /// Before the first part.
     Preamble,
     /// After a delimiter, before the end of its line.
@@ -64,65 +64,65 @@ enum ParserState {
 }
 
 /// The fields and file name that the parser has read when it reaches the file's content.
-pub struct FileStart {
+pub struct FormFileStart {
     pub fields: Vec<(String, String)>,
     pub file_name: String,
     /// The bytes already received after the file's part headers. They may extend past the end of the file.
     pub rest: Bytes,
 }
 
-impl Parser {
+impl FormParser {
     pub fn new(delimiter: Vec<u8>) -> Self {
         // Start with a line break, so that a delimiter at the very beginning matches.
         let buffer = BytesMut::from(&b"\r\n"[..]);
-        Self { delimiter, buffer, searched: 0, taken: 0, place: ParserState::Preamble, fields: Vec::new() }
+        Self { delimiter, buffer, searched: 0, consumed: 0, state: FormParserState::Preamble, fields: Vec::new() }
     }
 
     /// Consumes the next bytes. Returns the fields once the file begins.
     ///
     /// # Errors
     /// `MalformedPOSTRequest`, `MaxPostPreDataLengthExceeded`, or `InvalidArgument` if the form has no file.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<Option<FileStart>, S3Error> {
+    pub fn push(&mut self, bytes: &[u8]) -> Result<Option<FormFileStart>, S3Error> {
         self.buffer.extend_from_slice(bytes);
         loop {
             let delimiter = self.delimiter.clone();
-            match &mut self.place {
-                ParserState::Preamble => {
+            match &mut self.state {
+                FormParserState::Preamble => {
                     if self.take_until(&delimiter)?.is_none() {
                         return Ok(None);
                     }
-                    self.place = ParserState::Line;
+                    self.state = FormParserState::Line;
                 }
-                ParserState::Line => {
+                FormParserState::Line => {
                     if self.buffer.starts_with(b"--") {
                         let problem = "POST requires exactly one file upload per request.";
                         return Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", "file"));
                     }
                     let Some(blanks) = self.take_until(b"\r\n")? else { return Ok(None) };
                     if !blanks.iter().all(|byte| matches!(byte, b' ' | b'\t')) {
-                        return Err(malformed());
+                        return Err(malformed_post_error());
                     }
-                    self.place = ParserState::Head;
+                    self.state = FormParserState::Head;
                 }
-                ParserState::Head => {
+                FormParserState::Head => {
                     let Some(head) = self.take_until(END_OF_HEAD)? else { return Ok(None) };
-                    let (name, file_name) = disposition(&head).ok_or_else(malformed)?;
+                    let (name, file_name) = parse_disposition(&head).ok_or_else(malformed_post_error)?;
                     if name.eq_ignore_ascii_case("file") {
                         let fields = std::mem::take(&mut self.fields);
                         let rest = self.buffer.split().freeze();
-                        return Ok(Some(FileStart { fields, file_name: file_name.unwrap_or_default(), rest }));
+                        return Ok(Some(FormFileStart { fields, file_name: file_name.unwrap_or_default(), rest }));
                     }
-                    self.place = ParserState::Value(name);
+                    self.state = FormParserState::Value(name);
                 }
-                ParserState::Value(name) => {
+                FormParserState::Value(name) => {
                     let name = std::mem::take(name);
                     let Some(value) = self.take_until(&delimiter)? else {
-                        self.place = ParserState::Value(name);
+                        self.state = FormParserState::Value(name);
                         return Ok(None);
                     };
-                    let value = String::from_utf8(value.to_vec()).map_err(|_| malformed())?;
+                    let value = String::from_utf8(value.to_vec()).map_err(|_| malformed_post_error())?;
                     self.fields.push((name, value));
-                    self.place = ParserState::Line;
+                    self.state = FormParserState::Line;
                 }
             }
         }
@@ -132,37 +132,37 @@ impl Parser {
     /// yet.
     fn take_until(&mut self, end: &[u8]) -> Result<Option<BytesMut>, S3Error> {
         let from = self.searched.saturating_sub(end.len() - 1);
-        let found = self.buffer.get(from..).and_then(|unread| find(unread, end)).map(|at| from + at);
-        let len = found.map_or(self.buffer.len(), |at| at + end.len());
-        if self.taken + len > MAX_FIELDS_LEN {
+        let end_offset = self.buffer.get(from..).and_then(|unread| find(unread, end)).map(|at| from + at);
+        let len = end_offset.map_or(self.buffer.len(), |at| at + end.len());
+        if self.consumed + len > MAX_FIELDS_LEN {
             return Err(Code::MaxPostPreDataLengthExceeded.into());
         }
-        let Some(at) = found else {
+        let Some(at) = end_offset else {
             self.searched = self.buffer.len();
             return Ok(None);
         };
         let before = self.buffer.split_to(at);
         self.buffer.advance(end.len());
-        (self.searched, self.taken) = (0, self.taken + len);
+        (self.searched, self.consumed) = (0, self.consumed + len);
         Ok(Some(before))
     }
 }
 
 /// Returns a part's field name and file name.
-fn disposition(head: &[u8]) -> Option<(String, Option<String>)> {
+fn parse_disposition(head: &[u8]) -> Option<(String, Option<String>)> {
     let head = std::str::from_utf8(head).ok()?;
     let line = head.split("\r\n").find_map(|line| {
         let (name, value) = line.split_once(':')?;
         name.trim().eq_ignore_ascii_case("content-disposition").then_some(value)
     })?;
     let is_field = line.split(';').next()?.trim().eq_ignore_ascii_case("form-data");
-    let name = parameter(line, "name").filter(|name| is_field && !name.is_empty())?;
-    Some((name, parameter(line, "filename")))
+    let name = header_parameter(line, "name").filter(|name| is_field && !name.is_empty())?;
+    Some((name, header_parameter(line, "filename")))
 }
 
 /// Returns a parameter of a header value such as `form-data; name="key"`. Within quotes, `\` escapes a quote or itself,
 /// and browsers percent-encode quotes and line breaks. Anything else, such as the backslashes of a path, is literal.
-fn parameter(line: &str, wanted: &str) -> Option<String> {
+fn header_parameter(line: &str, parameter_name: &str) -> Option<String> {
     let mut rest = line.split_once(';')?.1;
     loop {
         let (name, value) = rest.split_once('=')?;
@@ -187,7 +187,7 @@ fn parameter(line: &str, wanted: &str) -> Option<String> {
                 (value[..end].trim().to_owned(), &value[end..])
             }
         };
-        if name.trim().eq_ignore_ascii_case(wanted) {
+        if name.trim().eq_ignore_ascii_case(parameter_name) {
             return Some(text);
         }
         rest = after.split_once(';')?.1;
@@ -195,82 +195,85 @@ fn parameter(line: &str, wanted: &str) -> Option<String> {
 }
 
 /// A reader for the file's content.
-pub struct File {
+pub struct FormFileReader {
     body: Body,
     delimiter: Finder<'static>,
     /// Bytes that have not been scanned yet.
     unread: VecDeque<Bytes>,
     /// A scanned suffix that is held back because it could be the start of the delimiter.
-    held: Bytes,
+    held_back: Bytes,
 }
 
-impl File {
+impl FormFileReader {
     /// Creates a reader for `first` followed by the rest of `body`.
     pub fn new(delimiter: &[u8], first: Bytes, body: Body) -> Self {
         let delimiter = Finder::new(delimiter).into_owned();
-        Self { body, delimiter, unread: VecDeque::from([first]), held: Bytes::new() }
+        Self { body, delimiter, unread: VecDeque::from([first]), held_back: Bytes::new() }
     }
 
     /// Streams the file's content. The stream ends with an error if the file is truncated or its size is outside
-    /// `lengths`.
+    /// `allowed_lengths`.
     ///
     /// Errors: `EntityTooLarge`, `EntityTooSmall`, `IncompleteBody`, `RequestTimeout`.
-    pub fn into_stream(self, lengths: std::ops::RangeInclusive<u64>) -> impl Stream<Item = Result<Bytes, S3Error>> {
+    pub fn into_stream(
+        self,
+        allowed_lengths: std::ops::RangeInclusive<u64>,
+    ) -> impl Stream<Item = Result<Bytes, S3Error>> {
         futures::stream::try_unfold((Some(self), 0_u64), move |(file, mut len)| {
-            let (min, max) = (*lengths.start(), *lengths.end());
+            let (min, max) = (*allowed_lengths.start(), *allowed_lengths.end());
             async move {
                 let Some(mut file) = file else { return Ok(None) };
-                let (piece, is_last) = file.next().await?;
-                len += piece.len() as u64;
-                let wrong = |code| S3Error::new(code).detail("ProposedSize", len.to_string());
+                let (bytes, is_last) = file.next_bytes().await?;
+                len += bytes.len() as u64;
+                let size_error = |code| S3Error::new(code).detail("ProposedSize", len.to_string());
                 if len > max {
-                    return Err(wrong(Code::EntityTooLarge).detail("MaxSizeAllowed", max.to_string()));
+                    return Err(size_error(Code::EntityTooLarge).detail("MaxSizeAllowed", max.to_string()));
                 }
                 if is_last && len < min {
-                    return Err(wrong(Code::EntityTooSmall).detail("MinSizeAllowed", min.to_string()));
+                    return Err(size_error(Code::EntityTooSmall).detail("MinSizeAllowed", min.to_string()));
                 }
-                Ok(Some((piece, (Some(file).filter(|_| !is_last), len))))
+                Ok(Some((bytes, (Some(file).filter(|_| !is_last), len))))
             }
         })
     }
 
     /// Returns the file's next bytes, and whether they are the last.
-    async fn next(&mut self) -> Result<(Bytes, bool), S3Error> {
+    async fn next_bytes(&mut self) -> Result<(Bytes, bool), S3Error> {
         loop {
-            let piece = match self.unread.pop_front() {
-                Some(piece) => piece,
+            let bytes = match self.unread.pop_front() {
+                Some(bytes) => bytes,
                 None => {
                     let frame = self.body.frame().await.ok_or(Code::IncompleteBody)?;
-                    let Ok(piece) = frame.map_err(|error| body_read_error(&error))?.into_data() else { continue };
-                    piece
+                    let Ok(bytes) = frame.map_err(|error| body_read_error(&error))?.into_data() else { continue };
+                    bytes
                 }
             };
-            let (piece, is_last) = self.scan(piece);
-            if is_last || !piece.is_empty() {
-                return Ok((piece, is_last));
+            let (bytes, is_last) = self.split_at_delimiter(bytes);
+            if is_last || !bytes.is_empty() {
+                return Ok((bytes, is_last));
             }
         }
     }
 
-    /// Scans the held-back bytes plus `piece` for the delimiter. Returns the part that belongs to the file, and whether
+    /// Scans the held-back bytes plus `bytes` for the delimiter. Returns the part that belongs to the file, and whether
     /// the file ends there.
-    fn scan(&mut self, piece: Bytes) -> (Bytes, bool) {
-        let mut piece = match std::mem::take(&mut self.held) {
-            held if held.is_empty() => piece,
-            held => [held, piece].concat().into(),
+    fn split_at_delimiter(&mut self, bytes: Bytes) -> (Bytes, bool) {
+        let mut bytes = match std::mem::take(&mut self.held_back) {
+            held if held.is_empty() => bytes,
+            held => [held, bytes].concat().into(),
         };
-        if let Some(end) = self.delimiter.find(&piece) {
-            return (piece.split_to(end), true);
+        if let Some(end) = self.delimiter.find(&bytes) {
+            return (bytes.split_to(end), true);
         }
         let delimiter = self.delimiter.needle();
-        let could_begin = |len: &usize| piece.ends_with(&delimiter[..*len]);
+        let could_begin = |len: &usize| bytes.ends_with(&delimiter[..*len]);
         let len = (1..delimiter.len()).rev().find(could_begin).unwrap_or(0);
-        self.held = piece.split_off(piece.len() - len);
-        (piece, false)
+        self.held_back = bytes.split_off(bytes.len() - len);
+        (bytes, false)
     }
 }
 
-fn malformed() -> S3Error {
+fn malformed_post_error() -> S3Error {
     Code::MalformedPOSTRequest.into()
 }
 

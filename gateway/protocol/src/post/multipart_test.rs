@@ -11,20 +11,20 @@ fn headers(content_type: &str) -> HeaderMap {
 }
 
 /// Parses a body that arrives in pieces of `piece` bytes.
-async fn read(body: &[u8], piece: usize) -> Result<(FileStart, Vec<u8>), Code> {
-    let delimiter = delimiter(&headers("multipart/form-data; charset=utf-8; boundary=\"xx\"")).unwrap();
-    let mut parser = Parser::new(delimiter.clone());
+async fn parse_form(body: &[u8], piece: usize) -> Result<(FormFileStart, Vec<u8>), Code> {
+    let delimiter = parse_delimiter(&headers("multipart/form-data; charset=utf-8; boundary=\"xx\"")).unwrap();
+    let mut parser = FormParser::new(delimiter.clone());
     let mut pieces = body.chunks(piece);
-    let begun = loop {
+    let file_start = loop {
         let piece = pieces.next().ok_or(Code::IncompleteBody)?;
-        if let Some(begun) = parser.push(piece).map_err(|error| error.code)? {
-            break begun;
+        if let Some(file_start) = parser.push(piece).map_err(|error| error.code)? {
+            break file_start;
         }
     };
     let rest: Vec<_> = pieces.map(|piece| Ok::<_, std::io::Error>(Bytes::copy_from_slice(piece))).collect();
-    let file = File::new(&delimiter, begun.rest.clone(), Body::from_stream(futures::stream::iter(rest)));
+    let file = FormFileReader::new(&delimiter, file_start.rest.clone(), Body::from_stream(futures::stream::iter(rest)));
     let pieces: Vec<Bytes> = file.into_stream(0..=1_000).try_collect().await.map_err(|error| error.code)?;
-    Ok((begun, pieces.concat()))
+    Ok((file_start, pieces.concat()))
 }
 
 #[tokio::test]
@@ -33,10 +33,10 @@ async fn a_form_parses_however_it_is_split() {
         for end in ["\r\n--xx--\r\n", "\r\n--xx--", "\r\n--xx\r\nContent-Disposition: form-data; name=after\r\n\r\n"] {
             let body = format!("{FORM}{content}{end}");
             for piece in [1, 2, 3, 7, body.len()] {
-                let (begun, file) = read(body.as_bytes(), piece).await.unwrap();
+                let (file_start, file) = parse_form(body.as_bytes(), piece).await.unwrap();
                 let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-                assert_eq!(begun.fields, [pair("key", "a\r\n--x"), pair("acl", "")]);
-                assert_eq!(begun.file_name, "C:\\a\"b\".txt");
+                assert_eq!(file_start.fields, [pair("key", "a\r\n--x"), pair("acl", "")]);
+                assert_eq!(file_start.file_name, "C:\\a\"b\".txt");
                 assert_eq!(file, content.as_bytes(), "{content:?} {piece}");
             }
         }
@@ -47,12 +47,12 @@ async fn a_form_parses_however_it_is_split() {
 async fn a_truncated_or_oversized_file_is_rejected() {
     for piece in [1, 1_000] {
         for end in ["", "\r\n--x", "\r\n--"] {
-            let read = read(format!("{FORM}bar{end}").as_bytes(), piece).await;
+            let read = parse_form(format!("{FORM}bar{end}").as_bytes(), piece).await;
             assert_eq!(read.map(drop), Err(Code::IncompleteBody), "{end:?}");
         }
     }
     let long = format!("{FORM}{}\r\n--xx--", "x".repeat(1_001));
-    assert_eq!(read(long.as_bytes(), 100).await.map(drop), Err(Code::EntityTooLarge));
+    assert_eq!(parse_form(long.as_bytes(), 100).await.map(drop), Err(Code::EntityTooLarge));
 }
 
 #[tokio::test]
@@ -68,19 +68,22 @@ async fn a_malformed_form_or_one_without_a_file_is_rejected() {
         ("x".repeat(MAX_FIELDS_LEN), Code::MaxPostPreDataLengthExceeded),
     ] {
         for piece in [1, 1_000, 100_000] {
-            assert_eq!(read(body.as_bytes(), piece).await.map(drop), Err(code), "{:?}", body.get(..80));
+            assert_eq!(parse_form(body.as_bytes(), piece).await.map(drop), Err(code), "{:?}", body.get(..80));
         }
     }
 }
 
 #[test]
-fn a_boundary_is_named_in_the_head() {
-    let of = |content_type: &str| delimiter(&headers(content_type)).map_err(|error| error.code);
-    assert_eq!(of("multipart/form-data; boundary=----a'b"), Ok(b"\r\n------a'b".to_vec()));
-    assert_eq!(of("Multipart/Form-Data;x=\"a;b=c\" ; Boundary=\"a b\""), Ok(b"\r\n--a b".to_vec()));
+fn the_boundary_comes_from_the_content_type() {
+    let parse_boundary = |content_type: &str| parse_delimiter(&headers(content_type)).map_err(|error| error.code);
+    assert_eq!(parse_boundary("multipart/form-data; boundary=----a'b"), Ok(b"\r\n------a'b".to_vec()));
+    assert_eq!(parse_boundary("Multipart/Form-Data;x=\"a;b=c\" ; Boundary=\"a b\""), Ok(b"\r\n--a b".to_vec()));
     for bad in ["multipart/form-data", "multipart/form-data; boundary=", "multipart/form-data; boundary=\"a"] {
-        assert_eq!(of(bad), Err(Code::MalformedPOSTRequest), "{bad}");
+        assert_eq!(parse_boundary(bad), Err(Code::MalformedPOSTRequest), "{bad}");
     }
-    assert_eq!(of(&format!("multipart/form-data; boundary={}", "x".repeat(71))), Err(Code::MalformedPOSTRequest));
+    assert_eq!(
+        parse_boundary(&format!("multipart/form-data; boundary={}", "x".repeat(71))),
+        Err(Code::MalformedPOSTRequest)
+    );
     assert!(is_form(&headers("MULTIPART/form-data; boundary=x")) && !is_form(&headers("text/plain")));
 }

@@ -1,6 +1,6 @@
 //! Defines which policy condition keys apply to which IAM action. Does no I/O.
 //!
-//! A condition key has a value only if the action has that key ([`KeySet::of_action`]) and the operation uses it
+//! A condition key has a value only if the action has that key ([`ConditionKeySet::for_action`]) and the operation uses it
 //! (`OperationSpec::keys`). Otherwise a caller could satisfy a condition with a parameter or header that changes nothing.
 //!
 //! Source: Service Authorization Reference, "Actions, resources, and condition keys for Amazon S3".
@@ -8,9 +8,9 @@
 /// A set of the condition keys that only some actions have. Keys that describe the caller, the connection or the
 /// signature are in no set: every action has them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeySet(u32);
+pub struct ConditionKeySet(u32);
 
-impl KeySet {
+impl ConditionKeySet {
     pub const NONE: Self = Self(0);
     pub const LISTING: Self = Self(1);
     pub const ACL: Self = Self(1 << 1);
@@ -56,23 +56,23 @@ impl KeySet {
 
     /// Whether all of `other` is in the set.
     #[inline]
-    pub const fn has(self, other: Self) -> bool {
+    pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 
     /// Returns the lowercase name prefixes of the condition keys in this set.
     pub fn prefixes(self) -> impl Iterator<Item = &'static str> {
-        PREFIXES.iter().filter(move |(_, set)| self.has(*set)).map(|(prefix, _)| *prefix)
+        KEY_PREFIXES.iter().filter(move |(_, set)| self.contains(*set)).map(|(prefix, _)| *prefix)
     }
 
     /// Returns the set that contains a condition key, given in lower case. Empty for a key that every action has.
     #[inline]
-    pub fn of_key(key: &str) -> Self {
-        PREFIXES.iter().find(|(prefix, _)| key.starts_with(prefix)).map_or(Self::NONE, |(_, set)| *set)
+    pub fn for_key(key: &str) -> Self {
+        KEY_PREFIXES.iter().find(|(prefix, _)| key.starts_with(prefix)).map_or(Self::NONE, |(_, set)| *set)
     }
 
     /// Returns the condition keys that AWS lists for an IAM action.
-    pub fn of_action(action: &str) -> Self {
+    pub fn for_action(action: &str) -> Self {
         let Some(name) = action.strip_prefix("s3:") else {
             // IAM and STS supply these for their own tags.
             return Self::BUCKET_TAGS.and(Self::BUCKET_TAG_KEYS);
@@ -124,37 +124,37 @@ impl KeySet {
     }
 }
 
-const PREFIXES: &[(&str, KeySet)] = &[
-    ("aws:requesttag/", KeySet::BUCKET_TAGS),
-    ("aws:tagkeys", KeySet::BUCKET_TAG_KEYS),
-    ("s3:delimiter", KeySet::LISTING),
-    ("s3:existingobjecttag/", KeySet::EXISTING_TAGS),
-    ("s3:if-match", KeySet::IF_MATCH),
-    ("s3:if-none-match", KeySet::IF_NONE_MATCH),
-    ("s3:max-keys", KeySet::LISTING),
-    ("s3:object-lock-legal-hold", KeySet::LEGAL_HOLD),
-    ("s3:object-lock-mode", KeySet::RETENTION),
-    ("s3:object-lock-remaining-retention-days", KeySet::RETENTION),
-    ("s3:object-lock-retain-until-date", KeySet::RETENTION),
-    ("s3:objectcreationoperation", KeySet::CREATION),
-    ("s3:prefix", KeySet::LISTING),
-    ("s3:requestobjecttag", KeySet::OBJECT_TAGS),
-    ("s3:versionid", KeySet::VERSION),
-    ("s3:x-amz-acl", KeySet::ACL),
-    ("s3:x-amz-copy-source", KeySet::COPY_SOURCE),
-    ("s3:x-amz-grant-", KeySet::ACL),
-    ("s3:x-amz-metadata-directive", KeySet::METADATA_DIRECTIVE),
-    ("s3:x-amz-object-ownership", KeySet::OWNERSHIP),
-    ("s3:x-amz-server-side-encryption", KeySet::ENCRYPTION),
-    ("s3:x-amz-storage-class", KeySet::STORAGE_CLASS),
-    ("s3:x-amz-website-redirect-location", KeySet::REDIRECT),
+const KEY_PREFIXES: &[(&str, ConditionKeySet)] = &[
+    ("aws:requesttag/", ConditionKeySet::BUCKET_TAGS),
+    ("aws:tagkeys", ConditionKeySet::BUCKET_TAG_KEYS),
+    ("s3:delimiter", ConditionKeySet::LISTING),
+    ("s3:existingobjecttag/", ConditionKeySet::EXISTING_TAGS),
+    ("s3:if-match", ConditionKeySet::IF_MATCH),
+    ("s3:if-none-match", ConditionKeySet::IF_NONE_MATCH),
+    ("s3:max-keys", ConditionKeySet::LISTING),
+    ("s3:object-lock-legal-hold", ConditionKeySet::LEGAL_HOLD),
+    ("s3:object-lock-mode", ConditionKeySet::RETENTION),
+    ("s3:object-lock-remaining-retention-days", ConditionKeySet::RETENTION),
+    ("s3:object-lock-retain-until-date", ConditionKeySet::RETENTION),
+    ("s3:objectcreationoperation", ConditionKeySet::CREATION),
+    ("s3:prefix", ConditionKeySet::LISTING),
+    ("s3:requestobjecttag", ConditionKeySet::OBJECT_TAGS),
+    ("s3:versionid", ConditionKeySet::VERSION),
+    ("s3:x-amz-acl", ConditionKeySet::ACL),
+    ("s3:x-amz-copy-source", ConditionKeySet::COPY_SOURCE),
+    ("s3:x-amz-grant-", ConditionKeySet::ACL),
+    ("s3:x-amz-metadata-directive", ConditionKeySet::METADATA_DIRECTIVE),
+    ("s3:x-amz-object-ownership", ConditionKeySet::OWNERSHIP),
+    ("s3:x-amz-server-side-encryption", ConditionKeySet::ENCRYPTION),
+    ("s3:x-amz-storage-class", ConditionKeySet::STORAGE_CLASS),
+    ("s3:x-amz-website-redirect-location", ConditionKeySet::REDIRECT),
 ];
 
 /// Whether a condition key, in lower case, can have a value for an action.
 pub fn action_has_key(action: &str, key: &str) -> bool {
     match key {
         "s3:locationconstraint" => action == "s3:CreateBucket",
-        _ => KeySet::of_action(action).has(KeySet::of_key(key)),
+        _ => ConditionKeySet::for_action(action).contains(ConditionKeySet::for_key(key)),
     }
 }
 

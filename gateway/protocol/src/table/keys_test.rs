@@ -1,20 +1,20 @@
 use super::*;
-use crate::operation::Version;
-use crate::table::ROWS;
+use crate::operation::RequestedVersion;
+use crate::table::OPERATION_TABLE;
 
 #[test]
 fn a_row_uses_only_keys_that_its_action_has_and_defers_only_those() {
-    for row in ROWS.iter().filter(|row| row.is_built()) {
-        let action = row.actions(&Version::Current)[0];
-        assert!(KeySet::of_action(action).has(row.keys), "{:?}", row.operation);
-        assert!(row.keys.has(row.deferred), "{:?}", row.operation);
+    for row in OPERATION_TABLE.iter().filter(|row| row.is_implemented()) {
+        let action = row.actions(&RequestedVersion::Current)[0];
+        assert!(ConditionKeySet::for_action(action).contains(row.keys), "{:?}", row.operation);
+        assert!(row.keys.contains(row.deferred), "{:?}", row.operation);
     }
 }
 
 #[test]
 fn no_prefix_hides_another() {
-    for (prefix, set) in PREFIXES {
-        assert_eq!(KeySet::of_key(prefix), *set, "{prefix}");
+    for (prefix, set) in KEY_PREFIXES {
+        assert_eq!(ConditionKeySet::for_key(prefix), *set, "{prefix}");
     }
 }
 

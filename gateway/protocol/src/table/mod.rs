@@ -7,21 +7,21 @@
 
 mod keys;
 
-pub use self::keys::{KeySet, action_has_key};
+pub use self::keys::{ConditionKeySet, action_has_key};
 
 use cairn_gateway_policy as policy;
 use cairn_storage_api::meta::record::MAX_ANNOTATION_LEN;
 
 use self::HeaderFamily as P;
-use self::keys::KeySet as K;
-use crate::operation::Level::{self, Bucket, Object, Service};
-use crate::operation::{Operation, Operation as O, Version};
+use self::keys::ConditionKeySet as K;
+use crate::operation::ResourceLevel::{self, Bucket, Object, Service};
+use crate::operation::{Operation, Operation as O, RequestedVersion};
 use crate::xml::{MAX_DELETE_BODY_LEN, MAX_DOCUMENT_LEN};
 
 /// The header or query parameter that distinguishes an operation from others with the same method, level and
 /// subresource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mark {
+pub enum OperationSelector {
     Nothing,
     Header(&'static str),
     Parameter(&'static str),
@@ -58,7 +58,7 @@ pub enum HeaderFamily {
 
 /// Whether `cairn_gateway_ops::dispatch` binds a handler to an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Handler {
+pub enum HandlerBinding {
     Bound,
     NotBuilt,
 }
@@ -70,10 +70,10 @@ pub type Row = OperationSpec;
 pub struct OperationSpec {
     pub operation: Operation,
     pub method: &'static str,
-    pub level: Level,
+    pub level: ResourceLevel,
     /// The query parameter that selects the operation, or empty.
     pub subresource: &'static str,
-    pub mark: Mark,
+    pub mark: OperationSelector,
     /// A query parameter that the operation requires.
     pub required: Option<&'static str>,
     /// The IAM actions that must all be allowed: first for a request without a version id, then for one with.
@@ -83,23 +83,28 @@ pub struct OperationSpec {
     /// Maximum size of the body if it is read into memory as a document, in bytes. Otherwise 0.
     pub document_len: usize,
     pub promises: &'static [HeaderFamily],
-    /// The condition keys whose values the operation uses. All other keys of a [`KeySet`] are absent when policies are
+    /// The condition keys whose values the operation uses. All other keys of a [`ConditionKeySet`] are absent when policies are
     /// evaluated.
-    pub keys: KeySet,
+    pub keys: ConditionKeySet,
     /// The subset of `keys` whose values come not from the request's head but from elsewhere, such as its body. The
     /// handler must supply these values for authorization.
-    pub deferred: KeySet,
-    pub handler: Handler,
+    pub deferred: ConditionKeySet,
+    pub handler: HandlerBinding,
 }
 
 /// Creates the row of an unimplemented operation, which the builder methods then fill in.
-const fn spec(operation: Operation, method: &'static str, level: Level, subresource: &'static str) -> OperationSpec {
+const fn spec(
+    operation: Operation,
+    method: &'static str,
+    level: ResourceLevel,
+    subresource: &'static str,
+) -> OperationSpec {
     OperationSpec {
         operation,
         method,
         level,
         subresource,
-        mark: Mark::Nothing,
+        mark: OperationSelector::Nothing,
         required: None,
         actions: (&[], &[]),
         versioned: false,
@@ -107,12 +112,12 @@ const fn spec(operation: Operation, method: &'static str, level: Level, subresou
         promises: &[],
         keys: K::NONE,
         deferred: K::NONE,
-        handler: Handler::NotBuilt,
+        handler: HandlerBinding::NotBuilt,
     }
 }
 
 impl OperationSpec {
-    const fn selected_by(self, mark: Mark) -> Self {
+    const fn selected_by(self, mark: OperationSelector) -> Self {
         Self { mark, ..self }
     }
 
@@ -122,7 +127,7 @@ impl OperationSpec {
 
     /// Sets the required IAM actions, and marks the operation as implemented.
     const fn needs(self, actions: &'static [&'static str]) -> Self {
-        Self { actions: (actions, actions), handler: Handler::Bound, ..self }
+        Self { actions: (actions, actions), handler: HandlerBinding::Bound, ..self }
     }
 
     /// Sets the IAM actions that are required, instead of the usual ones, when the request names a version.
@@ -138,33 +143,33 @@ impl OperationSpec {
         Self { promises, ..self }
     }
 
-    const fn uses(self, keys: KeySet) -> Self {
+    const fn uses(self, keys: ConditionKeySet) -> Self {
         Self { keys: self.keys.and(keys), ..self }
     }
 
-    const fn defers(self, keys: KeySet) -> Self {
+    const fn defers(self, keys: ConditionKeySet) -> Self {
         Self { deferred: keys, ..self.uses(keys) }
     }
 
     /// Returns the IAM actions that must all be allowed for a request that addresses `version`.
-    pub fn actions(&self, version: &Version) -> &'static [&'static str] {
+    pub fn actions(&self, version: &RequestedVersion) -> &'static [&'static str] {
         match version {
-            Version::Current => self.actions.0,
-            Version::Null | Version::Id(_) => self.actions.1,
+            RequestedVersion::Current => self.actions.0,
+            RequestedVersion::Null | RequestedVersion::Id(_) => self.actions.1,
         }
     }
 
     /// Whether the operation is implemented. Only the row of an implemented operation names any IAM actions.
     #[inline]
-    pub fn is_built(&self) -> bool {
-        self.handler == Handler::Bound
+    pub fn is_implemented(&self) -> bool {
+        self.handler == HandlerBinding::Bound
     }
 }
 
 /// Cairn's own subresource for S3 Control operations. The server rewrites S3 Control requests to use it.
 pub const RESOURCE_TAGS: &str = "resourceTags";
 
-const COPY: Mark = Mark::Header("x-amz-copy-source");
+const COPY: OperationSelector = OperationSelector::Header("x-amz-copy-source");
 
 const PUT_OBJECT: &[&str] = &["s3:PutObject"];
 const GET_OBJECT: &[&str] = &["s3:GetObject"];
@@ -176,13 +181,13 @@ const GET_HOLD: &[&str] = &["s3:GetObjectLegalHold"];
 const PUT_HOLD: &[&str] = &["s3:PutObjectLegalHold"];
 const UPDATE_ENCRYPTION: &[&str] = &["s3:UpdateObjectEncryption"];
 
-const NEW_OBJECT: KeySet = K::ATTRIBUTES.and(K::CREATION);
-const NEW_BUCKET_TAGS: KeySet = K::BUCKET_TAGS.and(K::BUCKET_TAG_KEYS);
+const NEW_OBJECT: ConditionKeySet = K::ATTRIBUTES.and(K::CREATION);
+const NEW_BUCKET_TAGS: ConditionKeySet = K::BUCKET_TAGS.and(K::BUCKET_TAG_KEYS);
 
-/// The operation table. Among rows that differ only in their `mark`, the row with `Mark::Nothing` must come last,
+/// The operation table. Among rows that differ only in their `mark`, the row with `OperationSelector::Nothing` must come last,
 /// because the router takes the first match.
 #[rustfmt::skip]
-pub static ROWS: &[OperationSpec] = &[
+pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::ListBuckets, "GET", Service, "").needs(&["s3:ListAllMyBuckets"]),
 
     spec(O::CreateBucket, "PUT", Bucket, "").needs(&["s3:CreateBucket"]).reads(64 << 10)
@@ -211,7 +216,7 @@ pub static ROWS: &[OperationSpec] = &[
         .needs(&["s3:PutBucketOwnershipControls"]).reads(16 << 10),
     spec(O::DeleteBucketOwnershipControls, "DELETE", Bucket, "ownershipControls")
         .needs(&["s3:PutBucketOwnershipControls"]),
-    spec(O::ListObjectsV2, "GET", Bucket, "").selected_by(Mark::Value("list-type", "2")).needs(LIST_BUCKET)
+    spec(O::ListObjectsV2, "GET", Bucket, "").selected_by(OperationSelector::Value("list-type", "2")).needs(LIST_BUCKET)
         .uses(K::LISTING),
     spec(O::ListObjects, "GET", Bucket, "").needs(LIST_BUCKET)
         .uses(K::LISTING),
@@ -219,7 +224,7 @@ pub static ROWS: &[OperationSpec] = &[
         .uses(K::LISTING),
     spec(O::ListMultipartUploads, "GET", Bucket, "uploads").needs(&["s3:ListBucketMultipartUploads"]),
     spec(O::GetBucketPolicy, "GET", Bucket, "policy").needs(&["s3:GetBucketPolicy"]),
-    spec(O::PutBucketPolicy, "PUT", Bucket, "policy").needs(&["s3:PutBucketPolicy"]).reads(policy::MAX_LEN),
+    spec(O::PutBucketPolicy, "PUT", Bucket, "policy").needs(&["s3:PutBucketPolicy"]).reads(policy::MAX_POLICY_LEN),
     spec(O::DeleteBucketPolicy, "DELETE", Bucket, "policy").needs(&["s3:DeleteBucketPolicy"]),
     spec(O::GetBucketPolicyStatus, "GET", Bucket, "policyStatus").needs(&["s3:GetBucketPolicyStatus"]),
     spec(O::GetPublicAccessBlock, "GET", Bucket, "publicAccessBlock").needs(&["s3:GetBucketPublicAccessBlock"]),
@@ -308,7 +313,7 @@ pub static ROWS: &[OperationSpec] = &[
         .takes(&[P::ETag, P::SizeAndTime])
         .uses(K::IF_MATCH),
 
-    spec(O::GetObjectAnnotation, "GET", Object, "annotation").selected_by(Mark::Parameter("annotationName"))
+    spec(O::GetObjectAnnotation, "GET", Object, "annotation").selected_by(OperationSelector::Parameter("annotationName"))
         .needs(&["s3:GetObjectAnnotation"]).of_version(&["s3:GetObjectVersionAnnotation"]),
     spec(O::ListObjectAnnotations, "GET", Object, "annotation").needs(&["s3:ListObjectAnnotations"])
         .of_version(&["s3:ListObjectVersionAnnotations"]),
@@ -332,11 +337,11 @@ pub static ROWS: &[OperationSpec] = &[
         .takes(&[P::ETag, P::OwnersAcl, P::Encryption, P::ObjectSize])
         .uses(K::CREATION.and(K::PRECONDITIONS)).defers(K::ATTRIBUTES),
     spec(O::AbortMultipartUpload, "DELETE", Object, "uploadId").needs(&["s3:AbortMultipartUpload"]),
-    spec(O::GetPart, "GET", Object, "uploadId").selected_by(Mark::Parameter("part")),
+    spec(O::GetPart, "GET", Object, "uploadId").selected_by(OperationSelector::Parameter("part")),
     spec(O::ListParts, "GET", Object, "uploadId").needs(&["s3:ListMultipartUploadParts"])
         .takes(&[P::CustomerKey]),
 
-    spec(O::GetBucketInventoryConfiguration, "GET", Bucket, "inventory").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketInventoryConfiguration, "GET", Bucket, "inventory").selected_by(OperationSelector::Parameter("id"))
         .needs(&["s3:GetInventoryConfiguration"]),
     spec(O::ListBucketInventoryConfigurations, "GET", Bucket, "inventory")
         .needs(&["s3:GetInventoryConfiguration"]),
@@ -344,7 +349,7 @@ pub static ROWS: &[OperationSpec] = &[
         .needs(&["s3:PutInventoryConfiguration"]).reads(16 << 10),
     spec(O::DeleteBucketInventoryConfiguration, "DELETE", Bucket, "inventory").requires("id")
         .needs(&["s3:PutInventoryConfiguration"]),
-    spec(O::GetBucketMetricsConfiguration, "GET", Bucket, "metrics").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketMetricsConfiguration, "GET", Bucket, "metrics").selected_by(OperationSelector::Parameter("id"))
         .needs(&["s3:GetMetricsConfiguration"]),
     spec(O::ListBucketMetricsConfigurations, "GET", Bucket, "metrics")
         .needs(&["s3:GetMetricsConfiguration"]),
@@ -352,7 +357,7 @@ pub static ROWS: &[OperationSpec] = &[
         .needs(&["s3:PutMetricsConfiguration"]).reads(16 << 10),
     spec(O::DeleteBucketMetricsConfiguration, "DELETE", Bucket, "metrics").requires("id")
         .needs(&["s3:PutMetricsConfiguration"]),
-    spec(O::GetBucketAnalyticsConfiguration, "GET", Bucket, "analytics").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketAnalyticsConfiguration, "GET", Bucket, "analytics").selected_by(OperationSelector::Parameter("id"))
         .needs(&["s3:GetAnalyticsConfiguration"]),
     spec(O::ListBucketAnalyticsConfigurations, "GET", Bucket, "analytics")
         .needs(&["s3:GetAnalyticsConfiguration"]),
@@ -375,7 +380,7 @@ pub static ROWS: &[OperationSpec] = &[
         .needs(&["s3:PutIntelligentTieringConfiguration"]),
     spec(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs(&["s3:GetAccelerateConfiguration"]),
     spec(O::GetBucketRequestPayment, "GET", Bucket, "requestPayment").needs(&["s3:GetBucketRequestPayment"]),
-    spec(O::GetBucketIntelligentTieringConfiguration, "GET", Bucket, "intelligent-tiering").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketIntelligentTieringConfiguration, "GET", Bucket, "intelligent-tiering").selected_by(OperationSelector::Parameter("id"))
         .needs(&["s3:GetIntelligentTieringConfiguration"]),
     spec(O::ListBucketIntelligentTieringConfigurations, "GET", Bucket, "intelligent-tiering").needs(&["s3:GetIntelligentTieringConfiguration"]),
 

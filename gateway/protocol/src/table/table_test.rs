@@ -4,35 +4,41 @@ use super::*;
 
 #[test]
 fn every_operation_has_one_row() {
-    let named: Vec<Operation> = ROWS.iter().map(|row| row.operation).collect();
-    assert_eq!(named.len(), Operation::ALL.len());
+    let operations: Vec<Operation> = OPERATION_TABLE.iter().map(|row| row.operation).collect();
+    assert_eq!(operations.len(), Operation::ALL.len());
     for operation in Operation::ALL {
-        assert_eq!(named.iter().filter(|named| *named == operation).count(), 1, "{operation:?}");
+        assert_eq!(operations.iter().filter(|operations| *operations == operation).count(), 1, "{operation:?}");
     }
 }
 
 #[test]
 fn no_row_hides_another() {
-    for (at, row) in ROWS.iter().enumerate() {
-        let before = ROWS[..at]
+    for (at, row) in OPERATION_TABLE.iter().enumerate() {
+        let before = OPERATION_TABLE[..at]
             .iter()
             .filter(|other| (other.method, other.level, other.subresource) == (row.method, row.level, row.subresource));
         for other in before {
-            assert!(other.mark != Mark::Nothing && other.mark != row.mark, "{:?} {:?}", other.operation, row.operation);
+            assert!(
+                other.mark != OperationSelector::Nothing && other.mark != row.mark,
+                "{:?} {:?}",
+                other.operation,
+                row.operation
+            );
         }
     }
 }
 
 #[test]
 fn implemented_operations_declare_their_actions() {
-    for row in ROWS.iter().filter(|row| row.is_built()) {
-        for version in [Version::Current, Version::Null] {
+    for row in OPERATION_TABLE.iter().filter(|row| row.is_implemented()) {
+        for version in [RequestedVersion::Current, RequestedVersion::Null] {
             assert!(!row.actions(&version).is_empty(), "{:?}", row.operation);
             assert!(row.actions(&version).iter().all(|action| action.starts_with("s3:")), "{:?}", row.operation);
         }
-        assert!(row.level != Level::Service || matches!(row.operation, O::ListBuckets | O::ListenNotification));
+        assert!(row.level != ResourceLevel::Service || matches!(row.operation, O::ListBuckets | O::ListenNotification));
     }
-    let versioned: BTreeSet<&str> = ROWS.iter().filter(|row| row.versioned).map(|row| row.operation.as_str()).collect();
+    let versioned: BTreeSet<&str> =
+        OPERATION_TABLE.iter().filter(|row| row.versioned).map(|row| row.operation.as_str()).collect();
     let expected = [
         "DeleteObject",
         "DeleteObjectAnnotation",
@@ -91,18 +97,18 @@ const NOTES: &[(Operation, &str)] = &[
 ];
 
 /// Formats the request that selects a row's operation.
-fn request(row: &OperationSpec) -> String {
+fn format_request(row: &OperationSpec) -> String {
     let path = ["/", "/BUCKET", "/BUCKET/KEY"][row.level as usize];
     let marks = match row.mark {
-        Mark::Parameter(name) => Some(name.to_owned()),
-        Mark::Value(name, value) => Some(format!("{name}={value}")),
-        Mark::Nothing | Mark::Header(_) => None,
+        OperationSelector::Parameter(name) => Some(name.to_owned()),
+        OperationSelector::Value(name, value) => Some(format!("{name}={value}")),
+        OperationSelector::Nothing | OperationSelector::Header(_) => None,
     };
     let parameters = [row.subresource].into_iter().chain(row.required).filter(|name| !name.is_empty());
     let query: Vec<String> = parameters.map(str::to_owned).chain(marks).collect();
     let mark = if query.is_empty() { "" } else { "?" };
     let header = match row.mark {
-        Mark::Header(name) => format!(" with `{name}`"),
+        OperationSelector::Header(name) => format!(" with `{name}`"),
         _ => String::new(),
     };
     format!("`{} {path}{mark}{}`{header}", row.method, query.join("&"))
@@ -111,16 +117,16 @@ fn request(row: &OperationSpec) -> String {
 /// The generated part of `docs/reference/s3-compatibility.md`.
 fn generated_tables() -> String {
     let mut page = "\n| operation | request | Cairn |\n| --- | --- | --- |\n".to_owned();
-    let mut rows: Vec<&OperationSpec> = ROWS.iter().collect();
+    let mut rows: Vec<&OperationSpec> = OPERATION_TABLE.iter().collect();
     rows.sort_by_key(|row| row.operation.as_str());
     for row in rows {
         // Detect configurations that can be read but not set.
         let is_set_by = |other: &&OperationSpec| (other.method, other.subresource) == ("PUT", row.subresource);
-        let setter = ROWS.iter().filter(|other| other.level == row.level).find(is_set_by);
-        let is_never_there = row.level == Level::Bucket && !row.subresource.is_empty();
-        let is_never_there = is_never_there && setter.is_some_and(|setter| !setter.is_built());
+        let setter = OPERATION_TABLE.iter().filter(|other| other.level == row.level).find(is_set_by);
+        let is_always_unset = row.level == ResourceLevel::Bucket && !row.subresource.is_empty();
+        let is_always_unset = is_always_unset && setter.is_some_and(|setter| !setter.is_implemented());
         let note = NOTES.iter().find(|(operation, _)| *operation == row.operation).map(|(_, note)| *note);
-        let said = match (row.is_built(), is_never_there, note) {
+        let support = match (row.is_implemented(), is_always_unset, note) {
             (false, ..) => "`NotImplemented`".to_owned(),
             _ if row.operation == O::RestoreObject => "`InvalidObjectState`: no object is archived".to_owned(),
             _ if matches!(row.operation, O::SelectObjectContent | O::GetObjectTorrent) => {
@@ -130,7 +136,7 @@ fn generated_tables() -> String {
             (true, false, None) => "yes".to_owned(),
             (true, false, Some(note)) => format!("yes; {note}"),
         };
-        page.push_str(&format!("| {} | {} | {said} |\n", row.operation.as_str(), request(row)));
+        page.push_str(&format!("| {} | {} | {support} |\n", row.operation.as_str(), format_request(row)));
     }
     page + WITHOUT_ROWS
 }

@@ -2,13 +2,13 @@
 
 use cairn_storage_base::types::UserId;
 
-use super::input::once;
-use super::read::malformed;
-use super::{Document, Reader, trim};
-use crate::acl::{Acl, Grantee, MAX_GRANTS, Permission, invalid_id};
+use super::input::set_once;
+use super::read::malformed_xml;
+use super::{XmlDocument, XmlReader, trim_xml_whitespace};
+use crate::acl::{Acl, AclPermission, Grantee, MAX_GRANTS, invalid_grantee_id_error};
 use crate::error::{Code, S3Error};
 
-const NAMESPACE: (&str, &str) = ("xmlns:xsi", "http://www.w3.org/2001/XMLSchema-instance");
+const XSI_NAMESPACE: (&str, &str) = ("xmlns:xsi", "http://www.w3.org/2001/XMLSchema-instance");
 
 /// The body of PutBucketAcl and PutObjectAcl.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,27 +32,27 @@ impl AccessControlPolicy {
     }
 
     fn read(document: &[u8]) -> Result<Self, S3Error> {
-        Reader::new(document, "AccessControlPolicy")?.read(|reader| {
+        XmlReader::new(document, "AccessControlPolicy")?.parse_with(|reader| {
             let (mut owner, mut grants) = (None, None);
-            while let Some(name) = reader.child()? {
+            while let Some(name) = reader.next_child()? {
                 match name.as_str() {
-                    "Owner" => once(&mut owner, read_owner(reader)?)?,
-                    "AccessControlList" => once(&mut grants, read_grants(reader)?)?,
-                    _ => return Err(malformed()),
+                    "Owner" => set_once(&mut owner, read_owner(reader)?)?,
+                    "AccessControlList" => set_once(&mut grants, read_grants(reader)?)?,
+                    _ => return Err(malformed_xml()),
                 }
             }
-            reader.end()?;
-            Ok(Self { owner: owner.flatten(), list: grants.ok_or_else(malformed)? })
+            reader.expect_end()?;
+            Ok(Self { owner: owner.flatten(), list: grants.ok_or_else(malformed_xml)? })
         })
     }
 }
 
-fn read_owner(reader: &mut Reader<'_>) -> Result<Option<String>, S3Error> {
+fn read_owner(reader: &mut XmlReader<'_>) -> Result<Option<String>, S3Error> {
     let mut id = None;
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "ID" => once(&mut id, reader.text()?)?,
-            _ => reader.skip()?,
+            "ID" => set_once(&mut id, reader.read_text()?)?,
+            _ => reader.skip_element()?,
         }
     }
     Ok(id)
@@ -62,77 +62,83 @@ fn read_owner(reader: &mut Reader<'_>) -> Result<Option<String>, S3Error> {
 ///
 /// # Errors
 /// Those of [`AccessControlPolicy::parse`], but `MalformedXML` instead of `MalformedACLError`.
-pub fn read_grants(reader: &mut Reader<'_>) -> Result<Acl, S3Error> {
-    let mut list = Vec::new();
-    while let Some(name) = reader.child()? {
-        if list.len() == MAX_GRANTS {
-            return Err(super::too_many("Grant", MAX_GRANTS));
+pub fn read_grants(reader: &mut XmlReader<'_>) -> Result<Acl, S3Error> {
+    let mut grants = Vec::new();
+    while let Some(name) = reader.next_child()? {
+        if grants.len() == MAX_GRANTS {
+            return Err(super::too_many_elements_error("Grant", MAX_GRANTS));
         }
         if name != "Grant" {
-            return Err(malformed());
+            return Err(malformed_xml());
         }
-        list.push(read_grant(reader)?);
+        grants.push(read_grant(reader)?);
     }
-    Ok(Acl(list))
+    Ok(Acl(grants))
 }
 
-fn read_grant(reader: &mut Reader<'_>) -> Result<(Grantee, Permission), S3Error> {
+fn read_grant(reader: &mut XmlReader<'_>) -> Result<(Grantee, AclPermission), S3Error> {
     let (mut grantee, mut permission) = (None, None);
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "Grantee" => once(&mut grantee, read_grantee(reader)?)?,
+            "Grantee" => set_once(&mut grantee, read_grantee(reader)?)?,
             "Permission" => {
-                let name = reader.text()?;
-                once(&mut permission, Permission::named(trim(&name)).ok_or_else(malformed)?)?;
+                let name = reader.read_text()?;
+                set_once(
+                    &mut permission,
+                    AclPermission::from_name(trim_xml_whitespace(&name)).ok_or_else(malformed_xml)?,
+                )?;
             }
-            _ => return Err(malformed()),
+            _ => return Err(malformed_xml()),
         }
     }
-    grantee.zip(permission).ok_or_else(malformed)
+    grantee.zip(permission).ok_or_else(malformed_xml)
 }
 
 /// Reads a grantee. Its type is inferred from the child element that identifies it.
-fn read_grantee(reader: &mut Reader<'_>) -> Result<Grantee, S3Error> {
+fn read_grantee(reader: &mut XmlReader<'_>) -> Result<Grantee, S3Error> {
     let mut grantee = None;
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "ID" => {
-                let id = reader.text()?;
-                once(&mut grantee, trim(&id).parse().map(Grantee::User).map_err(|_| invalid_id(&id))?)?;
+                let id = reader.read_text()?;
+                set_once(
+                    &mut grantee,
+                    trim_xml_whitespace(&id).parse().map(Grantee::User).map_err(|_| invalid_grantee_id_error(&id))?,
+                )?;
             }
             "URI" => {
-                let uri = reader.text()?;
+                let uri = reader.read_text()?;
                 let unknown =
                     || S3Error::with(Code::InvalidArgument, "Invalid group uri").detail("ArgumentValue", &uri);
-                once(&mut grantee, Grantee::group(trim(&uri)).ok_or_else(unknown)?)?;
+                set_once(&mut grantee, Grantee::from_group_uri(trim_xml_whitespace(&uri)).ok_or_else(unknown)?)?;
             }
             "EmailAddress" => return Err(Code::UnresolvableGrantByEmailAddress.into()),
-            _ => reader.skip()?,
+            _ => reader.skip_element()?,
         }
     }
-    grantee.ok_or_else(malformed)
+    grantee.ok_or_else(malformed_xml)
 }
 
 /// Builds the GetBucketAcl or GetObjectAcl response. `name` returns a user's display name.
-pub fn write_acl(owner: UserId, list: &Acl, name: impl Fn(UserId) -> String) -> Document {
-    let mut document = Document::new("AccessControlPolicy");
+pub fn write_acl(owner: UserId, acl: &Acl, name: impl Fn(UserId) -> String) -> XmlDocument {
+    let mut document = XmlDocument::new("AccessControlPolicy");
     document.open("Owner").display("ID", owner).text("DisplayName", &name(owner)).close();
-    write_grants(document.open("AccessControlList"), list, name);
+    write_grants(document.open("AccessControlList"), acl, name);
     document.close();
     document
 }
 
 /// The inverse of [`read_grants`].
-pub fn write_grants(document: &mut Document, list: &Acl, name: impl Fn(UserId) -> String) {
-    for (grantee, permission) in &list.0 {
+pub fn write_grants(document: &mut XmlDocument, acl: &Acl, name: impl Fn(UserId) -> String) {
+    for (grantee, permission) in &acl.0 {
         document.open("Grant");
         match grantee {
             Grantee::User(user) => {
-                document.open_with("Grantee", &[NAMESPACE, ("xsi:type", "CanonicalUser")]);
+                document.open_with_attributes("Grantee", &[XSI_NAMESPACE, ("xsi:type", "CanonicalUser")]);
                 document.display("ID", user).text("DisplayName", &name(*user)).close();
             }
             group => {
-                document.open_with("Grantee", &[NAMESPACE, ("xsi:type", "Group")]);
+                document.open_with_attributes("Grantee", &[XSI_NAMESPACE, ("xsi:type", "Group")]);
                 document.text("URI", group.uri().unwrap_or_default()).close();
             }
         }
@@ -144,22 +150,22 @@ pub fn write_grants(document: &mut Document, list: &Acl, name: impl Fn(UserId) -
 mod tests {
 
     use super::*;
-    use crate::acl::Canned;
+    use crate::acl::CannedAcl;
 
     const OWNER: UserId = UserId([1; 16]);
 
     #[test]
     fn a_list_that_was_written_is_read() {
-        let list = Canned::PublicReadWrite.list(OWNER, OWNER);
-        let document = write_acl(OWNER, &list, |_| "A & B".to_owned()).finish();
+        let acl = CannedAcl::PublicReadWrite.to_acl(OWNER, OWNER);
+        let document = write_acl(OWNER, &acl, |_| "A & B".to_owned()).finish();
         let read = AccessControlPolicy::parse(document.as_bytes()).unwrap();
-        assert_eq!(read, AccessControlPolicy { owner: Some(OWNER.to_string()), list });
+        assert_eq!(read, AccessControlPolicy { owner: Some(OWNER.to_string()), list: acl });
         assert!(document.contains("<DisplayName>A &amp; B</DisplayName>"));
     }
 
     #[test]
     fn invalid_acls_are_rejected() {
-        let ask = |grants: &str| {
+        let count_grants = |grants: &str| {
             let document =
                 format!("<AccessControlPolicy><AccessControlList>{grants}</AccessControlList></AccessControlPolicy>");
             AccessControlPolicy::parse(document.as_bytes())
@@ -170,15 +176,15 @@ mod tests {
             format!("<Grant><Grantee>{grantee}</Grantee><Permission>{permission}</Permission></Grant>")
         };
         let id = format!("<ID>{OWNER}</ID>");
-        assert_eq!(ask(""), Ok(0));
-        assert_eq!(ask(&grant(&id, "READ").repeat(100)), Ok(100));
-        assert_eq!(ask(&grant(&id, "READ").repeat(101)), Err(Code::MalformedACLError));
-        assert_eq!(ask(&grant(&id, "EAT")), Err(Code::MalformedACLError));
-        assert_eq!(ask(&grant("", "READ")), Err(Code::MalformedACLError));
-        assert_eq!(ask(&grant(&format!("{id}{id}"), "READ")), Err(Code::MalformedACLError));
-        assert_eq!(ask(&grant("<ID>x</ID>", "READ")), Err(Code::InvalidArgument));
-        assert_eq!(ask(&grant("<URI>x</URI>", "READ")), Err(Code::InvalidArgument));
+        assert_eq!(count_grants(""), Ok(0));
+        assert_eq!(count_grants(&grant(&id, "READ").repeat(100)), Ok(100));
+        assert_eq!(count_grants(&grant(&id, "READ").repeat(101)), Err(Code::MalformedACLError));
+        assert_eq!(count_grants(&grant(&id, "EAT")), Err(Code::MalformedACLError));
+        assert_eq!(count_grants(&grant("", "READ")), Err(Code::MalformedACLError));
+        assert_eq!(count_grants(&grant(&format!("{id}{id}"), "READ")), Err(Code::MalformedACLError));
+        assert_eq!(count_grants(&grant("<ID>x</ID>", "READ")), Err(Code::InvalidArgument));
+        assert_eq!(count_grants(&grant("<URI>x</URI>", "READ")), Err(Code::InvalidArgument));
         let email = grant("<EmailAddress>x</EmailAddress>", "READ");
-        assert_eq!(ask(&email), Err(Code::UnresolvableGrantByEmailAddress));
+        assert_eq!(count_grants(&email), Err(Code::UnresolvableGrantByEmailAddress));
     }
 }

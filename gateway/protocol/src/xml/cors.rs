@@ -1,55 +1,57 @@
 //! Reads and writes CORS configurations.
 
-use super::input::once;
-use super::position::too_many;
-use super::read::malformed;
-use super::{Document, Reader, trim};
-use crate::cors::{Cors, MAX_RULES, Rule};
+use super::input::set_once;
+use super::position::too_many_elements_error;
+use super::read::malformed_xml;
+use super::{XmlDocument, XmlReader, trim_xml_whitespace};
+use crate::cors::{CorsConfiguration, CorsRule, MAX_CORS_RULES};
 use crate::error::S3Error;
 
 /// Parses and validates the body of PutBucketCors.
 ///
 /// # Errors
-/// `MalformedXML`, or the errors of [`Rule::check`].
-pub fn read_cors(document: &[u8]) -> Result<Cors, S3Error> {
-    Reader::of_setting(document, "CORSConfiguration")?.read(|reader| {
+/// `MalformedXML`, or the errors of [`CorsRule::validate`].
+pub fn read_cors(document: &[u8]) -> Result<CorsConfiguration, S3Error> {
+    XmlReader::for_setting(document, "CORSConfiguration")?.parse_with(|reader| {
         let mut rules = Vec::new();
-        while let Some(name) = reader.child()? {
+        while let Some(name) = reader.next_child()? {
             if name != "CORSRule" {
-                return Err(malformed());
+                return Err(malformed_xml());
             }
-            if rules.len() == MAX_RULES {
-                return Err(too_many("CORSRule", MAX_RULES));
+            if rules.len() == MAX_CORS_RULES {
+                return Err(too_many_elements_error("CORSRule", MAX_CORS_RULES));
             }
             let rule = read_rule(reader)?;
-            rule.check()?;
+            rule.validate()?;
             rules.push(rule);
         }
-        reader.end()?;
-        if rules.is_empty() { Err(malformed()) } else { Ok(Cors(rules)) }
+        reader.expect_end()?;
+        if rules.is_empty() { Err(malformed_xml()) } else { Ok(CorsConfiguration(rules)) }
     })
 }
 
-fn read_rule(reader: &mut Reader<'_>) -> Result<Rule, S3Error> {
-    let mut rule = Rule::default();
-    while let Some(name) = reader.child()? {
-        let text = reader.text()?;
+fn read_rule(reader: &mut XmlReader<'_>) -> Result<CorsRule, S3Error> {
+    let mut rule = CorsRule::default();
+    while let Some(name) = reader.next_child()? {
+        let text = reader.read_text()?;
         match name.as_str() {
-            "ID" => once(&mut rule.id, text)?,
+            "ID" => set_once(&mut rule.id, text)?,
             "AllowedOrigin" => rule.origins.push(text),
             "AllowedMethod" => rule.methods.push(text),
             "AllowedHeader" => rule.headers.push(text),
             "ExposeHeader" => rule.exposed.push(text),
-            "MaxAgeSeconds" => once(&mut rule.max_age_seconds, trim(&text).parse().map_err(|_| malformed())?)?,
-            _ => return Err(malformed()),
+            "MaxAgeSeconds" => {
+                set_once(&mut rule.max_age_seconds, trim_xml_whitespace(&text).parse().map_err(|_| malformed_xml())?)?
+            }
+            _ => return Err(malformed_xml()),
         }
     }
-    if rule.origins.is_empty() || rule.methods.is_empty() { Err(malformed()) } else { Ok(rule) }
+    if rule.origins.is_empty() || rule.methods.is_empty() { Err(malformed_xml()) } else { Ok(rule) }
 }
 
 /// Builds the GetBucketCors response.
-pub fn write_cors(cors: &Cors) -> Document {
-    let mut document = Document::new("CORSConfiguration");
+pub fn write_cors(cors: &CorsConfiguration) -> XmlDocument {
+    let mut document = XmlDocument::new("CORSConfiguration");
     for rule in &cors.0 {
         document.open("CORSRule").text_opt("ID", rule.id.as_deref());
         let lists = [
@@ -81,7 +83,7 @@ mod tests {
                         <AllowedMethod>GET</AllowedMethod><AllowedHeader>*</AllowedHeader>\
                         <ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>3000</MaxAgeSeconds></CORSRule>";
 
-    fn read(rules: &str) -> Result<Cors, Code> {
+    fn read(rules: &str) -> Result<CorsConfiguration, Code> {
         let document = format!("<CORSConfiguration>{rules}</CORSConfiguration>");
         read_cors(document.as_bytes()).map_err(|error| error.code)
     }

@@ -1,8 +1,8 @@
 //! Fuzz targets for request documents: each input must be rejected, or parse to a value that survives a round trip.
 
 use super::{CompleteMultipartUpload, CreateBucketConfiguration, DeleteRequest, MAX_DELETE_KEYS, MAX_PARTS};
-use crate::auth::fuzz_head::split;
-use crate::checksum::element;
+use crate::auth::fuzz_head::split_at_nul;
+use crate::checksum::xml_element_name;
 use crate::error::S3Error;
 
 pub const WORDS: &[&str] = &[
@@ -106,9 +106,9 @@ pub fn create_bucket_seeds() -> Vec<Vec<u8>> {
 
 /// A document as a client might write it, with every non-alphanumeric character as a character reference.
 #[derive(Default)]
-struct Written(String);
+struct ClientXmlWriter(String);
 
-impl Written {
+impl ClientXmlWriter {
     fn text(&mut self, name: &str, text: &str) -> &mut Self {
         self.0.push_str(&format!("<{name}>"));
         for character in text.chars() {
@@ -128,7 +128,7 @@ impl Written {
         self
     }
 
-    fn within(&mut self, name: &str, write: impl FnOnce(&mut Self)) {
+    fn element(&mut self, name: &str, write: impl FnOnce(&mut Self)) {
         self.0.push_str(&format!("<{name}>"));
         write(self);
         self.0.push_str(&format!("</{name}>"));
@@ -137,15 +137,15 @@ impl Written {
 
 /// Parses the input up to its first zero byte, then checks a round trip and a truncated copy.
 #[allow(clippy::expect_used, reason = "this is a test")]
-fn check<T: PartialEq + std::fmt::Debug>(
+fn check_round_trip<T: PartialEq + std::fmt::Debug>(
     data: &[u8],
     parse: impl Fn(&[u8]) -> Result<T, S3Error>,
     write: impl Fn(&T) -> String,
-    characters: impl Fn(&T) -> usize,
+    text_len: impl Fn(&T) -> usize,
 ) -> bool {
-    let (document, cut) = split(data);
+    let (document, cut) = split_at_nul(data);
     let Ok(value) = parse(document) else { return false };
-    assert!(characters(&value) <= document.len(), "the parsed value is larger than the input");
+    assert!(text_len(&value) <= document.len(), "the parsed value is larger than the input");
     let written = write(&value);
     assert_eq!(parse(written.as_bytes()).expect("a rewritten document must parse"), value, "{written}");
     // A truncated document must not parse to a different value.
@@ -161,11 +161,11 @@ fn check<T: PartialEq + std::fmt::Debug>(
 
 pub fn xml_delete(data: &[u8]) -> bool {
     let write = |request: &DeleteRequest| {
-        let mut out = Written::default();
-        out.within("Delete", |out| {
+        let mut out = ClientXmlWriter::default();
+        out.element("Delete", |out| {
             out.text("Quiet", if request.quiet { "true" } else { "false" });
             for object in &request.objects {
-                out.within("Object", |out| {
+                out.element("Object", |out| {
                     out.text("Key", &object.key)
                         .text_opt("VersionId", object.version_id.as_deref())
                         .text_opt("ETag", object.etag.as_deref())
@@ -176,54 +176,54 @@ pub fn xml_delete(data: &[u8]) -> bool {
         });
         out.0
     };
-    let characters = |request: &DeleteRequest| {
+    let text_len = |request: &DeleteRequest| {
         assert!((1..=MAX_DELETE_KEYS).contains(&request.objects.len()));
         assert!(request.objects.iter().all(|object| !object.key.is_empty()));
-        let of_object = |object: &super::ObjectToDelete| {
+        let object_len = |object: &super::ObjectToDelete| {
             let texts =
                 [Some(&object.key), object.version_id.as_ref(), object.etag.as_ref(), object.last_modified.as_ref()];
             texts.into_iter().flatten().map(|text| text.len()).sum::<usize>()
         };
-        request.objects.iter().map(of_object).sum()
+        request.objects.iter().map(object_len).sum()
     };
-    check(data, DeleteRequest::parse, write, characters)
+    check_round_trip(data, DeleteRequest::parse, write, text_len)
 }
 
 pub fn xml_complete(data: &[u8]) -> bool {
     let write = |request: &CompleteMultipartUpload| {
-        let mut out = Written::default();
-        out.within("CompleteMultipartUpload", |out| {
+        let mut out = ClientXmlWriter::default();
+        out.element("CompleteMultipartUpload", |out| {
             for part in &request.parts {
-                out.within("Part", |out| {
+                out.element("Part", |out| {
                     out.text("PartNumber", &part.number.to_string()).text("ETag", &format!("\"{}\"", part.etag));
                     for (algorithm, value) in &part.checksums {
-                        out.text(element(*algorithm), value);
+                        out.text(xml_element_name(*algorithm), value);
                     }
                 });
             }
         });
         out.0
     };
-    let characters = |request: &CompleteMultipartUpload| {
+    let text_len = |request: &CompleteMultipartUpload| {
         assert!((1..=MAX_PARTS).contains(&request.parts.len()));
         assert!(request.parts.iter().all(|part| (1..=MAX_PARTS).contains(&usize::from(part.number))));
-        let of_part = |part: &super::CompletedPart| {
+        let part_len = |part: &super::CompletedPart| {
             part.etag.len() + part.checksums.iter().map(|(_, value)| value.len()).sum::<usize>()
         };
-        request.parts.iter().map(of_part).sum()
+        request.parts.iter().map(part_len).sum()
     };
-    check(data, CompleteMultipartUpload::parse, write, characters)
+    check_round_trip(data, CompleteMultipartUpload::parse, write, text_len)
 }
 
 pub fn xml_create_bucket(data: &[u8]) -> bool {
     let write = |configuration: &CreateBucketConfiguration| {
-        let mut out = Written::default();
-        out.within("CreateBucketConfiguration", |out| {
+        let mut out = ClientXmlWriter::default();
+        out.element("CreateBucketConfiguration", |out| {
             out.text_opt("LocationConstraint", configuration.location_constraint.as_deref());
             if let Some(tags) = &configuration.tags {
-                out.within("Tags", |out| {
+                out.element("Tags", |out| {
                     for (key, value) in tags {
-                        out.within("Tag", |out| {
+                        out.element("Tag", |out| {
                             out.text("Key", key).text("Value", value);
                         });
                     }
@@ -232,7 +232,7 @@ pub fn xml_create_bucket(data: &[u8]) -> bool {
         });
         out.0
     };
-    let characters =
+    let text_len =
         |configuration: &CreateBucketConfiguration| configuration.location_constraint.as_ref().map_or(0, String::len);
-    check(data, CreateBucketConfiguration::parse, write, characters)
+    check_round_trip(data, CreateBucketConfiguration::parse, write, text_len)
 }

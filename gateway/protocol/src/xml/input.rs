@@ -2,11 +2,11 @@
 
 use cairn_storage_api::meta::record::ChecksumAlgorithm;
 
-use super::read::malformed;
+use super::read::malformed_xml;
 use super::tagging::read_tags;
-use super::well_formed::{is_blank, trim};
-use super::{Reader, too_many};
-use crate::checksum::from_element;
+use super::well_formed::{is_xml_whitespace, trim_xml_whitespace};
+use super::{XmlReader, too_many_elements_error};
+use crate::checksum::algorithm_from_element;
 use crate::error::{Code, S3Error};
 use crate::operation::MAX_KEY_LEN;
 use crate::public_access::PublicAccessBlock;
@@ -42,41 +42,41 @@ pub struct ObjectToDelete {
 
 impl DeleteRequest {
     pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
-        Reader::new(document, "Delete")?.read(|reader| {
+        XmlReader::new(document, "Delete")?.parse_with(|reader| {
             let (mut request, mut quiet) = (Self { objects: Vec::new(), quiet: false }, None);
-            while let Some(name) = reader.child()? {
+            while let Some(name) = reader.next_child()? {
                 match name.as_str() {
                     "Object" if request.objects.len() == MAX_DELETE_KEYS => {
-                        return Err(too_many("Object", MAX_DELETE_KEYS));
+                        return Err(too_many_elements_error("Object", MAX_DELETE_KEYS));
                     }
                     "Object" => request.objects.push(ObjectToDelete::read(reader)?),
-                    "Quiet" => once(&mut quiet, reader.text()?)?,
-                    _ => reader.skip()?,
+                    "Quiet" => set_once(&mut quiet, reader.read_text()?)?,
+                    _ => reader.skip_element()?,
                 }
             }
-            reader.end()?;
-            request.quiet = quiet.filter(|text| !text.is_empty()).map_or(Ok(false), |text| boolean(&text))?;
-            if request.objects.is_empty() { Err(malformed()) } else { Ok(request) }
+            reader.expect_end()?;
+            request.quiet = quiet.filter(|text| !text.is_empty()).map_or(Ok(false), |text| parse_bool(&text))?;
+            if request.objects.is_empty() { Err(malformed_xml()) } else { Ok(request) }
         })
     }
 }
 
 impl ObjectToDelete {
-    fn read(reader: &mut Reader<'_>) -> Result<Self, S3Error> {
+    fn read(reader: &mut XmlReader<'_>) -> Result<Self, S3Error> {
         let mut object = Self::default();
         let (mut key, mut size) = (None, None);
-        while let Some(name) = reader.child()? {
+        while let Some(name) = reader.next_child()? {
             match name.as_str() {
-                "Key" => once(&mut key, reader.text()?)?,
-                "VersionId" => once(&mut object.version_id, reader.text()?)?,
-                "ETag" => once(&mut object.etag, reader.text()?)?,
-                "LastModifiedTime" => once(&mut object.last_modified, reader.text()?)?,
-                "Size" => once(&mut size, reader.text()?)?,
-                _ => reader.skip()?,
+                "Key" => set_once(&mut key, reader.read_text()?)?,
+                "VersionId" => set_once(&mut object.version_id, reader.read_text()?)?,
+                "ETag" => set_once(&mut object.etag, reader.read_text()?)?,
+                "LastModifiedTime" => set_once(&mut object.last_modified, reader.read_text()?)?,
+                "Size" => set_once(&mut size, reader.read_text()?)?,
+                _ => reader.skip_element()?,
             }
         }
-        object.size = size.map(|size| trim(&size).parse().map_err(|_| malformed())).transpose()?;
-        object.key = key.filter(|key| !key.is_empty()).ok_or_else(malformed)?;
+        object.size = size.map(|size| trim_xml_whitespace(&size).parse().map_err(|_| malformed_xml())).transpose()?;
+        object.key = key.filter(|key| !key.is_empty()).ok_or_else(malformed_xml)?;
         Ok(object)
     }
 }
@@ -99,34 +99,34 @@ pub struct CompletedPart {
 
 impl CompleteMultipartUpload {
     pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
-        Reader::new(document, "CompleteMultipartUpload")?.read(|reader| {
+        XmlReader::new(document, "CompleteMultipartUpload")?.parse_with(|reader| {
             let mut parts = Vec::new();
-            while let Some(name) = reader.child()? {
+            while let Some(name) = reader.next_child()? {
                 match name.as_str() {
-                    "Part" if parts.len() == MAX_PARTS => return Err(too_many("Part", MAX_PARTS)),
+                    "Part" if parts.len() == MAX_PARTS => return Err(too_many_elements_error("Part", MAX_PARTS)),
                     "Part" => parts.push(CompletedPart::read(reader)?),
-                    _ => reader.skip()?,
+                    _ => reader.skip_element()?,
                 }
             }
-            reader.end()?;
-            if parts.is_empty() { Err(malformed()) } else { Ok(Self { parts }) }
+            reader.expect_end()?;
+            if parts.is_empty() { Err(malformed_xml()) } else { Ok(Self { parts }) }
         })
     }
 }
 
 impl CompletedPart {
-    fn read(reader: &mut Reader<'_>) -> Result<Self, S3Error> {
+    fn read(reader: &mut XmlReader<'_>) -> Result<Self, S3Error> {
         let (mut number, mut etag, mut checksums) = (None, None, Vec::new());
-        while let Some(name) = reader.child()? {
+        while let Some(name) = reader.next_child()? {
             match name.as_str() {
-                "PartNumber" => once(&mut number, part_number(&reader.text()?)?)?,
-                "ETag" => once(&mut etag, unquoted(reader.text()?))?,
-                other => match from_element(other) {
+                "PartNumber" => set_once(&mut number, parse_part_number(&reader.read_text()?)?)?,
+                "ETag" => set_once(&mut etag, unquote_etag(reader.read_text()?))?,
+                other => match algorithm_from_element(other) {
                     Some(algorithm) if checksums.iter().any(|(known, _)| *known == algorithm) => {
-                        return Err(malformed());
+                        return Err(malformed_xml());
                     }
-                    Some(algorithm) => checksums.push((algorithm, reader.text()?)),
-                    None => reader.skip()?,
+                    Some(algorithm) => checksums.push((algorithm, reader.read_text()?)),
+                    None => reader.skip_element()?,
                 },
             }
         }
@@ -134,7 +134,7 @@ impl CompletedPart {
         checksums.retain(|(_, value)| !value.is_empty());
         match (number, etag) {
             (Some(number), Some(etag)) => Ok(Self { number, etag, checksums }),
-            _ => Err(malformed()),
+            _ => Err(malformed_xml()),
         }
     }
 }
@@ -150,20 +150,20 @@ impl CreateBucketConfiguration {
     /// Parses the body. An empty body gives the default configuration.
     pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         let mut configuration = Self::default();
-        if document.iter().all(|byte| is_blank(char::from(*byte))) {
+        if document.iter().all(|byte| is_xml_whitespace(char::from(*byte))) {
             return Ok(configuration);
         }
-        Reader::new(document, "CreateBucketConfiguration")?.read(|reader| {
-            while let Some(name) = reader.child()? {
+        XmlReader::new(document, "CreateBucketConfiguration")?.parse_with(|reader| {
+            while let Some(name) = reader.next_child()? {
                 match name.as_str() {
-                    "LocationConstraint" => once(&mut configuration.location_constraint, reader.text()?)?,
-                    "Tags" => once(&mut configuration.tags, read_tags(reader)?)?,
+                    "LocationConstraint" => set_once(&mut configuration.location_constraint, reader.read_text()?)?,
+                    "Tags" => set_once(&mut configuration.tags, read_tags(reader)?)?,
                     // Directory buckets are unsupported, and ignoring these elements would mislead the client.
                     "Location" | "Bucket" => return Err(Code::NotImplemented.into()),
-                    _ => reader.skip()?,
+                    _ => reader.skip_element()?,
                 }
             }
-            reader.end()?;
+            reader.expect_end()?;
             Ok(configuration)
         })
     }
@@ -171,78 +171,78 @@ impl CreateBucketConfiguration {
 
 /// Parses the body of PutPublicAccessBlock.
 pub fn read_public_access_block(document: &[u8]) -> Result<PublicAccessBlock, S3Error> {
-    Reader::new(document, "PublicAccessBlockConfiguration")?.read(|reader| {
-        let mut found = [None; 4];
-        while let Some(name) = reader.child()? {
+    XmlReader::new(document, "PublicAccessBlockConfiguration")?.parse_with(|reader| {
+        let mut flags = [None; 4];
+        while let Some(name) = reader.next_child()? {
             match name.as_str() {
-                "BlockPublicAcls" => once(&mut found[0], boolean(&reader.text()?)?)?,
-                "IgnorePublicAcls" => once(&mut found[1], boolean(&reader.text()?)?)?,
-                "BlockPublicPolicy" => once(&mut found[2], boolean(&reader.text()?)?)?,
-                "RestrictPublicBuckets" => once(&mut found[3], boolean(&reader.text()?)?)?,
+                "BlockPublicAcls" => set_once(&mut flags[0], parse_bool(&reader.read_text()?)?)?,
+                "IgnorePublicAcls" => set_once(&mut flags[1], parse_bool(&reader.read_text()?)?)?,
+                "BlockPublicPolicy" => set_once(&mut flags[2], parse_bool(&reader.read_text()?)?)?,
+                "RestrictPublicBuckets" => set_once(&mut flags[3], parse_bool(&reader.read_text()?)?)?,
                 // Reject unknown elements: the client would assume that they block something.
-                _ => return Err(malformed()),
+                _ => return Err(malformed_xml()),
             }
         }
-        reader.end()?;
+        reader.expect_end()?;
         let [block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets] =
-            found.map(|blocks| blocks.unwrap_or(false));
+            flags.map(|blocks| blocks.unwrap_or(false));
         Ok(PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets })
     })
 }
 
 /// Parses the body of PutBucketOwnershipControls and returns the ownership value, unvalidated.
 pub fn read_object_ownership(document: &[u8]) -> Result<String, S3Error> {
-    Reader::new(document, "OwnershipControls")?.read(|reader| {
+    XmlReader::new(document, "OwnershipControls")?.parse_with(|reader| {
         let mut ownership = None;
-        while let Some(name) = reader.child()? {
+        while let Some(name) = reader.next_child()? {
             if name != "Rule" {
-                return Err(malformed());
+                return Err(malformed_xml());
             }
-            while let Some(name) = reader.child()? {
+            while let Some(name) = reader.next_child()? {
                 match name.as_str() {
-                    "ObjectOwnership" => once(&mut ownership, reader.text()?)?,
-                    _ => return Err(malformed()),
+                    "ObjectOwnership" => set_once(&mut ownership, reader.read_text()?)?,
+                    _ => return Err(malformed_xml()),
                 }
             }
         }
-        reader.end()?;
-        ownership.ok_or_else(malformed)
+        reader.expect_end()?;
+        ownership.ok_or_else(malformed_xml)
     })
 }
 
 /// Parses the body of PutBucketVersioning and returns `Status` and `MfaDelete`, unvalidated.
 pub fn read_versioning(document: &[u8]) -> Result<(Option<String>, Option<String>), S3Error> {
-    Reader::new(document, "VersioningConfiguration")?.read(|reader| {
+    XmlReader::new(document, "VersioningConfiguration")?.parse_with(|reader| {
         let (mut status, mut mfa_delete) = (None, None);
-        while let Some(name) = reader.child()? {
+        while let Some(name) = reader.next_child()? {
             match name.as_str() {
-                "Status" => once(&mut status, reader.text()?)?,
-                "MfaDelete" | "MFADelete" => once(&mut mfa_delete, reader.text()?)?,
-                _ => return Err(malformed()),
+                "Status" => set_once(&mut status, reader.read_text()?)?,
+                "MfaDelete" | "MFADelete" => set_once(&mut mfa_delete, reader.read_text()?)?,
+                _ => return Err(malformed_xml()),
             }
         }
-        reader.end()?;
+        reader.expect_end()?;
         Ok((status, mfa_delete))
     })
 }
 
 /// Stores the value of an element that may occur only once. A duplicate is ambiguous, so it is `MalformedXML`.
-pub fn once<T>(slot: &mut Option<T>, value: T) -> Result<(), S3Error> {
-    if slot.replace(value).is_some() { Err(malformed()) } else { Ok(()) }
+pub fn set_once<T>(slot: &mut Option<T>, value: T) -> Result<(), S3Error> {
+    if slot.replace(value).is_some() { Err(malformed_xml()) } else { Ok(()) }
 }
 
-fn boolean(text: &str) -> Result<bool, S3Error> {
-    match trim(text) {
+fn parse_bool(text: &str) -> Result<bool, S3Error> {
+    match trim_xml_whitespace(text) {
         "1" => Ok(true),
         "0" => Ok(false),
         text if text.eq_ignore_ascii_case("true") => Ok(true),
         text if text.eq_ignore_ascii_case("false") => Ok(false),
-        _ => Err(malformed()),
+        _ => Err(malformed_xml()),
     }
 }
 
-fn part_number(text: &str) -> Result<u16, S3Error> {
-    let number: i64 = trim(text).parse().map_err(|_| malformed())?;
+fn parse_part_number(text: &str) -> Result<u16, S3Error> {
+    let number: i64 = trim_xml_whitespace(text).parse().map_err(|_| malformed_xml())?;
     u16::try_from(number).ok().filter(|number| (1..=MAX_PARTS).contains(&usize::from(*number))).ok_or_else(|| {
         S3Error::with(Code::InvalidArgument, "PartNumber must be an integer between 1 and 10000, inclusive.")
             .detail("ArgumentName", "PartNumber")
@@ -250,8 +250,8 @@ fn part_number(text: &str) -> Result<u16, S3Error> {
     })
 }
 
-fn unquoted(etag: String) -> String {
-    let trimmed = trim(&etag);
+fn unquote_etag(etag: String) -> String {
+    let trimmed = trim_xml_whitespace(&etag);
     match trimmed.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(inner) => inner.to_owned(),
         None if trimmed.len() == etag.len() => etag,
@@ -269,7 +269,7 @@ mod tests {
 
     use super::*;
 
-    fn code<T: std::fmt::Debug>(result: Result<T, S3Error>) -> Code {
+    fn error_code<T: std::fmt::Debug>(result: Result<T, S3Error>) -> Code {
         result.unwrap_err().code
     }
 
@@ -289,16 +289,16 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_of_nothing_or_of_too_much_is_refused() {
-        assert_eq!(code(DeleteRequest::parse(b"<Delete></Delete>")), Code::MalformedXML);
-        assert_eq!(code(DeleteRequest::parse(b"<Delete><Object/></Delete>")), Code::MalformedXML);
+    fn a_delete_with_no_keys_or_too_many_is_rejected() {
+        assert_eq!(error_code(DeleteRequest::parse(b"<Delete></Delete>")), Code::MalformedXML);
+        assert_eq!(error_code(DeleteRequest::parse(b"<Delete><Object/></Delete>")), Code::MalformedXML);
         let objects = |count| format!("<Delete>{}</Delete>", "<Object><Key>k</Key></Object>".repeat(count));
         assert_eq!(DeleteRequest::parse(objects(1_000).as_bytes()).unwrap().objects.len(), 1_000);
-        assert_eq!(code(DeleteRequest::parse(objects(1_001).as_bytes())), Code::MalformedXML);
+        assert_eq!(error_code(DeleteRequest::parse(objects(1_001).as_bytes())), Code::MalformedXML);
     }
 
     #[test]
-    fn a_complete_names_parts_in_its_order() {
+    fn a_completion_keeps_the_order_of_its_parts() {
         let document = b"<CompleteMultipartUpload><Part><ETag>&quot;e2&quot;</ETag><PartNumber>2</PartNumber>\
             <ChecksumCRC32C>AAAAAA==</ChecksumCRC32C></Part>\
             <Part><PartNumber>1</PartNumber><ETag>e1</ETag></Part></CompleteMultipartUpload>";
@@ -309,10 +309,10 @@ mod tests {
     }
 
     #[test]
-    fn a_complete_with_bad_parts_is_refused() {
+    fn a_completion_with_invalid_parts_is_rejected() {
         let parse = |inner: &str| {
             let document = format!("<CompleteMultipartUpload>{inner}</CompleteMultipartUpload>");
-            code(CompleteMultipartUpload::parse(document.as_bytes()))
+            error_code(CompleteMultipartUpload::parse(document.as_bytes()))
         };
         assert_eq!(parse(""), Code::MalformedXML);
         assert_eq!(parse("<Part><PartNumber>1</PartNumber></Part>"), Code::MalformedXML);
@@ -326,15 +326,15 @@ mod tests {
     fn duplicate_elements_are_rejected() {
         for twice in ["<Key>a</Key>", "<VersionId>null</VersionId>", "<ETag>e</ETag>", "<Size>1</Size>"] {
             let document = format!("<Delete><Object><Key>k</Key>{twice}{twice}</Object></Delete>");
-            assert_eq!(code(DeleteRequest::parse(document.as_bytes())), Code::MalformedXML, "{twice}");
+            assert_eq!(error_code(DeleteRequest::parse(document.as_bytes())), Code::MalformedXML, "{twice}");
         }
         for twice in ["<PartNumber>2</PartNumber>", "<ETag>f</ETag>", "<ChecksumCRC32>AAAAAA==</ChecksumCRC32>"] {
             let inner = format!("<PartNumber>1</PartNumber><ETag>e</ETag>{twice}{twice}");
             let document = format!("<CompleteMultipartUpload><Part>{inner}</Part></CompleteMultipartUpload>");
-            assert_eq!(code(CompleteMultipartUpload::parse(document.as_bytes())), Code::MalformedXML, "{twice}");
+            assert_eq!(error_code(CompleteMultipartUpload::parse(document.as_bytes())), Code::MalformedXML, "{twice}");
         }
         let quiet = b"<Delete><Quiet>true</Quiet><Quiet>false</Quiet><Object><Key>k</Key></Object></Delete>";
-        assert_eq!(code(DeleteRequest::parse(quiet)), Code::MalformedXML);
+        assert_eq!(error_code(DeleteRequest::parse(quiet)), Code::MalformedXML);
     }
 
     #[test]
@@ -345,6 +345,6 @@ mod tests {
         let configuration = CreateBucketConfiguration::parse(document).unwrap();
         assert_eq!(configuration.location_constraint.as_deref(), Some("eu-west-1"));
         let directory = b"<CreateBucketConfiguration><Bucket/></CreateBucketConfiguration>";
-        assert_eq!(code(CreateBucketConfiguration::parse(directory)), Code::NotImplemented);
+        assert_eq!(error_code(CreateBucketConfiguration::parse(directory)), Code::NotImplemented);
     }
 }

@@ -2,16 +2,21 @@
 //!
 //! Source: Amazon S3 API Reference, PutBucketLifecycleConfiguration.
 
-use cairn_storage_api::meta::lifecycle::{COLDER_CLASSES, Expiration, Noncurrent, Rule, Tag, Transition, When};
+use cairn_storage_api::meta::lifecycle::{
+    Expiration, LifecycleRule, NoncurrentAge, TRANSITION_CLASSES, TagPair, Transition, TransitionTime,
+};
 use rand::Rng;
 
 use super::tagging::read_tag;
-use super::{Document, Reader, iso_8601, malformed, malformed_because, once, too_many, trim};
+use super::{
+    XmlDocument, XmlReader, format_iso_8601, malformed_because, malformed_xml, set_once, too_many_elements_error,
+    trim_xml_whitespace,
+};
 use crate::error::{Code, S3Error, invalid_argument, not_implemented};
-use crate::tags::{Of, Tags};
+use crate::tags::{TagSet, TaggedResource};
 
 /// Maximum rules per bucket, and maximum length of a rule id.
-const MAX_RULES: usize = 1_000;
+const MAX_LIFECYCLE_RULES: usize = 1_000;
 const MAX_ID_LEN: usize = 255;
 /// Maximum tags read from a filter: one more than an object may have, so that tag validation reports the excess.
 const MAX_TAGS: usize = 11;
@@ -20,11 +25,11 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The conditions of a filter, each of which may occur at most once.
 #[derive(Default, PartialEq)]
-struct Filter {
+struct LifecycleFilter {
     prefix: Option<String>,
     larger_than: Option<u64>,
     smaller_than: Option<u64>,
-    tags: Vec<Tag>,
+    tags: Vec<TagPair>,
 }
 
 /// Parses and validates the body of PutBucketLifecycleConfiguration.
@@ -32,67 +37,68 @@ struct Filter {
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, `InvalidTag`; `InvalidRequest` for a rule without an action, or a tag filter on
 /// an action that applies to things without tags; `NotImplemented` for transitions to archive classes.
-pub fn read_lifecycle(document: &[u8]) -> Result<Vec<Rule>, S3Error> {
-    Reader::of_setting(document, "LifecycleConfiguration")?.read(|reader| {
-        let mut rules: Vec<Rule> = Vec::new();
-        while let Some(name) = reader.child()? {
+pub fn read_lifecycle(document: &[u8]) -> Result<Vec<LifecycleRule>, S3Error> {
+    XmlReader::for_setting(document, "LifecycleConfiguration")?.parse_with(|reader| {
+        let mut rules: Vec<LifecycleRule> = Vec::new();
+        while let Some(name) = reader.next_child()? {
             if name != "Rule" {
-                return Err(malformed());
+                return Err(malformed_xml());
             }
-            if rules.len() == MAX_RULES {
-                return Err(too_many("Rule", MAX_RULES));
+            if rules.len() == MAX_LIFECYCLE_RULES {
+                return Err(too_many_elements_error("Rule", MAX_LIFECYCLE_RULES));
             }
-            let rule = rule(reader)?;
+            let rule = read_rule(reader)?;
             if rules.iter().any(|other| other.id == rule.id) {
                 return Err(invalid_argument("Rule ID must be unique. Found same ID for more than one rule"));
             }
             rules.push(rule);
         }
-        reader.end()?;
-        if rules.is_empty() { Err(malformed()) } else { Ok(rules) }
+        reader.expect_end()?;
+        if rules.is_empty() { Err(malformed_xml()) } else { Ok(rules) }
     })
 }
 
-fn rule(reader: &mut Reader<'_>) -> Result<Rule, S3Error> {
+fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
     let (mut id, mut status, mut old_prefix, mut filter) = (None, None, None, None);
     let (mut expiration, mut noncurrent, mut abort) = (None, None, None);
     let mut transitions: Vec<Transition> = Vec::new();
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "ID" => once(&mut id, reader.text()?)?,
-            "Status" => once(&mut status, reader.text()?)?,
-            "Prefix" => once(&mut old_prefix, reader.text()?)?,
-            "Filter" => once(&mut filter, self::filter(reader)?)?,
-            "Expiration" => once(&mut expiration, self::expiration(reader)?)?,
-            "NoncurrentVersionExpiration" => once(&mut noncurrent, self::noncurrent(reader)?)?,
+            "ID" => set_once(&mut id, reader.read_text()?)?,
+            "Status" => set_once(&mut status, reader.read_text()?)?,
+            "Prefix" => set_once(&mut old_prefix, reader.read_text()?)?,
+            "Filter" => set_once(&mut filter, self::read_filter(reader)?)?,
+            "Expiration" => set_once(&mut expiration, self::read_expiration(reader)?)?,
+            "NoncurrentVersionExpiration" => set_once(&mut noncurrent, self::read_noncurrent_expiration(reader)?)?,
             "AbortIncompleteMultipartUpload" => {
                 let mut days = None;
-                while let Some(name) = reader.child()? {
+                while let Some(name) = reader.next_child()? {
                     match name.as_str() {
-                        "DaysAfterInitiation" => once(&mut days, self::days(&reader.text()?, &name)?)?,
-                        _ => return Err(malformed()),
+                        "DaysAfterInitiation" => set_once(&mut days, self::parse_days(&reader.read_text()?, &name)?)?,
+                        _ => return Err(malformed_xml()),
                     }
                 }
-                once(&mut abort, days.ok_or_else(malformed)?)?;
+                set_once(&mut abort, days.ok_or_else(malformed_xml)?)?;
             }
             "Transition" | "NoncurrentVersionTransition" => {
-                let of_current = name == "Transition";
-                let new = transition(reader, of_current)?;
-                let is_alike = |other: &Transition| matches!(other.when, When::Noncurrent(_)) != of_current;
-                if transitions.iter().any(|other| is_alike(other) && other.class == new.class) {
+                let is_for_current = name == "Transition";
+                let transition = read_transition(reader, is_for_current)?;
+                let is_same_kind =
+                    |other: &Transition| matches!(other.when, TransitionTime::Noncurrent(_)) != is_for_current;
+                if transitions.iter().any(|other| is_same_kind(other) && other.class == transition.class) {
                     let problem = format!("'StorageClass' must be different for '{name}' actions in same 'Rule'");
                     return Err(S3Error::with(Code::InvalidRequest, problem));
                 }
-                transitions.push(new);
+                transitions.push(transition);
             }
-            _ => return Err(malformed()),
+            _ => return Err(malformed_xml()),
         }
     }
     let is_old_style = old_prefix.is_some();
     let filter = match (old_prefix, filter) {
         (None, Some(filter)) => filter,
-        (Some(prefix), None) => Filter { prefix: Some(prefix), ..Filter::default() },
-        (None, None) => Filter::default(),
+        (Some(prefix), None) => LifecycleFilter { prefix: Some(prefix), ..LifecycleFilter::default() },
+        (None, None) => LifecycleFilter::default(),
         (Some(_), Some(_)) => return Err(malformed_because("a Rule cannot have both Prefix and Filter")),
     };
     let enabled = match status.as_deref() {
@@ -109,16 +115,16 @@ fn rule(reader: &mut Reader<'_>) -> Result<Rule, S3Error> {
         return Err(S3Error::with(Code::InvalidRequest, problem));
     }
     let (keeps_delete_markers, expiration) = (expiration == Some(None), expiration.flatten());
-    let of_no_object = match (&expiration, &abort) {
+    let untaggable_action = match (&expiration, &abort) {
         _ if filter.tags.is_empty() => None,
         (_, Some(_)) => Some("AbortIncompleteMultipartUpload"),
         (Some(Expiration::DeleteMarkers), _) => Some("ExpiredObjectDeleteMarker"),
         _ => None,
     };
-    if let Some(action) = of_no_object {
+    if let Some(action) = untaggable_action {
         return Err(S3Error::with(Code::InvalidRequest, format!("{action} cannot be specified with Tags.")));
     }
-    Ok(Rule {
+    Ok(LifecycleRule {
         id,
         enabled,
         prefix: filter.prefix.unwrap_or_default(),
@@ -135,120 +141,122 @@ fn rule(reader: &mut Reader<'_>) -> Result<Rule, S3Error> {
     })
 }
 
-/// Reads a `Filter` or its `And` child, and leaves that element.
-fn filter(reader: &mut Reader<'_>) -> Result<Filter, S3Error> {
-    let mut found = Filter::default();
-    while let Some(name) = reader.child()? {
+/// Reads a `LifecycleFilter` or its `And` child, and leaves that element.
+fn read_filter(reader: &mut XmlReader<'_>) -> Result<LifecycleFilter, S3Error> {
+    let mut filter = LifecycleFilter::default();
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "Prefix" => once(&mut found.prefix, reader.text()?)?,
-            "ObjectSizeGreaterThan" => once(&mut found.larger_than, number(&reader.text()?)?)?,
-            "ObjectSizeLessThan" => once(&mut found.smaller_than, number(&reader.text()?)?)?,
-            "And" if found != Filter::default() => return Err(malformed()),
+            "Prefix" => set_once(&mut filter.prefix, reader.read_text()?)?,
+            "ObjectSizeGreaterThan" => set_once(&mut filter.larger_than, parse_size(&reader.read_text()?)?)?,
+            "ObjectSizeLessThan" => set_once(&mut filter.smaller_than, parse_size(&reader.read_text()?)?)?,
+            "And" if filter != LifecycleFilter::default() => return Err(malformed_xml()),
             "And" => {
-                return filter(reader)
-                    .and_then(|found| if reader.child()?.is_none() { Ok(found) } else { Err(malformed()) });
+                return read_filter(reader)
+                    .and_then(|filter| if reader.next_child()?.is_none() { Ok(filter) } else { Err(malformed_xml()) });
             }
-            "Tag" if found.tags.len() < MAX_TAGS => found.tags.push(read_tag(reader)?),
-            _ => return Err(malformed()),
+            "Tag" if filter.tags.len() < MAX_TAGS => filter.tags.push(read_tag(reader)?),
+            _ => return Err(malformed_xml()),
         }
     }
-    let tags = Tags::new(Of::Object, std::mem::take(&mut found.tags))?;
-    found.tags = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    Ok(found)
+    let tags = TagSet::new(TaggedResource::Object, std::mem::take(&mut filter.tags))?;
+    filter.tags = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    Ok(filter)
 }
 
 /// Reads an `Expiration` element. Returns `None` if it has only `ExpiredObjectDeleteMarker: false`.
-fn expiration(reader: &mut Reader<'_>) -> Result<Option<Expiration>, S3Error> {
-    let (mut found, mut keeps_markers) = (None, None);
-    while let Some(name) = reader.child()? {
-        let text = reader.text()?;
-        let one = match name.as_str() {
-            "Days" => Expiration::Days(days(&text, &name)?),
-            "Date" => Expiration::Date(midnight(&text)?),
-            "ExpiredObjectDeleteMarker" if trim(&text) == "true" => Expiration::DeleteMarkers,
-            "ExpiredObjectDeleteMarker" if trim(&text) == "false" => {
-                once(&mut keeps_markers, ())?;
+fn read_expiration(reader: &mut XmlReader<'_>) -> Result<Option<Expiration>, S3Error> {
+    let (mut expiration, mut keeps_markers) = (None, None);
+    while let Some(name) = reader.next_child()? {
+        let text = reader.read_text()?;
+        let parsed = match name.as_str() {
+            "Days" => Expiration::Days(parse_days(&text, &name)?),
+            "Date" => Expiration::Date(parse_midnight_ms(&text)?),
+            "ExpiredObjectDeleteMarker" if trim_xml_whitespace(&text) == "true" => Expiration::DeleteMarkers,
+            "ExpiredObjectDeleteMarker" if trim_xml_whitespace(&text) == "false" => {
+                set_once(&mut keeps_markers, ())?;
                 continue;
             }
-            _ => return Err(malformed()),
+            _ => return Err(malformed_xml()),
         };
-        once(&mut found, one)?;
+        set_once(&mut expiration, parsed)?;
     }
-    match (found, keeps_markers) {
-        (None, None) | (Some(Expiration::DeleteMarkers), Some(())) => Err(malformed()),
-        _ => Ok(found),
+    match (expiration, keeps_markers) {
+        (None, None) | (Some(Expiration::DeleteMarkers), Some(())) => Err(malformed_xml()),
+        _ => Ok(expiration),
     }
 }
 
-fn noncurrent(reader: &mut Reader<'_>) -> Result<Noncurrent, S3Error> {
-    let (mut days, mut kept) = (None, None);
-    while let Some(name) = reader.child()? {
+fn read_noncurrent_expiration(reader: &mut XmlReader<'_>) -> Result<NoncurrentAge, S3Error> {
+    let (mut days, mut versions_to_keep) = (None, None);
+    while let Some(name) = reader.next_child()? {
         let slot = match name.as_str() {
             "NoncurrentDays" => &mut days,
-            "NewerNoncurrentVersions" => &mut kept,
-            _ => return Err(malformed()),
+            "NewerNoncurrentVersions" => &mut versions_to_keep,
+            _ => return Err(malformed_xml()),
         };
-        once(slot, self::days(&reader.text()?, &name)?)?;
+        set_once(slot, self::parse_days(&reader.read_text()?, &name)?)?;
     }
-    if days.is_none() && kept.is_none() {
-        return Err(malformed());
+    if days.is_none() && versions_to_keep.is_none() {
+        return Err(malformed_xml());
     }
     // MinIO allows a number of versions to keep without days. The older versions then expire at the next midnight.
-    Ok(Noncurrent { days: days.unwrap_or(0), kept: kept.unwrap_or(0) })
+    Ok(NoncurrentAge { days: days.unwrap_or(0), kept: versions_to_keep.unwrap_or(0) })
 }
 
-fn transition(reader: &mut Reader<'_>, of_current: bool) -> Result<Transition, S3Error> {
-    let (mut when, mut kept, mut class) = (None, None, None);
-    while let Some(name) = reader.child()? {
-        let text = reader.text()?;
+fn read_transition(reader: &mut XmlReader<'_>, is_for_current: bool) -> Result<Transition, S3Error> {
+    let (mut when, mut versions_to_keep, mut class) = (None, None, None);
+    while let Some(name) = reader.next_child()? {
+        let text = reader.read_text()?;
         // Unlike an expiration, a transition allows 0 days, which means the next midnight.
-        let count = || if trim(&text) == "0" { Ok(0) } else { days(&text, &name) };
-        match (name.as_str(), of_current) {
-            ("Date", true) => once(&mut when, When::Date(midnight(&text)?))?,
-            ("Days", true) | ("NoncurrentDays", false) => once(&mut when, When::Days(count()?))?,
-            ("NewerNoncurrentVersions", false) => once(&mut kept, days(&text, &name)?)?,
-            ("StorageClass", _) => once(&mut class, trim(&text).to_owned())?,
-            _ => return Err(malformed()),
+        let count = || if trim_xml_whitespace(&text) == "0" { Ok(0) } else { parse_days(&text, &name) };
+        match (name.as_str(), is_for_current) {
+            ("Date", true) => set_once(&mut when, TransitionTime::Date(parse_midnight_ms(&text)?))?,
+            ("Days", true) | ("NoncurrentDays", false) => set_once(&mut when, TransitionTime::Days(count()?))?,
+            ("NewerNoncurrentVersions", false) => set_once(&mut versions_to_keep, parse_days(&text, &name)?)?,
+            ("StorageClass", _) => set_once(&mut class, trim_xml_whitespace(&text).to_owned())?,
+            _ => return Err(malformed_xml()),
         }
     }
-    let when = match when.ok_or_else(malformed)? {
-        When::Days(days) if !of_current => When::Noncurrent(Noncurrent { days, kept: kept.unwrap_or(0) }),
+    let when = match when.ok_or_else(malformed_xml)? {
+        TransitionTime::Days(days) if !is_for_current => {
+            TransitionTime::Noncurrent(NoncurrentAge { days, kept: versions_to_keep.unwrap_or(0) })
+        }
         when => when,
     };
-    match class.ok_or_else(malformed)? {
-        class if COLDER_CLASSES.contains(&class.as_str()) => Ok(Transition { when, class }),
+    match class.ok_or_else(malformed_xml)? {
+        class if TRANSITION_CLASSES.contains(&class.as_str()) => Ok(Transition { when, class }),
         class if matches!(class.as_str(), "GLACIER" | "DEEP_ARCHIVE") => {
             Err(not_implemented("transitions to archives"))
         }
-        _ => Err(malformed_because(format_args!("StorageClass must be one of {}", COLDER_CLASSES.join(", ")))),
+        _ => Err(malformed_because(format_args!("StorageClass must be one of {}", TRANSITION_CLASSES.join(", ")))),
     }
 }
 
-fn days(text: &str, name: &str) -> Result<u32, S3Error> {
-    let days: i64 = trim(text).parse().map_err(|_| malformed())?;
+fn parse_days(text: &str, name: &str) -> Result<u32, S3Error> {
+    let days: i64 = trim_xml_whitespace(text).parse().map_err(|_| malformed_xml())?;
     u32::try_from(days)
         .ok()
         .filter(|days| (1..=i32::MAX.unsigned_abs()).contains(days))
         .ok_or_else(|| invalid_argument(format!("'{name}' must be a positive integer")))
 }
 
-fn number(text: &str) -> Result<u64, S3Error> {
-    trim(text).parse().map_err(|_| malformed())
+fn parse_size(text: &str) -> Result<u64, S3Error> {
+    trim_xml_whitespace(text).parse().map_err(|_| malformed_xml())
 }
 
-fn midnight(text: &str) -> Result<u64, S3Error> {
+fn parse_midnight_ms(text: &str) -> Result<u64, S3Error> {
     use time::format_description::well_known::Rfc3339;
     let day = time::macros::format_description!("[year]-[month]-[day]");
-    let text = trim(text);
+    let text = trim_xml_whitespace(text);
     let at = time::OffsetDateTime::parse(text, &Rfc3339)
         .map(|at| at.unix_timestamp())
         .or_else(|_| time::Date::parse(text, &day).map(|day| day.midnight().assume_utc().unix_timestamp()));
-    let at_ms = at.ok().and_then(|seconds| u64::try_from(seconds).ok()).ok_or_else(malformed)? * 1000;
+    let at_ms = at.ok().and_then(|seconds| u64::try_from(seconds).ok()).ok_or_else(malformed_xml)? * 1000;
     if at_ms % DAY_MS == 0 { Ok(at_ms) } else { Err(invalid_argument("'Date' must be at midnight GMT")) }
 }
 
-pub fn write_lifecycle(rules: &[Rule]) -> Document {
-    let mut document = Document::new("LifecycleConfiguration");
+pub fn write_lifecycle(rules: &[LifecycleRule]) -> XmlDocument {
+    let mut document = XmlDocument::new("LifecycleConfiguration");
     for rule in rules {
         document.open("Rule").text("ID", &rule.id);
         match rule.is_old_style {
@@ -260,7 +268,7 @@ pub fn write_lifecycle(rules: &[Rule]) -> Document {
             document.open("Expiration");
             match expiration {
                 Expiration::Days(days) => document.display("Days", days),
-                Expiration::Date(date) => document.text("Date", &iso_8601(date)),
+                Expiration::Date(date) => document.text("Date", &format_iso_8601(date)),
                 Expiration::DeleteMarkers => document.text("ExpiredObjectDeleteMarker", "true"),
             };
             document.close();
@@ -269,9 +277,9 @@ pub fn write_lifecycle(rules: &[Rule]) -> Document {
         }
         for Transition { when, class } in &rule.transitions {
             match *when {
-                When::Days(days) => document.open("Transition").display("Days", days),
-                When::Date(date) => document.open("Transition").text("Date", &iso_8601(date)),
-                When::Noncurrent(noncurrent) => {
+                TransitionTime::Days(days) => document.open("Transition").display("Days", days),
+                TransitionTime::Date(date) => document.open("Transition").text("Date", &format_iso_8601(date)),
+                TransitionTime::Noncurrent(noncurrent) => {
                     write_noncurrent(document.open("NoncurrentVersionTransition"), noncurrent)
                 }
             };
@@ -293,7 +301,7 @@ pub fn write_lifecycle(rules: &[Rule]) -> Document {
     document
 }
 
-fn write_noncurrent(document: &mut Document, Noncurrent { days, kept }: Noncurrent) -> &mut Document {
+fn write_noncurrent(document: &mut XmlDocument, NoncurrentAge { days, kept }: NoncurrentAge) -> &mut XmlDocument {
     document.display("NoncurrentDays", days);
     if kept > 0 {
         document.display("NewerNoncurrentVersions", kept);
@@ -301,16 +309,16 @@ fn write_noncurrent(document: &mut Document, Noncurrent { days, kept }: Noncurre
     document
 }
 
-fn write_filter(document: &mut Document, rule: &Rule) {
+fn write_filter(document: &mut XmlDocument, rule: &LifecycleRule) {
     let sizes = [("ObjectSizeGreaterThan", rule.larger_than), ("ObjectSizeLessThan", rule.smaller_than)];
     let sizes = sizes.iter().filter_map(|(name, size)| Some((*name, (*size)?)));
-    let others = sizes.clone().count() + rule.tags.len();
-    let are_several = others + usize::from(!rule.prefix.is_empty()) > 1;
+    let condition_count = sizes.clone().count() + rule.tags.len();
+    let needs_and = condition_count + usize::from(!rule.prefix.is_empty()) > 1;
     document.open("Filter");
-    if are_several {
+    if needs_and {
         document.open("And");
     }
-    if others == 0 || !rule.prefix.is_empty() {
+    if condition_count == 0 || !rule.prefix.is_empty() {
         document.text("Prefix", &rule.prefix);
     }
     for (name, size) in sizes {
@@ -319,7 +327,7 @@ fn write_filter(document: &mut Document, rule: &Rule) {
     for (key, value) in &rule.tags {
         document.open("Tag").text("Key", key).text("Value", value).close();
     }
-    if are_several {
+    if needs_and {
         document.close();
     }
     document.close();
@@ -330,7 +338,7 @@ mod tests {
 
     use super::*;
 
-    fn read(rule: &str) -> Result<Rule, Code> {
+    fn read(rule: &str) -> Result<LifecycleRule, Code> {
         let document = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
         read_lifecycle(document.as_bytes()).map(|mut rules| rules.remove(0)).map_err(|error| error.code)
     }
@@ -338,7 +346,7 @@ mod tests {
     const TAG: &str = "<Tag><Key>k</Key><Value>v</Value></Tag>";
     const DAYS: &str = "<Expiration><Days>3</Days></Expiration>";
 
-    fn filtered(filter: &str, action: &str) -> String {
+    fn rule_with_filter(filter: &str, action: &str) -> String {
         format!("<ID>a</ID><Status>Enabled</Status><Filter>{filter}</Filter>{action}")
     }
 
@@ -348,10 +356,10 @@ mod tests {
     fn configurations_round_trip() {
         let filter = "<Filter><And><Prefix>p</Prefix><ObjectSizeGreaterThan>5</ObjectSizeGreaterThan></And></Filter>";
         for rule in [
-            filtered(TAG, DAYS),
-            filtered(&format!("<And><Prefix>p</Prefix>{TAG}{}</And>", TAG.replace('k', "l")), DAYS),
-            filtered("<ObjectSizeLessThan>5</ObjectSizeLessThan>", DAYS),
-            filtered("", DAYS),
+            rule_with_filter(TAG, DAYS),
+            rule_with_filter(&format!("<And><Prefix>p</Prefix>{TAG}{}</And>", TAG.replace('k', "l")), DAYS),
+            rule_with_filter("<ObjectSizeLessThan>5</ObjectSizeLessThan>", DAYS),
+            rule_with_filter("", DAYS),
             format!("{HEAD}{DAYS}"),
             format!("{HEAD}<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>"),
             format!("<ID>a</ID><Status>Disabled</Status>{filter}<Expiration><Date>2030-01-01T00:00:00.000Z</Date></Expiration>"),
@@ -361,8 +369,8 @@ mod tests {
         ] {
             let read_once = read(&rule).unwrap();
             let written = write_lifecycle(std::slice::from_ref(&read_once)).finish();
-            let again = written.split_once("<Rule>").unwrap().1.split_once("</Rule>").unwrap().0;
-            assert_eq!(read(again).unwrap(), read_once, "{rule}");
+            let rewritten = written.split_once("<Rule>").unwrap().1.split_once("</Rule>").unwrap().0;
+            assert_eq!(read(rewritten).unwrap(), read_once, "{rule}");
         }
         assert!(
             !read("<Status>Enabled</Status><Prefix/><Expiration><Days>3</Days></Expiration>").unwrap().id.is_empty()
@@ -400,15 +408,18 @@ mod tests {
                 ),
                 Code::InvalidArgument,
             ),
-            (filtered("<Tag><Key>k</Key></Tag>", DAYS), Code::MalformedXML),
-            (filtered(&format!("{TAG}<And>{TAG}</And>"), DAYS), Code::MalformedXML),
-            (filtered(&format!("<And>{TAG}{TAG}</And>"), DAYS), Code::InvalidTag),
+            (rule_with_filter("<Tag><Key>k</Key></Tag>", DAYS), Code::MalformedXML),
+            (rule_with_filter(&format!("{TAG}<And>{TAG}</And>"), DAYS), Code::MalformedXML),
+            (rule_with_filter(&format!("<And>{TAG}{TAG}</And>"), DAYS), Code::InvalidTag),
             (
-                filtered(TAG, "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>"),
+                rule_with_filter(
+                    TAG,
+                    "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>",
+                ),
                 Code::InvalidRequest,
             ),
             (
-                filtered(
+                rule_with_filter(
                     TAG,
                     "<AbortIncompleteMultipartUpload><DaysAfterInitiation>7</DaysAfterInitiation>\
                      </AbortIncompleteMultipartUpload>",

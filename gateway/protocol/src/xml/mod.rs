@@ -23,18 +23,18 @@ pub use acl::{AccessControlPolicy, read_grants, write_acl, write_grants};
 pub use cors::{read_cors, write_cors};
 pub use input::{
     CompleteMultipartUpload, CompletedPart, CreateBucketConfiguration, DeleteRequest, MAX_DELETE_BODY_LEN,
-    MAX_DELETE_KEYS, MAX_DOCUMENT_LEN, MAX_PARTS, ObjectToDelete, once, read_object_ownership,
-    read_public_access_block, read_versioning,
+    MAX_DELETE_KEYS, MAX_DOCUMENT_LEN, MAX_PARTS, ObjectToDelete, read_object_ownership, read_public_access_block,
+    read_versioning, set_once,
 };
 pub use lifecycle::{read_lifecycle, write_lifecycle};
-pub use notification::{event_name, read_notification, write_notification};
-pub use position::{invalid_element, malformed_because, too_many};
-pub use read::{MAX_DEPTH, Reader, check_depth, malformed};
+pub use notification::{read_notification, validate_event_name, write_notification};
+pub use position::{invalid_element_error, malformed_because, too_many_elements_error};
+pub use read::{MAX_DEPTH, XmlReader, check_depth, malformed_xml};
 pub use replication::{read_replication, write_replication};
-pub use schema::{Content, Occurs, Schema};
+pub use schema::{XmlContent, XmlOccurs, XmlSchema};
 pub use tagging::{CONTROL_NAMESPACE, read_resource_tags, read_tagging, write_resource_tags, write_tagging};
-pub use time::{http_date, iso_8601, rfc_3339};
-pub use tree::Element;
+pub use time::{format_http_date, format_iso_8601, format_rfc_3339};
+pub use tree::XmlElement;
 pub use website::{read_website, write_website};
-pub use well_formed::trim;
-pub use write::{CONTENT_TYPE, Document, Encoding, NAMESPACE, PROLOG, can_carry, error};
+pub use well_formed::trim_xml_whitespace;
+pub use write::{CONTENT_TYPE, KeyEncoding, NAMESPACE, XML_PROLOG, XmlDocument, error_document, is_xml_representable};

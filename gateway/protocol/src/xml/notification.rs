@@ -3,26 +3,26 @@
 //! Source: Amazon S3 API Reference, PutBucketNotificationConfiguration; the S3 User Guide, "Event notification types
 //! and destinations".
 
-use cairn_storage_api::meta::notification::Rule;
+use cairn_storage_api::meta::notification::NotificationRule;
 use cairn_storage_api::meta::record::EventKind;
 use rand::Rng;
 
-use super::{Document, Reader, malformed, once, too_many, trim};
+use super::{XmlDocument, XmlReader, malformed_xml, set_once, too_many_elements_error, trim_xml_whitespace};
 use crate::error::{S3Error, invalid_argument, not_implemented};
 
 /// Maximum rules per bucket, and maximum length of a rule id.
-const MAX_RULES: usize = 100;
+const MAX_NOTIFICATION_RULES: usize = 100;
 const MAX_ID_LEN: usize = 255;
 
 /// Maximum length of a filter value in bytes, the same as for an object key.
-const MAX_VALUE_LEN: usize = 1_024;
+const MAX_FILTER_VALUE_LEN: usize = 1_024;
 
 /// The configuration element for each kind of target, and the child element that holds its ARN.
-const TARGETS: [(&str, &str); 3] =
+const TARGET_ELEMENTS: [(&str, &str); 3] =
     [("QueueConfiguration", "Queue"), ("TopicConfiguration", "Topic"), ("CloudFunctionConfiguration", "CloudFunction")];
 
 /// Name prefixes of the S3 and MinIO event types that never occur in Cairn or are not reported.
-const OTHER_EVENTS: &[&str] = &[
+const UNSUPPORTED_EVENT_PREFIXES: &[&str] = &[
     "s3:BucketCreated:",
     "s3:BucketRemoved:",
     "s3:IntelligentTiering",
@@ -42,18 +42,19 @@ const READ_EVENTS: [&str; 3] = ["s3:ObjectAccessed:*", "s3:ObjectAccessed:Get", 
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, or `NotImplemented` for EventBridge and unsupported events.
-pub fn read_notification(document: &[u8]) -> Result<Vec<Rule>, S3Error> {
-    Reader::of_setting(document, "NotificationConfiguration")?.read(|reader| {
-        let mut rules: Vec<Rule> = Vec::new();
-        while let Some(name) = reader.child()? {
+pub fn read_notification(document: &[u8]) -> Result<Vec<NotificationRule>, S3Error> {
+    XmlReader::for_setting(document, "NotificationConfiguration")?.parse_with(|reader| {
+        let mut rules: Vec<NotificationRule> = Vec::new();
+        while let Some(name) = reader.next_child()? {
             if name == "EventBridgeConfiguration" {
                 return Err(not_implemented("events for Amazon EventBridge"));
             }
-            let (element, target) = TARGETS.into_iter().find(|(element, _)| *element == name).ok_or_else(malformed)?;
-            if rules.len() == MAX_RULES {
-                return Err(too_many("configuration", MAX_RULES));
+            let (element, target) =
+                TARGET_ELEMENTS.into_iter().find(|(element, _)| *element == name).ok_or_else(malformed_xml)?;
+            if rules.len() == MAX_NOTIFICATION_RULES {
+                return Err(too_many_elements_error("configuration", MAX_NOTIFICATION_RULES));
             }
-            let rule = rule(reader, element, target)?;
+            let rule = read_rule(reader, element, target)?;
             if rules.iter().any(|other| other.id == rule.id) {
                 return Err(invalid_argument("Same ID used for multiple configurations. IDs must be unique"));
             }
@@ -64,30 +65,30 @@ pub fn read_notification(document: &[u8]) -> Result<Vec<Rule>, S3Error> {
             }
             rules.push(rule);
         }
-        reader.end()?;
+        reader.expect_end()?;
         Ok(rules)
     })
 }
 
-fn rule(reader: &mut Reader<'_>, element: &str, target: &str) -> Result<Rule, S3Error> {
+fn read_rule(reader: &mut XmlReader<'_>, element: &str, target: &str) -> Result<NotificationRule, S3Error> {
     let (mut id, mut arn, mut filters, mut events) = (None, None, None, Vec::<String>::new());
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "Id" => once(&mut id, reader.text()?)?,
+            "Id" => set_once(&mut id, reader.read_text()?)?,
             "Event" => {
-                let event = trim(&reader.text()?).to_owned();
-                let event = if READ_EVENTS.contains(&event.as_str()) { event } else { event_name(&event)? };
+                let event = trim_xml_whitespace(&reader.read_text()?).to_owned();
+                let event = if READ_EVENTS.contains(&event.as_str()) { event } else { validate_event_name(&event)? };
                 if !events.contains(&event) {
                     events.push(event);
                 }
             }
-            "Filter" => once(&mut filters, filter(reader)?)?,
-            _ if name == target => once(&mut arn, trim(&reader.text()?).to_owned())?,
-            _ => return Err(malformed()),
+            "Filter" => set_once(&mut filters, read_filter(reader)?)?,
+            _ if name == target => set_once(&mut arn, trim_xml_whitespace(&reader.read_text()?).to_owned())?,
+            _ => return Err(malformed_xml()),
         }
     }
     if events.is_empty() {
-        return Err(malformed());
+        return Err(malformed_xml());
     }
     if events.iter().all(|event| READ_EVENTS.contains(&event.as_str())) {
         return Err(not_implemented("events for reads (s3:ObjectAccessed)"));
@@ -96,76 +97,76 @@ fn rule(reader: &mut Reader<'_>, element: &str, target: &str) -> Result<Rule, S3
     if id.chars().count() > MAX_ID_LEN {
         return Err(invalid_argument("ID length should not exceed allowed limit of 255"));
     }
-    let (arn, filters) = (arn.ok_or_else(malformed)?, filters.unwrap_or_default());
-    Ok(Rule { id, target: String::new(), events, filters, arn, element: element.to_owned() })
+    let (arn, filters) = (arn.ok_or_else(malformed_xml)?, filters.unwrap_or_default());
+    Ok(NotificationRule { id, target: String::new(), events, filters, arn, element: element.to_owned() })
 }
 
 /// Validates an event name, which may end in a wildcard.
 ///
 /// # Errors
 /// `NotImplemented` for S3 and MinIO events that Cairn does not send, `InvalidArgument` for unknown names.
-pub fn event_name(name: &str) -> Result<String, S3Error> {
-    let is_one = |kind: &EventKind| match name.strip_suffix(":*") {
+pub fn validate_event_name(name: &str) -> Result<String, S3Error> {
+    let matches_kind = |kind: &EventKind| match name.strip_suffix(":*") {
         Some("s3") => false,
         Some(start) => kind.name().rsplit_once(':').is_some_and(|(family, _)| family == start),
         None => kind.name() == name,
     };
-    if EventKind::ALL.iter().any(|kind| *kind != EventKind::Test && is_one(kind)) {
+    if EventKind::ALL.iter().any(|kind| *kind != EventKind::Test && matches_kind(kind)) {
         return Ok(name.to_owned());
     }
-    match OTHER_EVENTS.iter().any(|start| name.starts_with(start)) {
+    match UNSUPPORTED_EVENT_PREFIXES.iter().any(|start| name.starts_with(start)) {
         true => Err(not_implemented(&format!("the event {name}"))),
         false => Err(invalid_argument("A specified event is not supported for notifications.")),
     }
 }
 
 /// Reads a `Filter` and its `S3Key`, and leaves both elements.
-fn filter(reader: &mut Reader<'_>) -> Result<Vec<(String, String)>, S3Error> {
+fn read_filter(reader: &mut XmlReader<'_>) -> Result<Vec<(String, String)>, S3Error> {
     let mut filters: Option<Vec<(String, String)>> = None;
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         if name != "S3Key" || filters.is_some() {
-            return Err(malformed());
+            return Err(malformed_xml());
         }
-        let found = filters.insert(Vec::new());
-        while let Some(name) = reader.child()? {
+        let filter_rules = filters.insert(Vec::new());
+        while let Some(name) = reader.next_child()? {
             if name != "FilterRule" {
-                return Err(malformed());
+                return Err(malformed_xml());
             }
-            let (name, value) = filter_rule(reader)?;
+            let (name, value) = read_filter_rule(reader)?;
             if !["prefix", "suffix"].iter().any(|known| name.eq_ignore_ascii_case(known)) {
                 return Err(invalid_argument("filter rule name must be either prefix or suffix"));
             }
-            if found.iter().any(|(other, _)| other.eq_ignore_ascii_case(&name)) {
+            if filter_rules.iter().any(|(other, _)| other.eq_ignore_ascii_case(&name)) {
                 let name = name.to_ascii_lowercase();
                 return Err(invalid_argument(format!("Cannot specify more than one {name} rule in a filter.")));
             }
-            if value.len() > MAX_VALUE_LEN {
+            if value.len() > MAX_FILTER_VALUE_LEN {
                 return Err(invalid_argument(
                     "Size of filter rule value cannot exceed 1024 bytes in UTF-8 representation",
                 ));
             }
-            found.push((name, value));
+            filter_rules.push((name, value));
         }
     }
     Ok(filters.unwrap_or_default())
 }
 
-fn filter_rule(reader: &mut Reader<'_>) -> Result<(String, String), S3Error> {
+fn read_filter_rule(reader: &mut XmlReader<'_>) -> Result<(String, String), S3Error> {
     let (mut name, mut value) = (None, None);
-    while let Some(child) = reader.child()? {
+    while let Some(child) = reader.next_child()? {
         match child.as_str() {
-            "Name" => once(&mut name, trim(&reader.text()?).to_owned())?,
-            "Value" => once(&mut value, reader.text()?)?,
-            _ => return Err(malformed()),
+            "Name" => set_once(&mut name, trim_xml_whitespace(&reader.read_text()?).to_owned())?,
+            "Value" => set_once(&mut value, reader.read_text()?)?,
+            _ => return Err(malformed_xml()),
         }
     }
-    name.zip(value).ok_or_else(malformed)
+    name.zip(value).ok_or_else(malformed_xml)
 }
 
-pub fn write_notification(rules: &[Rule]) -> Document {
-    let mut document = Document::new("NotificationConfiguration");
+pub fn write_notification(rules: &[NotificationRule]) -> XmlDocument {
+    let mut document = XmlDocument::new("NotificationConfiguration");
     for rule in rules {
-        let Some((element, target)) = TARGETS.into_iter().find(|(element, _)| *element == rule.element) else {
+        let Some((element, target)) = TARGET_ELEMENTS.into_iter().find(|(element, _)| *element == rule.element) else {
             continue;
         };
         document.open(element).text("Id", &rule.id).text(target, &rule.arn);
@@ -193,14 +194,14 @@ mod tests {
     const HEAD: &str = "<Id>a</Id><Queue>arn</Queue>";
     const CREATED: &str = "<Event>s3:ObjectCreated:*</Event>";
 
-    fn read(rules: &[String]) -> Result<Vec<Rule>, Code> {
+    fn read(rules: &[String]) -> Result<Vec<NotificationRule>, Code> {
         let rules: String =
             rules.iter().map(|rule| format!("<QueueConfiguration>{rule}</QueueConfiguration>")).collect();
         let document = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");
         read_notification(document.as_bytes()).map_err(|error| error.code)
     }
 
-    fn filtered(rules: &[(&str, &str)]) -> String {
+    fn filter_xml(rules: &[(&str, &str)]) -> String {
         let rule = |(name, value): &(&str, &str)| {
             format!("<FilterRule><Name>{name}</Name><Value>{value}</Value></FilterRule>")
         };
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn configurations_round_trip() {
-        let filter = filtered(&[("Prefix", "a &amp; b/"), ("suffix", ".jpg")]);
+        let filter = filter_xml(&[("Prefix", "a &amp; b/"), ("suffix", ".jpg")]);
         let rules = read(&[format!("{HEAD}{CREATED}<Event>s3:ObjectTagging:Put</Event>{filter}")]).unwrap();
         assert_eq!((rules[0].arn.as_str(), rules[0].filters[0].1.as_str()), ("arn", "a & b/"));
         assert_eq!(read_notification(write_notification(&rules).finish().as_bytes()).unwrap(), rules);
@@ -234,9 +235,9 @@ mod tests {
             (event("s3:TestEvent"), Code::InvalidArgument),
             (event("s3:ObjectAccessed:*"), Code::NotImplemented),
             (event("s3:Replication:OperationMissedThreshold"), Code::NotImplemented),
-            (format!("{HEAD}{CREATED}{}", filtered(&[("middle", "a")])), Code::InvalidArgument),
-            (format!("{HEAD}{CREATED}{}", filtered(&[("prefix", "a"), ("Prefix", "b")])), Code::InvalidArgument),
-            (format!("{HEAD}{CREATED}{}", filtered(&[("prefix", &"a".repeat(1_025))])), Code::InvalidArgument),
+            (format!("{HEAD}{CREATED}{}", filter_xml(&[("middle", "a")])), Code::InvalidArgument),
+            (format!("{HEAD}{CREATED}{}", filter_xml(&[("prefix", "a"), ("Prefix", "b")])), Code::InvalidArgument),
+            (format!("{HEAD}{CREATED}{}", filter_xml(&[("prefix", &"a".repeat(1_025))])), Code::InvalidArgument),
             (format!("{HEAD}{CREATED}<Filter><Prefix>a</Prefix></Filter>"), Code::MalformedXML),
         ] {
             assert_eq!(read(std::slice::from_ref(&rule)), Err(code), "{rule}");
@@ -248,7 +249,7 @@ mod tests {
     #[test]
     fn two_rules_share_no_event_and_no_id() {
         let rule = |id: &str, event: &str, prefix: &str| {
-            format!("<Id>{id}</Id><Queue>q</Queue><Event>{event}</Event>{}", filtered(&[("prefix", prefix)]))
+            format!("<Id>{id}</Id><Queue>q</Queue><Event>{event}</Event>{}", filter_xml(&[("prefix", prefix)]))
         };
         let one = rule("1", "s3:ObjectCreated:*", "a/");
         assert_eq!(read(&[one.clone(), rule("2", "s3:ObjectCreated:Put", "a/b")]), Err(Code::InvalidArgument));

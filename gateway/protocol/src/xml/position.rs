@@ -9,7 +9,7 @@ const MAX_NAME_LEN: usize = 64;
 
 /// The path to the element that was most recently opened or closed, such as `Delete/Object[2]/Size`.
 #[derive(Default)]
-pub(super) struct Position {
+pub(super) struct ElementPath {
     /// Each element's name, and its position among consecutive siblings of that name.
     path: Vec<(String, usize)>,
     /// Whether the last element of the path has been closed. A closed element stays in the path, because its text is
@@ -17,7 +17,7 @@ pub(super) struct Position {
     is_closed: bool,
 }
 
-impl Position {
+impl ElementPath {
     pub(super) fn open(&mut self, name: &str) {
         let name = &name[..name.floor_char_boundary(MAX_NAME_LEN)];
         let sibling = if std::mem::take(&mut self.is_closed) { self.path.pop() } else { None };
@@ -34,18 +34,18 @@ impl Position {
     }
 
     /// Adds this position to a `MalformedXML` error that has no message of its own.
-    pub(super) fn locate(&self, error: S3Error) -> S3Error {
+    pub(super) fn annotate_error(&self, error: S3Error) -> S3Error {
         match error {
             S3Error { code: Code::MalformedXML, message: None, .. } if self.path.is_empty() => {
                 malformed_because("the body must be one XML element, encoded in UTF-8")
             }
-            S3Error { code: Code::MalformedXML, message: None, .. } => invalid_element(self),
+            S3Error { code: Code::MalformedXML, message: None, .. } => invalid_element_error(self),
             error => error,
         }
     }
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for ElementPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (depth, (name, number)) in self.path.iter().enumerate() {
             write!(f, "{}{name}", if depth == 0 { "" } else { "/" })?;
@@ -63,11 +63,11 @@ pub fn malformed_because(problem: impl fmt::Display) -> S3Error {
 }
 
 /// Returns `MalformedXML` that names the element at `path` as invalid.
-pub fn invalid_element(path: impl fmt::Display) -> S3Error {
+pub fn invalid_element_error(path: impl fmt::Display) -> S3Error {
     malformed_because(format_args!("the element {path} is unexpected, repeated, incomplete or has an invalid value"))
 }
 
 /// `MalformedXML` for an element that occurs more than `limit` times.
-pub fn too_many(element: &str, limit: usize) -> S3Error {
+pub fn too_many_elements_error(element: &str, limit: usize) -> S3Error {
     malformed_because(format_args!("at most {limit} {element} elements are allowed"))
 }

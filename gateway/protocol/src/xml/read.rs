@@ -3,9 +3,12 @@
 
 use quick_xml::events::{BytesDecl, BytesRef, Event};
 
-use super::position::{Position, malformed_because};
-use super::well_formed::{attributes, is_comment, is_declaration, is_instruction, is_name, is_text, resolve, trim};
-use super::write::can_carry;
+use super::position::{ElementPath, malformed_because};
+use super::well_formed::{
+    is_valid_comment, is_valid_declaration, is_valid_instruction, is_valid_name, is_valid_text, parse_attributes,
+    resolve_reference, trim_xml_whitespace,
+};
+use super::write::is_xml_representable;
 use crate::error::{Code, S3Error};
 
 /// How deep elements may be nested; S3's own inputs need four.
@@ -19,55 +22,55 @@ const ROOT_ALIASES: [(&str, &str); 4] = [
     ("Retention", "ObjectLockRetention"),
 ];
 
-/// Rejects a document nested more than `most` elements deep, for a limit stricter than [`MAX_DEPTH`]. Malformed input
+/// Rejects a document nested more than `max_depth` elements deep, for a limit stricter than [`MAX_DEPTH`]. Malformed input
 /// is left for the document's parser to reject.
 ///
 /// # Errors
 /// `MalformedXML`.
-pub fn check_depth(document: &[u8], most: usize) -> Result<(), S3Error> {
-    if most >= MAX_DEPTH {
+pub fn check_depth(document: &[u8], max_depth: usize) -> Result<(), S3Error> {
+    if max_depth >= MAX_DEPTH {
         return Ok(());
     }
-    let Ok((mut reader, _)) = Reader::begin(document) else { return Ok(()) };
-    while reader.depth <= most {
-        match reader.event() {
+    let Ok((mut reader, _)) = XmlReader::enter_root(document) else { return Ok(()) };
+    while reader.depth <= max_depth {
+        match reader.next_event() {
             Ok(Event::Start(_)) => reader.enter()?,
             Ok(Event::End(_)) => reader.leave()?,
             Ok(Event::Eof) | Err(_) => return Ok(()),
             Ok(_) => {}
         }
     }
-    Err(too_deep(most))
+    Err(too_deep_error(max_depth))
 }
 
-fn too_deep(most: usize) -> S3Error {
-    S3Error::with(Code::MalformedXML, format!("The XML you provided is nested more than {most} elements deep."))
+fn too_deep_error(max_depth: usize) -> S3Error {
+    S3Error::with(Code::MalformedXML, format!("The XML you provided is nested more than {max_depth} elements deep."))
 }
 
 /// Reads a document element by element. After `child` enters an element, the caller reads the element's children, reads
 /// its text, or skips it.
-pub struct Reader<'a> {
-    inner: quick_xml::Reader<&'a [u8]>,
+pub struct XmlReader<'a> {
+    parser: quick_xml::Reader<&'a [u8]>,
     /// Whether the whole document is ASCII.
     is_ascii: bool,
     depth: usize,
     /// Whether any parser event has been read, after which an XML declaration is invalid.
-    has_begun: bool,
+    has_read_event: bool,
     /// Whether the document is a stored setting, whose text will be written back in responses.
     is_setting: bool,
-    position: Position,
+    position: ElementPath,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> XmlReader<'a> {
     /// Enters the root element of a document that is stored and later returned. Unlike with [`Self::new`], a character
     /// reference such as `&#x1;` in its text is `MalformedXML`, because no response could represent it.
-    pub fn of_setting(document: &'a [u8], root: &str) -> Result<Self, S3Error> {
+    pub fn for_setting(document: &'a [u8], root: &str) -> Result<Self, S3Error> {
         Ok(Self { is_setting: true, ..Self::new(document, root)? })
     }
 
     /// Enters the root element, which must have this name or its alias. Namespaces and prefixes are ignored, as S3 does.
     pub fn new(document: &'a [u8], root: &str) -> Result<Self, S3Error> {
-        match Self::begin(document)? {
+        match Self::enter_root(document)? {
             (reader, name) if name == root || ROOT_ALIASES.contains(&(root, &name)) => Ok(reader),
             _ => Err(malformed_because(format_args!("the root element must be {root}"))),
         }
@@ -75,39 +78,39 @@ impl<'a> Reader<'a> {
 
     /// Runs `parse` on the document. If `parse` fails with a `MalformedXML` that has no message, adds the name of the
     /// element that was read last.
-    pub fn read<T>(mut self, parse: impl FnOnce(&mut Self) -> Result<T, S3Error>) -> Result<T, S3Error> {
-        parse(&mut self).map_err(|error| self.position.locate(error))
+    pub fn parse_with<T>(mut self, parse: impl FnOnce(&mut Self) -> Result<T, S3Error>) -> Result<T, S3Error> {
+        parse(&mut self).map_err(|error| self.position.annotate_error(error))
     }
 
     /// Enters the root element and returns its name.
-    pub(super) fn begin(document: &'a [u8]) -> Result<(Self, String), S3Error> {
+    pub(super) fn enter_root(document: &'a [u8]) -> Result<(Self, String), S3Error> {
         let text = std::str::from_utf8(document).map_err(|_| malformed_because("the body is not UTF-8"))?;
         // The parser accepts characters that XML forbids, and a key taken from invalid XML could name the wrong object.
-        if !can_carry(text) {
+        if !is_xml_representable(text) {
             return Err(malformed_because("the body contains a character that XML does not allow"));
         }
         // XML allows nothing before the declaration, but a shell's here-document often begins with white space.
         let text = Some(text.trim_ascii_start()).filter(|rest| rest.starts_with("<?xml")).unwrap_or(text);
-        let mut inner = quick_xml::Reader::from_str(text);
-        inner.config_mut().expand_empty_elements = true;
+        let mut parser = quick_xml::Reader::from_str(text);
+        parser.config_mut().expand_empty_elements = true;
         let mut reader = Self {
-            inner,
+            parser,
             is_ascii: text.is_ascii(),
             depth: 0,
-            has_begun: false,
+            has_read_event: false,
             is_setting: false,
-            position: Position::default(),
+            position: ElementPath::default(),
         };
-        let name = reader.child().and_then(|name| name.ok_or_else(malformed));
-        let name = name.map_err(|error| reader.position.locate(error))?;
+        let name = reader.next_child().and_then(|name| name.ok_or_else(malformed_xml));
+        let name = name.map_err(|error| reader.position.annotate_error(error))?;
         Ok((reader, name))
     }
 
     /// Enters the next child of the current element and returns its name. At the end of the current element, leaves it
     /// and returns `None`. Text between elements must be white space.
-    pub fn child(&mut self) -> Result<Option<String>, S3Error> {
+    pub fn next_child(&mut self) -> Result<Option<String>, S3Error> {
         loop {
-            match self.event()? {
+            match self.next_event()? {
                 Event::Start(start) => {
                     let name = start.local_name().as_ref().to_owned();
                     self.enter()?;
@@ -117,45 +120,45 @@ impl<'a> Reader<'a> {
                     self.leave()?;
                     return Ok(None);
                 }
-                Event::Text(text) if trim(&text).is_empty() => {}
+                Event::Text(text) if trim_xml_whitespace(&text).is_empty() => {}
                 // Decoding with the wrong encoding would yield a different key.
                 Event::Decl(declaration) if declares_another_encoding(&declaration, self.is_ascii) => {
-                    return Err(malformed());
+                    return Err(malformed_xml());
                 }
                 Event::Comment(_) | Event::PI(_) | Event::Decl(_) => {}
-                _ => return Err(malformed()),
+                _ => return Err(malformed_xml()),
             }
         }
     }
 
     /// Returns the text of the current element and leaves it. The element must have no children. White space is kept.
-    pub fn text(&mut self) -> Result<String, S3Error> {
+    pub fn read_text(&mut self) -> Result<String, S3Error> {
         let mut out = String::new();
         loop {
-            match self.event()? {
+            match self.next_event()? {
                 Event::Text(text) => out.push_str(&text.xml10_content()),
                 Event::CData(text) => out.push_str(&text.xml10_content()),
-                Event::GeneralRef(reference) => out.push(character(&reference)?),
+                Event::GeneralRef(reference) => out.push(resolve_character(&reference)?),
                 Event::Comment(_) | Event::PI(_) => {}
-                Event::End(_) if !self.is_setting || super::can_carry(&out) => {
+                Event::End(_) if !self.is_setting || super::is_xml_representable(&out) => {
                     self.leave()?;
                     return Ok(out);
                 }
-                _ => return Err(malformed()),
+                _ => return Err(malformed_xml()),
             }
         }
     }
 
     /// Skips the rest of the current element, including its children.
-    pub fn skip(&mut self) -> Result<(), S3Error> {
-        let outside = self.depth.saturating_sub(1);
-        while self.depth > outside {
-            match self.event()? {
+    pub fn skip_element(&mut self) -> Result<(), S3Error> {
+        let parent_depth = self.depth.saturating_sub(1);
+        while self.depth > parent_depth {
+            match self.next_event()? {
                 Event::Start(_) => self.enter()?,
                 Event::End(_) => self.leave()?,
-                Event::DocType(_) | Event::Eof => return Err(malformed()),
+                Event::DocType(_) | Event::Eof => return Err(malformed_xml()),
                 Event::GeneralRef(reference) => {
-                    character(&reference)?;
+                    resolve_character(&reference)?;
                 }
                 _ => {}
             }
@@ -165,38 +168,40 @@ impl<'a> Reader<'a> {
 
     /// Checks that no content follows the root element. Call it after leaving the root element.
     pub fn finish(self) -> Result<(), S3Error> {
-        self.read(Self::end)
+        self.parse_with(Self::expect_end)
     }
 
-    /// Checks that no content follows the root element. Use it instead of [`Self::finish`] within [`Self::read`].
-    pub fn end(&mut self) -> Result<(), S3Error> {
+    /// Checks that no content follows the root element. Use it instead of [`Self::finish`] within [`Self::parse_with`].
+    pub fn expect_end(&mut self) -> Result<(), S3Error> {
         if self.depth != 0 {
-            return Err(malformed());
+            return Err(malformed_xml());
         }
         loop {
-            match self.event()? {
+            match self.next_event()? {
                 Event::Eof => return Ok(()),
-                Event::Text(text) if trim(&text).is_empty() => {}
+                Event::Text(text) if trim_xml_whitespace(&text).is_empty() => {}
                 Event::Comment(_) | Event::PI(_) => {}
-                _ => return Err(malformed()),
+                _ => return Err(malformed_xml()),
             }
         }
     }
 
     /// Returns the next parser event, after checking that it is well formed.
-    pub(super) fn event(&mut self) -> Result<Event<'a>, S3Error> {
-        let event = self.inner.read_event().map_err(|_| malformed())?;
-        let is_first = !std::mem::replace(&mut self.has_begun, true);
+    pub(super) fn next_event(&mut self) -> Result<Event<'a>, S3Error> {
+        let event = self.parser.read_event().map_err(|_| malformed_xml())?;
+        let is_first = !std::mem::replace(&mut self.has_read_event, true);
         let is_well_formed = match &event {
-            Event::Start(start) => is_name(start.name().as_ref()) && attributes(start.attributes_raw()).is_some(),
-            Event::Text(text) => is_text(text),
-            Event::Comment(comment) => is_comment(comment),
-            Event::PI(instruction) => is_instruction(instruction),
-            Event::Decl(declaration) => is_first && is_declaration(declaration),
+            Event::Start(start) => {
+                is_valid_name(start.name().as_ref()) && parse_attributes(start.attributes_raw()).is_some()
+            }
+            Event::Text(text) => is_valid_text(text),
+            Event::Comment(comment) => is_valid_comment(comment),
+            Event::PI(instruction) => is_valid_instruction(instruction),
+            Event::Decl(declaration) => is_first && is_valid_declaration(declaration),
             _ => true,
         };
         if !is_well_formed {
-            return Err(malformed());
+            return Err(malformed_xml());
         }
         match &event {
             Event::Start(start) => self.position.open(start.local_name().as_ref()),
@@ -208,11 +213,11 @@ impl<'a> Reader<'a> {
 
     pub(super) fn enter(&mut self) -> Result<(), S3Error> {
         self.depth += 1;
-        if self.depth > MAX_DEPTH { Err(too_deep(MAX_DEPTH)) } else { Ok(()) }
+        if self.depth > MAX_DEPTH { Err(too_deep_error(MAX_DEPTH)) } else { Ok(()) }
     }
 
     pub(super) fn leave(&mut self) -> Result<(), S3Error> {
-        self.depth = self.depth.checked_sub(1).ok_or_else(malformed)?;
+        self.depth = self.depth.checked_sub(1).ok_or_else(malformed_xml)?;
         Ok(())
     }
 }
@@ -220,19 +225,19 @@ impl<'a> Reader<'a> {
 /// An ASCII document may also declare the default encoding of Java or .NET, which cannot change its meaning.
 fn declares_another_encoding(declaration: &BytesDecl<'_>, is_ascii: bool) -> bool {
     let is_one_of = |name: &str, names: &[&str]| names.iter().any(|known| name.eq_ignore_ascii_case(known));
-    let is_ours = |name: &str| {
+    let is_compatible = |name: &str| {
         is_one_of(name, &["utf-8", "utf8", "us-ascii"])
             || is_ascii && is_one_of(name, &["iso-8859-1", "utf-16", "windows-1252"])
     };
-    declaration.encoding().is_some_and(|name| !name.is_ok_and(|name| is_ours(&name)))
+    declaration.encoding().is_some_and(|name| !name.is_ok_and(|name| is_compatible(&name)))
 }
 
-pub(super) fn character(reference: &BytesRef<'_>) -> Result<char, S3Error> {
-    resolve(reference).ok_or_else(malformed)
+pub(super) fn resolve_character(reference: &BytesRef<'_>) -> Result<char, S3Error> {
+    resolve_reference(reference).ok_or_else(malformed_xml)
 }
 
-/// Returns `MalformedXML` without a message. [`Reader::read`] then adds the name of the element at fault.
-pub fn malformed() -> S3Error {
+/// Returns `MalformedXML` without a message. [`Reader::parse_with`] then adds the name of the element at fault.
+pub fn malformed_xml() -> S3Error {
     Code::MalformedXML.into()
 }
 
@@ -242,35 +247,35 @@ mod tests {
     use super::*;
 
     /// The texts of all children of the root.
-    fn texts(document: &str) -> Result<Vec<(String, String)>, S3Error> {
-        let mut reader = Reader::new(document.as_bytes(), "R")?;
+    fn child_texts(document: &str) -> Result<Vec<(String, String)>, S3Error> {
+        let mut reader = XmlReader::new(document.as_bytes(), "R")?;
         let mut out = Vec::new();
-        while let Some(name) = reader.child()? {
-            out.push((name, reader.text()?));
+        while let Some(name) = reader.next_child()? {
+            out.push((name, reader.read_text()?));
         }
         reader.finish()?;
         Ok(out)
     }
 
     fn is_malformed(document: &str) -> bool {
-        matches!(texts(document), Err(error) if error.code == Code::MalformedXML)
+        matches!(child_texts(document), Err(error) if error.code == Code::MalformedXML)
     }
 
     #[test]
-    fn texts_come_back_as_they_were_meant() {
+    fn text_is_unescaped_and_keeps_its_white_space() {
         let document = "<?xml version=\"1.0\"?>\n<s3:R xmlns:s3=\"x\"> <A> a&amp;&#x41;&#66;<![CDATA[<c>]]> </A>\n<B/><!-- c --></s3:R>\n";
-        let found = texts(document).unwrap();
-        assert_eq!(found, [("A".to_owned(), " a&AB<c> ".to_owned()), ("B".to_owned(), String::new())]);
+        let children = child_texts(document).unwrap();
+        assert_eq!(children, [("A".to_owned(), " a&AB<c> ".to_owned()), ("B".to_owned(), String::new())]);
     }
 
     proptest::proptest! {
         #[test]
         fn written_text_round_trips(text in "\\PC*|[\t\n\r\u{20}-\u{7f}]*") {
-            proptest::prop_assume!(can_carry(&text));
-            let mut document = crate::xml::Document::plain("R");
-            document.text("A", &text).encoded("B", &text, crate::xml::Encoding::Plain);
-            let found = texts(&document.finish()).unwrap();
-            proptest::prop_assert_eq!(found, [("A".to_owned(), text.clone()), ("B".to_owned(), text)]);
+            proptest::prop_assume!(is_xml_representable(&text));
+            let mut document = crate::xml::XmlDocument::without_namespace("R");
+            document.text("A", &text).encoded_text("B", &text, crate::xml::KeyEncoding::Plain);
+            let children = child_texts(&document.finish()).unwrap();
+            proptest::prop_assert_eq!(children, [("A".to_owned(), text.clone()), ("B".to_owned(), text)]);
         }
     }
 
@@ -335,23 +340,24 @@ mod tests {
         ] {
             assert!(is_malformed(document), "{document}");
         }
-        assert!(Reader::new(b"<R>\xff</R>", "R").is_err());
+        assert!(XmlReader::new(b"<R>\xff</R>", "R").is_err());
     }
 
     #[test]
     fn skipped_elements_must_be_well_formed() {
-        let skipped = |inner: &str| {
-            let document = format!("<R><A>{inner}</A></R>");
-            let mut reader = Reader::new(document.as_bytes(), "R").unwrap();
-            reader.child().unwrap();
-            reader.skip().and_then(|()| reader.child()).and_then(|_| reader.finish())
+        let skipped = |content: &str| {
+            let document = format!("<R><A>{content}</A></R>");
+            let mut reader = XmlReader::new(document.as_bytes(), "R").unwrap();
+            reader.next_child().unwrap();
+            reader.skip_element().and_then(|()| reader.next_child()).and_then(|_| reader.finish())
         };
-        for inner in ["", "text", "<B x='1'>t<!-- c --><?p i?>&lt;</B>", "<![CDATA[]]]]><![CDATA[>]]>"] {
-            assert!(skipped(inner).is_ok(), "{inner}");
+        for content in ["", "text", "<B x='1'>t<!-- c --><?p i?>&lt;</B>", "<![CDATA[]]]]><![CDATA[>]]>"] {
+            assert!(skipped(content).is_ok(), "{content}");
         }
-        for inner in ["<B x/>", "<B x='1' x='1'/>", "<1/>", "<!-- -- -->", "]]>", "<?xml version='1.0'?>", "&a;", "<B>"]
+        for content in
+            ["<B x/>", "<B x='1' x='1'/>", "<1/>", "<!-- -- -->", "]]>", "<?xml version='1.0'?>", "&a;", "<B>"]
         {
-            assert!(skipped(inner).is_err(), "{inner}");
+            assert!(skipped(content).is_err(), "{content}");
         }
     }
 
@@ -363,13 +369,13 @@ mod tests {
             "<s3:R xmlns:s3='x' xmlns='y'><s3:A>a</s3:A></s3:R>",
             "<R><A><![CDATA[a]]></A></R>",
         ] {
-            assert_eq!(texts(document).unwrap(), [("A".to_owned(), "a".to_owned())], "{document}");
+            assert_eq!(child_texts(document).unwrap(), [("A".to_owned(), "a".to_owned())], "{document}");
         }
     }
 
     #[test]
     fn a_setting_rejects_text_that_cannot_round_trip() {
-        let text = |document: &str| Reader::of_setting(document.as_bytes(), "R").unwrap().text().ok();
+        let text = |document: &str| XmlReader::for_setting(document.as_bytes(), "R").unwrap().read_text().ok();
         assert_eq!((text("<R>a&#x1;</R>"), text("<R>a&#10;</R>")), (None, Some("a\n".to_owned())));
     }
 
@@ -387,7 +393,7 @@ mod tests {
             }
         }
         assert_eq!(
-            texts("<R><A>\t\u{7f}\u{80}\u{fffd}&#x1;&#xffff;</A></R>").unwrap()[0].1,
+            child_texts("<R><A>\t\u{7f}\u{80}\u{fffd}&#x1;&#xffff;</A></R>").unwrap()[0].1,
             "\t\u{7f}\u{80}\u{fffd}\u{1}\u{ffff}"
         );
     }
@@ -413,27 +419,27 @@ mod tests {
     fn document_types_are_refused() {
         assert!(is_malformed("<!DOCTYPE R [<!ENTITY a \"aaaa\">]><R><A>&a;</A></R>"));
         assert!(is_malformed("<R><!DOCTYPE R><A/></R>"));
-        let mut reader = Reader::new(b"<R><A>&a;</A></R>", "R").unwrap();
-        assert_eq!(reader.child().unwrap().as_deref(), Some("A"));
-        assert!(reader.skip().is_err());
+        let mut reader = XmlReader::new(b"<R><A>&a;</A></R>", "R").unwrap();
+        assert_eq!(reader.next_child().unwrap().as_deref(), Some("A"));
+        assert!(reader.skip_element().is_err());
     }
 
     #[test]
     fn depth_is_bounded() {
         let document = format!("<R>{}{}</R>", "<A>".repeat(100), "</A>".repeat(100));
-        let mut reader = Reader::new(document.as_bytes(), "R").unwrap();
-        reader.child().unwrap();
-        assert!(reader.skip().is_err());
+        let mut reader = XmlReader::new(document.as_bytes(), "R").unwrap();
+        reader.next_child().unwrap();
+        assert!(reader.skip_element().is_err());
     }
 
     #[test]
     fn skipping_leaves_one_element_only() {
-        let mut reader = Reader::new(b"<R><A><B>b<C/></B></A><D>d</D></R>", "R").unwrap();
-        assert_eq!(reader.child().unwrap().as_deref(), Some("A"));
-        reader.skip().unwrap();
-        assert_eq!(reader.child().unwrap().as_deref(), Some("D"));
-        assert_eq!(reader.text().unwrap(), "d");
-        assert_eq!(reader.child().unwrap(), None);
+        let mut reader = XmlReader::new(b"<R><A><B>b<C/></B></A><D>d</D></R>", "R").unwrap();
+        assert_eq!(reader.next_child().unwrap().as_deref(), Some("A"));
+        reader.skip_element().unwrap();
+        assert_eq!(reader.next_child().unwrap().as_deref(), Some("D"));
+        assert_eq!(reader.read_text().unwrap(), "d");
+        assert_eq!(reader.next_child().unwrap(), None);
         reader.finish().unwrap();
     }
 }

@@ -8,22 +8,26 @@
 //! configuration file elements".
 
 use cairn_storage_api::meta::replication::{
-    Configuration, Destination, DestinationForm, FilterForm, MAX_DESTINATIONS, MAX_RULES, Rule, RuleForm,
+    DestinationSyntax, FilterSyntax, MAX_DESTINATIONS, MAX_REPLICATION_RULES, ReplicationConfig,
+    ReplicationDestination, ReplicationRule, RuleSyntax,
 };
 use rand::Rng;
 
-use super::Content::{self, Children, Choice, OneOf, Text};
-use super::Occurs::{Any, Once, Optional};
-use super::{Document, Element, Schema, invalid_element, malformed_because, too_many, trim};
+use super::XmlContent::{self, Children, Choice, OneOf, Text};
+use super::XmlOccurs::{Any, Once, Optional};
+use super::{
+    XmlDocument, XmlElement, XmlSchema, invalid_element_error, malformed_because, too_many_elements_error,
+    trim_xml_whitespace,
+};
 use crate::bucket_name;
 use crate::error::{Code, S3Error, invalid_argument};
-use crate::tags::{Of, Tags};
+use crate::tags::{TagSet, TaggedResource};
 
 /// Maximum length of a rule id, in characters.
 const MAX_ID_LEN: usize = 255;
 
-const S3_ARN: &str = "arn:aws:s3:::";
-const CAIRN_ARN: &str = "arn:cairn:replication::";
+const S3_ARN_PREFIX: &str = "arn:aws:s3:::";
+const CAIRN_ARN_PREFIX: &str = "arn:cairn:replication::";
 
 /// The classes that a rule may name. The destination decides which of them it accepts.
 const STORAGE_CLASSES: &[&str] = &[
@@ -37,7 +41,7 @@ const STORAGE_CLASSES: &[&str] = &[
     "GLACIER_IR",
 ];
 
-/// The names in [`Rule::extras`], which are stored. Each is the path of an element below `Rule`.
+/// The names in [`ReplicationRule::extras`], which are stored. Each is the path of an element below `ReplicationRule`.
 const ACCOUNT_ID: &str = "Destination/Account";
 const OWNER: &str = "Destination/AccessControlTranslation/Owner";
 const TIME_STATUS: &str = "Destination/ReplicationTime/Status";
@@ -46,70 +50,70 @@ const METRICS_STATUS: &str = "Destination/Metrics/Status";
 const METRICS_MINUTES: &str = "Destination/Metrics/EventThreshold/Minutes";
 const KMS_STATUS: &str = "SourceSelectionCriteria/SseKmsEncryptedObjects/Status";
 
-const STATUS: Schema = Schema("Status", Once, OneOf(&["Enabled", "Disabled"]));
-const SWITCH: Content = Children(&[STATUS]);
-const MINUTES: Content = Children(&[Schema("Minutes", Optional, Text)]);
-const PREFIX: Schema = Schema("Prefix", Optional, Text);
-const TAG: Content = Children(&[Schema("Key", Once, Text), Schema("Value", Once, Text)]);
+const STATUS: XmlSchema = XmlSchema("Status", Once, OneOf(&["Enabled", "Disabled"]));
+const STATUS_ONLY: XmlContent = Children(&[STATUS]);
+const MINUTES: XmlContent = Children(&[XmlSchema("Minutes", Optional, Text)]);
+const PREFIX: XmlSchema = XmlSchema("Prefix", Optional, Text);
+const TAG: XmlContent = Children(&[XmlSchema("Key", Once, Text), XmlSchema("Value", Once, Text)]);
 
 #[rustfmt::skip]
-const SCHEMA: Schema = Schema("ReplicationConfiguration", Once, Children(&[
-    Schema("Role", Optional, Text),
-    Schema("Rule", Any, Children(&[
-        Schema("ID", Optional, Text),
-        Schema("Priority", Optional, Text),
+const SCHEMA: XmlSchema = XmlSchema("ReplicationConfiguration", Once, Children(&[
+    XmlSchema("Role", Optional, Text),
+    XmlSchema("Rule", Any, Children(&[
+        XmlSchema("ID", Optional, Text),
+        XmlSchema("Priority", Optional, Text),
         PREFIX,
-        Schema("Filter", Optional, Choice(&[
+        XmlSchema("Filter", Optional, Choice(&[
             PREFIX,
-            Schema("Tag", Optional, TAG),
-            Schema("And", Optional, Children(&[PREFIX, Schema("Tag", Any, TAG)])),
+            XmlSchema("Tag", Optional, TAG),
+            XmlSchema("And", Optional, Children(&[PREFIX, XmlSchema("Tag", Any, TAG)])),
         ])),
         STATUS,
-        Schema("CairnPaused", Optional, OneOf(&["true", "false"])),
-        Schema("SourceSelectionCriteria", Optional, Children(&[
-            Schema("SseKmsEncryptedObjects", Optional, SWITCH),
-            Schema("ReplicaModifications", Optional, SWITCH),
+        XmlSchema("CairnPaused", Optional, OneOf(&["true", "false"])),
+        XmlSchema("SourceSelectionCriteria", Optional, Children(&[
+            XmlSchema("SseKmsEncryptedObjects", Optional, STATUS_ONLY),
+            XmlSchema("ReplicaModifications", Optional, STATUS_ONLY),
         ])),
-        Schema("ExistingObjectReplication", Optional, SWITCH),
-        Schema("Destination", Once, Children(&[
-            Schema("Bucket", Once, Text),
-            Schema("Account", Optional, Text),
-            Schema("StorageClass", Optional, OneOf(STORAGE_CLASSES)),
-            Schema("AccessControlTranslation", Optional, Children(&[Schema("Owner", Once, OneOf(&["Destination"]))])),
-            Schema("EncryptionConfiguration", Optional, Children(&[Schema("ReplicaKmsKeyID", Optional, Text)])),
-            Schema("ReplicationTime", Optional, Children(&[STATUS, Schema("Time", Optional, MINUTES)])),
-            Schema("Metrics", Optional, Children(&[STATUS, Schema("EventThreshold", Optional, MINUTES)])),
+        XmlSchema("ExistingObjectReplication", Optional, STATUS_ONLY),
+        XmlSchema("Destination", Once, Children(&[
+            XmlSchema("Bucket", Once, Text),
+            XmlSchema("Account", Optional, Text),
+            XmlSchema("StorageClass", Optional, OneOf(STORAGE_CLASSES)),
+            XmlSchema("AccessControlTranslation", Optional, Children(&[XmlSchema("Owner", Once, OneOf(&["Destination"]))])),
+            XmlSchema("EncryptionConfiguration", Optional, Children(&[XmlSchema("ReplicaKmsKeyID", Optional, Text)])),
+            XmlSchema("ReplicationTime", Optional, Children(&[STATUS, XmlSchema("Time", Optional, MINUTES)])),
+            XmlSchema("Metrics", Optional, Children(&[STATUS, XmlSchema("EventThreshold", Optional, MINUTES)])),
         ])),
-        Schema("DeleteMarkerReplication", Optional, SWITCH),
+        XmlSchema("DeleteMarkerReplication", Optional, STATUS_ONLY),
     ])),
 ]));
 
-/// Parses a replication configuration. `usable` lists the targets that the bucket may use.
+/// Parses a replication configuration. `usable_targets` lists the targets that the bucket may use.
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, `InvalidRequest`, `InvalidTag`, or `NotImplemented` for an unsupported element.
-pub fn read_replication(document: &[u8], usable: &[&str]) -> Result<Configuration, S3Error> {
-    let root = SCHEMA.read(document)?;
-    match root.all("Rule").count() {
+pub fn read_replication(document: &[u8], usable_targets: &[&str]) -> Result<ReplicationConfig, S3Error> {
+    let root = SCHEMA.parse(document)?;
+    match root.children_named("Rule").count() {
         0 => return Err(malformed_because("ReplicationConfiguration/Rule is missing")),
-        count if count > MAX_RULES => return Err(too_many("Rule", MAX_RULES)),
+        count if count > MAX_REPLICATION_RULES => return Err(too_many_elements_error("Rule", MAX_REPLICATION_RULES)),
         _ => {}
     }
-    let mut rules: Vec<Rule> = Vec::new();
-    for element in root.all("Rule") {
-        let rule = read_rule(element, usable)?;
-        rules.iter().try_for_each(|earlier| check_pair(earlier, &rule))?;
+    let mut rules: Vec<ReplicationRule> = Vec::new();
+    for element in root.children_named("Rule") {
+        let rule = read_rule(element, usable_targets)?;
+        rules.iter().try_for_each(|earlier| check_rules_compatible(earlier, &rule))?;
         rules.push(rule);
     }
-    let configuration = Configuration { role: root.get("Role").to_owned(), rules };
+    let configuration = ReplicationConfig { role: root.child_text("Role").to_owned(), rules };
     if configuration.destinations().len() > MAX_DESTINATIONS {
-        return Err(refused(format!("A bucket can replicate to at most {MAX_DESTINATIONS} destinations.")));
+        return Err(invalid_request(format!("A bucket can replicate to at most {MAX_DESTINATIONS} destinations.")));
     }
     Ok(configuration)
 }
 
-fn read_rule(rule: &Element, usable: &[&str]) -> Result<Rule, S3Error> {
-    let id = match rule.get("ID") {
+fn read_rule(rule: &XmlElement, usable_targets: &[&str]) -> Result<ReplicationRule, S3Error> {
+    let id = match rule.child_text("ID") {
         "" => hex::encode(rand::rng().random::<[u8; 16]>()),
         id if id.chars().count() > MAX_ID_LEN => {
             return Err(invalid_argument(format!("A rule's ID can have at most {MAX_ID_LEN} characters.")));
@@ -117,70 +121,73 @@ fn read_rule(rule: &Element, usable: &[&str]) -> Result<Rule, S3Error> {
         id => id.to_owned(),
     };
     let (filter, prefix, tags) = read_filter(rule)?;
-    let priority = rule.find("Priority").map(|priority| {
-        let number = trim(&priority.text).parse::<i32>().map_err(|_| invalid_element("Rule/Priority"))?;
+    let priority = rule.child("Priority").map(|priority| {
+        let number =
+            trim_xml_whitespace(&priority.text).parse::<i32>().map_err(|_| invalid_element_error("Rule/Priority"))?;
         u32::try_from(number).map_err(|_| invalid_argument("A rule's Priority cannot be negative."))
     });
-    let delete_markers = match (filter, switch(rule, "DeleteMarkerReplication")) {
+    let delete_markers = match (filter, is_child_enabled(rule, "DeleteMarkerReplication")) {
         // The first version of the schema always replicates delete markers.
-        (FilterForm::Legacy, None) if priority.is_none() => true,
-        (FilterForm::Legacy, _) => {
-            return Err(refused("A rule can have Priority and DeleteMarkerReplication only if it has a Filter."));
+        (FilterSyntax::Legacy, None) if priority.is_none() => true,
+        (FilterSyntax::Legacy, _) => {
+            return Err(invalid_request(
+                "A rule can have Priority and DeleteMarkerReplication only if it has a Filter.",
+            ));
         }
-        (_, None) => return Err(refused("A rule that has a Filter must have DeleteMarkerReplication.")),
+        (_, None) => return Err(invalid_request("A rule that has a Filter must have DeleteMarkerReplication.")),
         (_, Some(true)) if !tags.is_empty() => {
-            return Err(refused("DeleteMarkerReplication must be Disabled in a rule that filters by tags."));
+            return Err(invalid_request("DeleteMarkerReplication must be Disabled in a rule that filters by tags."));
         }
         (_, Some(is_enabled)) => is_enabled,
     };
-    let to = rule.find("Destination").ok_or_else(|| invalid_element("Rule/Destination"))?;
-    let criterion = |name| rule.find("SourceSelectionCriteria").and_then(|criteria| switch(criteria, name));
+    let destination_xml = rule.child("Destination").ok_or_else(|| invalid_element_error("Rule/Destination"))?;
+    let criterion = |name| rule.child("SourceSelectionCriteria").and_then(|criteria| is_child_enabled(criteria, name));
     let (kms_objects, modifications) = (criterion("SseKmsEncryptedObjects"), criterion("ReplicaModifications"));
     let unsupported = [
         (modifications == Some(true), "ReplicaModifications"),
-        (to.find("EncryptionConfiguration").is_some(), "EncryptionConfiguration"),
-        (switch(to, "ReplicationTime") == Some(true), "ReplicationTime"),
+        (destination_xml.child("EncryptionConfiguration").is_some(), "EncryptionConfiguration"),
+        (is_child_enabled(destination_xml, "ReplicationTime") == Some(true), "ReplicationTime"),
     ];
     if let Some((_, name)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
         return Err(S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {name}")));
     }
-    let (named_by, destination) = read_destination(to, usable)?;
-    let existing_objects = switch(rule, "ExistingObjectReplication");
+    let (destination_form, destination) = read_destination(destination_xml, usable_targets)?;
+    let existing_objects = is_child_enabled(rule, "ExistingObjectReplication");
     // Clients that do not know the element see a paused rule as disabled, and enabling it resumes it.
-    let paused = rule.get("Status") == "Disabled" && rule.get("CairnPaused") == "true";
-    Ok(Rule {
+    let paused = rule.child_text("Status") == "Disabled" && rule.child_text("CairnPaused") == "true";
+    Ok(ReplicationRule {
         id,
         priority: priority.transpose()?.unwrap_or(0),
-        enabled: paused || rule.get("Status") == "Enabled",
+        enabled: paused || rule.child_text("Status") == "Enabled",
         paused,
-        extras: read_extras(rule, named_by)?,
+        extras: read_extras(rule, destination_form)?,
         prefix,
         tags,
         delete_markers,
         existing_objects: existing_objects == Some(true),
         destination,
-        storage_class: to.find("StorageClass").map(|class| class.text.clone()),
-        form: RuleForm {
+        storage_class: destination_xml.child("StorageClass").map(|class| class.text.clone()),
+        form: RuleSyntax {
             filter,
-            destination: named_by,
+            destination: destination_form,
             existing_objects: existing_objects.is_some(),
             kms_objects: kms_objects.is_some(),
             replica_modifications: modifications.is_some(),
-            metrics: to.find("Metrics").is_some(),
+            metrics: destination_xml.child("Metrics").is_some(),
         },
     })
 }
 
-/// Returns the elements that are switched off or request what Cairn always does, unless [`RuleForm`] describes them.
-fn read_extras(rule: &Element, named_by: DestinationForm) -> Result<Vec<(String, String)>, S3Error> {
+/// Returns the elements that are switched off or request what Cairn always does, unless [`RuleSyntax`] describes them.
+fn read_extras(rule: &XmlElement, destination_form: DestinationSyntax) -> Result<Vec<(String, String)>, S3Error> {
     let mut extras = Vec::new();
     for path in [ACCOUNT_ID, OWNER, TIME_STATUS, TIME_MINUTES, METRICS_STATUS, METRICS_MINUTES, KMS_STATUS] {
-        let Some(element) = path.split('/').try_fold(rule, |parent, name| parent.find(name)) else { continue };
-        match (path, trim(&element.text)) {
-            (ACCOUNT_ID, _) if named_by == DestinationForm::Account => {}
+        let Some(element) = path.split('/').try_fold(rule, |parent, name| parent.child(name)) else { continue };
+        match (path, trim_xml_whitespace(&element.text)) {
+            (ACCOUNT_ID, _) if destination_form == DestinationSyntax::Account => {}
             (METRICS_STATUS, "Disabled") | (KMS_STATUS, "Enabled") => {}
             (TIME_MINUTES | METRICS_MINUTES, text) if text.parse::<u16>().is_err() => {
-                return Err(invalid_element(format!("Rule/{path}")));
+                return Err(invalid_element_error(format!("Rule/{path}")));
             }
             (_, text) => extras.push((path.to_owned(), text.to_owned())),
         }
@@ -189,79 +196,92 @@ fn read_extras(rule: &Element, named_by: DestinationForm) -> Result<Vec<(String,
 }
 
 /// Returns whether the child `name` has the status `Enabled`; `None` if there is no such child.
-fn switch(parent: &Element, name: &str) -> Option<bool> {
-    parent.find(name).map(|child| child.get("Status") == "Enabled")
+fn is_child_enabled(parent: &XmlElement, name: &str) -> Option<bool> {
+    parent.child(name).map(|child| child.child_text("Status") == "Enabled")
 }
 
 /// A filter's form, prefix and tags.
-type Filter = (FilterForm, String, Vec<(String, String)>);
+type ParsedFilter = (FilterSyntax, String, Vec<(String, String)>);
 
-fn read_filter(rule: &Element) -> Result<Filter, S3Error> {
-    let (form, parent) = match (rule.find("Filter"), rule.find("Prefix")) {
-        (None, _) => (FilterForm::Legacy, rule),
+fn read_filter(rule: &XmlElement) -> Result<ParsedFilter, S3Error> {
+    let (form, parent) = match (rule.child("Filter"), rule.child("Prefix")) {
+        (None, _) => (FilterSyntax::Legacy, rule),
         (Some(_), Some(_)) => return Err(malformed_because("a Rule cannot have both a Prefix and a Filter")),
         (Some(filter), None) => match filter.children.first() {
-            None => (FilterForm::Empty, filter),
-            Some(child) if child.name == "And" => (FilterForm::And, child),
-            Some(child) if child.name == "Tag" => (FilterForm::Tag, filter),
-            Some(_) => (FilterForm::Prefix, filter),
+            None => (FilterSyntax::Empty, filter),
+            Some(child) if child.name == "And" => (FilterSyntax::And, child),
+            Some(child) if child.name == "Tag" => (FilterSyntax::Tag, filter),
+            Some(_) => (FilterSyntax::Prefix, filter),
         },
     };
-    let tags: Vec<_> = parent.all("Tag").map(|tag| (tag.get("Key").to_owned(), tag.get("Value").to_owned())).collect();
+    let tags: Vec<_> = parent
+        .children_named("Tag")
+        .map(|tag| (tag.child_text("Key").to_owned(), tag.child_text("Value").to_owned()))
+        .collect();
     // A filter that no object's tags could match is a mistake.
-    Tags::new(Of::Object, tags.clone())?;
-    Ok((form, parent.get("Prefix").to_owned(), tags))
+    TagSet::new(TaggedResource::Object, tags.clone())?;
+    Ok((form, parent.child_text("Prefix").to_owned(), tags))
 }
 
-fn read_destination(to: &Element, usable: &[&str]) -> Result<(DestinationForm, Destination), S3Error> {
-    let (arn, account) = (trim(to.get("Bucket")), to.find("Account").map(|account| trim(&account.text)));
+fn read_destination(
+    destination_xml: &XmlElement,
+    usable_targets: &[&str],
+) -> Result<(DestinationSyntax, ReplicationDestination), S3Error> {
+    let (arn, account) = (
+        trim_xml_whitespace(destination_xml.child_text("Bucket")),
+        destination_xml.child("Account").map(|account| trim_xml_whitespace(&account.text)),
+    );
     // An AWS account id names no target: the target's keys determine the account.
     let is_account_id = |text: &str| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
-    let account = account.filter(|account| usable.contains(account) || !is_account_id(account));
-    let own = arn.strip_prefix(CAIRN_ARN).and_then(|rest| rest.split_once(':'));
-    let (form, target, bucket) = match (own, arn.strip_prefix(S3_ARN), account) {
-        (Some((target, bucket)), _, None) => (DestinationForm::Arn, Some(target), bucket),
+    let account = account.filter(|account| usable_targets.contains(account) || !is_account_id(account));
+    let cairn_arn = arn.strip_prefix(CAIRN_ARN_PREFIX).and_then(|rest| rest.split_once(':'));
+    let (form, target, bucket) = match (cairn_arn, arn.strip_prefix(S3_ARN_PREFIX), account) {
+        (Some((target, bucket)), _, None) => (DestinationSyntax::Arn, Some(target), bucket),
         (Some(_), _, Some(_)) => {
             return Err(invalid_argument("A Destination whose ARN names the target cannot have an Account."));
         }
-        (None, Some(bucket), Some(target)) => (DestinationForm::Account, Some(target), bucket),
-        (None, Some(bucket), None) => (DestinationForm::Implied, None, bucket),
+        (None, Some(bucket), Some(target)) => (DestinationSyntax::Account, Some(target), bucket),
+        (None, Some(bucket), None) => (DestinationSyntax::Implied, None, bucket),
         (None, None, _) => {
             return Err(invalid_argument(format!(
-                "A Destination's Bucket must be {S3_ARN}BUCKET or {CAIRN_ARN}TARGET:BUCKET."
+                "A Destination's Bucket must be {S3_ARN_PREFIX}BUCKET or {CAIRN_ARN_PREFIX}TARGET:BUCKET."
             )));
         }
     };
     if !bucket_name::is_valid(bucket) {
         return Err(invalid_argument(format!("The destination {bucket:?} is not a valid bucket name.")));
     }
-    let target = match (target, usable) {
+    let target = match (target, usable_targets) {
         (_, []) => {
-            return Err(refused("This bucket may not use any replication target. Ask the operator to configure one."));
+            return Err(invalid_request(
+                "This bucket may not use any replication target. Ask the operator to configure one.",
+            ));
         }
         (None, [only]) => *only,
-        (Some(target), _) if usable.contains(&target) => target,
+        (Some(target), _) if usable_targets.contains(&target) => target,
         (None, _) => {
-            return Err(refused(format!(
+            return Err(invalid_request(format!(
                 "Name the target in the Destination's Account: one of {}.",
-                usable.join(", ")
+                usable_targets.join(", ")
             )));
         }
         (Some(target), _) => {
-            let usable = usable.join(", ");
-            return Err(refused(format!("This bucket has no replication target {target:?}. It may use: {usable}.")));
+            let usable_targets = usable_targets.join(", ");
+            return Err(invalid_request(format!(
+                "This bucket has no replication target {target:?}. It may use: {usable_targets}."
+            )));
         }
     };
-    Ok((form, Destination { target: target.to_owned(), bucket: bucket.to_owned() }))
+    Ok((form, ReplicationDestination { target: target.to_owned(), bucket: bucket.to_owned() }))
 }
 
 /// Checks that two rules can be told apart, and that it is clear which one decides where both match.
-fn check_pair(one: &Rule, other: &Rule) -> Result<(), S3Error> {
-    let is_legacy = one.form.filter == FilterForm::Legacy;
+fn check_rules_compatible(one: &ReplicationRule, other: &ReplicationRule) -> Result<(), S3Error> {
+    let is_legacy = one.form.filter == FilterSyntax::Legacy;
     if one.id == other.id {
         return Err(invalid_argument(format!("Rule IDs must be unique, but two rules have the ID {:?}.", one.id)));
     }
-    let problem = if is_legacy != (other.form.filter == FilterForm::Legacy) {
+    let problem = if is_legacy != (other.form.filter == FilterSyntax::Legacy) {
         "cannot be combined: either all rules have a Filter, or none"
     } else if is_legacy && (one.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&one.prefix)) {
         "have overlapping prefixes"
@@ -270,16 +290,16 @@ fn check_pair(one: &Rule, other: &Rule) -> Result<(), S3Error> {
     } else {
         return Ok(());
     };
-    Err(refused(format!("The rules {:?} and {:?} {problem}.", one.id, other.id)))
+    Err(invalid_request(format!("The rules {:?} and {:?} {problem}.", one.id, other.id)))
 }
 
-fn refused(problem: impl Into<String>) -> S3Error {
+fn invalid_request(problem: impl Into<String>) -> S3Error {
     S3Error::with(Code::InvalidRequest, problem.into())
 }
 
 /// Writes a configuration in the form in which it was put.
-pub fn write_replication(configuration: &Configuration) -> Document {
-    let mut document = Document::new("ReplicationConfiguration");
+pub fn write_replication(configuration: &ReplicationConfig) -> XmlDocument {
+    let mut document = XmlDocument::new("ReplicationConfiguration");
     document.text("Role", &configuration.role);
     for rule in &configuration.rules {
         write_rule(document.open("Rule"), rule);
@@ -288,32 +308,36 @@ pub fn write_replication(configuration: &Configuration) -> Document {
     document
 }
 
-fn write_rule(document: &mut Document, rule: &Rule) {
+fn write_rule(document: &mut XmlDocument, rule: &ReplicationRule) {
     let form = rule.form;
-    let extra = |path| rule.extras.iter().find(|(own, _)| own == path).map(|(_, text)| text.as_str());
+    let extra = |path| rule.extras.iter().find(|(extra_path, _)| extra_path == path).map(|(_, text)| text.as_str());
     document.text("ID", &rule.id);
-    if form.filter == FilterForm::Legacy {
+    if form.filter == FilterSyntax::Legacy {
         document.text("Prefix", &rule.prefix);
     } else {
         write_filter(document.display("Priority", rule.priority).open("Filter"), rule);
         document.close();
     }
-    document.word("Status", status(rule.enabled && !rule.paused));
+    document.static_text("Status", status_name(rule.enabled && !rule.paused));
     document.text_opt("CairnPaused", rule.paused.then_some("true"));
     if form.kms_objects || form.replica_modifications {
         document.open("SourceSelectionCriteria");
-        write_switch(document, "SseKmsEncryptedObjects", form.kms_objects.then_some(extra(KMS_STATUS).is_none()));
-        write_switch(document, "ReplicaModifications", form.replica_modifications.then_some(false));
+        write_status_element(
+            document,
+            "SseKmsEncryptedObjects",
+            form.kms_objects.then_some(extra(KMS_STATUS).is_none()),
+        );
+        write_status_element(document, "ReplicaModifications", form.replica_modifications.then_some(false));
         document.close();
     }
     let existing_objects = (form.existing_objects || rule.existing_objects).then_some(rule.existing_objects);
-    write_switch(document, "ExistingObjectReplication", existing_objects);
-    let Destination { target, bucket } = &rule.destination;
+    write_status_element(document, "ExistingObjectReplication", existing_objects);
+    let ReplicationDestination { target, bucket } = &rule.destination;
     let arn = match form.destination {
-        DestinationForm::Arn => format!("{CAIRN_ARN}{target}:{bucket}"),
-        DestinationForm::Account | DestinationForm::Implied => format!("{S3_ARN}{bucket}"),
+        DestinationSyntax::Arn => format!("{CAIRN_ARN_PREFIX}{target}:{bucket}"),
+        DestinationSyntax::Account | DestinationSyntax::Implied => format!("{S3_ARN_PREFIX}{bucket}"),
     };
-    let account = (form.destination == DestinationForm::Account).then_some(target.as_str());
+    let account = (form.destination == DestinationSyntax::Account).then_some(target.as_str());
     document.open("Destination").text("Bucket", &arn).text_opt("Account", account.or(extra(ACCOUNT_ID)));
     document.text_opt("StorageClass", rule.storage_class.as_deref());
     if let Some(owner) = extra(OWNER) {
@@ -332,19 +356,19 @@ fn write_rule(document: &mut Document, rule: &Rule) {
         document.close();
     }
     document.close();
-    write_switch(
+    write_status_element(
         document,
         "DeleteMarkerReplication",
-        (form.filter != FilterForm::Legacy).then_some(rule.delete_markers),
+        (form.filter != FilterSyntax::Legacy).then_some(rule.delete_markers),
     );
 }
 
-fn write_filter(document: &mut Document, rule: &Rule) {
-    let is_and = rule.form.filter == FilterForm::And;
+fn write_filter(document: &mut XmlDocument, rule: &ReplicationRule) {
+    let is_and = rule.form.filter == FilterSyntax::And;
     if is_and {
         document.open("And");
     }
-    if rule.form.filter == FilterForm::Prefix || !rule.prefix.is_empty() {
+    if rule.form.filter == FilterSyntax::Prefix || !rule.prefix.is_empty() {
         document.text("Prefix", &rule.prefix);
     }
     for (key, value) in &rule.tags {
@@ -355,13 +379,13 @@ fn write_filter(document: &mut Document, rule: &Rule) {
     }
 }
 
-fn write_switch(document: &mut Document, name: &'static str, is_enabled: Option<bool>) {
+fn write_status_element(document: &mut XmlDocument, name: &'static str, is_enabled: Option<bool>) {
     if let Some(is_enabled) = is_enabled {
-        document.open(name).word("Status", status(is_enabled)).close();
+        document.open(name).static_text("Status", status_name(is_enabled)).close();
     }
 }
 
-fn status(is_enabled: bool) -> &'static str {
+fn status_name(is_enabled: bool) -> &'static str {
     if is_enabled { "Enabled" } else { "Disabled" }
 }
 
@@ -378,13 +402,13 @@ mod tests {
         format!("<Rule>{rule}</Rule>")
     }
 
-    fn read(rules: &[String], usable: &[&str]) -> Result<Configuration, Code> {
+    fn read(rules: &[String], usable_targets: &[&str]) -> Result<ReplicationConfig, Code> {
         let rules: String = rules.iter().map(|rule| expand(rule)).collect();
         let document = format!("<ReplicationConfiguration><Role>r</Role>{rules}</ReplicationConfiguration>");
-        read_replication(document.as_bytes(), usable).map_err(|error| error.code)
+        read_replication(document.as_bytes(), usable_targets).map_err(|error| error.code)
     }
 
-    fn to(bucket: &str, rest: &str) -> String {
+    fn rule_to_bucket(bucket: &str, rest: &str) -> String {
         let markers = "<DeleteMarkerReplication>ON</DeleteMarkerReplication>";
         format!("<Filter/>ON<Destination><Bucket>{bucket}</Bucket>{rest}</Destination>{markers}")
     }
@@ -424,22 +448,25 @@ mod tests {
 
     #[test]
     fn the_target_is_named_or_the_only_usable_one() {
-        let target = |rule: String, usable| read(&[rule], usable).map(|read| read.rules[0].destination.target.clone());
-        assert_eq!(target(to("arn:aws:s3:::bbb", ""), &["t"]), Ok("t".to_owned()));
-        assert_eq!(target(to("arn:aws:s3:::bbb", "<Account>u</Account>"), &["t", "u"]), Ok("u".to_owned()));
-        assert_eq!(target(to("arn:aws:s3:::bbb", ""), &["t", "u"]), Err(Code::InvalidRequest));
-        assert_eq!(target(to("arn:aws:s3:::bbb", ""), &[]), Err(Code::InvalidRequest));
-        assert_eq!(target(to("arn:cairn:replication::u:bbb", ""), &["t"]), Err(Code::InvalidRequest));
-        assert_eq!(target(to("arn:aws:s3:::b/../c", ""), &["t"]), Err(Code::InvalidArgument));
+        let target = |rule: String, usable_targets| {
+            read(&[rule], usable_targets).map(|read| read.rules[0].destination.target.clone())
+        };
+        assert_eq!(target(rule_to_bucket("arn:aws:s3:::bbb", ""), &["t"]), Ok("t".to_owned()));
+        assert_eq!(target(rule_to_bucket("arn:aws:s3:::bbb", "<Account>u</Account>"), &["t", "u"]), Ok("u".to_owned()));
+        assert_eq!(target(rule_to_bucket("arn:aws:s3:::bbb", ""), &["t", "u"]), Err(Code::InvalidRequest));
+        assert_eq!(target(rule_to_bucket("arn:aws:s3:::bbb", ""), &[]), Err(Code::InvalidRequest));
+        assert_eq!(target(rule_to_bucket("arn:cairn:replication::u:bbb", ""), &["t"]), Err(Code::InvalidRequest));
+        assert_eq!(target(rule_to_bucket("arn:aws:s3:::b/../c", ""), &["t"]), Err(Code::InvalidArgument));
     }
 
     #[test]
     fn an_approval_holds_for_one_source_and_destination_and_is_not_in_the_document() {
-        let plain = read(&[to("arn:aws:s3:::bbb", ""), to("arn:aws:s3:::ccc", "")], &["t"]).unwrap();
+        let plain =
+            read(&[rule_to_bucket("arn:aws:s3:::bbb", ""), rule_to_bucket("arn:aws:s3:::ccc", "")], &["t"]).unwrap();
         let (approved, other) = (&plain.rules[0].destination, &plain.rules[1].destination);
         let (mut rules, source) = (plain.clone(), (BucketId(1), UserId([1; 16])));
         rules.approve(source, approved);
-        let rules = Configuration::decode(&rules.encode()).unwrap();
+        let rules = ReplicationConfig::decode(&rules.encode()).unwrap();
         assert!(rules.is_approved(source, approved) && !rules.is_approved(source, other));
         assert!(!rules.is_approved((BucketId(2), source.1), approved));
         assert!(!rules.is_approved((source.0, UserId([2; 16])), approved));
@@ -448,10 +475,12 @@ mod tests {
 
     #[test]
     fn rules_and_destinations_are_bounded() {
-        let many = |count| (0..count).map(|number| to(&format!("arn:aws:s3:::bbb{number}"), "")).collect::<Vec<_>>();
+        let many = |count| {
+            (0..count).map(|number| rule_to_bucket(&format!("arn:aws:s3:::bbb{number}"), "")).collect::<Vec<_>>()
+        };
         assert!(read(&many(MAX_DESTINATIONS), &["t"]).is_ok());
         assert_eq!(read(&many(MAX_DESTINATIONS + 1), &["t"]), Err(Code::InvalidRequest));
-        assert_eq!(read(&many(MAX_RULES + 1), &["t"]), Err(Code::MalformedXML));
+        assert_eq!(read(&many(MAX_REPLICATION_RULES + 1), &["t"]), Err(Code::MalformedXML));
         assert_eq!(read(&[], &["t"]), Err(Code::MalformedXML));
     }
 }

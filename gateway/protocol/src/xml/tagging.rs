@@ -1,82 +1,82 @@
 //! Reads and writes tagging documents.
 
-use super::input::once;
-use super::read::malformed;
-use super::{Document, Reader};
+use super::input::set_once;
+use super::read::malformed_xml;
+use super::{XmlDocument, XmlReader};
 use crate::error::S3Error;
-use crate::tags::{Of, Tags};
+use crate::tags::{TagSet, TaggedResource};
 
 /// The XML namespace of S3 Control documents.
 pub const CONTROL_NAMESPACE: &str = "http://awss3control.amazonaws.com/doc/2018-08-20/";
 
 /// Maximum tags parsed, which bounds memory. It exceeds the number that any bucket may have.
-const MAX_READ: usize = 1_000;
+const MAX_PARSED_TAGS: usize = 1_000;
 
 /// Parses the body of PutObjectTagging or PutBucketTagging, or the `tagging` field of a POST form.
 ///
 /// # Errors
-/// `MalformedXML`, or the errors of [`Tags::new`].
-pub fn read_tagging(document: &[u8], of: Of) -> Result<Tags, S3Error> {
-    read_within(Reader::new(document, "Tagging")?, "TagSet", of)
+/// `MalformedXML`, or the errors of [`TagSet::new`].
+pub fn read_tagging(document: &[u8], resource: TaggedResource) -> Result<TagSet, S3Error> {
+    read_tag_list(XmlReader::new(document, "Tagging")?, "TagSet", resource)
 }
 
 /// Parses the body of TagResource.
 ///
 /// # Errors
 /// As [`read_tagging`].
-pub fn read_resource_tags(document: &[u8]) -> Result<Tags, S3Error> {
-    read_within(Reader::new(document, "TagResourceRequest")?, "Tags", Of::Bucket)
+pub fn read_resource_tags(document: &[u8]) -> Result<TagSet, S3Error> {
+    read_tag_list(XmlReader::new(document, "TagResourceRequest")?, "Tags", TaggedResource::Bucket)
 }
 
-fn read_within(reader: Reader<'_>, list: &str, of: Of) -> Result<Tags, S3Error> {
-    reader.read(|reader| {
+fn read_tag_list(reader: XmlReader<'_>, list_element: &str, resource: TaggedResource) -> Result<TagSet, S3Error> {
+    reader.parse_with(|reader| {
         let mut set = None;
-        while let Some(name) = reader.child()? {
-            if name != list {
-                return Err(malformed());
+        while let Some(name) = reader.next_child()? {
+            if name != list_element {
+                return Err(malformed_xml());
             }
-            once(&mut set, read_tags(reader)?)?;
+            set_once(&mut set, read_tags(reader)?)?;
         }
-        reader.end()?;
-        Tags::new(of, set.ok_or_else(malformed)?)
+        reader.expect_end()?;
+        TagSet::new(resource, set.ok_or_else(malformed_xml)?)
     })
 }
 
-pub(super) fn read_tags(reader: &mut Reader<'_>) -> Result<Vec<(String, String)>, S3Error> {
+pub(super) fn read_tags(reader: &mut XmlReader<'_>) -> Result<Vec<(String, String)>, S3Error> {
     let mut pairs = Vec::new();
-    while let Some(name) = reader.child()? {
-        if name != "Tag" || pairs.len() == MAX_READ {
-            return Err(malformed());
+    while let Some(name) = reader.next_child()? {
+        if name != "Tag" || pairs.len() == MAX_PARSED_TAGS {
+            return Err(malformed_xml());
         }
         pairs.push(read_tag(reader)?);
     }
     Ok(pairs)
 }
 
-pub(super) fn read_tag(reader: &mut Reader<'_>) -> Result<(String, String), S3Error> {
+pub(super) fn read_tag(reader: &mut XmlReader<'_>) -> Result<(String, String), S3Error> {
     let (mut key, mut value) = (None, None);
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "Key" => once(&mut key, reader.text()?)?,
-            "Value" => once(&mut value, reader.text()?)?,
-            _ => return Err(malformed()),
+            "Key" => set_once(&mut key, reader.read_text()?)?,
+            "Value" => set_once(&mut value, reader.read_text()?)?,
+            _ => return Err(malformed_xml()),
         }
     }
-    key.zip(value).ok_or_else(malformed)
+    key.zip(value).ok_or_else(malformed_xml)
 }
 
 /// Builds the GetObjectTagging or GetBucketTagging response.
-pub fn write_tagging(tags: &Tags) -> Document {
-    write_within(Document::new("Tagging"), "TagSet", tags)
+pub fn write_tagging(tags: &TagSet) -> XmlDocument {
+    write_tag_list(XmlDocument::new("Tagging"), "TagSet", tags)
 }
 
 /// Builds the ListTagsForResource response.
-pub fn write_resource_tags(tags: &Tags) -> Document {
-    write_within(Document::within("ListTagsForResourceResult", CONTROL_NAMESPACE), "Tags", tags)
+pub fn write_resource_tags(tags: &TagSet) -> XmlDocument {
+    write_tag_list(XmlDocument::with_namespace("ListTagsForResourceResult", CONTROL_NAMESPACE), "Tags", tags)
 }
 
-fn write_within(mut document: Document, list: &'static str, tags: &Tags) -> Document {
-    document.open(list);
+fn write_tag_list(mut document: XmlDocument, list_element: &'static str, tags: &TagSet) -> XmlDocument {
+    document.open(list_element);
     for (key, value) in tags.iter() {
         document.open("Tag").text("Key", key).text("Value", value).close();
     }
@@ -90,9 +90,9 @@ mod tests {
     use super::*;
     use crate::error::Code;
 
-    fn read(tags: &str) -> Result<Tags, Code> {
+    fn read(tags: &str) -> Result<TagSet, Code> {
         let document = format!("<Tagging><TagSet>{tags}</TagSet></Tagging>");
-        read_tagging(document.as_bytes(), Of::Object).map_err(|error| error.code)
+        read_tagging(document.as_bytes(), TaggedResource::Object).map_err(|error| error.code)
     }
 
     #[test]
@@ -100,7 +100,7 @@ mod tests {
         let tags = read("<Tag><Key>b</Key><Value>x y</Value></Tag><Tag><Key>a</Key><Value/></Tag>").unwrap();
         assert_eq!(tags.iter().collect::<Vec<_>>(), [("a", ""), ("b", "x y")]);
         let document = write_tagging(&tags).finish();
-        assert_eq!(read_tagging(document.as_bytes(), Of::Object).unwrap(), tags);
+        assert_eq!(read_tagging(document.as_bytes(), TaggedResource::Object).unwrap(), tags);
         assert!(read("").unwrap().is_empty());
     }
 
@@ -111,6 +111,6 @@ mod tests {
         }
         let twice = "<Tag><Key>a</Key><Value/></Tag>".repeat(2);
         assert_eq!(read(&twice), Err(Code::InvalidTag));
-        assert!(read_tagging(b"<Tagging/>", Of::Bucket).is_err());
+        assert!(read_tagging(b"<Tagging/>", TaggedResource::Bucket).is_err());
     }
 }

@@ -1,119 +1,123 @@
 //! Reads and writes a bucket's website configuration.
 
-use super::input::once;
-use super::position::too_many;
-use super::read::malformed;
-use super::{Document, Reader, trim};
+use super::input::set_once;
+use super::position::too_many_elements_error;
+use super::read::malformed_xml;
+use super::{XmlDocument, XmlReader, trim_xml_whitespace};
 use crate::error::S3Error;
-use crate::website::{MAX_RULES, Redirect, Rule, Website};
+use crate::website::{MAX_ROUTING_RULES, RoutingRule, WebsiteConfiguration, WebsiteRedirect};
 
 /// Parses and validates the body of PutBucketWebsite.
 ///
 /// # Errors
-/// `MalformedXML`, or the errors of [`Website::check`].
-pub fn read_website(document: &[u8]) -> Result<Website, S3Error> {
-    Reader::of_setting(document, "WebsiteConfiguration")?.read(|reader| {
-        let (mut all, mut index, mut error, mut rules) = (None, None, None, None);
-        while let Some(name) = reader.child()? {
+/// `MalformedXML`, or the errors of [`WebsiteConfiguration::validate`].
+pub fn read_website(document: &[u8]) -> Result<WebsiteConfiguration, S3Error> {
+    XmlReader::for_setting(document, "WebsiteConfiguration")?.parse_with(|reader| {
+        let (mut global_redirect, mut index, mut error, mut rules) = (None, None, None, None);
+        while let Some(name) = reader.next_child()? {
             match name.as_str() {
-                "RedirectAllRequestsTo" => once(&mut all, read_redirect(reader, &["HostName", "Protocol"])?)?,
-                "IndexDocument" => once(&mut index, read_only(reader, "Suffix")?)?,
-                "ErrorDocument" => once(&mut error, read_only(reader, "Key")?)?,
-                "RoutingRules" => once(&mut rules, read_rules(reader)?)?,
-                _ => return Err(malformed()),
+                "RedirectAllRequestsTo" => {
+                    set_once(&mut global_redirect, read_redirect(reader, &["HostName", "Protocol"])?)?
+                }
+                "IndexDocument" => set_once(&mut index, read_single_child(reader, "Suffix")?)?,
+                "ErrorDocument" => set_once(&mut error, read_single_child(reader, "Key")?)?,
+                "RoutingRules" => set_once(&mut rules, read_rules(reader)?)?,
+                _ => return Err(malformed_xml()),
             }
         }
-        reader.end()?;
-        if all.as_ref().is_some_and(|all: &Redirect| all.host.is_none()) || all.is_none() && index.is_none() {
-            return Err(malformed());
+        reader.expect_end()?;
+        if global_redirect.as_ref().is_some_and(|global_redirect: &WebsiteRedirect| global_redirect.host.is_none())
+            || global_redirect.is_none() && index.is_none()
+        {
+            return Err(malformed_xml());
         }
         let (index, rules) = (index.unwrap_or_default(), rules.unwrap_or_default());
-        let website = Website { redirect_all: all, index, error, rules };
-        website.check()?;
+        let website = WebsiteConfiguration { redirect_all: global_redirect, index, error, rules };
+        website.validate()?;
         Ok(website)
     })
 }
 
-/// Reads the current element, which must have exactly one child, named `wanted`. Returns the child's non-empty text.
-fn read_only(reader: &mut Reader<'_>, wanted: &str) -> Result<String, S3Error> {
-    let mut found = None;
-    while let Some(name) = reader.child()? {
-        if name != wanted {
-            return Err(malformed());
+/// Reads the current element, which must have exactly one child, named `child_name`. Returns the child's non-empty text.
+fn read_single_child(reader: &mut XmlReader<'_>, child_name: &str) -> Result<String, S3Error> {
+    let mut text_value = None;
+    while let Some(name) = reader.next_child()? {
+        if name != child_name {
+            return Err(malformed_xml());
         }
-        once(&mut found, reader.text()?)?;
+        set_once(&mut text_value, reader.read_text()?)?;
     }
-    found.filter(|text: &String| !text.is_empty()).ok_or_else(malformed)
+    text_value.filter(|text: &String| !text.is_empty()).ok_or_else(malformed_xml)
 }
 
-fn read_rules(reader: &mut Reader<'_>) -> Result<Vec<Rule>, S3Error> {
+fn read_rules(reader: &mut XmlReader<'_>) -> Result<Vec<RoutingRule>, S3Error> {
     let mut rules = Vec::new();
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         if name != "RoutingRule" {
-            return Err(malformed());
+            return Err(malformed_xml());
         }
-        if rules.len() == MAX_RULES {
-            return Err(too_many("RoutingRule", MAX_RULES));
+        if rules.len() == MAX_ROUTING_RULES {
+            return Err(too_many_elements_error("RoutingRule", MAX_ROUTING_RULES));
         }
         let (mut condition, mut redirect) = (None, None);
-        while let Some(name) = reader.child()? {
+        while let Some(name) = reader.next_child()? {
             match name.as_str() {
-                "Condition" => once(&mut condition, read_condition(reader)?)?,
+                "Condition" => set_once(&mut condition, read_condition(reader)?)?,
                 "Redirect" => {
-                    const ALL: [&str; 5] =
+                    const REDIRECT_ELEMENTS: [&str; 5] =
                         ["HostName", "Protocol", "HttpRedirectCode", "ReplaceKeyPrefixWith", "ReplaceKeyWith"];
-                    once(&mut redirect, read_redirect(reader, &ALL)?)?;
+                    set_once(&mut redirect, read_redirect(reader, &REDIRECT_ELEMENTS)?)?;
                 }
-                _ => return Err(malformed()),
+                _ => return Err(malformed_xml()),
             }
         }
         let (start, error) = condition.unwrap_or_default();
-        let redirect = redirect.filter(|redirect| *redirect != Redirect::default()).ok_or_else(malformed)?;
-        rules.push(Rule { start, error, redirect });
+        let redirect = redirect.filter(|redirect| *redirect != WebsiteRedirect::default()).ok_or_else(malformed_xml)?;
+        rules.push(RoutingRule { start, error, redirect });
     }
-    if rules.is_empty() { Err(malformed()) } else { Ok(rules) }
+    if rules.is_empty() { Err(malformed_xml()) } else { Ok(rules) }
 }
 
 /// Reads a routing rule's condition: the key prefix and the HTTP error code.
-fn read_condition(reader: &mut Reader<'_>) -> Result<(Option<String>, Option<u16>), S3Error> {
+fn read_condition(reader: &mut XmlReader<'_>) -> Result<(Option<String>, Option<u16>), S3Error> {
     let (mut start, mut error) = (None, None);
-    while let Some(name) = reader.child()? {
+    while let Some(name) = reader.next_child()? {
         match name.as_str() {
-            "KeyPrefixEquals" => once(&mut start, reader.text()?)?,
-            "HttpErrorCodeReturnedEquals" => once(&mut error, number(&reader.text()?)?)?,
-            _ => return Err(malformed()),
+            "KeyPrefixEquals" => set_once(&mut start, reader.read_text()?)?,
+            "HttpErrorCodeReturnedEquals" => set_once(&mut error, parse_status_code(&reader.read_text()?)?)?,
+            _ => return Err(malformed_xml()),
         }
     }
-    if start.is_none() && error.is_none() { Err(malformed()) } else { Ok((start, error)) }
+    if start.is_none() && error.is_none() { Err(malformed_xml()) } else { Ok((start, error)) }
 }
 
 /// Reads a redirect, allowing only the children in `elements`.
-fn read_redirect(reader: &mut Reader<'_>, elements: &[&str]) -> Result<Redirect, S3Error> {
-    let mut redirect = Redirect::default();
-    while let Some(name) = reader.child()? {
-        let text = reader.text()?;
+fn read_redirect(reader: &mut XmlReader<'_>, elements: &[&str]) -> Result<WebsiteRedirect, S3Error> {
+    let mut redirect = WebsiteRedirect::default();
+    while let Some(name) = reader.next_child()? {
+        let text = reader.read_text()?;
         match name.as_str() {
-            other if !elements.contains(&other) => return Err(malformed()),
-            "HostName" => once(&mut redirect.host, text)?,
-            "Protocol" => once(&mut redirect.protocol, text)?,
-            "HttpRedirectCode" => once(&mut redirect.status, number(&text)?)?,
-            "ReplaceKeyPrefixWith" => once(&mut redirect.key_start, text)?,
-            _ => once(&mut redirect.key, text)?,
+            other if !elements.contains(&other) => return Err(malformed_xml()),
+            "HostName" => set_once(&mut redirect.host, text)?,
+            "Protocol" => set_once(&mut redirect.protocol, text)?,
+            "HttpRedirectCode" => set_once(&mut redirect.status, parse_status_code(&text)?)?,
+            "ReplaceKeyPrefixWith" => set_once(&mut redirect.key_start, text)?,
+            _ => set_once(&mut redirect.key, text)?,
         }
     }
     Ok(redirect)
 }
 
-fn number(text: &str) -> Result<u16, S3Error> {
-    trim(text).parse().map_err(|_| malformed())
+fn parse_status_code(text: &str) -> Result<u16, S3Error> {
+    trim_xml_whitespace(text).parse().map_err(|_| malformed_xml())
 }
 
 /// Builds the GetBucketWebsite response.
-pub fn write_website(website: &Website) -> Document {
-    let mut document = Document::new("WebsiteConfiguration");
-    if let Some(all) = &website.redirect_all {
+pub fn write_website(website: &WebsiteConfiguration) -> XmlDocument {
+    let mut document = XmlDocument::new("WebsiteConfiguration");
+    if let Some(global_redirect) = &website.redirect_all {
         document.open("RedirectAllRequestsTo");
-        write_redirect(&mut document, all);
+        write_redirect(&mut document, global_redirect);
         return document;
     }
     document.open("IndexDocument").text("Suffix", &website.index).close();
@@ -122,7 +126,7 @@ pub fn write_website(website: &Website) -> Document {
     }
     if !website.rules.is_empty() {
         document.open("RoutingRules");
-        for Rule { start, error, redirect } in &website.rules {
+        for RoutingRule { start, error, redirect } in &website.rules {
             document.open("RoutingRule");
             if start.is_some() || error.is_some() {
                 document.open("Condition").text_opt("KeyPrefixEquals", start.as_deref());
@@ -138,7 +142,7 @@ pub fn write_website(website: &Website) -> Document {
     document
 }
 
-fn write_redirect(document: &mut Document, redirect: &Redirect) {
+fn write_redirect(document: &mut XmlDocument, redirect: &WebsiteRedirect) {
     let status = redirect.status.map(|status| status.to_string());
     document
         .text_opt("HostName", redirect.host.as_deref())
@@ -154,8 +158,8 @@ mod tests {
     use super::*;
     use crate::error::Code;
 
-    fn read(inside: &str) -> Result<Website, Code> {
-        let document = format!("<WebsiteConfiguration>{inside}</WebsiteConfiguration>");
+    fn read(content: &str) -> Result<WebsiteConfiguration, Code> {
+        let document = format!("<WebsiteConfiguration>{content}</WebsiteConfiguration>");
         read_website(document.as_bytes()).map_err(|error| error.code)
     }
 
@@ -166,9 +170,9 @@ mod tests {
             <HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals></Condition><Redirect><HostName>h</HostName>\
             <Protocol>https</Protocol><HttpRedirectCode>302</HttpRedirectCode><ReplaceKeyWith/></Redirect></RoutingRule>\
             <RoutingRule><Redirect><ReplaceKeyPrefixWith>b/</ReplaceKeyPrefixWith></Redirect></RoutingRule></RoutingRules>";
-        let all = "<RedirectAllRequestsTo><HostName>h</HostName></RedirectAllRequestsTo>";
-        for inside in [rules, all] {
-            let website = read(inside).unwrap();
+        let global_redirect = "<RedirectAllRequestsTo><HostName>h</HostName></RedirectAllRequestsTo>";
+        for content in [rules, global_redirect] {
+            let website = read(content).unwrap();
             assert_eq!(read_website(write_website(&website).finish().as_bytes()).unwrap(), website);
         }
         assert_eq!(read(rules).unwrap().rules[0].redirect.key.as_deref(), Some(""));
@@ -177,7 +181,7 @@ mod tests {
     #[test]
     fn missing_or_unknown_elements_are_malformed() {
         const INDEX: &str = "<IndexDocument><Suffix>i</Suffix></IndexDocument>";
-        for inside in [
+        for content in [
             String::new(),
             "<ErrorDocument><Key>e</Key></ErrorDocument>".to_owned(),
             "<RedirectAllRequestsTo><Protocol>http</Protocol></RedirectAllRequestsTo>".to_owned(),
@@ -188,7 +192,7 @@ mod tests {
             format!("{INDEX}<RoutingRules><RoutingRule><Redirect/></RoutingRule></RoutingRules>"),
             format!("{INDEX}<Other/>"),
         ] {
-            assert_eq!(read(&inside), Err(Code::MalformedXML), "{inside}");
+            assert_eq!(read(&content), Err(Code::MalformedXML), "{content}");
         }
         assert_eq!(read("<IndexDocument><Suffix>a/b</Suffix></IndexDocument>"), Err(Code::InvalidArgument));
     }

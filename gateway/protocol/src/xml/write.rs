@@ -14,7 +14,7 @@ use crate::error::S3Error;
 use crate::url_encoding::URL_ENCODED;
 
 /// The XML declaration that starts every document.
-pub const PROLOG: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+pub const XML_PROLOG: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 
 /// The XML namespace of S3 responses.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
@@ -24,13 +24,13 @@ pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/xml"
 
 /// An XML document that is being written. Element names are trusted, texts are escaped.
 #[derive(Debug)]
-pub struct Document {
+pub struct XmlDocument {
     /// The output so far, which is always UTF-8. It is kept as bytes so that digits can be appended without validation.
     out: Vec<u8>,
-    open: Vec<&'static str>,
+    open_elements: Vec<&'static str>,
 }
 
-impl Document {
+impl XmlDocument {
     /// Starts an S3 response, with its root element in S3's namespace.
     #[inline]
     pub fn new(root: &'static str) -> Self {
@@ -39,83 +39,83 @@ impl Document {
 
     /// Starts an S3 response, as [`Self::new`] does, in a buffer of `capacity` bytes.
     pub fn with_capacity(root: &'static str, capacity: usize) -> Self {
-        let mut document = Self { out: Vec::with_capacity(capacity), open: Vec::with_capacity(8) };
-        document.out.extend_from_slice(PROLOG.as_bytes());
-        document.open_with(root, &[("xmlns", NAMESPACE)]);
+        let mut document = Self { out: Vec::with_capacity(capacity), open_elements: Vec::with_capacity(8) };
+        document.out.extend_from_slice(XML_PROLOG.as_bytes());
+        document.open_with_attributes(root, &[("xmlns", NAMESPACE)]);
         document
     }
 
     /// Starts a document whose root element is in `namespace` instead of S3's.
-    pub fn within(root: &'static str, namespace: &str) -> Self {
-        let mut document = Self { out: Vec::with_capacity(512), open: Vec::with_capacity(8) };
-        document.out.extend_from_slice(PROLOG.as_bytes());
-        document.open_with(root, &[("xmlns", namespace)]);
+    pub fn with_namespace(root: &'static str, namespace: &str) -> Self {
+        let mut document = Self { out: Vec::with_capacity(512), open_elements: Vec::with_capacity(8) };
+        document.out.extend_from_slice(XML_PROLOG.as_bytes());
+        document.open_with_attributes(root, &[("xmlns", namespace)]);
         document
     }
 
     /// Starts a document whose root element has no namespace.
-    pub fn plain(root: &'static str) -> Self {
-        let mut document = Self { out: Vec::with_capacity(512), open: Vec::with_capacity(8) };
-        document.out.extend_from_slice(PROLOG.as_bytes());
+    pub fn without_namespace(root: &'static str) -> Self {
+        let mut document = Self { out: Vec::with_capacity(512), open_elements: Vec::with_capacity(8) };
+        document.out.extend_from_slice(XML_PROLOG.as_bytes());
         document.open(root);
         document
     }
 
-    /// Writes `<name>`. [`Document::close`] ends the element.
+    /// Writes `<name>`. [`XmlDocument::close`] ends the element.
     #[inline(always)]
     pub fn open(&mut self, name: &'static str) -> &mut Self {
-        self.start(name);
-        self.open.push(name);
+        self.write_start_tag(name);
+        self.open_elements.push(name);
         self
     }
 
-    /// Writes `<name attribute="value">`. [`Document::close`] ends the element.
-    pub fn open_with(&mut self, name: &'static str, attributes: &[(&'static str, &str)]) -> &mut Self {
+    /// Writes `<name attribute="value">`. [`XmlDocument::close`] ends the element.
+    pub fn open_with_attributes(&mut self, name: &'static str, attributes: &[(&'static str, &str)]) -> &mut Self {
         self.out.push(b'<');
         self.out.extend_from_slice(name.as_bytes());
         for (attribute, value) in attributes {
             self.out.push(b' ');
             self.out.extend_from_slice(attribute.as_bytes());
             self.out.extend_from_slice(b"=\"");
-            escape(&mut self.out, value);
+            write_escaped(&mut self.out, value);
             self.out.push(b'"');
         }
         self.out.push(b'>');
-        self.open.push(name);
+        self.open_elements.push(name);
         self
     }
 
     /// Ends the element that was opened last.
     pub fn close(&mut self) -> &mut Self {
-        if let Some(name) = self.open.pop() {
-            self.end(name);
+        if let Some(name) = self.open_elements.pop() {
+            self.write_end_tag(name);
         }
         self
     }
 
     /// Writes `<name>value</name>`, escaping `value`.
     pub fn text(&mut self, name: &'static str, value: &str) -> &mut Self {
-        self.start(name);
-        escape(&mut self.out, value);
-        self.end(name);
+        self.write_start_tag(name);
+        write_escaped(&mut self.out, value);
+        self.write_end_tag(name);
         self
     }
 
     /// Writes `<name>value</name>` for an untrusted name. Writes nothing if XML cannot represent the name or the value.
-    pub fn named(&mut self, name: &str, value: &str) -> &mut Self {
+    pub fn text_with_untrusted_name(&mut self, name: &str, value: &str) -> &mut Self {
         let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        if is_name && super::can_carry(value) {
-            self.start(name);
-            escape(&mut self.out, value);
-            self.end(name);
+        if is_name && super::is_xml_representable(value) {
+            self.write_start_tag(name);
+            write_escaped(&mut self.out, value);
+            self.write_end_tag(name);
         }
         self
     }
 
     /// Writes text directly into the current element.
-    pub fn content(&mut self, value: &str) -> &mut Self {
-        escape(&mut self.out, value);
+    pub fn write_text(&mut self, value: &str) -> &mut Self {
+        write_escaped(&mut self.out, value);
         self
     }
 
@@ -129,36 +129,36 @@ impl Document {
 
     /// Writes `<name>value</name>` for any `Display` value.
     pub fn display(&mut self, name: &'static str, value: impl fmt::Display) -> &mut Self {
-        self.start(name);
+        self.write_start_tag(name);
         // Writing into memory does not fail.
-        let _ = write!(Escaped(&mut self.out), "{value}");
-        self.end(name);
+        let _ = write!(EscapingWriter(&mut self.out), "{value}");
+        self.write_end_tag(name);
         self
     }
 
-    /// Writes `<name>word</name>` without escaping. `word` must be a trusted constant, such as a storage class.
+    /// Writes `<name>word</name>` without escaping. `static_text` must be a trusted constant, such as a storage class.
     #[inline(always)]
-    pub fn word(&mut self, name: &'static str, word: &'static str) -> &mut Self {
+    pub fn static_text(&mut self, name: &'static str, word: &'static str) -> &mut Self {
         debug_assert!(is_plain(word));
-        self.verbatim(name, word.as_bytes())
+        self.raw_element(name, word.as_bytes())
     }
 
     /// Writes `<name>number</name>`, in decimal.
     #[inline(always)]
     pub fn number(&mut self, name: &'static str, number: u64) -> &mut Self {
-        self.verbatim(name, itoa::Buffer::new().format(number).as_bytes())
+        self.raw_element(name, itoa::Buffer::new().format(number).as_bytes())
     }
 
     /// Writes `<name>id</name>`, in 32 lower-case hexadecimal digits.
     #[inline(always)]
-    pub fn id(&mut self, name: &'static str, id: [u8; 16]) -> &mut Self {
-        self.verbatim(name, hex_digits(id).as_flattened())
+    pub fn hex_id(&mut self, name: &'static str, id: [u8; 16]) -> &mut Self {
+        self.raw_element(name, hex_digits(id).as_flattened())
     }
 
     /// Writes `<name>"etag"</name>`. The quotes are part of the text.
     #[inline(always)]
     pub fn etag(&mut self, name: &'static str, etag: ETag) -> &mut Self {
-        self.start(name);
+        self.write_start_tag(name);
         self.out.extend_from_slice(b"&quot;");
         self.out.extend_from_slice(hex_digits(etag.md5).as_flattened());
         if let Some(count) = etag.parts {
@@ -166,23 +166,23 @@ impl Document {
             self.out.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
         }
         self.out.extend_from_slice(b"&quot;");
-        self.end(name);
+        self.write_end_tag(name);
         self
     }
 
     /// Writes `<name>value</name>`, percent-encoding `value` as `encoding` specifies.
     #[inline(always)]
-    pub fn encoded(&mut self, name: &'static str, value: &str, encoding: Encoding) -> &mut Self {
-        self.start(name);
-        encode(&mut self.out, value, encoding);
-        self.end(name);
+    pub fn encoded_text(&mut self, name: &'static str, value: &str, encoding: KeyEncoding) -> &mut Self {
+        self.write_start_tag(name);
+        write_encoded(&mut self.out, value, encoding);
+        self.write_end_tag(name);
         self
     }
 
     /// Writes an element with a time such as `2006-02-03T16:45:09.000Z`.
     #[inline(always)]
     pub fn time(&mut self, name: &'static str, at_ms: u64) -> &mut Self {
-        self.verbatim(name, &super::time::iso_8601_ascii(at_ms))
+        self.raw_element(name, &super::time::iso_8601_ascii(at_ms))
     }
 
     /// Closes all open elements and returns the whole document.
@@ -194,50 +194,50 @@ impl Document {
     /// Returns the document without its prolog, for a response whose prolog has already been sent.
     pub fn finish_without_prolog(self) -> String {
         let mut out = self.finish();
-        out.drain(..PROLOG.len());
+        out.drain(..XML_PROLOG.len());
         out
     }
 
     /// Returns a 200 response with the document as its body.
-    pub fn reply(self) -> Response<Body> {
+    pub fn into_response(self) -> Response<Body> {
         let mut response = Response::new(Body::from(self.into_bytes()));
         response.headers_mut().insert(header::CONTENT_TYPE, CONTENT_TYPE);
         response
     }
 
     fn into_bytes(mut self) -> Vec<u8> {
-        while !self.open.is_empty() {
+        while !self.open_elements.is_empty() {
             self.close();
         }
         self.out
     }
 
     #[inline(always)]
-    fn verbatim(&mut self, name: &str, text: &[u8]) -> &mut Self {
-        self.start(name);
+    fn raw_element(&mut self, name: &str, text: &[u8]) -> &mut Self {
+        self.write_start_tag(name);
         self.out.extend_from_slice(text);
-        self.end(name);
+        self.write_end_tag(name);
         self
     }
 
     #[inline(always)]
-    fn start(&mut self, name: &str) {
+    fn write_start_tag(&mut self, name: &str) {
         self.out.push(b'<');
         self.out.extend_from_slice(name.as_bytes());
         self.out.push(b'>');
     }
 
     #[inline(always)]
-    fn end(&mut self, name: &str) {
+    fn write_end_tag(&mut self, name: &str) {
         self.out.extend_from_slice(b"</");
         self.out.extend_from_slice(name.as_bytes());
         self.out.push(b'>');
     }
 }
 
-/// Builds S3's XML error document for `error`.
-pub fn error(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -> Document {
-    let mut document = Document::plain("Error");
+/// Builds S3's XML error document for `error_document`.
+pub fn error_document(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -> XmlDocument {
+    let mut document = XmlDocument::without_namespace("Error");
     document.text("Code", error.code.as_str()).text("Message", error.message());
     for (name, value) in &error.details {
         document.text(name, value);
@@ -246,16 +246,18 @@ pub fn error(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -
     document
 }
 
-fn encode(out: &mut Vec<u8>, value: &str, encoding: Encoding) {
+fn write_encoded(out: &mut Vec<u8>, value: &str, encoding: KeyEncoding) {
     match encoding {
-        Encoding::Plain => escape(out, value),
+        KeyEncoding::Plain => write_escaped(out, value),
         // Percent-encoded output never needs XML escaping.
-        Encoding::Url => utf8_percent_encode(value, URL_ENCODED).for_each(|run| out.extend_from_slice(run.as_bytes())),
-        Encoding::Least => {
+        KeyEncoding::Url => {
+            utf8_percent_encode(value, URL_ENCODED).for_each(|run| out.extend_from_slice(run.as_bytes()))
+        }
+        KeyEncoding::Least => {
             for piece in value.split_inclusive(is_ambiguous) {
                 let unambiguous = piece.trim_end_matches(is_ambiguous);
-                escape(out, unambiguous);
-                encode(out, &piece[unambiguous.len()..], Encoding::Url);
+                write_escaped(out, unambiguous);
+                write_encoded(out, &piece[unambiguous.len()..], KeyEncoding::Url);
             }
         }
     }
@@ -268,7 +270,7 @@ fn hex_digits(bytes: [u8; 16]) -> [[u8; 2]; 16] {
 
 /// How keys and prefixes are encoded in a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
+pub enum KeyEncoding {
     /// Not percent-encoded.
     Plain,
     /// Percent-encoded, as `encoding-type=url` asks for.
@@ -278,39 +280,39 @@ pub enum Encoding {
     Least,
 }
 
-/// Returns whether [`Encoding::Least`] encodes a character: XML forbids it, or a URL decoder would alter it.
+/// Returns whether [`KeyEncoding::Least`] encodes a character: XML forbids it, or a URL decoder would alter it.
 fn is_ambiguous(character: char) -> bool {
-    matches!(character, '%' | '+') || !is_of_xml(character)
+    matches!(character, '%' | '+') || !is_xml_char(character)
 }
 
-struct Escaped<'a>(&'a mut Vec<u8>);
+struct EscapingWriter<'a>(&'a mut Vec<u8>);
 
-impl Write for Escaped<'_> {
+impl Write for EscapingWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        escape(self.0, text);
+        write_escaped(self.0, text);
         Ok(())
     }
 }
 
 /// Returns whether XML 1.0 (section 2.2) allows all of these characters, directly or as references.
-pub fn can_carry(text: &str) -> bool {
-    is_plain(text) || text.chars().all(is_of_xml)
+pub fn is_xml_representable(text: &str) -> bool {
+    is_plain(text) || text.chars().all(is_xml_char)
 }
 
-fn is_of_xml(character: char) -> bool {
+fn is_xml_char(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
 
 /// Appends `text`, escaped so that it parses back unchanged. Characters that XML 1.0 forbids become U+FFFD. S3 writes a
 /// reference such as `&#x1;` instead, which makes parsers reject the whole document (API Reference, ListObjectsV2,
 /// `encoding-type`). Listings with such keys are percent-encoded, so no character of a key is replaced there.
-fn escape(out: &mut Vec<u8>, text: &str) {
+fn write_escaped(out: &mut Vec<u8>, text: &str) {
     if is_plain(text) { out.extend_from_slice(text.as_bytes()) } else { escape_by_character(out, text) }
 }
 
 /// Returns true if the bytes alone show that no character [`needs_escape`]. May return false for text that needs none.
 fn is_plain(text: &str) -> bool {
-    static SUSPECT: [bool; 256] = {
+    static MAY_NEED_ESCAPE: [bool; 256] = {
         let (mut table, mut byte) = ([false; 256], 0);
         while byte < table.len() {
             // U+FFFE and U+FFFF begin with 0xEF.
@@ -320,7 +322,7 @@ fn is_plain(text: &str) -> bool {
         table
     };
     // Nearly all texts are plain: stopping early would only cost a branch for each byte.
-    !text.bytes().fold(false, |found, byte| found | SUSPECT[usize::from(byte)])
+    !text.bytes().fold(false, |is_suspect, byte| is_suspect | MAY_NEED_ESCAPE[usize::from(byte)])
 }
 
 fn escape_by_character(out: &mut Vec<u8>, text: &str) {
@@ -334,7 +336,7 @@ fn escape_by_character(out: &mut Vec<u8>, text: &str) {
             Some('<') => out.extend_from_slice(b"&lt;"),
             Some('>') => out.extend_from_slice(b"&gt;"),
             Some('"') => out.extend_from_slice(b"&quot;"),
-            Some(control) if is_of_xml(control) => {
+            Some(control) if is_xml_char(control) => {
                 out.extend_from_slice(format!("&#x{:x};", u32::from(control)).as_bytes());
             }
             Some(_) => out.extend_from_slice("\u{fffd}".as_bytes()),
@@ -357,11 +359,11 @@ mod tests {
     use super::*;
     use crate::error::Code;
 
-    fn simply_encoded(character: char, encoding: Encoding) -> String {
+    fn reference_encoding(character: char, encoding: KeyEncoding) -> String {
         let is_encoded = match encoding {
-            Encoding::Plain => false,
-            Encoding::Url => !character.is_ascii_alphanumeric() && !"-_.*/".contains(character),
-            Encoding::Least => is_ambiguous(character),
+            KeyEncoding::Plain => false,
+            KeyEncoding::Url => !character.is_ascii_alphanumeric() && !"-_.*/".contains(character),
+            KeyEncoding::Least => is_ambiguous(character),
         };
         match character {
             _ if is_encoded => character.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect(),
@@ -370,7 +372,7 @@ mod tests {
             '>' => "&gt;".to_owned(),
             '"' => "&quot;".to_owned(),
             '\t' | '\n' | '\r' | '\u{7f}' => format!("&#x{:x};", u32::from(character)),
-            _ if is_of_xml(character) => character.to_string(),
+            _ if is_xml_char(character) => character.to_string(),
             _ => char::REPLACEMENT_CHARACTER.to_string(),
         }
     }
@@ -378,11 +380,11 @@ mod tests {
     proptest! {
         #[test]
         fn a_text_is_written_as_each_of_its_characters_is(text in "([a-z]{0,20}([\\x00-\\x7f]|.|\u{ffff})){0,4}") {
-            prop_assert_eq!(can_carry(&text), text.chars().all(is_of_xml));
-            for encoding in [Encoding::Plain, Encoding::Url, Encoding::Least] {
-                let simple: String = text.chars().map(|character| simply_encoded(character, encoding)).collect();
+            prop_assert_eq!(is_xml_representable(&text), text.chars().all(is_xml_char));
+            for encoding in [KeyEncoding::Plain, KeyEncoding::Url, KeyEncoding::Least] {
+                let simple: String = text.chars().map(|character| reference_encoding(character, encoding)).collect();
                 let mut out = Vec::new();
-                encode(&mut out, &text, encoding);
+                write_encoded(&mut out, &text, encoding);
                 prop_assert_eq!(String::from_utf8(out).unwrap(), simple);
             }
         }
@@ -390,8 +392,8 @@ mod tests {
         #[test]
         fn numbers_ids_and_etags_are_written_as_they_are_displayed(number: u64, md5: [u8; 16], parts: Option<u16>) {
             let (etag, id) = (ETag { md5, parts }, cairn_storage_base::types::UserId(md5));
-            let (mut fast, mut simple) = (Document::plain("R"), Document::plain("R"));
-            fast.number("N", number).id("I", id.0).etag("E", etag).word("W", "A_1");
+            let (mut fast, mut simple) = (XmlDocument::without_namespace("R"), XmlDocument::without_namespace("R"));
+            fast.number("N", number).hex_id("I", id.0).etag("E", etag).static_text("W", "A_1");
             simple.display("N", number).display("I", id).text("E", &format!("\"{etag}\"")).text("W", "A_1");
             prop_assert_eq!(fast.finish(), simple.finish());
         }
@@ -399,27 +401,27 @@ mod tests {
 
     #[test]
     fn no_character_to_escape_is_taken_for_plain() {
-        for special in ('\0'..=char::MAX).filter(|character| needs_escape(*character) || !is_of_xml(*character)) {
+        for special in ('\0'..=char::MAX).filter(|character| needs_escape(*character) || !is_xml_char(*character)) {
             assert!(!is_plain(&format!("a{special}b")), "{special:?}");
         }
         assert!(is_plain("a b/é"));
     }
 
     #[test]
-    fn the_least_encoding_leaves_what_is_unambiguous() {
-        let mut document = Document::plain("R");
-        document.encoded("K", "a b/é&%41+\u{1}\u{ffff}c", Encoding::Least);
-        assert_eq!(document.finish(), format!("{PROLOG}<R><K>a b/é&amp;%2541%2B%01%EF%BF%BFc</K></R>"));
+    fn minimal_encoding_leaves_unambiguous_characters_unchanged() {
+        let mut document = XmlDocument::without_namespace("R");
+        document.encoded_text("K", "a b/é&%41+\u{1}\u{ffff}c", KeyEncoding::Least);
+        assert_eq!(document.finish(), format!("{XML_PROLOG}<R><K>a b/é&amp;%2541%2B%01%EF%BF%BFc</K></R>"));
     }
 
     #[test]
     fn texts_are_escaped_and_elements_end_in_order() {
-        let mut document = Document::plain("Root");
+        let mut document = XmlDocument::without_namespace("Root");
         document.open("Inner").text("Key", "a<b>&\"c\"\r\u{1}\u{ffff}é").close().display("Size", 7);
         assert_eq!(
             document.finish(),
             format!(
-                "{PROLOG}<Root><Inner><Key>a&lt;b&gt;&amp;&quot;c&quot;&#xd;\u{fffd}\u{fffd}é</Key></Inner>\
+                "{XML_PROLOG}<Root><Inner><Key>a&lt;b&gt;&amp;&quot;c&quot;&#xd;\u{fffd}\u{fffd}é</Key></Inner>\
                  <Size>7</Size></Root>"
             )
         );
@@ -427,25 +429,26 @@ mod tests {
 
     #[test]
     fn open_elements_are_closed_at_the_end() {
-        let mut document = Document::new("A");
+        let mut document = XmlDocument::new("A");
         document.open("B").open("C");
         assert_eq!(document.finish_without_prolog(), format!("<A xmlns=\"{NAMESPACE}\"><B><C></C></B></A>"));
     }
 
     #[test]
     fn keys_are_percent_encoded_on_request_only() {
-        let mut document = Document::plain("R");
-        document.encoded("K", "a b+c/é<&\n*~", Encoding::Url).encoded("K", "a b", Encoding::Plain);
-        assert_eq!(document.finish(), format!("{PROLOG}<R><K>a%20b%2Bc/%C3%A9%3C%26%0A*%7E</K><K>a b</K></R>"));
+        let mut document = XmlDocument::without_namespace("R");
+        document.encoded_text("K", "a b+c/é<&\n*~", KeyEncoding::Url).encoded_text("K", "a b", KeyEncoding::Plain);
+        assert_eq!(document.finish(), format!("{XML_PROLOG}<R><K>a%20b%2Bc/%C3%A9%3C%26%0A*%7E</K><K>a b</K></R>"));
     }
 
     #[test]
     fn an_error_shows_code_message_details_and_request() {
-        let shown = error(&S3Error::new(Code::NoSuchKey).detail("Key", "a&b"), "/bucket/a&b", "ID", "HOST").finish();
+        let xml =
+            error_document(&S3Error::new(Code::NoSuchKey).detail("Key", "a&b"), "/bucket/a&b", "ID", "HOST").finish();
         assert_eq!(
-            shown,
+            xml,
             format!(
-                "{PROLOG}<Error><Code>NoSuchKey</Code><Message>The specified key does not exist.</Message>\
+                "{XML_PROLOG}<Error><Code>NoSuchKey</Code><Message>The specified key does not exist.</Message>\
                  <Key>a&amp;b</Key><Resource>/bucket/a&amp;b</Resource><RequestId>ID</RequestId>\
                  <HostId>HOST</HostId></Error>"
             )

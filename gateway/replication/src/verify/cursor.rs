@@ -3,21 +3,21 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_remote::list::{Version, take_lowest};
-use cairn_storage_api::meta::queries::Page;
+use cairn_gateway_remote::list::{RemoteVersion, take_lowest_key};
+use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::record::VersionRecord;
 use cairn_storage_base::types::VersionId;
 use serde::{Deserialize, Serialize};
 
-/// The first byte of an encoded [`Cursor`].
-const FORMAT: u8 = 1;
+/// The first byte of an encoded [`ComparisonCursor`].
+const CURSOR_FORMAT: u8 = 1;
 
 /// A key with one of its versions at the source, and at the target.
-pub(super) type Original = (String, Box<VersionRecord>);
-pub(super) type Replica = (String, Version);
+pub(super) type SourceEntry = (String, Box<VersionRecord>);
+pub(super) type TargetEntry = (String, RemoteVersion);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Cursor {
+pub(super) struct ComparisonCursor {
     /// A digest of the two buckets' identities and of the rules.
     pub(super) subject: [u8; 16],
     /// `Audit::skips`, and whether existing objects were being queued, before the first page.
@@ -34,14 +34,14 @@ pub(super) struct Cursor {
     pub(super) target: (String, Option<String>),
 }
 
-impl Cursor {
+impl ComparisonCursor {
     pub(super) fn encode(&self) -> String {
-        BASE64.encode(postcard::to_extend(self, vec![FORMAT]).unwrap_or_default())
+        BASE64.encode(postcard::to_extend(self, vec![CURSOR_FORMAT]).unwrap_or_default())
     }
 
     pub(super) fn decode(text: &str) -> Result<Self, S3Error> {
         let bytes = BASE64.decode(text).unwrap_or_default();
-        let cursor = bytes.strip_prefix(&[FORMAT]).and_then(|bytes| postcard::from_bytes(bytes).ok());
+        let cursor = bytes.strip_prefix(&[CURSOR_FORMAT]).and_then(|bytes| postcard::from_bytes(bytes).ok());
         cursor.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The cursor is not one that a comparison returned."))
     }
 
@@ -51,7 +51,7 @@ impl Cursor {
     }
 
     /// Moves past all versions of `key`.
-    pub(super) fn pass(&mut self, key: &str, is_at_target: bool) {
+    pub(super) fn advance_past(&mut self, key: &str, is_at_target: bool) {
         key.clone_into(&mut self.key);
         key.clone_into(&mut self.source.0);
         (self.is_partial, self.source.1) = (false, None);
@@ -63,24 +63,24 @@ impl Cursor {
 }
 
 /// Returns the last key of a page, if the next page may have more versions of it.
-pub(super) fn open_key<T>(page: &Page<(String, T)>) -> Option<&str> {
+pub(super) fn unfinished_key<T>(page: &ListingPage<(String, T)>) -> Option<&str> {
     page.entries.last().filter(|_| page.more).map(|(key, _)| key.as_str())
 }
 
 /// Returns the keys that both listings have reached, each with its versions on either side, newest first.
-pub(super) fn merge<'a>(
-    source: &'a Page<Original>,
-    target: &'a Page<Replica>,
-) -> Vec<(&'a str, &'a [Original], &'a [Replica])> {
-    fn by_key<T>(entries: &[(String, T)]) -> impl Iterator<Item = (&str, &[(String, T)])> {
+pub(super) fn merge_pages_by_key<'a>(
+    source: &'a ListingPage<SourceEntry>,
+    target: &'a ListingPage<TargetEntry>,
+) -> Vec<(&'a str, &'a [SourceEntry], &'a [TargetEntry])> {
+    fn group_by_key<T>(entries: &[(String, T)]) -> impl Iterator<Item = (&str, &[(String, T)])> {
         entries.chunk_by(|one, other| one.0 == other.0).map(|versions| (versions[0].0.as_str(), versions))
     }
-    let end = open_key(source).into_iter().chain(open_key(target)).min();
-    let (mut originals, mut replicas) = (by_key(&source.entries), by_key(&target.entries));
+    let end = unfinished_key(source).into_iter().chain(unfinished_key(target)).min();
+    let (mut originals, mut replicas) = (group_by_key(&source.entries), group_by_key(&target.entries));
     let (mut original, mut replica) = (None, None);
     let merged = std::iter::from_fn(|| {
         (original, replica) = (original.or_else(|| originals.next()), replica.or_else(|| replicas.next()));
-        take_lowest(&mut original, &mut replica)
+        take_lowest_key(&mut original, &mut replica)
     });
     merged.take_while(|(key, ..)| end.is_none_or(|end| *key <= end)).collect()
 }

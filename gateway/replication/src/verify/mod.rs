@@ -25,21 +25,23 @@ mod unordered;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep, Remedy};
-use cairn_gateway_core::replication::{Comparer, Mode, TargetState};
+use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep, DivergenceRemedy};
+use cairn_gateway_core::replication::{ComparisonMode, DestinationComparer, DestinationState};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::meta::record::DirectoryEntry;
-use cairn_storage_api::meta::replication::{Audit, Destination, MAX_ENTRIES, ReplicationCommand};
+use cairn_storage_api::meta::replication::{
+    MAX_QUEUE_ENTRIES, ReplicationAudit, ReplicationCommand, ReplicationDestination,
+};
 use cairn_storage_api::meta::{Command, commands, queries};
 use cairn_storage_base::types::{GroupId, now_ms};
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use self::cursor::Cursor;
-use self::finding::{Finding, Fix};
-use self::pair::Pair;
-use self::probe::{Check, Probes};
-use crate::route::Shared;
+use self::cursor::ComparisonCursor;
+use self::finding::{ReplicaFinding, ReplicaFix};
+use self::pair::ComparisonPair;
+use self::probe::{ProbeKind, TargetProbes};
+use crate::route::SenderContext;
 
 /// How many versions of each side a page reads. An unordered target may need further requests for each object.
 const ORDERED_PAGE_LEN: usize = 4_000;
@@ -49,31 +51,38 @@ const UNORDERED_PAGE_LEN: usize = 1_000;
 const CONCURRENT_PAGES: usize = 4;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(100);
 
-pub(crate) struct Verifier {
-    shared: Arc<Shared>,
-    pages: Semaphore,
-    probes: Probes,
-    approvals: Probes,
+pub(crate) struct ReplicaVerifier {
+    context: Arc<SenderContext>,
+    page_permits: Semaphore,
+    content_probes: TargetProbes,
+    approval_probes: TargetProbes,
 }
 
-impl Verifier {
+impl ReplicaVerifier {
     /// Offers a verifier to the admin API, for as long as the result is kept.
-    pub(crate) fn register(shared: &Arc<Shared>) -> Arc<dyn Comparer> {
-        let pages = Semaphore::new(CONCURRENT_PAGES);
-        let [probes, approvals] = [Check::Contents, Check::Approval].map(|check| Probes::new(shared.clone(), check));
-        let verifier: Arc<dyn Comparer> = Arc::new(Self { shared: shared.clone(), pages, probes, approvals });
-        shared.targets().set_comparer(&verifier);
+    pub(crate) fn register(context: &Arc<SenderContext>) -> Arc<dyn DestinationComparer> {
+        let page_permits = Semaphore::new(CONCURRENT_PAGES);
+        let [content_probes, approval_probes] =
+            [ProbeKind::Contents, ProbeKind::Approval].map(|check| TargetProbes::new(context.clone(), check));
+        let verifier: Arc<dyn DestinationComparer> =
+            Arc::new(Self { context: context.clone(), page_permits, content_probes, approval_probes });
+        context.targets().set_comparer(&verifier);
         verifier
     }
 
-    async fn page(&self, bucket: &DirectoryEntry, step: ComparisonStep, mode: Mode) -> Result<ComparisonPage, S3Error> {
-        let _permit = self.pages.acquire().await.map_err(|_| Code::ServiceUnavailable)?;
-        let resumed = step.cursor.as_deref().map(Cursor::decode).transpose()?;
-        let destination = Destination { target: step.target, bucket: step.destination };
-        let pair = Box::pin(Pair::open(&self.shared, bucket, destination)).await?;
+    async fn compare_page(
+        &self,
+        bucket: &DirectoryEntry,
+        step: ComparisonStep,
+        mode: ComparisonMode,
+    ) -> Result<ComparisonPage, S3Error> {
+        let _permit = self.page_permits.acquire().await.map_err(|_| Code::ServiceUnavailable)?;
+        let resumed = step.cursor.as_deref().map(ComparisonCursor::decode).transpose()?;
+        let destination = ReplicationDestination { target: step.target, bucket: step.destination };
+        let pair = Box::pin(ComparisonPair::open(&self.context, bucket, destination)).await?;
         let mut cursor = match resumed {
             Some(cursor) => cursor,
-            None => Box::pin(begin(&pair)).await?,
+            None => Box::pin(initial_cursor(&pair)).await?,
         };
         if cursor.subject != pair.fingerprint() {
             let problem = "The rules changed, or a bucket was replaced, during the comparison. Start it again.";
@@ -81,27 +90,30 @@ impl Verifier {
         }
 
         let limit = if pair.target_site.is_some() { ORDERED_PAGE_LEN } else { UNORDERED_PAGE_LEN };
-        let source = pair.list_source(&cursor, limit).await?;
-        let queued = pair.queued(&source.entries).await?;
-        let target = Box::pin(pair.list_target(&mut cursor, limit)).await?;
+        let source = pair.next_source_page(&cursor, limit).await?;
+        let queued = pair.find_queued_versions(&source.entries).await?;
+        let target = Box::pin(pair.next_target_page(&mut cursor, limit)).await?;
         let mut page = ComparisonPage { versioned: cursor.is_versioned, ..ComparisonPage::default() };
         let is_last = !source.more && !target.more;
-        let found = match pair.target_site {
+        let findings = match pair.target_site {
             Some(target_site) => {
-                let sides = ordered::Sides { rules: &pair.rules, site: pair.site, target_site, now_ms: now_ms() };
-                sides.compare(&source, &target, &mut cursor, &mut page)?
+                let sides =
+                    ordered::OrderedComparison { rules: &pair.rules, site: pair.site, target_site, now_ms: now_ms() };
+                sides.compare_pages(&source, &target, &mut cursor, &mut page)?
             }
-            None => Box::pin(unordered::compare(&pair, (&source, &target), &mut cursor, &mut page)).await?,
+            None => {
+                Box::pin(unordered::compare_current_objects(&pair, (&source, &target), &mut cursor, &mut page)).await?
+            }
         };
-        let suspected = found.len();
-        let found = Box::pin(confirm::confirm(&pair, found, &queued)).await?;
-        page.in_flight = (suspected - found.len()) as u64;
+        let suspected_count = findings.len();
+        let findings = Box::pin(confirm::confirm_findings(&pair, findings, &queued)).await?;
+        page.in_flight = (suspected_count - findings.len()) as u64;
         // The status shows a queued version until it is sent, so it is not recorded.
-        let lasting = found.iter().filter(|finding| finding.remedy != Remedy::Wait).count();
-        cursor.differences = cursor.differences.saturating_add(lasting as u64);
+        let lasting_count = findings.iter().filter(|finding| finding.remedy != DivergenceRemedy::Wait).count();
+        cursor.differences = cursor.differences.saturating_add(lasting_count as u64);
 
-        if let Mode::Resync { overwrite } = mode {
-            page.queued = Box::pin(mend(&pair, &found, overwrite)).await?;
+        if let ComparisonMode::Resync { overwrite } = mode {
+            page.queued = Box::pin(queue_fixes(&pair, &findings, overwrite)).await?;
         }
         if !is_last {
             page.next = Some(cursor.encode());
@@ -110,93 +122,103 @@ impl Verifier {
         } else if cursor.differences > 0 && pair.rules.all.iter().any(|rule| rule.paused) {
             // A paused queue offers no entries, so its versions cannot be told from lost ones.
             page.notes.push("The rule is paused, so these may be queued, and the result is not recorded.".to_owned());
-        } else if mode != Mode::DryRun {
-            Box::pin(record(&pair, &cursor)).await?;
-            self.probes.forget(bucket.id, &pair.rules.destination);
-            self.approvals.forget(bucket.id, &pair.rules.destination);
+        } else if mode != ComparisonMode::DryRun {
+            Box::pin(record_verification(&pair, &cursor)).await?;
+            self.content_probes.forget(bucket.id, &pair.rules.destination);
+            self.approval_probes.forget(bucket.id, &pair.rules.destination);
         }
-        page.differences = found.iter().map(Finding::render).collect();
+        page.differences = findings.iter().map(ReplicaFinding::to_difference).collect();
         Ok(page)
     }
 }
 
-impl Comparer for Verifier {
+impl DestinationComparer for ReplicaVerifier {
     fn compare<'a>(
         &'a self,
         bucket: &'a DirectoryEntry,
         step: ComparisonStep,
-        mode: Mode,
+        mode: ComparisonMode,
     ) -> BoxFuture<'a, Result<ComparisonPage, S3Error>> {
         Box::pin(async move {
             let problem = format!("The comparison with {} timed out. Check that the target responds.", step.target);
-            let page = tokio::time::timeout(PAGE_TIMEOUT, self.page(bucket, step, mode)).await;
+            let page = tokio::time::timeout(PAGE_TIMEOUT, self.compare_page(bucket, step, mode)).await;
             page.map_err(|_| S3Error::with(Code::RequestTimeout, problem))?
         })
     }
 
-    fn probe(&self, group: GroupId, bucket: &str, audit: &Audit, max_age: Duration) -> BoxFuture<'_, TargetState> {
-        Box::pin(self.probes.state(group, bucket.to_owned(), audit.clone(), max_age))
+    fn probe(
+        &self,
+        group: GroupId,
+        bucket: &str,
+        audit: &ReplicationAudit,
+        max_age: Duration,
+    ) -> BoxFuture<'_, DestinationState> {
+        Box::pin(self.content_probes.target_state(group, bucket.to_owned(), audit.clone(), max_age))
     }
 
     fn probe_approval(
         &self,
         group: GroupId,
         bucket: &str,
-        audit: &Audit,
+        audit: &ReplicationAudit,
         max_age: Duration,
-    ) -> BoxFuture<'_, TargetState> {
-        Box::pin(self.approvals.state(group, bucket.to_owned(), audit.clone(), max_age))
+    ) -> BoxFuture<'_, DestinationState> {
+        Box::pin(self.approval_probes.target_state(group, bucket.to_owned(), audit.clone(), max_age))
     }
 
     fn access_key(&self, target: &str) -> Option<String> {
-        let link = self.shared.links.iter().find(|link| link.target.name == target)?;
+        let link = self.context.links.iter().find(|link| link.target.name == target)?;
         Some(link.store.credentials().access_key.to_owned())
     }
 }
 
 /// Returns the cursor for the first page.
-async fn begin(pair: &Pair<'_>) -> Result<Cursor, S3Error> {
-    let (client, queue) = (&pair.shared.client, (pair.bucket.id, &pair.rules.destination));
+async fn initial_cursor(pair: &ComparisonPair<'_>) -> Result<ComparisonCursor, S3Error> {
+    let (client, queue) = (&pair.context.client, (pair.bucket.id, &pair.rules.destination));
     let audits = client.read(pair.group, queries::Audits {}).await?;
     let backlogs = client.read(pair.group, queries::Backlogs {}).await?;
-    Ok(Cursor {
+    Ok(ComparisonCursor {
         subject: pair.fingerprint(),
-        skips: audits.iter().find(|own| (own.bucket, &own.destination) == queue).map_or(0, |own| own.skips),
-        is_scanning: backlogs.iter().any(|own| (own.bucket, &own.destination) == queue && own.scanning),
+        skips: audits.iter().find(|row| (row.bucket, &row.destination) == queue).map_or(0, |row| row.skips),
+        is_scanning: backlogs.iter().any(|row| (row.bucket, &row.destination) == queue && row.scanning),
         // Cairn accepts replicas only into a versioned bucket.
         is_versioned: pair.target_site.is_some() || pair.is_target_versioned().await,
-        ..Cursor::default()
+        ..ComparisonCursor::default()
     })
 }
 
 /// Queues the versions that remove the differences, and returns their number.
-async fn mend(pair: &Pair<'_>, found: &[Finding<'_>], overwrite: bool) -> Result<u64, S3Error> {
+async fn queue_fixes(
+    pair: &ComparisonPair<'_>,
+    findings: &[ReplicaFinding<'_>],
+    overwrite: bool,
+) -> Result<u64, S3Error> {
     let (mut versions, mut conflicts) = (Vec::new(), Vec::new());
-    for finding in
-        found.iter().filter(|own| own.remedy == Remedy::Resend || overwrite && own.remedy == Remedy::Overwrite)
-    {
+    for finding in findings.iter().filter(|item| {
+        item.remedy == DivergenceRemedy::Resend || overwrite && item.remedy == DivergenceRemedy::Overwrite
+    }) {
         match finding.fix {
-            Fix::Resend(change) => {
-                versions.extend(finding.own.map(|own| (finding.key.to_owned(), own.version, change)))
+            ReplicaFix::Resend(change) => {
+                versions.extend(finding.original.map(|item| (finding.key.to_owned(), item.version, change)))
             }
-            Fix::Supersede(theirs) => conflicts.push(finding.conflict(theirs)),
+            ReplicaFix::Supersede(target_lineage) => conflicts.push(finding.to_conflict(target_lineage)),
         }
     }
-    let (client, bucket, owner) = (&pair.shared.client, pair.bucket.id, pair.bucket.owner);
+    let (client, bucket, owner) = (&pair.context.client, pair.bucket.id, pair.bucket.owner);
     let (destination, mut queued) = (|| pair.rules.destination.clone(), 0);
-    for some in conflicts.chunks(MAX_ENTRIES) {
-        let command = commands::Supersede { bucket, destination: destination(), owner, conflicts: some.to_vec() };
+    for batch in conflicts.chunks(MAX_QUEUE_ENTRIES) {
+        let command = commands::Supersede { bucket, destination: destination(), owner, conflicts: batch.to_vec() };
         queued += u64::from(client.submit(pair.group, command).await?.map_err(unexpected_rejection)?);
     }
-    for some in versions.chunks(MAX_ENTRIES) {
-        let command = commands::Resend { bucket, destination: destination(), versions: some.to_vec() };
+    for batch in versions.chunks(MAX_QUEUE_ENTRIES) {
+        let command = commands::Resend { bucket, destination: destination(), versions: batch.to_vec() };
         queued += u64::from(client.submit(pair.group, command).await?.map_err(unexpected_rejection)?);
     }
-    pair.shared.targets().wake(pair.group);
+    pair.context.targets().wake_sender(pair.group);
     Ok(queued)
 }
 
-async fn record(pair: &Pair<'_>, cursor: &Cursor) -> Result<(), S3Error> {
+async fn record_verification(pair: &ComparisonPair<'_>, cursor: &ComparisonCursor) -> Result<(), S3Error> {
     let command = ReplicationCommand::Verified {
         bucket: pair.bucket.id,
         destination: pair.rules.destination.clone(),
@@ -204,6 +226,6 @@ async fn record(pair: &Pair<'_>, cursor: &Cursor) -> Result<(), S3Error> {
         differences: cursor.differences,
         skips: cursor.skips,
     };
-    let result = pair.shared.client.submit(pair.group, Command::Replication(Box::new(command))).await?;
+    let result = pair.context.client.submit(pair.group, Command::Replication(Box::new(command))).await?;
     result.map(drop).map_err(unexpected_rejection)
 }

@@ -8,25 +8,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cairn_gateway_core::replication::TargetState;
+use cairn_gateway_core::replication::DestinationState;
 use cairn_gateway_protocol::error::unexpected_rejection;
 use cairn_gateway_protocol::lineage;
-use cairn_gateway_remote::{S3Request, Store, code_of, has_dot_segment, short_body, status_of};
+use cairn_gateway_remote::{RemoteRequest, RemoteStore, error_status, has_dot_segment, read_short_body, s3_error_code};
 use cairn_storage_api::meta::query::{ListFrom, VersionEntry};
 use cairn_storage_api::meta::record::VersionRecord;
-use cairn_storage_api::meta::replication::{Audit, Destination, ReplicationCommand, Status};
+use cairn_storage_api::meta::replication::{
+    ReplicationAudit, ReplicationCommand, ReplicationDestination, ReplicationStatus,
+};
 use cairn_storage_api::meta::{Command, queries};
-use cairn_storage_base::types::{BucketId, GroupId, Level};
+use cairn_storage_base::types::{BucketId, ClusterLevel, GroupId};
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use reqwest::Response;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::pair::{first_key_request, shortened, site_request};
-use super::rules::Rules;
-use crate::approval::{has_owner, is_approved};
-use crate::route::Shared;
+use super::pair::{first_key_request, sanitize_error, site_request};
+use super::rules::DestinationRules;
+use crate::approval::{is_destination_approved, is_destination_owned_by};
+use crate::route::SenderContext;
 
 /// How long after its start a status waits for a probe, and how long the probe may take.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -40,169 +42,196 @@ const SAMPLE_LEN: u32 = 1_000;
 
 /// The question that a set of probes answers.
 #[derive(Clone, Copy)]
-pub(super) enum Check {
+pub(super) enum ProbeKind {
     /// Whether the destination still has its objects.
     Contents,
     /// Whether the bucket may write to the destination.
     Approval,
 }
 
-pub(super) struct Probes {
-    check: Check,
-    shared: Arc<Shared>,
+pub(super) struct TargetProbes {
+    kind: ProbeKind,
+    context: Arc<SenderContext>,
     permits: HashMap<String, Arc<Semaphore>>,
-    latest: Mutex<HashMap<(BucketId, Destination), Probe>>,
+    latest: Mutex<HashMap<(BucketId, ReplicationDestination), ProbeHandle>>,
 }
 
 #[derive(Clone)]
-struct Probe {
+struct ProbeHandle {
     started: Instant,
     /// Holds the previous result until the probe ends, which closes the channel.
-    state: watch::Receiver<TargetState>,
+    state: watch::Receiver<DestinationState>,
 }
 
-impl Probe {
+impl ProbeHandle {
     fn is_current(&self, max_age: Duration) -> bool {
         self.state.has_changed().is_ok() || self.started.elapsed() < max_age
     }
 }
 
-impl Probes {
-    pub(super) fn new(shared: Arc<Shared>, check: Check) -> Self {
-        let names = shared.links.iter().map(|link| link.target.name.clone());
+impl TargetProbes {
+    pub(super) fn new(context: Arc<SenderContext>, kind: ProbeKind) -> Self {
+        let names = context.links.iter().map(|link| link.target.name.clone());
         let permits = names.map(|name| (name, Arc::new(Semaphore::new(CONCURRENT_PROBES)))).collect();
-        Self { check, shared, permits, latest: Mutex::default() }
+        Self { kind, context, permits, latest: Mutex::default() }
     }
 
-    pub(super) fn forget(&self, bucket: BucketId, destination: &Destination) {
+    pub(super) fn forget(&self, bucket: BucketId, destination: &ReplicationDestination) {
         self.latest.lock().remove(&(bucket, destination.clone()));
     }
 
     /// Returns the result of a probe that began at most `max_age` ago, or the previous result if that probe is slow.
-    pub(super) async fn state(&self, group: GroupId, bucket: String, audit: Audit, max_age: Duration) -> TargetState {
-        let Some(Probe { started, mut state }) = self.start(group, &bucket, audit, max_age) else {
-            return TargetState::Unchecked;
+    pub(super) async fn target_state(
+        &self,
+        group: GroupId,
+        bucket: String,
+        audit: ReplicationAudit,
+        max_age: Duration,
+    ) -> DestinationState {
+        let Some(ProbeHandle { started, mut state }) = self.get_or_start_probe(group, &bucket, audit, max_age) else {
+            return DestinationState::Unchecked;
         };
         let _ = timeout_at(started + STATUS_TIMEOUT, state.changed()).await;
         state.borrow().clone()
     }
 
-    fn start(&self, group: GroupId, bucket: &str, audit: Audit, max_age: Duration) -> Option<Probe> {
+    fn get_or_start_probe(
+        &self,
+        group: GroupId,
+        bucket: &str,
+        audit: ReplicationAudit,
+        max_age: Duration,
+    ) -> Option<ProbeHandle> {
         let (mut latest, queue) = (self.latest.lock(), (audit.bucket, audit.destination.clone()));
         let previous = match latest.get(&queue) {
             Some(probe) if probe.is_current(max_age) => return Some(probe.clone()),
             Some(probe) if probe.is_current(RESULT_LIFETIME) => probe.state.borrow().clone(),
             _ => {
                 latest.retain(|_, probe| probe.is_current(RESULT_LIFETIME));
-                TargetState::Unchecked
+                DestinationState::Unchecked
             }
         };
-        let (shared, target) = (self.shared.clone(), &audit.destination.target);
-        let (link, permits) = (shared.link(target, bucket)?.clone(), self.permits.get(target)?.clone());
-        let (result, state) = watch::channel(previous.clone());
-        let (check, was_emptied) = (self.check, previous == TargetState::Emptied);
+        let (context, target) = (self.context.clone(), &audit.destination.target);
+        let (link, permits) = (context.allowed_link(target, bucket)?.clone(), self.permits.get(target)?.clone());
+        let (state_sender, state) = watch::channel(previous.clone());
+        let (kind, was_emptied) = (self.kind, previous == DestinationState::Emptied);
         tokio::spawn(async move {
             let (store, queue) = (&link.store, (group, &audit));
-            let examined = match check {
-                Check::Contents => limited(&permits, Box::pin(examine(&shared, store, queue, was_emptied))).await,
-                Check::Approval => Box::pin(examine_approval(&shared, store, queue, &permits)).await,
+            let outcome = match kind {
+                ProbeKind::Contents => {
+                    run_with_permit(&permits, Box::pin(probe_destination_contents(&context, store, queue, was_emptied)))
+                        .await
+                }
+                ProbeKind::Approval => Box::pin(probe_destination_approval(&context, store, queue, &permits)).await,
             };
-            result.send_replace(match examined {
+            state_sender.send_replace(match outcome {
                 Ok(state) => state,
-                Err(error) if code_of(&error) == Some("NoSuchBucket") => TargetState::NoBucket,
-                Err(error) => TargetState::Failing(shortened(&error)),
+                Err(error) if s3_error_code(&error) == Some("NoSuchBucket") => DestinationState::NoBucket,
+                Err(error) => DestinationState::Failing(sanitize_error(&error)),
             });
         });
-        Some(latest.entry(queue).insert_entry(Probe { started: Instant::now(), state }).get().clone())
+        Some(latest.entry(queue).insert_entry(ProbeHandle { started: Instant::now(), state }).get().clone())
     }
 }
 
 /// Runs `requests` with one of a target's `permits`, for at most [`PROBE_TIMEOUT`].
-async fn limited<T>(permits: &Semaphore, requests: impl Future<Output = Result<T>>) -> Result<T> {
+async fn run_with_permit<T>(permits: &Semaphore, requests: impl Future<Output = Result<T>>) -> Result<T> {
     let _permit = permits.acquire().await;
     timeout(PROBE_TIMEOUT, requests).await.ok().context("no response")?
 }
 
-async fn examine_approval(
-    shared: &Shared,
-    store: &Store,
-    (group, audit): (GroupId, &Audit),
+async fn probe_destination_approval(
+    context: &SenderContext,
+    store: &RemoteStore,
+    (group, audit): (GroupId, &ReplicationAudit),
     permits: &Semaphore,
-) -> Result<TargetState> {
-    let found = shared.client.read(group, queries::Bucket { bucket: audit.bucket }).await?;
-    let (bucket, _) = found.context("the source bucket was deleted")?;
-    let may_send = is_approved(shared, group, &bucket, &audit.destination).await?
-        || limited(permits, has_owner(store, &audit.destination, bucket.owner)).await?;
-    Ok(if may_send { TargetState::Plausible } else { TargetState::Unapproved })
+) -> Result<DestinationState> {
+    let stored_bucket = context.client.read(group, queries::Bucket { bucket: audit.bucket }).await?;
+    let (bucket, _) = stored_bucket.context("the source bucket was deleted")?;
+    let may_send = is_destination_approved(context, group, &bucket, &audit.destination).await?
+        || run_with_permit(permits, is_destination_owned_by(store, &audit.destination, bucket.owner)).await?;
+    Ok(if may_send { DestinationState::Plausible } else { DestinationState::Unapproved })
 }
 
-async fn examine(
-    shared: &Shared,
-    store: &Store,
-    (group, audit): (GroupId, &Audit),
+async fn probe_destination_contents(
+    context: &SenderContext,
+    store: &RemoteStore,
+    (group, audit): (GroupId, &ReplicationAudit),
     was_emptied: bool,
-) -> Result<TargetState> {
-    let (client, bucket, to) = (&shared.client, audit.bucket, &audit.destination);
+) -> Result<DestinationState> {
+    let (client, bucket, target_bucket) = (&context.client, audit.bucket, &audit.destination);
     let settings = client.read(group, queries::BucketSettings { bucket }).await?;
-    let rules = Rules::of(&settings, to.clone()).context("the rules have changed")?;
-    let is_empty = match send(store, &first_key_request(&rules)).await? {
-        Some(listing) => !String::from_utf8_lossy(&short_body(listing).await?).contains("<Contents>"),
+    let rules = DestinationRules::from_settings(&settings, target_bucket.clone()).context("the rules have changed")?;
+    let is_empty = match send_if_allowed(store, &first_key_request(&rules)).await? {
+        Some(listing) => !String::from_utf8_lossy(&read_short_body(listing).await?).contains("<Contents>"),
         None => false,
     };
-    if client.level() < Level::V5 {
-        return Ok(TargetState::Plausible);
+    if client.level() < ClusterLevel::V5 {
+        return Ok(DestinationState::Plausible);
     }
-    let site = send(store, &site_request(to)).await?.and_then(|response| lineage::site(response.headers()));
+    let site = send_if_allowed(store, &site_request(target_bucket))
+        .await?
+        .and_then(|response| lineage::parse_site_id(response.headers()));
     if let Some(site) = site.filter(|site| audit.target_site != Some(*site)) {
-        let command = ReplicationCommand::Observe { bucket, destination: to.clone(), site };
+        let command = ReplicationCommand::Observe { bucket, destination: target_bucket.clone(), site };
         client.submit(group, Command::Replication(Box::new(command))).await?.map_err(unexpected_rejection)?;
         if audit.target_site.is_some() {
-            return Ok(TargetState::Replaced);
+            return Ok(DestinationState::Replaced);
         }
     }
 
     // Without a site id, only the lack of an old object reveals a bucket that was re-created and then written to.
     let should_have_all = audit.verified.is_some() || rules.all.iter().all(|rule| rule.existing_objects);
     if (is_empty || was_emptied || site.is_none() && should_have_all)
-        && let Some(key) = replicated_key(shared, (group, audit), &rules).await?
+        && let Some(key) = find_replicated_key(context, (group, audit), &rules).await?
     {
-        let request = S3Request { method: Method::HEAD, bucket: &to.bucket, key: &key, ..S3Request::default() };
-        let is_lost = match send(store, &request).await {
-            Err(error) if status_of(&error) == Some(StatusCode::NOT_FOUND) => true,
+        let request = RemoteRequest {
+            method: Method::HEAD,
+            bucket: &target_bucket.bucket,
+            key: &key,
+            ..RemoteRequest::default()
+        };
+        let is_lost = match send_if_allowed(store, &request).await {
+            Err(error) if error_status(&error) == Some(StatusCode::NOT_FOUND) => true,
             response => response?.is_none() && is_empty,
         };
         // The object may have been deleted on both sides meanwhile.
-        if is_lost && replicated_key(shared, (group, audit), &rules).await?.as_ref() == Some(&key) {
-            return Ok(TargetState::Emptied);
+        if is_lost && find_replicated_key(context, (group, audit), &rules).await?.as_ref() == Some(&key) {
+            return Ok(DestinationState::Emptied);
         }
     }
-    Ok(TargetState::Plausible)
+    Ok(DestinationState::Plausible)
 }
 
 /// Sends a request without retries. Returns `None` if the target does not allow it, as with keys that may only write.
-async fn send(store: &Store, request: &S3Request<'_>) -> Result<Option<Response>> {
-    let mut result = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
-    if result.as_ref().err().and_then(code_of) == Some("AuthorizationHeaderMalformed") {
-        result = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
+async fn send_if_allowed(store: &RemoteStore, request: &RemoteRequest<'_>) -> Result<Option<Response>> {
+    let mut state_sender = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
+    if state_sender.as_ref().err().and_then(s3_error_code) == Some("AuthorizationHeaderMalformed") {
+        state_sender = store.send_once(request, Vec::new(), PROBE_TIMEOUT).await;
     }
-    let is_denied = |error: &anyhow::Error| match status_of(error) {
-        Some(StatusCode::FORBIDDEN) => request.method == Method::HEAD || code_of(error) == Some("AccessDenied"),
+    let is_denied = |error: &anyhow::Error| match error_status(error) {
+        Some(StatusCode::FORBIDDEN) => request.method == Method::HEAD || s3_error_code(error) == Some("AccessDenied"),
         status => status == Some(StatusCode::NOT_IMPLEMENTED),
     };
-    if result.as_ref().is_err_and(is_denied) { Ok(None) } else { result.map(Some) }
+    if state_sender.as_ref().is_err_and(is_denied) { Ok(None) } else { state_sender.map(Some) }
 }
 
 /// Returns the oldest of the source's first objects that the destination is known to have had.
-async fn replicated_key(shared: &Shared, (group, audit): (GroupId, &Audit), rules: &Rules) -> Result<Option<String>> {
-    let (bucket, prefix, from) = (audit.bucket, rules.prefix(), ListFrom::Start);
+async fn find_replicated_key(
+    context: &SenderContext,
+    (group, audit): (GroupId, &ReplicationAudit),
+    rules: &DestinationRules,
+) -> Result<Option<String>> {
+    let (bucket, prefix, from) = (audit.bucket, rules.common_prefix(), ListFrom::Start);
     let query = queries::LabeledVersions { bucket, prefix, delimiter: None, from, after: None, limit: SAMPLE_LEN };
-    let was_there = |key: &str, record: &VersionRecord| {
-        let was_sent = Status::of(&record.attributes).map_or(audit.verified.is_some(), |it| it == Status::Completed);
+    let was_replicated = |key: &str, record: &VersionRecord| {
+        let was_sent = ReplicationStatus::from_attributes(&record.attributes)
+            .map_or(audit.verified.is_some(), |status| status == ReplicationStatus::Completed);
         let is_addressable = !has_dot_segment(key) && !key.starts_with('/');
-        was_sent && is_addressable && !record.is_delete_marker() && rules.covers(key, record)
+        was_sent && is_addressable && !record.is_delete_marker() && rules.covers_version(key, record)
     };
-    let objects = shared.client.read(group, query).await?.entries.into_iter().filter_map(|entry| match entry {
-        VersionEntry::Version { key, record, is_latest: true } if was_there(&key, &record) => {
+    let objects = context.client.read(group, query).await?.entries.into_iter().filter_map(|entry| match entry {
+        VersionEntry::Version { key, record, is_latest: true } if was_replicated(&key, &record) => {
             Some((record.version, key))
         }
         _ => None,

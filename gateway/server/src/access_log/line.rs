@@ -7,8 +7,8 @@ use std::fmt::Write;
 use cairn_gateway_core::identity::Caller;
 use cairn_gateway_core::request::SignatureFacts;
 use cairn_gateway_protocol::error::Code;
-use cairn_gateway_protocol::operation::{Level, Operation as O};
-use cairn_gateway_protocol::origin::Origin;
+use cairn_gateway_protocol::operation::{Operation as O, ResourceLevel};
+use cairn_gateway_protocol::origin::ClientOrigin;
 use cairn_gateway_protocol::table::OperationSpec;
 use cairn_gateway_protocol::url_encoding::url_encode;
 use http::{HeaderValue, Method, Uri};
@@ -41,14 +41,14 @@ const LOGGED_PARAMETERS: &[&str] = &[
 ];
 
 /// The fields of an access log line that are known when a request starts or once it has been authenticated.
-pub struct Seen {
+pub struct LoggedRequest {
     pub row: &'static OperationSpec,
     pub method: Method,
     pub uri: Uri,
     pub protocol: http::Version,
     pub bucket: String,
     pub key: String,
-    pub origin: Option<Origin>,
+    pub origin: Option<ClientOrigin>,
     pub referer: Option<HeaderValue>,
     pub user_agent: Option<HeaderValue>,
     pub host: Option<HeaderValue>,
@@ -59,7 +59,7 @@ pub struct Seen {
 /// The fields of an access log line that are known when a request ends. The response fields stay empty if the client
 /// disconnected first.
 #[derive(Debug, Default)]
-pub struct Ended {
+pub struct LoggedOutcome {
     pub id: String,
     pub host_id: String,
     /// Start time of the request in milliseconds since the Unix epoch.
@@ -83,23 +83,23 @@ pub struct Ended {
 }
 
 /// Formats one access log line, including its line feed.
-pub fn write(seen: &Seen, ended: &Ended, owner: &str) -> Vec<u8> {
-    let at = OffsetDateTime::from_unix_timestamp(i64::try_from(ended.at_ms / 1000).unwrap_or(0));
+pub fn format_line(request: &LoggedRequest, outcome: &LoggedOutcome, owner: &str) -> Vec<u8> {
+    let time = OffsetDateTime::from_unix_timestamp(i64::try_from(outcome.at_ms / 1000).unwrap_or(0));
     let format = format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
-    let at = at.unwrap_or(OffsetDateTime::UNIX_EPOCH).format(format).unwrap_or_default();
+    let time = time.unwrap_or(OffsetDateTime::UNIX_EPOCH).format(format).unwrap_or_default();
     let header = |value: &Option<HeaderValue>| {
         value.as_ref().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
     // Strip the query, because the referring page may have been loaded through a presigned URL.
-    let referer = header(&seen.referer).map(|url| url.split(['?', '#']).next().unwrap_or_default().to_owned());
+    let referer = header(&request.referer).map(|url| url.split(['?', '#']).next().unwrap_or_default().to_owned());
     let mut key = String::new();
-    url_encode(&mut key, &seen.key);
+    url_encode(&mut key, &request.key);
     // In DeleteObjects the version id is arbitrary client text, so it must be escaped.
     let mut version_id = String::new();
-    url_encode(&mut version_id, ended.version.as_deref().unwrap_or_default());
-    let of_request = |field: String| if ended.step.is_some() { "-".to_owned() } else { field };
-    let uri = format!("{} {} {:?}", seen.method, without_secrets(&seen.uri), seen.protocol);
-    let signature = seen.signature.as_ref();
+    url_encode(&mut version_id, outcome.version.as_deref().unwrap_or_default());
+    let unless_step = |field: String| if outcome.step.is_some() { "-".to_owned() } else { field };
+    let uri = format!("{} {} {:?}", request.method, mask_secrets(&request.uri), request.protocol);
+    let signature = request.signature.as_ref();
     let version = match signature.map(|facts| facts.version) {
         Some("AWS") => "SigV2",
         Some(_) => "SigV4",
@@ -110,42 +110,42 @@ pub fn write(seen: &Seen, ended: &Ended, owner: &str) -> Vec<u8> {
         Some("REST-QUERY-STRING") => "QueryString",
         _ => "-",
     };
-    let requester = seen.caller.as_ref().map(|caller| caller.arn()).or(ended.rejected_arn.as_deref());
+    let requester = request.caller.as_ref().map(|caller| caller.arn()).or(outcome.rejected_arn.as_deref());
     let requester = requester.filter(|arn| !arn.is_empty());
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
     let mut line = String::with_capacity(512);
     let _ = write!(
         line,
-        "{owner} {} [{at}] {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {version} - {auth} {} {} - {}",
-        seen.bucket,
-        seen.origin.map_or_else(|| "-".to_owned(), |origin| origin.address.to_string()),
+        "{owner} {} [{time}] {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {version} - {auth} {} {} - {}",
+        request.bucket,
+        request.origin.map_or_else(|| "-".to_owned(), |origin| origin.address.to_string()),
         requester.unwrap_or("-"),
-        ended.id,
-        ended.step.map_or_else(|| operation(seen), str::to_owned),
+        outcome.id,
+        outcome.step.map_or_else(|| log_operation_name(request), str::to_owned),
         if key.is_empty() { "-" } else { &key },
-        of_request(quoted(Some(&uri))),
-        number(ended.status.map(u64::from)),
-        ended.error.map_or("-", Code::as_str),
-        of_request(number(Some(ended.sent).filter(|sent| *sent > 0))),
-        number(ended.object_len),
-        of_request(ended.total_ms.to_string()),
-        of_request(ended.turn_around_ms.to_string()),
-        of_request(quoted(referer.as_deref())),
-        of_request(quoted(header(&seen.user_agent).as_deref())),
+        unless_step(quote_field(Some(&uri))),
+        number(outcome.status.map(u64::from)),
+        outcome.error.map_or("-", Code::as_str),
+        unless_step(number(Some(outcome.sent).filter(|sent| *sent > 0))),
+        number(outcome.object_len),
+        unless_step(outcome.total_ms.to_string()),
+        unless_step(outcome.turn_around_ms.to_string()),
+        unless_step(quote_field(referer.as_deref())),
+        unless_step(quote_field(header(&request.user_agent).as_deref())),
         if version_id.is_empty() { "-" } else { &version_id },
-        ended.host_id,
-        unquoted(seen.host.as_ref().and_then(|host| host.to_str().ok())),
-        if seen.origin.is_some_and(|origin| origin.secure) { "TLS" } else { "-" },
-        if ended.by_acl || matches!(seen.row.operation, O::PutBucketAcl | O::PutObjectAcl) { "Yes" } else { "-" },
+        outcome.host_id,
+        sanitize_field(request.host.as_ref().and_then(|host| host.to_str().ok())),
+        if request.origin.is_some_and(|origin| origin.secure) { "TLS" } else { "-" },
+        if outcome.by_acl || matches!(request.row.operation, O::PutBucketAcl | O::PutObjectAcl) { "Yes" } else { "-" },
     );
     line.push('\n');
     line.into_bytes()
 }
 
 /// Returns the log's name for the request's operation, in the form `REST.METHOD.RESOURCE`.
-fn operation(seen: &Seen) -> String {
-    let row = seen.row;
-    let resource = match row.operation {
+fn log_operation_name(request: &LoggedRequest) -> String {
+    let spec = request.row;
+    let resource = match spec.operation {
         O::ListObjectVersions => "BUCKETVERSIONS",
         O::CopyObject => return "REST.COPY.OBJECT".to_owned(),
         O::UploadPartCopy => return "REST.COPY.PART".to_owned(),
@@ -154,15 +154,15 @@ fn operation(seen: &Seen) -> String {
         O::CompleteMultipartUpload | O::AbortMultipartUpload | O::ListParts => "UPLOAD",
         O::GetObjectTagging | O::PutObjectTagging | O::DeleteObjectTagging => "OBJECT_TAGGING",
         O::PostObject => "OBJECT",
-        _ if row.subresource.is_empty() && row.level == Level::Object => "OBJECT",
-        _ if row.subresource.is_empty() => "BUCKET",
-        _ => return format!("REST.{}.{}", seen.method, row.subresource.to_ascii_uppercase().replace('-', "_")),
+        _ if spec.subresource.is_empty() && spec.level == ResourceLevel::Object => "OBJECT",
+        _ if spec.subresource.is_empty() => "BUCKET",
+        _ => return format!("REST.{}.{}", request.method, spec.subresource.to_ascii_uppercase().replace('-', "_")),
     };
-    format!("REST.{}.{resource}", seen.method)
+    format!("REST.{}.{resource}", request.method)
 }
 
 /// Returns the request target as sent, with potentially secret parameter values masked.
-fn without_secrets(uri: &Uri) -> String {
+fn mask_secrets(uri: &Uri) -> String {
     let Some(query) = uri.query() else { return uri.path().to_owned() };
     let pairs = query.split('&').map(|pair| match pair.split_once('=') {
         Some((name, value)) if !value.is_empty() && !LOGGED_PARAMETERS.contains(&name) => format!("{name}=-"),
@@ -172,7 +172,7 @@ fn without_secrets(uri: &Uri) -> String {
 }
 
 /// Quotes and escapes a value so that it can end neither its field nor the line early.
-fn quoted(value: Option<&str>) -> String {
+fn quote_field(value: Option<&str>) -> String {
     let Some(value) = value else { return "\"-\"".to_owned() };
     let end = (0..=MAX_VALUE_LEN.min(value.len())).rev().find(|end| value.is_char_boundary(*end)).unwrap_or(0);
     let mut out = String::with_capacity(end + 2);
@@ -191,7 +191,7 @@ fn quoted(value: Option<&str>) -> String {
 }
 
 /// Formats a value for an unquoted field: keeps only visible ASCII characters, at most as many as a host name has.
-fn unquoted(value: Option<&str>) -> String {
+fn sanitize_field(value: Option<&str>) -> String {
     let word = value.unwrap_or("-").chars().filter(|character| character.is_ascii_graphic());
     let word: String = word.take(255).collect();
     if word.is_empty() { "-".to_owned() } else { word }
@@ -200,39 +200,39 @@ fn unquoted(value: Option<&str>) -> String {
 #[cfg(test)]
 mod tests {
 
-    use cairn_gateway_core::identity::Identity;
-    use cairn_gateway_protocol::table::ROWS;
+    use cairn_gateway_core::identity::CallerIdentity;
+    use cairn_gateway_protocol::table::OPERATION_TABLE;
 
     use super::*;
 
-    fn seen(operation: O, method: Method) -> Seen {
-        Seen {
-            row: ROWS.iter().find(|row| row.operation == operation).unwrap(),
+    fn sample_request(operation: O, method: Method) -> LoggedRequest {
+        LoggedRequest {
+            row: OPERATION_TABLE.iter().find(|spec| spec.operation == operation).unwrap(),
             method,
             uri: Uri::default(),
             protocol: http::Version::HTTP_11,
             bucket: "b".to_owned(),
             key: "a b".to_owned(),
-            origin: Some(Origin { address: [10, 0, 0, 1].into(), secure: false }),
+            origin: Some(ClientOrigin { address: [10, 0, 0, 1].into(), secure: false }),
             referer: None,
             user_agent: None,
             host: Some(HeaderValue::from_static("h")),
-            caller: Some(Identity::anonymous()),
+            caller: Some(CallerIdentity::anonymous()),
             signature: None,
         }
     }
 
     #[test]
     fn a_line_has_the_s3_fields_with_client_text_escaped_and_secrets_masked() {
-        let seen = Seen {
+        let request = LoggedRequest {
             uri: "/b/a%20b?X-Amz-Signatur%65=feed&versionId=1&x-amz-server-side-encryption-customer-key=food"
                 .parse()
                 .unwrap(),
             referer: Some(HeaderValue::from_static("http://h/page?X-Amz-Signature=beef")),
             user_agent: Some(HeaderValue::from_bytes(b"evil\" \\\" \xff agent").unwrap()),
-            ..seen(O::GetObject, Method::GET)
+            ..sample_request(O::GetObject, Method::GET)
         };
-        let ended = Ended {
+        let outcome = LoggedOutcome {
             id: "ID".to_owned(),
             host_id: "HOST".to_owned(),
             at_ms: 1_549_411_238_000,
@@ -241,9 +241,9 @@ mod tests {
             object_len: Some(7),
             total_ms: 3,
             turn_around_ms: 2,
-            ..Ended::default()
+            ..LoggedOutcome::default()
         };
-        let line = String::from_utf8(write(&seen, &ended, "owner")).unwrap();
+        let line = String::from_utf8(format_line(&request, &outcome, "owner")).unwrap();
         assert_eq!(
             line,
             "owner b [06/Feb/2019:00:00:38 +0000] 10.0.0.1 - ID REST.GET.OBJECT a%20b \
@@ -261,7 +261,7 @@ mod tests {
             (O::GetBucketVersioning, Method::GET, "REST.GET.VERSIONING"),
             (O::CopyObject, Method::PUT, "REST.COPY.OBJECT"),
         ] {
-            assert_eq!(super::operation(&seen(operation, method)), name);
+            assert_eq!(super::log_operation_name(&sample_request(operation, method)), name);
         }
     }
 }

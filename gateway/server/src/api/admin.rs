@@ -5,117 +5,130 @@ use std::sync::LazyLock;
 use axum::extract::FromRequest;
 use axum::response::IntoResponse;
 use cairn_gateway_admin::api;
-use cairn_gateway_core::gate::{self, Pass};
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::routing::{ANY, READ, Router, Routes};
+use cairn_gateway_core::gate::{self, AuthorizedPass};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::routing::{ANY_METHOD, ApiRouter, READ_METHODS, RouterBuilder};
 use cairn_gateway_history as history;
 use cairn_gateway_iam::grants;
-use cairn_gateway_protocol::auth::Place;
+use cairn_gateway_protocol::auth::SignatureLocation;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::{runtime, scrape};
 use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 
-use super::authenticate::{self, Signed};
-use super::incoming::Incoming;
+use super::authenticate::{self, Authentication};
+use super::incoming::IncomingRequest;
 use crate::exchange::Exchange;
 
-static ROUTER: LazyLock<Router> = LazyLock::new(|| {
-    Routes::default()
-        .route(READ, "metrics", metrics)
-        .route(ANY, "grants", grants_api)
-        .route(ANY, "grants/{*bucket}", grants_api)
-        .route(ANY, "history", history_api)
-        .route(ANY, "history/{*path}", history_api)
+static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
+    RouterBuilder::default()
+        .route(READ_METHODS, "metrics", handle_metrics)
+        .route(ANY_METHOD, "grants", handle_grants_api)
+        .route(ANY_METHOD, "grants/{*bucket}", handle_grants_api)
+        .route(ANY_METHOD, "history", handle_history_api)
+        .route(ANY_METHOD, "history/{*path}", handle_history_api)
         // Unknown paths also need an administrator, so that nobody else learns which routes exist.
-        .fallback(admin_api)
+        .fallback(handle_admin_api)
         .build()
 });
 
-pub(super) fn respond(incoming: Incoming) -> BoxFuture<'static, Reply> {
+pub(super) fn handle(incoming: IncomingRequest) -> BoxFuture<'static, HandlerResult> {
     incoming.exchange.set_operation("Own");
     let path = incoming.target.key.clone();
-    incoming.route(&ROUTER, &path)
+    incoming.route_to(&ROUTER, &path)
 }
 
-async fn admin_api(exchange: Exchange, Administrator(pass, request): Administrator) -> Reply {
+async fn handle_admin_api(exchange: Exchange, AuthorizedAdmin(pass, request): AuthorizedAdmin) -> HandlerResult {
     exchange.set_operation("Admin");
     api::handle(&exchange.server.gateway, pass, request).await
 }
 
 /// Renders the metrics in the Prometheus text format.
-async fn metrics(exchange: Exchange, _: Administrator) -> Reply {
+async fn handle_metrics(exchange: Exchange, _: AuthorizedAdmin) -> HandlerResult {
     let Some(handle) = exchange.server.hooks.metrics.clone() else {
         return Err(S3Error::with(Code::NotImplemented, "Metrics are not enabled in this process."));
     };
-    let text =
-        runtime::spawn_blocking(move || scrape::render(handle.render())).await.map_err(|_| Code::InternalError)?;
+    let text = runtime::spawn_blocking(move || scrape::render_metrics(handle.render()))
+        .await
+        .map_err(|_| Code::InternalError)?;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 
-async fn grants_api(exchange: Exchange, mut incoming: Incoming) -> Reply {
-    let signed = incoming.authenticate(&exchange.server.rules).await?;
-    let bucket = split(&incoming.target.key).1.to_owned();
-    let request = bucket_request(incoming, signed, bucket, String::new())?;
+async fn handle_grants_api(exchange: Exchange, mut incoming: IncomingRequest) -> HandlerResult {
+    let auth = incoming.authenticate(&exchange.server.signature_rules).await?;
+    let bucket = split_first_segment(&incoming.target.key).1.to_owned();
+    let request = bucket_request(incoming, auth, bucket, String::new())?;
     exchange.set_operation("Grants");
     grants::handle(&exchange.server.gateway, request).await
 }
 
-async fn history_api(exchange: Exchange, mut incoming: Incoming) -> Reply {
-    let signed = incoming.authenticate(&exchange.server.rules).await?;
-    let (bucket, rest) = split(split(&incoming.target.key).1);
+async fn handle_history_api(exchange: Exchange, mut incoming: IncomingRequest) -> HandlerResult {
+    let auth = incoming.authenticate(&exchange.server.signature_rules).await?;
+    let (bucket, rest) = split_first_segment(split_first_segment(&incoming.target.key).1);
     let (bucket, rest, trail) = (bucket.to_owned(), rest.to_owned(), exchange.trail());
-    let operation = history::operation(&incoming.head.method, &rest);
+    let operation = history::operation_name(&incoming.head.method, &rest);
     exchange.set_operation(operation);
-    trail.operation(operation);
-    trail.place(&bucket, "");
-    history::handle(&exchange.server.gateway, bucket_request(incoming, signed, bucket, rest)?).await
+    trail.record_operation(operation);
+    trail.record_bucket_and_key(&bucket, "");
+    history::handle(&exchange.server.gateway, bucket_request(incoming, auth, bucket, rest)?).await
 }
 
-fn split(path: &str) -> (&str, &str) {
+fn split_first_segment(path: &str) -> (&str, &str) {
     path.split_once('/').unwrap_or((path, ""))
 }
 
 /// Returns the request for an API that bucket owners use. Its handlers authorize it against the bucket.
-fn bucket_request(incoming: Incoming, signed: Signed, bucket: String, key: String) -> Result<Request, S3Error> {
-    if signed.caller.is_anonymous() {
+fn bucket_request(
+    incoming: IncomingRequest,
+    auth: Authentication,
+    bucket: String,
+    key: String,
+) -> Result<GatewayRequest, S3Error> {
+    if auth.caller.is_anonymous() {
         return Err(Code::AccessDenied.into());
     }
-    authenticate::count(&incoming.exchange.server, (&signed.caller, &signed.access_key), &incoming.head)?;
-    check_signature_kind(&signed)?;
-    let Signed { caller, signature, payload, .. } = signed;
-    Ok(Request { bucket, key, document_len: api::MAX_BODY_LEN, signature, payload, ..incoming.into_request(caller) })
+    authenticate::charge_rate_limit(&incoming.exchange.server, (&auth.caller, &auth.access_key), &incoming.head)?;
+    check_signature_kind(&auth)?;
+    let Authentication { caller, signature, payload, .. } = auth;
+    Ok(GatewayRequest {
+        bucket,
+        key,
+        document_len: api::MAX_BODY_LEN,
+        signature,
+        payload,
+        ..incoming.into_request(caller)
+    })
 }
 
 /// Extracts a request whose caller is allowed the `admin:` action of its path.
-struct Administrator(Pass, Request);
+struct AuthorizedAdmin(AuthorizedPass, GatewayRequest);
 
-impl FromRequest<()> for Administrator {
+impl FromRequest<()> for AuthorizedAdmin {
     type Rejection = S3Error;
 
     async fn from_request(request: axum::extract::Request, (): &()) -> Result<Self, S3Error> {
-        let mut incoming = Incoming::from_request(request, &()).await?;
+        let mut incoming = IncomingRequest::from_request(request, &()).await?;
         let server = incoming.exchange.server.clone();
-        let signed = incoming.authenticate(&server.rules).await?;
+        let auth = incoming.authenticate(&server.signature_rules).await?;
         // Root must be able to administer a gateway whose rate limit it has used up.
-        if !signed.caller.is_root() && !signed.caller.is_anonymous() {
-            authenticate::count(&server, (&signed.caller, &signed.access_key), &incoming.head)?;
+        if !auth.caller.is_root() && !auth.caller.is_anonymous() {
+            authenticate::charge_rate_limit(&server, (&auth.caller, &auth.access_key), &incoming.head)?;
         }
-        let signature_check = check_signature_kind(&signed);
-        let Signed { caller, signer, signature, payload, .. } = signed;
-        let request = incoming.into_request(caller.with_signer(signer));
-        let request = Request { document_len: api::MAX_BODY_LEN, signature, payload, ..request };
+        let signature_check = check_signature_kind(&auth);
+        let Authentication { caller, signer, signature, payload, .. } = auth;
+        let request = incoming.into_request(caller.with_credentials(signer));
+        let request = GatewayRequest { document_len: api::MAX_BODY_LEN, signature, payload, ..request };
         // Temporary credentials are allowed no admin action, because anything they created here would outlive them.
-        let action = gate::admin_action(&request).filter(|_| request.caller.session().is_none());
-        let pass = gate::admit_to_admin_action(&server.gateway, &request, action)?;
+        let action = gate::required_admin_action(&request).filter(|_| request.caller.session().is_none());
+        let pass = gate::authorize_admin_action(&server.gateway, &request, action)?;
         signature_check.map(|()| Self(pass, request))
     }
 }
 
 /// Rejects presigned URLs, because they get passed on, and their creator took the path for an object key. Rejects
 /// Signature Version 2, because it does not sign the host.
-fn check_signature_kind(signed: &Signed) -> Result<(), S3Error> {
-    if signed.place == Place::Query || signed.version2 {
+fn check_signature_kind(auth: &Authentication) -> Result<(), S3Error> {
+    if auth.signature_place == SignatureLocation::Query || auth.is_sigv2 {
         let message =
             "This API requires Signature Version 4 in the Authorization header. It accepts no presigned URLs.";
         return Err(S3Error::with(Code::AccessDenied, message));

@@ -13,48 +13,48 @@ use axum::Extension;
 use axum::body::Body;
 use axum::response::IntoResponse;
 use cairn_gateway_admin::api;
-use cairn_gateway_core::gate::Reach;
+use cairn_gateway_core::gate::AdminReach;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Content, Reply, Request};
-use cairn_gateway_core::routing::extract::routable;
-use cairn_gateway_core::routing::{GET, Router, Routes};
-use cairn_gateway_minio::{self as minio, Call, CallResponse, Payload, unsupported};
-use cairn_gateway_protocol::auth::Rules;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult, SignedPayloadKind};
+use cairn_gateway_core::routing::extract::to_routable_request;
+use cairn_gateway_core::routing::{ApiRouter, GET, RouterBuilder};
+use cairn_gateway_minio::{self as minio, MinioCall, MinioPayload, MinioResponse, unsupported};
+use cairn_gateway_protocol::auth::SignatureRules;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::Target;
-use cairn_gateway_protocol::sealed;
+use cairn_gateway_protocol::minio_encryption;
+use cairn_gateway_protocol::operation::RequestTarget;
 use cairn_storage_base::runtime;
 use http::{HeaderMap, Response, StatusCode, header};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::authenticate::{self, Signed};
-use super::incoming::Incoming;
+use super::authenticate::{self, Authentication};
+use super::incoming::IncomingRequest;
 use crate::exchange::{ErrorFormat, Exchange};
 
 /// The first path segment, where a bucket name would be.
 const PATH_SEGMENT: &str = "minio";
 
 /// How long a request waits for a key derivation permit to decrypt its body.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+const DECRYPT_PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a response waits for a key derivation permit to encrypt its body. Longer than for a request, because the
 /// change has already been made, and the secret of a new access key is returned only in this response.
-const SEAL_TIMEOUT: Duration = Duration::from_secs(60);
+const ENCRYPT_PERMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Permits for deriving the encryption key of a request or response body. A derivation needs 64 MiB, so only one runs
 /// at a time for administrators and one for users who manage their own access keys. Separate permits keep users from
 /// blocking administrators.
 static DERIVATION_PERMITS: [Semaphore; 2] = [Semaphore::const_new(1), Semaphore::const_new(1)];
 
-static ROUTER: LazyLock<Router> = LazyLock::new(|| {
-    let mut routes =
-        Routes::default().fallback(async |request: Request| unsupported::error(&request.method, &request.key));
+static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
+    let mut routes = RouterBuilder::default()
+        .fallback(async |request: GatewayRequest| unsupported::unsupported_call_error(&request.method, &request.key));
     for version in ["v3", "v4"] {
-        routes = routes.route(GET, &format!("admin/{version}/trace"), trace);
-        for call in Call::all() {
-            let handler = move |exchange, Extension(keys), request| run(call, exchange, keys, request);
+        routes = routes.route(GET, &format!("admin/{version}/trace"), handle_trace);
+        for call in MinioCall::all() {
+            let handler = move |exchange, Extension(keys), request| run_call(call, exchange, keys, request);
             routes = routes.route(&[call.method()], &format!("admin/{version}/{}", call.name()), handler);
         }
     }
@@ -63,81 +63,92 @@ static ROUTER: LazyLock<Router> = LazyLock::new(|| {
 
 /// The keys that signed a request. The secret one encrypts the bodies of some calls.
 #[derive(Clone)]
-struct Keys {
+struct SigningKeys {
     access_key: String,
     secret_key: Zeroizing<String>,
 }
 
 /// Returns whether a request is for MinIO's admin API.
-pub(super) fn handles(target: &Target, headers: &HeaderMap) -> bool {
+pub(super) fn is_minio_admin_request(target: &RequestTarget, headers: &HeaderMap) -> bool {
     target.bucket == PATH_SEGMENT
         && !target.virtual_host
-        && (authenticate::scope_part(headers, 2) == Some("") || is_scrape(target, headers))
+        && (authenticate::credential_scope_part(headers, 2) == Some("") || is_metrics_scrape(target, headers))
 }
 
 /// Returns whether a request is for MinIO's metrics. Those take a bearer token, which no S3 client sends.
-fn is_scrape(target: &Target, headers: &HeaderMap) -> bool {
+fn is_metrics_scrape(target: &RequestTarget, headers: &HeaderMap) -> bool {
     let has_token = headers.get(header::AUTHORIZATION).is_some_and(|value| value.as_bytes().starts_with(b"Bearer "));
-    has_token && unsupported::is_metrics(&target.key)
+    has_token && unsupported::is_metrics_path(&target.key)
 }
 
 /// Handles an admin call. It must have a Signature Version 4 header that also covers the body.
-pub(super) async fn respond(mut incoming: Incoming) -> Reply {
+pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let exchange = incoming.exchange.clone();
     let gateway = &exchange.server.gateway;
     exchange.facts().error_format = ErrorFormat::Minio;
     exchange.set_operation("Minio");
-    if is_scrape(&incoming.target, &incoming.head.headers) {
-        return Err(unsupported::error(&incoming.head.method, &incoming.target.key));
+    if is_metrics_scrape(&incoming.target, &incoming.head.headers) {
+        return Err(unsupported::unsupported_call_error(&incoming.head.method, &incoming.target.key));
     }
-    let Signed { caller, access_key, known, signer, signature, payload, .. } =
-        incoming.authenticate(&Rules::s3("")).await?;
-    authenticate::count(&exchange.server, (&caller, &access_key), &incoming.head)?;
+    let Authentication { caller, access_key, cached_key, signer, signature, payload, .. } =
+        incoming.authenticate(&SignatureRules::for_s3("")).await?;
+    authenticate::charge_rate_limit(&exchange.server, (&caller, &access_key), &incoming.head)?;
     // As in IAM, temporary credentials are denied: anything they created would outlive them.
-    let known = known.filter(|_| caller.session().is_none()).ok_or(Code::AccessDenied)?;
-    let secret_key = Zeroizing::new(known.secret_key(&gateway.settings().keyring, &access_key)?.to_owned());
-    if !matches!(signature.map(|signature| signature.content), Some(Content::Sha256(_))) {
-        let problem = "The signature must cover the SHA-256 hash of the entire request body.";
-        return Err(S3Error::with(Code::XAmzContentSHA256Mismatch, problem));
+    let cached_key = cached_key.filter(|_| caller.session().is_none()).ok_or(Code::AccessDenied)?;
+    let secret_key = Zeroizing::new(cached_key.unseal_secret_key(&gateway.settings().keyring, &access_key)?.to_owned());
+    if !matches!(signature.map(|signature| signature.content), Some(SignedPayloadKind::Sha256(_))) {
+        let message = "The signature must cover the SHA-256 hash of the entire request body.";
+        return Err(S3Error::with(Code::XAmzContentSHA256Mismatch, message));
     }
-    let document_len = api::MAX_BODY_LEN + sealed::overhead(api::MAX_BODY_LEN);
-    let request = Request { document_len, signature, payload, ..incoming.into_request(caller.with_signer(signer)) };
-    let (path, mut request) = (request.key.clone(), routable(gateway, None, request));
+    let document_len = api::MAX_BODY_LEN + minio_encryption::encryption_overhead(api::MAX_BODY_LEN);
+    let request =
+        GatewayRequest { document_len, signature, payload, ..incoming.into_request(caller.with_credentials(signer)) };
+    let (path, mut request) = (request.key.clone(), to_routable_request(gateway, None, request));
     request.extensions_mut().insert(exchange.clone());
-    request.extensions_mut().insert(Keys { access_key, secret_key });
-    ROUTER.call(&path, request).await
+    request.extensions_mut().insert(SigningKeys { access_key, secret_key });
+    ROUTER.dispatch(&path, request).await
 }
 
-async fn trace(exchange: Exchange, gateway: Gateway, request: Request) -> Reply {
+async fn handle_trace(exchange: Exchange, gateway: Gateway, request: GatewayRequest) -> HandlerResult {
     exchange.set_operation("trace");
-    minio::trace(gateway, request).await
+    minio::handle_trace(gateway, request).await
 }
 
 /// Authorizes and runs a call of the table.
-async fn run(call: Call, exchange: Exchange, Keys { access_key, secret_key }: Keys, mut request: Request) -> Reply {
+async fn run_call(
+    call: MinioCall,
+    exchange: Exchange,
+    SigningKeys { access_key, secret_key }: SigningKeys,
+    mut request: GatewayRequest,
+) -> HandlerResult {
     let gateway = &exchange.server.gateway;
     call.check_parameters(&request.query)?;
     exchange.set_operation(call.name());
-    let (pass, reach) = call.admit(gateway, &request)?;
+    let (pass, reach) = call.authorize(gateway, &request)?;
     let document = request.read_document(gateway).await?;
-    let sent = match call.payload() {
-        Payload::Plain => document.to_vec(),
-        Payload::Sealed => {
+    let plaintext = match call.payload() {
+        MinioPayload::Plain => document.to_vec(),
+        MinioPayload::Encrypted => {
             let secret_key = secret_key.clone();
-            let opened =
-                with_derivation_permit((reach, OPEN_TIMEOUT), move || sealed::open(&secret_key, &document)).await?;
-            let problem = "The request body is not encrypted with the secret key that signed the request.";
-            opened.ok_or_else(|| S3Error::with(Code::XMinioAdminConfigBadJSON, problem))?
+            let decrypted = with_derivation_permit((reach, DECRYPT_PERMIT_TIMEOUT), move || {
+                minio_encryption::decrypt_payload(&secret_key, &document)
+            })
+            .await?;
+            let message = "The request body is not encrypted with the secret key that signed the request.";
+            decrypted.ok_or_else(|| S3Error::with(Code::XMinioAdminConfigBadJSON, message))?
         }
     };
-    let output = Box::pin(minio::respond(gateway, call, (pass, reach), &request, &access_key, &sent)).await?;
+    let output = Box::pin(minio::handle_call(gateway, call, (pass, reach), &request, &access_key, &plaintext)).await?;
     let (status, body) = match output {
-        CallResponse::Done => (StatusCode::OK, Vec::new()),
-        CallResponse::NoContent => (StatusCode::NO_CONTENT, Vec::new()),
-        CallResponse::Plain(text) => (StatusCode::OK, text.into_bytes()),
-        CallResponse::Sealed(text) => {
-            let seal = move || sealed::seal(&secret_key, text.as_bytes());
-            (StatusCode::OK, with_derivation_permit((reach, SEAL_TIMEOUT), seal).await?.ok_or(Code::InternalError)?)
+        MinioResponse::EmptyOk => (StatusCode::OK, Vec::new()),
+        MinioResponse::NoContent => (StatusCode::NO_CONTENT, Vec::new()),
+        MinioResponse::Json(text) => (StatusCode::OK, text.into_bytes()),
+        MinioResponse::EncryptedJson(text) => {
+            let encrypt = move || minio_encryption::encrypt_payload(&secret_key, text.as_bytes());
+            (
+                StatusCode::OK,
+                with_derivation_permit((reach, ENCRYPT_PERMIT_TIMEOUT), encrypt).await?.ok_or(Code::InternalError)?,
+            )
         }
     };
     Ok(json_response(status, body))
@@ -150,10 +161,10 @@ fn json_response(status: StatusCode, body: Vec<u8>) -> Response<Body> {
 /// Runs `derive`, which derives an encryption key, on a blocking thread. Fails with `SlowDown` if no permit is free
 /// within `max_wait`.
 async fn with_derivation_permit<T: Send + 'static>(
-    (reach, max_wait): (Reach, Duration),
+    (reach, max_wait): (AdminReach, Duration),
     derive: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, S3Error> {
-    let permit = timeout(max_wait, DERIVATION_PERMITS[usize::from(reach == Reach::Own)].acquire()).await;
+    let permit = timeout(max_wait, DERIVATION_PERMITS[usize::from(reach == AdminReach::Own)].acquire()).await;
     let permit = permit.ok().and_then(Result::ok).ok_or(Code::SlowDown)?;
     let task = runtime::spawn_blocking(move || {
         // Hold the permit until the work ends, even if the request is cancelled.

@@ -18,21 +18,21 @@ use std::convert::Infallible;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use cairn_gateway_core::audit::access_key_in_path;
-use cairn_gateway_core::request::Reply;
-use cairn_gateway_core::routing::extract::extension;
-use cairn_gateway_core::settings::Settings;
+use cairn_gateway_core::request::HandlerResult;
+use cairn_gateway_core::routing::extract::require_extension;
+use cairn_gateway_core::settings::GatewaySettings;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::host;
-use cairn_gateway_protocol::operation::{Target, website_of_host};
+use cairn_gateway_protocol::operation::{RequestTarget, website_bucket_of_host};
 use futures::future::BoxFuture;
 use http::request;
 
-use self::incoming::{Incoming, own_path};
+use self::incoming::{IncomingRequest, cairn_api_path};
 use crate::exchange::{ErrorFormat, Exchange, ServiceLevel};
-use crate::state::Port;
+use crate::state::PortRole;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Api {
+enum SelectedApi {
     S3,
     Website,
     Health,
@@ -47,23 +47,28 @@ enum Api {
 }
 
 /// Returns the API of a request, and its target. A website's key is left to that API, which renders its own errors.
-fn select(port: Port, settings: &Settings, host: &str, head: &request::Parts) -> Result<(Api, Target), S3Error> {
-    let is_console_port = matches!(port, Port::Console(_));
+fn select_api(
+    port: PortRole,
+    settings: &GatewaySettings,
+    host: &str,
+    head: &request::Parts,
+) -> Result<(SelectedApi, RequestTarget), S3Error> {
+    let is_console_port = matches!(port, PortRole::Console(_));
     // The console's port has no virtual hosts.
     let host = if is_console_port { "" } else { host };
-    if let Some(bucket) = website_of_host(host, &settings.website_domains, &settings.domains) {
-        return Ok((Api::Website, Target { bucket, ..Target::default() }));
+    if let Some(bucket) = website_bucket_of_host(host, &settings.website_domains, &settings.domains) {
+        return Ok((SelectedApi::Website, RequestTarget { bucket, ..RequestTarget::default() }));
     }
-    let target = Target::parse(host, head.uri.path(), head.uri.query(), &settings.domains)?;
-    let has_console = settings.console && !matches!(port, Port::S3(_));
+    let target = RequestTarget::parse(host, head.uri.path(), head.uri.query(), &settings.domains)?;
+    let has_console = settings.console && !matches!(port, PortRole::S3(_));
     let api = match () {
-        () if health::handles(head, &target) => Api::Health,
-        () if has_console && console::path(&target).is_some() => Api::Console,
-        () if is_console_port => Api::NotOnConsolePort,
-        () if own_path(&target).is_some() => Api::Admin,
-        () if minio::handles(&target, &head.headers) => Api::MinioAdmin,
-        () if iam::handles(&head.method, &target, &head.headers) => Api::Iam,
-        () => Api::S3,
+        () if health::is_health_request(head, &target) => SelectedApi::Health,
+        () if has_console && console::console_path(&target).is_some() => SelectedApi::Console,
+        () if is_console_port => SelectedApi::NotOnConsolePort,
+        () if cairn_api_path(&target).is_some() => SelectedApi::Admin,
+        () if minio::is_minio_admin_request(&target, &head.headers) => SelectedApi::MinioAdmin,
+        () if iam::is_query_protocol_request(&head.method, &target, &head.headers) => SelectedApi::Iam,
+        () => SelectedApi::S3,
     };
     Ok((api, target))
 }
@@ -76,66 +81,72 @@ pub(crate) enum StartupRequest {
     Other(ErrorFormat),
 }
 
-pub(crate) fn classify_during_startup(port: Port, settings: &Settings, head: &mut request::Parts) -> StartupRequest {
-    let Ok((api, target)) = host::take(head).and_then(|host| select(port, settings, &host, head)) else {
+pub(crate) fn classify_during_startup(
+    port: PortRole,
+    settings: &GatewaySettings,
+    head: &mut request::Parts,
+) -> StartupRequest {
+    let Ok((api, target)) = host::extract_host(head).and_then(|host| select_api(port, settings, &host, head)) else {
         return StartupRequest::Other(ErrorFormat::Xml);
     };
     StartupRequest::Other(match api {
-        Api::Health if health::is_liveness(&target) => return StartupRequest::Live,
-        Api::Health => return StartupRequest::Ready,
-        Api::S3 if s3::is_control(&target, &head.headers) => ErrorFormat::Control,
-        Api::S3 => ErrorFormat::Xml,
-        Api::Website | Api::NotOnConsolePort => ErrorFormat::Html,
-        Api::Console | Api::Admin => ErrorFormat::Json,
-        Api::MinioAdmin => ErrorFormat::Minio,
-        Api::Iam => ErrorFormat::Query(iam::requested_api(&head.headers)),
+        SelectedApi::Health if health::is_liveness(&target) => return StartupRequest::Live,
+        SelectedApi::Health => return StartupRequest::Ready,
+        SelectedApi::S3 if s3::is_s3_control_request(&target, &head.headers) => ErrorFormat::Control,
+        SelectedApi::S3 => ErrorFormat::Xml,
+        SelectedApi::Website | SelectedApi::NotOnConsolePort => ErrorFormat::Html,
+        SelectedApi::Console | SelectedApi::Admin => ErrorFormat::Json,
+        SelectedApi::MinioAdmin => ErrorFormat::Minio,
+        SelectedApi::Iam => ErrorFormat::Query(iam::requested_api(&head.headers)),
     })
 }
 
 /// The innermost service of the middleware's stack.
-pub(crate) fn respond(request: Request) -> BoxFuture<'static, Result<Response, Infallible>> {
-    Box::pin(async move { Ok(dispatch(request).await.unwrap_or_else(IntoResponse::into_response)) })
+pub(crate) fn handle(request: Request) -> BoxFuture<'static, Result<Response, Infallible>> {
+    Box::pin(async move { Ok(dispatch_to_api(request).await.unwrap_or_else(IntoResponse::into_response)) })
 }
 
-async fn dispatch(request: Request) -> Reply {
+async fn dispatch_to_api(request: Request) -> HandlerResult {
     let (mut head, body) = request.into_parts();
-    let (exchange, host) = (extension::<Exchange>(&head.extensions)?, host::take(&mut head)?);
-    let (api, target) = select(exchange.server.port, exchange.server.gateway.settings(), &host, &head)?;
-    if api != Api::Website && !s3::is_control(&target, &head.headers) {
+    let (exchange, host) = (require_extension::<Exchange>(&head.extensions)?, host::extract_host(&mut head)?);
+    let (api, target) = select_api(exchange.server.port, exchange.server.gateway.settings(), &host, &head)?;
+    if api != SelectedApi::Website && !s3::is_s3_control_request(&target, &head.headers) {
         // Those two have another target, which they record themselves.
-        exchange.trail().about(&head.method, &target);
+        exchange.trail().record_target(&head.method, &target);
     }
-    if api == Api::Admin
+    if api == SelectedApi::Admin
         && let Some(access_key) = access_key_in_path(&target.key)
         && exchange.server.gateway.users().key_status(access_key).is_some()
     {
-        exchange.trail().path_has_existing_key(access_key);
+        exchange.trail().record_existing_key_in_path(access_key);
     }
     match api {
-        Api::Website => exchange.facts().error_format = ErrorFormat::Html,
-        Api::Health | Api::Console | Api::Admin => exchange.facts().error_format = ErrorFormat::Json,
-        Api::S3 | Api::MinioAdmin | Api::Iam | Api::NotOnConsolePort => {}
+        SelectedApi::Website => exchange.facts().error_format = ErrorFormat::Html,
+        SelectedApi::Health | SelectedApi::Console | SelectedApi::Admin => {
+            exchange.facts().error_format = ErrorFormat::Json
+        }
+        SelectedApi::S3 | SelectedApi::MinioAdmin | SelectedApi::Iam | SelectedApi::NotOnConsolePort => {}
     }
-    if exchange.level == ServiceLevel::HealthOnly && api != Api::Health {
+    if exchange.service_level == ServiceLevel::HealthOnly && api != SelectedApi::Health {
         return Err(S3Error::with(Code::SlowDown, "Too many connections. Please reduce your request rate."));
     }
     let is_virtual_host = target.virtual_host;
-    let incoming = Incoming { exchange, head, target, body };
+    let incoming = IncomingRequest { exchange, head, target, body };
     // The other futures are boxed, so that they do not enlarge that of an S3 request.
     match api {
-        Api::S3 => match console::redirect_from_root(&incoming, &host) {
+        SelectedApi::S3 => match console::redirect_from_root(&incoming, &host) {
             Some(redirect) => Ok(redirect),
-            None => s3::respond(incoming)
-                .await
-                .map_err(|error| if is_virtual_host { s3::compatibility::advise_domain(error, &host) } else { error }),
+            None => s3::handle(incoming).await.map_err(|error| {
+                if is_virtual_host { s3::compatibility::add_domain_advice(error, &host) } else { error }
+            }),
         },
-        Api::Website => website::respond(incoming)?.await,
-        Api::Health => health::respond(incoming).await,
-        Api::Console => console::respond(incoming).await,
-        Api::Admin => admin::respond(incoming).await,
-        Api::MinioAdmin => Box::pin(minio::respond(incoming)).await,
-        Api::Iam => Box::pin(iam::respond(incoming)).await,
-        Api::NotOnConsolePort => console::refuse_other_apis(&incoming),
+        SelectedApi::Website => website::handle(incoming)?.await,
+        SelectedApi::Health => health::handle(incoming).await,
+        SelectedApi::Console => console::handle(incoming).await,
+        SelectedApi::Admin => admin::handle(incoming).await,
+        SelectedApi::MinioAdmin => Box::pin(minio::handle(incoming)).await,
+        SelectedApi::Iam => Box::pin(iam::handle(incoming)).await,
+        SelectedApi::NotOnConsolePort => console::refuse_other_apis(&incoming),
     }
 }
 

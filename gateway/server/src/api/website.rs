@@ -9,62 +9,64 @@ use std::sync::LazyLock;
 
 use axum::body::Body;
 use cairn_gateway_core::gate;
-use cairn_gateway_core::identity::Identity;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::routing::{READ, Router, Routes};
+use cairn_gateway_core::identity::CallerIdentity;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::routing::{ApiRouter, READ_METHODS, RouterBuilder};
 use cairn_gateway_ops::dispatch::dispatch;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::{Operation, Target};
-use cairn_gateway_protocol::table::ROWS;
+use cairn_gateway_protocol::operation::{Operation, RequestTarget};
+use cairn_gateway_protocol::table::OPERATION_TABLE;
 use cairn_gateway_protocol::url_encoding::url_encode;
-use cairn_gateway_protocol::website::Asked;
+use cairn_gateway_protocol::website::WebsiteRequest;
 use futures::future::BoxFuture;
 use http::header::{ALLOW, AUTHORIZATION, COOKIE, HOST, LOCATION, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, request};
 
 use super::authenticate;
-use super::incoming::Incoming;
-use crate::cors::CrossOrigin;
+use super::incoming::IncomingRequest;
+use crate::cors::CrossOriginRequest;
 use crate::exchange::Exchange;
 
-const OBJECT_REDIRECT: HeaderName = HeaderName::from_static("x-amz-website-redirect-location");
+const WEBSITE_REDIRECT_HEADER: HeaderName = HeaderName::from_static("x-amz-website-redirect-location");
 
-static ROUTER: LazyLock<Router> =
-    LazyLock::new(|| Routes::default().route(READ, "{*key}", page).fallback(method_not_allowed).build());
+static ROUTER: LazyLock<ApiRouter> = LazyLock::new(|| {
+    RouterBuilder::default().route(READ_METHODS, "{*key}", serve_page).fallback(method_not_allowed).build()
+});
 
-pub(super) fn respond(incoming: Incoming) -> Result<BoxFuture<'static, Reply>, S3Error> {
-    let Incoming { exchange, head, target, body } = incoming;
-    let target = Target::of_website(target.bucket, head.uri.path())?;
-    exchange.trail().about(&head.method, &target);
+pub(super) fn handle(incoming: IncomingRequest) -> Result<BoxFuture<'static, HandlerResult>, S3Error> {
+    let IncomingRequest { exchange, head, target, body } = incoming;
+    let target = RequestTarget::for_website(target.bucket, head.uri.path())?;
+    exchange.trail().record_target(&head.method, &target);
     exchange.set_resource(&target.bucket, &target.key);
     let key = target.key.clone();
-    Ok(Incoming { exchange, head, target, body }.route(&ROUTER, &key))
+    Ok(IncomingRequest { exchange, head, target, body }.route_to(&ROUTER, &key))
 }
 
 async fn method_not_allowed(method: Method) -> S3Error {
     let error = S3Error::new(Code::MethodNotAllowed).detail("Method", method.as_str());
-    error.detail("ResourceType", "OBJECT").header(ALLOW, HeaderValue::from_static("GET, HEAD"))
+    error.detail("ResourceType", "OBJECT").with_header(ALLOW, HeaderValue::from_static("GET, HEAD"))
 }
 
-async fn page(Incoming { exchange, head, target, .. }: Incoming) -> Reply {
+async fn serve_page(IncomingRequest { exchange, head, target, .. }: IncomingRequest) -> HandlerResult {
     let operation = if head.method == Method::HEAD { Operation::HeadObject } else { Operation::GetObject };
     exchange.set_operation(operation.as_str());
-    authenticate::count(&exchange.server, (&Identity::anonymous(), ""), &head)?;
-    let found = gate::bucket_for_browsers(&exchange.server.gateway, &target.bucket).await?;
+    authenticate::charge_rate_limit(&exchange.server, (&CallerIdentity::anonymous(), ""), &head)?;
+    let bucket = gate::load_bucket_for_browser(&exchange.server.gateway, &target.bucket).await?;
     exchange.facts().bucket.clone_from(&target.bucket);
-    exchange.facts().cross_origin = CrossOrigin::of(&head, &target).map(|it| Box::new(it.without_default()));
+    exchange.facts().cross_origin =
+        CrossOriginRequest::from_request(&head, &target).map(|it| Box::new(it.without_default()));
     let no_website = || S3Error::new(Code::NoSuchWebsiteConfiguration).detail("BucketName", target.bucket.as_str());
-    let website = found.website.as_ref().ok_or_else(no_website)?;
+    let website = bucket.website.as_ref().ok_or_else(no_website)?;
 
-    let secure = exchange.server.origin(&head).is_some_and(|origin| origin.secure);
+    let secure = exchange.server.client_origin(&head).is_some_and(|origin| origin.secure);
     let host = head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let asked = Asked { secure, host, key: &target.key, query: head.uri.query() };
-    if let Some((status, location)) = website.redirect(&asked, None) {
-        return moved(status, &location);
+    let request = WebsiteRequest { secure, host, key: &target.key, query: head.uri.query() };
+    if let Some((status, location)) = website.find_redirect(&request, None) {
+        return redirect_response(status, &location);
     }
-    let visitor = Visitor { exchange: &exchange, head: &head, bucket: &target.bucket };
-    let error = match visitor.get(operation, &website.page(&target.key), true).await {
-        Ok(page) => return redirected(page),
+    let visitor = WebsiteVisitor { exchange: &exchange, head: &head, bucket: &target.bucket };
+    let error = match visitor.fetch_object(operation, &website.resolve_index_key(&target.key), true).await {
+        Ok(page) => return apply_object_redirect(page),
         Err(error) if error.code.status().is_client_error() => error,
         Err(error) => return Err(error),
     };
@@ -72,21 +74,21 @@ async fn page(Incoming { exchange, head, target, .. }: Incoming) -> Reply {
     if is_missing && !target.key.is_empty() {
         // Redirect a directory to its name with a trailing slash, or browsers would resolve relative links wrongly.
         let directory = format!("{}/", target.key);
-        if visitor.get(Operation::HeadObject, &website.page(&directory), false).await.is_ok() {
+        if visitor.fetch_object(Operation::HeadObject, &website.resolve_index_key(&directory), false).await.is_ok() {
             // A location that starts with two slashes would point to another host.
             let (start, rest) = directory.strip_prefix('/').map_or(("/", &*directory), |rest| ("/%2F", rest));
             let mut location = start.to_owned();
             url_encode(&mut location, rest);
-            return moved(302, &location);
+            return redirect_response(302, &location);
         }
     }
-    if let Some((status, location)) = website.redirect(&asked, Some(error.code.status().as_u16())) {
-        return moved(status, &location);
+    if let Some((status, location)) = website.find_redirect(&request, Some(error.code.status().as_u16())) {
+        return redirect_response(status, &location);
     }
     if let Some(key) = &website.error
-        && let Ok(mut page) = visitor.get(operation, key, false).await
+        && let Ok(mut page) = visitor.fetch_object(operation, key, false).await
     {
-        exchange.trail().failed_on_page(&error);
+        exchange.trail().record_page_error(&error);
         *page.status_mut() = error.code.status();
         return Ok(page);
     }
@@ -94,33 +96,33 @@ async fn page(Incoming { exchange, head, target, .. }: Incoming) -> Reply {
 }
 
 /// An anonymous website visitor.
-struct Visitor<'a> {
+struct WebsiteVisitor<'a> {
     exchange: &'a Exchange,
     head: &'a request::Parts,
     bucket: &'a str,
 }
 
-impl Visitor<'_> {
+impl WebsiteVisitor<'_> {
     /// Fetches an object as an anonymous S3 request. Range and conditional headers apply only to the requested page
-    /// (`is_the_page`), not to error documents or index probes.
-    async fn get(&self, operation: Operation, key: &str, is_the_page: bool) -> Reply {
-        let route = ROWS.iter().find(|route| route.operation == operation).ok_or(Code::InternalError)?;
-        let is_meant = |name: &HeaderName| {
+    /// (`is_requested_page`), not to error documents or index probes.
+    async fn fetch_object(&self, operation: Operation, key: &str, is_requested_page: bool) -> HandlerResult {
+        let route = OPERATION_TABLE.iter().find(|route| route.operation == operation).ok_or(Code::InternalError)?;
+        let is_forwarded = |name: &HeaderName| {
             let is_condition = name.as_str().starts_with("if-") || *name == RANGE;
-            let is_of_s3 = name.as_str().starts_with("x-amz-") || *name == AUTHORIZATION || *name == COOKIE;
-            !is_of_s3 && (is_the_page || !is_condition)
+            let is_s3_header = name.as_str().starts_with("x-amz-") || *name == AUTHORIZATION || *name == COOKIE;
+            !is_s3_header && (is_requested_page || !is_condition)
         };
-        let headers = self.head.headers.iter().filter(|(name, _)| is_meant(name));
+        let headers = self.head.headers.iter().filter(|(name, _)| is_forwarded(name));
         let headers: HeaderMap = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let request = Request {
+        let request = GatewayRequest {
             id: self.exchange.id().into(),
             bucket: self.bucket.to_owned(),
             key: key.to_owned(),
             virtual_host: true,
             peer: self.head.extensions.get().copied(),
             trail: self.exchange.trail(),
-            ..Request::unsigned(
-                Identity::anonymous(),
+            ..GatewayRequest::new_internal(
+                CallerIdentity::anonymous(),
                 if operation == Operation::HeadObject { Method::HEAD } else { Method::GET },
                 headers,
                 Body::empty(),
@@ -131,15 +133,15 @@ impl Visitor<'_> {
 }
 
 /// Turns the response into a 301 if the object has a website redirect location.
-fn redirected(page: Response<Body>) -> Reply {
-    let Some(location) = page.headers().get(OBJECT_REDIRECT) else { return Ok(page) };
+fn apply_object_redirect(page: Response<Body>) -> HandlerResult {
+    let Some(location) = page.headers().get(WEBSITE_REDIRECT_HEADER) else { return Ok(page) };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
     response.headers_mut().insert(LOCATION, location.clone());
     Ok(response)
 }
 
-fn moved(status: u16, location: &str) -> Reply {
+fn redirect_response(status: u16, location: &str) -> HandlerResult {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::from_u16(status).map_err(|_| Code::InternalError)?;
     response.headers_mut().insert(LOCATION, HeaderValue::try_from(location).map_err(|_| Code::InvalidURI)?);

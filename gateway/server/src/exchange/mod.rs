@@ -11,19 +11,19 @@ use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::FromRequestParts;
-use cairn_gateway_core::audit::Trail;
-use cairn_gateway_core::routing::extract::extension;
-use cairn_gateway_core::server_errors::RequestKind;
+use cairn_gateway_core::audit::AuditTrail;
+use cairn_gateway_core::routing::extract::require_extension;
+use cairn_gateway_core::server_errors::ReadOrWrite;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::origin::RemotePeer;
 use cairn_storage_base::request_context::{RequestContext, RequestId};
 use http::{HeaderMap, Response, request};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::render::ErrorFormat;
-use crate::access_log::Entry;
-use crate::cors::CrossOrigin;
+use crate::access_log::AccessLogEntry;
+use crate::cors::CrossOriginRequest;
 use crate::state::ServerState;
 
 /// The level of service that a connection gets.
@@ -52,22 +52,22 @@ pub enum BodyState {
 ///
 /// The request is logged and traced when the last clone is dropped, so also if its client disconnects.
 #[derive(Clone)]
-pub(crate) struct Exchange(Arc<Shared>);
+pub(crate) struct Exchange(Arc<ExchangeState>);
 
-pub(crate) struct Shared {
+pub(crate) struct ExchangeState {
     pub server: Arc<ServerState>,
-    pub level: ServiceLevel,
+    pub service_level: ServiceLevel,
     pub context: RequestContext,
     pub started: Instant,
-    facts: Mutex<Facts>,
+    facts: Mutex<ExchangeFacts>,
 }
 
 /// What is known about a request so far.
-pub(crate) struct Facts {
-    pub trail: Trail,
+pub(crate) struct ExchangeFacts {
+    pub trail: AuditTrail,
     pub operation: &'static str,
     /// Set for S3 operations, whose server errors count against the health.
-    pub kind: Option<RequestKind>,
+    pub kind: Option<ReadOrWrite>,
     /// Set only after authentication, to keep arbitrary bucket names out of the log.
     pub bucket: String,
     /// The `Resource` of an error response.
@@ -78,27 +78,35 @@ pub(crate) struct Facts {
     /// Why the response's body ended early.
     pub interruption: Option<String>,
     /// Set for cross-origin browser requests.
-    pub cross_origin: Option<Box<CrossOrigin>>,
+    pub cross_origin: Option<Box<CrossOriginRequest>>,
     /// Whether the client may not know the region yet.
-    pub is_discovery: bool,
+    pub is_region_discovery: bool,
     /// Set if the bucket or a copy's source bucket may have logging enabled.
-    pub access_log: Option<Box<Entry>>,
+    pub access_log: Option<Box<AccessLogEntry>>,
     /// The bytes of the request's body that were read, and the state of the rest.
-    pub received: u64,
+    pub received_bytes: u64,
     pub body_state: BodyState,
     /// The memory of a response body that is not streamed.
     pub reservation: Option<ResponseReservation>,
 }
 
 impl Exchange {
-    pub fn begin(server: Arc<ServerState>, level: ServiceLevel, path: &str, from: (Option<Peer>, &HeaderMap)) -> Self {
+    pub fn begin(
+        server: Arc<ServerState>,
+        service_level: ServiceLevel,
+        path: &str,
+        peer_and_headers: (Option<RemotePeer>, &HeaderMap),
+    ) -> Self {
         let (id, started, settings) = (RequestId::random(), Instant::now(), server.gateway.settings());
         let (audit, proxies) = (&settings.audit, &settings.trusted_proxies);
         let (context, trail) = match server.gateway.tracer().is_active() {
-            true => (RequestContext::traced(id, started), audit.begin_traced(id.as_str(), from, proxies)),
-            false => (RequestContext::new(id), audit.begin(id.as_str(), from, proxies)),
+            true => (
+                RequestContext::with_tracing(id, started),
+                audit.begin_traced_trail(id.as_str(), peer_and_headers, proxies),
+            ),
+            false => (RequestContext::new(id), audit.begin_trail(id.as_str(), peer_and_headers, proxies)),
         };
-        let facts = Facts {
+        let facts = ExchangeFacts {
             trail,
             operation: "Unknown",
             kind: None,
@@ -108,27 +116,27 @@ impl Exchange {
             error: None,
             interruption: None,
             cross_origin: None,
-            is_discovery: false,
+            is_region_discovery: false,
             access_log: None,
-            received: 0,
+            received_bytes: 0,
             body_state: BodyState::Finished,
             reservation: None,
         };
-        Self(Arc::new(Shared { server, level, context, started, facts: Mutex::new(facts) }))
+        Self(Arc::new(ExchangeState { server, service_level, context, started, facts: Mutex::new(facts) }))
     }
 }
 
-impl Shared {
+impl ExchangeState {
     pub fn id(&self) -> &str {
         self.context.id.as_str()
     }
 
     /// The other methods take the same lock, so do not call them while holding the result.
-    pub fn facts(&self) -> MutexGuard<'_, Facts> {
+    pub fn facts(&self) -> MutexGuard<'_, ExchangeFacts> {
         self.facts.lock()
     }
 
-    pub fn trail(&self) -> Trail {
+    pub fn trail(&self) -> AuditTrail {
         self.facts().trail.clone()
     }
 
@@ -146,32 +154,33 @@ impl Shared {
     }
 
     /// Records an error for the logs, and renders it.
-    pub fn fail(&self, error: S3Error) -> Response<Body> {
+    pub fn record_and_render_error(&self, error: S3Error) -> Response<Body> {
         let mut facts = self.facts();
-        facts.trail.failed(error.code);
+        facts.trail.record_error(error.code);
         if let Some(entry) = &mut facts.access_log {
             entry.ended.error = Some(error.code);
         }
-        let response = render::error(&error, facts.error_format, &facts.resource, self.id(), &self.server.host_id);
+        let response =
+            render::error_response(&error, facts.error_format, &facts.resource, self.id(), &self.server.host_id);
         facts.error = Some(Box::new(error));
         response
     }
 }
 
-impl Drop for Shared {
+impl Drop for ExchangeState {
     fn drop(&mut self) {
         let facts = self.facts.get_mut();
-        facts.trail.operation(facts.operation);
-        if let Some(breakdown) = self.context.breakdown() {
-            trace::publish(&self.server.gateway, facts, &breakdown, self.context.last_failure());
+        facts.trail.record_operation(facts.operation);
+        if let Some(breakdown) = self.context.time_breakdown() {
+            trace::publish_trace(&self.server.gateway, facts, &breakdown, self.context.last_failure());
         }
     }
 }
 
 impl Deref for Exchange {
-    type Target = Shared;
+    type Target = ExchangeState;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &ExchangeState {
         &self.0
     }
 }
@@ -180,6 +189,6 @@ impl FromRequestParts<()> for Exchange {
     type Rejection = S3Error;
 
     async fn from_request_parts(parts: &mut request::Parts, (): &()) -> Result<Self, S3Error> {
-        extension(&parts.extensions)
+        require_extension(&parts.extensions)
     }
 }

@@ -2,10 +2,10 @@
 
 use cairn_gateway_protocol::error::Code;
 
-use super::{Facts, Shared};
+use super::{ExchangeFacts, ExchangeState};
 
 /// `is_aborted` tells that the server failed to produce the whole body.
-pub(crate) fn record(exchange: &Shared, facts: &Facts, is_aborted: bool) {
+pub(crate) fn record_for_health(exchange: &ExchangeState, facts: &ExchangeFacts, is_aborted: bool) {
     let Some(kind) = facts.kind else { return };
     let (errors, context) = (exchange.server.gateway.server_errors(), &exchange.context);
     // Any client can cause `SlowDown` and `NotImplemented`, and the status reports full disks itself.
@@ -17,9 +17,9 @@ pub(crate) fn record(exchange: &Shared, facts: &Facts, is_aborted: bool) {
         // A missing key shows that reads work, while a refused request shows nothing.
         Some(error) if error.code != Code::NoSuchKey => None,
         None if is_aborted => context.last_failure().map(|cause| format!("an aborted response: {cause}")),
-        Some(_) | None => return errors.count_success(kind),
+        Some(_) | None => return errors.record_success(kind),
     };
     if let Some(cause) = cause.filter(|_| !context.is_failure_caused_by_client()) {
-        errors.count_failure(kind, &format!("{} got {cause}", facts.operation));
+        errors.record_failure(kind, &format!("{} got {cause}", facts.operation));
     }
 }

@@ -3,10 +3,10 @@
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_admin_types::call;
-use cairn_gateway_iam::iam::{self, Api};
+use cairn_gateway_iam::iam::{self, QueryApi};
 use cairn_gateway_minio as minio;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::{self, Document};
+use cairn_gateway_protocol::xml::{self, XmlDocument};
 use http::{HeaderValue, Response, StatusCode, header};
 use hyper::ext::ReasonPhrase;
 
@@ -20,7 +20,7 @@ pub(crate) enum ErrorFormat {
     /// For clients of the admin API.
     Json,
     /// For IAM and STS clients.
-    Query(&'static Api),
+    Query(&'static QueryApi),
     /// For S3 Control clients.
     Control,
     /// For clients of MinIO's admin API.
@@ -30,27 +30,35 @@ pub(crate) enum ErrorFormat {
 }
 
 /// Builds the response for an error. `NotModified` has no body, as HTTP requires.
-pub(crate) fn error(error: &S3Error, format: ErrorFormat, resource: &str, id: &str, host_id: &str) -> Response<Body> {
+pub(crate) fn error_response(
+    error: &S3Error,
+    format: ErrorFormat,
+    resource: &str,
+    request_id: &str,
+    host_id: &str,
+) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = error.code.status();
     if error.code != Code::NotModified {
         let (body, content_type) = match format {
-            ErrorFormat::Xml => (xml::error(error, resource, id, host_id).finish(), xml::CONTENT_TYPE),
-            ErrorFormat::Json => (json(error, id), HeaderValue::from_static("application/json")),
-            ErrorFormat::Html => (html(error, id, host_id), HeaderValue::from_static("text/html; charset=utf-8")),
+            ErrorFormat::Xml => (xml::error_document(error, resource, request_id, host_id).finish(), xml::CONTENT_TYPE),
+            ErrorFormat::Json => (json_error_body(error, request_id), HeaderValue::from_static("application/json")),
+            ErrorFormat::Html => {
+                (html_error_body(error, request_id, host_id), HeaderValue::from_static("text/html; charset=utf-8"))
+            }
             ErrorFormat::Control => {
-                let mut document = xml::Document::within("ErrorResponse", xml::CONTROL_NAMESPACE);
+                let mut document = xml::XmlDocument::with_namespace("ErrorResponse", xml::CONTROL_NAMESPACE);
                 document.open("Error").text("Code", error.code.as_str()).text("Message", error.message()).close();
-                document.text("RequestId", id).text("HostId", host_id);
+                document.text("RequestId", request_id).text("HostId", host_id);
                 (document.finish(), xml::CONTENT_TYPE)
             }
             ErrorFormat::Minio => {
-                let (status, body) = minio::error(error, resource, id, host_id);
+                let (status, body) = minio::render_error(error, resource, request_id, host_id);
                 *response.status_mut() = status;
                 (body, HeaderValue::from_static("application/json"))
             }
             ErrorFormat::Query(api) => {
-                let (code, document) = iam::error(api, error, id);
+                let (code, document) = iam::render_error(api, error, request_id);
                 *response.status_mut() = code.status();
                 (document.finish(), xml::CONTENT_TYPE)
             }
@@ -69,11 +77,11 @@ pub(crate) fn error(error: &S3Error, format: ErrorFormat, resource: &str, id: &s
 }
 
 /// Returns a whole HTTP/1.1 response, after which the connection closes, for a request that could not be parsed.
-pub(crate) fn message(error: &S3Error, id: &str, host_id: &str, header_case: HeaderCase) -> Bytes {
-    let body = xml::error(error, "/", id, host_id).finish();
+pub(crate) fn raw_error_response(error: &S3Error, request_id: &str, host_id: &str, header_case: HeaderCase) -> Bytes {
+    let body = xml::error_document(error, "/", request_id, host_id).finish();
     let headers = [
         ("content-type", "application/xml"),
-        ("x-amz-request-id", id),
+        ("x-amz-request-id", request_id),
         ("x-amz-id-2", host_id),
         ("server", "Cairn"),
         ("connection", "close"),
@@ -84,23 +92,25 @@ pub(crate) fn message(error: &S3Error, id: &str, host_id: &str, header_case: Hea
 }
 
 /// Renders an HTML page with the same information as the XML error.
-fn html(error: &S3Error, id: &str, host_id: &str) -> String {
+fn html_error_body(error: &S3Error, request_id: &str, host_id: &str) -> String {
     let status = error.code.status().to_string();
-    let mut page = Document::plain("html");
+    let mut page = XmlDocument::without_namespace("html");
     page.open("head").text("title", &status).close().open("body").text("h1", &status).open("ul");
-    let own = [("Code", error.code.as_str()), ("Message", error.message())];
+    let code_and_message = [("Code", error.code.as_str()), ("Message", error.message())];
     let details = error.details.iter().map(|(name, value)| (*name, value.as_str()));
-    for (name, value) in own.into_iter().chain(details).chain([("RequestId", id), ("HostId", host_id)]) {
+    for (name, value) in
+        code_and_message.into_iter().chain(details).chain([("RequestId", request_id), ("HostId", host_id)])
+    {
         page.text("li", &format!("{name}: {value}"));
     }
     page.finish_without_prolog()
 }
 
 /// Renders a JSON error. It includes the details, as XML does, because clients learn the region from them.
-fn json(error: &S3Error, id: &str) -> String {
+fn json_error_body(error: &S3Error, id: &str) -> String {
     let details = error.details.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
     let [code, message, request_id] = [error.code.as_str(), error.message(), id].map(str::to_owned);
-    call::encode(&call::Error { code, message, request_id, details })
+    call::encode_body(&call::AdminErrorBody { code, message, request_id, details })
 }
 
 #[cfg(test)]
@@ -112,8 +122,8 @@ mod tests {
 
     #[test]
     fn not_modified_has_headers_and_no_body() {
-        let etag = S3Error::new(Code::NotModified).header(header::ETAG, HeaderValue::from_static("\"e\""));
-        let response = error(&etag, ErrorFormat::Xml, "/b/k", "ID", "HOST");
+        let etag = S3Error::new(Code::NotModified).with_header(header::ETAG, HeaderValue::from_static("\"e\""));
+        let response = error_response(&etag, ErrorFormat::Xml, "/b/k", "ID", "HOST");
         assert_eq!(response.status(), StatusCode::NOT_MODIFIED);
         assert_eq!(response.headers().get(header::ETAG).unwrap(), "\"e\"");
         assert!(response.body().is_end_stream() && !response.headers().contains_key(header::CONTENT_TYPE));
@@ -122,22 +132,22 @@ mod tests {
     #[test]
     fn details_appear_in_both_xml_and_json() {
         let wrong = S3Error::new(Code::AuthorizationHeaderMalformed).detail("Region", "eu-1");
-        let response = message(&wrong, "ID", "HOST", HeaderCase::Aws);
+        let response = raw_error_response(&wrong, "ID", "HOST", HeaderCase::Aws);
         assert!(String::from_utf8_lossy(&response).contains("<Region>eu-1</Region>"));
-        let told: serde_json::Value = serde_json::from_str(&json(&wrong, "ID")).unwrap();
-        assert_eq!(told["details"], serde_json::json!({ "Region": "eu-1" }));
-        assert!(!json(&S3Error::new(Code::AccessDenied), "ID").contains("details"));
+        let parsed: serde_json::Value = serde_json::from_str(&json_error_body(&wrong, "ID")).unwrap();
+        assert_eq!(parsed["details"], serde_json::json!({ "Region": "eu-1" }));
+        assert!(!json_error_body(&S3Error::new(Code::AccessDenied), "ID").contains("details"));
     }
 
     #[test]
     fn errors_are_rendered_in_the_clients_format() {
         let denied = S3Error::new(Code::AccessDenied);
-        let xml = error(&denied, ErrorFormat::Xml, "/b", "ID", "HOST");
+        let xml = error_response(&denied, ErrorFormat::Xml, "/b", "ID", "HOST");
         assert_eq!(xml.headers().get(header::CONTENT_TYPE).unwrap(), "application/xml");
-        let json = error(&denied, ErrorFormat::Json, "/b", "ID", "HOST");
+        let json = error_response(&denied, ErrorFormat::Json, "/b", "ID", "HOST");
         assert_eq!(json.headers().get(header::CONTENT_TYPE).unwrap(), "application/json");
         assert_eq!(json.status(), StatusCode::FORBIDDEN);
-        let page = html(&S3Error::new(Code::NoSuchKey).detail("Key", "<script>"), "ID", "HOST");
+        let page = html_error_body(&S3Error::new(Code::NoSuchKey).detail("Key", "<script>"), "ID", "HOST");
         assert!(page.contains("<h1>404 Not Found</h1>") && page.contains("<li>Key: &lt;script&gt;</li>"), "{page}");
     }
 }

@@ -2,40 +2,45 @@
 
 use std::time::Duration;
 
-use cairn_gateway_admin_types::trace::{Phases, SlowestDisk, TracedRequest};
+use cairn_gateway_admin_types::trace::{SlowestDisk, TracedPhases, TracedRequest};
 use cairn_gateway_core::audit::access_key_in_path;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Operation;
-use cairn_storage_base::request_context::{Breakdown, Phase};
+use cairn_storage_base::request_context::{TimeBreakdown, WaitPhase};
 use http::StatusCode;
 
-use super::{ErrorFormat, Facts};
+use super::{ErrorFormat, ExchangeFacts};
 
 /// The most characters of an error's message that are shown.
 const MAX_MESSAGE_LEN: usize = 500;
 
-pub(super) fn publish(gateway: &Gateway, facts: &Facts, breakdown: &Breakdown, last_failure: Option<String>) {
-    let Some(mut request) = facts.trail.for_trace() else { return };
+pub(super) fn publish_trace(
+    gateway: &Gateway,
+    facts: &ExchangeFacts,
+    breakdown: &TimeBreakdown,
+    last_failure: Option<String>,
+) {
+    let Some(mut request) = facts.trail.to_traced_request() else { return };
     // The client's error says that a disabled or expired key does not exist.
-    request.reason = facts.trail.rejection_cause().or_else(|| reason(facts, &request, last_failure));
-    name_unparsed_target(&mut request, &facts.resource);
+    request.reason = facts.trail.rejection_cause().or_else(|| failure_reason(facts, &request, last_failure));
+    fill_unparsed_target(&mut request, &facts.resource);
     let microseconds = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-    let time = |phase| microseconds(breakdown.of(phase));
+    let time = |phase| microseconds(breakdown.time_in(phase));
     gateway.tracer().publish(TracedRequest {
-        received: facts.received,
+        received: facts.received_bytes,
         duration_us: microseconds(breakdown.total),
-        phases: Phases {
-            client_us: time(Phase::Client),
-            memory_us: time(Phase::Memory),
-            commit_us: time(Phase::Commit),
-            lookup_us: time(Phase::Lookup),
-            chunks_us: time(Phase::Chunks),
-            other_us: microseconds(breakdown.other()),
+        phases: TracedPhases {
+            client_us: time(WaitPhase::Client),
+            memory_us: time(WaitPhase::Memory),
+            commit_us: time(WaitPhase::Commit),
+            lookup_us: time(WaitPhase::Lookup),
+            chunks_us: time(WaitPhase::Chunks),
+            other_us: microseconds(breakdown.unattributed_time()),
         },
         slowest_disk: breakdown.slowest_call.map(|call| SlowestDisk {
             disk: call.disk.to_string(),
-            node: gateway.node_of(call.disk).map(|node| node.0),
+            node: gateway.node_of_disk(call.disk).map(|node| node.0),
             duration_us: microseconds(call.duration),
         }),
         ..request
@@ -43,7 +48,7 @@ pub(super) fn publish(gateway: &Gateway, facts: &Facts, breakdown: &Breakdown, l
 }
 
 /// Returns why a request was refused or did not complete. `request.reason` is what its audit trail knows.
-fn reason(facts: &Facts, request: &TracedRequest, last_failure: Option<String>) -> Option<String> {
+fn failure_reason(facts: &ExchangeFacts, request: &TracedRequest, last_failure: Option<String>) -> Option<String> {
     let Some(status) = request.status.and_then(|status| StatusCode::from_u16(status).ok()) else {
         return Some("the connection ended before the response".to_owned());
     };
@@ -65,8 +70,8 @@ fn reason(facts: &Facts, request: &TracedRequest, last_failure: Option<String>) 
 }
 
 /// Returns an error's message, without anything that may quote the body, or the credentials among STS's parameters.
-fn safe_message(facts: &Facts, error: &S3Error) -> String {
-    let may_quote = facts.received > 0 || matches!(facts.error_format, ErrorFormat::Query(_));
+fn safe_message(facts: &ExchangeFacts, error: &S3Error) -> String {
+    let may_quote = facts.received_bytes > 0 || matches!(facts.error_format, ErrorFormat::Query(_));
     let is_about_server = error.code.status().is_server_error() && error.code != Code::NotImplemented;
     match error.code {
         _ if !may_quote || is_about_server || error.message.is_none() => error.message().to_owned(),
@@ -81,7 +86,7 @@ fn safe_message(facts: &Facts, error: &S3Error) -> String {
 }
 
 /// Gives a request whose target could not be parsed the start of its path, so that a filter by bucket can select it.
-fn name_unparsed_target(request: &mut TracedRequest, path: &str) {
+fn fill_unparsed_target(request: &mut TracedRequest, path: &str) {
     if request.method.is_empty() {
         let path: String = path.chars().skip(1).take(MAX_MESSAGE_LEN).collect();
         let (bucket, key) = path.split_once('/').unwrap_or((&path, ""));

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use cairn_gateway_core::routing::extract::extension;
+use cairn_gateway_core::routing::extract::require_extension;
 use futures::FutureExt;
 use futures::future::{Either, Map, Ready, ready};
 use tower::layer::layer_fn;
@@ -15,24 +15,24 @@ use tower::{Layer, Service};
 use crate::exchange::Exchange;
 
 /// The service within a layer.
-pub(super) trait Inner:
+pub(super) trait InnerService:
     Service<Request, Response = Response, Error = Infallible, Future: Send + 'static>
 {
 }
 
-impl<S: Service<Request, Response = Response, Error = Infallible, Future: Send + 'static>> Inner for S {}
+impl<S: Service<Request, Response = Response, Error = Infallible, Future: Send + 'static>> InnerService for S {}
 
-pub(super) fn around<F: Clone, S>(function: F) -> impl Layer<S, Service = Around<F, S>> {
-    layer_fn(move |inner| Around { function: function.clone(), inner })
+pub(super) fn around_layer<F: Clone, S>(function: F) -> impl Layer<S, Service = AroundService<F, S>> {
+    layer_fn(move |inner| AroundService { function: function.clone(), inner })
 }
 
 #[derive(Clone)]
-pub(super) struct Around<F, S> {
+pub(super) struct AroundService<F, S> {
     function: F,
     inner: S,
 }
 
-impl<F, S: Inner, Output: Future<Output = Response>> Service<Request> for Around<F, S>
+impl<F, S: InnerService, Output: Future<Output = Response>> Service<Request> for AroundService<F, S>
 where
     F: Fn(Exchange, Request, &mut S) -> Output,
 {
@@ -46,7 +46,7 @@ where
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        match extension(request.extensions()) {
+        match require_extension(request.extensions()) {
             Ok(exchange) => Either::Left((self.function)(exchange, request, &mut self.inner).map(Ok as _)),
             Err(error) => Either::Right(ready(Ok(error.into_response()))),
         }

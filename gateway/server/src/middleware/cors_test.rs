@@ -1,17 +1,17 @@
 use bytes::Bytes;
-use cairn_gateway_testing::Fake;
-use cairn_storage_api::meta::record::Setting;
+use cairn_gateway_testing::FakeCluster;
+use cairn_storage_api::meta::record::BucketSetting;
 use http::StatusCode;
 use http_body_util::{BodyExt, Full};
 
-use super::{Hooks, Service};
+use super::{GatewayService, ServerHooks};
 
 const RULES: &str = r#"[{"id": null, "origins": ["http://*.example"], "methods": ["GET", "PUT"], "headers": ["x-*"],
     "exposed": ["ETag"], "max_age_seconds": 60}]"#;
 
 /// Sends a request and returns the status, the allowed origin and the body.
 async fn send_request(
-    service: &Service,
+    service: &GatewayService,
     method: &str,
     uri: &str,
     headers: &[(&str, &str)],
@@ -20,20 +20,20 @@ async fn send_request(
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
-    let answer = service.handle(request.body(Full::new(Bytes::new())).unwrap()).await.response;
-    let (head, body) = answer.into_parts();
+    let response = service.handle(request.body(Full::new(Bytes::new())).unwrap()).await.response;
+    let (head, body) = response.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let origin = head.headers.get("access-control-allow-origin").map_or("", |value| value.to_str().unwrap());
     (head.status, origin.to_owned(), String::from_utf8(body.to_vec()).unwrap())
 }
 
-fn setup() -> (Fake, Service) {
-    let fake = Fake::default();
+fn setup() -> (FakeCluster, GatewayService) {
+    let fake = FakeCluster::default();
     let anna = fake.add_user("anna", false);
-    let (with, _) = (fake.add_bucket("with", anna.id), fake.add_bucket("without", anna.id));
-    fake.0.lock().set(with, Setting::Cors, Some(RULES));
-    let hooks = Hooks::default();
-    let service = Service::new(fake.gateway(), hooks);
+    let (with_rules, _) = (fake.add_bucket("with", anna.id), fake.add_bucket("without", anna.id));
+    fake.0.lock().set_bucket_setting(with_rules, BucketSetting::Cors, Some(RULES));
+    let hooks = ServerHooks::default();
+    let service = GatewayService::new(fake.gateway(), hooks);
     (fake, service)
 }
 
@@ -59,8 +59,8 @@ async fn preflight_requests_need_no_signature() {
         ("/without/k", &[origin, method], StatusCode::FORBIDDEN, "AccessForbidden"),
         ("/nowhere/k", &[origin, method], StatusCode::NOT_FOUND, "NoSuchBucket"),
     ] {
-        let (seen, allowed, body) = send_request(&service, "OPTIONS", uri, headers).await;
-        assert_eq!((seen, allowed.as_str()), (status, ""), "{uri} {headers:?}");
+        let (actual, allowed, body) = send_request(&service, "OPTIONS", uri, headers).await;
+        assert_eq!((actual, allowed.as_str()), (status, ""), "{uri} {headers:?}");
         assert!(body.contains(&format!("<Code>{code}</Code>")), "{body}");
     }
 }
@@ -76,8 +76,8 @@ async fn error_responses_get_cors_headers_if_the_bucket_allows_it() {
         ("/with/k", &[], ""),
         ("/without/k", &[origin], ""),
     ] {
-        let (status, seen, _) = send_request(&service, "GET", uri, headers).await;
-        assert_eq!((status, seen.as_str()), (StatusCode::FORBIDDEN, allowed), "{uri} {headers:?}");
+        let (status, actual, _) = send_request(&service, "GET", uri, headers).await;
+        assert_eq!((status, actual.as_str()), (StatusCode::FORBIDDEN, allowed), "{uri} {headers:?}");
     }
     assert_eq!(send_request(&service, "DELETE", "/with/k", &[origin]).await.1, "", "no rule allows DELETE");
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use cairn_gateway_protocol::auth::Rules;
-use cairn_gateway_protocol::auth::sign::{Credentials, UNSIGNED_PAYLOAD, Unsigned, sign_headers};
-use cairn_gateway_protocol::operation::Level;
-use cairn_gateway_protocol::operation::{Operation, Version};
-use cairn_gateway_protocol::table::{Mark, OperationSpec, ROWS};
-use cairn_gateway_testing::Fake;
+use cairn_gateway_protocol::auth::SignatureRules;
+use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, sign_headers};
+use cairn_gateway_protocol::operation::ResourceLevel;
+use cairn_gateway_protocol::operation::{Operation, RequestedVersion};
+use cairn_gateway_protocol::table::{OPERATION_TABLE, OperationSelector, OperationSpec};
+use cairn_gateway_testing::FakeCluster;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, UserRights};
 use futures::future::join_all;
@@ -21,7 +21,7 @@ use crate::server::serve;
 
 /// The credentials that a test request is sent with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sender {
+enum TestCredentials {
     Nobody,
     WrongSignature,
     UnknownKey,
@@ -40,20 +40,20 @@ enum Sender {
     WrongSignatureOfRoot,
 }
 
-const UNAUTHENTICATED: [Sender; 6] = [
-    Sender::Nobody,
-    Sender::WrongSignature,
-    Sender::UnknownKey,
-    Sender::ExpiredKey,
-    Sender::DisabledKey,
-    Sender::DisabledUser,
+const UNAUTHENTICATED: [TestCredentials; 6] = [
+    TestCredentials::Nobody,
+    TestCredentials::WrongSignature,
+    TestCredentials::UnknownKey,
+    TestCredentials::ExpiredKey,
+    TestCredentials::DisabledKey,
+    TestCredentials::DisabledUser,
 ];
 
 /// Starts a server with the bucket `annas`, two extra keys for anna, the user `ben` and the disabled user `carl`. For
 /// each action there is a user and a key that are allowed every other action. `root` has an expired, a disabled and a
 /// restricted key; `almighty` is allowed everything.
-async fn world() -> SocketAddr {
-    let fake = Fake::default();
+async fn start_server() -> SocketAddr {
+    let fake = FakeCluster::default();
     let anna = fake.add_user("anna", false);
     fake.add_user("ben", false);
     let carl = fake.add_user("carl", false);
@@ -69,10 +69,13 @@ async fn world() -> SocketAddr {
         rights: vec![(carl.id, rights)],
         ..UserTable::default()
     };
-    for action in ROWS.iter().flat_map(|row| row.actions(&Version::Current)).collect::<BTreeSet<_>>() {
+    for action in
+        OPERATION_TABLE.iter().flat_map(|spec| spec.actions(&RequestedVersion::Current)).collect::<BTreeSet<_>>()
+    {
         // Permission to delete versions is enough to call DeleteObjects.
-        let but = if *action == "s3:DeleteObject" { vec![*action, "s3:DeleteObjectVersion"] } else { vec![*action] };
-        let text = format!(r#"{{"Statement": {{"Effect": "Allow", "NotAction": {but:?}, "Resource": "*"}}}}"#);
+        let excluded =
+            if *action == "s3:DeleteObject" { vec![*action, "s3:DeleteObjectVersion"] } else { vec![*action] };
+        let text = format!(r#"{{"Statement": {{"Effect": "Allow", "NotAction": {excluded:?}, "Resource": "*"}}}}"#);
         let rights = UserRights { inline: vec![("p".to_owned(), text.clone())], ..UserRights::default() };
         table.rights.push((fake.add_user(&action.replace("s3:", "user"), false).id, rights));
         table.keys.push(AccessKey { policy: Some(text), ..key(&action.replace("s3:", "key"), false, None) });
@@ -89,69 +92,73 @@ async fn world() -> SocketAddr {
     fake.0.lock().identities = table;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let hooks = Hooks::default();
+    let hooks = ServerHooks::default();
     tokio::spawn(serve(listener, fake.gateway(), hooks, std::future::pending()));
     address
 }
 
 /// Builds a request for a table row: method, path, query and the distinguishing header.
-fn request(row: &OperationSpec) -> (http::Method, &'static str, String, Option<&'static str>) {
-    let path = match row.level {
-        Level::Service => "/",
-        Level::Bucket => "/annas",
-        Level::Object => "/annas/key",
+fn request_for_operation(spec: &OperationSpec) -> (http::Method, &'static str, String, Option<&'static str>) {
+    let path = match spec.level {
+        ResourceLevel::Service => "/",
+        ResourceLevel::Bucket => "/annas",
+        ResourceLevel::Object => "/annas/key",
     };
     let mut query = Vec::new();
-    if !row.subresource.is_empty() {
-        query.push(format!("{}=1", row.subresource));
+    if !spec.subresource.is_empty() {
+        query.push(format!("{}=1", spec.subresource));
     }
-    query.extend(row.required.map(|name| format!("{name}=1")));
+    query.extend(spec.required.map(|name| format!("{name}=1")));
     let mut header = None;
-    match row.mark {
-        Mark::Nothing => {}
-        Mark::Header(name) => header = Some(name),
-        Mark::Parameter(name) => query.push(format!("{name}=1")),
-        Mark::Value(name, value) => query.push(format!("{name}={value}")),
+    match spec.mark {
+        OperationSelector::Nothing => {}
+        OperationSelector::Header(name) => header = Some(name),
+        OperationSelector::Parameter(name) => query.push(format!("{name}=1")),
+        OperationSelector::Value(name, value) => query.push(format!("{name}={value}")),
     }
     query.sort();
-    (row.method.parse().unwrap(), path, query.join("&"), header)
+    (spec.method.parse().unwrap(), path, query.join("&"), header)
 }
 
 /// Sends a row's request headers, never the body, and returns the response status.
-async fn send_operation(address: SocketAddr, row: &OperationSpec, sender: Sender) -> u16 {
-    send(address, request(row), sender).await
+async fn send_operation(address: SocketAddr, spec: &OperationSpec, sender: TestCredentials) -> u16 {
+    send(address, request_for_operation(spec), sender).await
 }
 
-async fn send(address: SocketAddr, request: (http::Method, &str, String, Option<&'static str>), sender: Sender) -> u16 {
+async fn send(
+    address: SocketAddr,
+    request: (http::Method, &str, String, Option<&'static str>),
+    sender: TestCredentials,
+) -> u16 {
     let (method, path, query, header) = request;
     let mut headers = http::HeaderMap::new();
     headers.insert("host", HeaderValue::from_static("localhost:9000"));
     if let Some(name) = header {
         headers.insert(name, HeaderValue::from_static("annas/other"));
     }
-    let of = |name: &str| Some((format!("KEY{name}"), format!("secret of {name}")));
+    let keys_of = |name: &str| Some((format!("KEY{name}"), format!("secret of {name}")));
     let credentials = match sender {
-        Sender::Nobody => None,
-        Sender::WrongSignature => Some(("KEYanna".to_owned(), "not the secret of anna".to_owned())),
-        Sender::UnknownKey => of("dora"),
-        Sender::ExpiredKey => of("expired"),
-        Sender::DisabledKey => of("disabled"),
-        Sender::DisabledUser => of("carl"),
-        Sender::Other => of("ben"),
-        Sender::Named(name) => of(name),
-        Sender::WrongSignatureOfRoot => Some(("KEYroot".to_owned(), "not the secret of root".to_owned())),
-        Sender::AllowedAllBut(action) => of(&action.replace("s3:", "user")),
-        Sender::NarrowedToAllBut(action) => of(&action.replace("s3:", "key")),
+        TestCredentials::Nobody => None,
+        TestCredentials::WrongSignature => Some(("KEYanna".to_owned(), "not the secret of anna".to_owned())),
+        TestCredentials::UnknownKey => keys_of("dora"),
+        TestCredentials::ExpiredKey => keys_of("expired"),
+        TestCredentials::DisabledKey => keys_of("disabled"),
+        TestCredentials::DisabledUser => keys_of("carl"),
+        TestCredentials::Other => keys_of("ben"),
+        TestCredentials::Named(name) => keys_of(name),
+        TestCredentials::WrongSignatureOfRoot => Some(("KEYroot".to_owned(), "not the secret of root".to_owned())),
+        TestCredentials::AllowedAllBut(action) => keys_of(&action.replace("s3:", "user")),
+        TestCredentials::NarrowedToAllBut(action) => keys_of(&action.replace("s3:", "key")),
     };
     if let Some((access_key, secret_key)) = credentials {
-        let unsigned = Unsigned { method: &method, raw_path: path, raw_query: &query, headers: &headers };
-        let credentials = Credentials { access_key: &access_key, secret_key: &secret_key };
-        let rules = Rules::s3("us-east-1");
+        let unsigned = RequestToSign { method: &method, raw_path: path, raw_query: &query, headers: &headers };
+        let credentials = SigningCredentials { access_key: &access_key, secret_key: &secret_key };
+        let rules = SignatureRules::for_s3("us-east-1");
         let now = cairn_storage_base::types::now_ms();
         headers.extend(sign_headers(&unsigned, UNSIGNED_PAYLOAD, credentials, &rules, now).unwrap());
     }
-    let mark = if query.is_empty() { "" } else { "?" };
-    let mut head = format!("{method} {path}{mark}{query} HTTP/1.1\r\n");
+    let separator = if query.is_empty() { "" } else { "?" };
+    let mut head = format!("{method} {path}{separator}{query} HTTP/1.1\r\n");
     for (name, value) in &headers {
         head.push_str(&format!("{name}: {}\r\n", value.to_str().unwrap()));
     }
@@ -159,56 +166,57 @@ async fn send(address: SocketAddr, request: (http::Method, &str, String, Option<
     head.push_str("content-length: 100000\r\nexpect: 100-continue\r\nconnection: close\r\n\r\n");
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(head.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    answer.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or_else(|| panic!("{answer}"))
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    let response = String::from_utf8_lossy(&response).into_owned();
+    response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or_else(|| panic!("{response}"))
 }
 
 #[tokio::test]
 async fn unauthorized_callers_are_denied_every_operation_before_the_body_is_read() {
-    let address = world().await;
-    for row in ROWS {
+    let address = start_server().await;
+    for spec in OPERATION_TABLE {
         // Every user may call these. Creating a bucket whose name is taken fails later, not in authorization.
-        let every_users =
-            matches!(row.operation, Operation::ListBuckets | Operation::ListenNotification | Operation::CreateBucket);
-        let other = (!every_users && row.is_built()).then_some(Sender::Other);
-        let asked = UNAUTHENTICATED
+        let is_open_to_all_users =
+            matches!(spec.operation, Operation::ListBuckets | Operation::ListenNotification | Operation::CreateBucket);
+        let other = (!is_open_to_all_users && spec.is_implemented()).then_some(TestCredentials::Other);
+        let statuses_pending = UNAUTHENTICATED
             .into_iter()
             .chain(other)
-            .map(async |sender| (sender, send_operation(address, row, sender).await));
-        for (sender, status) in join_all(asked).await {
-            assert_eq!(status, 403, "{:?} {sender:?}", row.operation);
+            .map(async |sender| (sender, send_operation(address, spec, sender).await));
+        for (sender, status) in join_all(statuses_pending).await {
+            assert_eq!(status, 403, "{:?} {sender:?}", spec.operation);
         }
     }
 }
 
 #[tokio::test]
 async fn unimplemented_operations_return_501_to_authenticated_callers() {
-    let address = world().await;
-    for row in ROWS.iter().filter(|row| !row.is_built()) {
-        assert_eq!(send_operation(address, row, Sender::Other).await, 501, "{:?}", row.operation);
+    let address = start_server().await;
+    for spec in OPERATION_TABLE.iter().filter(|spec| !spec.is_implemented()) {
+        assert_eq!(send_operation(address, spec, TestCredentials::Other).await, 501, "{:?}", spec.operation);
     }
 }
 
 #[tokio::test]
 async fn every_operation_requires_its_own_action() {
-    let address = world().await;
-    let location = ROWS.iter().find(|row| row.operation == Operation::GetBucketLocation).unwrap();
-    for row in ROWS.iter().filter(|row| row.is_built()) {
-        let actions = row.actions(&Version::Current);
-        assert!(!actions.is_empty(), "{:?}", row.operation);
+    let address = start_server().await;
+    let location = OPERATION_TABLE.iter().find(|spec| spec.operation == Operation::GetBucketLocation).unwrap();
+    for spec in OPERATION_TABLE.iter().filter(|spec| spec.is_implemented()) {
+        let actions = spec.actions(&RequestedVersion::Current);
+        assert!(!actions.is_empty(), "{:?}", spec.operation);
         for action in actions {
-            let every_users = matches!(
-                row.operation,
+            let is_open_to_all_users = matches!(
+                spec.operation,
                 Operation::ListBuckets | Operation::ListenNotification | Operation::CreateBucket
             );
-            let other = (!every_users).then_some(Sender::AllowedAllBut(action));
+            let other = (!is_open_to_all_users).then_some(TestCredentials::AllowedAllBut(action));
             // For the owner, DeleteObjects reads the key list and denies each key individually.
-            let owner = (row.operation != Operation::DeleteObjects).then_some(Sender::NarrowedToAllBut(action));
+            let owner =
+                (spec.operation != Operation::DeleteObjects).then_some(TestCredentials::NarrowedToAllBut(action));
             for sender in other.into_iter().chain(owner) {
-                assert_eq!(send_operation(address, row, sender).await, 403, "{:?} {sender:?}", row.operation);
-                if row.operation != location.operation {
+                assert_eq!(send_operation(address, spec, sender).await, 403, "{:?} {sender:?}", spec.operation);
+                if spec.operation != location.operation {
                     assert_eq!(
                         send_operation(address, location, sender).await,
                         200,
@@ -256,22 +264,30 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
 
 #[tokio::test]
 async fn all_but_root_are_denied_every_admin_route_before_a_body_is_read() {
-    let address = world().await;
-    let named = ["anna", "ben", "almighty", "rootexpired", "rootdisabled", "rootnarrowed"].map(Sender::Named);
+    let address = start_server().await;
+    let named_senders =
+        ["anna", "ben", "almighty", "rootexpired", "rootdisabled", "rootnarrowed"].map(TestCredentials::Named);
     for (method, routes) in ADMIN_ROUTES {
         let method: http::Method = method.parse().unwrap();
         for route in routes.split_whitespace() {
             let path = format!("/_cairn/admin/v1/{route}");
             let status_for =
-                |sender: Sender| send(address, (method.clone(), path.as_str(), String::new(), None), sender);
-            let senders: Vec<_> =
-                UNAUTHENTICATED.into_iter().chain(named).chain([Sender::WrongSignatureOfRoot]).collect();
+                |sender: TestCredentials| send(address, (method.clone(), path.as_str(), String::new(), None), sender);
+            let senders: Vec<_> = UNAUTHENTICATED
+                .into_iter()
+                .chain(named_senders)
+                .chain([TestCredentials::WrongSignatureOfRoot])
+                .collect();
             let statuses = join_all(senders.iter().copied().map(status_for)).await;
             for (sender, status) in senders.iter().zip(statuses) {
                 assert_eq!(status, 403, "{method} {route} {sender:?}");
             }
             if route == "unknown" {
-                assert_eq!(status_for(Sender::Named("root")).await, 405, "root must be authorized for {method}");
+                assert_eq!(
+                    status_for(TestCredentials::Named("root")).await,
+                    405,
+                    "root must be authorized for {method}"
+                );
             }
         }
     }

@@ -8,7 +8,7 @@ use http::{HeaderName, HeaderValue};
 use tower_http::validate_request::ValidateRequest;
 
 use crate::exchange::{Exchange, ServiceLevel};
-use crate::options::Limits;
+use crate::options::ServerLimits;
 
 #[derive(Clone, Copy)]
 pub(super) struct HeadLimits;
@@ -17,7 +17,7 @@ impl ValidateRequest<Body> for HeadLimits {
     type ResponseBody = Body;
 
     fn validate(&mut self, request: &mut Request) -> Result<(), Response> {
-        check(request).map_err(IntoResponse::into_response)
+        check_request_head(request).map_err(IntoResponse::into_response)
     }
 }
 
@@ -25,9 +25,9 @@ pub(crate) fn plain_http_error() -> S3Error {
     S3Error::with(Code::BadRequest, "The request was sent over HTTP, but this port accepts only HTTPS.")
 }
 
-fn check(request: &Request) -> Result<(), S3Error> {
+fn check_request_head(request: &Request) -> Result<(), S3Error> {
     let exchange = request.extensions().get::<Exchange>().ok_or(Code::InternalError)?;
-    if exchange.level == ServiceLevel::NotSecure {
+    if exchange.service_level == ServiceLevel::NotSecure {
         return Err(plain_http_error());
     }
     let (limits, uri, headers) = (&exchange.server.hooks.limits, request.uri(), request.headers());
@@ -37,7 +37,7 @@ fn check(request: &Request) -> Result<(), S3Error> {
     let authority_len = uri.authority().map_or(0, |authority| authority.as_str().len());
     let head_len = line_len + authority_len + headers.iter().map(header_len).sum::<usize>();
     if head_len > limits.head_bytes || headers.len() > limits.headers {
-        return Err(too_large(limits));
+        return Err(head_too_large_error(limits));
     }
     let max_len = exchange.server.gateway.settings().bounds.url_len;
     if uri.path_and_query().is_some_and(|url| url.as_str().len() > max_len) {
@@ -46,7 +46,7 @@ fn check(request: &Request) -> Result<(), S3Error> {
     Ok(())
 }
 
-pub(super) fn too_large(limits: &Limits) -> S3Error {
+pub(super) fn head_too_large_error(limits: &ServerLimits) -> S3Error {
     S3Error::new(Code::RequestHeaderSectionTooLarge)
         .detail("MaxSizeAllowed", limits.head_bytes.to_string())
         .detail("MaxHeadersAllowed", limits.headers.to_string())

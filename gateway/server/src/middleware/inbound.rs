@@ -10,50 +10,50 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use cairn_gateway_protocol::body::TooSlow;
-use cairn_storage_base::request_context::{Phase, Timer};
+use cairn_gateway_protocol::body::BodyTooSlow;
+use cairn_storage_base::request_context::{PhaseTimer, WaitPhase};
 use http::{HeaderValue, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 
-use super::around::Inner;
+use super::around::InnerService;
 use crate::exchange::{BodyState, Exchange};
-use crate::pace::{Pace, SHUTDOWN_STALL_TIMEOUT};
+use crate::pace::{MinRateTimer, SHUTDOWN_STALL_TIMEOUT};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Maximum number of unread body bytes that are drained before responding, to keep the connection reusable. A larger
 /// remainder is drained after the response, and the connection is closed.
-pub(crate) const DRAIN_LIMIT: u64 = 1 << 20;
+pub(crate) const MAX_EARLY_DRAIN_LEN: u64 = 1 << 20;
 
 /// Maximum number of bytes drained after the response if the body's length is unknown: S3's limit for one upload.
-pub(crate) const MAX_BODY: u64 = 5 << 30;
+pub(crate) const MAX_DRAIN_LEN: u64 = 5 << 30;
 
 /// Timeout for draining a body before the response.
-const DRAIN_TIME: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The request body as an operation reads it.
-pub(crate) struct Inbound<B: Body + Unpin> {
+pub(crate) struct InboundBody<B: Body + Unpin> {
     inner: Option<B>,
-    body_handle: BodyHandle<B>,
-    pace: Pace,
+    body_handle: InboundBodyHandle<B>,
+    pace: MinRateTimer,
     /// Set while the reader waits for the client.
-    waiting: Option<Timer>,
+    client_wait_timer: Option<PhaseTimer>,
 }
 
-/// The middleware's handle to an [`Inbound`] body. The handle gets the body back when the operation drops the body.
-pub(crate) struct BodyHandle<B>(Arc<Shared<B>>);
+/// The middleware's handle to an [`InboundBody`] body. The handle gets the body back when the operation drops the body.
+pub(crate) struct InboundBodyHandle<B>(Arc<InboundState<B>>);
 
-struct Shared<B> {
-    returned: Mutex<Option<B>>,
-    polled: AtomicBool,
+struct InboundState<B> {
+    returned_body: Mutex<Option<B>>,
+    was_polled: AtomicBool,
     timed_out: AtomicBool,
     received: AtomicU64,
 }
 
-/// The layer that wraps a request's body in an [`Inbound`], and drains what the handler leaves unread.
-pub(super) fn pace_and_drain<S: Inner>(
+/// The layer that wraps a request's body in an [`InboundBody`], and drains what the handler leaves unread.
+pub(super) fn pace_and_drain<S: InnerService>(
     exchange: Exchange,
     mut request: Request,
     inner: &mut S,
@@ -65,17 +65,17 @@ pub(super) fn pace_and_drain<S: Inner>(
     let mut must_close = expects_continue && !has_body && request.version() == Version::HTTP_11;
     let upload = has_body.then(|| {
         let limits = &exchange.server.hooks.limits;
-        let pace = Pace::new(limits.min_rate, limits.read_window)
-            .with_shutdown(exchange.server.closing.clone(), SHUTDOWN_STALL_TIMEOUT);
-        let (inbound, handle) = Inbound::new(std::mem::take(request.body_mut()), pace);
+        let pace = MinRateTimer::new(limits.min_rate, limits.read_window)
+            .with_shutdown(exchange.server.shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
+        let (inbound, handle) = InboundBody::new(std::mem::take(request.body_mut()), pace);
         *request.body_mut() = axum::body::Body::new(inbound);
-        Upload { exchange, handle }
+        ReceivedBytesGuard { exchange, handle }
     });
     let response = inner.call(request);
     async move {
         let Ok(mut response) = response.await;
         if let Some(upload) = &upload {
-            let body_state = upload.handle.settle(expects_continue).await;
+            let body_state = upload.handle.drain_remainder(expects_continue).await;
             upload.exchange.facts().body_state = body_state;
             must_close |= body_state != BodyState::Finished;
         }
@@ -87,37 +87,45 @@ pub(super) fn pace_and_drain<S: Inner>(
 }
 
 /// Records the bytes that were read of a body when dropped, so also if the request is cancelled.
-struct Upload {
+struct ReceivedBytesGuard {
     exchange: Exchange,
-    handle: BodyHandle<axum::body::Body>,
+    handle: InboundBodyHandle<axum::body::Body>,
 }
 
-impl Drop for Upload {
+impl Drop for ReceivedBytesGuard {
     fn drop(&mut self) {
-        self.exchange.facts().received = self.handle.received();
+        self.exchange.facts().received_bytes = self.handle.received_bytes();
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Inbound<B> {
-    pub(crate) fn new(body: B, pace: Pace) -> (Self, BodyHandle<B>) {
-        let shared = Shared {
-            returned: Mutex::new(None),
-            polled: AtomicBool::new(false),
+impl<B: Body<Data = Bytes> + Unpin> InboundBody<B> {
+    pub(crate) fn new(body: B, pace: MinRateTimer) -> (Self, InboundBodyHandle<B>) {
+        let shared = InboundState {
+            returned_body: Mutex::new(None),
+            was_polled: AtomicBool::new(false),
             timed_out: AtomicBool::new(false),
             received: AtomicU64::new(0),
         };
-        let body_handle = BodyHandle(Arc::new(shared));
-        (Self { inner: Some(body), body_handle: BodyHandle(body_handle.0.clone()), pace, waiting: None }, body_handle)
+        let body_handle = InboundBodyHandle(Arc::new(shared));
+        (
+            Self {
+                inner: Some(body),
+                body_handle: InboundBodyHandle(body_handle.0.clone()),
+                pace,
+                client_wait_timer: None,
+            },
+            body_handle,
+        )
     }
 }
 
-impl<B: Body + Unpin> Drop for Inbound<B> {
+impl<B: Body + Unpin> Drop for InboundBody<B> {
     fn drop(&mut self) {
-        *self.body_handle.0.returned.lock() = self.inner.take();
+        *self.body_handle.0.returned_body.lock() = self.inner.take();
     }
 }
 
-impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Inbound<B> {
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for InboundBody<B> {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -127,17 +135,17 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Inbound<B> {
             return Poll::Ready(None);
         };
         let polled = Pin::new(inner).poll_frame(cx);
-        this.body_handle.0.polled.store(true, Ordering::Relaxed);
+        this.body_handle.0.was_polled.store(true, Ordering::Relaxed);
         let Poll::Ready(frame) = polled else {
-            this.waiting.get_or_insert_with(|| Timer::start(Phase::Client));
-            ready!(this.pace.poll_wait(cx));
+            this.client_wait_timer.get_or_insert_with(|| PhaseTimer::start(WaitPhase::Client));
+            ready!(this.pace.poll_timeout(cx));
             this.body_handle.0.timed_out.store(true, Ordering::Relaxed);
-            return Poll::Ready(Some(Err(TooSlow.into())));
+            return Poll::Ready(Some(Err(BodyTooSlow.into())));
         };
-        this.waiting = None;
+        this.client_wait_timer = None;
         let len = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
         this.body_handle.0.received.fetch_add(len as u64, Ordering::Relaxed);
-        this.pace.moved(len);
+        this.pace.record_transfer(len);
         Poll::Ready(frame.map(|frame| frame.map_err(Into::into)))
     }
 
@@ -150,49 +158,50 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Inbound<B> {
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> BodyHandle<B> {
+impl<B: Body<Data = Bytes> + Unpin> InboundBodyHandle<B> {
     /// Returns the number of bytes that the operation has read.
-    pub(crate) fn received(&self) -> u64 {
+    pub(crate) fn received_bytes(&self) -> u64 {
         self.0.received.load(Ordering::Relaxed)
     }
 
     /// Drains the rest of the body after the operation, if the rest is small. Never sends `100 Continue` to a client
     /// that is waiting for it.
-    pub(crate) async fn settle(&self, expects_continue: bool) -> BodyState {
-        self.settle_within(expects_continue, DRAIN_TIME).await
+    pub(crate) async fn drain_remainder(&self, expects_continue: bool) -> BodyState {
+        self.drain_remainder_within(expects_continue, DRAIN_TIMEOUT).await
     }
 
-    async fn settle_within(&self, expects_continue: bool, time: Duration) -> BodyState {
+    async fn drain_remainder_within(&self, expects_continue: bool, timeout: Duration) -> BodyState {
         // The body has not been returned if a task spawned by the operation is still reading it.
-        let Some(mut body) = self.0.returned.lock().take() else {
-            return BodyState::Unread(MAX_BODY);
+        let Some(mut body) = self.0.returned_body.lock().take() else {
+            return BodyState::Unread(MAX_DRAIN_LEN);
         };
         if body.is_end_stream() {
             return BodyState::Finished;
         }
-        let rest = |body: &B| BodyState::Unread(body.size_hint().upper().unwrap_or(MAX_BODY).min(MAX_BODY));
-        if expects_continue && !self.0.polled.load(Ordering::Relaxed) {
+        let unread_state =
+            |body: &B| BodyState::Unread(body.size_hint().upper().unwrap_or(MAX_DRAIN_LEN).min(MAX_DRAIN_LEN));
+        if expects_continue && !self.0.was_polled.load(Ordering::Relaxed) {
             return BodyState::NotBegun;
         }
-        if body.size_hint().lower() > DRAIN_LIMIT || self.0.timed_out.load(Ordering::Relaxed) {
-            return rest(&body);
+        if body.size_hint().lower() > MAX_EARLY_DRAIN_LEN || self.0.timed_out.load(Ordering::Relaxed) {
+            return unread_state(&body);
         }
-        let _timer = Timer::start(Phase::Client);
-        match tokio::time::timeout(time, drain(&mut body)).await {
+        let _timer = PhaseTimer::start(WaitPhase::Client);
+        match tokio::time::timeout(timeout, discard_up_to_limit(&mut body)).await {
             Ok(true) => BodyState::Finished,
-            Ok(false) | Err(_) => rest(&body),
+            Ok(false) | Err(_) => unread_state(&body),
         }
     }
 }
 
-/// Discards up to [`DRAIN_LIMIT`] bytes and returns whether the body ended.
-async fn drain(body: &mut (impl Body<Data = Bytes> + Unpin)) -> bool {
-    let mut left = DRAIN_LIMIT;
+/// Discards up to [`MAX_EARLY_DRAIN_LEN`] bytes and returns whether the body ended.
+async fn discard_up_to_limit(body: &mut (impl Body<Data = Bytes> + Unpin)) -> bool {
+    let mut remaining = MAX_EARLY_DRAIN_LEN;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else { return false };
         let len = frame.data_ref().map_or(0, |data| data.len() as u64);
-        match left.checked_sub(len) {
-            Some(rest) => left = rest,
+        match remaining.checked_sub(len) {
+            Some(rest) => remaining = rest,
             None => return false,
         }
     }
@@ -206,68 +215,71 @@ mod tests {
 
     use super::*;
 
-    fn body(len: usize) -> Full<Bytes> {
+    fn zero_body(len: usize) -> Full<Bytes> {
         Full::new(Bytes::from(vec![0; len]))
     }
 
-    fn inbound<B: Body<Data = Bytes> + Unpin>(body: B) -> (Inbound<B>, BodyHandle<B>) {
-        Inbound::new(body, Pace::new(1_000, Duration::from_secs(60)))
+    fn wrap_inbound<B: Body<Data = Bytes> + Unpin>(body: B) -> (InboundBody<B>, InboundBodyHandle<B>) {
+        InboundBody::new(body, MinRateTimer::new(1_000, Duration::from_secs(60)))
     }
 
     #[tokio::test]
     async fn a_body_that_was_read_is_counted_and_finished() {
-        let (mut body, body_handle) = inbound(body(10));
+        let (mut body, body_handle) = wrap_inbound(zero_body(10));
         while body.frame().await.is_some() {}
         drop(body);
-        assert_eq!((body_handle.received(), body_handle.settle(false).await), (10, BodyState::Finished));
+        assert_eq!((body_handle.received_bytes(), body_handle.drain_remainder(false).await), (10, BodyState::Finished));
     }
 
     #[tokio::test]
     async fn a_small_remainder_is_drained_and_a_large_one_is_not() {
-        let (unread, body_handle) = inbound(body(1 << 20));
+        let (unread, body_handle) = wrap_inbound(zero_body(1 << 20));
         drop(unread);
-        assert_eq!((body_handle.settle(false).await, body_handle.received()), (BodyState::Finished, 0));
-        let (unread, body_handle) = inbound(body((1 << 20) + 1));
+        assert_eq!((body_handle.drain_remainder(false).await, body_handle.received_bytes()), (BodyState::Finished, 0));
+        let (unread, body_handle) = wrap_inbound(zero_body((1 << 20) + 1));
         drop(unread);
-        assert_eq!(body_handle.settle(false).await, BodyState::Unread((1 << 20) + 1));
+        assert_eq!(body_handle.drain_remainder(false).await, BodyState::Unread((1 << 20) + 1));
     }
 
     #[tokio::test]
     async fn a_body_of_unknown_length_is_drained_up_to_the_limit() {
-        let pieces = futures::stream::repeat_with(|| Ok::<_, hyper::Error>(Frame::data(Bytes::from(vec![0; 1 << 16]))));
-        let (unread, body_handle) = inbound(StreamBody::new(Box::pin(pieces)));
+        let frames = futures::stream::repeat_with(|| Ok::<_, hyper::Error>(Frame::data(Bytes::from(vec![0; 1 << 16]))));
+        let (unread, body_handle) = wrap_inbound(StreamBody::new(Box::pin(frames)));
         drop(unread);
-        assert_eq!(body_handle.settle(false).await, BodyState::Unread(MAX_BODY));
+        assert_eq!(body_handle.drain_remainder(false).await, BodyState::Unread(MAX_DRAIN_LEN));
     }
 
     #[tokio::test]
     async fn an_unread_body_does_not_trigger_100_continue() {
-        let (unread, body_handle) = inbound(body(10));
+        let (unread, body_handle) = wrap_inbound(zero_body(10));
         drop(unread);
-        assert_eq!(body_handle.settle(true).await, BodyState::NotBegun);
+        assert_eq!(body_handle.drain_remainder(true).await, BodyState::NotBegun);
     }
 
     #[tokio::test]
     async fn a_silent_client_is_not_waited_for() {
         let silent = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, hyper::Error>>());
-        let (unread, body_handle) = inbound(silent);
+        let (unread, body_handle) = wrap_inbound(silent);
         drop(unread);
-        assert_eq!(body_handle.settle_within(false, Duration::from_millis(10)).await, BodyState::Unread(MAX_BODY));
+        assert_eq!(
+            body_handle.drain_remainder_within(false, Duration::from_millis(10)).await,
+            BodyState::Unread(MAX_DRAIN_LEN)
+        );
     }
     #[tokio::test(start_paused = true)]
     async fn a_body_below_the_minimum_rate_fails() {
-        let pieces = futures::stream::unfold((), |()| async {
+        let frames = futures::stream::unfold((), |()| async {
             tokio::time::sleep(Duration::from_secs(10)).await;
             Some((Ok::<_, hyper::Error>(Frame::data(Bytes::from_static(&[0; 100]))), ()))
         });
-        let (mut body, _home) = inbound(StreamBody::new(Box::pin(pieces)));
-        let began = tokio::time::Instant::now();
+        let (mut body, _handle) = wrap_inbound(StreamBody::new(Box::pin(frames)));
+        let started = tokio::time::Instant::now();
         let error = loop {
             if let Err(error) = body.frame().await.unwrap() {
                 break error;
             }
         };
-        assert!(error.is::<TooSlow>());
-        assert!((60..80).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        assert!(error.is::<BodyTooSlow>());
+        assert!((60..80).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
     }
 }

@@ -11,48 +11,48 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_core::audit::End;
+use cairn_gateway_core::audit::ResponseSummary;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::routing::Endpoint;
+use cairn_gateway_core::routing::RouteService;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::origin::RemotePeer;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Response, StatusCode};
 use tower::Service as _;
 
 pub(crate) use self::head_limits::plain_http_error;
-use self::outbound::InFlight;
-pub use self::outbound::Outbound;
+use self::outbound::InFlightGuard;
+pub use self::outbound::OutboundBody;
 use crate::exchange::{BodyState, Exchange, ServiceLevel, render};
 use crate::header_case::HeaderCase;
-use crate::options::Hooks;
-use crate::state::{Port, ServerState};
+use crate::options::ServerHooks;
+use crate::state::{PortRole, ServerState};
 
 /// The gateway's HTTP request handler. Cheap to clone.
 #[derive(Clone)]
-pub struct Service {
+pub struct GatewayService {
     state: Arc<ServerState>,
-    stack: Arc<Endpoint>,
+    stack: Arc<RouteService>,
 }
 
 /// A response and the state of the request body, which decides whether the connection can be reused.
-pub struct Handled {
-    pub response: Response<Outbound>,
+pub struct HandledRequest {
+    pub response: Response<OutboundBody>,
     pub left: BodyState,
 }
 
-impl Service {
-    pub fn new(gateway: Gateway, hooks: Hooks) -> Self {
-        Self::at(Port::Both, gateway, hooks)
+impl GatewayService {
+    pub fn new(gateway: Gateway, hooks: ServerHooks) -> Self {
+        Self::for_port(PortRole::Both, gateway, hooks)
     }
 
-    pub(crate) fn at(port: Port, gateway: Gateway, hooks: Hooks) -> Self {
+    pub(crate) fn for_port(port: PortRole, gateway: Gateway, hooks: ServerHooks) -> Self {
         let state = Arc::new(ServerState::new(port, gateway, hooks));
-        Self { stack: Arc::new(stack::build(&state)), state }
+        Self { stack: Arc::new(stack::build_stack(&state)), state }
     }
 
     /// Handles one request.
-    pub async fn handle<B>(&self, request: http::Request<B>) -> Handled
+    pub async fn handle<B>(&self, request: http::Request<B>) -> HandledRequest
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -62,7 +62,7 @@ impl Service {
 
     /// Like [`Self::handle`], without compiling the request path again in the caller's crate.
     #[inline(never)]
-    pub fn handle_boxed(&self, request: http::Request<Body>) -> BoxFuture<'_, Handled> {
+    pub fn handle_boxed(&self, request: http::Request<Body>) -> BoxFuture<'_, HandledRequest> {
         Box::pin(self.serve(request, ServiceLevel::Full))
     }
 
@@ -70,32 +70,39 @@ impl Service {
         &self,
         mut request: http::Request<Body>,
         level: ServiceLevel,
-    ) -> impl Future<Output = Handled> + use<> {
-        let (state, mut stack) = (self.state.clone(), Endpoint::clone(&self.stack));
+    ) -> impl Future<Output = HandledRequest> + use<> {
+        let (state, mut stack) = (self.state.clone(), RouteService::clone(&self.stack));
         async move {
-            let (in_flight, from) = (InFlight::new(), (request.extensions().get().copied(), request.headers()));
-            let exchange = Exchange::begin(state, level, request.uri().path(), from);
+            let (in_flight, peer_and_headers) =
+                (InFlightGuard::new(), (request.extensions().get().copied(), request.headers()));
+            let exchange = Exchange::begin(state, level, request.uri().path(), peer_and_headers);
             request.extensions_mut().insert(exchange.clone());
             // No layer applies backpressure, so the stack is always ready.
             let response = exchange.context.enter(|| stack.call(request));
             let Ok(response) = exchange.context.scope(response).await;
-            let left = exchange.facts().body_state;
-            Handled { response: Outbound::wrap(response, exchange, in_flight), left }
+            let body_state = exchange.facts().body_state;
+            HandledRequest { response: OutboundBody::wrap(response, exchange, in_flight), left: body_state }
         }
     }
 
     /// Builds a complete S3 error response to replace the one that hyper generates for a request it cannot parse.
-    pub(crate) fn refusal(&self, status: StatusCode, peer: Peer, header_case: HeaderCase) -> Bytes {
+    pub(crate) fn parse_error_response(&self, status: StatusCode, peer: RemotePeer, header_case: HeaderCase) -> Bytes {
         let error = match status {
-            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_limits::too_large(&self.state.hooks.limits),
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_limits::head_too_large_error(&self.state.hooks.limits),
             StatusCode::URI_TOO_LONG => Code::InvalidURI.into(),
             _ => S3Error::with(Code::BadRequest, "An error occurred when parsing the HTTP request."),
         };
         let exchange = Exchange::begin(self.state.clone(), ServiceLevel::Full, "/", (Some(peer), &HeaderMap::new()));
         tracing::debug!(request_id = exchange.id(), %error, "failed to parse HTTP request");
-        let message = render::message(&error, exchange.id(), &self.state.host_id, header_case);
-        let (status, facts) = (exchange.fail(error).status().as_u16(), exchange.facts());
-        facts.trail.ended(&End { operation: facts.operation, status, received: 0, sent: 0, is_whole: true });
+        let message = render::raw_error_response(&error, exchange.id(), &self.state.host_id, header_case);
+        let (status, facts) = (exchange.record_and_render_error(error).status().as_u16(), exchange.facts());
+        facts.trail.record_response(&ResponseSummary {
+            operation: facts.operation,
+            status,
+            received: 0,
+            sent: 0,
+            is_whole: true,
+        });
         message
     }
 }

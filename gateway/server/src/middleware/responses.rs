@@ -5,17 +5,17 @@ use std::any::Any;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use cairn_gateway_console::InMemory;
-use cairn_gateway_core::request::Reply;
-use cairn_gateway_core::routing::into_reply;
-use cairn_gateway_ops::deferred::Deferred;
+use cairn_gateway_console::InMemoryPage;
+use cairn_gateway_core::request::HandlerResult;
+use cairn_gateway_core::routing::into_handler_result;
+use cairn_gateway_ops::deferred::DeferredReply;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::xml;
-use cairn_storage_base::request_context::current_id;
+use cairn_storage_base::request_context::current_request_id;
 use http::{Method, StatusCode};
 
-use super::around::Inner;
+use super::around::InnerService;
 use crate::api::s3::compatibility;
 use crate::exchange::Exchange;
 use crate::retry;
@@ -24,7 +24,7 @@ use crate::retry;
 /// responses.
 const SMALL_RESPONSE_LEN: u64 = 16 << 10;
 
-pub(super) fn add_cors_headers<S: Inner>(
+pub(super) fn add_cors_headers<S: InnerService>(
     exchange: Exchange,
     request: Request,
     inner: &mut S,
@@ -35,14 +35,14 @@ pub(super) fn add_cors_headers<S: Inner>(
         let cross_origin = exchange.facts().cross_origin.take();
         // Do not spend a bucket lookup on a client that is being throttled.
         if let Some(cross_origin) = cross_origin.filter(|_| response.status() != StatusCode::SERVICE_UNAVAILABLE) {
-            Box::pin(cross_origin.add_headers(&exchange.server.gateway, response.headers_mut())).await;
+            Box::pin(cross_origin.add_cors_headers(&exchange.server.gateway, response.headers_mut())).await;
         }
         response
     }
 }
 
 /// Renders the error that a response carries, or reserves the memory of its body.
-pub(super) fn render<S: Inner>(
+pub(super) fn render_and_reserve<S: InnerService>(
     exchange: Exchange,
     request: Request,
     inner: &mut S,
@@ -50,37 +50,37 @@ pub(super) fn render<S: Inner>(
     let (is_head, response) = (request.method() == Method::HEAD, inner.call(request));
     async move {
         let Ok(response) = response.await;
-        let mut reply = into_reply(response);
-        if let Some(len) = reply.as_ref().ok().and_then(|response| len_to_reserve(&exchange, response)) {
-            match Box::pin(exchange.server.gateway.data().reserve_response(len)).await {
-                None => reply = Err(Code::SlowDown.into()),
+        let mut result = into_handler_result(response);
+        if let Some(len) = result.as_ref().ok().and_then(|response| len_to_reserve(&exchange, response)) {
+            match Box::pin(exchange.server.gateway.data_path().reserve_response(len)).await {
+                None => result = Err(Code::SlowDown.into()),
                 reservation => exchange.facts().reservation = reservation,
             }
         }
-        complete(&exchange, reply, is_head)
+        finalize_response(&exchange, result, is_head)
     }
 }
 
-fn complete(exchange: &Exchange, reply: Reply, is_head: bool) -> Response {
-    let mut response = reply.unwrap_or_else(|error| {
+fn finalize_response(exchange: &Exchange, result: HandlerResult, is_head: bool) -> Response {
+    let mut response = result.unwrap_or_else(|error| {
         let error = {
             let facts = exchange.facts();
-            compatibility::advise(&exchange.server.gateway, error, facts.operation, &facts.bucket)
+            compatibility::add_acl_advice(&exchange.server.gateway, error, facts.operation, &facts.bucket)
         };
-        exchange.fail(error)
+        exchange.record_and_render_error(error)
     });
-    if let Some(deferred) = response.extensions_mut().remove::<Deferred>() {
+    if let Some(deferred) = response.extensions_mut().remove::<DeferredReply>() {
         let exchange = exchange.clone();
         let render = move |error: &S3Error| {
             let mut facts = exchange.facts();
-            facts.trail.failed(error.code);
+            facts.trail.record_error(error.code);
             facts.error = Some(Box::new(error.clone()));
-            xml::error(error, &facts.resource, exchange.id(), &exchange.server.host_id)
+            xml::error_document(error, &facts.resource, exchange.id(), &exchange.server.host_id)
         };
         *response.body_mut() = deferred.into_body(render).unwrap_or_default();
     }
-    if exchange.facts().is_discovery {
-        compatibility::name_region(&exchange.server.rules, response.headers_mut());
+    if exchange.facts().is_region_discovery {
+        compatibility::add_region_header(&exchange.server.signature_rules, response.headers_mut());
     }
     retry::add_delay_headers(&mut response);
     if is_head {
@@ -93,14 +93,15 @@ fn complete(exchange: &Exchange, reply: Reply, is_head: bool) -> Response {
 /// data is accounted for in the read path instead.
 fn len_to_reserve(exchange: &Exchange, response: &Response) -> Option<u64> {
     let is_object = || {
-        exchange.facts().operation == Operation::GetObject.as_str() && response.extensions().get::<InMemory>().is_none()
+        exchange.facts().operation == Operation::GetObject.as_str()
+            && response.extensions().get::<InMemoryPage>().is_none()
     };
     response.body().size_hint().exact().filter(|len| *len > SMALL_RESPONSE_LEN && !is_object())
 }
 
 /// Turns a panic into an `InternalError` for that request only.
-pub(super) fn for_panic(_: Box<dyn Any + Send>) -> Response {
-    let id = current_id();
+pub(super) fn panic_response(_: Box<dyn Any + Send>) -> Response {
+    let id = current_request_id();
     tracing::error!(
         request_id = id.as_ref().map(|id| id.as_str()),
         "a request panicked; responding with InternalError"

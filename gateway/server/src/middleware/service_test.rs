@@ -1,68 +1,68 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cairn_gateway_core::settings::Settings;
-use cairn_gateway_protocol::auth::Rules;
-use cairn_gateway_protocol::auth::sign::{Credentials, Unsigned, payload_hash, presign, sign_headers};
+use cairn_gateway_core::settings::GatewaySettings;
+use cairn_gateway_protocol::auth::SignatureRules;
+use cairn_gateway_protocol::auth::sign::{RequestToSign, SigningCredentials, payload_hash, presign, sign_headers};
 use cairn_gateway_protocol::xml;
-use cairn_gateway_testing::Fake;
+use cairn_gateway_testing::FakeCluster;
 use cairn_storage_api::meta::record::DirectoryState;
 use cairn_storage_base::types::now_ms;
 use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 
 use super::*;
-use crate::options::Limits;
+use crate::options::ServerLimits;
 
-pub(super) struct Setup {
-    pub(super) fake: Fake,
-    pub(super) service: Service,
+pub(super) struct ServiceFixture {
+    pub(super) fake: FakeCluster,
+    pub(super) service: GatewayService,
     ready: Arc<AtomicBool>,
 }
 
 /// Creates the users `root`, `anna` and `ben`, and anna's bucket `annas`.
-fn setup() -> Setup {
-    setup_in("us-east-1")
+fn setup() -> ServiceFixture {
+    setup_in_region("us-east-1")
 }
 
-fn setup_in(region: &str) -> Setup {
-    setup_with(Settings { region: region.to_owned(), any_region: false, ..Settings::default() })
+fn setup_in_region(region: &str) -> ServiceFixture {
+    setup_with(GatewaySettings { region: region.to_owned(), any_region: false, ..GatewaySettings::default() })
 }
 
-pub(super) fn setup_with(settings: Settings) -> Setup {
-    let settings = Settings { keyring: cairn_gateway_testing::settings().keyring, ..settings };
-    let fake = Fake::default();
+pub(super) fn setup_with(settings: GatewaySettings) -> ServiceFixture {
+    let settings = GatewaySettings { keyring: cairn_gateway_testing::test_gateway_settings().keyring, ..settings };
+    let fake = FakeCluster::default();
     fake.add_user("root", true);
     let anna = fake.add_user("anna", false);
     fake.add_user("ben", false);
     fake.add_bucket("annas", anna.id);
     let ready = Arc::new(AtomicBool::new(true));
     let is_ready = ready.clone();
-    let hooks = Hooks {
+    let hooks = ServerHooks {
         ready: Arc::new(move || {
             let ready = is_ready.load(Ordering::Relaxed);
             Box::pin(async move { ready })
         }),
         metrics: None,
-        limits: Limits::default(),
+        limits: ServerLimits::default(),
         tls: None,
     };
-    Setup { service: Service::new(fake.gateway_with(settings), hooks), fake, ready }
+    ServiceFixture { service: GatewayService::new(fake.gateway_with_settings(settings), hooks), fake, ready }
 }
 
 pub(super) struct TestResponse {
     pub(super) status: StatusCode,
     pub(super) headers: http::HeaderMap,
     pub(super) body: String,
-    left: BodyState,
+    body_state: BodyState,
 }
 
-impl Setup {
+impl ServiceFixture {
     pub(super) async fn send(&self, request: http::Request<Full<Bytes>>) -> TestResponse {
-        let answer = self.service.handle(request).await;
-        let (head, body) = answer.response.into_parts();
+        let handled = self.service.handle(request).await;
+        let (head, body) = handled.response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         let body = String::from_utf8(body.to_vec()).unwrap();
-        TestResponse { status: head.status, headers: head.headers, body, left: answer.left }
+        TestResponse { status: head.status, headers: head.headers, body, body_state: handled.left }
     }
 
     /// Sends a request signed by `user`, or an anonymous one if `user` is empty.
@@ -101,10 +101,12 @@ impl Setup {
         if !user.is_empty() {
             let (raw_path, raw_query) = uri.split_once('?').unwrap_or((uri, ""));
             let (access_key, secret_key) = (format!("KEY{user}"), format!("secret of {user}"));
-            let credentials = Credentials { access_key: &access_key, secret_key: &secret_key };
-            let unsigned = Unsigned { method: &method, raw_path, raw_query, headers: &headers };
+            let credentials = SigningCredentials { access_key: &access_key, secret_key: &secret_key };
+            let unsigned = RequestToSign { method: &method, raw_path, raw_query, headers: &headers };
             let hash = payload_hash(body.as_bytes());
-            headers.extend(sign_headers(&unsigned, &hash, credentials, &Rules::s3(region), now_ms()).unwrap());
+            headers.extend(
+                sign_headers(&unsigned, &hash, credentials, &SignatureRules::for_s3(region), now_ms()).unwrap(),
+            );
         }
         let mut request = http::Request::new(Full::new(Bytes::copy_from_slice(body.as_bytes())));
         *request.method_mut() = method;
@@ -118,14 +120,14 @@ impl Setup {
 async fn every_response_has_a_request_id_and_identifies_the_server() {
     let setup = setup();
     for (user, uri) in [("", "/"), ("anna", "/"), ("", "/_cairn/health/live"), ("anna", "/annas")] {
-        let seen = setup.signed_request(user, "GET", uri, "").await;
-        let id = seen.headers.get("x-amz-request-id").unwrap().to_str().unwrap().to_owned();
+        let response = setup.signed_request(user, "GET", uri, "").await;
+        let id = response.headers.get("x-amz-request-id").unwrap().to_str().unwrap().to_owned();
         assert_eq!(id.len(), 16, "{uri}");
         assert!(id.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase()), "{id}");
-        assert!(seen.headers.contains_key("x-amz-id-2"));
-        assert_eq!(seen.headers.get("server").unwrap(), "Cairn");
-        if seen.status.is_client_error() {
-            assert!(seen.body.contains(&format!("<RequestId>{id}</RequestId>")), "{}", seen.body);
+        assert!(response.headers.contains_key("x-amz-id-2"));
+        assert_eq!(response.headers.get("server").unwrap(), "Cairn");
+        if response.status.is_client_error() {
+            assert!(response.body.contains(&format!("<RequestId>{id}</RequestId>")), "{}", response.body);
         }
     }
 }
@@ -148,14 +150,14 @@ async fn only_health_checks_are_served_without_a_signature() {
         ("GET", "/_cairn"),
         ("POST", "/_cairn/health/live"),
     ] {
-        let seen = setup.signed_request("", method, uri, "").await;
-        assert_eq!(seen.status, StatusCode::FORBIDDEN, "{method} {uri} {}", seen.body);
+        let response = setup.signed_request("", method, uri, "").await;
+        assert_eq!(response.status, StatusCode::FORBIDDEN, "{method} {uri} {}", response.body);
     }
     // Metrics are denied to localhost too, because a proxy may run there.
     let mut request = http::Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = "/_cairn/metrics".parse().unwrap();
     request.headers_mut().insert("host", HeaderValue::from_static("localhost:9000"));
-    request.extensions_mut().insert(Peer { address: [127, 0, 0, 1].into(), secure: false });
+    request.extensions_mut().insert(RemotePeer { address: [127, 0, 0, 1].into(), secure: false });
     assert_eq!(setup.send(request).await.status, StatusCode::FORBIDDEN);
     assert_eq!(setup.signed_request("", "GET", "/_cairn/health/live", "").await.status, StatusCode::OK);
     assert_eq!(setup.signed_request("", "GET", "/_cairn/health/ready", "").await.status, StatusCode::OK);
@@ -172,9 +174,9 @@ async fn only_health_checks_are_served_without_a_signature() {
 async fn cairn_endpoints_do_not_shadow_keys_of_a_virtual_hosted_bucket() {
     let setup = setup();
     let host = [("host", "annas.localhost:9000")];
-    let seen = setup.signed_request_with("", "GET", "/_cairn/health/live", "", &host).await;
-    assert_eq!(seen.status, StatusCode::FORBIDDEN);
-    assert!(seen.body.contains("<Resource>/annas/_cairn/health/live</Resource>"), "{}", seen.body);
+    let response = setup.signed_request_with("", "GET", "/_cairn/health/live", "", &host).await;
+    assert_eq!(response.status, StatusCode::FORBIDDEN);
+    assert!(response.body.contains("<Resource>/annas/_cairn/health/live</Resource>"), "{}", response.body);
     assert_eq!(setup.signed_request_with("anna", "HEAD", "/", "", &host).await.status, StatusCode::OK);
 }
 
@@ -189,17 +191,17 @@ async fn an_unknown_key_and_a_wrong_secret_get_different_errors() {
 #[tokio::test]
 async fn an_error_response_to_head_has_no_body() {
     let setup = setup();
-    let seen = setup.signed_request("anna", "HEAD", "/nothere", "").await;
-    assert_eq!((seen.status, seen.body.as_str()), (StatusCode::NOT_FOUND, ""));
+    let response = setup.signed_request("anna", "HEAD", "/nothere", "").await;
+    assert_eq!((response.status, response.body.as_str()), (StatusCode::NOT_FOUND, ""));
 }
 
 #[tokio::test]
 async fn errors_name_code_resource_and_bucket() {
     let setup = setup();
-    let seen = setup.signed_request("anna", "GET", "/nothere?location", "").await;
-    assert_eq!(seen.headers.get("content-type").unwrap(), "application/xml");
+    let response = setup.signed_request("anna", "GET", "/nothere?location", "").await;
+    assert_eq!(response.headers.get("content-type").unwrap(), "application/xml");
     for part in ["<Code>NoSuchBucket</Code>", "<BucketName>nothere</BucketName>", "<Resource>/nothere</Resource>"] {
-        assert!(seen.body.contains(part), "{}", seen.body);
+        assert!(response.body.contains(part), "{}", response.body);
     }
 }
 
@@ -208,35 +210,35 @@ async fn unimplemented_features_are_reported_only_after_authentication() {
     let setup = setup();
     assert_eq!(setup.signed_request("", "GET", "/annas?session", "").await.status, StatusCode::FORBIDDEN);
     assert_eq!(setup.signed_request("anna", "GET", "/annas?session", "").await.status, StatusCode::NOT_IMPLEMENTED);
-    let promise = [("x-amz-mfa", "x")];
+    let unsupported = [("x-amz-mfa", "x")];
     assert_eq!(
-        setup.signed_request_with("anna", "PUT", "/new", "", &promise).await.status,
+        setup.signed_request_with("anna", "PUT", "/new", "", &unsupported).await.status,
         StatusCode::NOT_IMPLEMENTED
     );
     assert_eq!(setup.signed_request("anna", "GET", "/new?location", "").await.status, StatusCode::NOT_FOUND);
 }
 
 #[tokio::test]
-async fn the_admin_api_takes_no_presigned_urls() {
+async fn the_admin_api_rejects_presigned_urls() {
     let setup = setup();
     let users = "/_cairn/admin/v1/users";
     assert_eq!(setup.signed_request("root", "GET", users, "").await.status, StatusCode::OK);
     for (path, expected) in [(users, StatusCode::FORBIDDEN), ("/annas", StatusCode::OK)] {
         let mut headers = http::HeaderMap::new();
         headers.insert("host", HeaderValue::from_static("localhost:9000"));
-        let unsigned = Unsigned { method: &Method::GET, raw_path: path, raw_query: "", headers: &headers };
-        let credentials = Credentials { access_key: "KEYroot", secret_key: "secret of root" };
-        let query = presign(&unsigned, credentials, &Rules::s3("us-east-1"), now_ms(), 60);
+        let unsigned = RequestToSign { method: &Method::GET, raw_path: path, raw_query: "", headers: &headers };
+        let credentials = SigningCredentials { access_key: "KEYroot", secret_key: "secret of root" };
+        let query = presign(&unsigned, credentials, &SignatureRules::for_s3("us-east-1"), now_ms(), 60);
         let mut request = http::Request::new(Full::new(Bytes::new()));
         *request.uri_mut() = format!("{path}?{query}").parse().unwrap();
         *request.headers_mut() = headers;
-        let seen = setup.send(request).await;
-        assert_eq!(seen.status, expected, "{}", seen.body);
+        let response = setup.send(request).await;
+        assert_eq!(response.status, expected, "{}", response.body);
     }
 }
 
 #[tokio::test]
-async fn a_bucket_lives_from_its_creation_to_its_deletion() {
+async fn a_bucket_exists_from_its_creation_to_its_deletion() {
     let setup = setup();
     assert_eq!(setup.signed_request("ben", "HEAD", "/bens", "").await.status, StatusCode::NOT_FOUND);
     let created = setup.signed_request("ben", "PUT", "/bens", "").await;
@@ -265,21 +267,21 @@ async fn a_bucket_lives_from_its_creation_to_its_deletion() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_taken_is_not_given_again() {
+async fn an_existing_bucket_name_cannot_be_created_again() {
     let us = setup();
     assert_eq!(us.signed_request("anna", "PUT", "/annas", "").await.status, StatusCode::OK);
     assert!(us.signed_request("ben", "PUT", "/annas", "").await.body.contains("<Code>BucketAlreadyExists</Code>"));
-    let eu = setup_in("eu-west-1");
+    let eu = setup_in_region("eu-west-1");
     assert!(eu.signed_request("anna", "PUT", "/annas", "").await.body.contains("<Code>BucketAlreadyOwnedByYou</Code>"));
     assert!(us.signed_request("anna", "PUT", "/Bad_Name", "").await.body.contains("<Code>InvalidBucketName</Code>"));
 }
 
 #[tokio::test]
 async fn any_region_is_accepted_unless_one_is_configured() {
-    let fake = Fake::default();
+    let fake = FakeCluster::default();
     fake.add_user("anna", false);
-    let hooks = Hooks::default();
-    let setup = Setup { service: Service::new(fake.gateway(), hooks), fake, ready: Arc::default() };
+    let hooks = ServerHooks::default();
+    let setup = ServiceFixture { service: GatewayService::new(fake.gateway(), hooks), fake, ready: Arc::default() };
     let body =
         "<CreateBucketConfiguration><LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>";
     for (number, region) in ["auto", "garage", "eu-west-1"].into_iter().enumerate() {
@@ -289,15 +291,15 @@ async fn any_region_is_accepted_unless_one_is_configured() {
             StatusCode::OK,
             "{region}"
         );
-        let seen = setup.signed_request_in(region, "anna", "GET", &format!("{bucket}?location"), "", &[]).await;
-        assert!(seen.body.contains("<LocationConstraint") && !seen.body.contains(region), "{}", seen.body);
+        let response = setup.signed_request_in(region, "anna", "GET", &format!("{bucket}?location"), "", &[]).await;
+        assert!(response.body.contains("<LocationConstraint") && !response.body.contains(region), "{}", response.body);
         let head = setup.signed_request_in(region, "anna", "HEAD", &bucket, "", &[]).await;
         assert_eq!(head.headers.get("x-amz-bucket-region").unwrap(), "us-east-1");
     }
-    let chosen = setup_in("eu-central-1");
-    let seen = chosen.signed_request_in("eu-west-1", "anna", "GET", "/annas", "", &[]).await;
-    assert!(seen.body.contains("<Code>AuthorizationHeaderMalformed</Code>"), "{}", seen.body);
-    assert!(seen.body.contains("<Region>eu-central-1</Region>"), "{}", seen.body);
+    let chosen = setup_in_region("eu-central-1");
+    let response = chosen.signed_request_in("eu-west-1", "anna", "GET", "/annas", "", &[]).await;
+    assert!(response.body.contains("<Code>AuthorizationHeaderMalformed</Code>"), "{}", response.body);
+    assert!(response.body.contains("<Region>eu-central-1</Region>"), "{}", response.body);
 }
 
 #[tokio::test]
@@ -317,7 +319,7 @@ async fn the_owner_can_resume_an_interrupted_bucket_creation() {
 }
 
 #[tokio::test]
-async fn a_delete_that_was_cut_off_does_not_keep_the_name() {
+async fn an_interrupted_bucket_deletion_does_not_keep_the_name() {
     let setup = setup();
     let id = setup.fake.0.lock().directory["annas"].id;
     setup.fake.0.lock().buckets.remove(&id);
@@ -328,7 +330,7 @@ async fn a_delete_that_was_cut_off_does_not_keep_the_name() {
 }
 
 #[tokio::test]
-async fn a_delete_that_was_cut_off_is_finished_by_the_next() {
+async fn an_interrupted_bucket_deletion_is_finished_by_the_next_one() {
     for user in ["anna", "root"] {
         let setup = setup();
         let id = setup.fake.0.lock().directory["annas"].id;
@@ -345,7 +347,7 @@ async fn a_delete_that_was_cut_off_is_finished_by_the_next() {
 async fn a_bucket_that_holds_objects_is_not_deleted() {
     let setup = setup();
     let id = setup.fake.0.lock().directory["annas"].id;
-    setup.fake.0.lock().full.push(id);
+    setup.fake.0.lock().non_empty_buckets.push(id);
     assert!(setup.signed_request("anna", "DELETE", "/annas", "").await.body.contains("<Code>BucketNotEmpty</Code>"));
 }
 
@@ -368,19 +370,22 @@ async fn an_expected_owner_of_the_source_has_to_be_the_owner() {
         setup.fake.add_bucket("bens", ben_id);
         let copy = |source, owner| [("x-amz-copy-source", source), ("x-amz-source-expected-bucket-owner", owner)];
         for (source, owner) in [("bens/k", &anna), ("annas/k", &ben), ("annas/k", &nobody)] {
-            let seen = setup.signed_request_with("root", "PUT", uri, "", &copy(source, owner)).await;
-            assert!(seen.body.contains("<Code>AccessDenied</Code>"), "{source} {}", seen.body);
+            let response = setup.signed_request_with("root", "PUT", uri, "", &copy(source, owner)).await;
+            assert!(response.body.contains("<Code>AccessDenied</Code>"), "{source} {}", response.body);
         }
         // The fake cluster fails object queries, so this error shows that the owner check passed.
-        let seen = setup.signed_request_with("root", "PUT", uri, "", &copy("bens/k", &ben)).await;
-        assert!(seen.body.contains("<Code>InternalError</Code>"), "{}", seen.body);
+        let response = setup.signed_request_with("root", "PUT", uri, "", &copy("bens/k", &ben)).await;
+        assert!(response.body.contains("<Code>InternalError</Code>"), "{}", response.body);
         // Another user recreates the bucket without this gateway noticing.
         setup.fake.add_bucket("bens", anna_id);
-        let seen = setup.signed_request_with("root", "PUT", uri, "", &copy("bens/k", &ben)).await;
-        assert!(seen.body.contains("<Code>AccessDenied</Code>"), "{}", seen.body);
+        let response = setup.signed_request_with("root", "PUT", uri, "", &copy("bens/k", &ben)).await;
+        assert!(response.body.contains("<Code>AccessDenied</Code>"), "{}", response.body);
     }
-    let alone = [("x-amz-source-expected-bucket-owner", ben.as_str())];
-    assert_eq!(setup.signed_request_with("root", "PUT", "/annas/k", "", &alone).await.status, StatusCode::BAD_REQUEST);
+    let owner_header_only = [("x-amz-source-expected-bucket-owner", ben.as_str())];
+    assert_eq!(
+        setup.signed_request_with("root", "PUT", "/annas/k", "", &owner_header_only).await.status,
+        StatusCode::BAD_REQUEST
+    );
 }
 
 #[tokio::test]
@@ -389,9 +394,9 @@ async fn a_request_document_is_not_read_before_authorization() {
     let upload = "/annas/k?uploadId=00000000000000000000000000000001";
     for (user, uri) in [("ben", "/annas?delete"), ("ben", upload), ("anna", "/nothere?delete"), ("anna", upload)] {
         let expects = [("expect", "100-continue")];
-        let seen = setup.signed_request_with(user, "POST", uri, "<Delete></Delete>", &expects).await;
-        assert!(!seen.status.is_success(), "{user} {uri}");
-        assert_eq!(seen.left, BodyState::NotBegun, "{user} {uri} {}", seen.body);
+        let response = setup.signed_request_with(user, "POST", uri, "<Delete></Delete>", &expects).await;
+        assert!(!response.status.is_success(), "{user} {uri}");
+        assert_eq!(response.body_state, BodyState::NotBegun, "{user} {uri} {}", response.body);
     }
 }
 
@@ -400,12 +405,12 @@ async fn a_body_that_is_not_what_was_signed_changes_nothing() {
     let setup = setup();
     let digest = [("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg==")];
     let body = "<CreateBucketConfiguration></CreateBucketConfiguration>";
-    let seen = setup.signed_request_with("ben", "PUT", "/bens", body, &digest).await;
-    assert!(seen.body.contains("<Code>BadDigest</Code>"), "{}", seen.body);
+    let response = setup.signed_request_with("ben", "PUT", "/bens", body, &digest).await;
+    assert!(response.body.contains("<Code>BadDigest</Code>"), "{}", response.body);
     let long = " ".repeat(100 << 10);
-    let seen = setup.signed_request("ben", "PUT", "/bens", &long).await;
-    assert!(seen.body.contains("<Code>MaxMessageLengthExceeded</Code>"), "{}", seen.body);
-    assert_eq!(seen.left, BodyState::Finished, "the rest of the body must be drained");
+    let response = setup.signed_request("ben", "PUT", "/bens", &long).await;
+    assert!(response.body.contains("<Code>MaxMessageLengthExceeded</Code>"), "{}", response.body);
+    assert_eq!(response.body_state, BodyState::Finished, "the rest of the body must be drained");
     assert_eq!(setup.signed_request("ben", "HEAD", "/bens", "").await.status, StatusCode::NOT_FOUND);
 }
 
@@ -440,8 +445,8 @@ async fn the_admin_api_requires_root() {
     assert_eq!(setup.signed_request("root", "POST", users, "{\"name\":\"cleo\"}").await.status, StatusCode::CONFLICT);
     assert_eq!(setup.signed_request("root", "POST", users, "nonsense").await.status, StatusCode::BAD_REQUEST);
 
-    let listed = setup.signed_request("root", "GET", users, "").await.body;
-    assert!(listed.contains("\"cleo\"") && !listed.contains(added["secret_key"].as_str().unwrap()));
+    let listing = setup.signed_request("root", "GET", users, "").await.body;
+    assert!(listing.contains("\"cleo\"") && !listing.contains(added["secret_key"].as_str().unwrap()));
     assert_eq!(
         setup.signed_request("root", "DELETE", &format!("{users}/cleo"), "").await.status,
         StatusCode::NO_CONTENT
@@ -455,9 +460,14 @@ async fn the_admin_api_requires_root() {
 
 #[tokio::test]
 async fn a_panic_is_an_internal_error_of_its_request_alone() {
-    let fake = Fake::default();
-    let hooks = Hooks { ready: Arc::new(|| panic!("on purpose")), metrics: None, limits: Limits::default(), tls: None };
-    let setup = Setup { service: Service::new(fake.gateway(), hooks), fake, ready: Arc::default() };
+    let fake = FakeCluster::default();
+    let hooks = ServerHooks {
+        ready: Arc::new(|| panic!("on purpose")),
+        metrics: None,
+        limits: ServerLimits::default(),
+        tls: None,
+    };
+    let setup = ServiceFixture { service: GatewayService::new(fake.gateway(), hooks), fake, ready: Arc::default() };
     assert_eq!(
         setup.signed_request("", "GET", "/_cairn/health/ready", "").await.status,
         StatusCode::INTERNAL_SERVER_ERROR
@@ -478,22 +488,22 @@ async fn slow_copies_and_completions_respond_early_and_fail_in_the_body() {
         ("POST", format!("/annas/copy?{upload}"), &[], complete),
     ] {
         // The fake cluster fails object queries after this delay.
-        setup.fake.0.lock().delay = std::time::Duration::from_secs(1);
-        let seen = setup.signed_request_with("anna", method, &uri, body, headers).await;
-        assert_eq!(seen.status, StatusCode::INTERNAL_SERVER_ERROR, "{uri}");
-        setup.fake.0.lock().delay = std::time::Duration::from_secs(20);
-        let seen = setup.signed_request_with("anna", method, &uri, body, headers).await;
-        assert_eq!(seen.status, StatusCode::OK, "{uri}");
-        assert_eq!(seen.headers.get("content-type").unwrap(), "application/xml");
-        let id = seen.headers.get("x-amz-request-id").unwrap().to_str().unwrap();
-        let (prolog, rest) = seen.body.split_at(xml::PROLOG.len());
-        assert_eq!(prolog, xml::PROLOG);
+        setup.fake.0.lock().query_latency = std::time::Duration::from_secs(1);
+        let response = setup.signed_request_with("anna", method, &uri, body, headers).await;
+        assert_eq!(response.status, StatusCode::INTERNAL_SERVER_ERROR, "{uri}");
+        setup.fake.0.lock().query_latency = std::time::Duration::from_secs(20);
+        let response = setup.signed_request_with("anna", method, &uri, body, headers).await;
+        assert_eq!(response.status, StatusCode::OK, "{uri}");
+        assert_eq!(response.headers.get("content-type").unwrap(), "application/xml");
+        let id = response.headers.get("x-amz-request-id").unwrap().to_str().unwrap();
+        let (prolog, rest) = response.body.split_at(xml::XML_PROLOG.len());
+        assert_eq!(prolog, xml::XML_PROLOG);
         let document = rest.trim_start_matches(' ');
-        assert!(document.len() < rest.len(), "{uri} {}", seen.body);
-        assert!(document.starts_with("<Error><Code>InternalError</Code>"), "{uri} {}", seen.body);
-        assert!(rest.contains(&format!("<RequestId>{id}</RequestId>")), "{}", seen.body);
+        assert!(document.len() < rest.len(), "{uri} {}", response.body);
+        assert!(document.starts_with("<Error><Code>InternalError</Code>"), "{uri} {}", response.body);
+        assert!(rest.contains(&format!("<RequestId>{id}</RequestId>")), "{}", response.body);
         if method == "PUT" {
-            assert_eq!(seen.left, BodyState::Finished, "the connection must stay reusable");
+            assert_eq!(response.body_state, BodyState::Finished, "the connection must stay reusable");
         }
     }
 }

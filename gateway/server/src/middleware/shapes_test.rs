@@ -3,20 +3,20 @@
 use super::*;
 
 /// The parts of a request that select its operation.
-pub(super) struct Shape {
+pub(super) struct RequestShape {
     pub(super) method: Method,
     /// Whether the request addresses a bucket rather than an object.
-    pub(super) of_bucket: bool,
+    pub(super) targets_bucket: bool,
     pub(super) query: &'static str,
     pub(super) headers: &'static [(&'static str, &'static str)],
     pub(super) body: &'static str,
 }
 
-pub(super) fn built() -> impl Iterator<Item = Operation> {
-    ROWS.iter().filter(|row| row.is_built()).map(|row| row.operation)
+pub(super) fn implemented_operations() -> impl Iterator<Item = Operation> {
+    OPERATION_TABLE.iter().filter(|row| row.is_implemented()).map(|row| row.operation)
 }
 
-pub(super) fn shape(operation: Operation) -> Shape {
+pub(super) fn request_shape(operation: Operation) -> RequestShape {
     use cairn_gateway_protocol::operation::Operation as O;
     const UPLOAD: &str = "uploadId=00000000000000000000000000000001";
     const PART: &str = "partNumber=1&uploadId=00000000000000000000000000000001";
@@ -30,7 +30,7 @@ pub(super) fn shape(operation: Operation) -> Shape {
          Daily</Frequency></Schedule><IncludedObjectVersions>All</IncludedObjectVersions></InventoryConfiguration>";
     const TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
     const ATTRIBUTES: &[(&str, &str)] = &[("x-amz-object-attributes", "ETag")];
-    let (method, of_bucket, query, headers, body): (_, _, _, &[_], _) = match operation {
+    let (method, targets_bucket, query, headers, body): (_, _, _, &[_], _) = match operation {
         O::ListBuckets => ("GET", true, "", &[], ""),
         O::CreateBucket => ("PUT", true, "", &[], ""),
         O::HeadBucket => ("HEAD", true, "", &[], ""),
@@ -165,12 +165,12 @@ pub(super) fn shape(operation: Operation) -> Shape {
         O::GetObjectAnnotation => ("GET", false, "annotation&annotationName=n", &[], ""),
         O::PutObjectAnnotation => ("PUT", false, "annotation&annotationName=n", &[], "text"),
         O::DeleteObjectAnnotation => ("DELETE", false, "annotation&annotationName=n", &[], ""),
-        other => match ROWS.iter().find(|row| row.operation == other) {
-            Some(row) if matches!(row.method, "GET" | "DELETE") && row.level == Level::Bucket => {
+        other => match OPERATION_TABLE.iter().find(|row| row.operation == other) {
+            Some(row) if matches!(row.method, "GET" | "DELETE") && row.level == ResourceLevel::Bucket => {
                 (row.method, true, row.subresource, &[], "")
             }
             _ => panic!("{other:?} is implemented but has no sample request"),
         },
     };
-    Shape { method: method.parse().unwrap(), of_bucket, query, headers, body }
+    RequestShape { method: method.parse().unwrap(), targets_bucket, query, headers, body }
 }

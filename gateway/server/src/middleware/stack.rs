@@ -6,7 +6,7 @@
 
 use axum::body::Body;
 use axum::extract::Request;
-use cairn_gateway_core::routing::Endpoint;
+use cairn_gateway_core::routing::RouteService;
 use http::header::{AUTHORIZATION, COOKIE, SERVER};
 use http::{HeaderName, HeaderValue, Response};
 use tower::ServiceBuilder;
@@ -17,7 +17,7 @@ use tower_http::trace::TraceLayer;
 use tower_http::validate_request::ValidateRequestHeaderLayer;
 use tracing::Span;
 
-use super::around::around;
+use super::around::around_layer;
 use super::{head_limits, inbound, responses};
 use crate::api;
 use crate::exchange::Exchange;
@@ -34,26 +34,26 @@ const SECRET_HEADERS: [HeaderName; 5] = [
     HeaderName::from_static("x-amz-copy-source-server-side-encryption-customer-key"),
 ];
 
-pub(super) fn build(state: &ServerState) -> Endpoint {
+pub(super) fn build_stack(state: &ServerState) -> RouteService {
     // `Outbound` logs the request, once its response has ended.
     let trace = TraceLayer::new_for_http().on_request(()).on_response(()).on_body_chunk(()).on_eos(()).on_failure(());
     let stack = ServiceBuilder::new()
         .map_response(|response: Response<_>| response.map(Body::new))
-        .layer(trace.make_span_with(span))
+        .layer(trace.make_span_with(request_span))
         .layer(SetResponseHeaderLayer::overriding(SERVER, HeaderValue::from_static("Cairn")))
         .layer(SetResponseHeaderLayer::overriding(HOST_ID, HeaderValue::from_str(&state.host_id).ok()))
-        .layer(around(inbound::pace_and_drain))
-        .layer(around(responses::add_cors_headers))
-        .layer(around(responses::render))
+        .layer(around_layer(inbound::pace_and_drain))
+        .layer(around_layer(responses::add_cors_headers))
+        .layer(around_layer(responses::render_and_reserve))
         .map_response(|response: Response<_>| response.map(Body::new))
-        .layer(CatchPanicLayer::custom(responses::for_panic))
+        .layer(CatchPanicLayer::custom(responses::panic_response))
         .layer(ValidateRequestHeaderLayer::custom(head_limits::HeadLimits))
         .layer(SetSensitiveRequestHeadersLayer::new(SECRET_HEADERS))
-        .service_fn(api::respond);
-    Endpoint::new(stack)
+        .service_fn(api::handle);
+    RouteService::new(stack)
 }
 
 /// The span has only the id. tower-http's default has the URI, which may be a signed URL.
-fn span(request: &Request) -> Span {
+fn request_span(request: &Request) -> Span {
     request.extensions().get::<Exchange>().map_or_else(Span::none, |exchange| exchange.context.id.span())
 }

@@ -10,17 +10,19 @@ use std::net::SocketAddr;
 
 use base64::Engine;
 use cairn_gateway_data::{DataPath, DataSettings};
-use cairn_gateway_protocol::auth::Rules;
-use cairn_gateway_protocol::auth::sign::{Credentials, UNSIGNED_PAYLOAD, Unsigned, presign, sign_headers, uri_encode};
-use cairn_gateway_protocol::operation::Level;
+use cairn_gateway_protocol::auth::SignatureRules;
+use cairn_gateway_protocol::auth::sign::{
+    RequestToSign, SigningCredentials, UNSIGNED_PAYLOAD, presign, sign_headers, uri_encode,
+};
 use cairn_gateway_protocol::operation::Operation;
-use cairn_gateway_protocol::table::ROWS;
-use cairn_gateway_testing::{Fake, settings};
+use cairn_gateway_protocol::operation::ResourceLevel;
+use cairn_gateway_protocol::table::OPERATION_TABLE;
+use cairn_gateway_testing::{FakeCluster, test_gateway_settings};
 use cairn_storage_api::client::{Client, CommandResult, MetaService, ServiceError};
-use cairn_storage_api::meta::query::{ObjectAnswer, Wanted, WantedBytes};
-use cairn_storage_api::meta::{Answer, Command, Envelope, Query, Rejection, RootCommand, record};
+use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes, LocatedObject};
+use cairn_storage_api::meta::{Command, CommandEnvelope, Query, QueryResponse, Rejection, RootCommand, record};
 use cairn_storage_base::types::{BucketId, GroupId, ManifestId, now_ms};
-use cairn_storage_testing::scaled;
+use cairn_storage_testing::default_or_full;
 use futures::future::BoxFuture;
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderValue, Method, header};
@@ -28,79 +30,81 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use self::shapes::{Shape, built, shape};
+use self::shapes::{RequestShape, implemented_operations, request_shape};
 use super::*;
 use crate::server::serve;
 
 /// The whole cross products take over 200,000 connections, so the default suite takes one combination in this many. It is
 /// coprime to the length of each loop, so that every value of each loop still occurs.
-const STRIDE: usize = 31;
+const SAMPLING_STRIDE: usize = 31;
 
 /// A bucket and a key. The key is empty for the bucket itself.
 type Resource = (String, String);
 
 /// A fake cluster that records which resources are accessed.
 #[derive(Clone)]
-struct Recorder {
-    fake: Fake,
-    touched: Arc<Mutex<BTreeSet<Resource>>>,
+struct RecordingCluster {
+    fake: FakeCluster,
+    accessed: Arc<Mutex<BTreeSet<Resource>>>,
     /// Set when users are listed or changed.
     administered: Arc<Mutex<bool>>,
 }
 
-impl Recorder {
-    fn note(&self, bucket: BucketId, key: &str) {
+impl RecordingCluster {
+    fn record_access(&self, bucket: BucketId, key: &str) {
         let name = self.fake.0.lock().buckets[&bucket].name.clone();
-        self.touched.lock().insert((name, key.to_owned()));
+        self.accessed.lock().insert((name, key.to_owned()));
     }
 
-    fn note_query(&self, query: &Query) {
+    fn record_query(&self, query: &Query) {
         match query {
             Query::Object { bucket, key, .. }
             | Query::ObjectParts { bucket, key, .. }
             | Query::Annotations { bucket, key, .. }
             | Query::Upload { bucket, key, .. }
-            | Query::Parts { bucket, key, .. } => self.note(*bucket, key),
+            | Query::Parts { bucket, key, .. } => self.record_access(*bucket, key),
             Query::Bucket { bucket }
             | Query::BucketSettings { bucket }
             | Query::List { bucket, .. }
             | Query::Versions { bucket, .. }
             | Query::Uploads { bucket, .. } => {
-                self.note(*bucket, "");
+                self.record_access(*bucket, "");
             }
-            Query::Directory { name } => drop(self.touched.lock().insert((name.clone(), String::new()))),
-            Query::DirectoryList { .. } => drop(self.touched.lock().insert(Resource::default())),
+            Query::Directory { name } => drop(self.accessed.lock().insert((name.clone(), String::new()))),
+            Query::DirectoryList { .. } => drop(self.accessed.lock().insert(Resource::default())),
             Query::Users => *self.administered.lock() = true,
             Query::UserTable { .. } | Query::UserEpoch { .. } => {}
             other => panic!("{other:?}"),
         }
     }
 
-    fn note_command(&self, command: &Command) {
+    fn record_command(&self, command: &Command) {
         match command {
             Command::PutObject { bucket, key, .. }
             | Command::CreateUploadBy { bucket, key, .. }
             | Command::PutPart { bucket, key, .. }
             | Command::CompleteUpload { bucket, key, .. }
             | Command::SetLock { bucket, key, .. }
-            | Command::AbortUpload { bucket, key, .. } => self.note(*bucket, key),
-            Command::StorePart(part) if part.shared.is_none() => self.note(part.bucket, &part.key),
+            | Command::AbortUpload { bucket, key, .. } => self.record_access(*bucket, key),
+            Command::StorePart(part) if part.shared.is_none() => self.record_access(part.bucket, &part.key),
             Command::DeleteVersions { bucket, targets, .. } => {
                 // A multi-key delete is authorized against the bucket.
                 let key = if targets.len() == 1 { targets[0].0.key.as_str() } else { "" };
-                self.note(*bucket, key);
+                self.record_access(*bucket, key);
             }
             Command::RenameObject { bucket, source_key, key, .. } => {
-                self.note(*bucket, source_key);
-                self.note(*bucket, key);
+                self.record_access(*bucket, source_key);
+                self.record_access(*bucket, key);
             }
             Command::CopyObject { source_bucket, source_key, bucket, key, .. } => {
-                self.note(*source_bucket, source_key);
-                self.note(*bucket, key);
+                self.record_access(*source_bucket, source_key);
+                self.record_access(*bucket, key);
             }
-            Command::SealBucket { bucket } | Command::SetBucketSetting { bucket, .. } => self.note(*bucket, ""),
+            Command::SealBucket { bucket } | Command::SetBucketSetting { bucket, .. } => {
+                self.record_access(*bucket, "")
+            }
             Command::Root(RootCommand::ReserveBucket { name, .. }) => {
-                self.touched.lock().insert((name.clone(), String::new()));
+                self.accessed.lock().insert((name.clone(), String::new()));
             }
             Command::Root(RootCommand::AddUser { .. } | RootCommand::RemoveUser { .. }) => {
                 *self.administered.lock() = true;
@@ -110,9 +114,9 @@ impl Recorder {
     }
 }
 
-impl MetaService for Recorder {
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        self.note_command(&envelope.command);
+impl MetaService for RecordingCluster {
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        self.record_command(&envelope.command);
         match envelope.command {
             // The next request needs the bucket.
             Command::SealBucket { .. } => Box::pin(async { Ok(Err(Rejection::BucketNotEmpty)) }),
@@ -120,16 +124,20 @@ impl MetaService for Recorder {
         }
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
-        self.note_query(&query);
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
+        self.record_query(&query);
         match query {
-            Query::Object { bucket, key, wanted, .. } if key == "source" => {
+            Query::Object { bucket, key, wanted: requested, .. } if key == "source" => {
                 let state = self.fake.0.lock();
-                let epoch = state.epochs.get(&bucket).copied().unwrap_or_default();
+                let epoch = state.settings_epochs.get(&bucket).copied().unwrap_or_default();
                 let settings = state.buckets.get(&bucket).map(|_| epoch);
                 drop(state);
-                let answer = Answer::Object { settings, object: Some(Box::new(source(wanted))), marker: None };
-                Box::pin(async { Ok(answer) })
+                let response = QueryResponse::Object {
+                    settings,
+                    object: Some(Box::new(one_byte_object(requested))),
+                    marker: None,
+                };
+                Box::pin(async { Ok(response) })
             }
             _ => self.fake.query(group, query),
         }
@@ -137,69 +145,70 @@ impl MetaService for Recorder {
 }
 
 /// Returns a one-byte object.
-fn source(wanted: Wanted) -> ObjectAnswer {
-    let record = cairn_storage_testing::fixtures::version(1, record::Body::Inline(ManifestId::default()));
-    let bytes = match wanted {
-        Wanted::Nothing => WantedBytes::Nothing,
-        _ => WantedBytes::Inline { bytes: Bytes::from_static(b"x"), first: 0, last: 0, part: None },
+fn one_byte_object(requested: ByteSelection) -> LocatedObject {
+    let record = cairn_storage_testing::fixtures::null_version(1, record::StoredBody::Inline(ManifestId::default()));
+    let bytes = match requested {
+        ByteSelection::Nothing => LocatedBytes::Nothing,
+        _ => LocatedBytes::Inline { bytes: Bytes::from_static(b"x"), first: 0, last: 0, part: None },
     };
-    ObjectAnswer { record, bytes }
+    LocatedObject { record, bytes }
 }
 
 /// Owns both buckets, so that only the request's address, not authorization, keeps them apart.
-const OWNER: Credentials = Credentials { access_key: "KEYroot", secret_key: "secret of root" };
+const OWNER_CREDENTIALS: SigningCredentials =
+    SigningCredentials { access_key: "KEYroot", secret_key: "secret of root" };
 
-struct World {
-    recorder: Recorder,
+struct TargetsFixture {
+    recorder: RecordingCluster,
     address: SocketAddr,
 }
 
-async fn world() -> World {
-    let fake = Fake::default();
+async fn new_fixture() -> TargetsFixture {
+    let fake = FakeCluster::default();
     let root = fake.add_user("root", true);
     for bucket in ["aaa", "bbb"] {
         fake.add_bucket(bucket, root.id);
     }
-    let recorder = Recorder { fake: fake.clone(), touched: Arc::default(), administered: Arc::default() };
+    let recorder = RecordingCluster { fake: fake.clone(), accessed: Arc::default(), administered: Arc::default() };
     let client = Client::new(Arc::new(recorder.clone()), Arc::new(fake));
     let data = DataPath::new(client.clone(), DataSettings::default());
-    let gateway = Gateway::new(client, data, settings());
+    let gateway = Gateway::new(client, data, test_gateway_settings());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let hooks = Hooks::default();
+    let hooks = ServerHooks::default();
     tokio::spawn(serve(listener, gateway, hooks, std::future::pending()));
-    World { recorder, address }
+    TargetsFixture { recorder, address }
 }
 
 /// The outcome of a request.
 struct TestResponse {
     status: u16,
-    touched: BTreeSet<Resource>,
+    accessed: BTreeSet<Resource>,
     administered: bool,
 }
 
 impl TestResponse {
     /// Returns the touched resources, excluding the bucket lookup needed to deny a request (such as an unsigned one).
-    fn reached(&self) -> BTreeSet<Resource> {
-        let by_judging = |(_, key): &&Resource| self.status == 403 && key.is_empty();
-        self.touched.iter().filter(|resource| !by_judging(resource)).cloned().collect()
+    fn accessed_resources(&self) -> BTreeSet<Resource> {
+        let is_denial_lookup = |(_, key): &&Resource| self.status == 403 && key.is_empty();
+        self.accessed.iter().filter(|resource| !is_denial_lookup(resource)).cloned().collect()
     }
 }
 
-impl World {
+impl TargetsFixture {
     /// Sends a raw request head and body on a new connection.
     async fn send(&self, head: &str, body: &str) -> TestResponse {
-        self.recorder.touched.lock().clear();
+        self.recorder.accessed.lock().clear();
         *self.recorder.administered.lock() = false;
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         stream.write_all(format!("{head}connection: close\r\n\r\n{body}").as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await.unwrap();
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
-        let status = status.unwrap_or_else(|| panic!("{head}\n{answer}"));
-        let touched = self.recorder.touched.lock().clone();
-        TestResponse { status, touched, administered: *self.recorder.administered.lock() }
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await.unwrap();
+        let response = String::from_utf8_lossy(&response).into_owned();
+        let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+        let status = status.unwrap_or_else(|| panic!("{head}\n{response}"));
+        let accessed = self.recorder.accessed.lock().clone();
+        TestResponse { status, accessed, administered: *self.recorder.administered.lock() }
     }
 }
 
@@ -216,30 +225,32 @@ const SIGNING_METHODS: [SigningMethod; 4] =
     [SigningMethod::Header, SigningMethod::Presigned, SigningMethod::Header2, SigningMethod::Presigned2];
 
 /// A signed request: its target, and its headers except `Host`.
-struct Signed {
+struct SignedTestRequest {
     path_and_query: String,
-    lines: String,
+    header_lines: String,
 }
 
-fn sign(way: SigningMethod, shape: &Shape, host: &str, path: &str) -> Signed {
+fn sign_request(method_of_signing: SigningMethod, shape: &RequestShape, host: &str, path: &str) -> SignedTestRequest {
     let mut headers = HeaderMap::new();
     headers.insert("host", HeaderValue::from_str(host).unwrap());
     for (name, value) in shape.headers {
         headers.insert(*name, HeaderValue::from_static(value));
     }
-    let unsigned = Unsigned { method: &shape.method, raw_path: path, raw_query: shape.query, headers: &headers };
-    let rules = Rules::s3("us-east-1");
+    let unsigned = RequestToSign { method: &shape.method, raw_path: path, raw_query: shape.query, headers: &headers };
+    let rules = SignatureRules::for_s3("us-east-1");
     let mut query = shape.query.to_owned();
-    let added = match way {
-        SigningMethod::Header => sign_headers(&unsigned, UNSIGNED_PAYLOAD, OWNER, &rules, now_ms()).unwrap(),
+    let added = match method_of_signing {
+        SigningMethod::Header => {
+            sign_headers(&unsigned, UNSIGNED_PAYLOAD, OWNER_CREDENTIALS, &rules, now_ms()).unwrap()
+        }
         SigningMethod::Presigned => {
-            query = presign(&unsigned, OWNER, &rules, now_ms(), 60);
+            query = presign(&unsigned, OWNER_CREDENTIALS, &rules, now_ms(), 60);
             Vec::new()
         }
         SigningMethod::Header2 => {
             let date = httpdate();
-            let signature = sign2(shape, host, path, &date);
-            let authorization = format!("AWS {}:{signature}", OWNER.access_key);
+            let signature = sign_v2(shape, host, path, &date);
+            let authorization = format!("AWS {}:{signature}", OWNER_CREDENTIALS.access_key);
             vec![
                 (header::DATE, HeaderValue::from_str(&date).unwrap()),
                 (header::AUTHORIZATION, HeaderValue::from_str(&authorization).unwrap()),
@@ -247,21 +258,25 @@ fn sign(way: SigningMethod, shape: &Shape, host: &str, path: &str) -> Signed {
         }
         SigningMethod::Presigned2 => {
             let expires = (now_ms() / 1000 + 60).to_string();
-            let signature = uri_encode(&sign2(shape, host, path, &expires));
-            let mark = if query.is_empty() { "" } else { "&" };
-            let _ = write!(query, "{mark}AWSAccessKeyId={}&Expires={expires}&Signature={signature}", OWNER.access_key);
+            let signature = uri_encode(&sign_v2(shape, host, path, &expires));
+            let separator = if query.is_empty() { "" } else { "&" };
+            let _ = write!(
+                query,
+                "{separator}AWSAccessKeyId={}&Expires={expires}&Signature={signature}",
+                OWNER_CREDENTIALS.access_key
+            );
             Vec::new()
         }
     };
     headers.remove("host");
     headers.extend(added);
-    let mut lines = String::new();
+    let mut header_lines = String::new();
     for (name, value) in &headers {
-        let _ = write!(lines, "{name}: {}\r\n", value.to_str().unwrap());
+        let _ = write!(header_lines, "{name}: {}\r\n", value.to_str().unwrap());
     }
-    let _ = write!(lines, "content-length: {}\r\n", shape.body.len());
-    let mark = if query.is_empty() { "" } else { "?" };
-    Signed { path_and_query: format!("{path}{mark}{query}"), lines }
+    let _ = write!(header_lines, "content-length: {}\r\n", shape.body.len());
+    let separator = if query.is_empty() { "" } else { "?" };
+    SignedTestRequest { path_and_query: format!("{path}{separator}{query}"), header_lines }
 }
 
 fn httpdate() -> String {
@@ -269,7 +284,7 @@ fn httpdate() -> String {
 }
 
 /// Signs as a Version 2 client does: always over the path-style path, regardless of the host.
-fn sign2(shape: &Shape, host: &str, path: &str, date: &str) -> String {
+fn sign_v2(shape: &RequestShape, host: &str, path: &str, date: &str) -> String {
     let bucket = host.split_once('.').map(|(bucket, _)| bucket.to_ascii_lowercase());
     let bucket =
         bucket.filter(|bucket| matches!(bucket.as_str(), "aaa" | "bbb")).map_or(String::new(), |b| format!("/{b}"));
@@ -278,15 +293,15 @@ fn sign2(shape: &Shape, host: &str, path: &str, date: &str) -> String {
     let mut signed: Vec<&str> = shape.query.split('&').collect();
     signed.retain(|pair| !pair.is_empty() && !matches!(*pair, "prefix=p" | "list-type=2" | "id=a"));
     signed.sort_unstable();
-    let mark = if signed.is_empty() { "" } else { "?" };
-    let string = format!("{}\n\n\n{date}\n{}{bucket}{path}{mark}{}", shape.method, amz.concat(), signed.join("&"));
-    let mut mac = Hmac::<sha1::Sha1>::new_from_slice(OWNER.secret_key.as_bytes()).unwrap();
+    let separator = if signed.is_empty() { "" } else { "?" };
+    let string = format!("{}\n\n\n{date}\n{}{bucket}{path}{separator}{}", shape.method, amz.concat(), signed.join("&"));
+    let mut mac = Hmac::<sha1::Sha1>::new_from_slice(OWNER_CREDENTIALS.secret_key.as_bytes()).unwrap();
     mac.update(string.as_bytes());
     base64::engine::general_purpose::STANDARD.encode(mac.finalize().into_bytes())
 }
 
 /// Hosts for path-style requests.
-const PATH_STYLE: &[&str] =
+const PATH_STYLE_HOSTS: &[&str] =
     &["127.0.0.1:9000", "127.0.0.1", "localhost:9000", "localhost", "LOCALHOST:9000", "localhost.:9000", "[::1]:9000"];
 
 /// Returns the virtual-hosted-style hosts of a bucket.
@@ -302,24 +317,24 @@ fn virtual_hosts(bucket: &str) -> Vec<String> {
 }
 
 /// Returns every legitimate host and raw path of a resource.
-fn addresses(bucket: &str, key: &str) -> Vec<(String, String)> {
-    let mut found = Vec::new();
+fn hosts_and_paths(bucket: &str, key: &str) -> Vec<(String, String)> {
+    let mut addresses = Vec::new();
     let escaped = key.replace('/', "%2F");
     let first_escaped = bucket.replacen('a', "%61", 1);
-    for host in PATH_STYLE {
-        found.push(((*host).to_owned(), format!("/{bucket}/{key}")));
-        found.push(((*host).to_owned(), format!("/{first_escaped}/{key}")));
-        found.push(((*host).to_owned(), format!("/{bucket}/{escaped}")));
+    for host in PATH_STYLE_HOSTS {
+        addresses.push(((*host).to_owned(), format!("/{bucket}/{key}")));
+        addresses.push(((*host).to_owned(), format!("/{first_escaped}/{key}")));
+        addresses.push(((*host).to_owned(), format!("/{bucket}/{escaped}")));
     }
     for host in virtual_hosts(bucket) {
-        found.push((host.clone(), format!("/{key}")));
-        found.push((host, format!("/{escaped}")));
+        addresses.push((host.clone(), format!("/{key}")));
+        addresses.push((host, format!("/{escaped}")));
     }
-    found
+    addresses
 }
 
 /// Returns the resources that a request for `bucket` and `key` may touch.
-fn allowed(operation: Operation, bucket: &str, key: &str) -> BTreeSet<Resource> {
+fn allowed_resources(operation: Operation, bucket: &str, key: &str) -> BTreeSet<Resource> {
     let resource = |bucket: &str, key: &str| (bucket.to_owned(), key.to_owned());
     let mut allowed = BTreeSet::from([resource(bucket, ""), resource(bucket, key)]);
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy | Operation::RenameObject) {
@@ -329,15 +344,16 @@ fn allowed(operation: Operation, bucket: &str, key: &str) -> BTreeSet<Resource> 
 }
 
 #[tokio::test]
-async fn every_operation_touches_only_its_resource_in_every_url_encoding() {
-    let world = world().await;
-    let (stride, mut number) = (scaled(STRIDE, 1), 0);
-    for operation in built().filter(|operation| *operation != Operation::ListBuckets) {
-        let shape = shape(operation);
-        let key = if shape.of_bucket { "" } else { "b/secret" };
-        for (host, path) in addresses("aaa", key) {
-            for way in SIGNING_METHODS {
-                let Signed { path_and_query, lines } = sign(way, &shape, &host, &path);
+async fn every_operation_accesses_only_its_resource_in_every_url_encoding() {
+    let fixture = new_fixture().await;
+    let (stride, mut number) = (default_or_full(SAMPLING_STRIDE, 1), 0);
+    for operation in implemented_operations().filter(|operation| *operation != Operation::ListBuckets) {
+        let shape = request_shape(operation);
+        let key = if shape.targets_bucket { "" } else { "b/secret" };
+        for (host, path) in hosts_and_paths("aaa", key) {
+            for method_of_signing in SIGNING_METHODS {
+                let SignedTestRequest { path_and_query, header_lines } =
+                    sign_request(method_of_signing, &shape, &host, &path);
                 for authority in ["".to_owned(), format!("http://{host}"), format!("HTTP://{}", host.to_lowercase())] {
                     number += 1;
                     if number % stride != 0 {
@@ -347,12 +363,16 @@ async fn every_operation_touches_only_its_resource_in_every_url_encoding() {
                     let noise = "x-forwarded-host: bbb.localhost\r\nforwarded: host=bbb.localhost\r\n\
                                  x-original-url: /bbb/k\r\nx-rewrite-url: /bbb/k\r\nx-host: bbb.localhost\r\n";
                     let line = format!("{} {authority}{path_and_query} HTTP/1.1\r\n", shape.method);
-                    let seen = world.send(&format!("{line}host: {host}\r\n{lines}{noise}"), shape.body).await;
-                    let what = format!("{operation:?} {way:?} {line} {host}: {} {:?}", seen.status, seen.touched);
+                    let response =
+                        fixture.send(&format!("{line}host: {host}\r\n{header_lines}{noise}"), shape.body).await;
+                    let context = format!(
+                        "{operation:?} {method_of_signing:?} {line} {host}: {} {:?}",
+                        response.status, response.accessed
+                    );
                     let (bucket, key) = ("aaa".to_owned(), key.to_owned());
-                    assert!(seen.touched.contains(&(bucket.clone(), key.clone())), "{what}");
-                    assert!(seen.touched.is_subset(&allowed(operation, &bucket, &key)), "{what}");
-                    assert!(!matches!(seen.status, 401 | 403), "{what}");
+                    assert!(response.accessed.contains(&(bucket.clone(), key.clone())), "{context}");
+                    assert!(response.accessed.is_subset(&allowed_resources(operation, &bucket, &key)), "{context}");
+                    assert!(!matches!(response.status, 401 | 403), "{context}");
                 }
             }
         }
@@ -361,19 +381,21 @@ async fn every_operation_touches_only_its_resource_in_every_url_encoding() {
 
 #[tokio::test]
 async fn no_second_host_moves_a_signature_to_another_resource() {
-    let world = world().await;
-    let mut others: Vec<String> = PATH_STYLE.iter().map(|host| (*host).to_owned()).collect();
+    let fixture = new_fixture().await;
+    let mut others: Vec<String> = PATH_STYLE_HOSTS.iter().map(|host| (*host).to_owned()).collect();
     others.extend(["aaa", "bbb"].into_iter().flat_map(virtual_hosts));
-    let (stride, mut number) = (scaled(STRIDE, 1), 0);
-    for operation in built() {
-        let shape = shape(operation);
+    let (stride, mut number) = (default_or_full(SAMPLING_STRIDE, 1), 0);
+    for operation in implemented_operations() {
+        let shape = request_shape(operation);
         // Each key names another resource, or the admin API, if the bucket moves between host and path.
-        let keys: &[&str] = if shape.of_bucket { &[""] } else { &["public", "bbb/secret", "_cairn/admin/v1/users"] };
+        let keys: &[&str] =
+            if shape.targets_bucket { &[""] } else { &["public", "bbb/secret", "_cairn/admin/v1/users"] };
         for &key in keys {
             for (signed_host, path) in [("127.0.0.1:9000", format!("/aaa/{key}")), ("aaa.localhost", format!("/{key}"))]
             {
-                for way in SIGNING_METHODS {
-                    let Signed { path_and_query, lines } = sign(way, &shape, signed_host, &path);
+                for method_of_signing in SIGNING_METHODS {
+                    let SignedTestRequest { path_and_query, header_lines } =
+                        sign_request(method_of_signing, &shape, signed_host, &path);
                     for other in others.iter().filter(|other| !other.eq_ignore_ascii_case(signed_host)) {
                         let line =
                             |authority: &str| format!("{} {authority}{path_and_query} HTTP/1.1\r\n", shape.method);
@@ -396,14 +418,23 @@ async fn no_second_host_moves_a_signature_to_another_resource() {
                             if number % stride != 0 {
                                 continue;
                             }
-                            let seen = world.send(&format!("{head}{lines}"), shape.body).await;
-                            let what = format!("{operation:?} {way:?} {head}: {} {:?}", seen.status, seen.touched);
-                            assert!(!seen.administered, "{what}");
-                            if matches!(way, SigningMethod::Header | SigningMethod::Presigned) {
-                                assert!(matches!(seen.status, 400 | 403) && seen.touched.is_empty(), "{what}");
+                            let response = fixture.send(&format!("{head}{header_lines}"), shape.body).await;
+                            let context = format!(
+                                "{operation:?} {method_of_signing:?} {head}: {} {:?}",
+                                response.status, response.accessed
+                            );
+                            assert!(!response.administered, "{context}");
+                            if matches!(method_of_signing, SigningMethod::Header | SigningMethod::Presigned) {
+                                assert!(
+                                    matches!(response.status, 400 | 403) && response.accessed.is_empty(),
+                                    "{context}"
+                                );
                             } else if operation != Operation::ListBuckets {
                                 // A different host may address the same resource.
-                                assert!(seen.touched.is_subset(&allowed(operation, "aaa", key)), "{what}");
+                                assert!(
+                                    response.accessed.is_subset(&allowed_resources(operation, "aaa", key)),
+                                    "{context}"
+                                );
                             }
                         }
                     }
@@ -415,13 +446,14 @@ async fn no_second_host_moves_a_signature_to_another_resource() {
 
 #[tokio::test]
 async fn no_spelling_of_a_path_moves_a_signature_to_another_resource() {
-    let world = world().await;
-    let shape = shape(Operation::GetObject);
+    let fixture = new_fixture().await;
+    let shape = request_shape(Operation::GetObject);
     for (host, path) in [("127.0.0.1:9000", "/aaa/bbb/secret"), ("aaa.localhost", "/bbb/secret")] {
-        for way in SIGNING_METHODS {
-            let Signed { path_and_query, lines } = sign(way, &shape, host, path);
+        for method_of_signing in SIGNING_METHODS {
+            let SignedTestRequest { path_and_query, header_lines } =
+                sign_request(method_of_signing, &shape, host, path);
             let query = path_and_query.split_once('?').map_or("", |(_, query)| query);
-            let mut touching = 0;
+            let mut accessing = 0;
             for sent in [
                 path.to_owned(),
                 path.replace('/', "%2F").replacen("%2F", "/", 1),
@@ -446,15 +478,24 @@ async fn no_spelling_of_a_path_moves_a_signature_to_another_resource() {
                 "/_cairn/admin/v1/users".to_owned(),
                 "/%5Fcairn/admin/v1/users".to_owned(),
             ] {
-                let head = format!("GET {sent}?{query} HTTP/1.1\r\nhost: {host}\r\n{lines}");
-                let seen = world.send(&head, "").await;
-                let what = format!("{way:?} {host} {sent}: {} {:?}", seen.status, seen.touched);
-                assert!(seen.reached().is_subset(&allowed(Operation::GetObject, "aaa", "bbb/secret")), "{what}");
-                assert!(!seen.administered, "{what}");
-                touching += usize::from(!seen.touched.is_empty());
+                let head = format!("GET {sent}?{query} HTTP/1.1\r\nhost: {host}\r\n{header_lines}");
+                let response = fixture.send(&head, "").await;
+                let context =
+                    format!("{method_of_signing:?} {host} {sent}: {} {:?}", response.status, response.accessed);
+                assert!(
+                    response.accessed_resources().is_subset(&allowed_resources(
+                        Operation::GetObject,
+                        "aaa",
+                        "bbb/secret"
+                    )),
+                    "{context}"
+                );
+                assert!(!response.administered, "{context}");
+                accessing += usize::from(!response.accessed.is_empty());
             }
-            let spellings = if matches!(way, SigningMethod::Header | SigningMethod::Presigned) { 3 } else { 1 };
-            assert!(touching >= spellings, "{way:?} {host}: {touching}");
+            let spellings =
+                if matches!(method_of_signing, SigningMethod::Header | SigningMethod::Presigned) { 3 } else { 1 };
+            assert!(accessing >= spellings, "{method_of_signing:?} {host}: {accessing}");
         }
     }
 }
@@ -462,17 +503,24 @@ async fn no_spelling_of_a_path_moves_a_signature_to_another_resource() {
 /// MinIO's admin API and health checks share their paths with a bucket of this name.
 #[tokio::test]
 async fn a_bucket_named_minio_has_all_its_keys() {
-    let world = world().await;
-    let owner = world.recorder.fake.0.lock().users[0].id;
-    world.recorder.fake.add_bucket("minio", owner);
-    for shape in built().map(shape).filter(|shape| !shape.of_bucket) {
+    let fixture = new_fixture().await;
+    let owner = fixture.recorder.fake.0.lock().users[0].id;
+    fixture.recorder.fake.add_bucket("minio", owner);
+    for shape in implemented_operations().map(request_shape).filter(|shape| !shape.targets_bucket) {
         for key in ["admin/v3/groups", "health/live"] {
-            for way in SIGNING_METHODS {
-                let Signed { path_and_query, lines } = sign(way, &shape, "127.0.0.1:9000", &format!("/minio/{key}"));
-                let head = format!("{} {path_and_query} HTTP/1.1\r\nhost: 127.0.0.1:9000\r\n{lines}", shape.method);
-                let seen = world.send(&head, shape.body).await;
-                let is_touched = seen.touched.contains(&("minio".to_owned(), key.to_owned()));
-                assert!(is_touched && !seen.administered, "{way:?} {head}: {} {:?}", seen.status, seen.touched);
+            for method_of_signing in SIGNING_METHODS {
+                let SignedTestRequest { path_and_query, header_lines } =
+                    sign_request(method_of_signing, &shape, "127.0.0.1:9000", &format!("/minio/{key}"));
+                let head =
+                    format!("{} {path_and_query} HTTP/1.1\r\nhost: 127.0.0.1:9000\r\n{header_lines}", shape.method);
+                let response = fixture.send(&head, shape.body).await;
+                let is_accessed = response.accessed.contains(&("minio".to_owned(), key.to_owned()));
+                assert!(
+                    is_accessed && !response.administered,
+                    "{method_of_signing:?} {head}: {} {:?}",
+                    response.status,
+                    response.accessed
+                );
             }
         }
     }

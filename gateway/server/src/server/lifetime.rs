@@ -8,40 +8,40 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::slots::{MIN_IDLE_TIME, Slot, evicted};
-use super::stream::{ConnectionState, Phase};
-use crate::pace::{Closing, SHUTDOWN_STALL_TIMEOUT};
+use super::slots::{ConnectionSlot, MIN_IDLE_TIME, wait_for_eviction};
+use super::stream::{ConnectionPhase, ConnectionState};
+use crate::pace::{SHUTDOWN_STALL_TIMEOUT, ShutdownToken};
 
 /// The timeouts and signals that end a connection.
-pub(super) struct Lifetime<'a> {
+pub(super) struct ConnectionLifetime<'a> {
     pub head_timeout: Duration,
     pub idle_timeout: Duration,
     /// `None` for a connection beyond the connection limit.
-    pub slot: Option<&'a Slot>,
-    pub closing: Closing,
+    pub slot: Option<&'a ConnectionSlot>,
+    pub shutdown_token: ShutdownToken,
 }
 
-impl Lifetime<'_> {
+impl ConnectionLifetime<'_> {
     /// Runs `connection` until it ends or expires. `finish` makes it close after its current request, if any.
-    pub(super) async fn run<C: Future<Output = hyper::Result<()>>>(
+    pub(super) async fn run_until_expired<C: Future<Output = hyper::Result<()>>>(
         &self,
         mut connection: Pin<&mut C>,
         state: &ConnectionState,
         finish: impl Fn(Pin<&mut C>),
     ) -> hyper::Result<()> {
         // Polling a token takes its lock, so each connection has its own.
-        let mut shutdown = pin!(self.closing.child_token().cancelled_owned().fuse());
-        let mut timed = state.phase();
+        let mut shutdown = pin!(self.shutdown_token.child_token().cancelled_owned().fuse());
+        let mut timed_phase = state.phase();
         let opened = Instant::now();
-        let expired = |(phase, requests)| async move {
-            if phase == Phase::Head && requests == 0 {
+        let expiry_for = |(phase, requests)| async move {
+            if phase == ConnectionPhase::Head && requests == 0 {
                 // The time before the first byte counts too.
-                let _ = timeout(self.head_timeout.saturating_sub(opened.elapsed()), self.expired(phase)).await;
+                let _ = timeout(self.head_timeout.saturating_sub(opened.elapsed()), self.wait_for_expiry(phase)).await;
             } else {
-                self.expired(phase).await;
+                self.wait_for_expiry(phase).await;
             }
         };
-        let mut expiry = pin!(expired(timed));
+        let mut expiry = pin!(expiry_for(timed_phase));
         poll_fn(|cx| {
             if shutdown.as_mut().poll(cx).is_ready() {
                 finish(connection.as_mut());
@@ -51,12 +51,12 @@ impl Lifetime<'_> {
                 return Poll::Ready(result);
             }
             let current = state.phase();
-            if current != timed {
-                timed = current;
-                expiry.set(expired(current));
+            if current != timed_phase {
+                timed_phase = current;
+                expiry.set(expiry_for(current));
             }
             ready!(expiry.as_mut().poll(cx));
-            if current.0 != Phase::Head {
+            if current.0 != ConnectionPhase::Head {
                 // Send TLS's closure alert, if that needs no waiting.
                 finish(connection.as_mut());
                 let _ = connection.as_mut().poll(cx);
@@ -67,22 +67,22 @@ impl Lifetime<'_> {
     }
 
     /// Returns when a connection that stays in `phase` from now on must be closed.
-    pub(super) async fn expired(&self, phase: Phase) {
+    pub(super) async fn wait_for_expiry(&self, phase: ConnectionPhase) {
         match phase {
-            Phase::New => self.idle(self.head_timeout).await,
-            Phase::Idle => self.idle(self.idle_timeout).await,
-            Phase::Head => {
-                let stalled_at_shutdown = sleep(SHUTDOWN_STALL_TIMEOUT).then(|()| self.closing.cancelled());
+            ConnectionPhase::New => self.wait_for_idle_expiry(self.head_timeout).await,
+            ConnectionPhase::Idle => self.wait_for_idle_expiry(self.idle_timeout).await,
+            ConnectionPhase::Head => {
+                let stalled_at_shutdown = sleep(SHUTDOWN_STALL_TIMEOUT).then(|()| self.shutdown_token.cancelled());
                 let _ = timeout(self.head_timeout, stalled_at_shutdown).await;
             }
             // Transfers have their own timeouts.
-            Phase::Request | Phase::Closing => pending().await,
+            ConnectionPhase::Request | ConnectionPhase::Closing => pending().await,
         }
     }
 
-    async fn idle(&self, limit: Duration) {
+    async fn wait_for_idle_expiry(&self, limit: Duration) {
         let since = Instant::now();
         sleep(MIN_IDLE_TIME.min(limit)).await;
-        let _ = timeout_at(since + limit, evicted(self.slot, since)).await;
+        let _ = timeout_at(since + limit, wait_for_eviction(self.slot, since)).await;
     }
 }

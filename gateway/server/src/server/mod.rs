@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::origin::RemotePeer;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
@@ -27,56 +27,61 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use self::lifetime::Lifetime;
-use self::slots::{Slot, Slots};
+use self::lifetime::ConnectionLifetime;
+use self::slots::{ConnectionSlot, ConnectionSlots};
 use self::startup::PortHandler;
 pub use self::startup::StartupHandle;
-use self::stream::{Active, ConnectionState, ErrorRenderer, Phase, Stream};
-use crate::accept::{OverflowTasks, accept_freeing};
-use crate::api::s3::Dropped;
+use self::stream::{ActiveRequestGuard, ConnectionPhase, ConnectionState, ErrorRenderer, Http1Stream};
+use crate::accept::{OverflowTasks, accept_or_free_descriptor};
+use crate::api::s3::DroppedResponse;
 use crate::exchange::{BodyState, ServiceLevel};
-use crate::middleware::inbound::MAX_BODY;
-use crate::middleware::{Handled, Outbound};
-use crate::options::{ConnectionOptions, Hooks, Limits, StartupOptions};
-use crate::pace::Closing;
-use crate::socket::Socket;
-use crate::state::Port;
-use crate::tls::{ClientCertificate, Opened, Tls};
+use crate::middleware::inbound::MAX_DRAIN_LEN;
+use crate::middleware::{HandledRequest, OutboundBody};
+use crate::options::{ConnectionOptions, ServerHooks, ServerLimits, StartupOptions};
+use crate::pace::ShutdownToken;
+use crate::socket::PacedSocket;
+use crate::state::PortRole;
+use crate::tls::{ClientCertificate, NegotiatedStream, TlsTerminator};
 
 /// Bucket upper bounds, in seconds, for the `cairn_s3_request_seconds` histogram. Used to build the metrics recorder.
 pub const LATENCY_BUCKETS: &[f64] =
     &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 
 /// How many connections the kernel queues for a port. Beyond Tokio's 128, clients in a burst would retry after a second.
-const BACKLOG: i32 = 4096;
+const LISTEN_BACKLOG: i32 = 4096;
 
 /// The shortest time between two warnings about refused connections.
 const REFUSAL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The listening sockets. They share the connection limits and certificates.
-pub struct Ports {
+pub struct ServerPorts {
     pub s3: TcpListener,
     /// If set, the console is served on this port instead of the S3 port.
     pub console: Option<TcpListener>,
 }
 
-impl From<TcpListener> for Ports {
+impl From<TcpListener> for ServerPorts {
     fn from(s3: TcpListener) -> Self {
         Self { s3, console: None }
     }
 }
 
-/// Serves until `shutdown`, then finishes in-flight requests for at most [`Limits::shutdown`].
-pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shutdown: impl Future<Output = ()> + Send) {
+/// Serves until `shutdown`, then finishes in-flight requests for at most [`ServerLimits::shutdown`].
+pub async fn serve(
+    ports: impl Into<ServerPorts>,
+    gateway: Gateway,
+    hooks: ServerHooks,
+    shutdown: impl Future<Output = ()> + Send,
+) {
     let idle_timeout = hooks.limits.head_timeout;
     serve_with_idle_timeout(ports.into(), gateway, hooks, idle_timeout, Box::pin(shutdown)).await;
 }
 
 /// Like [`serve`], but a connection may be idle between requests for `idle_timeout`.
 pub fn serve_with_idle_timeout(
-    ports: Ports,
+    ports: ServerPorts,
     gateway: Gateway,
-    hooks: Hooks,
+    hooks: ServerHooks,
     idle_timeout: Duration,
     shutdown: BoxFuture<'_, ()>,
 ) -> BoxFuture<'_, ()> {
@@ -88,9 +93,9 @@ pub fn serve_with_idle_timeout(
 /// Not generic, so that the request path is compiled and optimized in this crate instead of the caller's.
 #[inline(never)]
 pub fn serve_with_options(
-    ports: Ports,
+    ports: ServerPorts,
     gateway: Gateway,
-    hooks: Hooks,
+    hooks: ServerHooks,
     options: ConnectionOptions,
     shutdown: BoxFuture<'_, ()>,
 ) -> BoxFuture<'_, ()> {
@@ -107,54 +112,54 @@ pub fn serve_with_options(
 /// runtime.
 #[inline(never)]
 pub fn serve_during_startup(
-    ports: Ports,
+    ports: ServerPorts,
     options: StartupOptions,
     shutdown: BoxFuture<'_, ()>,
 ) -> (StartupHandle, BoxFuture<'_, ()>) {
-    let Ports { s3, console } = &ports;
-    let s3_port = console.as_ref().map_or(Port::Both, |listener| Port::S3(listener.local_addr().ok()));
-    let console_port = console.as_ref().map(|_| Port::Console(s3.local_addr().map_or(0, |address| address.port())));
+    let ServerPorts { s3, console } = &ports;
+    let s3_port = console.as_ref().map_or(PortRole::Both, |listener| PortRole::S3(listener.local_addr().ok()));
+    let console_port = console.as_ref().map(|_| PortRole::Console(s3.local_addr().map_or(0, |address| address.port())));
     let StartupOptions { limits, connection, .. } = options;
     let startup = StartupHandle::new(s3_port, console_port, options);
-    let shared = Shared {
+    let context = ConnectionContext {
         handler: PortHandler { startup: startup.clone(), is_console: false },
         limits,
         options: connection,
-        slots: Slots::new(limits.connections, limits.connections_per_address),
-        closing: startup.closing(),
+        slots: ConnectionSlots::new(limits.connections, limits.connections_per_address),
+        shutdown_token: startup.shutdown_token(),
     };
-    (startup, Box::pin(accept_connections(ports, shared, shutdown)))
+    (startup, Box::pin(accept_connections(ports, context, shutdown)))
 }
 
-async fn accept_connections(ports: Ports, shared: Shared, mut shutdown: BoxFuture<'_, ()>) {
-    let limits = shared.limits;
-    let Ports { s3: listener, console } = ports;
+async fn accept_connections(ports: ServerPorts, context: ConnectionContext, mut shutdown: BoxFuture<'_, ()>) {
+    let limits = context.limits;
+    let ServerPorts { s3: listener, console } = ports;
     for listener in console.iter().chain([&listener]) {
-        if let Err(error) = SockRef::from(listener).listen(BACKLOG) {
+        if let Err(error) = SockRef::from(listener).listen(LISTEN_BACKLOG) {
             tracing::debug!(%error, "failed to raise the listen backlog");
         }
     }
-    let close_idle = || shared.slots.evict(None);
-    let mut lane = OverflowTasks::default();
+    let close_idle = || context.slots.evict_oldest_idle(None);
+    let mut overflow = OverflowTasks::default();
     let mut connections = JoinSet::new();
     let mut last_warning: Option<Instant> = None;
     loop {
-        let at_console = async {
-            let accepted = accept_freeing(console.as_ref()?, close_idle).await;
-            let handler = PortHandler { is_console: true, ..shared.handler.clone() };
-            Some((accepted, Shared { handler, ..shared.clone() }))
+        let console_accept = async {
+            let accepted = accept_or_free_descriptor(console.as_ref()?, close_idle).await;
+            let handler = PortHandler { is_console: true, ..context.handler.clone() };
+            Some((accepted, ConnectionContext { handler, ..context.clone() }))
         };
-        let ((stream, peer), shared) = tokio::select! {
-            accepted = accept_freeing(&listener, close_idle) => (accepted, shared.clone()),
-            Some(accepted) = at_console => accepted,
+        let ((stream, peer), context) = tokio::select! {
+            accepted = accept_or_free_descriptor(&listener, close_idle) => (accepted, context.clone()),
+            Some(accepted) = console_accept => accepted,
             Some(_) = connections.join_next() => continue,
             () = &mut shutdown => break,
         };
-        let slot = shared.slots.take_or_evict(peer.ip()).await;
+        let slot = context.slots.acquire_or_evict(peer.ip()).await;
         match slot {
             Some(slot) => {
                 connections.spawn(async move {
-                    connection(stream, peer, shared, Some(&slot)).await;
+                    serve_connection(stream, peer, context, Some(&slot)).await;
                     drop(slot);
                 });
             }
@@ -165,18 +170,18 @@ async fn accept_connections(ports: Ports, shared: Shared, mut shutdown: BoxFutur
                     tracing::warn!(
                         address = %peer.ip(),
                         connections = limits.connections,
-                        connections_per_address = shared.slots.max_per_address(),
+                        connections_per_address = context.slots.max_per_address(),
                         "refusing connections at the limit; raise --connections or --connections-per-address"
                     );
                 }
-                let served = connection(stream, peer, shared, None);
-                let served = async move { drop(timeout(limits.lane_time, served).await) };
-                lane.push(connections.spawn(served), limits.lane).await;
+                let serving = serve_connection(stream, peer, context, None);
+                let serving = async move { drop(timeout(limits.lane_time, serving).await) };
+                overflow.push_evicting_oldest(connections.spawn(serving), limits.lane).await;
             }
         }
     }
     drop((listener, console));
-    shared.handler.startup.close();
+    context.handler.startup.signal_shutdown();
     tracing::info!(connections = connections.len(), "stopped accepting connections; finishing in-flight requests");
     let finished = async { while connections.join_next().await.is_some() {} };
     if timeout(limits.shutdown, finished).await.is_err() {
@@ -187,55 +192,67 @@ async fn accept_connections(ports: Ports, shared: Shared, mut shutdown: BoxFutur
 
 /// State shared by all connections.
 #[derive(Clone)]
-struct Shared {
+struct ConnectionContext {
     handler: PortHandler,
-    limits: Limits,
+    limits: ServerLimits,
     options: ConnectionOptions,
-    slots: Arc<Slots>,
-    closing: Closing,
+    slots: Arc<ConnectionSlots>,
+    shutdown_token: ShutdownToken,
 }
 
 /// Serves one connection to its end.
-async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: Option<&Slot>) {
+async fn serve_connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    context: ConnectionContext,
+    slot: Option<&ConnectionSlot>,
+) {
     metrics::counter!("cairn_s3_connections_total").increment(1);
     let level = if slot.is_some() { ServiceLevel::Full } else { ServiceLevel::HealthOnly };
-    let Shared { limits, options: ConnectionOptions { idle_timeout, header_case }, .. } = shared;
-    let lifetime = Lifetime { head_timeout: limits.head_timeout, idle_timeout, slot, closing: shared.closing.clone() };
-    let tls = shared.handler.startup.tls().await;
-    let Some(opened) = Box::pin(open(stream, peer, tls.as_deref(), &shared, &lifetime)).await else { return };
-    let is_refused = tls.is_some() && !opened.secure;
-    let level = if is_refused { ServiceLevel::NotSecure } else { level };
-    let Shared { handler, slots, closing, .. } = shared;
-    let (peer_info, certificate) = (Peer { address: peer.ip(), secure: opened.secure }, opened.certificate.clone());
-    if opened.http2 {
-        let tls_version = opened.version;
-        metrics::counter!("cairn_s3_http2_connections_total").increment(1);
-        let answer = move |mut request: http::Request<_>, level| {
-            describe_connection(&mut request, peer_info, tls_version);
-            respond(&handler, request, certificate.clone(), level).map(|answer| answer.response)
-        };
-        let connection = http2::Connection { address: peer.ip(), slot, slots, limits, idle_timeout, closing };
-        return Box::pin(connection.serve(opened.stream, answer)).await;
-    }
-    let refusal = {
-        let handler = handler.clone();
-        Box::new(move |status| handler.refusal(status, peer_info, header_case))
+    let ConnectionContext { limits, options: ConnectionOptions { idle_timeout, header_case }, .. } = context;
+    let lifetime = ConnectionLifetime {
+        head_timeout: limits.head_timeout,
+        idle_timeout,
+        slot,
+        shutdown_token: context.shutdown_token.clone(),
     };
-    let answer = move |request| {
-        respond(&handler, request, certificate.clone(), level).map(move |mut handled| {
+    let tls = context.handler.startup.tls_for_connection().await;
+    let Some(opened) = Box::pin(negotiate_tls(stream, peer, tls.as_deref(), &context, &lifetime)).await else { return };
+    let lacks_tls = tls.is_some() && !opened.is_tls;
+    let level = if lacks_tls { ServiceLevel::NotSecure } else { level };
+    let ConnectionContext { handler, slots, shutdown_token, .. } = context;
+    let (peer_info, certificate) =
+        (RemotePeer { address: peer.ip(), secure: opened.is_tls }, opened.certificate.clone());
+    if opened.is_http2 {
+        let tls_version = opened.tls_version;
+        metrics::counter!("cairn_s3_http2_connections_total").increment(1);
+        let handle = move |mut request: http::Request<_>, level| {
+            attach_connection_facts(&mut request, peer_info, tls_version);
+            handle_request(&handler, request, certificate.clone(), level).map(|handle| handle.response)
+        };
+        let connection =
+            http2::Http2Connection { address: peer.ip(), slot, slots, limits, idle_timeout, shutdown_token };
+        return Box::pin(connection.serve(opened.stream, handle)).await;
+    }
+    let render_error = {
+        let handler = handler.clone();
+        Box::new(move |status| handler.parse_error_response(status, peer_info, header_case))
+    };
+    let handle = move |request| {
+        handle_request(&handler, request, certificate.clone(), level).map(move |mut handled| {
             header_case.apply(&mut handled.response);
             handled
         })
     };
-    serve_http1(opened, peer, refusal, answer, limits, lifetime, level).await;
+    serve_http1(opened, peer, render_error, handle, limits, lifetime, level).await;
 }
 
-fn respond<B>(
+fn handle_request<B>(
     handler: &PortHandler,
     mut request: http::Request<B>,
     certificate: Option<Arc<ClientCertificate>>,
     level: ServiceLevel,
-) -> impl Future<Output = Handled> + use<B>
+) -> impl Future<Output = HandledRequest> + use<B>
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: std::error::Error + Send + Sync,
@@ -248,26 +265,27 @@ where
 
 /// Performs the TLS handshake, if TLS is configured. Returns `None` if the handshake fails or exceeds `head_timeout`,
 /// at shutdown, if a silent connection is evicted, and after an ACME validation.
-async fn open(
+async fn negotiate_tls(
     stream: TcpStream,
     peer: SocketAddr,
-    tls: Option<&Tls>,
-    shared: &Shared,
-    lifetime: &Lifetime<'_>,
-) -> Option<Opened> {
-    let limits = &shared.limits;
-    let socket = Socket::new(stream, limits.min_rate, limits.write_window).with_shutdown(shared.closing.clone());
-    let Some(tls) = tls else { return Some(Opened::plain(socket)) };
+    tls: Option<&TlsTerminator>,
+    context: &ConnectionContext,
+    lifetime: &ConnectionLifetime<'_>,
+) -> Option<NegotiatedStream> {
+    let limits = &context.limits;
+    let socket =
+        PacedSocket::new(stream, limits.min_rate, limits.write_window).with_shutdown(context.shutdown_token.clone());
+    let Some(tls) = tls else { return Some(NegotiatedStream::plain(socket)) };
     let opening = timeout(limits.head_timeout, async {
         tokio::select! {
             biased;
-            _ = socket.peek() => {}
-            () = lifetime.expired(Phase::New) => return Err(std::io::ErrorKind::TimedOut.into()),
+            _ = socket.peek_byte() => {}
+            () = lifetime.wait_for_expiry(ConnectionPhase::New) => return Err(std::io::ErrorKind::TimedOut.into()),
         }
         // A connection without a slot serves only one request, so it is not offered HTTP/2.
-        tls.open(socket, lifetime.slot.is_some()).await
+        tls.accept(socket, lifetime.slot.is_some()).await
     });
-    let error = match shared.closing.run_until_cancelled(opening).await? {
+    let error = match context.shutdown_token.run_until_cancelled(opening).await? {
         Ok(Ok(opened)) => return opened,
         Ok(Err(error)) => error,
         Err(_) => std::io::ErrorKind::TimedOut.into(),
@@ -277,49 +295,51 @@ async fn open(
     None
 }
 
-/// Serves HTTP/1.1 on a connection with the given handler. Adds the [`Peer`] to each request.
-async fn serve_http1<F: Future<Output = Handled>>(
-    opened: Opened,
+/// Serves HTTP/1.1 on a connection with the given handler. Adds the [`RemotePeer`] to each request.
+async fn serve_http1<F: Future<Output = HandledRequest>>(
+    opened: NegotiatedStream,
     peer: SocketAddr,
-    refusal: ErrorRenderer,
-    answer: impl Fn(http::Request<Incoming>) -> F,
-    limits: Limits,
-    lifetime: Lifetime<'_>,
+    render_error: ErrorRenderer,
+    handle: impl Fn(http::Request<Incoming>) -> F,
+    limits: ServerLimits,
+    lifetime: ConnectionLifetime<'_>,
     level: ServiceLevel,
 ) {
-    let peer_info = Peer { address: peer.ip(), secure: opened.secure };
-    let tls_version = opened.version;
-    let notes = Arc::new(ConnectionState::new(lifetime.closing.clone()));
-    let state = notes.clone();
-    let io = TokioIo::new(Stream::new(opened.stream, limits.min_rate, notes.clone(), refusal));
-    let answer = service_fn(move |mut request: http::Request<Incoming>| {
-        let notes = notes.clone();
-        describe_connection(&mut request, peer_info, tls_version);
-        let active = notes.active();
+    let peer_info = RemotePeer { address: peer.ip(), secure: opened.is_tls };
+    let tls_version = opened.tls_version;
+    let connection_state = Arc::new(ConnectionState::new(lifetime.shutdown_token.clone()));
+    let state = connection_state.clone();
+    let io = TokioIo::new(Http1Stream::new(opened.stream, limits.min_rate, connection_state.clone(), render_error));
+    let handle = service_fn(move |mut request: http::Request<Incoming>| {
+        let connection_state = connection_state.clone();
+        attach_connection_facts(&mut request, peer_info, tls_version);
+        let active = connection_state.begin_request();
         // An async block would reserve space for this large future twice, and copy it.
-        answer(request).map(move |answer: Handled| {
-            match answer.left {
+        handle(request).map(move |handle: HandledRequest| {
+            match handle.left {
                 BodyState::Finished => {}
-                BodyState::NotBegun => notes.leave(MAX_BODY),
-                BodyState::Unread(bytes) => notes.leave(bytes),
+                BodyState::NotBegun => connection_state.set_unread_bytes(MAX_DRAIN_LEN),
+                BodyState::Unread(bytes) => connection_state.set_unread_bytes(bytes),
             }
-            if answer.response.extensions().get::<Dropped>().is_some() {
+            if handle.response.extensions().get::<DroppedResponse>().is_some() {
                 // hyper closes the connection without a response.
-                return Err(Dropped);
+                return Err(DroppedResponse);
             }
-            Ok(answer.response.map(|body| ActiveBody { body, _active: active }))
+            Ok(handle.response.map(|body| ActiveBody { body, _active: active }))
         })
     });
     // Set hyper's limits above ours, because its own rejections are not in S3's error format.
-    let served = http1::Builder::new()
+    let serving = http1::Builder::new()
         // hyper's timeout does not distinguish an idle connection from an incomplete head.
         .header_read_timeout(None)
         .max_buf_size(limits.head_bytes.saturating_mul(2).max(BUFFER_BYTES))
         .max_headers(limits.headers.saturating_add(EXTRA_HEADERS))
         .keep_alive(level == ServiceLevel::Full)
-        .serve_connection(io, answer);
-    let mut served = Box::pin(served);
-    if let Err(error) = lifetime.run(served.as_mut(), &state, |served| served.graceful_shutdown()).await {
+        .serve_connection(io, handle);
+    let mut serving = Box::pin(serving);
+    if let Err(error) =
+        lifetime.run_until_expired(serving.as_mut(), &state, |serving| serving.graceful_shutdown()).await
+    {
         tracing::debug!(%error, %peer, "connection ended with an error");
     }
 }
@@ -332,8 +352,8 @@ const EXTRA_HEADERS: usize = 24;
 
 /// A response body that keeps its request marked as active until hyper drops it.
 struct ActiveBody {
-    body: Outbound,
-    _active: Active,
+    body: OutboundBody,
+    _active: ActiveRequestGuard,
 }
 
 impl Body for ActiveBody {
@@ -354,13 +374,13 @@ impl Body for ActiveBody {
 }
 
 /// Attaches the connection's properties to a request.
-fn describe_connection<B>(request: &mut http::Request<B>, peer: Peer, tls_version: Option<&'static str>) {
+fn attach_connection_facts<B>(request: &mut http::Request<B>, peer: RemotePeer, tls_version: Option<&'static str>) {
     request.extensions_mut().insert(peer);
     if let Some(version) = tls_version {
         // If the header map is full, the middleware rejects the request for its number of headers.
         let _ = request
             .headers_mut()
-            .try_insert(cairn_gateway_protocol::origin::TLS_VERSION, http::HeaderValue::from_static(version));
+            .try_insert(cairn_gateway_protocol::origin::TLS_VERSION_HEADER, http::HeaderValue::from_static(version));
     }
 }
 

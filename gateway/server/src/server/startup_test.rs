@@ -1,16 +1,16 @@
-use cairn_gateway_testing::Fake;
+use cairn_gateway_testing::FakeCluster;
 use http_body_util::BodyExt;
 use tokio::time::sleep;
 
 use super::*;
-use crate::options::{ConnectionOptions, Limits};
+use crate::options::{ConnectionOptions, ServerLimits};
 
 const REASON: &str = "It waits for a test.";
 
-fn starting() -> PortHandler {
-    let mut options = StartupOptions::new(Limits::default(), ConnectionOptions::new(Duration::MAX));
+fn starting_handler() -> PortHandler {
+    let mut options = StartupOptions::new(ServerLimits::default(), ConnectionOptions::new(Duration::MAX));
     options.website_domains = vec!["web.test".to_owned()];
-    PortHandler { startup: StartupHandle::new(Port::Both, None, options), is_console: false }
+    PortHandler { startup: StartupHandle::new(PortRole::Both, None, options), is_console: false }
 }
 
 /// Sends a request such as `GET host/path`, and returns the response's status, headers and body as text.
@@ -25,8 +25,8 @@ async fn send(handler: &PortHandler, request: &str, level: ServiceLevel) -> Stri
 
 #[tokio::test(start_paused = true)]
 async fn health_checks_and_refused_connections_are_not_held() {
-    let handler = starting();
-    let began = Instant::now();
+    let handler = starting_handler();
+    let started = Instant::now();
     for (request, level, status) in [
         ("GET s3.test/_cairn/health/live", ServiceLevel::Full, "200"),
         ("HEAD s3.test/minio/health/live", ServiceLevel::HealthOnly, "200"),
@@ -38,13 +38,13 @@ async fn health_checks_and_refused_connections_are_not_held() {
         let response = send(&handler, request, level).await;
         assert!(response.starts_with(status), "{request}: {response}");
     }
-    assert_eq!(began.elapsed(), Duration::ZERO);
+    assert_eq!(started.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_process_gives_its_reason_in_the_format_of_each_api() {
-    let handler = starting();
-    let began = Instant::now();
+    let handler = starting_handler();
+    let started = Instant::now();
     for (request, expected) in [
         ("PUT s3.test/bucket/key", "<Error><Code>ServiceUnavailable</Code>"),
         ("GET s3.test/_cairn/admin/v1/status", "application/json"),
@@ -56,30 +56,30 @@ async fn a_waiting_process_gives_its_reason_in_the_format_of_each_api() {
         assert!(response.starts_with("503"), "{response}");
         assert!([expected, REASON, "retry-after"].iter().all(|part| response.contains(part)), "{response}");
     }
-    assert_eq!(began.elapsed(), BLOCKED_HOLD_TIME);
+    assert_eq!(started.elapsed(), BLOCKED_HOLD_TIME);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_held_request_is_served_as_soon_as_the_gateway_runs() {
-    let handler = starting();
-    let began = Instant::now();
+    let handler = starting_handler();
+    let started = Instant::now();
     let start = async {
         handler.startup.report_wait(REASON);
         sleep(BLOCKED_HOLD_TIME / 2).await;
         handler.startup.report_work("It works.");
         sleep(MAX_HOLD_TIME / 2).await;
-        handler.startup.finish(Fake::default().gateway(), Hooks::default());
+        handler.startup.finish(FakeCluster::default().gateway(), ServerHooks::default());
     };
     let (response, ()) = tokio::join!(send(&handler, "GET s3.test/", ServiceLevel::Full), start);
-    assert!(response.starts_with("403") && began.elapsed() < MAX_HOLD_TIME, "{response}");
+    assert!(response.starts_with("403") && started.elapsed() < MAX_HOLD_TIME, "{response}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_start_holds_requests_only_for_a_limited_time() {
-    let handler = starting();
-    let began = Instant::now();
+    let handler = starting_handler();
+    let started = Instant::now();
     for _ in 0..2 {
         assert!(send(&handler, "GET s3.test/", ServiceLevel::Full).await.starts_with("503"));
-        assert_eq!(began.elapsed(), MAX_HOLD_TIME);
+        assert_eq!(started.elapsed(), MAX_HOLD_TIME);
     }
 }

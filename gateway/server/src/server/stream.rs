@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use crate::buffers::ReadShare;
-use crate::pace::{Closing, Pace};
-use crate::socket::Duplex;
+use crate::buffers::ReadBufferShare;
+use crate::pace::{MinRateTimer, ShutdownToken};
+use crate::socket::DuplexIo;
 
 /// Maximum time to keep reading from a socket after shutting down its write side.
-pub(super) const LINGER_TIME: Duration = Duration::from_secs(300);
+pub(super) const MAX_LINGER_TIME: Duration = Duration::from_secs(300);
 
 /// How long a client that is still sending a rejected body may stall or stay below the minimum rate.
 pub(super) const LINGER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub(super) const SHUTDOWN_LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The position of a connection in the cycle of requests and responses.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum ConnectionPhase {
     /// The client has sent nothing yet.
     #[default]
     New,
@@ -45,32 +45,35 @@ pub(super) enum Phase {
     Closing,
 }
 
-/// The state of a connection, shared by its request handler and its [`Stream`].
+/// The state of a connection, shared by its request handler and its [`Http1Stream`].
 #[derive(Default)]
 pub(crate) struct ConnectionState {
     /// Number of requests started.
-    begun: AtomicU64,
+    requests_started: AtomicU64,
     /// Number of requests whose response has not been completely handed to hyper.
-    active: AtomicUsize,
+    active_requests: AtomicUsize,
     /// How many bytes of a rejected body may still arrive.
-    unwanted: AtomicU64,
+    unread_bytes: AtomicU64,
     /// The phase according to the latest reads and writes. An active request overrides it.
-    phase: Mutex<Phase>,
-    closing: Closing,
+    phase: Mutex<ConnectionPhase>,
+    shutdown_token: ShutdownToken,
 }
 
 impl ConnectionState {
-    pub(super) fn new(closing: Closing) -> Self {
-        Self { closing, ..Self::default() }
+    pub(super) fn new(shutdown_token: ShutdownToken) -> Self {
+        Self { shutdown_token, ..Self::default() }
     }
 
     /// Returns the phase, and the number of requests started, which distinguishes repetitions of a phase.
-    pub(super) fn phase(&self) -> (Phase, u64) {
-        let is_active = self.active.load(Ordering::Relaxed) > 0;
-        (if is_active { Phase::Request } else { *self.phase.lock() }, self.begun.load(Ordering::Relaxed))
+    pub(super) fn phase(&self) -> (ConnectionPhase, u64) {
+        let is_active = self.active_requests.load(Ordering::Relaxed) > 0;
+        (
+            if is_active { ConnectionPhase::Request } else { *self.phase.lock() },
+            self.requests_started.load(Ordering::Relaxed),
+        )
     }
 
-    fn advance(&self, from: &[Phase], to: Phase) {
+    fn advance_phase(&self, from: &[ConnectionPhase], to: ConnectionPhase) {
         let mut phase = self.phase.lock();
         if from.contains(&phase) {
             *phase = to;
@@ -78,73 +81,82 @@ impl ConnectionState {
     }
 
     /// Marks a request as active until the returned guard is dropped.
-    pub(super) fn active(self: &Arc<Self>) -> Active {
-        self.begun.fetch_add(1, Ordering::Relaxed);
-        self.active.fetch_add(1, Ordering::Relaxed);
-        Active(self.clone())
+    pub(super) fn begin_request(self: &Arc<Self>) -> ActiveRequestGuard {
+        self.requests_started.fetch_add(1, Ordering::Relaxed);
+        self.active_requests.fetch_add(1, Ordering::Relaxed);
+        ActiveRequestGuard(self.clone())
     }
 
     /// Records that the connection's last response leaves `bytes` of its request unread.
-    pub(super) fn leave(&self, bytes: u64) {
-        self.unwanted.store(bytes, Ordering::Relaxed);
+    pub(super) fn set_unread_bytes(&self, bytes: u64) {
+        self.unread_bytes.store(bytes, Ordering::Relaxed);
     }
 }
 
-pub(super) struct Active(Arc<ConnectionState>);
+pub(super) struct ActiveRequestGuard(Arc<ConnectionState>);
 
-impl Drop for Active {
+impl Drop for ActiveRequestGuard {
     fn drop(&mut self) {
-        self.0.active.fetch_sub(1, Ordering::Relaxed);
+        self.0.active_requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Builds a complete response to replace hyper's own error response with the given status.
 pub(super) type ErrorRenderer = Box<dyn Fn(StatusCode) -> Bytes + Send>;
 
-pub(crate) struct Stream {
-    inner: Box<dyn Duplex>,
-    share: ReadShare,
+pub(crate) struct Http1Stream {
+    inner: Box<dyn DuplexIo>,
+    read_budget: ReadBufferShare,
     /// Minimum transfer rate in bytes per second.
     min_rate: u64,
-    notes: Arc<ConnectionState>,
+    state: Arc<ConnectionState>,
     /// The number of requests that had started at the last flush during which no request was active. Anything that
     /// hyper writes between that flush and the next request is an error response generated by hyper itself.
-    clean_after: Option<u64>,
-    refusal: ErrorRenderer,
+    flushed_at_request: Option<u64>,
+    render_error: ErrorRenderer,
     /// The unsent part of the S3 error response that replaces one of hyper's own.
-    in_place: Bytes,
-    lingering: Option<Lingering>,
+    replacement: Bytes,
+    lingering: Option<LingerState>,
 }
 
-struct Lingering {
-    until: Pin<Box<Sleep>>,
-    pace: Pace,
+struct LingerState {
+    deadline: Pin<Box<Sleep>>,
+    pace: MinRateTimer,
     /// Bytes that the client may still send.
-    left: u64,
+    remaining: u64,
 }
 
-impl Stream {
+impl Http1Stream {
     pub(crate) fn new(
-        inner: Box<dyn Duplex>,
+        inner: Box<dyn DuplexIo>,
         min_rate: u64,
-        notes: Arc<ConnectionState>,
-        refusal: ErrorRenderer,
+        state: Arc<ConnectionState>,
+        render_error: ErrorRenderer,
     ) -> Self {
-        let share = ReadShare::new();
-        Self { inner, share, min_rate, notes, clean_after: Some(0), refusal, in_place: Bytes::new(), lingering: None }
+        let read_budget = ReadBufferShare::new();
+        Self {
+            inner,
+            read_budget,
+            min_rate,
+            state,
+            flushed_at_request: Some(0),
+            render_error,
+            replacement: Bytes::new(),
+            lingering: None,
+        }
     }
 
     /// Returns the number of requests started so far, or `None` while a request is active.
-    fn idle_after(&self) -> Option<u64> {
-        let is_idle = self.notes.active.load(Ordering::Relaxed) == 0;
-        is_idle.then(|| self.notes.begun.load(Ordering::Relaxed))
+    fn request_count_if_idle(&self) -> Option<u64> {
+        let is_idle = self.state.active_requests.load(Ordering::Relaxed) == 0;
+        is_idle.then(|| self.state.requests_started.load(Ordering::Relaxed))
     }
 
     /// If `buf` is hyper's own error response, queues a replacement and returns true. `buf` is not inspected while a
     /// request is active or an earlier response is unflushed, so object data is never mistaken for such a response.
-    fn replaces(&mut self, buf: &[u8]) -> bool {
-        let clean_after = self.clean_after.take();
-        if clean_after.is_none() || clean_after != self.idle_after() {
+    fn try_replace_hyper_error(&mut self, buf: &[u8]) -> bool {
+        let flushed_at_request = self.flushed_at_request.take();
+        if flushed_at_request.is_none() || flushed_at_request != self.request_count_if_idle() {
             return false;
         }
         let status =
@@ -153,17 +165,17 @@ impl Stream {
         if !status.is_client_error() {
             return false;
         }
-        self.in_place = (self.refusal)(status);
+        self.replacement = (self.render_error)(status);
         // The client may have been in the middle of a request of any length.
-        self.notes.leave(u64::MAX);
+        self.state.set_unread_bytes(u64::MAX);
         true
     }
 
     fn poll_replacement(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.in_place.is_empty() {
-            match ready!(Pin::new(&mut self.inner).poll_write(cx, &self.in_place))? {
+        while !self.replacement.is_empty() {
+            match ready!(Pin::new(&mut self.inner).poll_write(cx, &self.replacement))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.in_place.advance(written),
+                written => self.replacement.advance(written),
             }
         }
         Poll::Ready(Ok(()))
@@ -172,53 +184,53 @@ impl Stream {
     /// Reads and discards input after the write side has been shut down, because closing a socket with unread data
     /// resets the connection, which can lose the response. This holds no resources other than the connection.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let (left, min_rate) = (self.notes.unwanted.load(Ordering::Relaxed), self.min_rate);
-        let lingering = self.lingering.get_or_insert_with(|| Lingering {
-            until: Box::pin(sleep(LINGER_TIME)),
-            pace: Pace::new(min_rate, LINGER_STALL_TIMEOUT)
-                .with_shutdown(self.notes.closing.clone(), SHUTDOWN_LINGER_TIMEOUT),
-            left,
+        let (remaining, min_rate) = (self.state.unread_bytes.load(Ordering::Relaxed), self.min_rate);
+        let lingering = self.lingering.get_or_insert_with(|| LingerState {
+            deadline: Box::pin(sleep(MAX_LINGER_TIME)),
+            pace: MinRateTimer::new(min_rate, LINGER_STALL_TIMEOUT)
+                .with_shutdown(self.state.shutdown_token.clone(), SHUTDOWN_LINGER_TIMEOUT),
+            remaining,
         });
         let mut scratch = [0; 16 << 10];
-        while lingering.until.as_mut().poll(cx).is_pending() {
+        while lingering.deadline.as_mut().poll(cx).is_pending() {
             let mut buf = ReadBuf::new(&mut scratch);
             match Pin::new(&mut self.inner).poll_read(cx, &mut buf) {
                 Poll::Ready(Ok(())) if !buf.filled().is_empty() => {}
                 Poll::Ready(_) => break,
                 Poll::Pending => {
-                    ready!(lingering.pace.poll_wait(cx));
+                    ready!(lingering.pace.poll_timeout(cx));
                     break;
                 }
             }
             let read = buf.filled().len();
-            if lingering.left == 0 {
+            if lingering.remaining == 0 {
                 // The client sent more than it declared, so it is not just waiting for its response.
                 break;
             }
-            lingering.left = lingering.left.saturating_sub(read as u64);
-            lingering.pace.moved(read);
-            if lingering.left == 0 {
-                lingering.pace = Pace::new(0, CLOSE_TIMEOUT);
+            lingering.remaining = lingering.remaining.saturating_sub(read as u64);
+            lingering.pace.record_transfer(read);
+            if lingering.remaining == 0 {
+                lingering.pace = MinRateTimer::new(0, CLOSE_TIMEOUT);
             }
         }
         Poll::Ready(())
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for Http1Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { inner, share, notes, .. } = &mut *self;
-        ready!(share.poll_read(Pin::new(inner), cx, buf))?;
-        notes.advance(&[Phase::New, Phase::Idle], Phase::Head);
+        let Self { inner, read_budget, state, .. } = &mut *self;
+        ready!(read_budget.poll_read(Pin::new(inner), cx, buf))?;
+        state.advance_phase(&[ConnectionPhase::New, ConnectionPhase::Idle], ConnectionPhase::Head);
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for Http1Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        *self.notes.phase.lock() = Phase::Request;
+        *self.state.phase.lock() = ConnectionPhase::Request;
         ready!(self.poll_replacement(cx))?;
-        if self.replaces(buf) {
+        if self.try_replace_hyper_error(buf) {
             return Poll::Ready(Ok(buf.len()));
         }
         Pin::new(&mut self.inner).poll_write(cx, buf)
@@ -229,12 +241,12 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        *self.notes.phase.lock() = Phase::Request;
+        *self.state.phase.lock() = ConnectionPhase::Request;
         ready!(self.poll_replacement(cx))?;
         // hyper's own error responses have no body, so they fit in one slice.
         let first = bufs.iter().find(|buf| !buf.is_empty());
         if let Some(first) = first
-            && self.replaces(first)
+            && self.try_replace_hyper_error(first)
         {
             return Poll::Ready(Ok(first.len()));
         }
@@ -252,19 +264,19 @@ impl AsyncWrite for Stream {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_replacement(cx))?;
         // hyper flushes only after writing out its whole buffer.
-        self.clean_after = self.idle_after();
+        self.flushed_at_request = self.request_count_if_idle();
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
-        self.notes.advance(&[Phase::Request], Phase::Idle);
+        self.state.advance_phase(&[ConnectionPhase::Request], ConnectionPhase::Idle);
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if this.lingering.is_none() {
-            *this.notes.phase.lock() = Phase::Closing;
+            *this.state.phase.lock() = ConnectionPhase::Closing;
             ready!(this.poll_replacement(cx))?;
             ready!(Pin::new(&mut this.inner).poll_shutdown(cx))?;
-            if this.notes.unwanted.load(Ordering::Relaxed) == 0 {
+            if this.state.unread_bytes.load(Ordering::Relaxed) == 0 {
                 return Poll::Ready(Ok(()));
             }
         }

@@ -24,13 +24,13 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
-use super::challenge::Challenges;
-use super::{Certificate, Files, Served, Tls, TlsError, now_seconds};
+use super::challenge::AcmeChallenges;
+use super::{ServedCertificates, TlsCertificate, TlsError, TlsPemFiles, TlsTerminator, now_seconds};
 
 const ACCOUNT_FILE: &str = "account.json";
 /// The file that holds both the private key and the certificate chain, so that a crash cannot leave a mismatched pair.
 const CERTIFICATE_FILE: &str = "certificate.pem";
-/// The file that holds the last [`Attempt`] while a renewal is due.
+/// The file that holds the last [`AcmeOrderAttempt`] while a renewal is due.
 const BACKOFF_FILE: &str = "backoff.json";
 
 /// Exponential backoff between attempts to order a certificate, reset once no renewal is due. CAs allow only a few
@@ -38,12 +38,12 @@ const BACKOFF_FILE: &str = "backoff.json";
 const BACKOFF: Backoff = Backoff { first: Duration::from_secs(5), max: Duration::from_secs(60 * 60), factor: 4 };
 
 /// How often the renewal time is rechecked, because the system clock may be adjusted.
-const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Timeouts for one request, for the ACME server to process an order, and for a whole attempt to get a certificate.
-const REQUEST_TIME: Duration = Duration::from_secs(30);
-const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
-const ATTEMPT_TIME: Duration = Duration::from_secs(10 * 60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const ORDER_POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// How far the CA's clock may be ahead of ours.
 const CLOCK_SKEW_SECONDS: u64 = 5 * 60;
@@ -56,7 +56,7 @@ const MAX_RESPONSE_BYTES: usize = 512 << 10;
 const NO_SUCH_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
 /// The reason an attempt to order a certificate failed. It is only logged.
-pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type AcmeFailure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Which certificate to order, and from which ACME server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,92 +75,92 @@ pub struct AcmeSettings {
 
 /// Backoff state, saved before each order so that a crash-looping process orders no more often than a running one.
 #[derive(Serialize, Deserialize)]
-struct Attempt {
+struct AcmeOrderAttempt {
     domains: Vec<String>,
     /// Start time in seconds since the Unix epoch.
     began: u64,
     pause_seconds: u64,
 }
 
-impl Attempt {
-    fn pause(&self) -> Duration {
+impl AcmeOrderAttempt {
+    fn backoff_delay(&self) -> Duration {
         Duration::from_secs(self.pause_seconds).clamp(BACKOFF.first, BACKOFF.max)
     }
 
     /// Returns the remaining backoff, which never exceeds the full delay even if the clock was set back.
-    fn left(&self, now: u64) -> Duration {
-        self.pause().saturating_sub(Duration::from_secs(now.saturating_sub(self.began)))
+    fn remaining_backoff(&self, now: u64) -> Duration {
+        self.backoff_delay().saturating_sub(Duration::from_secs(now.saturating_sub(self.began)))
     }
 }
 
-pub(super) struct Acme {
+pub(super) struct AcmeClient {
     settings: AcmeSettings,
     /// State directory, one per ACME server, so that a staging certificate is not served after switching servers.
-    state: PathBuf,
+    state_dir: PathBuf,
     client: reqwest::Client,
     listener: Option<TcpListener>,
-    pub challenges: Arc<Challenges>,
+    pub challenges: Arc<AcmeChallenges>,
 }
 
-impl Acme {
+impl AcmeClient {
     /// Creates the state directory and binds the http-01 port, if one is configured. Returns the ACME client and the
     /// stored certificate, if there is one.
     pub(super) async fn open(
         settings: AcmeSettings,
         client: reqwest::Client,
-    ) -> Result<(Self, Option<Certificate>), TlsError> {
+    ) -> Result<(Self, Option<TlsCertificate>), TlsError> {
         let hash = blake3::hash(settings.directory.as_str().as_bytes()).to_hex();
-        let state = settings.state.join(format!("{}-{hash:.8}", settings.directory.host_str().unwrap_or_default()));
-        durable::create_dir(&state).map_err(|error| TlsError::file(&state, &error))?;
+        let state_dir = settings.state.join(format!("{}-{hash:.8}", settings.directory.host_str().unwrap_or_default()));
+        durable::create_dir(&state_dir).map_err(|error| TlsError::file(&state_dir, &error))?;
         let listener = match settings.http {
             Some(address) => Some(TcpListener::bind(address).await.map_err(|error| TlsError::Listen(address, error))?),
             None => None,
         };
-        let acme = Self { settings, state, client, listener, challenges: Arc::default() };
-        let files = acme.files();
-        let kept = files.certificate.exists().then(|| Certificate::load(&files)).transpose()?;
-        Ok((acme, kept))
+        let acme = Self { settings, state_dir, client, listener, challenges: Arc::default() };
+        let files = acme.certificate_files();
+        let stored = files.certificate.exists().then(|| TlsCertificate::load(&files)).transpose()?;
+        Ok((acme, stored))
     }
 
-    fn files(&self) -> Files {
-        Files { certificate: self.state.join(CERTIFICATE_FILE), key: self.state.join(CERTIFICATE_FILE) }
+    fn certificate_files(&self) -> TlsPemFiles {
+        TlsPemFiles { certificate: self.state_dir.join(CERTIFICATE_FILE), key: self.state_dir.join(CERTIFICATE_FILE) }
     }
 
     /// Keeps the certificate of `tls` renewed. Never returns.
-    pub(super) async fn run(&self, tls: &Tls) {
+    pub(super) async fn run(&self, tls: &TlsTerminator) {
         match &self.listener {
-            Some(listener) => ((), ()) = tokio::join!(self.renew_in_time(tls), self.challenges.serve_http(listener)),
-            None => self.renew_in_time(tls).await,
+            Some(listener) => ((), ()) = tokio::join!(self.renewal_loop(tls), self.challenges.serve_http(listener)),
+            None => self.renewal_loop(tls).await,
         }
     }
 
-    async fn renew_in_time(&self, tls: &Tls) {
-        let mut pause = self.resume_backoff(tls).await;
+    async fn renewal_loop(&self, tls: &TlsTerminator) {
+        let mut delay = self.resume_backoff(tls).await;
         let mut unsaved = None;
         loop {
-            let left = self.until_renewal(tls);
-            if !left.is_zero() && unsaved.is_none() {
-                if std::mem::replace(&mut pause, BACKOFF.first) != BACKOFF.first {
-                    let file = self.state.join(BACKOFF_FILE);
+            let remaining = self.time_until_renewal(tls);
+            if !remaining.is_zero() && unsaved.is_none() {
+                if std::mem::replace(&mut delay, BACKOFF.first) != BACKOFF.first {
+                    let file = self.state_dir.join(BACKOFF_FILE);
                     // If removal fails, the stale file only lengthens later backoffs.
                     let _ = spawn_blocking(move || std::fs::remove_file(file)).await;
                 }
-                sleep(left.min(POLL_INTERVAL)).await;
+                sleep(remaining.min(RENEWAL_CHECK_INTERVAL)).await;
                 continue;
             }
-            if left.is_zero() {
-                if let Err(error) = self.save_attempt(pause).await {
+            if remaining.is_zero() {
+                if let Err(error) = self.save_attempt(delay).await {
                     tracing::warn!(%error, "failed to save the ACME backoff state; a restart may order too early");
                 }
-                let renewed = self.renew(tls).await;
+                let renewed = self.renew_certificate(tls).await;
                 let outcome = if renewed.is_ok() { "issued" } else { "failed" };
                 metrics::counter!("cairn_s3_acme_orders_total", "outcome" => outcome).increment(1);
                 match renewed {
                     Ok(text) => unsaved = Some(text),
                     Err(error) => {
                         tracing::warn!(
-                            error = causes(&*error),
-                            retry_seconds = pause.as_secs(),
+                            error = error_chain(&*error),
+                            retry_seconds = delay.as_secs(),
                             "an ACME order failed"
                         );
                     }
@@ -168,7 +168,7 @@ impl Acme {
             }
             // Retry only the save: a full disk must not cause another order.
             if let Some(text) = &unsaved {
-                match self.save(CERTIFICATE_FILE, text.clone()).await {
+                match self.save_state_file(CERTIFICATE_FILE, text.clone()).await {
                     Ok(()) => unsaved = None,
                     Err(error) => {
                         tracing::warn!(%error, "the ACME certificate is served, but cannot be saved; will retry")
@@ -176,19 +176,19 @@ impl Acme {
                 }
             }
             // Back off after a success too: with a wrong clock, every new certificate may be due immediately.
-            sleep(pause).await;
-            pause = BACKOFF.after(pause);
+            sleep(delay).await;
+            delay = BACKOFF.next_delay(delay);
         }
     }
 
     /// Waits out any backoff that a previous process started for the same domains, and returns the next delay.
-    async fn resume_backoff(&self, tls: &Tls) -> Duration {
-        let file = self.state.join(BACKOFF_FILE);
+    async fn resume_backoff(&self, tls: &TlsTerminator) -> Duration {
+        let file = self.state_dir.join(BACKOFF_FILE);
         let read = move || {
             let attempt = match text_file::read(&file) {
                 Err(error) if error.is_not_found() => return None,
                 Err(error) => Err(error.problem.to_string()),
-                Ok(text) => serde_json::from_str::<Attempt>(&text).map_err(|error| error.to_string()),
+                Ok(text) => serde_json::from_str::<AcmeOrderAttempt>(&text).map_err(|error| error.to_string()),
             };
             attempt
                 .inspect_err(
@@ -198,86 +198,92 @@ impl Acme {
         };
         let last = spawn_blocking(read).await.ok().flatten();
         let Some(last) = last.filter(|last| last.domains == self.settings.domains) else { return BACKOFF.first };
-        let left = last.left(now_seconds());
-        if !left.is_zero() && self.until_renewal(tls).is_zero() {
-            let file = self.state.join(BACKOFF_FILE).display().to_string();
-            tracing::warn!(file, retry_seconds = left.as_secs(), "resuming the ACME backoff from the previous run");
-            sleep(left).await;
+        let remaining = last.remaining_backoff(now_seconds());
+        if !remaining.is_zero() && self.time_until_renewal(tls).is_zero() {
+            let file = self.state_dir.join(BACKOFF_FILE).display().to_string();
+            tracing::warn!(
+                file,
+                retry_seconds = remaining.as_secs(),
+                "resuming the ACME backoff from the previous run"
+            );
+            sleep(remaining).await;
         }
-        BACKOFF.after(last.pause())
+        BACKOFF.next_delay(last.backoff_delay())
     }
 
-    async fn save_attempt(&self, pause: Duration) -> Result<(), Failure> {
+    async fn save_attempt(&self, delay: Duration) -> Result<(), AcmeFailure> {
         let domains = self.settings.domains.clone();
-        let text = serde_json::to_string(&Attempt { domains, began: now_seconds(), pause_seconds: pause.as_secs() })?;
-        self.save(BACKOFF_FILE, text).await
+        let text =
+            serde_json::to_string(&AcmeOrderAttempt { domains, began: now_seconds(), pause_seconds: delay.as_secs() })?;
+        self.save_state_file(BACKOFF_FILE, text).await
     }
 
     /// Returns the time until renewal, which is due when a third of the certificate's lifetime remains, or immediately
     /// if no certificate covers all domains.
-    fn until_renewal(&self, tls: &Tls) -> Duration {
+    fn time_until_renewal(&self, tls: &TlsTerminator) -> Duration {
         let certificates = tls.served.certificates.read();
         let served = certificates.first().filter(|served| self.is_covered_by(served));
-        let due = served.map_or(0, |served| served.expires - served.expires.saturating_sub(served.begins) / 3);
+        let due = served.map_or(0, |served| served.not_after - served.not_after.saturating_sub(served.not_before) / 3);
         Duration::from_secs(due.saturating_sub(now_seconds()))
     }
 
-    fn is_covered_by(&self, certificate: &Certificate) -> bool {
-        self.settings.domains.iter().all(|domain| certificate.is_for(domain))
+    fn is_covered_by(&self, certificate: &TlsCertificate) -> bool {
+        self.settings.domains.iter().all(|domain| certificate.covers_host(domain))
     }
 
     /// Orders and installs a new certificate, and returns it with its private key in PEM format.
-    async fn renew(&self, tls: &Tls) -> Result<String, Failure> {
+    async fn renew_certificate(&self, tls: &TlsTerminator) -> Result<String, AcmeFailure> {
         // The library panics on malformed URLs and timestamps from the server.
-        let ordered = timeout(ATTEMPT_TIME, AssertUnwindSafe(Box::pin(self.order())).catch_unwind()).await;
+        let ordered =
+            timeout(ATTEMPT_TIMEOUT, AssertUnwindSafe(Box::pin(self.order_certificate())).catch_unwind()).await;
         self.challenges.clear();
         let text = ordered?.map_err(|_| "a response from the ACME server is malformed")??;
-        let certificate = Certificate::from_pem(&self.files(), text.as_bytes(), text.as_bytes())?;
-        if !self.is_covered_by(&certificate) || certificate.expires <= now_seconds() {
+        let certificate = TlsCertificate::from_pem(&self.certificate_files(), text.as_bytes(), text.as_bytes())?;
+        if !self.is_covered_by(&certificate) || certificate.not_after <= now_seconds() {
             return Err("the issued certificate does not cover every domain, or has expired".into());
         }
         // Reject a certificate that is not valid yet: it would replace a valid one, and would not be due for renewal
         // until long after it becomes valid.
-        if certificate.begins > now_seconds() + CLOCK_SKEW_SECONDS {
+        if certificate.not_before > now_seconds() + CLOCK_SKEW_SECONDS {
             return Err("the certificate that was issued is not valid yet by this machine's clock".into());
         }
         tracing::info!(
             domains = self.settings.domains.join(","),
-            expires = certificate.expires,
+            expires = certificate.not_after,
             "an ACME certificate was issued"
         );
         *tls.served.certificates.write() = vec![certificate];
-        tls.in_background(Served::show).await;
+        tls.run_blocking(ServedCertificates::log_and_export).await;
         Ok(text)
     }
 
-    async fn order(&self) -> Result<String, Failure> {
+    async fn order_certificate(&self) -> Result<String, AcmeFailure> {
         let names: Vec<_> = self.settings.domains.iter().cloned().map(Identifier::Dns).collect();
-        let wanted = NewOrder::new(&names);
-        let mut order = match self.account().await?.new_order(&wanted).await {
+        let new_order = NewOrder::new(&names);
+        let mut order = match self.load_or_register_account().await?.new_order(&new_order).await {
             Err(Error::Api(problem)) if problem.r#type.as_deref() == Some(NO_SUCH_ACCOUNT) => {
-                self.register().await?.new_order(&wanted).await?
+                self.register_account().await?.new_order(&new_order).await?
             }
             order => order?,
         };
-        self.check_size(&mut order)?;
+        self.check_authorization_count(&mut order)?;
         self.publish_challenges(&mut order).await?;
-        if order.poll_ready(&POLLING).await? != OrderStatus::Ready {
-            self.check_size(&mut order)?;
+        if order.poll_ready(&ORDER_POLLING).await? != OrderStatus::Ready {
+            self.check_authorization_count(&mut order)?;
             return Err(challenge_error(&mut order).await.unwrap_or_else(|| "the ACME order is invalid".into()));
         }
         let key = order.finalize().await?;
-        Ok(key + &order.poll_certificate(&POLLING).await?)
+        Ok(key + &order.poll_certificate(&ORDER_POLLING).await?)
     }
 
-    fn check_size(&self, order: &mut Order) -> Result<(), Failure> {
+    fn check_authorization_count(&self, order: &mut Order) -> Result<(), AcmeFailure> {
         if order.state().authorizations.len() > self.settings.domains.len() * MAX_AUTHORIZATIONS_PER_NAME {
             return Err("the ACME server asks for too many authorizations".into());
         }
         Ok(())
     }
 
-    async fn publish_challenges(&self, order: &mut Order) -> Result<(), Failure> {
+    async fn publish_challenges(&self, order: &mut Order) -> Result<(), AcmeFailure> {
         let mut authorizations = order.authorizations();
         while let Some(mut authorization) = authorizations.next().await.transpose()? {
             if authorization.status == AuthorizationStatus::Valid {
@@ -297,8 +303,8 @@ impl Acme {
     }
 
     /// Loads the stored ACME account, or registers a new one.
-    async fn account(&self) -> Result<Account, Failure> {
-        let file = self.state.join(ACCOUNT_FILE);
+    async fn load_or_register_account(&self) -> Result<Account, AcmeFailure> {
+        let file = self.state_dir.join(ACCOUNT_FILE);
         let read = move || {
             let text = match text_file::read(&file) {
                 Err(error) if error.is_not_found() => None,
@@ -312,29 +318,29 @@ impl Acme {
         };
         match spawn_blocking(read).await?? {
             Some(credentials) => Ok(Account::builder_with_http(self.transport()).from_credentials(credentials).await?),
-            None => self.register().await,
+            None => self.register_account().await,
         }
     }
 
-    async fn register(&self) -> Result<Account, Failure> {
+    async fn register_account(&self) -> Result<Account, AcmeFailure> {
         let contact = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = contact.as_deref();
-        let new =
+        let new_account =
             NewAccount { contact: contact.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
         let builder = Account::builder_with_http(self.transport());
-        let (account, credentials) = builder.create(&new, self.settings.directory.to_string(), None).await?;
-        self.save(ACCOUNT_FILE, serde_json::to_string(&credentials)?).await?;
+        let (account, credentials) = builder.create(&new_account, self.settings.directory.to_string(), None).await?;
+        self.save_state_file(ACCOUNT_FILE, serde_json::to_string(&credentials)?).await?;
         Ok(account)
     }
 
-    fn transport(&self) -> Box<Transport> {
-        Box::new(Transport(self.client.clone()))
+    fn transport(&self) -> Box<AcmeTransport> {
+        Box::new(AcmeTransport(self.client.clone()))
     }
 
-    async fn save(&self, name: &str, text: String) -> Result<(), Failure> {
-        let file = self.state.join(name);
+    async fn save_state_file(&self, name: &str, text: String) -> Result<(), AcmeFailure> {
+        let file = self.state_dir.join(name);
         let write = move || {
-            durable::write_atomic(&file, text.as_bytes(), durable::PRIVATE)
+            durable::write_atomic(&file, text.as_bytes(), durable::PRIVATE_MODE)
                 .map_err(|error| TlsError::file(&file, &error))
         };
         Ok(spawn_blocking(write).await??)
@@ -342,7 +348,7 @@ impl Acme {
 }
 
 /// Returns the ACME server's error for the first failed challenge of an order.
-async fn challenge_error(order: &mut Order) -> Option<Failure> {
+async fn challenge_error(order: &mut Order) -> Option<AcmeFailure> {
     let mut authorizations = order.authorizations();
     loop {
         let mut authorization = authorizations.next().await?.ok()?;
@@ -353,16 +359,16 @@ async fn challenge_error(order: &mut Order) -> Option<Failure> {
     }
 }
 
-fn causes(error: &(dyn std::error::Error + 'static)) -> String {
+fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 /// The HTTP client for ACME requests. It replaces the ACME library's own, which limits neither the duration nor the
 /// size of a response.
-struct Transport(reqwest::Client);
+struct AcmeTransport(reqwest::Client);
 
-impl HttpClient for Transport {
+impl HttpClient for AcmeTransport {
     fn request(&self, request: http::Request<BodyWrapper<Bytes>>) -> BoxFuture<'static, Result<BytesResponse, Error>> {
         let client = self.0.clone();
         Box::pin(async move {
@@ -373,7 +379,7 @@ impl HttpClient for Transport {
             }
             let Ok(body) = body.collect().await;
             let request = client.request(head.method, head.uri.to_string()).headers(head.headers).body(body.to_bytes());
-            let response = request.timeout(REQUEST_TIME).send().await.map_err(|error| Error::Other(error.into()))?;
+            let response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(|error| Error::Other(error.into()))?;
             Ok(http::Response::<reqwest::Body>::from(response)
                 .map(|body| Limited::new(body, MAX_RESPONSE_BYTES))
                 .into())
@@ -388,15 +394,20 @@ mod tests {
 
     #[test]
     fn the_backoff_is_bounded_despite_a_wrong_clock_or_file() {
-        let left = |began, pause_seconds| Attempt { domains: Vec::new(), began, pause_seconds }.left(1_000).as_secs();
-        assert_eq!([left(990, 80), left(0, 80), left(u64::MAX, 80), left(1_000, u64::MAX)], [70, 0, 80, 3_600]);
+        let remaining = |began, pause_seconds| {
+            AcmeOrderAttempt { domains: Vec::new(), began, pause_seconds }.remaining_backoff(1_000).as_secs()
+        };
+        assert_eq!(
+            [remaining(990, 80), remaining(0, 80), remaining(u64::MAX, 80), remaining(1_000, u64::MAX)],
+            [70, 0, 80, 3_600]
+        );
     }
 
     #[tokio::test]
     async fn plaintext_urls_are_rejected() {
-        let transport = Transport(reqwest::Client::builder().tls_certs_only([]).build().unwrap());
+        let transport = AcmeTransport(reqwest::Client::builder().tls_certs_only([]).build().unwrap());
         let request = http::Request::get("http://127.0.0.1:1/").body(BodyWrapper::default()).unwrap();
         let error = transport.request(request).await.err().unwrap();
-        assert!(causes(&error).contains("not https"), "{error}");
+        assert!(error_chain(&error).contains("not https"), "{error}");
     }
 }

@@ -16,49 +16,49 @@ use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
 
 use super::version_1::Version1Certificate;
-use super::{TlsError, provider};
+use super::{TlsError, crypto_provider};
 
 /// Maximum size of a PEM file in bytes, far above that of any real chain or key.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Paths of the PEM files that hold a certificate (followed by its chain) and its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Files {
+pub struct TlsPemFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
 }
 
 /// A certificate that can be served.
 #[derive(Debug)]
-pub struct Certificate {
-    pub(super) files: Files,
+pub struct TlsCertificate {
+    pub(super) files: TlsPemFiles,
     pub(super) key: Arc<CertifiedKey>,
     /// Start of the validity period, in seconds since the Unix epoch.
-    pub(super) begins: u64,
-    pub(super) expires: u64,
+    pub(super) not_before: u64,
+    pub(super) not_after: u64,
     version_1: Option<Version1Certificate>,
 }
 
-impl Certificate {
+impl TlsCertificate {
     /// Loads the certificate and its private key from their files.
     ///
     /// # Errors
     /// A file is unreadable or invalid. The error names the file.
-    pub fn load(files: &Files) -> Result<Self, TlsError> {
-        Self::from_pem(files, &read(&files.certificate)?, &read(&files.key)?)
+    pub fn load(files: &TlsPemFiles) -> Result<Self, TlsError> {
+        Self::from_pem(files, &read_pem_file(&files.certificate)?, &read_pem_file(&files.key)?)
     }
 
     /// Generates a self-signed certificate that is never saved.
-    pub(super) fn temporary() -> Result<Self, TlsError> {
+    pub(super) fn generate_temporary() -> Result<Self, TlsError> {
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
         let generated = generated.map_err(|error| Error::General(error.to_string()))?;
-        let files = Files { certificate: PathBuf::new(), key: PathBuf::new() };
+        let files = TlsPemFiles { certificate: PathBuf::new(), key: PathBuf::new() };
         Self::from_pem(&files, generated.cert.pem().as_bytes(), generated.signing_key.serialize_pem().as_bytes())
     }
 
     /// Parses a certificate chain and a private key in PEM format. `files` are the paths that they were read from, or
     /// will be written to.
-    pub(super) fn from_pem(files: &Files, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
+    pub(super) fn from_pem(files: &TlsPemFiles, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let bad_certificate = |problem: &dyn ToString| TlsError::file(&files.certificate, problem);
         let bad_key = |problem: &dyn ToString| TlsError::file(&files.key, problem);
         let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
@@ -68,8 +68,8 @@ impl Certificate {
         if version_1.is_none() {
             ParsedCertificate::try_from(first).map_err(|error| bad_certificate(&error))?;
         }
-        let (begins, expires) =
-            validity(first).ok_or_else(|| bad_certificate(&"cannot read the certificate's expiry time"))?;
+        let (not_before, not_after) =
+            validity_period(first).ok_or_else(|| bad_certificate(&"cannot read the certificate's expiry time"))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| match error {
             pem::Error::NoItemsFound => {
                 bad_key(&"the file contains no private key in PEM format, or the key is password-protected")
@@ -77,7 +77,7 @@ impl Certificate {
             error => bad_key(&error),
         })?;
         let key = match &version_1 {
-            None => CertifiedKey::from_der(chain, key, &provider()),
+            None => CertifiedKey::from_der(chain, key, &crypto_provider()),
             Some(certificate) => certificate.with_key(chain, key),
         };
         let key = key.map_err(|error| match error {
@@ -87,14 +87,14 @@ impl Certificate {
             )),
             error => bad_key(&error),
         })?;
-        Ok(Self { files: files.clone(), key: Arc::new(key), begins, expires, version_1 })
+        Ok(Self { files: files.clone(), key: Arc::new(key), not_before, not_after, version_1 })
     }
 
     /// Returns whether the subject alternative names cover `host`, a DNS name or an IP address. A version 1
     /// certificate has none, so its common name counts instead.
-    pub fn is_for(&self, host: &str) -> bool {
+    pub fn covers_host(&self, host: &str) -> bool {
         if let Some(certificate) = &self.version_1 {
-            return certificate.is_for(host);
+            return certificate.covers_host(host);
         }
         let Ok(host) = ServerName::try_from(host) else { return false };
         let parsed = self.key.end_entity_cert().and_then(ParsedCertificate::try_from);
@@ -114,24 +114,24 @@ impl Certificate {
     }
 
     /// Returns the start of the validity period, in seconds since the Unix epoch.
-    pub fn begins(&self) -> u64 {
-        self.begins
+    pub fn valid_from(&self) -> u64 {
+        self.not_before
     }
 
     /// Returns the expiry time, in seconds since the Unix epoch.
-    pub fn expires(&self) -> u64 {
-        self.expires
+    pub fn expires_at(&self) -> u64 {
+        self.not_after
     }
 }
 
 /// Returns whether `text` is a DNS name or IP address that a certificate could cover.
-pub fn is_host(text: &str) -> bool {
+pub fn is_valid_host(text: &str) -> bool {
     ServerName::try_from(text).is_ok()
 }
 
 /// Reads a PEM file and returns its decoded text.
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let pem = TextFile::open(path, MAX_FILE_BYTES).and_then(|file| file.pem());
+pub(super) fn read_pem_file(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let pem = TextFile::open(path, MAX_FILE_BYTES).and_then(|file| file.decode_pem());
     Ok(pem.map_err(|error| TlsError::file(path, &error.problem))?.as_bytes().to_vec())
 }
 
@@ -144,7 +144,7 @@ fn warn_if_key_is_exposed(key: &Path) {
 
 /// Returns the start and end of a certificate's validity, in seconds since the Unix epoch. Times before the epoch
 /// become 0.
-pub(super) fn validity(certificate: &[u8]) -> Option<(u64, u64)> {
+pub(super) fn validity_period(certificate: &[u8]) -> Option<(u64, u64)> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
     let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
     Some((seconds(certificate.validity().not_before), seconds(certificate.validity().not_after)))

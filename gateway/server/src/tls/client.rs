@@ -13,8 +13,8 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use x509_parser::parse_x509_certificate;
 
-use super::certificate::{read, validity};
-use super::{TlsError, provider};
+use super::certificate::{read_pem_file, validity_period};
+use super::{TlsError, crypto_provider};
 
 /// A client certificate verified by the TLS handshake. Attached, in an `Arc`, to each request of the connection.
 #[derive(Debug)]
@@ -28,10 +28,10 @@ pub(crate) struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    pub(super) fn of(chain: &[CertificateDer<'_>]) -> Option<Arc<Self>> {
-        let own = chain.first()?;
-        let expires = chain.iter().map(|link| validity(link).map_or(0, |(_, expires)| expires)).min()?;
-        Some(Arc::new(Self { name: common_name(own), expires, fingerprint: hex::encode(Sha256::digest(own)) }))
+    pub(super) fn from_chain(chain: &[CertificateDer<'_>]) -> Option<Arc<Self>> {
+        let leaf = chain.first()?;
+        let expires = chain.iter().map(|link| validity_period(link).map_or(0, |(_, expires)| expires)).min()?;
+        Some(Arc::new(Self { name: common_name(leaf), expires, fingerprint: hex::encode(Sha256::digest(leaf)) }))
     }
 }
 
@@ -44,21 +44,21 @@ fn common_name(certificate: &[u8]) -> Option<String> {
 
 /// Builds the verifier for client certificates. It accepts clients without a certificate, and certificates that are
 /// signed by a CA in the PEM file `file` and not listed in any of that file's revocation lists.
-pub(super) fn verifier(file: &Path) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let bad = |problem: &dyn ToString| TlsError::file(file, problem);
-    let text = read(file)?;
+pub(super) fn build_client_verifier(file: &Path) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let file_error = |problem: &dyn ToString| TlsError::file(file, problem);
+    let text = read_pem_file(file)?;
     let mut roots = RootCertStore::empty();
     for authority in CertificateDer::pem_slice_iter(&text) {
-        roots.add(authority.map_err(|error| bad(&error))?).map_err(|error| bad(&error))?;
+        roots.add(authority.map_err(|error| file_error(&error))?).map_err(|error| file_error(&error))?;
     }
     if roots.is_empty() {
-        return Err(bad(&"the file contains no certificate in PEM format"));
+        return Err(file_error(&"the file contains no certificate in PEM format"));
     }
     let revoked = CertificateRevocationListDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>();
-    WebPkiClientVerifier::builder_with_provider(roots.into(), provider())
-        .with_crls(revoked.map_err(|error| bad(&error))?)
+    WebPkiClientVerifier::builder_with_provider(roots.into(), crypto_provider())
+        .with_crls(revoked.map_err(|error| file_error(&error))?)
         .allow_unknown_revocation_status()
         .allow_unauthenticated()
         .build()
-        .map_err(|error| bad(&error))
+        .map_err(|error| file_error(&error))
 }

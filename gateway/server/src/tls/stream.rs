@@ -8,27 +8,27 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
 use crate::buffers::max_buffer_len;
-use crate::socket::Socket;
+use crate::socket::PacedSocket;
 
 /// The largest write to the socket, in bytes. By default rustls writes 64 KiB at a time.
-const WRITE_BYTES: usize = 256 << 10;
+const MAX_WRITE_BYTES: usize = 256 << 10;
 
-pub(super) struct BoundedStream(pub TlsStream<BufReader<Socket>>);
+pub(super) struct BoundedTlsStream(pub TlsStream<BufReader<PacedSocket>>);
 
-impl BoundedStream {
+impl BoundedTlsStream {
     fn writer(&mut self) -> Pin<&mut impl AsyncWrite> {
-        self.0.get_mut().1.set_buffer_limit(Some(max_buffer_len().min(WRITE_BYTES)));
+        self.0.get_mut().1.set_buffer_limit(Some(max_buffer_len().min(MAX_WRITE_BYTES)));
         Pin::new(&mut self.0)
     }
 }
 
-impl AsyncRead for BoundedStream {
+impl AsyncRead for BoundedTlsStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for BoundedStream {
+impl AsyncWrite for BoundedTlsStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.writer().poll_write(cx, buf)
     }

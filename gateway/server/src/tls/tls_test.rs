@@ -14,17 +14,19 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
-use super::certificate::validity;
+use super::certificate::validity_period;
 use super::*;
-use crate::options::Limits;
-use crate::server::stream::Stream;
-use crate::server::tests::{LIVE, Server, is_closed, is_refused, read_response, start_with};
+use crate::options::ServerLimits;
+use crate::server::stream::Http1Stream;
+use crate::server::tests::{
+    LIVENESS_REQUEST, RunningTestServer, assert_refused, is_closed, read_response, start_server_with,
+};
 
 /// A polling interval short enough for tests.
-const SOON: Duration = Duration::from_millis(20);
+const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-fn load(files: Vec<Files>) -> Result<Arc<Tls>, TlsError> {
-    Tls::load(files, &TlsOptions::default())
+fn load(files: Vec<TlsPemFiles>) -> Result<Arc<TlsTerminator>, TlsError> {
+    TlsTerminator::load(files, &TlsOptions::default())
 }
 
 fn pem(label: &str, der: &[u8]) -> String {
@@ -32,73 +34,82 @@ fn pem(label: &str, der: &[u8]) -> String {
 }
 
 /// Issues self-signed certificates into a temporary directory.
-struct Issuer(TempDir);
+struct TestIssuer(TempDir);
 
-impl Issuer {
+impl TestIssuer {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
 
-    fn files(&self, name: &str) -> Files {
-        Files { certificate: self.0.path().join(format!("{name}.crt")), key: self.0.path().join(format!("{name}.key")) }
+    fn files(&self, name: &str) -> TlsPemFiles {
+        TlsPemFiles {
+            certificate: self.0.path().join(format!("{name}.crt")),
+            key: self.0.path().join(format!("{name}.key")),
+        }
     }
 
-    fn issue(&self, name: &str, hosts: &[&str]) -> Files {
-        self.issue_by(name, hosts, &KeyPair::generate().unwrap(), 2040)
+    fn issue(&self, name: &str, hosts: &[&str]) -> TlsPemFiles {
+        self.issue_with_key(name, hosts, &KeyPair::generate().unwrap(), 2040)
     }
 
-    fn issue_by(&self, name: &str, hosts: &[&str], key: &KeyPair, year: i32) -> Files {
-        self.issue_within(name, hosts, key, (1975, year))
+    fn issue_with_key(&self, name: &str, hosts: &[&str], key: &KeyPair, year: i32) -> TlsPemFiles {
+        self.issue_with_validity(name, hosts, key, (1975, year))
     }
 
-    fn issue_within(&self, name: &str, hosts: &[&str], key: &KeyPair, (begins, year): (i32, i32)) -> Files {
-        let mut wanted =
+    fn issue_with_validity(
+        &self,
+        name: &str,
+        hosts: &[&str],
+        key: &KeyPair,
+        (begins, year): (i32, i32),
+    ) -> TlsPemFiles {
+        let mut params =
             CertificateParams::new(hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>()).unwrap();
-        wanted.not_before = date_time_ymd(begins, 2, 3);
-        wanted.not_after = date_time_ymd(year, 2, 3);
+        params.not_before = date_time_ymd(begins, 2, 3);
+        params.not_after = date_time_ymd(year, 2, 3);
         let files = self.files(name);
         fs::write(&files.key, key.serialize_pem()).unwrap();
-        fs::write(&files.certificate, wanted.self_signed(key).unwrap().pem()).unwrap();
+        fs::write(&files.certificate, params.self_signed(key).unwrap().pem()).unwrap();
         files
     }
 }
 
-fn certificate_of(files: &Files) -> CertificateDer<'static> {
+fn certificate_of(files: &TlsPemFiles) -> CertificateDer<'static> {
     CertificateDer::from_pem_file(&files.certificate).unwrap()
 }
 
 /// Builds a client that trusts the given certificates and offers the given TLS versions and ALPN protocols.
-fn connector(trusted: &[&Files], versions: &[&'static SupportedProtocolVersion], alpn: &[&str]) -> TlsConnector {
+fn connector(trusted: &[&TlsPemFiles], versions: &[&'static SupportedProtocolVersion], alpn: &[&str]) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     for files in trusted {
         roots.add(certificate_of(files)).unwrap();
     }
-    let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(versions).unwrap();
+    let config = ClientConfig::builder_with_provider(crypto_provider()).with_protocol_versions(versions).unwrap();
     let mut config = config.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
     TlsConnector::from(Arc::new(config))
 }
 
-async fn connect(server: &Server, trusted: &[&Files], host: &str) -> io::Result<TlsStream<TcpStream>> {
+async fn connect(server: &RunningTestServer, trusted: &[&TlsPemFiles], host: &str) -> io::Result<TlsStream<TcpStream>> {
     let stream = TcpStream::connect(server.address).await?;
     let host = ServerName::try_from(host.to_owned()).unwrap();
     connector(trusted, &[&TLS13, &TLS12], &[]).connect(host, stream).await
 }
 
-fn shown(stream: &TlsStream<TcpStream>) -> CertificateDer<'static> {
+fn peer_certificate(stream: &TlsStream<TcpStream>) -> CertificateDer<'static> {
     stream.get_ref().1.peer_certificates().unwrap()[0].clone().into_owned()
 }
 
 async fn is_alive(stream: &mut TlsStream<TcpStream>) -> bool {
-    stream.write_all(LIVE).await.unwrap();
+    stream.write_all(LIVENESS_REQUEST).await.unwrap();
     read_response(stream).await.unwrap().starts_with("HTTP/1.1 200")
 }
 
 #[tokio::test]
 async fn without_http_2_http_1_is_spoken_over_tls_1_2_and_1_3_whatever_else_a_client_offers() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let files = issuer.issue("one", &["localhost"]);
-    let server = start_with(Limits::default(), Some(load(vec![files.clone()]).unwrap())).await;
+    let server = start_server_with(ServerLimits::default(), Some(load(vec![files.clone()]).unwrap())).await;
     for (version, name) in [(&TLS12, rustls::ProtocolVersion::TLSv1_2), (&TLS13, rustls::ProtocolVersion::TLSv1_3)] {
         for alpn in [&[][..], &["http/1.1"], &["h2", "http/1.1"]] {
             let stream = TcpStream::connect(server.address).await.unwrap();
@@ -114,10 +125,10 @@ async fn without_http_2_http_1_is_spoken_over_tls_1_2_and_1_3_whatever_else_a_cl
 
 #[tokio::test]
 async fn http_2_is_offered_to_connections_that_have_a_slot() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let files = issuer.issue("one", &["localhost"]);
-    let tls = Tls::load(vec![files.clone()], &TlsOptions { http2: true, client_ca: None }).unwrap();
-    let server = start_with(Limits { connections: 2, ..Limits::default() }, Some(tls)).await;
+    let tls = TlsTerminator::load(vec![files.clone()], &TlsOptions { http2: true, client_ca: None }).unwrap();
+    let server = start_server_with(ServerLimits { connections: 2, ..ServerLimits::default() }, Some(tls)).await;
     let mut open = Vec::new();
     for (version, agreed) in [(&TLS12, "h2"), (&TLS13, "h2"), (&TLS13, "http/1.1")] {
         let (host, stream) = (ServerName::try_from("localhost").unwrap(), TcpStream::connect(server.address).await);
@@ -131,10 +142,10 @@ async fn http_2_is_offered_to_connections_that_have_a_slot() {
 
 #[tokio::test]
 async fn keys_of_every_kind_are_served() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let (rsa, ec) = (KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap(), KeyPair::generate().unwrap());
     for (key, label) in [(&rsa, None), (&rsa, Some("RSA PRIVATE KEY")), (&ec, None), (&ec, Some("EC PRIVATE KEY"))] {
-        let files = issuer.issue_by("key", &["localhost"], key, 2040);
+        let files = issuer.issue_with_key("key", &["localhost"], key, 2040);
         if let Some(label) = label {
             // PKCS#8 wraps the older formats: a version, an algorithm, and then the key.
             let der = key.serialize_der();
@@ -145,19 +156,19 @@ async fn keys_of_every_kind_are_served() {
                 if key.is_compatible(&PKCS_RSA_SHA256) { String::new() } else { pem("EC PARAMETERS", b"curve") };
             fs::write(&files.key, before + &pem(label, inner)).unwrap();
         }
-        let server = start_with(Limits::default(), Some(load(vec![files.clone()]).unwrap())).await;
+        let server = start_server_with(ServerLimits::default(), Some(load(vec![files.clone()]).unwrap())).await;
         assert!(is_alive(&mut connect(&server, &[&files], "localhost").await.unwrap()).await, "{label:?}");
     }
 }
 
 #[tokio::test]
-async fn a_client_gets_the_certificate_for_the_host_that_it_asks_for_or_the_first() {
-    let issuer = Issuer::new();
+async fn a_client_gets_the_certificate_for_its_host_or_else_the_first() {
+    let issuer = TestIssuer::new();
     let first = issuer.issue("first", &["first.example", "127.0.0.1", "unknown.example", "a.b.wild.example"]);
     let second = issuer.issue("second", &["second.example", "also.example"]);
     let wild = issuer.issue("wild", &["*.wild.example", "wild.example"]);
     let all = [&first, &second, &wild];
-    let server = start_with(Limits::default(), Some(load(all.map(Clone::clone).to_vec()).unwrap())).await;
+    let server = start_server_with(ServerLimits::default(), Some(load(all.map(Clone::clone).to_vec()).unwrap())).await;
     for (host, expected) in [
         ("first.example", &first),
         ("second.example", &second),
@@ -172,29 +183,31 @@ async fn a_client_gets_the_certificate_for_the_host_that_it_asks_for_or_the_firs
         ("127.0.0.1", &first),
     ] {
         let stream = connect(&server, &all, host).await.unwrap_or_else(|error| panic!("{host}: {error}"));
-        assert_eq!(shown(&stream), certificate_of(expected), "{host}");
+        assert_eq!(peer_certificate(&stream), certificate_of(expected), "{host}");
     }
 }
 
 /// Waits until a new connection gets the certificate in `files`. Returns false on timeout.
-async fn is_served(server: &Server, files: &Files) -> bool {
+async fn is_served(server: &RunningTestServer, files: &TlsPemFiles) -> bool {
     for _ in 0..500 {
         if let Ok(stream) = connect(server, &[files], "localhost").await
-            && shown(&stream) == certificate_of(files)
+            && peer_certificate(&stream) == certificate_of(files)
         {
             return true;
         }
-        sleep(SOON).await;
+        sleep(SHORT_POLL_INTERVAL).await;
     }
     false
 }
 
 #[tokio::test]
 async fn a_valid_certificate_is_reloaded_without_closing_connections_and_an_invalid_one_is_not() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let files = issuer.issue("served", &["localhost"]);
-    let tls = Arc::new(Tls::with_poll_interval(vec![files.clone()], &TlsOptions::default(), SOON).unwrap());
-    let server = start_with(Limits::default(), Some(tls)).await;
+    let tls = Arc::new(
+        TlsTerminator::with_poll_interval(vec![files.clone()], &TlsOptions::default(), SHORT_POLL_INTERVAL).unwrap(),
+    );
+    let server = start_server_with(ServerLimits::default(), Some(tls)).await;
     let mut open = connect(&server, &[&files], "localhost").await.unwrap();
     assert!(is_alive(&mut open).await);
 
@@ -205,9 +218,9 @@ async fn a_valid_certificate_is_reloaded_without_closing_connections_and_an_inva
     assert!(is_alive(&mut open).await, "the open connection must survive the reload");
 
     let other = issuer.issue("other", &["localhost"]);
-    let expired = issuer.issue_by("expired", &["localhost"], &KeyPair::generate().unwrap(), 2001);
-    let early = issuer.issue_within("early", &["localhost"], &KeyPair::generate().unwrap(), (2039, 2040));
-    let spoil: [&dyn Fn(); 5] = [
+    let expired = issuer.issue_with_key("expired", &["localhost"], &KeyPair::generate().unwrap(), 2001);
+    let early = issuer.issue_with_validity("early", &["localhost"], &KeyPair::generate().unwrap(), (2039, 2040));
+    let corruptions: [&dyn Fn(); 5] = [
         &|| fs::write(&files.certificate, "no certificate").unwrap(),
         &|| assert!(fs::copy(&other.certificate, &files.certificate).is_ok()),
         &|| fs::remove_file(&files.certificate).unwrap(),
@@ -220,10 +233,13 @@ async fn a_valid_certificate_is_reloaded_without_closing_connections_and_an_inva
             fs::copy(&early.certificate, &files.certificate).unwrap();
         },
     ];
-    for spoil in spoil {
-        spoil();
-        sleep(SOON * 10).await;
-        assert_eq!(shown(&connect(&server, &[&renewed], "localhost").await.unwrap()), certificate_of(&renewed));
+    for corruptions in corruptions {
+        corruptions();
+        sleep(SHORT_POLL_INTERVAL * 10).await;
+        assert_eq!(
+            peer_certificate(&connect(&server, &[&renewed], "localhost").await.unwrap()),
+            certificate_of(&renewed)
+        );
     }
 
     fs::copy(&other.key, &files.key).unwrap();
@@ -234,11 +250,11 @@ async fn a_valid_certificate_is_reloaded_without_closing_connections_and_an_inva
 
 #[tokio::test]
 async fn a_stalled_handshake_closes_the_connection() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let tls = load(vec![issuer.issue("one", &["localhost"])]).unwrap();
-    let limits = Limits { head_timeout: Duration::from_millis(100), ..Limits::default() };
-    let server = start_with(limits, Some(tls)).await;
-    for begun in [&[][..], &[HANDSHAKE], &[HANDSHAKE, 3, 1, 1, 0, 1]] {
+    let limits = ServerLimits { head_timeout: Duration::from_millis(100), ..ServerLimits::default() };
+    let server = start_server_with(limits, Some(tls)).await;
+    for begun in [&[][..], &[HANDSHAKE_RECORD_TYPE], &[HANDSHAKE_RECORD_TYPE, 3, 1, 1, 0, 1]] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream.write_all(begun).await.unwrap();
         assert!(is_closed(&mut stream).await);
@@ -247,32 +263,36 @@ async fn a_stalled_handshake_closes_the_connection() {
 
 #[tokio::test]
 async fn stalled_handshakes_take_slots_but_block_neither_health_checks_nor_shutdown() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let files = issuer.issue("one", &["localhost"]);
-    let limits = Limits { connections: 2, lane: 4, ..Limits::default() };
-    let mut server = start_with(limits, Some(load(vec![files.clone()]).unwrap())).await;
+    let limits = ServerLimits { connections: 2, lane: 4, ..ServerLimits::default() };
+    let mut server = start_server_with(limits, Some(load(vec![files.clone()]).unwrap())).await;
     let mut silent = Vec::new();
     for _ in 0..10 {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        stream.write_all(&[HANDSHAKE]).await.unwrap();
+        stream.write_all(&[HANDSHAKE_RECORD_TYPE]).await.unwrap();
         silent.push(stream);
     }
     assert!(is_alive(&mut connect(&server, &[&files], "localhost").await.unwrap()).await);
     let mut other = connect(&server, &[&files], "localhost").await.unwrap();
     other.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
-    is_refused(&mut other, "503", "SlowDown").await;
+    assert_refused(&mut other, "503", "SlowDown").await;
     server.stop.take().unwrap().send(()).unwrap();
     timeout(Duration::from_secs(5), server.running).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn plaintext_http_on_a_tls_port_gets_an_error_that_mentions_https() {
-    let issuer = Issuer::new();
-    let server = start_with(Limits::default(), Some(load(vec![issuer.issue("one", &["localhost"])]).unwrap())).await;
-    for request in [&b"GET /b/k HTTP/1.1\r\nhost: localhost\r\n\r\n"[..], LIVE, b"\x80\x2e\x01garbage\r\n\r\n"] {
+    let issuer = TestIssuer::new();
+    let server =
+        start_server_with(ServerLimits::default(), Some(load(vec![issuer.issue("one", &["localhost"])]).unwrap()))
+            .await;
+    for request in
+        [&b"GET /b/k HTTP/1.1\r\nhost: localhost\r\n\r\n"[..], LIVENESS_REQUEST, b"\x80\x2e\x01garbage\r\n\r\n"]
+    {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream.write_all(request).await.unwrap();
-        is_refused(&mut stream, "400", "BadRequest").await;
+        assert_refused(&mut stream, "400", "BadRequest").await;
         assert!(is_closed(&mut stream).await);
     }
     let mut stream = TcpStream::connect(server.address).await.unwrap();
@@ -280,23 +300,23 @@ async fn plaintext_http_on_a_tls_port_gets_an_error_that_mentions_https() {
     for _ in 0..128 {
         stream.write_all(&[0; 64 << 10]).await.unwrap();
     }
-    let answer = read_response(&mut stream).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("HTTPS"), "{answer}");
+    let response = read_response(&mut stream).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 400") && response.contains("HTTPS"), "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tls_client_can_finish_a_rejected_upload_and_read_the_response() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let files = issuer.issue("one", &["localhost"]);
-    let server = start_with(Limits::default(), Some(load(vec![files.clone()]).unwrap())).await;
+    let server = start_server_with(ServerLimits::default(), Some(load(vec![files.clone()]).unwrap())).await;
     for _ in 0..4 {
         let mut stream = connect(&server, &[&files], "localhost").await.unwrap();
         stream.write_all(b"PUT /b/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 16777216\r\n\r\n").await.unwrap();
         for _ in 0..256 {
             stream.write_all(&[0; 64 << 10]).await.unwrap();
         }
-        let answer = read_response(&mut stream).await.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 403") && answer.ends_with("</Error>"), "{answer}");
+        let response = read_response(&mut stream).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 403") && response.ends_with("</Error>"), "{response}");
         // The connection ends with a TLS close_notify, not a truncation.
         assert_eq!(stream.read(&mut [0; 1]).await.unwrap(), 0);
     }
@@ -304,19 +324,19 @@ async fn a_tls_client_can_finish_a_rejected_upload_and_read_the_response() {
 
 #[tokio::test]
 async fn a_tls_client_that_stops_reading_is_disconnected() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let files = issuer.issue("one", &["localhost"]);
     let tls = load(vec![files.clone()]).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for flushes in [false, true] {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let opening = tls.open(Socket::new(stream, 1, Duration::from_millis(500)), true);
+        let opening = tls.accept(PacedSocket::new(stream, 1, Duration::from_millis(500)), true);
         let host = ServerName::try_from("localhost").unwrap();
         let (opened, client) = tokio::join!(opening, connector(&[&files], &[&TLS13], &[]).connect(host, client));
         let (opened, _client) = (opened.unwrap().unwrap(), client.unwrap());
-        assert!(opened.secure);
-        let mut stream = Stream::new(opened.stream, 1, Arc::default(), Box::new(|_| bytes::Bytes::new()));
+        assert!(opened.is_tls);
+        let mut stream = Http1Stream::new(opened.stream, 1, Arc::default(), Box::new(|_| bytes::Bytes::new()));
         let writing = async {
             loop {
                 // A small write fits in the TLS buffer, so only the flush notices that the client is not reading.
@@ -333,7 +353,7 @@ async fn a_tls_client_that_stops_reading_is_disconnected() {
 
 #[test]
 fn errors_name_the_invalid_file() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let (good, other) = (issuer.issue("good", &["localhost"]), issuer.issue("other", &["localhost"]));
     let text = |path: &Path| fs::read_to_string(path).unwrap();
     let (certificate, key) = (text(&good.certificate), text(&good.key));
@@ -354,35 +374,35 @@ fn errors_name_the_invalid_file() {
         let bad = issuer.files("bad");
         fs::write(&bad.certificate, spoilt_certificate.unwrap_or(&certificate)).unwrap();
         fs::write(&bad.key, spoilt_key.unwrap_or(&key)).unwrap();
-        let error = Certificate::load(&bad).unwrap_err().to_string();
+        let error = TlsCertificate::load(&bad).unwrap_err().to_string();
         assert!(error.contains(&format!("{wrong}: ")) && error.contains(why), "{error}");
     }
-    let missing = Files { key: issuer.0.path().join("missing.key"), ..good };
-    assert!(Certificate::load(&missing).unwrap_err().to_string().contains("missing.key: No such file"));
+    let missing = TlsPemFiles { key: issuer.0.path().join("missing.key"), ..good };
+    assert!(TlsCertificate::load(&missing).unwrap_err().to_string().contains("missing.key: No such file"));
 }
 
 #[test]
 fn the_time_of_expiry_is_read_in_both_of_its_forms() {
-    let issuer = Issuer::new();
+    let issuer = TestIssuer::new();
     let key = KeyPair::generate().unwrap();
     for (year, seconds) in [(1999, 918_000_000), (2049, 2_495_923_200), (2050, 2_527_459_200), (2140, 5_367_513_600)] {
-        let files = issuer.issue_by("one", &["localhost"], &key, year);
-        let certificate = Certificate::load(&files).unwrap();
-        assert_eq!((certificate.begins(), certificate.expires()), (160_617_600, seconds), "{year}");
+        let files = issuer.issue_with_key("one", &["localhost"], &key, year);
+        let certificate = TlsCertificate::load(&files).unwrap();
+        assert_eq!((certificate.valid_from(), certificate.expires_at()), (160_617_600, seconds), "{year}");
     }
 }
 
 #[test]
-fn bytes_that_are_no_certificate_have_no_time_of_expiry() {
-    let issuer = Issuer::new();
+fn bytes_that_are_not_a_certificate_have_no_expiry_time() {
+    let issuer = TestIssuer::new();
     let der = certificate_of(&issuer.issue("one", &["localhost"])).to_vec();
     for at in 0..der.len() {
-        let _ = validity(&der[..at]);
+        let _ = validity_period(&der[..at]);
         for bit in 0..8 {
             let mut flipped = der.clone();
             flipped[at] ^= 1 << bit;
-            let _ = validity(&flipped);
+            let _ = validity_period(&flipped);
         }
     }
-    assert_eq!(validity(b""), None);
+    assert_eq!(validity_period(b""), None);
 }

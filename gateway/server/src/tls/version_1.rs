@@ -8,7 +8,7 @@ use tokio_rustls::rustls::{Error, InconsistentKeys};
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Version;
 
-use super::provider;
+use super::crypto_provider;
 
 /// The parts of a version 1 certificate that rustls would otherwise check.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Version1Certificate {
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<CertifiedKey, Error> {
-        let key = provider().key_provider.load_private_key(key)?;
+        let key = crypto_provider().key_provider.load_private_key(key)?;
         if key.public_key().is_none_or(|public_key| *public_key != self.public_key) {
             return Err(InconsistentKeys::KeyMismatch.into());
         }
@@ -46,7 +46,7 @@ impl Version1Certificate {
     }
 
     /// Returns whether the common name is `host`, or a wildcard that covers it.
-    pub(super) fn is_for(&self, host: &str) -> bool {
+    pub(super) fn covers_host(&self, host: &str) -> bool {
         let Some(name) = &self.common_name else { return false };
         match (name.strip_prefix("*."), host.split_once('.')) {
             (Some(domain), Some((_, parent))) => domain.eq_ignore_ascii_case(parent),
@@ -58,7 +58,7 @@ impl Version1Certificate {
 #[test]
 fn a_wildcard_covers_exactly_one_label() {
     let is_for = |name: &str, host| {
-        Version1Certificate { common_name: Some(name.to_owned()), public_key: Vec::new() }.is_for(host)
+        Version1Certificate { common_name: Some(name.to_owned()), public_key: Vec::new() }.covers_host(host)
     };
     assert!(is_for("S3.example", "s3.example") && is_for("*.example", "s3.example"));
     assert!(!is_for("s3.example", "b.s3.example") && !is_for("*.example", "b.s3.example"));

@@ -2,17 +2,17 @@
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{errln, json::show, terminal::print};
-use cairn_gateway_admin_types::chunks::{self, Placement};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{errln, json::print_json_or_text, terminal::print};
+use cairn_gateway_admin_types::chunks::{self, ObjectPlacement};
 use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
 use futures::future::BoxFuture;
 
-pub use crate::fsck::fsck;
+pub use crate::fsck::run_fsck;
 
 #[derive(Debug, Subcommand)]
-pub enum Explain {
+pub enum ExplainCommand {
     /// Show whether a user may perform an action, and which policy statement decides it.
     Access {
         /// User name, or `*` for anonymous requests.
@@ -27,21 +27,21 @@ pub enum Explain {
         #[arg(long, value_name = "IP")]
         from: Option<std::net::IpAddr>,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Scrub {
+pub enum ScrubCommand {
     /// Start verifying every copy on every disk.
     Start {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Show scrub progress for each disk.
     Status {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
@@ -50,26 +50,29 @@ pub enum Scrub {
 /// # Errors
 /// `object` is not of the form `s3://BUCKET/KEY` or does not exist, or the request fails.
 #[inline(never)]
-pub fn explain<'a>(object: &'a str, endpoint: &'a Endpoint) -> BoxFuture<'a, Result<()>> {
-    Box::pin(explain_unboxed(object, endpoint))
+pub fn explain_object<'a>(object: &'a str, endpoint: &'a AdminEndpoint) -> BoxFuture<'a, Result<()>> {
+    Box::pin(explain_object_unboxed(object, endpoint))
 }
 
-async fn explain_unboxed(object: &str, endpoint: &Endpoint) -> Result<()> {
+async fn explain_object_unboxed(object: &str, endpoint: &AdminEndpoint) -> Result<()> {
     let mut endpoint = endpoint.clone();
-    let (bucket, key) = endpoint.locate_object(object, true)?;
+    let (bucket, key) = endpoint.resolve_object_argument(object, true)?;
     let endpoint = &endpoint;
-    let page =
-        |offset| endpoint.call_long(routes::explain().with("bucket", bucket).with("key", key).with("offset", offset));
-    let mut whole = page(0).await?;
-    while let Some(offset) = whole.next {
-        let next = page(offset).await?;
-        let same = (&whole.etag, &whole.modified) == (&next.etag, &next.modified);
-        ensure!(same, "{object} was overwritten during the check; try again");
-        append(&mut whole, next);
+    let fetch_page = |offset| {
+        endpoint.call_with_long_timeout(
+            routes::explain().with_query("bucket", bucket).with_query("key", key).with_query("offset", offset),
+        )
+    };
+    let mut placement = fetch_page(0).await?;
+    while let Some(offset) = placement.next {
+        let next = fetch_page(offset).await?;
+        let is_unchanged = (&placement.etag, &placement.modified) == (&next.etag, &next.modified);
+        ensure!(is_unchanged, "{object} was overwritten during the check; try again");
+        append_placement_page(&mut placement, next);
     }
-    let mut json = serde_json::to_value(&whole)?;
+    let mut json = serde_json::to_value(&placement)?;
     json.as_object_mut().map(|fields| fields.remove("next"));
-    show(endpoint, &json, || print(&render(&whole)));
+    print_json_or_text(endpoint, &json, || print(&render_placement(&placement)));
     Ok(())
 }
 
@@ -78,21 +81,21 @@ async fn explain_unboxed(object: &str, endpoint: &Endpoint) -> Result<()> {
 /// # Errors
 /// The user or bucket does not exist, or the request fails.
 #[inline(never)]
-pub fn explain_access(args: &Explain) -> BoxFuture<'_, Result<()>> {
+pub fn explain_access(args: &ExplainCommand) -> BoxFuture<'_, Result<()>> {
     Box::pin(explain_access_unboxed(args))
 }
 
-async fn explain_access_unboxed(args: &Explain) -> Result<()> {
-    let Explain::Access { user, action, resource, from, endpoint } = args;
+async fn explain_access_unboxed(args: &ExplainCommand) -> Result<()> {
+    let ExplainCommand::Access { user, action, resource, from, endpoint } = args;
     let mut endpoint = endpoint.clone();
-    let resource = endpoint.locate_path(resource).await?;
+    let resource = endpoint.resolve_path_argument(resource).await?;
     let resource = resource.strip_prefix("s3://").unwrap_or(resource);
-    let call = routes::access().with("user", user).with("action", action).with("resource", resource);
-    let shown = endpoint.show(call.with_some("from", *from), |decision| {
+    let call = routes::access().with_query("user", user).with_query("action", action).with_query("resource", resource);
+    let response = endpoint.call_and_print(call.with_optional_query("from", *from), |decision| {
         let statement = decision.statement.as_ref().map(|statement| format!("{statement}\n")).unwrap_or_default();
         format!("{}: {}\n{statement}", if decision.allowed { "allowed" } else { "denied" }, decision.because)
     });
-    shown.await?;
+    response.await?;
     // Not an error, because a newer server may know more actions.
     if !cairn_gateway_policy::is_s3_action(action) {
         errln!("Warning: {action} is not a known policy action, so no request needs it. Check its name.");
@@ -100,19 +103,21 @@ async fn explain_access_unboxed(args: &Explain) -> Result<()> {
     Ok(())
 }
 
-/// Appends the chunks of an `explain` page to `whole`, and adds up the per-node counts of chunks at risk.
-fn append(whole: &mut Placement, page: Placement) {
-    whole.chunks.extend(page.chunks);
-    whole.next = page.next;
-    for node in &mut whole.nodes {
-        if let Some(more) = page.nodes.iter().find(|other| other.node == node.node) {
-            node.lost += more.lost;
-            node.last_copy += more.last_copy;
+/// Appends the chunks of an `explain` page to `placement`, and adds up the per-node counts of chunks at risk.
+fn append_placement_page(placement: &mut ObjectPlacement, page: ObjectPlacement) {
+    placement.chunks.extend(page.chunks);
+    placement.next = page.next;
+    for node in &mut placement.nodes {
+        if let Some(page_node) = page.nodes.iter().find(|other| other.node == node.node) {
+            node.lost += page_node.lost;
+            node.last_copy += page_node.last_copy;
         }
     }
 }
 
-fn render(Placement { bucket, key, group, etag, size, modified, inline, chunks, nodes, .. }: &Placement) -> String {
+fn render_placement(
+    ObjectPlacement { bucket, key, group, etag, size, modified, inline, chunks, nodes, .. }: &ObjectPlacement,
+) -> String {
     let mut out = format!(
         "s3://{bucket}/{key}\nETag {etag}, {} ({size} bytes), modified {modified}, in metadata group {group}\n",
         ByteSize(*size)
@@ -121,22 +126,23 @@ fn render(Placement { bucket, key, group, etag, size, modified, inline, chunks, 
         out += "The object's data is stored inline with its metadata.\n";
     }
     for chunk in chunks {
-        let coded = chunk.scheme().map(|scheme| format!(", erasure coded {scheme}")).unwrap_or_default();
-        let stored = match chunk.stored_length {
+        let scheme_note = chunk.scheme().map(|scheme| format!(", erasure coded {scheme}")).unwrap_or_default();
+        let length_note = match chunk.stored_length {
             Some(length) if chunk.compressed => format!(", compressed to {length}"),
             Some(length) if length != chunk.length => format!(", {length} encrypted"),
             _ => String::new(),
         };
-        out += &format!("\nChunk {} at {}, {} bytes{stored}{coded}\n", chunk.hash, chunk.offset, chunk.length);
-        for chunks::Piece { disk, node, home, state, form, shard } in &chunk.copies {
-            let elsewhere = match (home, *form == chunk.form) {
+        out +=
+            &format!("\nChunk {} at {}, {} bytes{length_note}{scheme_note}\n", chunk.hash, chunk.offset, chunk.length);
+        for chunks::PiecePlacement { disk, node, home, state, form, shard } in &chunk.copies {
+            let placement_note = match (home, *form == chunk.form) {
                 (true, _) => "",
                 (false, true) => " (to be moved to its assigned disk)",
                 (false, false) => " (another form; being converted)",
             };
             let shard = shard.zip(form.as_ref()).map(|(index, form)| format!("shard {index} of {form} on "));
             let node = node.map_or("?".to_owned(), |node| node.to_string());
-            out += &format!("  {state:<12}{}disk {disk} of node {node}{elsewhere}\n", shard.unwrap_or_default());
+            out += &format!("  {state:<12}{}disk {disk} of node {node}{placement_note}\n", shard.unwrap_or_default());
         }
     }
     out += "\nImpact of losing each node:\n";
@@ -158,16 +164,16 @@ fn render(Placement { bucket, key, group, etag, size, modified, inline, chunks, 
 /// # Errors
 /// The admin API request fails, or a disk does not confirm the start.
 #[inline(never)]
-pub fn scrub(command: Scrub) -> BoxFuture<'static, Result<()>> {
-    Box::pin(scrub_unboxed(command))
+pub fn run_scrub(command: ScrubCommand) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_scrub_unboxed(command))
 }
 
-async fn scrub_unboxed(command: Scrub) -> Result<()> {
+async fn run_scrub_unboxed(command: ScrubCommand) -> Result<()> {
     let (call, endpoint) = match &command {
-        Scrub::Start { endpoint } => (routes::start_scrub(), endpoint),
-        Scrub::Status { endpoint } => (routes::scrub(), endpoint),
+        ScrubCommand::Start { endpoint } => (routes::start_scrub(), endpoint),
+        ScrubCommand::Status { endpoint } => (routes::scrub(), endpoint),
     };
-    let row = |disk: &chunks::Scrub| {
+    let row = |disk: &chunks::DiskScrubReport| {
         let state = disk.running.map_or("UNREACHABLE", |is_running| if is_running { "running" } else { "idle" });
         let [checked, chunks, corrupt] = [disk.checked, disk.chunks, disk.corrupt]
             .map(|count| count.map_or("?".to_owned(), |count| count.to_string()));
@@ -175,11 +181,14 @@ async fn scrub_unboxed(command: Scrub) -> Result<()> {
         format!("{:<34}{state:<12}{read:<24}{corrupt:<10}{ended}\n", disk.disk)
     };
     let heading = format!("{:<34}{:<12}{:<24}{:<10}LAST FINISHED\n", "DISK", "STATE", "READ", "CORRUPT");
-    let disks = endpoint.show(call, |scrubs| heading + &scrubs.disks.iter().map(row).collect::<String>()).await?.disks;
-    let missed = disks.iter().filter(|disk| !disk.reached).count();
+    let disks = endpoint
+        .call_and_print(call, |scrubs| heading + &scrubs.disks.iter().map(row).collect::<String>())
+        .await?
+        .disks;
+    let unconfirmed = disks.iter().filter(|disk| !disk.reached).count();
     ensure!(
-        missed == 0 || matches!(command, Scrub::Status { .. }),
-        "{missed} of {} disks did not confirm the start of the scrub; see `cairn status`, and start it again",
+        unconfirmed == 0 || matches!(command, ScrubCommand::Status { .. }),
+        "{unconfirmed} of {} disks did not confirm the start of the scrub; see `cairn status`, and start it again",
         disks.len()
     );
     Ok(())
@@ -192,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    fn parsed<T: DeserializeOwned>(json: Value) -> T {
+    fn from_json<T: DeserializeOwned>(json: Value) -> T {
         serde_json::from_value(json).unwrap()
     }
 
@@ -206,9 +215,9 @@ mod tests {
                 "nodes": [{"node": 7, "lost": 1, "last_copy": 0, "groups": [1]}, {"node": 8, "lost": 0, "last_copy": 0, "groups": []}],
             })
         };
-        let mut whole = parsed(page(0));
-        append(&mut whole, parsed(page(10)));
-        let shown = render(&whole);
+        let mut placement = from_json(page(0));
+        append_placement_page(&mut placement, from_json(page(10)));
+        let text = render_placement(&placement);
         for part in [
             "s3://b/k",
             "aa at 10",
@@ -216,13 +225,13 @@ mod tests {
             "2 chunks LOST, metadata group 1 stops",
             "8                   no impact",
         ] {
-            assert!(shown.contains(part), "{part} is not in\n{shown}");
+            assert!(text.contains(part), "{part} is not in\n{text}");
         }
     }
 
     #[test]
     fn an_explanation_shows_the_form_and_the_disk_of_each_shard() {
-        let shown = render(&parsed(json!({
+        let text = render_placement(&from_json(json!({
             "bucket": "b", "key": "k", "etag": "e", "size": 20, "modified": "m", "group": 1, "inline": false,
             "chunks": [{"offset": 0, "length": 20, "hash": "aa", "form": "4+2", "copies": [
                 {"disk": "d", "node": 7, "home": true, "state": "whole", "form": "4+2", "shard": 5},
@@ -231,7 +240,7 @@ mod tests {
             "nodes": [{"node": 7, "lost": 0, "last_copy": 1, "groups": []}],
         })));
         for part in ["coded 4+2", "shard 5 of 4+2 on disk d", "disk e of node 7 (another form", "without redundancy"] {
-            assert!(shown.contains(part), "{part} is not in\n{shown}");
+            assert!(text.contains(part), "{part} is not in\n{text}");
         }
     }
 }

@@ -1,17 +1,17 @@
 //! Admin commands for the cluster: `status`, `node`, `disk`, `config`, `quota` and `clock`.
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::confirm::{confirm, count, must_ask};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{errln, json::show, terminal::print};
+use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{errln, json::print_json_or_text, terminal::print};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_admin_types::settings::{self, Config};
-use cairn_gateway_admin_types::status::{Disk, Status};
+use cairn_gateway_admin_types::settings::{self, ClusterSettingsReport};
+use cairn_gateway_admin_types::status::{HealthReport, ReportedDisk};
 use cairn_storage_base::types::StorageRule;
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 
-use crate::redundancy::{self, Confirmation};
+use crate::redundancy::{self, ConfigChangeFlags};
 use crate::report;
 
 /// The cluster-wide settings that make up the default storage rule.
@@ -19,11 +19,11 @@ pub const STORAGE_RULE_SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compres
 
 /// Subcommands shared by `cairn node` and `cairn disk`.
 #[derive(Debug, Subcommand)]
-pub enum Member {
+pub enum MemberCommand {
     /// List the nodes or disks.
     List {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Move all data off a node or disk. It keeps serving until the move is complete.
     ///
@@ -37,7 +37,7 @@ pub enum Member {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Return a draining or drained node or disk to service, or take back a removed one that is intact.
     Undrain {
@@ -45,7 +45,7 @@ pub enum Member {
         #[arg(value_name = "ID")]
         id: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Remove a drained node or disk from the cluster. A removal that would lose data is refused.
     ///
@@ -67,12 +67,12 @@ pub enum Member {
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
 #[derive(Debug, Args)]
-pub struct Quota {
+pub struct QuotaArgs {
     /// Bucket name, or user name with --user.
     pub name: String,
     /// Treat NAME as a user. The quota covers all of the user's buckets together.
@@ -88,22 +88,22 @@ pub struct Quota {
     #[arg(long, conflicts_with_all = ["bytes", "objects"])]
     pub remove: bool,
     #[command(flatten)]
-    pub endpoint: Endpoint,
+    pub endpoint: AdminEndpoint,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Clock {
+pub enum ClockCommand {
     /// Show each metadata group's clock.
     Show {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Reset each group's clock to its leader's system time.
     ///
     /// Use this after a system clock was wrong, once all clocks are correct again.
     Reset {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
@@ -112,8 +112,8 @@ pub enum Clock {
 /// # Errors
 /// The admin API request fails.
 #[inline(never)]
-pub fn status(endpoint: &Endpoint) -> BoxFuture<'_, Result<()>> {
-    Box::pin(async { endpoint.show(routes::status(), report::render).await.map(drop) })
+pub fn show_status(endpoint: &AdminEndpoint) -> BoxFuture<'_, Result<()>> {
+    Box::pin(async { endpoint.call_and_print(routes::status(), report::render_status).await.map(drop) })
 }
 
 /// Runs `cairn node ...` and `cairn disk ...`; `kind` is `nodes` or `disks`.
@@ -121,57 +121,64 @@ pub fn status(endpoint: &Endpoint) -> BoxFuture<'_, Result<()>> {
 /// # Errors
 /// The admin API request fails. The cluster rejects changes that would lose data.
 #[inline(never)]
-pub fn member(kind: &str, command: Member) -> BoxFuture<'_, Result<()>> {
-    Box::pin(member_unboxed(kind, command))
+pub fn run_member_command(kind: &str, command: MemberCommand) -> BoxFuture<'_, Result<()>> {
+    Box::pin(run_member_command_unboxed(kind, command))
 }
 
-async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
+async fn run_member_command_unboxed(kind: &str, command: MemberCommand) -> Result<()> {
     let (id, call, endpoint) = match &command {
-        Member::List { endpoint } => {
+        MemberCommand::List { endpoint } => {
             let status = endpoint.call(routes::status()).await?;
             match kind {
-                "nodes" => show(endpoint, &status.nodes, || print(&report::nodes(&status))),
-                _ => show(endpoint, &status.disks, || print(&report::disks(&status))),
+                "nodes" => print_json_or_text(endpoint, &status.nodes, || print(&report::render_nodes(&status))),
+                _ => print_json_or_text(endpoint, &status.disks, || print(&report::render_disks(&status))),
             }
             return Ok(());
         }
-        Member::Drain { id, force, endpoint } => (id, routes::drain(kind, id).flag("force", *force), endpoint),
-        Member::Undrain { id, endpoint } => (id, routes::undrain(kind, id), endpoint),
-        Member::Remove { id, force, accept_data_loss, endpoint, .. } => {
-            let call = routes::remove(kind, id).flag("force", *force || *accept_data_loss);
-            (id, call.flag("accept-data-loss", *accept_data_loss), endpoint)
+        MemberCommand::Drain { id, force, endpoint } => {
+            (id, routes::drain(kind, id).with_flag("force", *force), endpoint)
+        }
+        MemberCommand::Undrain { id, endpoint } => (id, routes::undrain(kind, id), endpoint),
+        MemberCommand::Remove { id, force, accept_data_loss, endpoint, .. } => {
+            let call = routes::remove(kind, id).with_flag("force", *force || *accept_data_loss);
+            (id, call.with_flag("accept-data-loss", *accept_data_loss), endpoint)
         }
     };
     ensure!(
         id.bytes().all(|byte| byte.is_ascii_alphanumeric()),
         "{id} is not a valid ID; `cairn status` lists the IDs"
     );
-    if let Member::Remove { force, accept_data_loss, yes, .. } = command
+    if let MemberCommand::Remove { force, accept_data_loss, yes, .. } = command
         && (force || accept_data_loss)
-        && must_ask(yes)
+        && needs_confirmation(yes)
     {
         confirm(&removal_warning(&endpoint.call(routes::status()).await?, kind, id, accept_data_loss)?)?;
     }
-    let outcome = if matches!(command, Member::Drain { .. }) { "Draining in the background" } else { "Done" };
-    let done = |status: &Status| {
+    let outcome = if matches!(command, MemberCommand::Drain { .. }) { "Draining in the background" } else { "Done" };
+    let render_outcome = |status: &HealthReport| {
         format!("{outcome}. The cluster is {}; run `cairn status` to follow progress.\n", status.health)
     };
-    endpoint.show(call, done).await?.warnings.iter().for_each(|warning| errln!("Warning: {warning}."));
+    endpoint
+        .call_and_print(call, render_outcome)
+        .await?
+        .warnings
+        .iter()
+        .for_each(|warning| errln!("Warning: {warning}."));
     Ok(())
 }
 
 /// Describes the removal of a node or disk that has not been drained.
-fn removal_warning(status: &Status, kind: &str, id: &str, accepts_loss: bool) -> Result<String> {
+fn removal_warning(status: &HealthReport, kind: &str, id: &str, accepts_loss: bool) -> Result<String> {
     let node = status.nodes.iter().find(|node| kind == "nodes" && id.parse() == Ok(node.id));
-    let is_removed = |disk: &&Disk| node.map_or(disk.id.eq_ignore_ascii_case(id), |node| disk.node == node.id);
+    let is_removed = |disk: &&ReportedDisk| node.map_or(disk.id.eq_ignore_ascii_case(id), |node| disk.node == node.id);
     let disks: Vec<_> = status.disks.iter().filter(is_removed).collect();
     let subject = match (node, disks.first()) {
-        (Some(node), _) => format!("node {id} ({}) and its {}", node.address, count(disks.len() as u64, "disk")),
+        (Some(node), _) => format!("node {id} ({}) and its {}", node.address, format_count(disks.len() as u64, "disk")),
         (None, Some(disk)) => format!("disk {id} ({}) of node {}", disk.path.as_deref().unwrap_or("down"), disk.node),
         (None, None) => bail!("none of the {kind} has the ID {id}; `cairn status` lists the IDs"),
     };
     let chunks: Option<u64> = disks.iter().map(|disk| disk.chunks).sum();
-    let chunks = chunks.map_or("an unknown number of chunks".to_owned(), |chunks| count(chunks, "chunk"));
+    let chunks = chunks.map_or("an unknown number of chunks".to_owned(), |chunks| format_count(chunks, "chunk"));
     let loss = if accepts_loss { " Data that the other disks cannot rebuild is lost." } else { "" };
     Ok(format!("This removes {subject}, with {chunks}, without draining.{loss}"))
 }
@@ -181,16 +188,16 @@ fn removal_warning(status: &Status, kind: &str, id: &str, accepts_loss: bool) ->
 /// # Errors
 /// The admin API request fails.
 #[inline(never)]
-pub fn show_config(endpoint: &Endpoint) -> BoxFuture<'_, Result<()>> {
-    Box::pin(async { endpoint.show(routes::config(), render_config).await.map(drop) })
+pub fn show_config(endpoint: &AdminEndpoint) -> BoxFuture<'_, Result<()>> {
+    Box::pin(async { endpoint.call_and_print(routes::config(), render_config).await.map(drop) })
 }
 
 /// Runs `cairn config set` without flags.
 ///
 /// # Errors
 /// See [`set_config_with`].
-pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str) -> Result<()> {
-    set_config_with(endpoint, name, value, Confirmation { dry_run: false, yes: false, force: false }).await
+pub async fn set_config(endpoint: &AdminEndpoint, name: &str, value: &str) -> Result<()> {
+    set_config_with(endpoint, name, value, ConfigChangeFlags { dry_run: false, yes: false, force: false }).await
 }
 
 /// Runs `cairn config set`.
@@ -199,24 +206,24 @@ pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str) -> Result<
 /// The name or the value is invalid, or the admin API request fails.
 #[inline(never)]
 pub fn set_config_with<'a>(
-    endpoint: &'a Endpoint,
+    endpoint: &'a AdminEndpoint,
     name: &'a str,
     value: &'a str,
-    confirmation: Confirmation,
+    confirmation: ConfigChangeFlags,
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(set_config_with_unboxed(endpoint, name, value, confirmation))
 }
 
 async fn set_config_with_unboxed(
-    endpoint: &Endpoint,
+    endpoint: &AdminEndpoint,
     name: &str,
     value: &str,
-    confirmation: Confirmation,
+    confirmation: ConfigChangeFlags,
 ) -> Result<()> {
     if redundancy::SETTINGS.contains(&name) {
         let config = redundancy::set(endpoint, name, value, confirmation).await?;
         if endpoint.json || !confirmation.dry_run {
-            show(endpoint, &config, || print(&render_config(&config)));
+            print_json_or_text(endpoint, &config, || print(&render_config(&config)));
         }
         return Ok(());
     }
@@ -227,39 +234,39 @@ async fn set_config_with_unboxed(
     );
     let call = routes::set_config(name);
     let call = if name == "gc-pressure" {
-        call.with("percent", value.strip_suffix('%').unwrap_or(value))
+        call.with_query("percent", value.strip_suffix('%').unwrap_or(value))
     } else if STORAGE_RULE_SETTINGS.contains(&name) || matches!(name, "minio-defaults" | "own-buckets") {
-        call.with("value", value)
+        call.with_query("value", value)
     } else {
         let time =
             humantime::parse_duration(value).with_context(|| format!("{value:?} is not a duration, such as 12h"))?;
-        call.with("ms", time.as_millis())
+        call.with_query("ms", time.as_millis())
     };
-    endpoint.show(call, render_config).await.map(drop)
+    endpoint.call_and_print(call, render_config).await.map(drop)
 }
 
 /// Leaves out the settings that an older server does not have.
-fn render_config(config: &Config) -> String {
-    let time = |ms| humantime::format_duration(std::time::Duration::from_millis(ms)).to_string();
+fn render_config(config: &ClusterSettingsReport) -> String {
+    let format_ms = |ms| humantime::format_duration(std::time::Duration::from_millis(ms)).to_string();
     let is_partial = config.history_window_consistent == Some(false);
     let warning = if is_partial { " (not confirmed by every metadata group; set it again)" } else { "" };
     let on_or_off = |is_on| if is_on { "on" } else { "off" }.to_owned();
-    let of_rule = |part: fn(StorageRule) -> String| config.storage_rule.map(part);
+    let rule_setting = |part: fn(StorageRule) -> String| config.storage_rule.map(part);
     let rows = [
-        ("gc-grace", Some(time(config.gc_grace_ms))),
+        ("gc-grace", Some(format_ms(config.gc_grace_ms))),
         ("gc-pressure", Some(config.gc_pressure_percent.map_or("off".to_owned(), |percent| format!("{percent}%")))),
-        ("gc-pressure-grace", Some(time(config.gc_pressure_grace_ms))),
+        ("gc-pressure-grace", Some(format_ms(config.gc_pressure_grace_ms))),
         (
             "history-window",
-            config.history_window_ms.map(|ms| if ms == 0 { "off".to_owned() } else { time(ms) } + warning),
+            config.history_window_ms.map(|ms| if ms == 0 { "off".to_owned() } else { format_ms(ms) } + warning),
         ),
-        ("out-after", Some(time(config.out_after_ms))),
+        ("out-after", Some(format_ms(config.out_after_ms))),
         ("failures", config.failures.map(|failures| failures.to_string())),
         ("placement", config.placement.clone()),
         ("redundancy", config.redundancy.clone()),
-        ("dedup", of_rule(|rule| rule.dedup.to_string())),
-        ("average-chunk", of_rule(|rule| rule.average_chunk.to_string())),
-        ("compression", of_rule(|rule| rule.compression.to_string())),
+        ("dedup", rule_setting(|rule| rule.dedup.to_string())),
+        ("average-chunk", rule_setting(|rule| rule.average_chunk.to_string())),
+        ("compression", rule_setting(|rule| rule.compression.to_string())),
         ("minio-defaults", config.minio_defaults.map(on_or_off)),
         ("own-buckets", config.own_buckets.map(on_or_off)),
     ];
@@ -271,40 +278,41 @@ fn render_config(config: &Config) -> String {
 /// # Errors
 /// The admin API request fails.
 #[inline(never)]
-pub fn quota(command: Quota) -> BoxFuture<'static, Result<()>> {
-    Box::pin(quota_unboxed(command))
+pub fn run_quota(command: QuotaArgs) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_quota_unboxed(command))
 }
 
-async fn quota_unboxed(mut command: Quota) -> Result<()> {
+async fn run_quota_unboxed(mut command: QuotaArgs) -> Result<()> {
     if !command.user {
-        command.endpoint.locate_bucket(&mut command.name)?;
+        command.endpoint.resolve_bucket_argument(&mut command.name)?;
     }
-    let Quota { name, user, bytes, objects, remove, endpoint } = &command;
+    let QuotaArgs { name, user, bytes, objects, remove, endpoint } = &command;
     ensure!(!name.is_empty() && !name.contains(['/', '?', '#', '%']), "{name:?} is not a valid user name");
     let (bytes, is_set) = (bytes.map(|size| size.as_u64()), bytes.is_some() || objects.is_some());
     if *user {
-        let set = routes::set_user_quota(name).with_some("bytes", bytes).with_some("objects", *objects);
+        let set_call =
+            routes::set_user_quota(name).with_optional_query("bytes", bytes).with_optional_query("objects", *objects);
         let call = if *remove {
             routes::remove_user_quota(name)
         } else if is_set {
-            set
+            set_call
         } else {
             routes::user_quota(name)
         };
-        return endpoint.show(call, |found| render_quota(name, &found.quota)).await.map(drop);
+        return endpoint.call_and_print(call, |response| render_quota(name, &response.quota)).await.map(drop);
     }
-    let set = routes::set_quota(name).with_some("bytes", bytes).with_some("objects", *objects);
+    let set_call = routes::set_quota(name).with_optional_query("bytes", bytes).with_optional_query("objects", *objects);
     let call = if *remove {
         routes::remove_quota(name)
     } else if is_set {
-        set
+        set_call
     } else {
         routes::quota(name)
     };
-    endpoint.show(call, |found| render_quota(name, &found.quota)).await.map(drop)
+    endpoint.call_and_print(call, |response| render_quota(name, &response.quota)).await.map(drop)
 }
 
-fn render_quota(name: &str, quota: &settings::Quota) -> String {
+fn render_quota(name: &str, quota: &settings::QuotaReport) -> String {
     let Some(is_counted) = quota.counted else { return format!("{name} has no quota\n") };
     let row = |name: &str, used: Option<u64>, limit: Option<u64>| {
         format!(
@@ -324,25 +332,26 @@ fn render_quota(name: &str, quota: &settings::Quota) -> String {
 /// # Errors
 /// The admin API request fails, or a group does not confirm the reset.
 #[inline(never)]
-pub fn clock(command: Clock) -> BoxFuture<'static, Result<()>> {
-    Box::pin(clock_unboxed(command))
+pub fn run_clock(command: ClockCommand) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_clock_unboxed(command))
 }
 
-async fn clock_unboxed(command: Clock) -> Result<()> {
+async fn run_clock_unboxed(command: ClockCommand) -> Result<()> {
     let (endpoint, call) = match &command {
-        Clock::Show { endpoint } => (endpoint, routes::clock()),
-        Clock::Reset { endpoint } => (endpoint, routes::reset_clock()),
+        ClockCommand::Show { endpoint } => (endpoint, routes::clock()),
+        ClockCommand::Reset { endpoint } => (endpoint, routes::reset_clock()),
     };
-    let row = |clock: &settings::Clock| {
+    let row = |clock: &settings::GroupClockReport| {
         let ahead = clock.ahead_ms.map_or("?".to_owned(), |ahead| format!("{:.1} s", ahead as f64 / 1000.0));
         format!("{:<7}{:<27}{ahead}\n", clock.group, clock.time.as_deref().unwrap_or("no response"))
     };
     let heading = format!("{:<7}{:<27}AHEAD OF THE GATEWAY\n", "GROUP", "TIME");
-    let clocks = endpoint.show(call, |clocks| heading + &clocks.groups.iter().map(row).collect::<String>()).await?;
-    let missed = clocks.groups.iter().filter(|clock| clock.time.is_none()).count();
+    let clocks =
+        endpoint.call_and_print(call, |clocks| heading + &clocks.groups.iter().map(row).collect::<String>()).await?;
+    let unconfirmed = clocks.groups.iter().filter(|clock| clock.time.is_none()).count();
     ensure!(
-        missed == 0 || matches!(command, Clock::Show { .. }),
-        "{missed} of {} groups did not confirm the reset; see `cairn status`, and reset again",
+        unconfirmed == 0 || matches!(command, ClockCommand::Show { .. }),
+        "{unconfirmed} of {} groups did not confirm the reset; see `cairn status`, and reset again",
         clocks.groups.len()
     );
     Ok(())

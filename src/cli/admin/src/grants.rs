@@ -1,16 +1,16 @@
 //! `cairn grant`, `revoke` and `grants`: per-object access grants. Bucket owners can run them with their own keys.
 
 use anyhow::Result;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{errln, json::show, outln, terminal::printable};
-use cairn_gateway_admin_types::identities::{self, NewGrant, Right};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{errln, json::print_json_or_text, outln, terminal::escape_for_terminal};
+use cairn_gateway_admin_types::identities::{self, GrantRight, NewGrant};
 use cairn_gateway_admin_types::routes;
 use clap::Args;
 use futures::future::BoxFuture;
 use serde_json::json;
 
 #[derive(Debug, Args)]
-pub struct Grant {
+pub struct GrantArgs {
     /// User who receives the grant.
     #[arg(value_name = "USER")]
     pub user: String,
@@ -27,14 +27,14 @@ pub struct Grant {
     #[arg(value_name = "s3://BUCKET/KEY")]
     pub object: String,
     /// Time at which the grant expires (UTC).
-    #[arg(long, value_name = "YYYY-MM-DD[Thh:mm:ssZ]", value_parser = date)]
+    #[arg(long, value_name = "YYYY-MM-DD[Thh:mm:ssZ]", value_parser = parse_date_or_time)]
     pub until: Option<humantime::Timestamp>,
     #[command(flatten)]
-    pub endpoint: Endpoint,
+    pub endpoint: AdminEndpoint,
 }
 
 #[derive(Debug, Args)]
-pub struct Revoke {
+pub struct RevokeArgs {
     /// User name, or the user ID if the user has been removed.
     #[arg(value_name = "USER")]
     pub user: String,
@@ -42,11 +42,11 @@ pub struct Revoke {
     #[arg(value_name = "s3://BUCKET/KEY")]
     pub object: String,
     #[command(flatten)]
-    pub endpoint: Endpoint,
+    pub endpoint: AdminEndpoint,
 }
 
 #[derive(Debug, Args)]
-pub struct Grants {
+pub struct ListGrantsArgs {
     /// List only the grants on this bucket, or those that match this key.
     #[arg(value_name = "s3://BUCKET[/KEY]")]
     pub object: Option<String>,
@@ -54,11 +54,11 @@ pub struct Grants {
     #[arg(long, value_name = "USER")]
     pub user: Option<String>,
     #[command(flatten)]
-    pub endpoint: Endpoint,
+    pub endpoint: AdminEndpoint,
 }
 
 /// Parses a UTC timestamp. A date alone means midnight at the start of that day.
-fn date(text: &str) -> Result<humantime::Timestamp, humantime::TimestampError> {
+fn parse_date_or_time(text: &str) -> Result<humantime::Timestamp, humantime::TimestampError> {
     text.parse().or_else(|error| format!("{text}T00:00:00Z").parse().map_err(|_| error))
 }
 
@@ -67,19 +67,20 @@ fn date(text: &str) -> Result<humantime::Timestamp, humantime::TimestampError> {
 /// # Errors
 /// The user or bucket does not exist, the caller may not change the bucket's policy, or the request fails.
 #[inline(never)]
-pub fn grant(args: Grant) -> BoxFuture<'static, Result<()>> {
-    Box::pin(grant_unboxed(args))
+pub fn run_grant(args: GrantArgs) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_grant_unboxed(args))
 }
 
-async fn grant_unboxed(args: Grant) -> Result<()> {
-    let Grant { user, right, object, until, mut endpoint } = args;
-    let (bucket, key) = endpoint.locate_object(&object, true)?;
+async fn run_grant_unboxed(args: GrantArgs) -> Result<()> {
+    let GrantArgs { user, right, object, until, mut endpoint } = args;
+    let (bucket, key) = endpoint.resolve_object_argument(&object, true)?;
     let until = until.map(|at| humantime::format_rfc3339_seconds(at.into()).to_string());
-    let right = if right == "write" { Right::Write } else { Right::Read };
+    let right = if right == "write" { GrantRight::Write } else { GrantRight::Read };
     let call = routes::grant(bucket, &NewGrant { user: user.clone(), key: key.to_owned(), right, until });
-    let until =
-        |grant: &identities::Grant| grant.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();
-    endpoint.show(call, |grant| format!("{user} may {right} {object}{}.\n", until(grant))).await?;
+    let until = |grant: &identities::GrantDetails| {
+        grant.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default()
+    };
+    endpoint.call_and_print(call, |grant| format!("{user} may {right} {object}{}.\n", until(grant))).await?;
     if key.ends_with('/') || key.trim_end_matches('*').contains('*') {
         errln!(
             "Warning: only a final * is a wildcard, and all else is literal. For a folder's objects, grant FOLDER/*."
@@ -91,22 +92,25 @@ async fn grant_unboxed(args: Grant) -> Result<()> {
 /// Runs `cairn revoke`.
 ///
 /// # Errors
-/// The grant does not exist. Otherwise as for [`grant`].
+/// The grant does not exist. Otherwise as for [`run_grant`].
 #[inline(never)]
-pub fn revoke(args: Revoke) -> BoxFuture<'static, Result<()>> {
-    Box::pin(revoke_unboxed(args))
+pub fn run_revoke(args: RevokeArgs) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_revoke_unboxed(args))
 }
 
-async fn revoke_unboxed(args: Revoke) -> Result<()> {
-    let Revoke { user, object, mut endpoint } = args;
-    let (bucket, key) = endpoint.locate_object(&object, true)?;
-    endpoint.call(routes::revoke(bucket).with("key", key).with("user", &user)).await?;
-    show(&endpoint, &json!({ "revoked": object }), || outln!("Revoked."));
+async fn run_revoke_unboxed(args: RevokeArgs) -> Result<()> {
+    let RevokeArgs { user, object, mut endpoint } = args;
+    let (bucket, key) = endpoint.resolve_object_argument(&object, true)?;
+    endpoint.call(routes::revoke(bucket).with_query("key", key).with_query("user", &user)).await?;
+    print_json_or_text(&endpoint, &json!({ "revoked": object }), || outln!("Revoked."));
     // The caller may have the right to change grants without the right to list them.
-    if let Ok(left) = endpoint.call(routes::grants(bucket).with("key", key).with("user", &user)).await
-        && let Some(identities::Grant { right, key, .. }) = left.grants.first()
+    if let Ok(remaining) = endpoint.call(routes::grants(bucket).with_query("key", key).with_query("user", &user)).await
+        && let Some(identities::GrantDetails { right, key, .. }) = remaining.grants.first()
     {
-        errln!("Warning: {user} still has a grant to {right} s3://{bucket}/{}; see `cairn grants`.", printable(key));
+        errln!(
+            "Warning: {user} still has a grant to {right} s3://{bucket}/{}; see `cairn grants`.",
+            escape_for_terminal(key)
+        );
     }
     Ok(())
 }
@@ -116,28 +120,31 @@ async fn revoke_unboxed(args: Revoke) -> Result<()> {
 /// # Errors
 /// The user or bucket does not exist, the caller may not read the bucket's policy, or the request fails.
 #[inline(never)]
-pub fn list(args: Grants) -> BoxFuture<'static, Result<()>> {
+pub fn list(args: ListGrantsArgs) -> BoxFuture<'static, Result<()>> {
     Box::pin(list_unboxed(args))
 }
 
-async fn list_unboxed(args: Grants) -> Result<()> {
-    let Grants { object, user, mut endpoint } = args;
-    let named = object.as_deref().map(|object| endpoint.locate_object(object, false));
-    let (bucket, key) = named.transpose()?.unwrap_or_default();
+async fn list_unboxed(args: ListGrantsArgs) -> Result<()> {
+    let ListGrantsArgs { object, user, mut endpoint } = args;
+    let location = object.as_deref().map(|object| endpoint.resolve_object_argument(object, false));
+    let (bucket, key) = location.transpose()?.unwrap_or_default();
     let (mut grants, mut after) = (Vec::new(), None::<String>);
     loop {
-        let call =
-            if bucket.is_empty() { routes::all_grants().with_some("after", after) } else { routes::grants(bucket) };
-        let page = endpoint.call(call.with("key", key).with_some("user", user.as_ref())).await?;
+        let call = if bucket.is_empty() {
+            routes::all_grants().with_optional_query("after", after)
+        } else {
+            routes::grants(bucket)
+        };
+        let page = endpoint.call(call.with_query("key", key).with_optional_query("user", user.as_ref())).await?;
         grants.extend(page.grants);
         after = page.next;
         if after.is_none() {
             break;
         }
     }
-    show(&endpoint, &json!({ "grants": grants }), || {
+    print_json_or_text(&endpoint, &json!({ "grants": grants }), || {
         outln!("{:<34}{:<8}{:<26}OBJECTS", "USER", "RIGHT", "UNTIL");
-        for identities::Grant { bucket, key, right, until, user, user_id } in &grants {
+        for identities::GrantDetails { bucket, key, right, until, user, user_id } in &grants {
             let (user, until) = (user.as_ref().unwrap_or(user_id), until.as_deref().unwrap_or("-"));
             outln!("{user:<34}{right:<8}{until:<26}s3://{bucket}/{key}");
         }

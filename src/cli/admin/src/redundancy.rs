@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm, must_ask};
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::confirm::{confirm, needs_confirmation};
+use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::{errln, outln};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_admin_types::settings::{Change, Config};
+use cairn_gateway_admin_types::settings::{ClusterSettingsReport, LayoutChangeCost};
 use clap::Args;
 
 /// The settings that decide how data is protected.
@@ -14,7 +14,7 @@ pub(crate) const SETTINGS: [&str; 3] = ["failures", "placement", "redundancy"];
 
 /// Flags for a change of a setting that may move data.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct Confirmation {
+pub struct ConfigChangeFlags {
     /// Check a change of `failures`, `placement` or `redundancy` and show how much would move, without making it.
     #[arg(long)]
     pub dry_run: bool,
@@ -27,22 +27,27 @@ pub struct Confirmation {
 }
 
 /// Changes one of [`SETTINGS`], after printing the estimated cost. Returns the cluster's settings.
-pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<Config> {
+pub(crate) async fn set(
+    endpoint: &AdminEndpoint,
+    name: &str,
+    value: &str,
+    confirmation: ConfigChangeFlags,
+) -> Result<ClusterSettingsReport> {
     let current = endpoint.call(routes::config()).await?;
     ensure!(
         current.redundancy.is_some(),
         "the server's release has no setting {name}: upgrade every node and gateway, then run `cairn upgrade finish`"
     );
-    let call = || routes::set_config(name).with("value", value).flag("force", confirmation.force);
-    let preview = endpoint.call(call().flag("dry-run", true)).await?;
+    let call = || routes::set_config(name).with_query("value", value).with_flag("force", confirmation.force);
+    let preview = endpoint.call(call().with_flag("dry-run", true)).await?;
     let change = preview.change.as_ref().context("the server sent no estimate; nothing was changed")?;
     let report = |line: &str| if endpoint.json { errln!("{line}") } else { outln!("{line}") };
-    report(&describe(change, preview.placement.as_deref(), name, value));
+    report(&describe_estimate(change, preview.placement.as_deref(), name, value));
     if confirmation.dry_run {
         report("This was a dry run; nothing was changed.");
         return Ok(preview);
     }
-    if change.moves_data && must_ask(confirmation.yes) {
+    if change.moves_data && needs_confirmation(confirmation.yes) {
         confirm("")?;
     }
     let config = endpoint.call(call()).await?;
@@ -53,7 +58,7 @@ pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmati
 }
 
 /// Describes the change that a dry run has estimated.
-fn describe(change: &Change, placement: Option<&str>, name: &str, value: &str) -> String {
+fn describe_estimate(change: &LayoutChangeCost, placement: Option<&str>, name: &str, value: &str) -> String {
     if change.unchanged {
         return format!("The setting {name} is already {value}.");
     }
@@ -95,17 +100,17 @@ mod tests {
 
     #[test]
     fn an_estimate_warns_of_too_little_space_and_of_leaving_rendezvous_hashing() {
-        let shown = |placement: &str, free: u64| {
-            let change = Change {
+        let describe_for = |placement: &str, free: u64| {
+            let change = LayoutChangeCost {
                 moves_data: true,
                 moved_bytes: 300,
                 needed_free_bytes: 150,
                 free_bytes: Some(free),
-                ..Change::default()
+                ..LayoutChangeCost::default()
             };
-            describe(&change, Some(placement), "redundancy", "copies")
+            describe_estimate(&change, Some(placement), "redundancy", "copies")
         };
-        let (tight, ample) = (shown("rendezvous", 149), shown("ranges", 150));
+        let (tight, ample) = (describe_for("rendezvous", 149), describe_for("ranges", 150));
         assert!(ample.contains("300 B will move") && ample.contains("up to 150 B of free space"), "{ample}");
         for part in ["may fill up", "no way back"] {
             assert!(tight.contains(part) && !ample.contains(part), "{part}");

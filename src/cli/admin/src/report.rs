@@ -4,46 +4,48 @@ use std::io::IsTerminal;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::count;
-use cairn_gateway_admin_types::status::{Backup, Conversion, EventQueue, Health, RefusedNode, Space, Status};
+use cairn_cli_common::confirm::format_count;
+use cairn_gateway_admin_types::status::{
+    ConversionProgress, EventQueue, Health, HealthReport, RefusedNode, ReportedBackup, SpaceTotals,
+};
 use cairn_gateway_admin_types::usage::{SizeBound, SpaceHolder};
 use cairn_storage_base::types::{UnixMillis, now_ms};
 
 /// Width of a disk usage bar, in characters.
-const BAR: usize = 20;
+const USAGE_BAR_WIDTH: usize = 20;
 
 /// The last time that RFC 3339 can express.
 const MAX_TIME_MS: UnixMillis = 253_402_300_799_999;
 
-pub(crate) fn render(status: &Status) -> String {
-    let mut out = heading(status) + &last_backup(status.backup, now_ms());
-    out = out + &nodes(status) + "\n" + &disks(status) + "\n" + &groups(status);
-    out += &space(status.space);
+pub(crate) fn render_status(status: &HealthReport) -> String {
+    let mut out = render_heading(status) + &render_last_backup(status.backup, now_ms());
+    out = out + &render_nodes(status) + "\n" + &render_disks(status) + "\n" + &render_groups(status);
+    out += &render_space(status.space);
     if let Some(deleted) = status.deleted_buckets.filter(|deleted| deleted.buckets > 0) {
         let (buckets, size) = (deleted.buckets, ByteSize(deleted.bytes));
         out += &format!("Deleted buckets: {buckets}, holding {size}; see `cairn bucket deleted`\n");
     }
-    out += &space_holders(&status.space_holders);
-    out += &progress(status);
+    out += &render_space_holders(&status.space_holders);
+    out += &render_progress(status);
     for EventQueue { target, waiting, lost } in status.events.iter().filter(|queue| queue.waiting + queue.lost > 0) {
         out += &format!("\n{waiting} events are queued for {target}; {lost} were lost\n");
     }
     if !status.replication.is_empty() {
         out += "\n";
-        out.extend(status.replication.iter().map(crate::replication::status::render));
+        out.extend(status.replication.iter().map(crate::replication::status::render_queue));
     }
-    for RefusedNode { node, address, why } in &status.refused {
-        out += &format!("\nNode {node} at {address} is refused: {why}\n");
+    for RefusedNode { node, address, why: reason } in &status.refused {
+        out += &format!("\nNode {node} at {address} is refused: {reason}\n");
     }
-    let hints = hints(status);
-    if !hints.is_empty() {
+    let advice = collect_advice(status);
+    if !advice.is_empty() {
         out += "\nWhat to do next:\n";
-        out.extend(hints.iter().map(|hint| format!("- {hint}\n")));
+        out.extend(advice.iter().map(|hint| format!("- {hint}\n")));
     }
     out
 }
 
-fn heading(status: &Status) -> String {
+fn render_heading(status: &HealthReport) -> String {
     let color = match status.health {
         Health::Healthy => 32,
         Health::Degraded => 33,
@@ -60,43 +62,43 @@ fn heading(status: &Status) -> String {
     format!("Cluster {} is {health}; {protection}\nTolerance: {tolerance}\n", status.cluster)
 }
 
-fn last_backup(backup: Option<Backup>, now_ms: UnixMillis) -> String {
+fn render_last_backup(backup: Option<ReportedBackup>, now_ms: UnixMillis) -> String {
     let Some(backup) = backup else { return "Last backup: unknown\n".to_owned() };
     let last = backup.last_completed_ms.map_or("none".to_owned(), |time_ms| {
         let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS)));
         let age = now_ms.saturating_sub(time_ms) / 1000;
         let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
         let (seconds, unit) = units.into_iter().find(|(seconds, _)| age >= 2 * seconds).unwrap_or((1, "second"));
-        format!("{time} ({} ago)", count(age / seconds, unit))
+        format!("{time} ({} ago)", format_count(age / seconds, unit))
     });
     let partial = if backup.lost_chunks.is_some() { ", not counting a partial one" } else { "" };
     format!("Last backup: {last}{partial}{}\n", if backup.running { "; a backup is running" } else { "" })
 }
 
-fn figure(value: Option<impl ToString>) -> String {
+fn display_or_unknown(value: Option<impl ToString>) -> String {
     value.map_or("?".to_owned(), |value| value.to_string())
 }
 
-fn up(is_up: bool) -> &'static str {
+fn up_label(is_up: bool) -> &'static str {
     if is_up { "up" } else { "DOWN" }
 }
 
-pub(crate) fn nodes(status: &Status) -> String {
+pub(crate) fn render_nodes(status: &HealthReport) -> String {
     let mut out = format!("{:<18}{:<26}{:<16}{:<8}VERSION\n", "NODE", "ADDRESS", "RACK", "UP");
     for node in &status.nodes {
-        let version = figure(node.version.as_ref());
-        out += &format!("{:<18}{:<26}{:<16}{:<8}{version}\n", node.id, node.address, node.rack, up(node.up));
+        let version = display_or_unknown(node.version.as_ref());
+        out += &format!("{:<18}{:<26}{:<16}{:<8}{version}\n", node.id, node.address, node.rack, up_label(node.up));
     }
     out
 }
 
-pub(crate) fn disks(status: &Status) -> String {
+pub(crate) fn render_disks(status: &HealthReport) -> String {
     let mut out = format!("{:<34}{:<18}{:<10}{:<6}{:<30}{:<10}PATH\n", "DISK", "NODE", "STATE", "UP", "USED", "CHUNKS");
     for disk in &status.disks {
         let fill = disk.used.zip(disk.capacity.filter(|capacity| *capacity > 0)).map(|(used, capacity)| {
             let share = used as f64 / capacity as f64;
-            let cells = ((share * BAR as f64).round() as usize).min(BAR);
-            format!("[{}{}] {:>3.0}%", "#".repeat(cells), ".".repeat(BAR - cells), share * 100.0)
+            let cells = ((share * USAGE_BAR_WIDTH as f64).round() as usize).min(USAGE_BAR_WIDTH);
+            format!("[{}{}] {:>3.0}%", "#".repeat(cells), ".".repeat(USAGE_BAR_WIDTH - cells), share * 100.0)
         });
         let moving = disk.misplaced.filter(|count| *count > 0).map(|count| format!(" ({count} to move)"));
         let reason = disk.reason.as_ref().map(|reason| format!(" ({reason})"));
@@ -105,10 +107,10 @@ pub(crate) fn disks(status: &Status) -> String {
             disk.id,
             disk.node,
             disk.state.name(),
-            up(disk.up),
-            figure(fill),
-            figure(disk.chunks),
-            figure(disk.path.as_ref()),
+            up_label(disk.up),
+            display_or_unknown(fill),
+            display_or_unknown(disk.chunks),
+            display_or_unknown(disk.path.as_ref()),
             reason.unwrap_or_default(),
             moving.unwrap_or_default(),
         );
@@ -116,7 +118,7 @@ pub(crate) fn disks(status: &Status) -> String {
     out
 }
 
-fn groups(status: &Status) -> String {
+fn render_groups(status: &HealthReport) -> String {
     let mut out = "GROUP  LEADER ON DISK                     VOTERS  OBJECTS     STORED      TO REPAIR\n".to_owned();
     for group in &status.groups {
         out += &format!(
@@ -124,16 +126,16 @@ fn groups(status: &Status) -> String {
             group.group,
             group.leader.as_ref().map_or("none", |leader| &leader.disk),
             format!("{}{}", group.voters.len(), if group.changing { "*" } else { "" }),
-            figure(group.objects),
-            figure(group.object_bytes.map(ByteSize)),
-            figure(group.queued_repairs),
+            display_or_unknown(group.objects),
+            display_or_unknown(group.object_bytes.map(ByteSize)),
+            display_or_unknown(group.queued_repairs),
         );
     }
     out
 }
 
 /// Empty if the cluster has no objects, or a size is unknown.
-fn space(Space { logical_bytes, physical_bytes, unreduced_bytes }: Space) -> String {
+fn render_space(SpaceTotals { logical_bytes, physical_bytes, unreduced_bytes }: SpaceTotals) -> String {
     let [Some(logical @ 1..), Some(physical), Some(unreduced)] = [logical_bytes, physical_bytes, unreduced_bytes]
     else {
         return String::new();
@@ -145,7 +147,7 @@ fn space(Space { logical_bytes, physical_bytes, unreduced_bytes }: Space) -> Str
 }
 
 /// Empty for a gateway of an older release.
-fn space_holders(holders: &[SpaceHolder]) -> String {
+fn render_space_holders(holders: &[SpaceHolder]) -> String {
     let mut rows = String::new();
     let width = holders
         .iter()
@@ -164,18 +166,19 @@ fn space_holders(holders: &[SpaceHolder]) -> String {
     if rows.is_empty() { rows } else { format!("\n{:<width$}{:<21}TO FREE IT\n{rows}", "SPACE HELD BY", "SIZE") }
 }
 
-fn duration(seconds: u64) -> humantime::FormattedDuration {
+fn format_seconds(seconds: u64) -> humantime::FormattedDuration {
     humantime::format_duration(Duration::from_secs(seconds))
 }
 
-fn progress(status: &Status) -> String {
-    let Status { misplaced, settled_per_minute, rows, rows_filling, rows_leaving, .. } = status;
+fn render_progress(status: &HealthReport) -> String {
+    let HealthReport { misplaced, settled_per_minute, rows, rows_filling, rows_leaving, .. } = status;
     let (mut out, repairs) = (String::new(), status.repairs_left());
     if repairs + misplaced > 0 {
-        let left = status.seconds_left.map(|seconds| format!(", about {} left", duration(seconds))).unwrap_or_default();
-        out += &format!("\n{repairs} chunks to repair, {misplaced} to move; {settled_per_minute} a minute{left}\n");
+        let eta_note =
+            status.seconds_left.map(|seconds| format!(", about {} left", format_seconds(seconds))).unwrap_or_default();
+        out += &format!("\n{repairs} chunks to repair, {misplaced} to move; {settled_per_minute} a minute{eta_note}\n");
     }
-    if let Some(Conversion { to, retiring, pieces_left }) = &status.conversion {
+    if let Some(ConversionProgress { to, retiring, pieces_left }) = &status.conversion {
         let from = if retiring.is_empty() { "copies".to_owned() } else { retiring.join(" and ") };
         out += &format!("\nConverting from {from} to {to}: at least {pieces_left} copies and shards left\n");
     }
@@ -188,18 +191,18 @@ fn progress(status: &Status) -> String {
 }
 
 /// Returns the advice listed under "What to do next".
-fn hints(status: &Status) -> Vec<String> {
-    let mut hints: Vec<_> =
+fn collect_advice(status: &HealthReport) -> Vec<String> {
+    let mut advice: Vec<_> =
         status.problems.iter().map(|problem| format!("{}\n  {}", problem.cause, problem.action)).collect();
-    hints.extend(status.warnings.iter().chain(&status.tolerance.shortfall).cloned());
-    let Status { level, newest_level, .. } = status;
+    advice.extend(status.warnings.iter().chain(&status.tolerance.shortfall).cloned());
+    let HealthReport { level, newest_level, .. } = status;
     if level < newest_level {
-        hints.push(format!(
+        advice.push(format!(
             "the cluster is at level {level} of {newest_level}: once every node and gateway runs this release, run \
              `cairn upgrade finish`"
         ));
     }
-    hints
+    advice
 }
 
 #[cfg(test)]
@@ -210,15 +213,15 @@ mod tests {
 
     #[test]
     fn the_last_backup_is_a_time_none_or_unknown() {
-        let at = |time_ms| Some(Backup { last_completed_ms: Some(time_ms), ..Backup::default() });
-        let partial = Backup { running: true, last_completed_ms: None, lost_chunks: Some(1) };
+        let at = |time_ms| Some(ReportedBackup { last_completed_ms: Some(time_ms), ..ReportedBackup::default() });
+        let partial = ReportedBackup { running: true, last_completed_ms: None, lost_chunks: Some(1) };
         for (backup, text) in [
             (None, "unknown"),
             (Some(partial), "none, not counting a partial one; a backup is running"),
             (at(0), "1970-01-01T00:00:00Z (25 hours ago)"),
             (at(u64::MAX), "9999-12-31T23:59:59Z (0 seconds ago)"),
         ] {
-            assert_eq!(last_backup(backup, 90_000_000), format!("Last backup: {text}\n"));
+            assert_eq!(render_last_backup(backup, 90_000_000), format!("Last backup: {text}\n"));
         }
     }
 
@@ -235,7 +238,7 @@ mod tests {
             "problems": [{ "cause": "It is down.", "action": "Start it." }],
             "refused": [{ "node": 9, "address": "b:1", "why": "it is older" }], "groups": [],
         });
-        let shown = render(&serde_json::from_value(status).unwrap());
+        let text = render_status(&serde_json::from_value(status).unwrap());
         for part in [
             "erasure coding 4+2, and 3 copies of each short chunk\nTolerance: survives the loss of any 2 nodes\n",
             "DOWN",
@@ -247,7 +250,7 @@ mod tests {
             "- It is down.\n  Start it.\n",
             "Node 9 at b:1 is refused: it is older",
         ] {
-            assert!(shown.contains(part), "{part} is not in\n{shown}");
+            assert!(text.contains(part), "{part} is not in\n{text}");
         }
     }
 }

@@ -1,11 +1,13 @@
 //! `cairn bucket`: a bucket's rules for deduplication and compression. `history` has its commands on deleted buckets.
 
 use anyhow::{Result, ensure};
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::place;
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_admin_types::settings::{NewRules, StorageRules};
-use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, StorageRule};
+use cairn_gateway_admin_types::settings::{NewStorageRules, StorageRules};
+use cairn_storage_base::types::{
+    AverageChunkSize, BucketStorageRule, BucketStorageRules, Compression, DedupMode, StorageRule,
+};
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::BoxFuture;
 
@@ -13,11 +15,11 @@ pub use crate::cluster::STORAGE_RULE_SETTINGS as SETTINGS;
 use crate::history::deleted_buckets;
 
 #[derive(Debug, Subcommand)]
-pub enum Bucket {
+pub enum BucketCommand {
     /// Show a bucket's rules for deduplication and compression.
     Show {
         #[command(flatten)]
-        target: Target,
+        target: BucketTargetArgs,
     },
     /// Set the deduplication or compression of a bucket, or of some of its keys.
     ///
@@ -34,40 +36,40 @@ pub enum Bucket {
     #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
-        target: Target,
+        target: BucketTargetArgs,
         /// `fixed` shares equal data at equal offsets; `content` also shares data that has moved.
         #[arg(long, value_name = "MODE", group = "settings")]
-        dedup: Option<Dedup>,
+        dedup: Option<DedupMode>,
         /// Average chunk size with `--dedup content`: a power of two from 64KiB to 2MiB.
         #[arg(long, value_name = "SIZE", group = "settings")]
-        average_chunk: Option<AverageChunk>,
+        average_chunk: Option<AverageChunkSize>,
         /// `off` or `zstd`.
         #[arg(long, value_name = "CODEC", group = "settings")]
         compression: Option<Compression>,
         #[command(flatten)]
-        filter: Filter,
+        filter: RuleFilterArgs,
     },
     /// Remove the rule for a bucket, or for some of its keys. Stored objects do not change.
     Unset {
         #[command(flatten)]
-        target: Target,
+        target: BucketTargetArgs,
         #[command(flatten)]
-        filter: Filter,
+        filter: RuleFilterArgs,
     },
     #[command(flatten)]
-    Deleted(deleted_buckets::Command),
+    Deleted(deleted_buckets::DeletedBucketCommand),
 }
 
 #[derive(Debug, Args)]
-pub struct Target {
+pub struct BucketTargetArgs {
     /// Bucket name.
     bucket: String,
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
 #[derive(Debug, Args)]
-pub struct Filter {
+pub struct RuleFilterArgs {
     /// The rule is for keys that start with this text.
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
@@ -81,45 +83,55 @@ pub struct Filter {
 /// # Errors
 /// The rules would not be valid, the rule to remove does not exist, or the admin API request fails.
 #[inline(never)]
-pub fn run(command: Bucket) -> BoxFuture<'static, Result<()>> {
+pub fn run(command: BucketCommand) -> BoxFuture<'static, Result<()>> {
     Box::pin(run_unboxed(command))
 }
 
-async fn run_unboxed(command: Bucket) -> Result<()> {
+async fn run_unboxed(command: BucketCommand) -> Result<()> {
     let target = match command {
-        Bucket::Show { ref target } | Bucket::Set { ref target, .. } | Bucket::Unset { ref target, .. } => target,
-        Bucket::Deleted(command) => return deleted_buckets::run(command).await,
+        BucketCommand::Show { ref target }
+        | BucketCommand::Set { ref target, .. }
+        | BucketCommand::Unset { ref target, .. } => target,
+        BucketCommand::Deleted(command) => return deleted_buckets::run(command).await,
     };
     let (mut endpoint, mut name) = (target.endpoint.clone(), target.bucket.clone());
-    let has_path =
-        place::split(place::without_alias(&name).trim_end_matches('/')).is_ok_and(|(_, path)| !path.is_empty());
+    let has_path = place::split_bucket_and_path(place::strip_alias_prefix(&name).trim_end_matches('/'))
+        .is_ok_and(|(_, path)| !path.is_empty());
     ensure!(!has_path, "{name:?} is not a bucket name; to select some keys, use --prefix");
-    endpoint.locate_bucket(&mut name)?;
+    endpoint.resolve_bucket_argument(&mut name)?;
     let name = name.as_str();
     let mut call = routes::storage_rules(name);
-    if let Bucket::Set { filter, .. } | Bucket::Unset { filter, .. } = &command {
-        let rules = changed(endpoint.call(call).await?.rules.into(), filter, &command)?;
-        call = routes::set_storage_rules(name, &NewRules { rules });
+    if let BucketCommand::Set { filter, .. } | BucketCommand::Unset { filter, .. } = &command {
+        let rules = apply_rule_change(endpoint.call(call).await?.rules.into(), filter, &command)?;
+        call = routes::set_storage_rules(name, &NewStorageRules { rules });
     }
-    endpoint.show(call, render).await.map(drop)
+    endpoint.call_and_print(call, render_storage_rules).await.map(drop)
 }
 
 /// Returns the rules after `command`.
-fn changed(mut rules: Vec<BucketRule>, filter: &Filter, command: &Bucket) -> Result<BucketRules> {
+fn apply_rule_change(
+    mut rules: Vec<BucketStorageRule>,
+    filter: &RuleFilterArgs,
+    command: &BucketCommand,
+) -> Result<BucketStorageRules> {
     let [prefix, suffix] = [&filter.prefix, &filter.suffix].map(|text| text.clone().unwrap_or_default());
-    let empty = BucketRule { prefix, suffix, ..BucketRule::default() };
-    let old = rules.iter().position(|rule| rule.has_filter_of(&empty)).map(|at| rules.remove(at));
-    if let Bucket::Set { dedup, average_chunk, compression, .. } = command {
-        let old = old.unwrap_or(empty);
+    let blank_rule = BucketStorageRule { prefix, suffix, ..BucketStorageRule::default() };
+    let old = rules.iter().position(|rule| rule.has_same_filter(&blank_rule)).map(|at| rules.remove(at));
+    if let BucketCommand::Set { dedup, average_chunk, compression, .. } = command {
+        let old = old.unwrap_or(blank_rule);
         let (dedup, compression) = (dedup.or(old.dedup), compression.or(old.compression));
-        rules.push(BucketRule { dedup, average_chunk: average_chunk.or(old.average_chunk), compression, ..old });
+        rules.push(BucketStorageRule { dedup, average_chunk: average_chunk.or(old.average_chunk), compression, ..old });
     } else {
-        ensure!(old.is_some(), "the bucket has no rule for {}; see `cairn bucket show`", keys(&empty));
+        ensure!(
+            old.is_some(),
+            "the bucket has no rule for {}; see `cairn bucket show`",
+            describe_key_filter(&blank_rule)
+        );
     }
     Ok(rules.try_into()?)
 }
 
-fn keys(rule: &BucketRule) -> String {
+fn describe_key_filter(rule: &BucketStorageRule) -> String {
     match (rule.prefix.as_str(), rule.suffix.as_str()) {
         ("", "") => "all keys".to_owned(),
         (prefix, "") => format!("prefix {prefix:?}"),
@@ -128,16 +140,17 @@ fn keys(rule: &BucketRule) -> String {
     }
 }
 
-fn render(StorageRules { rules, default, encrypted, .. }: &StorageRules) -> String {
-    fn cell(value: Option<impl ToString>) -> String {
+fn render_storage_rules(StorageRules { rules, default, encrypted, .. }: &StorageRules) -> String {
+    fn display_or_dash(value: Option<impl ToString>) -> String {
         value.map_or("-".to_owned(), |value| value.to_string())
     }
     let StorageRule { dedup, average_chunk, compression } = default;
     let mut out = "DEDUP    AVERAGE CHUNK  COMPRESSION  FOR\n".to_owned();
     out += &format!("{dedup:<9}{average_chunk:<15}{compression:<13}the cluster's default\n");
     for rule in rules.rules() {
-        let (dedup, average_chunk, compression) = (cell(rule.dedup), cell(rule.average_chunk), cell(rule.compression));
-        out += &format!("{dedup:<9}{average_chunk:<15}{compression:<13}{}\n", keys(rule));
+        let (dedup, average_chunk, compression) =
+            (display_or_dash(rule.dedup), display_or_dash(rule.average_chunk), display_or_dash(rule.compression));
+        out += &format!("{dedup:<9}{average_chunk:<15}{compression:<13}{}\n", describe_key_filter(rule));
     }
     out += "\nThe last matching row decides each setting, for new writes only.\n";
     out += "Encrypted objects are neither deduplicated nor compressed.\n";

@@ -1,17 +1,17 @@
 //! `cairn upgrade`: shows the cluster level, and raises it once every process runs the new release.
 
 use anyhow::Result;
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_admin_types::{routes, settings};
 use clap::Subcommand;
 use futures::future::BoxFuture;
 
 #[derive(Debug, Subcommand)]
-pub enum Upgrade {
+pub enum UpgradeCommand {
     /// Show the cluster level, the level that each node supports, and what blocks `finish`.
-    Status(Endpoint),
+    Status(AdminEndpoint),
     /// Raise the cluster to the newest level. Older releases cannot be used afterwards.
-    Finish(Endpoint),
+    Finish(AdminEndpoint),
 }
 
 /// Runs `cairn upgrade ...`.
@@ -19,18 +19,24 @@ pub enum Upgrade {
 /// # Errors
 /// The endpoint does not respond, or something blocks `finish`.
 #[inline(never)]
-pub fn run(command: Upgrade) -> BoxFuture<'static, Result<()>> {
+pub fn run(command: UpgradeCommand) -> BoxFuture<'static, Result<()>> {
     Box::pin(run_unboxed(command))
 }
 
-async fn run_unboxed(command: Upgrade) -> Result<()> {
+async fn run_unboxed(command: UpgradeCommand) -> Result<()> {
     match command {
-        Upgrade::Status(endpoint) => endpoint.show(routes::upgrade(), render).await.map(drop),
-        Upgrade::Finish(endpoint) => endpoint.show(routes::finish_upgrade(), render).await.map(drop),
+        UpgradeCommand::Status(endpoint) => {
+            endpoint.call_and_print(routes::upgrade(), render_upgrade_status).await.map(drop)
+        }
+        UpgradeCommand::Finish(endpoint) => {
+            endpoint.call_and_print(routes::finish_upgrade(), render_upgrade_status).await.map(drop)
+        }
     }
 }
 
-fn render(settings::Upgrade { level, newest_level: newest, nodes, blockers }: &settings::Upgrade) -> String {
+fn render_upgrade_status(
+    settings::UpgradeReport { level, newest_level: newest, nodes, blockers }: &settings::UpgradeReport,
+) -> String {
     let mut out = format!("Cluster level {level}; this release supports up to level {newest}.\n\n");
     out += &format!("{:<18}{:<26}{:<10}REQUIRES\n", "NODE", "ADDRESS", "SUPPORTS");
     for node in nodes {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::period;
 use cairn_storage_api::seal::Keyring;
 use clap::builder::BoolishValueParser;
@@ -13,30 +13,30 @@ use crate::repository::RepositoryOptions;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub struct Backup {
+pub struct BackupArgs {
     #[command(subcommand)]
-    pub(crate) action: Option<Action>,
+    pub(crate) action: Option<BackupSubcommand>,
     #[command(flatten)]
-    pub(crate) create: Create,
+    pub(crate) create: CreateBackupArgs,
 }
 
-impl Backup {
+impl BackupArgs {
     /// Returns the destination as it was typed, if the command creates a backup.
     pub fn destination(&self) -> Option<&str> {
         self.create.location.as_deref()
     }
 
     /// Returns the master keys that the caller must load before [`run`](crate::run), if the subcommand takes any.
-    pub fn master_keys(&mut self) -> Option<&mut MasterKeys> {
+    pub fn master_keys(&mut self) -> Option<&mut BackupMasterKeyArgs> {
         match &mut self.action {
-            Some(Action::Verify(verify)) => Some(&mut verify.master_keys),
+            Some(BackupSubcommand::Verify(verify)) => Some(&mut verify.master_keys),
             _ => None,
         }
     }
 }
 
 #[derive(Debug, Args)]
-pub struct MasterKeys {
+pub struct BackupMasterKeyArgs {
     /// Check that this file has the master keys that a restore needs. CAIRN_MASTER_KEY works too.
     #[arg(long, env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE")]
     pub master_key_file: Option<PathBuf>,
@@ -49,16 +49,16 @@ pub struct MasterKeys {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Action {
+pub(crate) enum BackupSubcommand {
     /// List the backups in a destination, oldest first.
-    List(Destination),
+    List(BackupDestinationArgs),
     /// List the buckets or objects in one backup. Needs no cluster.
-    Ls(Ls),
+    Ls(BackupLsArgs),
     /// Check that backups are complete. Exits with status 1 if anything is missing or damaged.
     ///
     /// Needs no cluster, and works on read-only media. Prints the master keys and SSE-KMS keys that each backup needs,
     /// but can check only the master keys.
-    Verify(Verify),
+    Verify(VerifyBackupArgs),
     /// Delete backups, and the data that no remaining backup needs.
     ///
     /// Also deletes the data of interrupted backups, and without options only that. A damaged backup does not count as
@@ -67,11 +67,11 @@ pub(crate) enum Action {
     ///
     /// A prune does not run together with a backup, a verification or a restore: the later command fails. The lock of a
     /// killed command is removed by the next command on the same machine, or expires after ten minutes.
-    Prune(Prune),
+    Prune(PruneArgs),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Create {
+pub(crate) struct CreateBackupArgs {
     /// Where to store the backup: a directory, ALIAS/BUCKET/PREFIX, or s3://BUCKET/PREFIX with --s3-endpoint.
     ///
     /// It must be empty or absent the first time, and cannot be a bucket of the same cluster. Lists of chunks are
@@ -95,11 +95,11 @@ pub(crate) struct Create {
     #[arg(long, env = "CAIRN_BACKUP_INIT", value_parser = BoolishValueParser::new())]
     pub init: bool,
     #[command(flatten)]
-    pub endpoint: Endpoint,
+    pub endpoint: AdminEndpoint,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Destination {
+pub(crate) struct BackupDestinationArgs {
     /// Where the backups are stored: a directory, ALIAS/BUCKET/PREFIX, or s3://BUCKET/PREFIX with --s3-endpoint.
     #[arg(value_name = "DEST")]
     pub location: String,
@@ -111,9 +111,9 @@ pub(crate) struct Destination {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Ls {
+pub(crate) struct BackupLsArgs {
     #[command(flatten)]
-    pub destination: Destination,
+    pub destination: BackupDestinationArgs,
     /// The bucket, folder or key to list [default: the buckets]
     #[arg(value_name = "BUCKET[/PATH]")]
     pub path: Option<String>,
@@ -135,9 +135,9 @@ pub(crate) struct Ls {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Verify {
+pub(crate) struct VerifyBackupArgs {
     #[command(flatten)]
-    pub destination: Destination,
+    pub destination: BackupDestinationArgs,
     /// Check only this backup [default: all]
     #[arg(long, value_name = "NAME")]
     pub backup: Option<String>,
@@ -145,13 +145,13 @@ pub(crate) struct Verify {
     #[arg(long)]
     pub read_data: bool,
     #[command(flatten)]
-    pub master_keys: MasterKeys,
+    pub master_keys: BackupMasterKeyArgs,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Prune {
+pub(crate) struct PruneArgs {
     #[command(flatten)]
-    pub destination: Destination,
+    pub destination: BackupDestinationArgs,
     /// Keep the newest COUNT complete backups of each cluster, and delete those that no option keeps.
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
     pub keep_last: Option<u32>,

@@ -6,14 +6,14 @@
 use anyhow::{Context, Result, bail};
 use bytesize::ByteSize;
 use cairn_cli_common::{confirm, errln};
-use cairn_storage_meta::archive::has_objects;
+use cairn_storage_meta::archive::frame_has_objects;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use crate::repository::{Fault, Index, PARALLEL_REQUESTS, Repository};
+use crate::repository::{BackupIndex, PARALLEL_REQUESTS, Repository, RepositoryFault};
 
 /// The newest backup of one cluster.
-struct Candidate {
-    index: Index,
+struct BackupCandidate {
+    index: BackupIndex,
     /// `None` if damaged metadata hides the answer.
     is_empty: Option<bool>,
 }
@@ -24,8 +24,8 @@ struct Candidate {
 /// # Errors
 /// There is no such backup, or the user chose none. Without a user: the newest backup has no objects, and that of
 /// another cluster may have some.
-pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_interactive: bool) -> Result<Index> {
-    let selected = repository.select(name).await?;
+pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_interactive: bool) -> Result<BackupIndex> {
+    let selected = repository.read_index_or_newest(name).await?;
     if name.is_some() {
         return Ok(selected);
     }
@@ -35,17 +35,17 @@ pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_inter
     }
     let mut candidates = Vec::new();
     for index in indexes {
-        let is_empty = match is_empty(repository, &index).await {
-            Err(error) if error.is::<Fault>() => None,
+        let is_empty = match has_no_objects(repository, &index).await {
+            Err(error) if error.is::<RepositoryFault>() => None,
             result => Some(result?),
         };
-        candidates.push(Candidate { index, is_empty });
+        candidates.push(BackupCandidate { index, is_empty });
     }
-    print(repository, &candidates);
+    print_candidates(repository, &candidates);
     if is_interactive {
-        return ask(candidates).await;
+        return prompt_for_backup(candidates).await;
     }
-    if let Some(Candidate { index, .. }) = candidates.iter().find(|candidate| candidate.is_empty != Some(true))
+    if let Some(BackupCandidate { index, .. }) = candidates.iter().find(|candidate| candidate.is_empty != Some(true))
         && index.name != selected.name
     {
         bail!(
@@ -61,30 +61,30 @@ pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_inter
 }
 
 /// Returns one backup for each cluster, newest first. An unreadable older index does not prevent a restore.
-async fn newest_of_each_cluster(repository: &Repository, newest: &Index) -> Result<Vec<Index>> {
-    let older = repository.names().await?.into_iter().rev().filter(|name| *name < newest.name);
-    let reads = stream::iter(older).map(|name| async move { repository.index(&name).await });
-    let (mut reads, mut found) = (reads.buffered(PARALLEL_REQUESTS), vec![newest.clone()]);
-    while let Some(read) = reads.next().await {
-        match read {
-            Ok(index) if found.iter().all(|newer| newer.cluster != index.cluster) => found.push(index),
+async fn newest_of_each_cluster(repository: &Repository, newest: &BackupIndex) -> Result<Vec<BackupIndex>> {
+    let older = repository.list_backup_names().await?.into_iter().rev().filter(|name| *name < newest.name);
+    let reads = stream::iter(older).map(|name| async move { repository.read_index(&name).await });
+    let (mut reads, mut indexes) = (reads.buffered(PARALLEL_REQUESTS), vec![newest.clone()]);
+    while let Some(result) = reads.next().await {
+        match result {
+            Ok(index) if indexes.iter().all(|newer| newer.cluster != index.cluster) => indexes.push(index),
             Ok(_) => {}
             Err(error) => errln!("warning: ignoring an older backup, which may be of another cluster: {error:#}"),
         }
     }
-    Ok(found)
+    Ok(indexes)
 }
 
 /// Returns whether a backup has no objects. Buckets and users do not count, because a new server's configuration may
 /// create them. Small objects have no chunks, so the metadata is read up to the first object.
-async fn is_empty(repository: &Repository, index: &Index) -> Result<bool> {
+async fn has_no_objects(repository: &Repository, index: &BackupIndex) -> Result<bool> {
     if index.chunks > 0 {
         return Ok(false);
     }
     for group in &index.groups {
-        let mut frames = repository.frames(index, group.group);
+        let mut frames = repository.stream_frames(index, group.group);
         while let Some(frame) = frames.try_next().await? {
-            if has_objects(&frame)? {
+            if frame_has_objects(&frame)? {
                 return Ok(false);
             }
         }
@@ -92,13 +92,13 @@ async fn is_empty(repository: &Repository, index: &Index) -> Result<bool> {
     Ok(true)
 }
 
-fn print(repository: &Repository, candidates: &[Candidate]) {
+fn print_candidates(repository: &Repository, candidates: &[BackupCandidate]) {
     let row = |[number, name, time, cluster, contents]: [&str; 5]| {
         errln!("{number:>3}  {name:<25}{time:<22}{cluster:<34}{contents}");
     };
     errln!("{repository} holds backups of {} clusters. The newest of each:", candidates.len());
     row(["", "NAME", "MOMENT", "CLUSTER", "CONTENTS"]);
-    for (number, Candidate { index, is_empty }) in (1_usize..).zip(candidates) {
+    for (number, BackupCandidate { index, is_empty }) in (1_usize..).zip(candidates) {
         let size = ByteSize(index.chunk_bytes.saturating_add(index.metadata_bytes()));
         let contents = match is_empty {
             Some(true) => "no objects".to_owned(),
@@ -106,17 +106,17 @@ fn print(repository: &Repository, candidates: &[Candidate]) {
             Some(false) => size.to_string(),
             None => format!("{size}, damaged"),
         };
-        row([&number.to_string(), &index.name, &index.time(), &index.cluster, &contents]);
+        row([&number.to_string(), &index.name, &index.formatted_time(), &index.cluster, &contents]);
     }
 }
 
-async fn ask(candidates: Vec<Candidate>) -> Result<Index> {
+async fn prompt_for_backup(candidates: Vec<BackupCandidate>) -> Result<BackupIndex> {
     let prompt = format!("Which backup? Type a number from 1 to {}: ", candidates.len());
     let (sender, receiver) = tokio::sync::oneshot::channel();
     // The caller goes on renewing its lock. With `spawn_blocking`, a shutdown would wait for the reply.
-    std::thread::Builder::new().spawn(move || drop(sender.send(confirm::ask(&prompt))))?;
+    std::thread::Builder::new().spawn(move || drop(sender.send(confirm::prompt_line(&prompt))))?;
     let reply = receiver.await?.context("failed to read the reply; nothing was changed")?;
     let position = reply.trim().parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-    let chosen = position.and_then(|position| candidates.into_iter().nth(position));
-    Ok(chosen.context("no backup was chosen, and nothing was changed; type its number, or pass `--backup NAME`")?.index)
+    let choice = position.and_then(|position| candidates.into_iter().nth(position));
+    Ok(choice.context("no backup was chosen, and nothing was changed; type its number, or pass `--backup NAME`")?.index)
 }

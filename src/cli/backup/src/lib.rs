@@ -13,7 +13,7 @@ mod retention;
 mod sort;
 pub mod task;
 
-pub use self::arguments::{Backup, MasterKeys};
+pub use self::arguments::{BackupArgs, BackupMasterKeyArgs};
 pub use self::choice::choose_backup;
 pub use self::command::run;
 pub use self::place::check_output_directory;

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::alias;
-use cairn_cli_common::confirm::quoted;
+use cairn_cli_common::confirm::shell_quote;
 use cairn_cli_common::place::looks_remote;
 
 /// Words that are more likely meant as a subcommand than as a directory. The real ones are included, because they are
@@ -19,7 +19,7 @@ const COMMAND_WORDS: &str = "abort add all cancel cat check clean cleanup config
 
 /// The location of a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place<'a> {
+pub(crate) enum RepositoryAddress<'a> {
     Directory(&'a str),
     /// `BUCKET` or `BUCKET/PREFIX`.
     Bucket(&'a str),
@@ -27,7 +27,7 @@ pub(crate) enum Place<'a> {
     Alias(&'a str, &'a str),
 }
 
-impl<'a> Place<'a> {
+impl<'a> RepositoryAddress<'a> {
     pub fn parse(text: &'a str, s3_endpoint: Option<&str>) -> Result<Self> {
         if let Some(bucket) = text.strip_prefix("s3://") {
             return Ok(Self::Bucket(bucket));
@@ -37,11 +37,11 @@ impl<'a> Place<'a> {
             !is_url && !text.is_empty(),
             "the location of backups must be a directory, ALIAS/BUCKET, or s3://BUCKET/PREFIX with `--s3-endpoint URL`"
         );
-        let (local, exists) = (explicit(text), Path::new(text).exists());
+        let (local, exists) = (quote_as_relative_path(text), Path::new(text).exists());
         let has_endpoint = s3_endpoint.is_some_and(|url| !url.is_empty());
-        let (first, rest) = split(text);
-        let unknown = || format!("cannot check whether {first} is an alias; write {local} for a directory");
-        if is_alias(first).or_else(|error| if exists { Ok(false) } else { Err(error) }).with_context(unknown)? {
+        let (first, rest) = split_first_segment(text);
+        let error_context = || format!("cannot check whether {first} is an alias; write {local} for a directory");
+        if is_alias(first).or_else(|error| if exists { Ok(false) } else { Err(error) }).with_context(error_context)? {
             ensure!(!rest.is_empty(), "{first} is an alias: write {first}/BUCKET, or {local} for a directory");
             ensure!(
                 !exists,
@@ -62,14 +62,14 @@ impl<'a> Place<'a> {
     }
 
     /// Returns an explanation if this may be `ALIAS/BUCKET` with a typo, or with the alias of another user.
-    pub fn unknown_alias(self) -> Option<String> {
+    pub fn unknown_alias_warning(self) -> Option<String> {
         let Self::Directory(path) = self else { return None };
-        let (first, rest) = split(path);
+        let (first, rest) = split_first_segment(path);
         let is_unknown = !(first.is_empty() || rest.is_empty() || Path::new(first).exists());
         is_unknown.then(|| {
             format!(
                 "this user has no alias {first}, so {path} is a new path on this machine. If that is intended, write {}",
-                explicit(path)
+                quote_as_relative_path(path)
             )
         })
     }
@@ -85,12 +85,12 @@ impl<'a> Place<'a> {
              --help` lists the subcommands, which go before any option"
         } else if path == "-" {
             "is read as a path, because a repository cannot be a stream"
-        } else if split(path).0 == "~" {
+        } else if split_first_segment(path).0 == "~" {
             "is not in the home directory, because no shell expanded the `~`"
         } else {
             return None;
         };
-        Some(format!("{path} {problem}. For a directory of that name, write {}", explicit(path)))
+        Some(format!("{path} {problem}. For a directory of that name, write {}", quote_as_relative_path(path)))
     }
 }
 
@@ -101,12 +101,13 @@ impl<'a> Place<'a> {
 pub fn check_output_directory(path: &Path) -> Result<()> {
     let text = path.to_string_lossy();
     // An unreadable file of aliases must not prevent a restore.
-    let has_alias = || !split(&text).1.is_empty() && is_alias(split(&text).0).unwrap_or(false);
+    let has_alias =
+        || !split_first_segment(&text).1.is_empty() && is_alias(split_first_segment(&text).0).unwrap_or(false);
     ensure!(
         path.exists() || !(is_remote(&text) || has_alias()),
         "{text} looks like a remote location, but must be a directory on this machine. For a directory of that name, \
          write {}",
-        explicit(&text)
+        quote_as_relative_path(&text)
     );
     Ok(())
 }
@@ -116,13 +117,13 @@ fn is_remote(path: &str) -> bool {
 }
 
 /// Splits off the first segment.
-fn split(path: &str) -> (&str, &str) {
+fn split_first_segment(path: &str) -> (&str, &str) {
     path.split_once('/').unwrap_or((path, ""))
 }
 
 /// Returns the unambiguous form of a relative path, quoted for a shell.
-fn explicit(path: &str) -> String {
-    quoted(&format!("./{path}"))
+fn quote_as_relative_path(path: &str) -> String {
+    shell_quote(&format!("./{path}"))
 }
 
 fn is_alias(name: &str) -> Result<bool> {
@@ -136,11 +137,14 @@ mod tests {
     #[test]
     fn remote_paths_and_commands_are_likely_mistakes() {
         for path in ["nas:/backup", "me@nas:backup", "offsite:", r"\\nas\backup", "Status", "now", "-", "~/backup"] {
-            assert!(Place::Directory(path).likely_mistake().unwrap().ends_with(&explicit(path)), "{path}");
+            assert!(
+                RepositoryAddress::Directory(path).likely_mistake().unwrap().ends_with(&quote_as_relative_path(path)),
+                "{path}"
+            );
         }
         for path in ["./nas:/backup", "/mnt/a:b", "daily/10:00", "./status", "status/", "backups", "."] {
-            assert_eq!(Place::Directory(path).likely_mistake(), None);
+            assert_eq!(RepositoryAddress::Directory(path).likely_mistake(), None);
         }
-        assert_eq!(Place::Bucket("status").likely_mistake(), None);
+        assert_eq!(RepositoryAddress::Bucket("status").likely_mistake(), None);
     }
 }

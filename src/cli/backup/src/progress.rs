@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 const LINE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The progress of one phase of a command, in bytes. The bar disappears when this is dropped.
-pub struct Progress {
+pub struct ByteProgress {
     bar: ProgressBar,
     last_line: Mutex<Instant>,
 }
 
-impl Progress {
+impl ByteProgress {
     pub fn new(phase: &'static str, total_bytes: Option<u64>) -> Self {
         let (bar, template) = match total_bytes {
             Some(total) => {
@@ -29,7 +29,7 @@ impl Progress {
         Self { bar: bar.with_message(phase).with_finish(ProgressFinish::AndClear), last_line: Instant::now().into() }
     }
 
-    pub fn add(&self, bytes: u64) {
+    pub fn add_bytes(&self, bytes: u64) {
         self.bar.inc(bytes);
         let mut last_line = self.last_line.lock();
         if self.bar.is_hidden() && last_line.elapsed() >= LINE_INTERVAL {

@@ -9,37 +9,37 @@ use std::os::unix::fs::FileExt;
 use anyhow::{Context, Result};
 
 /// Records that are held in memory before they are written to a temporary file as one sorted run.
-const RUN_LEN: usize = 1 << 16;
+const RECORDS_PER_RUN: usize = 1 << 16;
 
 /// Runs of one level that are merged into a run of the next. Bounds the number of open files.
-const FAN_IN: usize = 64;
+const MERGE_FAN_IN: usize = 64;
 
 /// Collects records, and returns them in byte order without repeats.
-pub(crate) struct Sorter<const N: usize> {
+pub(crate) struct ExternalSorter<const N: usize> {
     run_len: usize,
-    memory: Vec<[u8; N]>,
+    buffer: Vec<[u8; N]>,
     /// In order of falling level.
-    runs: Vec<Run>,
+    runs: Vec<SortedRun>,
 }
 
-struct Run {
+struct SortedRun {
     file: File,
     records: u64,
     level: u32,
 }
 
-impl<const N: usize> Default for Sorter<N> {
+impl<const N: usize> Default for ExternalSorter<N> {
     fn default() -> Self {
-        Self { run_len: RUN_LEN, memory: Vec::new(), runs: Vec::new() }
+        Self { run_len: RECORDS_PER_RUN, buffer: Vec::new(), runs: Vec::new() }
     }
 }
 
-impl<const N: usize> Sorter<N> {
+impl<const N: usize> ExternalSorter<N> {
     /// Adds the record that consists of `fields`, whose lengths add up to `N`.
     pub fn push(&mut self, fields: &[&[u8]]) -> Result<()> {
         let record = fields.concat().try_into().ok().context("a record to sort has the wrong length")?;
-        self.memory.push(record);
-        if self.memory.len() < self.run_len {
+        self.buffer.push(record);
+        if self.buffer.len() < self.run_len {
             return Ok(());
         }
         self.spill().with_context(|| {
@@ -48,27 +48,27 @@ impl<const N: usize> Sorter<N> {
     }
 
     fn spill(&mut self) -> Result<()> {
-        self.memory.sort_unstable();
-        self.runs.push(Run::write(self.memory.drain(..).map(Ok), 0)?);
-        while let Some(first) = self.runs.len().checked_sub(FAN_IN)
+        self.buffer.sort_unstable();
+        self.runs.push(SortedRun::write(self.buffer.drain(..).map(Ok), 0)?);
+        while let Some(first) = self.runs.len().checked_sub(MERGE_FAN_IN)
             && let Some([oldest, .., newest]) = self.runs.get(first..)
             && oldest.level == newest.level
         {
             let level = oldest.level + 1;
             let merged = self.runs.split_off(first);
-            self.runs.push(Run::write(Merge::<N>::new(&[], &merged)?, level)?);
+            self.runs.push(SortedRun::write(MergedRecords::<N>::new(&[], &merged)?, level)?);
         }
         Ok(())
     }
 
     /// Returns all records added so far. May be called more than once.
-    pub fn sorted(&mut self) -> Result<Merge<'_, N>> {
-        self.memory.sort_unstable();
-        Merge::new(&self.memory, &self.runs)
+    pub fn iter_sorted(&mut self) -> Result<MergedRecords<'_, N>> {
+        self.buffer.sort_unstable();
+        MergedRecords::new(&self.buffer, &self.runs)
     }
 }
 
-impl Run {
+impl SortedRun {
     fn write<const N: usize>(sorted: impl Iterator<Item = Result<[u8; N]>>, level: u32) -> Result<Self> {
         let (mut file, mut records) = (BufWriter::new(tempfile::tempfile()?), 0);
         for record in sorted {
@@ -78,8 +78,8 @@ impl Run {
         Ok(Self { file: file.into_inner().map_err(io::IntoInnerError::into_error)?, records, level })
     }
 
-    fn read<const N: usize>(&self) -> Source<'_, N> {
-        let mut reader = BufReader::new(ReadAt { file: &self.file, offset: 0 });
+    fn read<const N: usize>(&self) -> RecordSource<'_, N> {
+        let mut reader = BufReader::new(PositionalReader { file: &self.file, offset: 0 });
         Box::new((0..self.records).map(move |_| {
             let mut record = [0; N];
             reader.read_exact(&mut record).context("cannot read a temporary file")?;
@@ -89,12 +89,12 @@ impl Run {
 }
 
 /// Reads a file without moving its cursor.
-struct ReadAt<'a> {
+struct PositionalReader<'a> {
     file: &'a File,
     offset: u64,
 }
 
-impl Read for ReadAt<'_> {
+impl Read for PositionalReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.file.read_at(buffer, self.offset)?;
         self.offset += len as u64;
@@ -102,18 +102,18 @@ impl Read for ReadAt<'_> {
     }
 }
 
-type Source<'a, const N: usize> = Box<dyn Iterator<Item = Result<[u8; N]>> + Send + 'a>;
+type RecordSource<'a, const N: usize> = Box<dyn Iterator<Item = Result<[u8; N]>> + Send + 'a>;
 
-/// The records of a [`Sorter`], in order.
-pub(crate) struct Merge<'a, const N: usize> {
-    sources: Vec<Source<'a, N>>,
+/// The records of a [`ExternalSorter`], in order.
+pub(crate) struct MergedRecords<'a, const N: usize> {
+    sources: Vec<RecordSource<'a, N>>,
     /// The next record of each source, with the index of that source.
     heads: BinaryHeap<Reverse<([u8; N], usize)>>,
 }
 
-impl<'a, const N: usize> Merge<'a, N> {
-    fn new(memory: &'a [[u8; N]], runs: &'a [Run]) -> Result<Self> {
-        let mut sources: Vec<Source<'a, N>> = runs.iter().map(Run::read).collect();
+impl<'a, const N: usize> MergedRecords<'a, N> {
+    fn new(memory: &'a [[u8; N]], runs: &'a [SortedRun]) -> Result<Self> {
+        let mut sources: Vec<RecordSource<'a, N>> = runs.iter().map(SortedRun::read).collect();
         sources.push(Box::new(memory.iter().copied().map(Ok)));
         let mut merge = Self { sources, heads: BinaryHeap::new() };
         (0..merge.sources.len()).try_for_each(|source| merge.advance(source))?;
@@ -146,7 +146,7 @@ impl<'a, const N: usize> Merge<'a, N> {
     }
 }
 
-impl<const N: usize> Iterator for Merge<'_, N> {
+impl<const N: usize> Iterator for MergedRecords<'_, N> {
     type Item = Result<[u8; N]>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -155,7 +155,7 @@ impl<const N: usize> Iterator for Merge<'_, N> {
 }
 
 /// Takes a field from the start of a record.
-pub(crate) fn field<const LEN: usize>(record: &mut &[u8]) -> Result<[u8; LEN]> {
+pub(crate) fn take_field<const LEN: usize>(record: &mut &[u8]) -> Result<[u8; LEN]> {
     let (field, rest) = record.split_first_chunk().context("a record is too short")?;
     *record = rest;
     Ok(*field)
@@ -174,15 +174,16 @@ mod tests {
     fn records_come_back_as_from_a_sorted_set_with_few_open_files() {
         for (seed, count) in [0, 1, 2, 3, 127, 128, 129, 1000, 8300].into_iter().enumerate() {
             let mut random = StdRng::seed_from_u64(seed as u64);
-            let (mut sorter, mut model) = (Sorter::<2> { run_len: 2, ..Sorter::default() }, BTreeSet::new());
+            let (mut sorter, mut model) =
+                (ExternalSorter::<2> { run_len: 2, ..ExternalSorter::default() }, BTreeSet::new());
             for _ in 0..count {
                 let record = random.random_range(0..5000u16).to_be_bytes();
                 sorter.push(&[&record]).unwrap();
                 model.insert(record);
-                assert!(sorter.memory.len() < 2 && sorter.runs.len() < 3 * FAN_IN);
+                assert!(sorter.buffer.len() < 2 && sorter.runs.len() < 3 * MERGE_FAN_IN);
             }
             for _ in 0..2 {
-                let sorted: Vec<_> = sorter.sorted().unwrap().map(Result::unwrap).collect();
+                let sorted: Vec<_> = sorter.iter_sorted().unwrap().map(Result::unwrap).collect();
                 assert!(sorted.iter().eq(&model), "{count} records");
             }
         }
@@ -190,10 +191,10 @@ mod tests {
 
     #[test]
     fn advancing_finds_a_prefix_and_never_passes_a_later_record() {
-        let mut sorter = Sorter::<2>::default();
+        let mut sorter = ExternalSorter::<2>::default();
         [[5, 1], [1, 0], [3, 0]].iter().for_each(|record| sorter.push(&[record]).unwrap());
-        let mut sorted = sorter.sorted().unwrap();
-        let found = [2, 3, 4, 5, 6].map(|prefix| sorted.advance_to(&[prefix]).unwrap());
-        assert_eq!(found, [None, Some([3, 0]), None, Some([5, 1]), None]);
+        let mut sorted = sorter.iter_sorted().unwrap();
+        let records = [2, 3, 4, 5, 6].map(|prefix| sorted.advance_to(&[prefix]).unwrap());
+        assert_eq!(records, [None, Some([3, 0]), None, Some([5, 1]), None]);
     }
 }

@@ -9,31 +9,31 @@ use http::StatusCode;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The delays between these attempts add up to about a minute, which outlasts an election or the restart of a node.
-const ATTEMPTS: u32 = 10;
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(15));
+const MAX_ATTEMPTS: u32 = 10;
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(15));
 
 /// Repeats an idempotent request while it fails with a server error, throttling or no response. `status_of` returns
 /// the HTTP status of an error, if it has one.
-pub async fn retry<T, F: Future<Output = Result<T>>>(
+pub async fn retry_transient<T, F: Future<Output = Result<T>>>(
     status_of: fn(&Error) -> Option<StatusCode>,
     request: impl FnMut() -> F,
 ) -> Result<T> {
     retry_if(move |error| status_of(error).is_none_or(is_transient), request).await
 }
 
-/// Repeats an idempotent request while `may_pass` holds for its error.
+/// Repeats an idempotent request while `is_retryable` holds for its error.
 pub(crate) async fn retry_if<T, F: Future<Output = Result<T>>>(
-    may_pass: impl Fn(&Error) -> bool,
+    is_retryable: impl Fn(&Error) -> bool,
     mut request: impl FnMut() -> F,
 ) -> Result<T> {
-    let mut delay = BACKOFF.first;
-    for _ in 1..ATTEMPTS {
+    let mut delay = RETRY_BACKOFF.first;
+    for _ in 1..MAX_ATTEMPTS {
         match request().await {
-            Err(error) if may_pass(&error) => {}
+            Err(error) if is_retryable(&error) => {}
             result => return result,
         }
         tokio::time::sleep(with_jitter(delay)).await;
-        delay = BACKOFF.after(delay);
+        delay = RETRY_BACKOFF.next_delay(delay);
     }
     request().await
 }
@@ -45,11 +45,11 @@ pub fn is_transient(status: StatusCode) -> bool {
 }
 
 /// Runs file I/O or a long computation outside the runtime's workers.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.context("a background task failed")?
 }
 
 /// Runs `work` as a task of its own, so that it can use another core. Dropping the future cancels it.
-pub async fn spawned(work: BoxFuture<'static, Result<()>>) -> Result<()> {
+pub async fn run_as_task(work: BoxFuture<'static, Result<()>>) -> Result<()> {
     AbortOnDropHandle::new(tokio::spawn(work)).await.context("a background task failed")?
 }

@@ -11,9 +11,9 @@ use clap::{Args, Subcommand, ValueHint};
 use humantime::Duration;
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum ClientCommand {
     /// List buckets, or the contents of a folder.
-    Ls(WithCommon<Ls>),
+    Ls(WithClientOptions<LsArgs>),
     /// Upload, download or copy files and objects, also between stores.
     ///
     /// A single object keeps its name if the target ends with a slash, or is a bucket or a directory. Symbolic links
@@ -30,26 +30,26 @@ pub enum Command {
     ///
     /// Client commands exit with 1 on failure, 2 for invalid arguments, 3 if every failure was "not found", 4 if every
     /// failure was "access denied", 130 if interrupted, and 141 if standard output was closed.
-    Cp(WithCommon<Cp>),
+    Cp(WithClientOptions<CpArgs>),
     /// Move files and objects: copy, verify the copy, then remove the source.
     ///
     /// A source that has changed since it was copied is kept, unless its store ignores If-Match on deletes.
-    Mv(WithCommon<Cp>),
+    Mv(WithClientOptions<CpArgs>),
     /// Remove objects.
     ///
     /// A folder name ends at a slash, so log does not cover logs/. If both log and log/a exist, -r selects the folder.
     /// A glob that descends into folders and matches any name counts as the whole bucket.
-    Rm(WithCommon<Rm>),
+    Rm(WithClientOptions<RmArgs>),
     /// Write objects to standard output.
     ///
     /// A checksum mismatch is detected only after the data is written, so check the exit status.
-    Cat(WithCommon<Cat>),
+    Cat(WithClientOptions<CatArgs>),
     /// Upload files, or standard input if only a target is given.
     ///
     /// If the program that writes to standard input crashes, its partial output is uploaded. Use `set -o pipefail`.
-    Put(WithCommon<Cp>),
+    Put(WithClientOptions<CpArgs>),
     /// Download objects, into the current directory if only a source is given.
-    Get(WithCommon<Cp>),
+    Get(WithClientOptions<CpArgs>),
     /// Copy new and changed files or objects from one folder to another. Never removes anything.
     ///
     /// Anything that is missing or differs in size is copied, except empty folders. At equal sizes, a file is uploaded
@@ -59,28 +59,28 @@ pub enum Command {
     /// edited file whose object was rewritten since, as by undo. --checksum finds these changes.
     ///
     /// With --encrypt-to, plaintext objects are replaced, but a change of recipients is not detected.
-    Sync(WithCommon<Synchronize>),
+    Sync(WithClientOptions<SyncArgs>),
     /// Sync, then delete everything in the target that is not in the source, even without --remove.
     ///
     /// Deletion comes last, and only if every listing and copy succeeded and the source is not empty. It spares
     /// excluded paths, paths behind a symbolic link in the source, and objects overwritten since they were listed.
-    Mirror(WithCommon<Mirror>),
+    Mirror(WithClientOptions<MirrorArgs>),
     /// Print a presigned URL, or add a recipient to encrypted objects.
-    Share(WithCommon<Share>),
+    Share(WithClientOptions<ShareArgs>),
     /// Show the metadata of an object or bucket.
-    Stat(WithCommon<Stat>),
+    Stat(WithClientOptions<StatArgs>),
     /// Show the number and total size of objects.
-    Du(WithCommon<Du>),
+    Du(WithClientOptions<DuArgs>),
     /// Find objects by name, size and age.
-    Find(WithCommon<Find>),
+    Find(WithClientOptions<FindArgs>),
     /// Compare two folders by content. Exits with 1 if they differ, and with 2 or more on errors.
     ///
     /// Names are marked with < if only in the source, > if only in the target, and ! if they differ.
-    Diff(WithCommon<Diff>),
+    Diff(WithClientOptions<DiffArgs>),
     /// Create a bucket.
-    Mb(WithCommon<Mb>),
+    Mb(WithClientOptions<MbArgs>),
     /// Remove a bucket.
-    Rb(WithCommon<Rb>),
+    Rb(WithClientOptions<RbArgs>),
     /// Restore removed or overwritten objects from versions, snapshots or the history window.
     ///
     /// With versioning, this removes the delete markers or copies the previous version on top, so it destroys no data.
@@ -90,28 +90,28 @@ pub enum Command {
     ///
     /// With -r or a glob, it restores objects however long ago they were removed. --since and --newer-than limit that,
     /// and skip objects that only a snapshot holds. To keep an object from returning, use `cairn history purge`.
-    Undo(WithCommon<Undo>),
+    Undo(WithClientOptions<UndoArgs>),
     /// Show folders and objects as a tree.
-    Tree(WithCommon<Tree>),
+    Tree(WithClientOptions<TreeArgs>),
     /// Manage aliases: named endpoints with credentials, used as --alias ALIAS or ALIAS/BUCKET/KEY.
     ///
     /// An alias takes precedence over variables, profiles and a directory of the same name; write ./NAME for the
     /// directory. Aliases are stored in cairn/aliases.toml under XDG_CONFIG_HOME or ~/.config.
     #[command(subcommand)]
-    Alias(Alias),
+    Alias(AliasCommand),
 }
 
 #[derive(Debug, Args)]
-pub struct WithCommon<T: Args> {
+pub struct WithClientOptions<T: Args> {
     #[command(flatten)]
     pub own: T,
     #[command(flatten)]
-    pub common: Common,
+    pub common: ClientOptions,
 }
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Common options")]
-pub struct Common {
+pub struct ClientOptions {
     /// The store and its keys for s3:// paths, by their name in `cairn alias`. Overrides the environment.
     #[arg(long, value_name = "NAME", conflicts_with = "endpoint")]
     pub alias: Option<String>,
@@ -137,7 +137,7 @@ pub struct Common {
     #[arg(long, short = 'P', value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub parallel: u16,
     /// Size of upload parts and download ranges, 5MiB to 5GiB.
-    #[arg(long, value_name = "SIZE", default_value = "8MiB", value_parser = part_size)]
+    #[arg(long, value_name = "SIZE", default_value = "8MiB", value_parser = parse_part_size)]
     pub part_size: u64,
     /// Send Content-MD5 instead of CRC64NVME, for stores that do not support CRC64NVME.
     #[arg(long)]
@@ -163,7 +163,7 @@ pub struct Common {
 }
 
 #[derive(Debug, Default, Args)]
-pub struct Patterns {
+pub struct PatternArgs {
     /// Include only names that match this pattern; may be repeated.
     ///
     /// Patterns are relative to the folder. One without a slash matches at any depth, one that ends with a slash
@@ -176,7 +176,7 @@ pub struct Patterns {
 }
 
 #[derive(Debug, Args)]
-pub struct Bounds {
+pub struct AgeAndSizeBounds {
     /// Select only entries last modified longer ago than this, such as 30d.
     #[arg(long, value_name = "TIME")]
     pub older_than: Option<Duration>,
@@ -192,7 +192,7 @@ pub struct Bounds {
 }
 
 #[derive(Debug, Args)]
-pub struct ListingOptions {
+pub struct ListingKindArgs {
     /// Include all versions and delete markers.
     #[arg(long)]
     pub versions: bool,
@@ -202,7 +202,7 @@ pub struct ListingOptions {
 }
 
 #[derive(Debug, Default, Args)]
-pub struct Secrets {
+pub struct DecryptionArgs {
     /// Decrypt with the age identities or the SSH private key in this file; may be repeated.
     #[arg(long, short, value_name = "FILE")]
     pub identity: Vec<PathBuf>,
@@ -217,7 +217,7 @@ pub struct Secrets {
 }
 
 #[derive(Debug, Default, Args)]
-pub struct WriteOptions {
+pub struct ClientWriteOptions {
     /// Content-Type of new objects [default: the source's, or guessed from the extension]
     #[arg(long, value_name = "TYPE")]
     pub content_type: Option<String>,
@@ -228,7 +228,7 @@ pub struct WriteOptions {
     #[arg(long, value_name = "CLASS")]
     pub storage_class: Option<String>,
     /// User metadata of new objects; may be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = metadata)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_metadata_pair)]
     pub metadata: Vec<(String, String)>,
     /// Do not overwrite existing files or objects.
     // No `-n`: in rsync and rclone, that means a dry run.
@@ -243,11 +243,11 @@ pub struct WriteOptions {
     #[arg(long, value_name = "RECIPIENT", conflicts_with = "passphrase")]
     pub encrypt_to: Vec<String>,
     #[command(flatten)]
-    pub secrets: Secrets,
+    pub secrets: DecryptionArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Ls {
+pub struct LsArgs {
     /// s3://BUCKET/FOLDER or ALIAS/BUCKET/FOLDER. Without a bucket, lists the buckets.
     #[arg(default_value = "s3://")]
     pub path: String,
@@ -255,11 +255,11 @@ pub struct Ls {
     #[arg(long, short)]
     pub recursive: bool,
     #[command(flatten)]
-    pub which: ListingOptions,
+    pub which: ListingKindArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Cp {
+pub struct CpArgs {
     /// Sources, then the target: s3://BUCKET/KEY, ALIAS/BUCKET/KEY, a local path, or - for standard input or output.
     #[arg(required = true, value_name = "PATH", value_hint = ValueHint::AnyPath)]
     pub paths: Vec<String>,
@@ -270,14 +270,14 @@ pub struct Cp {
     #[arg(long, value_name = "ID", conflicts_with = "recursive")]
     pub version_id: Option<String>,
     #[command(flatten)]
-    pub patterns: Patterns,
+    pub patterns: PatternArgs,
     #[command(flatten)]
-    pub writing: WriteOptions,
+    pub writing: ClientWriteOptions,
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("older_than", |argument| argument.value_parser(age_to_remove)))]
-pub struct Rm {
+#[command(mut_arg("older_than", |argument| argument.value_parser(parse_removal_age)))]
+pub struct RmArgs {
     /// s3://BUCKET/KEY or ALIAS/BUCKET/KEY.
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<String>,
@@ -291,15 +291,15 @@ pub struct Rm {
     #[arg(long, value_name = "ID", conflicts_with_all = ["recursive", "versions", "incomplete"])]
     pub version_id: Option<String>,
     #[command(flatten)]
-    pub which: ListingOptions,
+    pub which: ListingKindArgs,
     #[command(flatten)]
-    pub patterns: Patterns,
+    pub patterns: PatternArgs,
     #[command(flatten)]
-    pub bounds: Bounds,
+    pub bounds: AgeAndSizeBounds,
 }
 
 #[derive(Debug, Args)]
-pub struct Cat {
+pub struct CatArgs {
     /// s3://BUCKET/KEY or ALIAS/BUCKET/KEY.
     #[arg(required = true, value_name = "PATH")]
     pub paths: Vec<String>,
@@ -307,11 +307,11 @@ pub struct Cat {
     #[arg(long, value_name = "ID")]
     pub version_id: Option<String>,
     #[command(flatten)]
-    pub secrets: Secrets,
+    pub secrets: DecryptionArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Folders {
+pub struct FolderPairArgs {
     /// Source: a directory, s3://BUCKET/FOLDER or ALIAS/BUCKET/FOLDER.
     #[arg(value_hint = ValueHint::DirPath)]
     pub source: String,
@@ -322,24 +322,24 @@ pub struct Folders {
     #[arg(long)]
     pub size_only: bool,
     #[command(flatten)]
-    pub patterns: Patterns,
+    pub patterns: PatternArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Synchronize {
+pub struct SyncArgs {
     #[command(flatten)]
-    pub folders: Folders,
+    pub folders: FolderPairArgs,
     /// Compare by content instead of modification time.
     #[arg(long, short, conflicts_with = "size_only")]
     pub checksum: bool,
     #[command(flatten)]
-    pub writing: WriteOptions,
+    pub writing: ClientWriteOptions,
 }
 
 #[derive(Debug, Args)]
-pub struct Mirror {
+pub struct MirrorArgs {
     #[command(flatten)]
-    pub sync: Synchronize,
+    pub sync: SyncArgs,
     /// Has no effect, because mirror always deletes. `cairn sync` never does.
     #[arg(long)]
     pub remove: bool,
@@ -365,15 +365,15 @@ pub struct Mirror {
 }
 
 #[derive(Debug, Args)]
-pub struct Diff {
+pub struct DiffArgs {
     #[command(flatten)]
-    pub folders: Folders,
+    pub folders: FolderPairArgs,
     #[command(flatten)]
-    pub secrets: Secrets,
+    pub secrets: DecryptionArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Share {
+pub struct ShareArgs {
     /// s3://BUCKET/KEY or ALIAS/BUCKET/KEY.
     pub path: String,
     /// Share every object in a folder.
@@ -397,7 +397,7 @@ pub struct Share {
 }
 
 #[derive(Debug, Args)]
-pub struct Stat {
+pub struct StatArgs {
     /// s3://BUCKET/KEY or ALIAS/BUCKET/KEY, or a bucket.
     pub path: String,
     /// Use this version instead of the current one.
@@ -406,7 +406,7 @@ pub struct Stat {
 }
 
 #[derive(Debug, Args)]
-pub struct Du {
+pub struct DuArgs {
     /// s3://BUCKET/FOLDER, ALIAS/BUCKET/FOLDER or a directory.
     pub path: String,
     /// Show a total for each folder down to this depth.
@@ -416,24 +416,24 @@ pub struct Du {
     #[arg(long)]
     pub versions: bool,
     #[command(flatten)]
-    pub patterns: Patterns,
+    pub patterns: PatternArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Find {
+pub struct FindArgs {
     /// s3://BUCKET/FOLDER, ALIAS/BUCKET/FOLDER or a directory.
     pub path: String,
     /// Print names unescaped and NUL-terminated, for xargs -0.
     #[arg(long, conflicts_with = "json")]
     pub print0: bool,
     #[command(flatten)]
-    pub patterns: Patterns,
+    pub patterns: PatternArgs,
     #[command(flatten)]
-    pub bounds: Bounds,
+    pub bounds: AgeAndSizeBounds,
 }
 
 #[derive(Debug, Args)]
-pub struct Mb {
+pub struct MbArgs {
     /// s3://BUCKET or ALIAS/BUCKET.
     pub bucket: String,
     /// Succeed if you already own the bucket.
@@ -448,7 +448,7 @@ pub struct Mb {
 }
 
 #[derive(Debug, Args)]
-pub struct Rb {
+pub struct RbArgs {
     /// s3://BUCKET or ALIAS/BUCKET.
     pub bucket: String,
     /// Remove all objects and versions in the bucket first.
@@ -457,7 +457,7 @@ pub struct Rb {
 }
 
 #[derive(Debug, Args)]
-pub struct Undo {
+pub struct UndoArgs {
     /// s3://BUCKET/KEY or ALIAS/BUCKET/KEY.
     pub path: String,
     /// Restore all removed objects in a folder. Overwritten objects are not restored.
@@ -472,7 +472,7 @@ pub struct Undo {
 }
 
 #[derive(Debug, Args)]
-pub struct Tree {
+pub struct TreeArgs {
     /// s3://BUCKET/FOLDER, ALIAS/BUCKET/FOLDER or a directory.
     pub path: String,
     /// Maximum depth to show.
@@ -484,7 +484,7 @@ pub struct Tree {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Alias {
+pub enum AliasCommand {
     /// Add or replace an alias.
     Set {
         /// Name of the alias: letters, digits, - and _.
@@ -520,17 +520,17 @@ pub enum Alias {
     Remove { name: String },
 }
 
-fn age_to_remove(text: &str) -> Result<Duration, String> {
+fn parse_removal_age(text: &str) -> Result<Duration, String> {
     cairn_cli_common::period::parse(text).map(Duration::from)
 }
 
-fn part_size(text: &str) -> Result<u64, String> {
+fn parse_part_size(text: &str) -> Result<u64, String> {
     let size = text.parse::<ByteSize>()?.as_u64();
     let allowed = limits::MIN_PART_SIZE..=limits::MAX_PART_SIZE;
     if allowed.contains(&size) { Ok(size) } else { Err("the part size must be from 5MiB to 5GiB".to_owned()) }
 }
 
-fn metadata(text: &str) -> Result<(String, String), &'static str> {
+fn parse_metadata_pair(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     let name: http::HeaderName = name.parse().map_err(|_| "the name must be a valid HTTP header name")?;
     Ok((name.to_string(), value.to_owned()))

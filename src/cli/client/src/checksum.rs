@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use cairn_gateway_protocol::checksum::Hasher;
+use cairn_gateway_protocol::checksum::ChecksumHasher;
 use cairn_storage_api::meta::record::ChecksumAlgorithm;
 use crc_fast::CrcAlgorithm;
 
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Algorithm {
+pub enum ClientChecksumAlgorithm {
     Crc64Nvme,
     Crc32C,
     Crc32,
@@ -23,36 +23,36 @@ pub enum Algorithm {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Checksum {
-    pub algorithm: Algorithm,
+pub struct ClientChecksum {
+    pub algorithm: ClientChecksumAlgorithm,
     /// The checksum in base64. A composite checksum, computed over the checksums of N parts, ends with `-N`.
     pub value: String,
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("the checksum does not match: the data was damaged in transit or in the store; try again")]
-pub struct Mismatch;
+pub struct ChecksumMismatch;
 
-impl Checksum {
-    pub fn of(algorithm: Algorithm, bytes: &[u8]) -> Self {
-        let mut hasher = hasher(algorithm);
+impl ClientChecksum {
+    pub fn compute(algorithm: ClientChecksumAlgorithm, bytes: &[u8]) -> Self {
+        let mut hasher = new_hasher(algorithm);
         hasher.update(bytes);
         Self { algorithm, value: BASE64_STANDARD.encode(hasher.finish().value) }
     }
 
     /// Returns the ETag as an MD5 checksum, or `None` unless the ETag is 32 hex digits.
-    pub fn of_etag(etag: &str) -> Option<Self> {
+    pub fn from_etag(etag: &str) -> Option<Self> {
         let md5 = hex::decode(etag.trim_matches('"')).ok().filter(|bytes| bytes.len() == 16)?;
-        Some(Self { algorithm: Algorithm::Md5, value: BASE64_STANDARD.encode(md5) })
+        Some(Self { algorithm: ClientChecksumAlgorithm::Md5, value: BASE64_STANDARD.encode(md5) })
     }
 
     /// Returns the number of parts that a composite checksum covers, or `None` for a full-object checksum.
-    pub fn parts(&self) -> Option<u16> {
+    pub fn part_count(&self) -> Option<u16> {
         self.value.split_once('-')?.1.parse().ok()
     }
 
     pub fn crc64(&self) -> Option<Crc64> {
-        Crc64::parse(&self.value).filter(|_| self.algorithm == Algorithm::Crc64Nvme)
+        Crc64::parse(&self.value).filter(|_| self.algorithm == ClientChecksumAlgorithm::Crc64Nvme)
     }
 }
 
@@ -61,12 +61,12 @@ impl Checksum {
 pub struct Crc64(u64);
 
 impl Crc64 {
-    pub fn of(bytes: &[u8]) -> Self {
+    pub fn compute(bytes: &[u8]) -> Self {
         Self(crc_fast::crc64_nvme(bytes))
     }
 
     /// Combines two CRCs: returns the CRC of the data that `self` covers, followed by `len` bytes whose CRC is `next`.
-    pub fn then(self, next: Self, len: u64) -> Self {
+    pub fn combine(self, next: Self, len: u64) -> Self {
         Self(crc_fast::checksum_combine(CrcAlgorithm::Crc64Nvme, self.0, next.0, len))
     }
 
@@ -74,7 +74,7 @@ impl Crc64 {
         Some(Self(u64::from_be_bytes(BASE64_STANDARD.decode(base64).ok()?.try_into().ok()?)))
     }
 
-    pub fn base64(self) -> String {
+    pub fn to_base64(self) -> String {
         BASE64_STANDARD.encode(self.0.to_be_bytes())
     }
 
@@ -82,60 +82,68 @@ impl Crc64 {
     ///
     /// # Errors
     /// Both CRCs are known, and they differ.
-    pub fn confirm(one: Option<Self>, other: Option<Self>) -> Result<bool, Mismatch> {
+    pub fn verify_if_known(one: Option<Self>, other: Option<Self>) -> Result<bool, ChecksumMismatch> {
         match one.zip(other) {
-            Some((one, other)) if one != other => Err(Mismatch),
+            Some((one, other)) if one != other => Err(ChecksumMismatch),
             both => Ok(both.is_some()),
         }
     }
 }
 
-fn hasher(algorithm: Algorithm) -> Hasher {
-    Hasher::new(match algorithm {
-        Algorithm::Crc64Nvme => ChecksumAlgorithm::Crc64Nvme,
-        Algorithm::Crc32C => ChecksumAlgorithm::Crc32c,
-        Algorithm::Crc32 => ChecksumAlgorithm::Crc32,
-        Algorithm::Sha1 => ChecksumAlgorithm::Sha1,
-        Algorithm::Sha256 => ChecksumAlgorithm::Sha256,
-        Algorithm::Sha512 => ChecksumAlgorithm::Sha512,
-        Algorithm::Md5 => ChecksumAlgorithm::Md5,
+fn new_hasher(algorithm: ClientChecksumAlgorithm) -> ChecksumHasher {
+    ChecksumHasher::new(match algorithm {
+        ClientChecksumAlgorithm::Crc64Nvme => ChecksumAlgorithm::Crc64Nvme,
+        ClientChecksumAlgorithm::Crc32C => ChecksumAlgorithm::Crc32c,
+        ClientChecksumAlgorithm::Crc32 => ChecksumAlgorithm::Crc32,
+        ClientChecksumAlgorithm::Sha1 => ChecksumAlgorithm::Sha1,
+        ClientChecksumAlgorithm::Sha256 => ChecksumAlgorithm::Sha256,
+        ClientChecksumAlgorithm::Sha512 => ChecksumAlgorithm::Sha512,
+        ClientChecksumAlgorithm::Md5 => ChecksumAlgorithm::Md5,
     })
 }
 
 /// Verifies the checksum of a whole object, whose bytes are supplied in order and in pieces of any size.
-pub struct Verifier {
-    expected: Checksum,
-    hasher: Hasher,
+pub struct DownloadVerifier {
+    expected: ClientChecksum,
+    hasher: ChecksumHasher,
     /// For a composite checksum, the number of bytes still to be hashed in each unfinished part.
-    parts: VecDeque<u64>,
-    digests: Vec<u8>,
+    remaining_part_lens: VecDeque<u64>,
+    part_digests: Vec<u8>,
 }
 
-impl Verifier {
+impl DownloadVerifier {
     /// Creates a verifier. `parts` holds the part lengths for a composite checksum, and is empty otherwise.
-    pub fn new(expected: Checksum, parts: Vec<u64>) -> Self {
-        Self { hasher: hasher(expected.algorithm), expected, parts: parts.into(), digests: Vec::new() }
+    pub fn new(expected: ClientChecksum, parts: Vec<u64>) -> Self {
+        Self {
+            hasher: new_hasher(expected.algorithm),
+            expected,
+            remaining_part_lens: parts.into(),
+            part_digests: Vec::new(),
+        }
     }
 
     pub fn update(&mut self, mut bytes: &[u8]) {
-        while let Some(left) = self.parts.front_mut() {
-            let Some((end, rest)) = usize::try_from(*left).ok().and_then(|left| bytes.split_at_checked(left)) else {
-                *left -= bytes.len() as u64;
+        while let Some(remaining) = self.remaining_part_lens.front_mut() {
+            let Some((part_tail, rest)) =
+                usize::try_from(*remaining).ok().and_then(|remaining| bytes.split_at_checked(remaining))
+            else {
+                *remaining -= bytes.len() as u64;
                 break;
             };
-            self.hasher.update(end);
-            self.digests.extend(std::mem::replace(&mut self.hasher, hasher(self.expected.algorithm)).finish().value);
-            self.parts.pop_front();
+            self.hasher.update(part_tail);
+            self.part_digests
+                .extend(std::mem::replace(&mut self.hasher, new_hasher(self.expected.algorithm)).finish().value);
+            self.remaining_part_lens.pop_front();
             bytes = rest;
         }
         self.hasher.update(bytes);
     }
 
-    pub fn finish(mut self) -> Result<(), Mismatch> {
+    pub fn finish(mut self) -> Result<(), ChecksumMismatch> {
         // Finish any empty parts. Bytes beyond the last part stay in the hasher and cause a mismatch, as intended.
         self.update(&[]);
-        self.hasher.update(&self.digests);
-        let found = BASE64_STANDARD.encode(self.hasher.finish().value);
-        if self.expected.value.split('-').next() == Some(&found) { Ok(()) } else { Err(Mismatch) }
+        self.hasher.update(&self.part_digests);
+        let actual = BASE64_STANDARD.encode(self.hasher.finish().value);
+        if self.expected.value.split('-').next() == Some(&actual) { Ok(()) } else { Err(ChecksumMismatch) }
     }
 }

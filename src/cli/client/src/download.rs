@@ -13,47 +13,53 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::checksum::{Mismatch, Verifier};
-use crate::error::{ErrorResponse, Unreachable};
-use crate::pipe::{self, Body};
-use crate::s3::{Head, Object};
-use crate::session::Session;
+use crate::checksum::{ChecksumMismatch, DownloadVerifier};
+use crate::error::{StoreErrorResponse, StoreUnreachable};
+use crate::pipe::{self, ByteChunkStream};
+use crate::s3::{RemoteHead, RemoteObject};
+use crate::session::ClientSession;
 
 /// Maximum attempts for a range whose body is truncated. The SDK retries only until a response begins.
-const ATTEMPTS: usize = 3;
+const MAX_RANGE_ATTEMPTS: usize = 3;
 
 /// Splits `whole` into ranges of `len` bytes. The last one may be shorter.
-pub fn ranges(whole: Range<u64>, len: u64) -> impl Iterator<Item = Range<u64>> {
-    let from = move |start: u64| (start < whole.end).then(|| start..start.saturating_add(len).min(whole.end));
-    std::iter::successors(from(whole.start), move |last| from(last.end))
+pub fn split_into_ranges(whole: Range<u64>, len: u64) -> impl Iterator<Item = Range<u64>> {
+    let range_from = move |start: u64| (start < whole.end).then(|| start..start.saturating_add(len).min(whole.end));
+    std::iter::successors(range_from(whole.start), move |last| range_from(last.end))
 }
 
-/// Streams an object, skipping the bytes that an earlier download left in the file `beginning`. If the object has a
-/// checksum and the file plus the streamed bytes do not match it, the stream ends with [`Mismatch`].
-pub async fn read(session: &Session, object: &Object, head: &Head, beginning: Option<File>) -> Result<Body> {
-    let mut verifier = verifier(session, object, head).await?;
-    let start = beginning.as_ref().map(File::metadata).transpose()?.map_or(0, |file| file.len());
-    ensure!(start <= head.size, Mismatch);
-    if let (Some(file), Some(verifier), 1..) = (beginning, &mut verifier, start) {
-        let mut held = pipe::produce(move |writer| Ok(io::copy(&mut file.take(start), writer).map(drop)?));
-        while let Some(bytes) = held.try_next().await? {
+/// Streams an object, skipping the bytes that an earlier download left in the file `partial_file`. If the object has a
+/// checksum and the file plus the streamed bytes do not match it, the stream ends with [`ChecksumMismatch`].
+pub async fn stream_object(
+    session: &ClientSession,
+    object: &RemoteObject,
+    head: &RemoteHead,
+    partial_file: Option<File>,
+) -> Result<ByteChunkStream> {
+    let mut verifier = build_verifier(session, object, head).await?;
+    let start = partial_file.as_ref().map(File::metadata).transpose()?.map_or(0, |file| file.len());
+    ensure!(start <= head.size, ChecksumMismatch);
+    if let (Some(file), Some(verifier), 1..) = (partial_file, &mut verifier, start) {
+        let mut existing_bytes =
+            pipe::stream_from_writer(move |writer| Ok(io::copy(&mut file.take(start), writer).map(drop)?));
+        while let Some(bytes) = existing_bytes.try_next().await? {
             verifier.update(&bytes);
         }
     }
     let (object, etag) = (object.clone(), head.etag.clone());
-    let pieces = stream::iter(ranges(start..head.size, session.options.part_size))
-        .map(move |range| AbortOnDropHandle::new(tokio::spawn(fetch(object.clone(), etag.clone(), range))))
-        .buffered(session.parallel())
-        .map(|joined| joined?)
+    let range_bodies = stream::iter(split_into_ranges(start..head.size, session.options.part_size))
+        .map(move |range| AbortOnDropHandle::new(tokio::spawn(fetch_range(object.clone(), etag.clone(), range))))
+        .buffered(session.parallelism())
+        .map(|join_result| join_result?)
         .boxed();
     Ok(match verifier {
-        Some(verifier) => verified(pieces, verifier),
-        None => pieces,
+        Some(verifier) => with_checksum_verification(range_bodies, verifier),
+        None => range_bodies,
     })
 }
 
-fn verified(body: Body, verifier: Verifier) -> Body {
-    let checked = stream::try_unfold((body, verifier), |(mut body, mut verifier)| async move {
+fn with_checksum_verification(body: ByteChunkStream, verifier: DownloadVerifier) -> ByteChunkStream {
+    let verifying_stream = stream::try_unfold((body, verifier), |(mut body, mut verifier)| async move {
         let Some(bytes) = body.next().await.transpose()? else {
             verifier.finish()?;
             return Ok(None);
@@ -61,22 +67,30 @@ fn verified(body: Body, verifier: Verifier) -> Body {
         verifier.update(&bytes);
         Ok(Some((bytes, (body, verifier))))
     });
-    checked.boxed()
+    verifying_stream.boxed()
 }
 
-async fn verifier(session: &Session, object: &Object, head: &Head) -> Result<Option<Verifier>> {
+async fn build_verifier(
+    session: &ClientSession,
+    object: &RemoteObject,
+    head: &RemoteHead,
+) -> Result<Option<DownloadVerifier>> {
     let Some(checksum) = head.checksum.clone() else { return Ok(None) };
-    let parts =
-        stream::iter(1..=checksum.parts().unwrap_or(0)).map(|number| object.head_of(Some((number, &head.etag))));
-    let sizes = parts.buffered(session.parallel()).map_ok(|part| part.size).try_collect().await?;
-    Ok(Some(Verifier::new(checksum, sizes)))
+    let parts = stream::iter(1..=checksum.part_count().unwrap_or(0))
+        .map(|number| object.head_object_or_part(Some((number, &head.etag))));
+    let sizes = parts.buffered(session.parallelism()).map_ok(|part| part.size).try_collect().await?;
+    Ok(Some(DownloadVerifier::new(checksum, sizes)))
 }
 
-async fn fetch(object: Object, etag: String, range: Range<u64>) -> Result<Bytes> {
+async fn fetch_range(object: RemoteObject, etag: String, range: Range<u64>) -> Result<Bytes> {
     let mut attempt = 1;
     loop {
-        match object.get(&etag, &range).await {
-            Err(error) if attempt < ATTEMPTS && !error.is::<ErrorResponse>() && !error.is::<Unreachable>() => {
+        match object.get_range(&etag, &range).await {
+            Err(error)
+                if attempt < MAX_RANGE_ATTEMPTS
+                    && !error.is::<StoreErrorResponse>()
+                    && !error.is::<StoreUnreachable>() =>
+            {
                 attempt += 1
             }
             result => return result,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum ListedEntryKind {
     /// An object or a local file.
     Object,
     Folder,
@@ -15,21 +15,21 @@ pub enum Kind {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Entry {
-    pub kind: Kind,
+pub struct ListedEntry {
+    pub kind: ListedEntryKind,
     /// The path relative to the listed folder. A folder's name ends with `/`.
     pub name: String,
     pub size: u64,
     pub modified: SystemTime,
-    /// The object's ETag or, for a local file, its fingerprint from [`crate::local::stamp`].
+    /// The object's ETag or, for a local file, its fingerprint from [`crate::local::file_fingerprint`].
     pub etag: Option<String>,
     /// The version ID or upload ID.
     pub id: Option<String>,
     pub latest: bool,
 }
 
-impl Entry {
-    pub fn new(kind: Kind, name: String) -> Self {
+impl ListedEntry {
+    pub fn new(kind: ListedEntryKind, name: String) -> Self {
         Self { kind, name, size: 0, modified: SystemTime::UNIX_EPOCH, etag: None, id: None, latest: true }
     }
 
@@ -40,11 +40,11 @@ impl Entry {
 
     /// Whether this is an empty object that represents a folder, as web consoles create.
     pub fn is_folder_marker(&self) -> bool {
-        self.size == 0 && split_name(&self.name).1.is_empty()
+        self.size == 0 && split_folder_and_name(&self.name).1.is_empty()
     }
 }
 
 /// Splits a path into its folder, including the trailing `/`, and its last component.
-pub fn split_name(path: &str) -> (&str, &str) {
+pub fn split_folder_and_name(path: &str) -> (&str, &str) {
     path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
 }

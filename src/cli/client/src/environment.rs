@@ -1,6 +1,6 @@
 //! Reads environment variables.
 
 /// Returns an environment variable, unless it is unset or empty.
-pub fn variable(name: &str) -> Option<String> {
+pub fn non_empty_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }

@@ -5,17 +5,17 @@ use anyhow::Error;
 /// The named object, file or alias does not exist.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Missing(pub String);
+pub struct NotFoundError(pub String);
 
 /// The store could not be reached, even after retries. Continuing with the next object is pointless.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unreachable(pub String);
+pub struct StoreUnreachable(pub String);
 
 /// An error response from the store.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
-pub struct ErrorResponse {
+pub struct StoreErrorResponse {
     /// The HTTP status.
     pub status: u16,
     /// The S3 error code. A HEAD response has none, so the name of its HTTP status is used, such as `NotFound`.
@@ -24,13 +24,13 @@ pub struct ErrorResponse {
     pub text: String,
 }
 
-impl ErrorResponse {
+impl StoreErrorResponse {
     pub fn new(status: u16, code: Option<&str>, message: Option<&str>) -> Self {
         let reason = http::StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
         let code = code.or(reason).unwrap_or("Unknown").replace(' ', "");
         let advice = match code.as_str() {
             "NoSuchBucket" => "; `cairn ls` lists the buckets, `cairn mb` creates one",
-            "BucketNotEmpty" if !message.is_some_and(names_snapshots) => {
+            "BucketNotEmpty" if !message.is_some_and(mentions_snapshots) => {
                 "; `cairn rb --force` removes it with all its objects and versions"
             }
             "InvalidAccessKeyId" => "; check the endpoint, and AWS_ACCESS_KEY_ID or the alias",
@@ -53,14 +53,14 @@ impl ErrorResponse {
 }
 
 /// Returns whether the message of a `BucketNotEmpty` error is about snapshots, for which Cairn uses the same code.
-pub fn names_snapshots(message: &str) -> bool {
+pub fn mentions_snapshots(message: &str) -> bool {
     message.contains("`cairn snapshot")
 }
 
-pub fn has_code(error: &Error, code: &str) -> bool {
-    error.downcast_ref::<ErrorResponse>().is_some_and(|refusal| refusal.code == code)
+pub fn has_error_code(error: &Error, code: &str) -> bool {
+    error.downcast_ref::<StoreErrorResponse>().is_some_and(|response| response.code == code)
 }
 
-pub fn has_status(error: &Error, status: u16) -> bool {
-    error.downcast_ref::<ErrorResponse>().is_some_and(|refusal| refusal.status == status)
+pub fn has_http_status(error: &Error, status: u16) -> bool {
+    error.downcast_ref::<StoreErrorResponse>().is_some_and(|response| response.status == status)
 }

@@ -3,19 +3,19 @@
 use std::time::SystemTime;
 
 use anyhow::Result;
-use cairn_cli_client_arguments::{Bounds, Patterns};
+use cairn_cli_client_arguments::{AgeAndSizeBounds, PatternArgs};
 use globset::{GlobBuilder, GlobMatcher};
 
-use crate::entry::{Entry, Kind};
+use crate::entry::{ListedEntry, ListedEntryKind};
 
 /// A compiled glob pattern, in which `*` stops at a slash and `**` does not.
 #[derive(Clone)]
-pub struct Glob {
+pub struct PathGlob {
     matcher: GlobMatcher,
     only_folders: bool,
 }
 
-impl Glob {
+impl PathGlob {
     pub fn new(pattern: &str) -> Result<Self> {
         // Limit the pattern, because `globset` panics on one whose automaton is too large.
         anyhow::ensure!(
@@ -30,7 +30,7 @@ impl Glob {
 
     /// Compiles an `--include` or `--exclude` pattern. As in `.gitignore`, a pattern with no slash before its end
     /// matches at any depth, and one that ends with a slash matches only folders.
-    fn of_option(pattern: &str) -> Result<Self> {
+    fn from_filter_pattern(pattern: &str) -> Result<Self> {
         // An empty pattern, such as from an unset shell variable, must not match everything.
         let is_empty = pattern.split('/').all(|segment| matches!(segment, "" | "."));
         anyhow::ensure!(!is_empty, "a pattern of --include or --exclude is empty");
@@ -48,45 +48,48 @@ impl Glob {
     }
 
     /// Returns whether the glob matches `name` or a folder that contains `name`.
-    pub fn covers(&self, name: &str) -> bool {
+    pub fn matches_name_or_parent(&self, name: &str) -> bool {
         if self.only_folders {
             return name.match_indices('/').any(|(slash, _)| self.matches(&name[..slash]));
         }
-        let folder = |(slash, _)| self.matches(&name[..slash]) || self.matches(&name[..=slash]);
-        self.matches(name) || name.match_indices('/').any(folder)
+        let matches_parent = |(slash, _)| self.matches(&name[..slash]) || self.matches(&name[..=slash]);
+        self.matches(name) || name.match_indices('/').any(matches_parent)
     }
 }
 
 /// The `--include` and `--exclude` patterns. They apply to names relative to the folder that a command was given.
 #[derive(Clone, Default)]
-pub struct Filter {
-    include: Vec<Glob>,
-    exclude: Vec<Glob>,
+pub struct NameFilter {
+    include: Vec<PathGlob>,
+    exclude: Vec<PathGlob>,
 }
 
-impl Filter {
-    pub fn new(patterns: &Patterns) -> Result<Self> {
-        let globs = |patterns: &[String]| patterns.iter().map(|text| Glob::of_option(text)).collect::<Result<_>>();
+impl NameFilter {
+    pub fn new(patterns: &PatternArgs) -> Result<Self> {
+        let globs = |patterns: &[String]| {
+            patterns.iter().map(|text| PathGlob::from_filter_pattern(text)).collect::<Result<_>>()
+        };
         Ok(Self { include: globs(&patterns.include)?, exclude: globs(&patterns.exclude)? })
     }
 
     /// Returns whether a name is excluded. Everything under an excluded name is excluded too.
     pub fn excludes(&self, name: &str) -> bool {
-        self.exclude.iter().any(|glob| glob.covers(name))
+        self.exclude.iter().any(|glob| glob.matches_name_or_parent(name))
     }
 
-    pub fn takes(&self, name: &str) -> bool {
-        !self.excludes(name) && (self.include.is_empty() || self.include.iter().any(|glob| glob.covers(name)))
+    pub fn selects(&self, name: &str) -> bool {
+        !self.excludes(name)
+            && (self.include.is_empty() || self.include.iter().any(|glob| glob.matches_name_or_parent(name)))
     }
 }
 
 /// Returns whether the age and size of `entry` are within `bounds`.
-pub fn is_within(bounds: &Bounds, entry: &Entry, now: SystemTime) -> bool {
+pub fn is_within_bounds(bounds: &AgeAndSizeBounds, entry: &ListedEntry, now: SystemTime) -> bool {
     let age = now.duration_since(entry.modified).unwrap_or_default();
     bounds.older_than.is_none_or(|bound| age > *bound)
             && bounds.newer_than.is_none_or(|bound| age < *bound)
             // Delete markers and uploads have no size, so a size bound excludes them.
-            && (entry.kind == Kind::Object || bounds.larger.or(bounds.smaller).is_none())
+            && (entry.kind == ListedEntryKind::Object || bounds.larger.or(bounds.smaller).is_none())
             && bounds.larger.is_none_or(|bound| entry.size > bound.as_u64())
             && bounds.smaller.is_none_or(|bound| entry.size < bound.as_u64())
 }

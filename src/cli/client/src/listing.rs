@@ -7,35 +7,36 @@ use std::io::ErrorKind;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use cairn_cli_client_arguments::ListingOptions;
+use cairn_cli_client_arguments::ListingKindArgs;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt, future};
 
-use crate::entry::{Entry, Kind, split_name};
-use crate::error::Missing;
-use crate::filter::{Filter, Glob};
+use crate::entry::{ListedEntry, ListedEntryKind, split_folder_and_name};
+use crate::error::NotFoundError;
+use crate::filter::{NameFilter, PathGlob};
 use crate::local;
-use crate::names::Names;
-use crate::place::Place;
-use crate::s3::{Cursor, Listed, Object};
-use crate::session::Session;
+use crate::names::NameCipher;
+use crate::place::ClientPath;
+use crate::s3::{ClientListCursor, ListKind, RemoteObject};
+use crate::session::ClientSession;
 
-impl Entry {
-    pub fn of_file(name: String, metadata: &Metadata) -> Result<Self> {
-        let (modified, etag) = (metadata.modified()?.max(SystemTime::UNIX_EPOCH), Some(local::stamp(metadata)));
-        Ok(Self { size: metadata.len(), modified, etag, ..Self::new(Kind::Object, name) })
+impl ListedEntry {
+    pub fn from_file(name: String, metadata: &Metadata) -> Result<Self> {
+        let (modified, etag) =
+            (metadata.modified()?.max(SystemTime::UNIX_EPOCH), Some(local::file_fingerprint(metadata)));
+        Ok(Self { size: metadata.len(), modified, etag, ..Self::new(ListedEntryKind::Object, name) })
     }
 
     /// Returns the object or version that this entry refers to.
-    pub fn object(&self, folder: &Object) -> Object {
-        Object { version: self.id.clone(), ..folder.with_key(&format!("{}{}", folder.key, self.name)) }
+    pub fn to_object_in(&self, folder: &RemoteObject) -> RemoteObject {
+        RemoteObject { version: self.id.clone(), ..folder.with_key(&format!("{}{}", folder.key, self.name)) }
     }
 }
 
-pub type Entries<'a> = LocalBoxStream<'a, Result<Entry>>;
+pub type EntryStream<'a> = LocalBoxStream<'a, Result<ListedEntry>>;
 
-impl From<&ListingOptions> for Listed {
-    fn from(options: &ListingOptions) -> Self {
+impl From<&ListingKindArgs> for ListKind {
+    fn from(options: &ListingKindArgs) -> Self {
         match (options.versions, options.incomplete) {
             (true, _) => Self::Versions,
             (_, true) => Self::Uploads,
@@ -46,38 +47,38 @@ impl From<&ListingOptions> for Listed {
 
 /// How a command interprets a path argument.
 #[derive(Clone, Default)]
-pub struct Query {
+pub struct SelectionQuery {
     /// List folders recursively, without entries for the folders themselves.
-    pub deep: bool,
-    /// Whether a folder argument without `deep` selects the folder's direct children. If not, it is an error.
-    pub browse: bool,
-    pub listed: Listed,
-    pub filter: Filter,
+    pub recursive: bool,
+    /// Whether a folder argument without `recursive` selects the folder's direct children. If not, it is an error.
+    pub lists_children: bool,
+    pub list_kind: ListKind,
+    pub filter: NameFilter,
     pub version: Option<String>,
 }
 
 /// Lists a folder. An error from a store ends the stream. An unreadable local directory is skipped and reported as a
 /// failure of the command.
-pub fn list<'a>(session: &'a Session, folder: &Place, query: &Query) -> Entries<'a> {
+pub fn list_folder<'a>(session: &'a ClientSession, folder: &ClientPath, query: &SelectionQuery) -> EntryStream<'a> {
     let entries = match folder {
-        Place::Remote(prefix) => list_remote(prefix.clone(), query.listed, query.deep),
-        Place::Local(_) => list_local(session, folder.clone(), query.clone()),
+        ClientPath::Remote(prefix) => list_remote(prefix.clone(), query.list_kind, query.recursive),
+        ClientPath::Local(_) => list_local(session, folder.clone(), query.clone()),
     };
-    filtered(entries, query.filter.clone())
+    apply_filter(entries, query.filter.clone())
 }
 
-fn filtered(entries: Entries<'_>, filter: Filter) -> Entries<'_> {
-    entries.try_filter(move |entry| future::ready(filter.takes(&entry.name))).boxed_local()
+fn apply_filter(entries: EntryStream<'_>, filter: NameFilter) -> EntryStream<'_> {
+    entries.try_filter(move |entry| future::ready(filter.selects(&entry.name))).boxed_local()
 }
 
 /// Lists the keys under a prefix. Entry names leave out the prefix up to and including its last slash.
-fn list_remote(prefix: Object, listed: Listed, deep: bool) -> Entries<'static> {
-    let pages = stream::try_unfold((prefix, Some(Cursor::default())), move |(prefix, at)| async move {
-        let Some(at) = at else { return anyhow::Ok(None) };
+fn list_remote(prefix: RemoteObject, list_kind: ListKind, recursive: bool) -> EntryStream<'static> {
+    let pages = stream::try_unfold((prefix, Some(ClientListCursor::default())), move |(prefix, cursor)| async move {
+        let Some(cursor) = cursor else { return anyhow::Ok(None) };
         let (mut entries, next) =
-            prefix.page(listed, deep, at).await.with_context(|| format!("cannot list {prefix}"))?;
+            prefix.list_page(list_kind, recursive, cursor).await.with_context(|| format!("cannot list {prefix}"))?;
         for entry in &mut entries {
-            let name = entry.name.strip_prefix(split_name(&prefix.key).0);
+            let name = entry.name.strip_prefix(split_folder_and_name(&prefix.key).0);
             entry.name = name.context("the store lists a key outside of the folder")?.to_owned();
         }
         Ok(Some((stream::iter(entries).map(Ok), (prefix, next))))
@@ -85,45 +86,52 @@ fn list_remote(prefix: Object, listed: Listed, deep: bool) -> Entries<'static> {
     pages.try_flatten().boxed_local()
 }
 
-fn list_local(session: &Session, root: Place, query: Query) -> Entries<'_> {
-    let mut pending = vec![Entry::new(Kind::Folder, String::new())];
-    let walk = std::iter::from_fn(move || {
+fn list_local(session: &ClientSession, root: ClientPath, query: SelectionQuery) -> EntryStream<'_> {
+    let mut pending = vec![ListedEntry::new(ListedEntryKind::Folder, String::new())];
+    let traversal = std::iter::from_fn(move || {
         loop {
             let entry = pending.pop()?;
-            if entry.kind != Kind::Folder || !(query.deep || entry.name.is_empty()) {
+            if entry.kind != ListedEntryKind::Folder || !(query.recursive || entry.name.is_empty()) {
                 return Some(entry);
             }
             match read_directory(session, &root, &entry.name, &query.filter) {
                 Ok(entries) => pending.extend(entries.into_iter().rev()),
-                Err(error) => session.out.fail(&error.context(format!("cannot list {}", root.join(&entry.name)))),
+                Err(error) => {
+                    session.out.report_failure(&error.context(format!("cannot list {}", root.join(&entry.name))))
+                }
             }
         }
     });
     // Yield regularly: nothing here awaits, so signals would otherwise go unhandled.
-    let yielding = stream::iter(walk).then(|entry| async {
+    let entries_stream = stream::iter(traversal).then(|entry| async {
         tokio::task::consume_budget().await;
         Ok(entry)
     });
-    yielding.boxed_local()
+    entries_stream.boxed_local()
 }
 
 /// Reads one directory, sorted as a bucket would list it.
-fn read_directory(session: &Session, root: &Place, folder: &str, filter: &Filter) -> Result<Vec<Entry>> {
+fn read_directory(
+    session: &ClientSession,
+    root: &ClientPath,
+    folder: &str,
+    filter: &NameFilter,
+) -> Result<Vec<ListedEntry>> {
     let mut entries = Vec::new();
-    for found in fs::read_dir(root.join(folder).local_path())? {
-        let found = found?;
-        let name = format!("{folder}{}", found.file_name().to_string_lossy());
-        let slash = if found.file_type().is_ok_and(|kind| kind.is_dir()) { "/" } else { "" };
-        if local::is_partial(&name) || filter.excludes(&format!("{name}{slash}")) {
+    for dir_entry in fs::read_dir(root.join(folder).local_path())? {
+        let dir_entry = dir_entry?;
+        let name = format!("{folder}{}", dir_entry.file_name().to_string_lossy());
+        let slash = if dir_entry.file_type().is_ok_and(|kind| kind.is_dir()) { "/" } else { "" };
+        if local::is_partial_download(&name) || filter.excludes(&format!("{name}{slash}")) {
             continue;
         }
-        if found.file_name().to_str().is_none() {
-            session.out.fail(&anyhow!("{}: the name is not UTF-8; rename or exclude it", root.join(&name)));
+        if dir_entry.file_name().to_str().is_none() {
+            session.out.report_failure(&anyhow!("{}: the name is not UTF-8; rename or exclude it", root.join(&name)));
             continue;
         }
-        let entry = match found.metadata() {
-            Ok(metadata) if metadata.is_dir() => Entry::new(Kind::Folder, name + "/"),
-            Ok(metadata) if metadata.is_file() => Entry::of_file(name, &metadata)?,
+        let entry = match dir_entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => ListedEntry::new(ListedEntryKind::Folder, name + "/"),
+            Ok(metadata) if metadata.is_file() => ListedEntry::from_file(name, &metadata)?,
             Ok(_) => {
                 session.out.warn(&format!("skipping {}: it is a symbolic link or a special file", root.join(&name)));
                 continue;
@@ -131,15 +139,15 @@ fn read_directory(session: &Session, root: &Place, folder: &str, filter: &Filter
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             Err(error) => return Err(error.into()),
         };
-        entries.push((session.names.stored(&entry.name[folder.len()..])?, entry));
+        entries.push((session.names.to_stored_name(&entry.name[folder.len()..])?, entry));
     }
     entries.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     Ok(entries.into_iter().map(|(_, entry)| entry).collect())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
-    One,
+pub enum SelectionShape {
+    SingleObject,
     Folder,
     /// A glob. `deep` is set if it also matches entries in subfolders.
     Glob {
@@ -147,151 +155,171 @@ pub enum Shape {
     },
 }
 
-pub struct Selection<'a> {
+pub struct EntrySelection<'a> {
     /// The folder that the entries' names are relative to.
-    pub folder: Place,
-    pub shape: Shape,
-    pub entries: Entries<'a>,
+    pub folder: ClientPath,
+    pub shape: SelectionShape,
+    pub entries: EntryStream<'a>,
 }
 
 /// Resolves a path argument to the entries that it selects: as a folder if the command accepts folders, else as the
 /// object of that name, else as a glob.
 ///
 /// # Errors
-/// [`Missing`] if nothing matches; the argument is a folder that the command does not accept; or a request fails.
-pub async fn select<'a>(session: &'a Session, place: &Place, query: &Query) -> Result<Selection<'a>> {
-    let has_versions = query.listed != Listed::Objects || query.version.is_some();
-    ensure!(place.remote().is_some() || !has_versions, "{place} is local: it has no versions and no uploads");
-    let takes_folders = query.deep || query.browse;
+/// [`NotFoundError`] if nothing matches; the argument is a folder that the command does not accept; or a request fails.
+pub async fn select_entries<'a>(
+    session: &'a ClientSession,
+    place: &ClientPath,
+    query: &SelectionQuery,
+) -> Result<EntrySelection<'a>> {
+    let has_versions = query.list_kind != ListKind::Objects || query.version.is_some();
+    ensure!(place.as_remote().is_some() || !has_versions, "{place} is local: it has no versions and no uploads");
+    let takes_folders = query.recursive || query.lists_children;
     let selection =
-        |folder, shape, entries| Selection { folder, shape, entries: filtered(entries, query.filter.clone()) };
-    if takes_folders && let Some(entries) = of_folder(session, place, query).await? {
-        return Ok(selection(place.as_folder(), Shape::Folder, entries));
+        |folder, shape, entries| EntrySelection { folder, shape, entries: apply_filter(entries, query.filter.clone()) };
+    if takes_folders && let Some(entries) = list_if_folder(session, place, query).await? {
+        return Ok(selection(place.as_folder(), SelectionShape::Folder, entries));
     }
-    if let Some(entries) = Box::pin(of_name(place, query)).await.with_context(|| place.to_string())? {
-        return Ok(selection(place.split().0, Shape::One, entries));
+    if let Some(entries) = Box::pin(list_if_object(place, query)).await.with_context(|| place.to_string())? {
+        return Ok(selection(place.split_parent().0, SelectionShape::SingleObject, entries));
     }
     if let Some(star) = place.path().find('*').filter(|_| !session.options.no_glob && query.version.is_none()) {
-        let (folder, pattern) = place.path().split_at(split_name(&place.path()[..star]).0.len());
-        let (folder, glob) = (place.with_path(folder), Glob::new(pattern)?);
-        let (recursive, browse) = (query.deep, query.browse);
+        let (folder, pattern) = place.path().split_at(split_folder_and_name(&place.path()[..star]).0.len());
+        let (folder, glob) = (place.with_path(folder), PathGlob::new(pattern)?);
+        let (recursive, browse) = (query.recursive, query.lists_children);
         let deep = recursive || pattern.contains('/') || pattern.contains("**");
-        let matching = list(session, &folder, &Query { deep, ..query.clone() }).try_filter(move |entry| {
-            future::ready(match entry.kind {
-                Kind::Folder => browse && glob.covers(&entry.name),
-                _ if recursive => glob.covers(&entry.name),
-                _ => !entry.is_folder_marker() && glob.matches(&entry.name),
-            })
-        });
+        let matching = list_folder(session, &folder, &SelectionQuery { recursive: deep, ..query.clone() }).try_filter(
+            move |entry| {
+                future::ready(match entry.kind {
+                    ListedEntryKind::Folder => browse && glob.matches_name_or_parent(&entry.name),
+                    _ if recursive => glob.matches_name_or_parent(&entry.name),
+                    _ => !entry.is_folder_marker() && glob.matches(&entry.name),
+                })
+            },
+        );
         let entries =
-            unless_empty(matching.boxed_local()).await?.context(Missing(format!("nothing matches {place}")))?;
-        return Ok(Selection { folder, shape: Shape::Glob { deep }, entries });
+            none_if_empty(matching.boxed_local()).await?.context(NotFoundError(format!("nothing matches {place}")))?;
+        return Ok(EntrySelection { folder, shape: SelectionShape::Glob { deep }, entries });
     }
     // This also distinguishes a missing bucket from a missing key, which a HEAD response does not.
-    if !takes_folders && of_folder(session, place, query).await?.is_some() {
+    if !takes_folders && list_if_folder(session, place, query).await?.is_some() {
         bail!("{place} is a folder; name an object in it, or use --recursive if the command supports it");
     }
-    Err(missing(place).into())
+    Err(not_found_error(place).into())
 }
 
-pub fn missing(place: &Place) -> Missing {
+pub fn not_found_error(place: &ClientPath) -> NotFoundError {
     match place {
-        Place::Local(path) if !path.starts_with(['/', '.']) => {
-            Missing(format!("{path} does not exist locally, and does not start with s3:// or an alias"))
+        ClientPath::Local(path) if !path.starts_with(['/', '.']) => {
+            NotFoundError(format!("{path} does not exist locally, and does not start with s3:// or an alias"))
         }
-        _ => Missing(format!("{place} does not exist")),
+        _ => NotFoundError(format!("{place} does not exist")),
     }
 }
 
-async fn of_folder<'a>(session: &'a Session, place: &Place, query: &Query) -> Result<Option<Entries<'a>>> {
+async fn list_if_folder<'a>(
+    session: &'a ClientSession,
+    place: &ClientPath,
+    query: &SelectionQuery,
+) -> Result<Option<EntryStream<'a>>> {
     match place.as_folder() {
-        Place::Remote(bucket) if bucket.key.is_empty() => {
-            let entries = unless_empty(list_remote(bucket, query.listed, query.deep)).await?;
+        ClientPath::Remote(bucket) if bucket.key.is_empty() => {
+            let entries = none_if_empty(list_remote(bucket, query.list_kind, query.recursive)).await?;
             let all_foreign = entries.is_none() && session.names.saw_foreign_name();
             ensure!(!all_foreign, "no name in {place} was encrypted with this --names-key");
             Ok(Some(entries.unwrap_or_else(|| stream::empty().boxed_local())))
         }
-        Place::Remote(prefix) => unless_empty(list_remote(prefix, query.listed, query.deep)).await,
+        ClientPath::Remote(prefix) => none_if_empty(list_remote(prefix, query.list_kind, query.recursive)).await,
         folder => Ok(folder.local_path().is_dir().then(|| list_local(session, folder, query.clone()))),
     }
 }
 
-async fn of_name(place: &Place, query: &Query) -> Result<Option<Entries<'static>>> {
-    let name = place.split().1;
+async fn list_if_object(place: &ClientPath, query: &SelectionQuery) -> Result<Option<EntryStream<'static>>> {
+    let name = place.split_parent().1;
     let entry = match place {
         _ if name.is_empty() => return Ok(None),
-        Place::Local(path) => match fs::metadata(path) {
-            Ok(metadata) if metadata.is_file() => Entry::of_file(name, &metadata)?,
+        ClientPath::Local(path) => match fs::metadata(path) {
+            Ok(metadata) if metadata.is_file() => ListedEntry::from_file(name, &metadata)?,
             Ok(metadata) if !metadata.is_dir() => {
                 bail!("the source is not a regular file; pipe it to standard input and use - as the source")
             }
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
             _ => return Ok(None),
         },
-        Place::Remote(object) if query.listed == Listed::Objects => {
-            let object = Object { version: query.version.clone(), ..object.clone() };
+        ClientPath::Remote(object) if query.list_kind == ListKind::Objects => {
+            let object = RemoteObject { version: query.version.clone(), ..object.clone() };
             let Some(head) = object.head_if_exists().await? else { return Ok(None) };
             let (size, modified, etag) = (head.size, head.modified, Some(head.etag));
-            Entry { size, modified, etag, id: object.version, ..Entry::new(Kind::Object, name) }
+            ListedEntry { size, modified, etag, id: object.version, ..ListedEntry::new(ListedEntryKind::Object, name) }
         }
-        Place::Remote(object) => {
+        ClientPath::Remote(object) => {
             let version = query.version.clone();
-            let own = list_remote(object.clone(), query.listed, false)
+            let same_name_entries = list_remote(object.clone(), query.list_kind, false)
                 .try_take_while(move |entry| future::ok(entry.name == name))
                 .try_filter(move |entry| future::ready(version.is_none() || entry.id == version));
-            return unless_empty(own.boxed_local()).await;
+            return none_if_empty(same_name_entries.boxed_local()).await;
         }
     };
     Ok(Some(stream::iter([Ok(entry)]).boxed_local()))
 }
 
 /// Reads one entry ahead, and returns `None` if there is none.
-pub async fn unless_empty(mut entries: Entries<'_>) -> Result<Option<Entries<'_>>> {
+pub async fn none_if_empty(mut entries: EntryStream<'_>) -> Result<Option<EntryStream<'_>>> {
     Ok(entries.try_next().await?.map(|first| stream::iter([Ok(first)]).chain(entries).boxed_local()))
 }
 
 /// The entries for one name when two folders are compared: in the source only, the target only, or both.
 #[derive(Debug)]
-pub enum Pair {
-    Source(Entry),
-    Target(Entry),
-    Both(Entry, Entry),
+pub enum EntryPair {
+    SourceOnly(ListedEntry),
+    TargetOnly(ListedEntry),
+    Both(ListedEntry, ListedEntry),
 }
 
-struct Side<'a> {
-    entries: stream::Fuse<Entries<'a>>,
-    next: Option<Entry>,
+struct JoinSide<'a> {
+    entries: stream::Fuse<EntryStream<'a>>,
+    next: Option<ListedEntry>,
     /// The name of the entry that was read last, in its stored form (encrypted with `--names-key`), which is the order
     /// of the listing.
-    at: Option<String>,
+    last_stored_name: Option<String>,
 }
 
-impl Side<'_> {
-    async fn fill(&mut self, names: &Names) -> Result<()> {
+impl JoinSide<'_> {
+    async fn read_next(&mut self, names: &NameCipher) -> Result<()> {
         if self.next.is_none()
             && let Some(entry) = self.entries.try_next().await?
         {
-            let at = Some(names.stored(&entry.name)?);
-            ensure!(at > self.at, "the store does not list its keys in order, so folders cannot be compared");
-            (self.next, self.at) = (Some(entry), at);
+            let stored_name = Some(names.to_stored_name(&entry.name)?);
+            ensure!(
+                stored_name > self.last_stored_name,
+                "the store does not list its keys in order, so folders cannot be compared"
+            );
+            (self.next, self.last_stored_name) = (Some(entry), stored_name);
         }
         Ok(())
     }
 }
 
 /// Joins two listings by name. Ends with an error as soon as either listing fails or is out of order.
-pub fn pair<'a>(source: Entries<'a>, target: Entries<'a>, names: &'a Names) -> LocalBoxStream<'a, Result<Pair>> {
-    let sides = [source, target].map(|entries| Side { entries: entries.fuse(), next: None, at: None });
+pub fn join_listings<'a>(
+    source: EntryStream<'a>,
+    target: EntryStream<'a>,
+    names: &'a NameCipher,
+) -> LocalBoxStream<'a, Result<EntryPair>> {
+    let sides =
+        [source, target].map(|entries| JoinSide { entries: entries.fuse(), next: None, last_stored_name: None });
     let pairs = stream::try_unfold(sides, move |[mut source, mut target]| async move {
-        source.fill(names).await?;
-        target.fill(names).await?;
-        let pair = match (source.next.is_some(), target.next.is_some(), source.at.cmp(&target.at)) {
-            (true, true, Ordering::Equal) => {
-                source.next.take().zip(target.next.take()).map(|both| Pair::Both(both.0, both.1))
-            }
-            (true, true, Ordering::Less) | (_, false, _) => source.next.take().map(Pair::Source),
-            _ => target.next.take().map(Pair::Target),
-        };
+        source.read_next(names).await?;
+        target.read_next(names).await?;
+        let pair =
+            match (source.next.is_some(), target.next.is_some(), source.last_stored_name.cmp(&target.last_stored_name))
+            {
+                (true, true, Ordering::Equal) => {
+                    source.next.take().zip(target.next.take()).map(|both| EntryPair::Both(both.0, both.1))
+                }
+                (true, true, Ordering::Less) | (_, false, _) => source.next.take().map(EntryPair::SourceOnly),
+                _ => target.next.take().map(EntryPair::TargetOnly),
+            };
         Ok(pair.map(|pair| (pair, [source, target])))
     });
     pairs.boxed_local()

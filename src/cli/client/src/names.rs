@@ -27,19 +27,19 @@ use cairn_cli_common::secret_file;
 use cairn_storage_base::text_file::{self, BOM};
 
 /// The byte that pads a segment to a multiple of 16 bytes. A segment never contains this byte.
-const PADDING: u8 = b'/';
+const PADDING_BYTE: u8 = b'/';
 
 /// Minimum length in bytes of the secret in the `--names-key` file.
 const MIN_SECRET_LEN: usize = 32;
 
 /// An encryption key derived from one possible reading of the `--names-key` file.
-pub struct Derivation {
+pub struct DerivedNameKey {
     key: LessSafeKey,
     /// Whether the key is derived from the secret alone, without the file's BOM or comments.
     pub is_bare: bool,
 }
 
-impl Derivation {
+impl DerivedNameKey {
     fn new(secret: &str, is_bare: bool) -> Result<Self> {
         ensure!(
             secret.len() >= MIN_SECRET_LEN,
@@ -49,36 +49,36 @@ impl Derivation {
         Ok(Self { key: LessSafeKey::new(UnboundKey::new(&AES_256_GCM_SIV, key.as_ref())?), is_bare })
     }
 
-    pub fn stored(&self, name: &str) -> Result<String> {
-        let sealed = each_segment(name, |segment| {
+    pub fn encrypt_name(&self, name: &str) -> Result<String> {
+        let encrypted = map_segments(name, |segment| {
             let mut bytes = segment.as_bytes().to_vec();
-            bytes.resize(bytes.len().next_multiple_of(16), PADDING);
-            self.key.seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes).ok()?;
+            bytes.resize(bytes.len().next_multiple_of(16), PADDING_BYTE);
+            self.key.seal_in_place_append_tag(zero_nonce(), Aad::empty(), &mut bytes).ok()?;
             Some(BASE64_URL_SAFE_NO_PAD.encode(bytes))
         });
-        sealed.context("the name cannot be encrypted")
+        encrypted.context("the name cannot be encrypted")
     }
 
-    pub fn plain(&self, stored: &str) -> Option<String> {
-        each_segment(stored, |segment| {
+    pub fn decrypt_name(&self, stored: &str) -> Option<String> {
+        map_segments(stored, |segment| {
             let mut bytes = BASE64_URL_SAFE_NO_PAD.decode(segment).ok()?;
-            let padded = self.key.open_in_place(nonce(), Aad::empty(), &mut bytes).ok()?;
-            Some(std::str::from_utf8(padded).ok()?.trim_end_matches(char::from(PADDING)).to_owned())
+            let padded = self.key.open_in_place(zero_nonce(), Aad::empty(), &mut bytes).ok()?;
+            Some(std::str::from_utf8(padded).ok()?.trim_end_matches(char::from(PADDING_BYTE)).to_owned())
         })
     }
 }
 
 /// Maps between plain names and the encrypted names in the store. Without `--names-key`, they are identical.
 #[derive(Default)]
-pub struct Names {
+pub struct NameCipher {
     /// The possible keys of the key file. The first is the one that release 0.1.0 used, if it accepted the file.
-    derivations: Vec<Derivation>,
-    /// Index in `derivations` of the key in use. Set once, by [`Self::choose`] or when a name is first mapped.
-    chosen: OnceLock<usize>,
+    derivations: Vec<DerivedNameKey>,
+    /// Index in `derivations` of the key in use. Set once, by [`Self::choose_derivation`] or when a name is first mapped.
+    chosen_index: OnceLock<usize>,
     saw_foreign_name: AtomicBool,
 }
 
-impl Names {
+impl NameCipher {
     /// Reads the `--names-key` file, if one is given.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ impl Names {
     /// Derives the possible keys from the content of a key file.
     pub fn new(content: impl AsRef<[u8]>) -> Result<Self> {
         let verbatim = str::from_utf8(content.as_ref()).unwrap_or_default().trim();
-        let bare = match text_file::decode(content.as_ref()).map(|text| text_file::secret(&text)) {
+        let bare = match text_file::decode(content.as_ref()).map(|text| text_file::extract_secret(&text)) {
             Ok(bare) if bare.len() >= MIN_SECRET_LEN => bare.to_string(),
             // Use the file verbatim, because a random secret may start with `#` or hold a NUL.
             _ if verbatim.len() >= MIN_SECRET_LEN => verbatim.to_owned(),
@@ -99,62 +99,62 @@ impl Names {
         };
         let mut derivations = Vec::new();
         if verbatim != bare {
-            derivations.extend(Derivation::new(verbatim, false).ok());
+            derivations.extend(DerivedNameKey::new(verbatim, false).ok());
         }
-        derivations.push(Derivation::new(&bare, true)?);
+        derivations.push(DerivedNameKey::new(&bare, true)?);
         // The BOM may have been removed since the names were written.
-        let marked = format!("{BOM}{bare}");
-        if verbatim != marked {
-            derivations.push(Derivation::new(&marked, false)?);
+        let with_bom = format!("{BOM}{bare}");
+        if verbatim != with_bom {
+            derivations.push(DerivedNameKey::new(&with_bom, false)?);
         }
         Ok(Self { derivations, ..Self::default() })
     }
 
     /// Returns the possible keys. If a folder has names encrypted with several of them, the earliest is preferred.
-    pub fn derivations(&self) -> &[Derivation] {
+    pub fn derivations(&self) -> &[DerivedNameKey] {
         &self.derivations
     }
 
     /// Selects one of [`Self::derivations`] for this command. Returns `false` if another is already in use.
-    pub fn choose(&self, index: usize) -> bool {
-        *self.chosen.get_or_init(|| index) == index
+    pub fn choose_derivation(&self, index: usize) -> bool {
+        *self.chosen_index.get_or_init(|| index) == index
     }
 
-    fn key(&self) -> Option<&Derivation> {
+    fn active_key(&self) -> Option<&DerivedNameKey> {
         let bare = || self.derivations.iter().position(|derivation| derivation.is_bare).unwrap_or(0);
-        self.derivations.get(*self.chosen.get_or_init(bare))
+        self.derivations.get(*self.chosen_index.get_or_init(bare))
     }
 
     /// Returns the stored form of an object key or prefix: encrypted with `--names-key`, and otherwise unchanged.
     /// Listings are sorted by this form.
-    pub fn stored(&self, name: &str) -> Result<String> {
-        self.key().map_or_else(|| Ok(name.to_owned()), |key| key.stored(name))
+    pub fn to_stored_name(&self, name: &str) -> Result<String> {
+        self.active_key().map_or_else(|| Ok(name.to_owned()), |key| key.encrypt_name(name))
     }
 
     /// Decrypts a stored name. Returns `None` if the name was not encrypted with the key in use.
-    pub fn plain(&self, stored: &str) -> Option<String> {
-        let Some(key) = self.key() else { return Some(stored.to_owned()) };
-        let opened = key.plain(stored);
-        self.saw_foreign_name.fetch_or(opened.is_none(), Ordering::Relaxed);
-        opened
+    pub fn to_plain_name(&self, stored: &str) -> Option<String> {
+        let Some(key) = self.active_key() else { return Some(stored.to_owned()) };
+        let decrypted = key.decrypt_name(stored);
+        self.saw_foreign_name.fetch_or(decrypted.is_none(), Ordering::Relaxed);
+        decrypted
     }
 
-    /// Whether [`Self::plain`] has met a name that it could not decrypt, since the last [`Self::next_pass`].
+    /// Whether [`Self::to_plain_name`] has met a name that it could not decrypt, since the last [`Self::begin_pass`].
     pub fn saw_foreign_name(&self) -> bool {
         self.saw_foreign_name.load(Ordering::Relaxed)
     }
 
     /// Starts a pass of `mirror --watch`, which lists every name again.
-    pub fn next_pass(&self) {
+    pub fn begin_pass(&self) {
         self.saw_foreign_name.store(false, Ordering::Relaxed);
     }
 }
 
-fn nonce() -> Nonce {
+fn zero_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }
 
-fn each_segment(name: &str, map: impl Fn(&str) -> Option<String>) -> Option<String> {
+fn map_segments(name: &str, map: impl Fn(&str) -> Option<String>) -> Option<String> {
     let segments = name.split('/').map(|segment| if segment.is_empty() { Some(String::new()) } else { map(segment) });
     Some(segments.collect::<Option<Vec<_>>>()?.join("/"))
 }

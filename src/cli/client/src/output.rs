@@ -10,19 +10,19 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Error, Result};
 use bytesize::ByteSize;
 use cairn_cli_common::error::format_error_chain;
-use cairn_cli_common::shutdown::{self, Shutdown};
-pub use cairn_cli_common::terminal::printable;
+use cairn_cli_common::shutdown::{self, ShutdownSignal};
+pub use cairn_cli_common::terminal::escape_for_terminal;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::{ErrorResponse, Missing};
+use crate::error::{NotFoundError, StoreErrorResponse};
 
 /// How long to wait for a blocked write to standard output after a signal.
 const STDOUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of errors and warnings that are remembered, so that the next pass does not repeat them.
-const MAX_REMEMBERED: usize = 10_000;
+const MAX_REMEMBERED_MESSAGES: usize = 10_000;
 
 /// Exit statuses. clap uses 2 for an invalid command line.
 pub mod status {
@@ -36,48 +36,48 @@ pub mod status {
 }
 
 #[derive(Default)]
-pub struct Output {
+pub struct ClientOutput {
     json: bool,
     quiet: bool,
     dry_run: bool,
-    bar: OnceCell<ProgressBar>,
+    progress_bar: OnceCell<ProgressBar>,
     status: Cell<u8>,
     has_results: Cell<bool>,
     notes: RefCell<Vec<String>>,
-    closed: CancellationToken,
+    stdout_closed: CancellationToken,
     is_writing: Arc<AtomicBool>,
     /// The errors and warnings of the previous pass and of this one; `None` unless the command repeats its work.
-    reported: RefCell<Option<(HashSet<String>, HashSet<String>)>>,
+    reported_messages: RefCell<Option<(HashSet<String>, HashSet<String>)>>,
 }
 
-impl Output {
+impl ClientOutput {
     pub fn new(json: bool, quiet: bool, dry_run: bool) -> Self {
         Self { json, quiet, dry_run, ..Self::default() }
     }
 
-    /// Writes raw bytes to standard output. If that fails, [`Self::closed`] resolves.
-    pub fn bytes(&self, bytes: &[u8]) {
-        if self.closed.is_cancelled() {
+    /// Writes raw bytes to standard output. If that fails, [`Self::wait_until_closed`] resolves.
+    pub fn write_bytes(&self, bytes: &[u8]) {
+        if self.stdout_closed.is_cancelled() {
             return;
         }
         let mut out = io::stdout();
         self.is_writing.store(true, Ordering::Relaxed);
-        let written = out.write_all(bytes).and_then(|()| out.flush());
+        let write_result = out.write_all(bytes).and_then(|()| out.flush());
         self.is_writing.store(false, Ordering::Relaxed);
-        if let Err(error) = written {
-            self.closed.cancel();
+        if let Err(error) = write_result {
+            self.stdout_closed.cancel();
             match error.kind() {
                 ErrorKind::BrokenPipe => self.set_status(status::BROKEN_PIPE),
-                _ => self.set_status(self.report(&Error::new(error).context("standard output"))),
+                _ => self.set_status(self.print_and_classify(&Error::new(error).context("standard output"))),
             }
         }
     }
 
     /// Spawns a task that exits the process after a signal if the command's thread is blocked on standard output.
-    pub fn exit_if_blocked_at(&self, shutdown: Shutdown) {
+    pub fn exit_if_blocked_on_shutdown(&self, shutdown: ShutdownSignal) {
         let is_writing = self.is_writing.clone();
         tokio::spawn(async move {
-            shutdown.requested().await;
+            shutdown.wait_until_requested().await;
             loop {
                 tokio::time::sleep(STDOUT_TIMEOUT).await;
                 if is_writing.load(Ordering::Relaxed) {
@@ -87,26 +87,26 @@ impl Output {
         });
     }
 
-    pub async fn closed(&self) {
-        self.closed.cancelled().await;
+    pub async fn wait_until_closed(&self) {
+        self.stdout_closed.cancelled().await;
     }
 
     /// Prints one result, as a line of text or JSON.
-    pub fn line(&self, text: &str, json: &Value) {
+    pub fn print_result(&self, text: &str, json: &Value) {
         self.has_results.set(true);
         let line = self.render(text, json);
-        match self.bar.get() {
-            Some(bar) if io::stdout().is_terminal() => bar.suspend(|| self.bytes(line.as_bytes())),
-            _ => self.bytes(line.as_bytes()),
+        match self.progress_bar.get() {
+            Some(bar) if io::stdout().is_terminal() => bar.suspend(|| self.write_bytes(line.as_bytes())),
+            _ => self.write_bytes(line.as_bytes()),
         }
     }
 
     /// Prints a change that was made, or that a dry run would make. `json` must be an object.
-    pub fn change(&self, action: &str, text: &str, mut json: Value) {
+    pub fn print_change(&self, action: &str, text: &str, mut json: Value) {
         if !self.quiet {
             json["action"] = action.into();
             json["dry_run"] = self.dry_run.into();
-            self.line(&format!("{}{action}: {text}", if self.dry_run { "(dry run) " } else { "" }), &json);
+            self.print_result(&format!("{}{action}: {text}", if self.dry_run { "(dry run) " } else { "" }), &json);
         }
     }
 
@@ -115,9 +115,9 @@ impl Output {
     }
 
     /// Adds a line of advice, which is printed on standard error when the command ends, even if it is interrupted.
-    pub fn note(&self, text: &str) {
+    pub fn add_note(&self, text: &str) {
         if self.shows_notes() {
-            self.notes.borrow_mut().push(printable(text));
+            self.notes.borrow_mut().push(escape_for_terminal(text));
         }
     }
 
@@ -127,7 +127,7 @@ impl Output {
     }
 
     pub fn warn(&self, text: &str) {
-        self.above_bar(|| self.print_error(text, &json!({ "warning": text })));
+        self.with_progress_suspended(|| self.print_error(text, &json!({ "warning": text })));
     }
 
     /// Warns that an argument selected nothing, unless `--quiet` is given. This is not a failure, because a script may
@@ -146,9 +146,9 @@ impl Output {
     }
 
     /// Reports a non-fatal error. The command may continue, but will not exit with 0.
-    pub fn fail(&self, error: &Error) {
-        let own = self.above_bar(|| self.report(error));
-        self.set_status(if [0, own].contains(&self.status.get()) { own } else { status::FAILED });
+    pub fn report_failure(&self, error: &Error) {
+        let error_status = self.with_progress_suspended(|| self.print_and_classify(error));
+        self.set_status(if [0, error_status].contains(&self.status.get()) { error_status } else { status::FAILED });
     }
 
     pub fn has_failed(&self) -> bool {
@@ -161,7 +161,7 @@ impl Output {
 
     /// Returns the progress bar of all transfers, in bytes. The first call shows it, if standard error is a terminal.
     pub fn progress(&self) -> &ProgressBar {
-        self.bar.get_or_init(|| {
+        self.progress_bar.get_or_init(|| {
             if self.json || self.quiet || self.dry_run || !io::stderr().is_terminal() {
                 return ProgressBar::hidden();
             }
@@ -175,24 +175,24 @@ impl Output {
 
     /// Removes the progress bar, or keeps it from appearing.
     pub fn hide_progress(&self) {
-        self.bar.get_or_init(ProgressBar::hidden).finish_and_clear();
+        self.progress_bar.get_or_init(ProgressBar::hidden).finish_and_clear();
     }
 
     /// Starts a pass of a command that repeats its work. Resets the exit status, and suppresses the errors and warnings
     /// that the previous pass has reported.
-    pub fn next_pass(&self) {
+    pub fn begin_pass(&self) {
         self.set_status(0);
-        let previous = self.reported.take().unwrap_or_default().1;
-        self.reported.replace(Some((previous, HashSet::new())));
+        let previous = self.reported_messages.take().unwrap_or_default().1;
+        self.reported_messages.replace(Some((previous, HashSet::new())));
     }
 
     /// Reports the command's result and returns the exit status.
-    pub fn end(&self, result: Result<()>) -> u8 {
-        if let Some(bar) = self.bar.get() {
+    pub fn finish(&self, result: Result<()>) -> u8 {
+        if let Some(bar) = self.progress_bar.get() {
             bar.finish_and_clear();
         }
         if let Err(error) = result {
-            self.fail(&error);
+            self.report_failure(&error);
         }
         for note in self.notes.take() {
             cairn_cli_common::errln!("{note}");
@@ -200,21 +200,21 @@ impl Output {
         self.status.get()
     }
 
-    fn report(&self, error: &Error) -> u8 {
-        let (text, refusal) = (format_error_chain(error), error.downcast_ref::<ErrorResponse>());
-        self.print_error(&text, &json!({ "error": text, "code": refusal.map(|refusal| &refusal.code) }));
-        match refusal.map(|refusal| refusal.status) {
+    fn print_and_classify(&self, error: &Error) -> u8 {
+        let (text, response) = (format_error_chain(error), error.downcast_ref::<StoreErrorResponse>());
+        self.print_error(&text, &json!({ "error": text, "code": response.map(|response| &response.code) }));
+        match response.map(|response| response.status) {
             Some(401 | 403) => status::DENIED,
             Some(404) => status::NOT_FOUND,
-            _ if error.is::<Missing>() => status::NOT_FOUND,
+            _ if error.is::<NotFoundError>() => status::NOT_FOUND,
             _ => status::FAILED,
         }
     }
 
     fn print_error(&self, text: &str, json: &Value) {
-        if let Some((previous, current)) = &mut *self.reported.borrow_mut() {
+        if let Some((previous, current)) = &mut *self.reported_messages.borrow_mut() {
             let is_repeated = previous.contains(text) || current.contains(text);
-            if current.len() < MAX_REMEMBERED {
+            if current.len() < MAX_REMEMBERED_MESSAGES {
                 current.insert(text.to_owned());
             }
             if is_repeated {
@@ -225,29 +225,29 @@ impl Output {
         let _ = io::stderr().write_all(self.render(&format!("cairn: {text}"), json).as_bytes());
     }
 
-    fn above_bar<T>(&self, print: impl FnOnce() -> T) -> T {
-        match self.bar.get() {
+    fn with_progress_suspended<T>(&self, print: impl FnOnce() -> T) -> T {
+        match self.progress_bar.get() {
             Some(bar) => bar.suspend(print),
             None => print(),
         }
     }
 
     fn render(&self, text: &str, json: &Value) -> String {
-        (if self.json { printable(&json.to_string()) } else { printable(text) }) + "\n"
+        (if self.json { escape_for_terminal(&json.to_string()) } else { escape_for_terminal(text) }) + "\n"
     }
 }
 
-pub fn size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     ByteSize(bytes).to_string()
 }
 
 /// Converts a time to whole seconds since 1970, or 0 if it is earlier.
-pub fn seconds(time: SystemTime) -> u64 {
-    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+pub fn unix_seconds(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since_epoch| since_epoch.as_secs())
 }
 
 /// Formats a time as RFC 3339 in UTC, clamped to the years 1970 to 9999.
-pub fn date(time: SystemTime) -> String {
-    let since = Duration::from_secs(seconds(time).min(253_402_300_799));
-    humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since).to_string()
+pub fn format_time(time: SystemTime) -> String {
+    let since_epoch = Duration::from_secs(unix_seconds(time).min(253_402_300_799));
+    humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since_epoch).to_string()
 }

@@ -3,20 +3,20 @@
 use std::fmt;
 use std::path::PathBuf;
 
-pub use cairn_cli_common::place::{Parsed, parse};
+pub use cairn_cli_common::place::{ParsedPath, parse_path_argument};
 use cairn_cli_common::scope;
 
-use crate::entry::split_name;
-use crate::s3::Object;
+use crate::entry::split_folder_and_name;
+use crate::s3::RemoteObject;
 
 #[derive(Clone)]
-pub enum Place {
+pub enum ClientPath {
     Local(String),
-    Remote(Object),
+    Remote(RemoteObject),
 }
 
-impl Place {
-    pub fn remote(&self) -> Option<&Object> {
+impl ClientPath {
+    pub fn as_remote(&self) -> Option<&RemoteObject> {
         match self {
             Self::Local(_) => None,
             Self::Remote(object) => Some(object),
@@ -52,19 +52,19 @@ impl Place {
         self.with_path(&scope::folder_prefix(self.path()))
     }
 
-    /// Appends `name` without validation. A name from a store must pass through `local::prepare` before it is written.
+    /// Appends `name` without validation. A name from a store must pass through `local::prepare_download_path` before it is written.
     pub fn join(&self, name: &str) -> Self {
         self.with_path(&format!("{}{name}", self.path()))
     }
 
     /// Returns the parent folder and the name within it.
-    pub fn split(&self) -> (Self, String) {
-        let (folder, name) = split_name(self.path());
+    pub fn split_parent(&self) -> (Self, String) {
+        let (folder, name) = split_folder_and_name(self.path());
         (self.with_path(folder), name.to_owned())
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ClientPath {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Local(path) => path.fmt(formatter),

@@ -17,57 +17,62 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::checksum::{Algorithm, Checksum, Crc64, Mismatch};
-use crate::download::ranges;
-use crate::error::has_status;
+use crate::checksum::{ChecksumMismatch, ClientChecksum, ClientChecksumAlgorithm, Crc64};
+use crate::download::split_into_ranges;
+use crate::error::has_http_status;
 use crate::local;
-use crate::pipe::{Body, PartSplitter};
-use crate::s3::{Attributes, Condition, Head, Object, Part};
-use crate::session::Session;
+use crate::pipe::{ByteChunkStream, PartSplitter};
+use crate::s3::{ClientWriteCondition, RemoteHead, RemoteObject, SentPart, WriteAttributes};
+use crate::session::ClientSession;
 
 /// Part size in bytes for server-side copies, which use no client memory.
-const COPIED_PART: u64 = 256 << 20;
+const COPY_PART_SIZE: u64 = 256 << 20;
 
-/// Returns the size of the part with this 0-based index: at least `wanted`, and enough to fit `total` within S3's part
+/// Returns the size of the part with this 0-based index: at least `min_size`, and enough to fit `total` within S3's part
 /// limit. If `total` is unknown, the size doubles every 1,000 parts.
-pub fn part_size(wanted: u64, total: Option<u64>, index: u64) -> u64 {
+pub fn choose_part_size(min_size: u64, total: Option<u64>, index: u64) -> u64 {
     match total {
         // Keep a few parts spare for the encryption overhead.
-        Some(total) => wanted.max(total.div_ceil(MAX_PARTS - 10)),
-        None => wanted << (index / 1_000).min(10),
+        Some(total) => min_size.max(total.div_ceil(MAX_PARTS - 10)),
+        None => min_size << (index / 1_000).min(10),
     }
     .min(MAX_PART_SIZE)
 }
 
 /// An object to be written. Each write method returns whether the store confirmed the checksum.
-pub struct Upload<'a> {
-    pub session: &'a Session,
-    pub target: &'a Object,
-    pub attributes: Attributes,
-    pub condition: Condition,
+pub struct ObjectUpload<'a> {
+    pub session: &'a ClientSession,
+    pub target: &'a RemoteObject,
+    pub attributes: WriteAttributes,
+    pub condition: ClientWriteCondition,
 }
 
-impl Upload<'_> {
+impl ObjectUpload<'_> {
     /// Uploads a stream. The object appears only if the stream ends without an error. `size` may exclude the encryption
-    /// overhead. `origin` is a fingerprint of the source that must change whenever the content does. If it is given,
+    /// overhead. `fingerprint` is a fingerprint of the source that must change whenever the content does. If it is given,
     /// the upload can be resumed: parts are kept after a failure and are not sent again.
-    pub async fn send(&self, body: Body, size: Option<u64>, origin: Option<String>) -> Result<bool> {
-        let (mut cutter, options) = (PartSplitter::new(body), &self.session.options);
-        let first = cutter.cut(part_size(options.part_size, size, 0)).await?;
-        if cutter.has_ended().await? {
+    pub async fn send_stream(
+        &self,
+        body: ByteChunkStream,
+        size: Option<u64>,
+        fingerprint: Option<String>,
+    ) -> Result<bool> {
+        let (mut splitter, options) = (PartSplitter::new(body), &self.session.options);
+        let first = splitter.next_part(choose_part_size(options.part_size, size, 0)).await?;
+        if splitter.has_ended().await? {
             let len = first.len() as u64;
-            let confirmed = Box::pin(self.target.put(first, &self.attributes, &self.condition)).await?;
+            let is_confirmed = Box::pin(self.target.put(first, &self.attributes, &self.condition)).await?;
             self.session.out.progress().inc(len);
-            return Ok(confirmed);
+            return Ok(is_confirmed);
         }
-        let origin =
-            origin.map(|origin| json!([origin, first.len(), options.content_md5, self.attributes]).to_string());
-        let mut note = origin.and_then(|origin| ResumeFile::open(self.target, &origin));
-        let (id, held) = Box::pin(self.begin(note.as_mut())).await?;
-        let parts = self.send_parts(&id, first, cutter, size, held).await;
-        let result = self.end(&id, parts).await;
-        match (note, &result) {
-            (Some(note), Ok(_)) => drop(fs::remove_file(&note.path)),
+        let fingerprint = fingerprint
+            .map(|fingerprint| json!([fingerprint, first.len(), options.content_md5, self.attributes]).to_string());
+        let mut resume_file = fingerprint.and_then(|fingerprint| ResumeFile::open(self.target, &fingerprint));
+        let (upload_id, stored_parts) = Box::pin(self.begin_or_resume(resume_file.as_mut())).await?;
+        let parts = self.send_parts(&upload_id, first, splitter, size, stored_parts).await;
+        let result = self.complete_or_abort(&upload_id, parts).await;
+        match (resume_file, &result) {
+            (Some(resume_file), Ok(_)) => drop(fs::remove_file(&resume_file.path)),
             (Some(_), Err(_)) => {
                 self.session.out.warn(&format!("run the same command again to resume the upload of {}", self.target))
             }
@@ -77,115 +82,140 @@ impl Upload<'_> {
     }
 
     /// Starts or resumes a multipart upload. Returns its ID and the parts that it already has.
-    async fn begin(&self, note: Option<&mut ResumeFile>) -> Result<(String, BTreeMap<i32, Part>)> {
-        if let Some(note) = &note
-            && let Some((origin, id)) = note.read()
+    async fn begin_or_resume(&self, resume_file: Option<&mut ResumeFile>) -> Result<(String, BTreeMap<i32, SentPart>)> {
+        if let Some(resume_file) = &resume_file
+            && let Some((fingerprint, upload_id)) = resume_file.read()
         {
-            if origin == note.origin {
-                match self.target.parts(&id).await {
-                    Err(error) if has_status(&error, 404) || has_status(&error, 403) => {}
-                    parts => return Ok((id, parts?)),
+            if fingerprint == resume_file.fingerprint_hash {
+                match self.target.list_parts(&upload_id).await {
+                    Err(error) if has_http_status(&error, 404) || has_http_status(&error, 403) => {}
+                    parts => return Ok((upload_id, parts?)),
                 }
             }
-            self.session.open_uploads.borrow_mut().insert(id.clone(), self.target.clone());
-            self.session.abort(&id).await;
+            self.session.open_uploads.borrow_mut().insert(upload_id.clone(), self.target.clone());
+            self.session.abort_open_upload(&upload_id).await;
         }
-        let id = self.target.create_upload(&self.attributes).await?;
-        if note.is_none_or(|note| note.write(&id).is_err()) {
-            self.session.open_uploads.borrow_mut().insert(id.clone(), self.target.clone());
+        let upload_id = self.target.create_upload(&self.attributes).await?;
+        if resume_file.is_none_or(|resume_file| resume_file.write(&upload_id).is_err()) {
+            self.session.open_uploads.borrow_mut().insert(upload_id.clone(), self.target.clone());
         }
-        Ok((id, BTreeMap::new()))
+        Ok((upload_id, BTreeMap::new()))
     }
 
-    async fn end(&self, id: &str, parts: Result<Vec<Part>>) -> Result<bool> {
-        let result = Box::pin(async { self.target.complete_upload(id, &parts?, &self.condition).await }).await;
+    async fn complete_or_abort(&self, upload_id: &str, parts: Result<Vec<SentPart>>) -> Result<bool> {
+        let result = Box::pin(async { self.target.complete_upload(upload_id, &parts?, &self.condition).await }).await;
         match result {
-            Ok(_) => drop(self.session.open_uploads.borrow_mut().remove(id)),
-            Err(_) => self.session.abort(id).await,
+            Ok(_) => drop(self.session.open_uploads.borrow_mut().remove(upload_id)),
+            Err(_) => self.session.abort_open_upload(upload_id).await,
         }
         result
     }
 
     async fn send_parts(
         &self,
-        id: &str,
+        upload_id: &str,
         mut bytes: Bytes,
-        mut cutter: PartSplitter,
+        mut splitter: PartSplitter,
         size: Option<u64>,
-        mut held: BTreeMap<i32, Part>,
-    ) -> Result<Vec<Part>> {
+        mut stored_parts: BTreeMap<i32, SentPart>,
+    ) -> Result<Vec<SentPart>> {
         let options = &self.session.options;
-        let (mut sending, mut parts, mut count) = (JoinSet::new(), Vec::new(), 0);
+        let (mut in_flight, mut parts, mut count) = (JoinSet::new(), Vec::new(), 0);
         while !bytes.is_empty() {
             count += 1;
             ensure!(count <= MAX_PARTS, "the upload has more than {MAX_PARTS} parts; use a larger --part-size");
             let number = i32::try_from(count)?;
-            let part = send_part(self.target.clone(), id.to_owned(), number, bytes, held.remove(&number));
+            let part =
+                send_part(self.target.clone(), upload_id.to_owned(), number, bytes, stored_parts.remove(&number));
             let progress = self.session.out.progress().clone();
-            sending.spawn(async move { part.await.inspect(|part| progress.inc(part.size)) });
-            let len = part_size(options.part_size, size, count);
+            in_flight.spawn(async move { part.await.inspect(|part| progress.inc(part.size)) });
+            let len = choose_part_size(options.part_size, size, count);
             // Keep fewer parts in flight if they are larger than `--part-size`.
             let window = (u64::from(options.parallel) * options.part_size / len).max(1);
-            while sending.len() as u64 >= window
-                && let Some(sent) = sending.join_next().await
+            while in_flight.len() as u64 >= window
+                && let Some(result) = in_flight.join_next().await
             {
-                parts.push(sent??);
+                parts.push(result??);
             }
-            bytes = cutter.cut(len).await?;
+            bytes = splitter.next_part(len).await?;
         }
-        while let Some(sent) = sending.join_next().await {
-            parts.push(sent??);
+        while let Some(result) = in_flight.join_next().await {
+            parts.push(result??);
         }
         parts.sort_by_key(|part| part.number);
         Ok(parts)
     }
 
     /// Copies an object within the store.
-    pub async fn copy(&self, source: &Object, head: &Head) -> Result<bool> {
+    pub async fn copy_from(&self, source: &RemoteObject, head: &RemoteHead) -> Result<bool> {
         if head.size <= MAX_PART_SIZE {
-            return Box::pin(self.target.copy(source, head, &self.attributes, &self.condition)).await;
+            return Box::pin(self.target.copy_from(source, head, &self.attributes, &self.condition)).await;
         }
-        self.splice(source, head, &[], Bytes::new()).await
+        self.copy_replacing_prefix(source, head, &[], Bytes::new()).await
     }
 
-    /// Copies an object within the store, replacing its first bytes, `old`, with `new`. Unless `old` is the entire
-    /// object, `new` must be empty or large enough for a part.
-    pub async fn splice(&self, source: &Object, head: &Head, old: &[u8], new: Bytes) -> Result<bool> {
-        if old.len() as u64 == head.size {
-            let expected = head.checksum.as_ref().filter(|checksum| checksum.parts().is_none());
-            ensure!(expected.is_none_or(|expected| Checksum::of(expected.algorithm, old) == *expected), Mismatch);
-            return Box::pin(self.target.put(new, &self.attributes, &self.condition)).await;
+    /// Copies an object within the store, replacing its first bytes, `old_prefix`, with `new_prefix`. Unless `old_prefix` is the entire
+    /// object, `new_prefix` must be empty or large enough for a part.
+    pub async fn copy_replacing_prefix(
+        &self,
+        source: &RemoteObject,
+        head: &RemoteHead,
+        old_prefix: &[u8],
+        new_prefix: Bytes,
+    ) -> Result<bool> {
+        if old_prefix.len() as u64 == head.size {
+            let expected = head.checksum.as_ref().filter(|checksum| checksum.part_count().is_none());
+            ensure!(
+                expected.is_none_or(|expected| ClientChecksum::compute(expected.algorithm, old_prefix) == *expected),
+                ChecksumMismatch
+            );
+            return Box::pin(self.target.put(new_prefix, &self.attributes, &self.condition)).await;
         }
-        let (id, _) = Box::pin(self.begin(None)).await?;
+        let (upload_id, _) = Box::pin(self.begin_or_resume(None)).await?;
         let parts = Box::pin(async {
-            let rest = ranges(old.len() as u64..head.size, part_size(COPIED_PART, Some(head.size), 0));
-            let copies = stream::iter((1 + i32::from(!new.is_empty())..).zip(rest))
-                .map(|(number, range)| self.target.copy_part(&id, number, source, &head.etag, range));
-            let mut parts: Vec<Part> = copies.buffered(self.session.parallel()).try_collect().await?;
-            let whole = Crc64::confirm(head.crc64(), Part::combine(Crc64::of(old), &parts))?;
+            let rest = split_into_ranges(
+                old_prefix.len() as u64..head.size,
+                choose_part_size(COPY_PART_SIZE, Some(head.size), 0),
+            );
+            let copies = stream::iter((1 + i32::from(!new_prefix.is_empty())..).zip(rest))
+                .map(|(number, range)| self.target.copy_part(&upload_id, number, source, &head.etag, range));
+            let mut parts: Vec<SentPart> = copies.buffered(self.session.parallelism()).try_collect().await?;
+            let is_crc_verified =
+                Crc64::verify_if_known(head.crc64(), SentPart::combine(Crc64::compute(old_prefix), &parts))?;
             // Downloaded data is about to replace stored data, so without a checksum, read it twice to verify it.
-            if !whole && !old.is_empty() {
-                ensure!(source.get(&head.etag, &(0..old.len() as u64)).await? == old, Mismatch);
+            if !is_crc_verified && !old_prefix.is_empty() {
+                ensure!(
+                    source.get_range(&head.etag, &(0..old_prefix.len() as u64)).await? == old_prefix,
+                    ChecksumMismatch
+                );
             }
-            if !new.is_empty() {
-                parts.insert(0, send_part(self.target.clone(), id.clone(), 1, new, None).await?);
+            if !new_prefix.is_empty() {
+                parts.insert(0, send_part(self.target.clone(), upload_id.clone(), 1, new_prefix, None).await?);
             }
             Ok(parts)
         });
-        Ok(self.end(&id, parts.await).await? && head.crc64().is_some())
+        Ok(self.complete_or_abort(&upload_id, parts.await).await? && head.crc64().is_some())
     }
 }
 
-/// Uploads a part, unless `held`, the part from an interrupted run, has the same size and checksum.
-async fn send_part(target: Object, id: String, number: i32, bytes: Bytes, held: Option<Part>) -> Result<Part> {
-    let crc = Crc64::of(&bytes);
-    let is_same = |part: &Part| match part.crc64 {
-        Some(held) => held == crc,
-        None => Checksum::of_etag(&part.etag) == Some(Checksum::of(Algorithm::Md5, &bytes)),
+/// Uploads a part, unless `stored`, the part from an interrupted run, has the same size and checksum.
+async fn send_part(
+    target: RemoteObject,
+    upload_id: String,
+    number: i32,
+    bytes: Bytes,
+    stored: Option<SentPart>,
+) -> Result<SentPart> {
+    let crc = Crc64::compute(&bytes);
+    let is_same = |part: &SentPart| match part.crc64 {
+        Some(stored) => stored == crc,
+        None => {
+            ClientChecksum::from_etag(&part.etag) == Some(ClientChecksum::compute(ClientChecksumAlgorithm::Md5, &bytes))
+        }
     };
-    match held.filter(|part| part.size == bytes.len() as u64 && is_same(part)) {
-        Some(part) => Ok(Part { crc64: Some(crc), ..part }),
-        None => Box::pin(target.upload_part(&id, number, bytes, crc)).await,
+    match stored.filter(|part| part.size == bytes.len() as u64 && is_same(part)) {
+        Some(part) => Ok(SentPart { crc64: Some(crc), ..part }),
+        None => Box::pin(target.upload_part(&upload_id, number, bytes, crc)).await,
     }
 }
 
@@ -194,29 +224,33 @@ async fn send_part(target: Object, id: String, number: i32, bytes: Bytes, held: 
 struct ResumeFile {
     file: File,
     path: PathBuf,
-    origin: String,
+    fingerprint_hash: String,
 }
 
 impl ResumeFile {
     /// Opens and locks the resume file of `target`. Returns `None` if the file cannot be created, or another process
     /// has locked it.
-    fn open(target: &Object, origin: &str) -> Option<Self> {
+    fn open(target: &RemoteObject, fingerprint: &str) -> Option<Self> {
         let hash = |text: &str| blake3::hash(text.as_bytes()).to_string();
-        let directory = local::own_directory("XDG_STATE_HOME", ".local/state")?.join("uploads");
-        local::create_private(&directory).ok()?;
+        let directory = local::xdg_directory("XDG_STATE_HOME", ".local/state")?.join("uploads");
+        local::create_private_dir(&directory).ok()?;
         let name = json!([target.store.endpoint, target.bucket, target.stored_key().ok()?]);
         let path = directory.join(hash(&name.to_string()));
-        Some(Self { file: local::open_locked(&path, durable::PRIVATE).ok()?, path, origin: hash(origin) })
+        Some(Self {
+            file: local::open_locked(&path, durable::PRIVATE_MODE).ok()?,
+            path,
+            fingerprint_hash: hash(fingerprint),
+        })
     }
 
     fn read(&self) -> Option<(String, String)> {
         let text = std::io::read_to_string((&self.file).take(8 << 10)).ok()?;
-        let (origin, id) = text.strip_prefix("v1 ")?.strip_suffix('\n')?.split_once(' ')?;
-        Some((origin.to_owned(), id.to_owned()))
+        let (fingerprint, upload_id) = text.strip_prefix("v1 ")?.strip_suffix('\n')?.split_once(' ')?;
+        Some((fingerprint.to_owned(), upload_id.to_owned()))
     }
 
-    fn write(&mut self, id: &str) -> std::io::Result<()> {
+    fn write(&mut self, upload_id: &str) -> std::io::Result<()> {
         self.file.set_len(0)?;
-        writeln!(self.file, "v1 {} {id}", self.origin)
+        writeln!(self.file, "v1 {} {upload_id}", self.fingerprint_hash)
     }
 }

@@ -1,14 +1,14 @@
 //! Confirmation of destructive commands. `docs/reference/destructive-actions.md` states the rule.
 //!
-//! A command checks its preconditions, counts what it would destroy if [`must_ask`] is true, calls [`confirm`] with
+//! A command checks its preconditions, counts what it would destroy if [`needs_confirmation`] is true, calls [`confirm`] with
 //! the totals, and only then makes its first change.
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use anyhow::{Context, Result, ensure};
-pub use cairn_gateway_admin_types::client_settings::quoted;
+pub use cairn_gateway_admin_types::client_settings::shell_quote;
 
-use crate::terminal::printable;
+use crate::terminal::escape_for_terminal;
 
 /// Maximum length of a reply, in bytes.
 const MAX_REPLY_LEN: u64 = 256;
@@ -16,7 +16,7 @@ const MAX_REPLY_LEN: u64 = 256;
 /// Returns whether a destructive command must ask first. `yes` is its `--yes` flag.
 ///
 /// Scripts without a terminal are not asked.
-pub fn must_ask(yes: bool) -> bool {
+pub fn needs_confirmation(yes: bool) -> bool {
     !yes && io::stdin().is_terminal()
 }
 
@@ -25,9 +25,9 @@ pub fn must_ask(yes: bool) -> bool {
 /// # Errors
 /// The reply is not `yes`, or cannot be read.
 pub fn confirm(warning: &str) -> Result<()> {
-    let warning = if warning.is_empty() { String::new() } else { printable(warning) + "\n" };
-    let reply =
-        ask(&format!("{warning}Continue? Type yes: ")).context("failed to read the reply; nothing was changed")?;
+    let warning = if warning.is_empty() { String::new() } else { escape_for_terminal(warning) + "\n" };
+    let reply = prompt_line(&format!("{warning}Continue? Type yes: "))
+        .context("failed to read the reply; nothing was changed")?;
     ensure!(reply.trim() == "yes", "canceled; nothing was changed");
     Ok(())
 }
@@ -52,9 +52,9 @@ pub async fn confirm_changes(destructive: Vec<String>, total: usize) -> Result<(
         return Ok(());
     }
     for change in &destructive {
-        writeln!(io::stderr(), "  {}", printable(change))?;
+        writeln!(io::stderr(), "  {}", escape_for_terminal(change))?;
     }
-    let (total, listed) = (count(total as u64, "change"), destructive.len());
+    let (total, listed) = (format_count(total as u64, "change"), destructive.len());
     confirm_async(format!("This makes {total}, of which the {listed} above will replace or remove something.")).await
 }
 
@@ -62,7 +62,7 @@ pub async fn confirm_changes(destructive: Vec<String>, total: usize) -> Result<(
 ///
 /// # Errors
 /// Standard error or standard input fails.
-pub fn ask(prompt: &str) -> io::Result<String> {
+pub fn prompt_line(prompt: &str) -> io::Result<String> {
     io::stderr().write_all(prompt.as_bytes())?;
     let mut reply = String::new();
     io::stdin().lock().take(MAX_REPLY_LEN).read_line(&mut reply)?;
@@ -70,7 +70,7 @@ pub fn ask(prompt: &str) -> io::Result<String> {
 }
 
 /// Formats a number with thousands separators, and a noun that has a regular plural.
-pub fn count(number: u64, noun: &str) -> String {
+pub fn format_count(number: u64, noun: &str) -> String {
     let mut digits = number.to_string();
     for position in (1..digits.len()).rev().skip(2).step_by(3) {
         digits.insert(position, ',');
@@ -84,14 +84,14 @@ mod tests {
 
     #[test]
     fn a_count_has_separators_and_a_plural() {
-        let counts = [0, 1, 999, 1_000, 123_456, 1_234_567].map(|number| count(number, "key"));
+        let counts = [0, 1, 999, 1_000, 123_456, 1_234_567].map(|number| format_count(number, "key"));
         assert_eq!(counts, ["0 keys", "1 key", "999 keys", "1,000 keys", "123,456 keys", "1,234,567 keys"]);
     }
 
     #[test]
     fn a_suggested_argument_survives_the_shell() {
-        assert_eq!(quoted("s3://b/a-1.txt"), "s3://b/a-1.txt");
-        assert_eq!(quoted("s3://b/it's $HOME"), r"'s3://b/it'\''s $HOME'");
-        assert_eq!(quoted(""), "''");
+        assert_eq!(shell_quote("s3://b/a-1.txt"), "s3://b/a-1.txt");
+        assert_eq!(shell_quote("s3://b/it's $HOME"), r"'s3://b/it'\''s $HOME'");
+        assert_eq!(shell_quote(""), "''");
     }
 }

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use crate::endpoint::Endpoint;
+use crate::endpoint::AdminEndpoint;
 use crate::outln;
 
-/// Prints `value` as one line of JSON with `--json`, and otherwise calls `for_people`.
-pub fn show(endpoint: &Endpoint, value: &impl Serialize, for_people: impl FnOnce()) {
-    if endpoint.json { outln!("{}", cairn_gateway_admin_types::call::encode(value)) } else { for_people() }
+/// Prints `value` as one line of JSON with `--json`, and otherwise calls `print_text`.
+pub fn print_json_or_text(endpoint: &AdminEndpoint, value: &impl Serialize, print_text: impl FnOnce()) {
+    if endpoint.json { outln!("{}", cairn_gateway_admin_types::call::encode_body(value)) } else { print_text() }
 }

@@ -4,22 +4,22 @@
 use std::time::Duration;
 
 /// Returns whether `text` has an `m` that could mean months. It cannot after hours (`1h30m`) or before seconds (`5m30s`).
-pub fn has_bare_m(text: &str) -> bool {
-    bare_m(text).is_some()
+pub fn has_ambiguous_m_unit(text: &str) -> bool {
+    split_at_ambiguous_m(text).is_some()
 }
 
 /// Parses a period such as `30d`.
 ///
 /// # Errors
-/// The text is not a duration, or [`has_bare_m`].
+/// The text is not a duration, or [`has_ambiguous_m_unit`].
 pub fn parse(text: &str) -> Result<Duration, String> {
     let period = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    let Some((before, after)) = bare_m(text) else { return Ok(period) };
+    let Some((before, after)) = split_at_ambiguous_m(text) else { return Ok(period) };
     Err(format!("`m` could mean minutes or months; write {before}min{after} or {before}months{after}"))
 }
 
 /// Returns the text before and after the first ambiguous `m`.
-fn bare_m(text: &str) -> Option<(&str, &str)> {
+fn split_at_ambiguous_m(text: &str) -> Option<(&str, &str)> {
     let has_unit = |text: &str, initial: char| {
         text.split(|character: char| !character.is_alphabetic()).any(|unit| unit.starts_with(initial))
     };

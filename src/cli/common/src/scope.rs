@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 /// The keys that a path covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Scope {
+pub enum KeyOrFolder {
     /// Every key with this prefix, which is empty or ends with `/`.
     Folder(String),
     /// Exactly this key.
@@ -15,30 +15,30 @@ pub enum Scope {
 
 /// The keys that exist at a path, in any state that the command reads or changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct PathMatches {
     /// A key equals the path.
-    pub key: bool,
+    pub is_key: bool,
     /// A key starts with [`folder_prefix`] of the path.
-    pub folder: bool,
+    pub is_folder: bool,
 }
 
-impl Scope {
-    /// Resolves `path`, which is relative to its bucket. Returns `None` if it names nothing. `found` is ignored if
+impl KeyOrFolder {
+    /// Resolves `path`, which is relative to its bucket. Returns `None` if it names nothing. `path_matches` is ignored if
     /// the path [is written as a folder](is_folder).
     ///
     /// # Errors
-    /// The path names both an object and a folder. The message ends with `for_key`, which tells how to select the
+    /// The path names both an object and a folder. The message ends with `key_advice`, which tells how to select the
     /// object, such as "pass --exact".
-    pub fn resolve(path: &str, found: Found, for_key: &str) -> Result<Option<Self>> {
-        Ok(match found {
+    pub fn resolve(path: &str, path_matches: PathMatches, key_advice: &str) -> Result<Option<Self>> {
+        Ok(match path_matches {
             _ if is_folder(path) => Some(Self::Folder(path.to_owned())),
-            Found { key: true, folder: true } => bail!(
+            PathMatches { is_key: true, is_folder: true } => bail!(
                 "{path} is both an object and a folder, so nothing was changed; for the folder, write {path}/; for \
-                 the object, {for_key}"
+                 the object, {key_advice}"
             ),
-            Found { key: false, folder: true } => Some(Self::Folder(folder_prefix(path))),
-            Found { key: true, folder: false } => Some(Self::Key(path.to_owned())),
-            Found { key: false, folder: false } => None,
+            PathMatches { is_key: false, is_folder: true } => Some(Self::Folder(folder_prefix(path))),
+            PathMatches { is_key: true, is_folder: false } => Some(Self::Key(path.to_owned())),
+            PathMatches { is_key: false, is_folder: false } => None,
         })
     }
 
@@ -52,7 +52,7 @@ impl Scope {
     pub fn contains(&self, key: &str) -> bool {
         match self {
             Self::Folder(prefix) => key.starts_with(prefix),
-            Self::Key(own) => key == own,
+            Self::Key(exact_key) => key == exact_key,
         }
     }
 }
@@ -74,18 +74,19 @@ mod tests {
     #[test]
     fn a_path_never_covers_a_sibling_that_starts_with_it() {
         for (key, covered) in [(true, "user1"), (false, "user1/a")] {
-            let scope = Scope::resolve("user1", Found { key, folder: !key }, "").unwrap().unwrap();
+            let scope =
+                KeyOrFolder::resolve("user1", PathMatches { is_key: key, is_folder: !key }, "").unwrap().unwrap();
             for other in ["user1", "user1/a", "user10", "user10/a"] {
                 assert_eq!(scope.contains(other), other == covered);
             }
         }
-        assert_eq!(Scope::resolve("user", Found::default(), "").unwrap(), None);
+        assert_eq!(KeyOrFolder::resolve("user", PathMatches::default(), "").unwrap(), None);
     }
 
     #[test]
     fn an_object_beside_a_folder_of_its_name_is_ambiguous_without_a_slash() {
-        let both = Found { key: true, folder: true };
-        assert!(Scope::resolve("a", both, "").is_err());
-        assert_eq!(Scope::resolve("a/", both, "").unwrap(), Some(Scope::Folder("a/".to_owned())));
+        let both = PathMatches { is_key: true, is_folder: true };
+        assert!(KeyOrFolder::resolve("a", both, "").is_err());
+        assert_eq!(KeyOrFolder::resolve("a/", both, "").unwrap(), Some(KeyOrFolder::Folder("a/".to_owned())));
     }
 }

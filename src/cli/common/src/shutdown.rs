@@ -18,27 +18,27 @@ const LOG_TARGET: &str = "cairn::ending";
 
 /// Tracks whether shutdown has been requested. Cheap to clone.
 #[derive(Clone)]
-pub struct Shutdown(CancellationToken);
+pub struct ShutdownSignal(CancellationToken);
 
-impl Shutdown {
+impl ShutdownSignal {
     /// Starts listening for signals on a dedicated thread. The main runtime would miss them if all of its threads were
     /// blocked on a disk.
     ///
     /// # Errors
     /// The thread or the signal handlers cannot be set up.
     pub fn listen() -> Result<Self> {
-        let requested = CancellationToken::new();
-        let (listens, heard) = mpsc::channel();
+        let token = CancellationToken::new();
+        let (ready_sender, ready_receiver) = mpsc::channel();
         let thread = std::thread::Builder::new().name("signals".to_owned());
         thread.spawn({
-            let requested = requested.clone();
-            move || match run(&requested, &listens) {
+            let token = token.clone();
+            move || match handle_signals(&token, &ready_sender) {
                 Ok(()) => {}
-                Err(error) => drop(listens.send(Err(error))),
+                Err(error) => drop(ready_sender.send(Err(error))),
             }
         })?;
-        heard.recv().context("failed to start the signal handler thread")??;
-        Ok(Self(requested))
+        ready_receiver.recv().context("failed to start the signal handler thread")??;
+        Ok(Self(token))
     }
 
     /// Requests shutdown, as a signal would.
@@ -47,12 +47,12 @@ impl Shutdown {
     }
 
     /// Resolves when shutdown is requested.
-    pub async fn requested(self) {
+    pub async fn wait_until_requested(self) {
         self.0.cancelled().await;
     }
 
     /// Returns the output of `work`, or drops it and returns `None` if shutdown is requested first.
-    pub async fn unless<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn run_until_requested<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.0.run_until_cancelled(work).await
     }
 }
@@ -72,26 +72,26 @@ pub fn exit_unflushed(status: u8) -> ! {
     unsafe { libc::_exit(status.into()) }
 }
 
-fn run(requested: &CancellationToken, listens: &mpsc::Sender<io::Result<()>>) -> io::Result<()> {
+fn handle_signals(token: &CancellationToken, ready_sender: &mpsc::Sender<io::Result<()>>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let listen = async {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut next = async || {
+        let mut next_signal = async || {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
         };
         // The receiver may have been dropped.
-        let _ = listens.send(Ok(()));
-        next().await;
+        let _ = ready_sender.send(Ok(()));
+        next_signal().await;
         tracing::info!(
             target: LOG_TARGET,
             "shutting down after in-flight requests finish; signal again to exit immediately"
         );
-        requested.cancel();
-        next().await;
+        token.cancel();
+        next_signal().await;
         tracing::warn!(target: LOG_TARGET, "received a second shutdown signal; exiting immediately");
         log_output::flush();
         Ok(kill_process(getpid(), Signal::KILL)?)

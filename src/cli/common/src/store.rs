@@ -3,17 +3,17 @@
 
 use anyhow::Result;
 pub use cairn_gateway_remote::{
-    Backoff, ErrorResponse, MAX_BUCKETS, Product, S3Request, Store, code_of, elements, is_throttled, is_transient,
-    read_bucket_names, status_of, with_md5,
+    ErrorResponse, MAX_BUCKETS, RemoteRequest, RemoteStore, StoreProduct, ThrottleBackoff, content_md5_headers,
+    error_status, for_each_xml_child, is_throttled, is_transient, read_bucket_names, s3_error_code,
 };
 
-use crate::endpoint::{ConnectOptions, client, parse};
+use crate::endpoint::{ConnectOptions, build_http_client, parse_url};
 
 /// Creates a client for the store at `url`. Sends no request.
 ///
 /// # Errors
 /// The URL is invalid, or the CA certificates cannot be read.
-pub fn connect(url: &str, connection: &ConnectOptions, keys: (String, String), region: String) -> Result<Store> {
-    let base = parse(url)?;
-    Ok(Store::with_client(client(&base, connection)?, base, keys, region))
+pub fn connect(url: &str, connection: &ConnectOptions, keys: (String, String), region: String) -> Result<RemoteStore> {
+    let base = parse_url(url)?;
+    Ok(RemoteStore::with_client(build_http_client(&base, connection)?, base, keys, region))
 }

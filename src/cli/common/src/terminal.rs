@@ -11,7 +11,7 @@ macro_rules! outln {
 /// Like `eprintln!`, but ignores a failed write. In a process that logs, the line joins the log's queue.
 #[macro_export]
 macro_rules! errln {
-    ($($argument:tt)+) => { $crate::log_output::to_stderr((format!($($argument)+) + "\n").as_bytes()) };
+    ($($argument:tt)+) => { $crate::log_output::write_to_stderr((format!($($argument)+) + "\n").as_bytes()) };
 }
 
 /// Writes to standard output. A failure ends the process, so that a lost secret or a truncated result is not taken for
@@ -29,14 +29,14 @@ pub fn print(text: &str) {
 }
 
 /// Escapes control and bidirectional formatting characters as `\uNNNN`. Escaped JSON keeps its meaning.
-pub fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+pub fn escape_for_terminal(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         if character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            shown += &format!("\\u{:04x}", u32::from(character));
+            escaped += &format!("\\u{:04x}", u32::from(character));
         } else {
-            shown.push(character);
+            escaped.push(character);
         }
     }
-    shown
+    escaped
 }

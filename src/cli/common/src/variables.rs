@@ -1,13 +1,13 @@
 //! Reads environment variables, where an empty one counts as unset.
 
-pub fn variable(name: &str) -> Option<String> {
+pub fn non_empty_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-pub fn cairn_keys() -> Option<(String, String)> {
-    variable("CAIRN_ROOT_ACCESS_KEY").zip(variable("CAIRN_ROOT_SECRET_KEY"))
+pub fn cairn_keys_from_env() -> Option<(String, String)> {
+    non_empty_var("CAIRN_ROOT_ACCESS_KEY").zip(non_empty_var("CAIRN_ROOT_SECRET_KEY"))
 }
 
-pub fn aws_keys() -> Option<(String, String)> {
-    variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"))
+pub fn aws_keys_from_env() -> Option<(String, String)> {
+    non_empty_var("AWS_ACCESS_KEY_ID").zip(non_empty_var("AWS_SECRET_ACCESS_KEY"))
 }

@@ -8,61 +8,61 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_backup::repository::{ChunkQueue, Repository};
-use cairn_cli_common::confirm::count;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::fsck::{Page, Scan};
-use cairn_cli_common::{json::show, outln};
-use cairn_gateway_admin_types::chunks::{Check, FindingKind};
+use cairn_cli_backup::repository::{Repository, RestoreChunkQueue};
+use cairn_cli_common::confirm::format_count;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::fsck::{FsckPageRequest, FsckScheduler};
+use cairn_cli_common::{json::print_json_or_text, outln};
+use cairn_gateway_admin_types::chunks::{FindingKind, FsckPage};
 use cairn_gateway_admin_types::routes;
 use cairn_storage::types::ChunkId;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
 use crate::api;
-use crate::arguments::Restore;
-use crate::faults::Faults;
+use crate::arguments::RestoreArgs;
+use crate::faults::RestoreProblemList;
 
 /// The chunks of one page of fsck share a few disks, so the findings of many pages are stored together. A batch ends
 /// at this many pages with damage, or after this time.
-const BATCH_PAGES: usize = 256;
-const BATCH_TIME: Duration = Duration::from_secs(600);
+const MAX_BATCH_PAGES: usize = 256;
+const MAX_BATCH_DURATION: Duration = Duration::from_secs(600);
 const CONCURRENT_RECHECKS: usize = 8;
 
 #[derive(Default)]
-struct Totals {
+struct DamagedRestoreTotals {
     checked: u64,
     restored: u64,
     bytes: u64,
     /// The chunks that may be lost, or only on disks that are down.
     unreachable: u64,
-    not_restored: Faults,
+    not_restored: RestoreProblemList,
 }
 
-pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()> {
-    let (endpoint, flags) = (&arguments.endpoint, arguments.endpoint.flags());
+pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result<()> {
+    let (endpoint, flags) = (&arguments.endpoint, arguments.endpoint.command_flags());
     let status = endpoint.call(routes::status()).await?;
-    let (groups, workers) = (api::metadata_groups(endpoint, &status)?, arguments.workers(status.disks.len()));
-    let mut metadata = Faults::default();
+    let (groups, workers) = (api::metadata_groups(endpoint, &status)?, arguments.worker_count(status.disks.len()));
+    let mut metadata_faults = RestoreProblemList::default();
     for disk in status.disks.iter().filter(|disk| disk.up) {
-        check_metadata(arguments, &disk.id, &mut metadata).await?;
+        check_metadata(arguments, &disk.id, &mut metadata_faults).await?;
     }
-    let mut totals = Totals::default();
-    let scan = Scan::of_groups(groups.iter().map(ToString::to_string).collect(), &status, arguments.verify);
+    let mut totals = DamagedRestoreTotals::default();
+    let scan = FsckScheduler::for_groups(groups.iter().map(ToString::to_string).collect(), &status, arguments.verify);
     let restored = restore_groups(repository, arguments, scan, workers, &mut totals).await;
     // Damaged metadata is the likely cause of a failure.
-    restored.or_else(|error| ensure_intact(&metadata, &flags).and(Err(error)))?;
-    let Totals { checked, restored, bytes, unreachable, not_restored } = totals;
+    restored.or_else(|error| ensure_metadata_intact(&metadata_faults, &flags).and(Err(error)))?;
+    let DamagedRestoreTotals { checked, restored, bytes, unreachable, not_restored } = totals;
     let report = json!({
         "checked": checked,
         "restored": restored,
         "bytes": bytes,
         "not_restored": not_restored.count(),
         "unreachable": unreachable,
-        "damaged_metadata": metadata.count(),
+        "damaged_metadata": metadata_faults.count(),
     });
-    show(endpoint, &report, || {
-        outln!("Checked {}, and restored {restored} ({}).", count(checked, "chunk"), ByteSize(bytes));
+    print_json_or_text(endpoint, &report, || {
+        outln!("Checked {}, and restored {restored} ({}).", format_count(checked, "chunk"), ByteSize(bytes));
         if !arguments.verify {
             outln!("Damage that no read or scrub has noticed yet is found only with --verify.");
         }
@@ -75,15 +75,16 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         unreachable == 0,
         "{unreachable} chunks could not be checked, because their disks are down; see `cairn status{flags}`"
     );
-    ensure_intact(&metadata, &flags)
+    ensure_metadata_intact(&metadata_faults, &flags)
 }
 
 /// Adds the damage in a disk's metadata, with the small objects whose bodies it affects, to `faults`.
-async fn check_metadata(arguments: &Restore, disk: &str, faults: &mut Faults) -> Result<()> {
+async fn check_metadata(arguments: &RestoreArgs, disk: &str, faults: &mut RestoreProblemList) -> Result<()> {
     let mut after = None::<String>;
     loop {
         let page =
-            api::fsck(&arguments.endpoint, routes::fsck_metadata(disk), after.as_deref(), arguments.verify).await?;
+            api::fetch_fsck_page(&arguments.endpoint, routes::fsck_metadata(disk), after.as_deref(), arguments.verify)
+                .await?;
         for finding in page.findings {
             faults.add(&format!("{} on disk {disk}: {}", finding.problem, finding.chunk));
         }
@@ -93,8 +94,8 @@ async fn check_metadata(arguments: &Restore, disk: &str, faults: &mut Faults) ->
     }
 }
 
-fn ensure_intact(metadata: &Faults, flags: &str) -> Result<()> {
-    metadata.ensure_none(
+fn ensure_metadata_intact(metadata_faults: &RestoreProblemList, flags: &str) -> Result<()> {
+    metadata_faults.ensure_none(
         "problems with the metadata, which --damaged cannot repair",
         &format!(
             "The cluster repairs metadata from other replicas; see `cairn status{flags}`. If there are none, restore \
@@ -105,18 +106,20 @@ fn ensure_intact(metadata: &Faults, flags: &str) -> Result<()> {
 
 async fn restore_groups<'a>(
     repository: &Repository,
-    arguments: &'a Restore,
-    mut scan: Scan<'a>,
+    arguments: &'a RestoreArgs,
+    mut scan: FsckScheduler<'a>,
     workers: usize,
-    totals: &mut Totals,
+    totals: &mut DamagedRestoreTotals,
 ) -> Result<()> {
     let endpoint = &arguments.endpoint;
-    let check = |request: &Page| api::fsck(endpoint, request.group_call(), None, arguments.verify).boxed();
+    let check = |request: &FsckPageRequest| {
+        api::fetch_fsck_page(endpoint, request.group_call(), None, arguments.verify).boxed()
+    };
     let mut has_more = true;
     while has_more {
-        let (mut queue, mut damaged_pages, began) = (ChunkQueue::default(), Vec::new(), Instant::now());
-        while damaged_pages.len() < BATCH_PAGES && began.elapsed() < BATCH_TIME {
-            let Some((request, page)) = scan.next(&check).await else {
+        let (mut queue, mut damaged_pages, started_at) = (RestoreChunkQueue::default(), Vec::new(), Instant::now());
+        while damaged_pages.len() < MAX_BATCH_PAGES && started_at.elapsed() < MAX_BATCH_DURATION {
+            let Some((request, page)) = scan.next_finished_page(&check).await else {
                 has_more = false;
                 break;
             };
@@ -128,7 +131,7 @@ async fn restore_groups<'a>(
             damaged_pages.extend((!damaged.is_empty()).then_some(request));
             damaged.into_iter().try_for_each(|id| queue.push(repository, id))?;
         }
-        let mut stored = put_all_back(repository, endpoint, queue, workers, &mut totals.not_restored).await?;
+        let mut stored = restore_queued_chunks(repository, endpoint, queue, workers, &mut totals.not_restored).await?;
         if stored.is_empty() {
             continue;
         }
@@ -148,35 +151,35 @@ async fn restore_groups<'a>(
 }
 
 /// Returns the chunks in a page of fsck that are lost, or have a copy that gives I/O errors and may have no other.
-fn damaged_chunks(page: &Check) -> Result<Vec<ChunkId>> {
+fn damaged_chunks(page: &FsckPage) -> Result<Vec<ChunkId>> {
     let damaged =
         page.findings.iter().filter(|finding| matches!(finding.problem, FindingKind::Lost | FindingKind::Unreadable));
     damaged.map(|finding| Ok(finding.chunk.parse::<ChunkId>()?)).collect()
 }
 
 /// Returns the chunks that were stored, with their lengths. Adds those that the repository lacks to `faults`.
-async fn put_all_back(
+async fn restore_queued_chunks(
     repository: &Repository,
-    endpoint: &Endpoint,
-    mut chunks: ChunkQueue,
+    endpoint: &AdminEndpoint,
+    mut chunks: RestoreChunkQueue,
     workers: usize,
-    faults: &mut Faults,
+    faults: &mut RestoreProblemList,
 ) -> Result<HashMap<ChunkId, u64>> {
-    let put = |id| async move { anyhow::Ok((id, put_back(repository, endpoint, id).await)) };
-    let mut puts = stream::iter(chunks.ordered()?).map_ok(put).try_buffer_unordered(workers);
+    let put = |id| async move { anyhow::Ok((id, restore_chunk(repository, endpoint, id).await)) };
+    let mut puts = stream::iter(chunks.iter_in_name_order()?).map_ok(put).try_buffer_unordered(workers);
     let mut stored = HashMap::new();
     while let Some((id, put)) = puts.try_next().await? {
         match put {
             Ok(Some(len)) => _ = stored.insert(id, len),
             Ok(None) => faults.add(&format!("chunk {id} is in no backup")),
-            Err(error) => faults.add_if_of_repository(error)?,
+            Err(error) => faults.add_if_repository_fault(error)?,
         }
     }
     Ok(stored)
 }
 
 /// Returns the length of the restored chunk, or `None` if no backup has it.
-async fn put_back(repository: &Repository, endpoint: &Endpoint, id: ChunkId) -> Result<Option<u64>> {
+async fn restore_chunk(repository: &Repository, endpoint: &AdminEndpoint, id: ChunkId) -> Result<Option<u64>> {
     let Some(bytes) = repository.find_chunk(&id.hash).await.with_context(|| format!("chunk {id}"))? else {
         return Ok(None);
     };

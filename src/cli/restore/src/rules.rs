@@ -3,12 +3,14 @@
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use cairn_storage_api::meta::lifecycle;
-use cairn_storage_api::meta::replication::Configuration;
+use cairn_storage_api::meta::replication::ReplicationConfig;
 use serde_json::Value;
 
 /// Returns a lifecycle configuration with all rules disabled; `None` if it has no rule that could act.
 pub fn disable_lifecycle(setting: &[u8]) -> Result<Option<Bytes>> {
-    let Some(mut rules) = lifecycle::decode(setting).filter(|rules| rules.iter().any(|rule| rule.enabled)) else {
+    let Some(mut rules) =
+        lifecycle::decode_lifecycle_rules(setting).filter(|rules| rules.iter().any(|rule| rule.enabled))
+    else {
         return Ok(None);
     };
     rules.iter_mut().for_each(|rule| rule.enabled = false);
@@ -17,7 +19,7 @@ pub fn disable_lifecycle(setting: &[u8]) -> Result<Option<Bytes>> {
 
 /// Returns a replication configuration with all rules disabled.
 pub fn disable_replication(setting: &[u8]) -> Result<Bytes> {
-    let mut configuration = Configuration::decode(setting).context("its replication rules cannot be decoded")?;
+    let mut configuration = ReplicationConfig::decode(setting).context("its replication rules cannot be decoded")?;
     configuration.rules.iter_mut().for_each(|rule| rule.enabled = false);
     Ok(configuration.encode())
 }
@@ -28,9 +30,9 @@ pub fn disable_replication(setting: &[u8]) -> Result<Bytes> {
 /// A resource is a pattern whose meaning for `new` is unclear.
 pub fn rename_in_policy(policy: &[u8], old: &str, new: &str) -> Result<Bytes> {
     let mut policy: Value = serde_json::from_slice(policy).context("the policy is not JSON")?;
-    for statement in policy.get_mut("Statement").map_or(&mut [][..], one_or_many) {
+    for statement in policy.get_mut("Statement").map_or(&mut [][..], as_mut_slice) {
         for element in ["Resource", "NotResource"] {
-            for resource in statement.get_mut(element).map_or(&mut [][..], one_or_many) {
+            for resource in statement.get_mut(element).map_or(&mut [][..], as_mut_slice) {
                 if let Value::String(arn) = resource {
                     *arn = rename_in_arn(arn, old, new)?;
                 }
@@ -40,7 +42,7 @@ pub fn rename_in_policy(policy: &[u8], old: &str, new: &str) -> Result<Bytes> {
     Ok(serde_json::to_vec(&policy)?.into())
 }
 
-fn one_or_many(value: &mut Value) -> &mut [Value] {
+fn as_mut_slice(value: &mut Value) -> &mut [Value] {
     match value {
         Value::Array(many) => many,
         one => std::slice::from_mut(one),
@@ -89,9 +91,16 @@ mod tests {
 
     #[test]
     fn disabled_lifecycle_rules_keep_their_other_fields() {
-        let rule = lifecycle::Rule { enabled: true, abort_after_days: Some(3), ..lifecycle::Rule::default() };
+        let rule = lifecycle::LifecycleRule {
+            enabled: true,
+            abort_after_days: Some(3),
+            ..lifecycle::LifecycleRule::default()
+        };
         let disabled = disable_lifecycle(&serde_json::to_vec(&[&rule]).unwrap()).unwrap().unwrap();
-        assert_eq!(lifecycle::decode(&disabled).unwrap(), [lifecycle::Rule { enabled: false, ..rule }]);
+        assert_eq!(
+            lifecycle::decode_lifecycle_rules(&disabled).unwrap(),
+            [lifecycle::LifecycleRule { enabled: false, ..rule }]
+        );
         assert_eq!(disable_lifecycle(&disabled).unwrap(), None);
     }
 }

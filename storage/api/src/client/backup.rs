@@ -10,35 +10,37 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_base::types::{DiskId, GroupId, Level, LevelTooLow, ROOT_GROUP, ReplicaId, UnixMillis, now_ms};
+use cairn_storage_base::types::{
+    ClusterLevel, DiskId, GroupId, LevelTooLow, ROOT_GROUP, ReplicaId, UnixMillis, now_ms,
+};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, ServiceError};
 use crate::meta::backup::{
-    BackupCommand, BackupStatus, Destination, ExportAnswer, ExportRequest, ExportStep, MAX_HOLDS, PausedAt,
-    UnfinishedRestore,
+    BackupCommand, BackupDestinationRecord, BackupStatus, ExportRequest, ExportResponse, ExportStep, MAX_BACKUP_HOLDS,
+    PausePosition, UnfinishedRestore,
 };
 use crate::meta::{Command, Rejection, queries};
 
 /// How long a backup holds the cluster without a renewal, in milliseconds.
-pub const LEASE_MS: u64 = 5 * 60 * 1000;
+pub const BACKUP_LEASE_MS: u64 = 5 * 60 * 1000;
 
 /// When the pauses of a capture's first attempt expire, in milliseconds. Each further attempt doubles it, up to
 /// [`MAX_PAUSE_MS`]. A pause normally ends much sooner, after two round trips.
 const FIRST_PAUSE_MS: u32 = 250;
 const MAX_PAUSE_MS: u32 = 2_000;
 /// How long new attempts of a capture may begin. Longer than an election or the pause of a metadata repair.
-const CAPTURE_WINDOW: Duration = Duration::from_secs(20);
-/// How long [`frame`] waits for a slow frame.
-const FRAME_WINDOW: Duration = Duration::from_secs(15);
+const CAPTURE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long [`read_export_frame`] waits for a slow frame.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a step of a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(transparent)]
     Level(#[from] LevelTooLow),
-    #[error("{MAX_HOLDS} backups are running, or were interrupted within the last five minutes")]
+    #[error("{MAX_BACKUP_HOLDS} backups are running, or were interrupted within the last five minutes")]
     TooMany,
     #[error("the backup has ended, or its hold on metadata group {0} has lapsed")]
     Lapsed(GroupId),
@@ -53,19 +55,19 @@ pub enum BackupError {
 
 /// Where the export of a group is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Source {
+pub struct ExportSource {
     replica: ReplicaId,
     disk: DiskId,
     attempt: u32,
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for ExportSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.{}", self.replica, self.disk, self.attempt)
     }
 }
 
-impl FromStr for Source {
+impl FromStr for ExportSource {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -76,30 +78,30 @@ impl FromStr for Source {
     }
 }
 
-/// A running backup. Its exports stay open until [`end`], or until it goes [`LEASE_MS`] without [`renew`].
+/// A running backup. Its exports stay open until [`end_backup`], or until it goes [`BACKUP_LEASE_MS`] without [`renew_backup`].
 #[derive(Debug, Clone)]
-pub struct Session {
+pub struct BackupSession {
     pub id: u64,
     /// The captured moment, by this process's clock.
     pub time_ms: UnixMillis,
     /// Every group, the root group included.
-    pub groups: Vec<(GroupId, Source)>,
+    pub groups: Vec<(GroupId, ExportSource)>,
 }
 
 /// Holds all groups and opens their exports at one moment.
 ///
 /// # Errors
 /// See [`BackupError`]. The holds are then released, or lapse.
-pub async fn begin(client: &Client) -> Result<Session, BackupError> {
+pub async fn begin_backup(client: &Client) -> Result<BackupSession, BackupError> {
     require_level(client)?;
     let id = rand::random();
-    let captured = async {
-        hold(client, id, false).await?;
-        capture(client, id).await
+    let capture = async {
+        hold_all_groups(client, id, false).await?;
+        capture_groups(client, id).await
     };
-    let session = captured.await;
+    let session = capture.await;
     if session.is_err() {
-        release(client, id).await.ok();
+        release_all_groups(client, id).await.ok();
     }
     session
 }
@@ -109,26 +111,28 @@ pub async fn begin(client: &Client) -> Result<Session, BackupError> {
 ///
 /// # Errors
 /// [`BackupError::Lapsed`], [`BackupError::Service`].
-pub async fn renew(client: &Client, id: u64) -> Result<(), BackupError> {
+pub async fn renew_backup(client: &Client, id: u64) -> Result<(), BackupError> {
     require_level(client)?;
-    hold(client, id, true).await
+    hold_all_groups(client, id, true).await
 }
 
-/// Ends a backup, and records it as the last completed one if `completed` gives its name. Can be repeated.
+/// Ends a backup, and records it as the last completed one if `completed_name` gives its name. Can be repeated.
 ///
 /// # Errors
 /// [`BackupError::Lapsed`] if it cannot be recorded for that reason; [`BackupError::Service`].
-pub async fn end(client: &Client, id: u64, completed: Option<&str>) -> Result<(), BackupError> {
+pub async fn end_backup(client: &Client, id: u64, completed_name: Option<&str>) -> Result<(), BackupError> {
     require_level(client)?;
-    let recorded = match completed {
-        Some(name) => send(client, ROOT_GROUP, BackupCommand::Complete { id, name: name.to_owned() }).await,
+    let record_result = match completed_name {
+        Some(name) => {
+            submit_backup_command(client, ROOT_GROUP, BackupCommand::Complete { id, name: name.to_owned() }).await
+        }
         None => Ok(()),
     };
     // A retry needs the root group's hold.
-    if !matches!(recorded, Err(BackupError::Service(_))) {
-        release(client, id).await?;
+    if !matches!(record_result, Err(BackupError::Service(_))) {
+        release_all_groups(client, id).await?;
     }
-    recorded
+    record_result
 }
 
 /// Returns frame `number` of a group's export, or `None` after the last. Frames must be requested in order from 0, and
@@ -136,21 +140,21 @@ pub async fn end(client: &Client, id: u64, completed: Option<&str>) -> Result<()
 ///
 /// # Errors
 /// [`BackupError::Failed`] if the export is gone or unreadable; [`BackupError::Service`].
-pub async fn frame(
+pub async fn read_export_frame(
     client: &Client,
     id: u64,
-    (group, source): (GroupId, Source),
+    (group, source): (GroupId, ExportSource),
     number: u64,
 ) -> Result<Option<Bytes>, BackupError> {
     require_level(client)?;
-    let Source { replica, disk, attempt } = source;
-    let deadline = Instant::now() + FRAME_WINDOW;
+    let ExportSource { replica, disk, attempt } = source;
+    let deadline = Instant::now() + FRAME_TIMEOUT;
     while Instant::now() < deadline {
-        match export(client, group, (id, attempt), ExportStep::Frame { replica, disk, number }).await? {
-            ExportAnswer::Frame(frame) => return Ok(Some(frame)),
-            ExportAnswer::End => return Ok(None),
-            ExportAnswer::Pending => {}
-            _ => return Err(unexpected(group)),
+        match run_export_step(client, group, (id, attempt), ExportStep::Frame { replica, disk, number }).await? {
+            ExportResponse::Frame(frame) => return Ok(Some(frame)),
+            ExportResponse::End => return Ok(None),
+            ExportResponse::Pending => {}
+            _ => return Err(unexpected_response(group)),
         }
     }
     Err(ServiceError::Busy.into())
@@ -160,8 +164,8 @@ pub async fn frame(
 ///
 /// # Errors
 /// The root group does not respond.
-pub async fn status(client: &Client) -> Result<BackupStatus, BackupError> {
-    if client.level() < Level::V4 {
+pub async fn fetch_backup_status(client: &Client) -> Result<BackupStatus, BackupError> {
+    if client.level() < ClusterLevel::V4 {
         return Ok(BackupStatus::default());
     }
     let mut status = client.read(ROOT_GROUP, queries::Backup {}).await?;
@@ -179,36 +183,41 @@ pub async fn record_destination(
     name: &str,
     lost_chunks: u64,
 ) -> Result<(), BackupError> {
-    if client.level() < Level::V5 {
+    if client.level() < ClusterLevel::V5 {
         return Ok(());
     }
-    send(client, ROOT_GROUP, BackupCommand::RecordDestination { location, name: name.to_owned(), lost_chunks }).await
+    submit_backup_command(
+        client,
+        ROOT_GROUP,
+        BackupCommand::RecordDestination { location, name: name.to_owned(), lost_chunks },
+    )
+    .await
 }
 
 /// The root group's records of backups.
 #[derive(Debug, Clone)]
-pub struct Overview {
+pub struct BackupOverview {
     pub status: BackupStatus,
     /// Least recently used first. Empty below cluster level 5.
-    pub destinations: Vec<Destination>,
+    pub destinations: Vec<BackupDestinationRecord>,
 }
 
-impl Overview {
+impl BackupOverview {
     /// Returns the cluster's newest backup if that is partial.
-    pub fn partial(&self) -> Option<&Destination> {
+    pub fn newest_partial_backup(&self) -> Option<&BackupDestinationRecord> {
         // An older `cairn backup` records its completion, but no destination.
         let completed_ms = self.status.last_completed.as_ref().map_or(0, |last| last.time_ms);
         self.destinations.last().filter(|newest| newest.lost_chunks > 0 && newest.time_ms >= completed_ms)
     }
 }
 
-/// Like [`status`], with the destinations.
+/// Like [`fetch_backup_status`], with the destinations.
 ///
 /// # Errors
 /// The root group does not respond.
-pub async fn overview(client: &Client) -> Result<Overview, BackupError> {
-    let mut overview = Overview { status: status(client).await?, destinations: Vec::new() };
-    if client.level() >= Level::V5 {
+pub async fn fetch_backup_overview(client: &Client) -> Result<BackupOverview, BackupError> {
+    let mut overview = BackupOverview { status: fetch_backup_status(client).await?, destinations: Vec::new() };
+    if client.level() >= ClusterLevel::V5 {
         overview.destinations = client.read(ROOT_GROUP, queries::BackupDestinations {}).await?;
     }
     Ok(overview)
@@ -218,34 +227,37 @@ pub async fn overview(client: &Client) -> Result<Overview, BackupError> {
 ///
 /// # Errors
 /// The root group does not respond.
-pub async fn unfinished_restore(client: &Client) -> Result<Option<UnfinishedRestore>, ServiceError> {
-    if client.level() < Level::V6 {
+pub async fn fetch_unfinished_restore(client: &Client) -> Result<Option<UnfinishedRestore>, ServiceError> {
+    if client.level() < ClusterLevel::V6 {
         return Ok(None);
     }
     client.read(ROOT_GROUP, queries::UnfinishedRestore {}).await
 }
 
 fn require_level(client: &Client) -> Result<(), LevelTooLow> {
-    client.level().require(Level::V4, "Online backup")
+    client.level().require(ClusterLevel::V4, "Online backup")
 }
 
-fn groups(client: &Client) -> Vec<GroupId> {
+fn all_groups(client: &Client) -> Vec<GroupId> {
     std::iter::once(ROOT_GROUP).chain(client.map().metadata_groups()).collect()
 }
 
-async fn hold(client: &Client, id: u64, renew: bool) -> Result<(), BackupError> {
-    send_to_all(client, BackupCommand::Hold { id, lease_ms: LEASE_MS, renew }).await
+async fn hold_all_groups(client: &Client, id: u64, renew: bool) -> Result<(), BackupError> {
+    submit_to_all_groups(client, BackupCommand::Hold { id, lease_ms: BACKUP_LEASE_MS, renew }).await
 }
 
-async fn release(client: &Client, id: u64) -> Result<(), BackupError> {
-    send_to_all(client, BackupCommand::Release { id }).await
+async fn release_all_groups(client: &Client, id: u64) -> Result<(), BackupError> {
+    submit_to_all_groups(client, BackupCommand::Release { id }).await
 }
 
-async fn send_to_all(client: &Client, command: BackupCommand) -> Result<(), BackupError> {
-    join_all(groups(client).into_iter().map(|group| send(client, group, command.clone()))).await.into_iter().collect()
+async fn submit_to_all_groups(client: &Client, command: BackupCommand) -> Result<(), BackupError> {
+    join_all(all_groups(client).into_iter().map(|group| submit_backup_command(client, group, command.clone())))
+        .await
+        .into_iter()
+        .collect()
 }
 
-async fn send(client: &Client, group: GroupId, command: BackupCommand) -> Result<(), BackupError> {
+async fn submit_backup_command(client: &Client, group: GroupId, command: BackupCommand) -> Result<(), BackupError> {
     match client.submit(group, Command::Backup(Box::new(command))).await? {
         Ok(_) => Ok(()),
         Err(Rejection::PreconditionFailed) => Err(BackupError::Lapsed(group)),
@@ -254,15 +266,15 @@ async fn send(client: &Client, group: GroupId, command: BackupCommand) -> Result
     }
 }
 
-async fn capture(client: &Client, id: u64) -> Result<Session, BackupError> {
-    let (groups, deadline) = (groups(client), Instant::now() + CAPTURE_WINDOW);
+async fn capture_groups(client: &Client, id: u64) -> Result<BackupSession, BackupError> {
+    let (groups, deadline) = (all_groups(client), Instant::now() + CAPTURE_TIMEOUT);
     let (mut attempt, mut pause_ms) = (0, FIRST_PAUSE_MS);
     loop {
         let failure = match try_capture(client, &groups, (id, attempt), pause_ms).await {
             Err(failure @ (BackupError::Unsettled | BackupError::Service(_))) => failure,
             result => return result,
         };
-        let resumes = groups.iter().map(|group| export(client, *group, (id, attempt), ExportStep::Resume));
+        let resumes = groups.iter().map(|group| run_export_step(client, *group, (id, attempt), ExportStep::Resume));
         // A pause that is not ended here expires.
         drop(timeout(Duration::from_millis(pause_ms.into()), join_all(resumes)).await);
         if Instant::now() >= deadline {
@@ -279,52 +291,57 @@ async fn try_capture(
     groups: &[GroupId],
     (id, attempt): (u64, u32),
     pause_ms: u32,
-) -> Result<Session, BackupError> {
+) -> Result<BackupSession, BackupError> {
     // Find every leader first, so that no group is paused while another holds an election.
-    for answer in join_all(groups.iter().map(|group| client.read(*group, queries::Level {}))).await {
-        answer?;
+    for response in join_all(groups.iter().map(|group| client.read(*group, queries::Level {}))).await {
+        response?;
     }
-    let pauses = join_all(groups.iter().map(|group| pause(client, *group, (id, attempt), pause_ms)));
+    let pauses = join_all(groups.iter().map(|group| pause_group(client, *group, (id, attempt), pause_ms)));
     let paused = timeout(Duration::from_millis(pause_ms.into()), pauses).await.map_err(|_| BackupError::Unsettled)?;
     let paused = paused.into_iter().collect::<Result<Vec<_>, _>>()?;
     let time_ms = now_ms();
-    let opens = groups.iter().zip(paused).map(|(group, paused)| open(client, *group, (id, attempt), paused));
-    Ok(Session { id, time_ms, groups: join_all(opens).await.into_iter().collect::<Result<_, _>>()? })
+    let opens = groups.iter().zip(paused).map(|(group, paused)| open_export(client, *group, (id, attempt), paused));
+    Ok(BackupSession { id, time_ms, groups: join_all(opens).await.into_iter().collect::<Result<_, _>>()? })
 }
 
-async fn pause(client: &Client, group: GroupId, attempt: (u64, u32), pause_ms: u32) -> Result<PausedAt, BackupError> {
-    match export(client, group, attempt, ExportStep::Pause { pause_ms }).await? {
-        ExportAnswer::Paused(paused) => Ok(paused),
-        _ => Err(unexpected(group)),
+async fn pause_group(
+    client: &Client,
+    group: GroupId,
+    attempt: (u64, u32),
+    pause_ms: u32,
+) -> Result<PausePosition, BackupError> {
+    match run_export_step(client, group, attempt, ExportStep::Pause { pause_ms }).await? {
+        ExportResponse::Paused(paused) => Ok(paused),
+        _ => Err(unexpected_response(group)),
     }
 }
 
-async fn open(
+async fn open_export(
     client: &Client,
     group: GroupId,
     (id, attempt): (u64, u32),
-    paused: PausedAt,
-) -> Result<(GroupId, Source), BackupError> {
-    match export(client, group, (id, attempt), ExportStep::Open(paused)).await? {
-        ExportAnswer::Done => Ok((group, Source { replica: paused.replica, disk: paused.disk, attempt })),
-        _ => Err(unexpected(group)),
+    paused_at: PausePosition,
+) -> Result<(GroupId, ExportSource), BackupError> {
+    match run_export_step(client, group, (id, attempt), ExportStep::Open(paused_at)).await? {
+        ExportResponse::Done => Ok((group, ExportSource { replica: paused_at.replica, disk: paused_at.disk, attempt })),
+        _ => Err(unexpected_response(group)),
     }
 }
 
 /// Runs a step of an export, and converts the answers that report a failure into errors.
-async fn export(
+async fn run_export_step(
     client: &Client,
     group: GroupId,
     (id, attempt): (u64, u32),
     step: ExportStep,
-) -> Result<ExportAnswer, BackupError> {
+) -> Result<ExportResponse, BackupError> {
     match client.read(group, ExportRequest { id, attempt, step }).await? {
-        ExportAnswer::Interrupted => Err(BackupError::Unsettled),
-        ExportAnswer::Failed(cause) => Err(BackupError::Failed { group, cause }),
-        answer => Ok(answer),
+        ExportResponse::Interrupted => Err(BackupError::Unsettled),
+        ExportResponse::Failed(cause) => Err(BackupError::Failed { group, cause }),
+        response => Ok(response),
     }
 }
 
-fn unexpected(group: GroupId) -> BackupError {
+fn unexpected_response(group: GroupId) -> BackupError {
     BackupError::Failed { group, cause: "its leader gave an unexpected response".to_owned() }
 }

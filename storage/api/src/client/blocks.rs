@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::DiskError;
 
 /// How many bytes of a chunk a disk verifies together.
-pub const BLOCK_LEN: u32 = cairn_storage_base::layout::BLOCK as u32;
+pub const BLOCK_LEN: u32 = cairn_storage_base::layout::CHECKSUM_BLOCK_LEN as u32;
 
 /// Whether every block is good in at least one copy, given each copy's mask of bad blocks.
 pub fn can_rebuild(bad_blocks: impl IntoIterator<Item = u128>) -> bool {
@@ -23,17 +23,17 @@ pub fn can_rebuild(bad_blocks: impl IntoIterator<Item = u128>) -> bool {
 pub async fn read_by_block<S: Clone, F: Future<Output = Result<Vec<Bytes>, DiskError>>>(
     range: Range<u32>,
     mut sources: Vec<S>,
-    get: impl Fn(S, Range<u32>) -> F,
+    read_range: impl Fn(S, Range<u32>) -> F,
 ) -> Result<Vec<Bytes>, DiskError> {
-    let mut pieces = Vec::new();
+    let mut buffers = Vec::new();
     let mut start = range.start;
     'blocks: while start < range.end {
         let end = (start - start % BLOCK_LEN).saturating_add(BLOCK_LEN).min(range.end);
         let mut failure = DiskError::Corrupt;
         for _ in 0..sources.len() {
-            match get(sources[0].clone(), start..end).await {
+            match read_range(sources[0].clone(), start..end).await {
                 Ok(block) => {
-                    pieces.extend(block);
+                    buffers.extend(block);
                     start = end;
                     continue 'blocks;
                 }
@@ -45,7 +45,7 @@ pub async fn read_by_block<S: Clone, F: Future<Output = Result<Vec<Bytes>, DiskE
         }
         return Err(failure);
     }
-    Ok(pieces)
+    Ok(buffers)
 }
 
 #[cfg(test)]
@@ -64,13 +64,13 @@ mod tests {
                 (range.start / BLOCK_LEN..range.end.div_ceil(BLOCK_LEN)).fold(0u128, |mask, block| mask | 1 << block)
             };
             let bytes = |range: Range<u32>| data.slice(range.start as usize..range.end as usize);
-            let get = |bad: u128, range: Range<u32>| {
+            let read_range = |bad: u128, range: Range<u32>| {
                 std::future::ready(if bad & blocks(&range) == 0 { Ok(vec![bytes(range)]) } else { Err(DiskError::Corrupt) })
             };
             let range = start..start + len;
-            let read = futures::FutureExt::now_or_never(read_by_block(range.clone(), masks.clone(), get)).unwrap();
+            let read = futures::FutureExt::now_or_never(read_by_block(range.clone(), masks.clone(), read_range)).unwrap();
             let expected = can_rebuild(masks.iter().map(|bad| bad & blocks(&range))).then(|| bytes(range).to_vec());
-            prop_assert!(read.ok().map(|pieces| pieces.concat()) == expected);
+            prop_assert!(read.ok().map(|buffers| buffers.concat()) == expected);
         }
     }
 }

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_base::lease::{KEY_LEASE, Moment};
-use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::lease::{DualClockInstant, KEY_LEASE_DURATION};
+use cairn_storage_base::memory::{self, MemoryPart};
 use cairn_storage_base::types::{DiskId, GroupId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -16,166 +16,177 @@ use parking_lot::Mutex;
 use super::{MetaService, ServiceError};
 use crate::client::CommandResult;
 use crate::meta::query::ObjectQuery;
-use crate::meta::{Answer, Envelope, Query};
+use crate::meta::{CommandEnvelope, Query, QueryResponse};
 
 /// How often a query must be seen within two cache generations before the gateway requests a lease for it. A lease may
 /// delay a writer.
-const HOT: u32 = 3;
+const HOT_MISS_COUNT: u32 = 3;
 
 /// The bytes charged for an entry and for a result, beyond their keys and encodings.
-const OVERHEAD: usize = 512;
+const ENTRY_OVERHEAD_BYTES: usize = 512;
 
-type Key = (GroupId, ObjectQuery);
+type ReadCacheKey = (GroupId, ObjectQuery);
 
 #[derive(Default)]
-struct Entry {
+struct ReadCacheEntry {
     misses: u32,
     /// The result, when it was requested, and the duration of its lease.
-    answer: Option<(Arc<Answer>, Moment, Duration)>,
+    leased_response: Option<(Arc<QueryResponse>, DualClockInstant, Duration)>,
 }
 
 /// The result of a cache lookup.
-pub enum Found {
-    Hit(Arc<Answer>),
+pub enum ReadCacheLookup {
+    Hit(Arc<QueryResponse>),
     /// Not cached, but frequent: the caller should request a lease, so that the result can be cached.
     Hot,
     Cold,
 }
 
-/// Two-generation cache. No entry is valid for longer than [`KEY_LEASE`], so there is no eviction: a generation accepts
+/// Two-generation cache. No entry is valid for longer than [`KEY_LEASE_DURATION`], so there is no eviction: a generation accepts
 /// entries for one lease duration, up to half of the budget, and is dropped when the next generation ends. The caller
 /// supplies the time.
-pub struct Generations {
-    current: HashMap<Key, Entry>,
-    previous: HashMap<Key, Entry>,
-    began: Moment,
+pub struct ReadCacheGenerations {
+    current: HashMap<ReadCacheKey, ReadCacheEntry>,
+    previous: HashMap<ReadCacheKey, ReadCacheEntry>,
+    started_at: DualClockInstant,
     /// The remaining budget of `current`, in bytes.
-    budget: usize,
+    remaining_bytes: usize,
     max_bytes: usize,
     /// The bytes that `previous` has used.
     previous_bytes: usize,
 }
 
-impl Generations {
-    pub fn new(max_bytes: usize, now: Moment) -> Self {
+impl ReadCacheGenerations {
+    pub fn new(max_bytes: usize, now: DualClockInstant) -> Self {
         let (current, previous) = (HashMap::new(), HashMap::new());
-        Self { current, previous, began: now, budget: max_bytes / 2, max_bytes, previous_bytes: 0 }
+        Self { current, previous, started_at: now, remaining_bytes: max_bytes / 2, max_bytes, previous_bytes: 0 }
     }
 
     fn current_bytes(&self) -> usize {
-        self.max_bytes / 2 - self.budget
+        self.max_bytes / 2 - self.remaining_bytes
     }
 
-    pub fn find(&mut self, key: &Key, now: Moment) -> Found {
-        let age = now.since(self.began);
-        if age >= KEY_LEASE {
-            let ended = std::mem::replace(self, Self::new(self.max_bytes, now));
-            if age < 2 * KEY_LEASE {
-                self.previous_bytes = ended.current_bytes();
-                self.previous = ended.current;
+    pub fn lookup(&mut self, key: &ReadCacheKey, now: DualClockInstant) -> ReadCacheLookup {
+        let age = now.duration_since(self.started_at);
+        if age >= KEY_LEASE_DURATION {
+            let expired = std::mem::replace(self, Self::new(self.max_bytes, now));
+            if age < 2 * KEY_LEASE_DURATION {
+                self.previous_bytes = expired.current_bytes();
+                self.previous = expired.current;
             }
         }
-        let mut heat = 1u32;
+        let mut miss_count = 1u32;
         for entry in [&self.current, &self.previous].into_iter().filter_map(|generation| generation.get(key)) {
-            match &entry.answer {
-                Some((answer, asked, lease)) if now.since(*asked) < *lease => return Found::Hit(answer.clone()),
-                Some(_) => heat = HOT,
-                None => heat = heat.saturating_add(entry.misses),
+            match &entry.leased_response {
+                Some((response, requested_at, lease)) if now.duration_since(*requested_at) < *lease => {
+                    return ReadCacheLookup::Hit(response.clone());
+                }
+                Some(_) => miss_count = HOT_MISS_COUNT,
+                None => miss_count = miss_count.saturating_add(entry.misses),
             }
         }
-        let Some(entry) = self.entry(key, 0) else { return Found::Cold };
+        let Some(entry) = self.reserve_entry(key, 0) else { return ReadCacheLookup::Cold };
         entry.misses = entry.misses.saturating_add(1);
-        if heat >= HOT { Found::Hot } else { Found::Cold }
+        if miss_count >= HOT_MISS_COUNT { ReadCacheLookup::Hot } else { ReadCacheLookup::Cold }
     }
 
-    /// Caches a result if it fits. The time `asked` must be read before the query was sent, because the lease counts
+    /// Caches a result if it fits. The time `requested_at` must be read before the query was sent, because the lease counts
     /// from it.
-    pub fn keep(&mut self, key: &Key, answer: Answer, asked: Moment, lease: Duration) {
+    pub fn insert(
+        &mut self,
+        key: &ReadCacheKey,
+        response: QueryResponse,
+        requested_at: DualClockInstant,
+        lease: Duration,
+    ) {
         // A concurrent miss has already cached it.
         if self.current.get(key).is_some_and(|entry| {
-            entry.answer.as_ref().is_some_and(|(_, at, held)| asked.monotonic < at.monotonic + *held)
+            entry
+                .leased_response
+                .as_ref()
+                .is_some_and(|(_, at, cached_lease)| requested_at.monotonic < at.monotonic + *cached_lease)
         }) {
             return;
         }
-        if let Ok(len) = postcard::serialize_with_flavor(&answer, postcard::ser_flavors::Size::default())
-            && let Some(entry) = self.entry(key, OVERHEAD + len)
+        if let Ok(len) = postcard::serialize_with_flavor(&response, postcard::ser_flavors::Size::default())
+            && let Some(entry) = self.reserve_entry(key, ENTRY_OVERHEAD_BYTES + len)
         {
-            entry.answer = Some((Arc::new(answer), asked, lease.min(KEY_LEASE)));
+            entry.leased_response = Some((Arc::new(response), requested_at, lease.min(KEY_LEASE_DURATION)));
         }
     }
 
-    /// Returns the key's entry in the current generation, if the budget allows for it and `more` bytes.
-    fn entry(&mut self, key: &Key, more: usize) -> Option<&mut Entry> {
-        let own = if self.current.contains_key(key) { 0 } else { OVERHEAD + key.1.key.len() };
-        self.budget = self.budget.checked_sub(own + more)?;
+    /// Returns the key's entry in the current generation, if the budget allows for it and `extra_bytes` bytes.
+    fn reserve_entry(&mut self, key: &ReadCacheKey, extra_bytes: usize) -> Option<&mut ReadCacheEntry> {
+        let entry_bytes = if self.current.contains_key(key) { 0 } else { ENTRY_OVERHEAD_BYTES + key.1.key.len() };
+        self.remaining_bytes = self.remaining_bytes.checked_sub(entry_bytes + extra_bytes)?;
         Some(self.current.entry(key.clone()).or_default())
     }
 }
 
-pub(super) struct Cache {
-    groups: Arc<dyn MetaService>,
-    generations: Arc<Mutex<Generations>>,
+pub(super) struct CachingMetaService {
+    inner: Arc<dyn MetaService>,
+    generations: Arc<Mutex<ReadCacheGenerations>>,
     hits: metrics::Counter,
     misses: metrics::Counter,
 }
 
-impl Cache {
-    pub(super) fn new(groups: Arc<dyn MetaService>, max_bytes: usize) -> Self {
-        let generations = Arc::new(Mutex::new(Generations::new(max_bytes, Moment::now())));
-        memory::meter(Part::ReadCache, &generations, |generations| {
+impl CachingMetaService {
+    pub(super) fn new(inner: Arc<dyn MetaService>, max_bytes: usize) -> Self {
+        let generations = Arc::new(Mutex::new(ReadCacheGenerations::new(max_bytes, DualClockInstant::now())));
+        memory::register_meter(MemoryPart::ReadCache, &generations, |generations| {
             let generations = generations.lock();
             generations.current_bytes() + generations.previous_bytes
         });
         Self {
-            groups,
+            inner,
             generations,
             hits: metrics::counter!("cairn_read_cache_hits_total"),
             misses: metrics::counter!("cairn_read_cache_misses_total"),
         }
     }
 
-    async fn object(&self, key: Key) -> Result<Answer, ServiceError> {
-        let (found, asked) = {
+    async fn query_object(&self, key: ReadCacheKey) -> Result<QueryResponse, ServiceError> {
+        let (lookup, requested_at) = {
             // Read the clock under the lock, so that the cache sees times in order.
-            let (mut generations, now) = (self.generations.lock(), Moment::now());
-            (generations.find(&key, now), now)
+            let (mut generations, now) = (self.generations.lock(), DualClockInstant::now());
+            (generations.lookup(&key, now), now)
         };
-        let query = match found {
-            Found::Hit(answer) => {
+        let query = match lookup {
+            ReadCacheLookup::Hit(response) => {
                 self.hits.increment(1);
-                return Ok(Answer::clone(&answer));
+                return Ok(QueryResponse::clone(&response));
             }
-            Found::Hot => Query::LeasedObject(key.1.clone()),
-            Found::Cold => key.1.clone().into(),
+            ReadCacheLookup::Hot => Query::LeasedObject(key.1.clone()),
+            ReadCacheLookup::Cold => key.1.clone().into(),
         };
         self.misses.increment(1);
-        match self.groups.query(key.0, query).await? {
-            Answer::LeasedObject { settings, object, marker, lease } => {
-                let answer = Answer::Object { settings: Some(settings), object, marker };
-                self.generations.lock().keep(&key, answer.clone(), asked, lease);
-                Ok(answer)
+        match self.inner.query(key.0, query).await? {
+            QueryResponse::LeasedObject { settings, object, marker, lease } => {
+                let response = QueryResponse::Object { settings: Some(settings), object, marker };
+                self.generations.lock().insert(&key, response.clone(), requested_at, lease);
+                Ok(response)
             }
-            answer => Ok(answer),
+            response => Ok(response),
         }
     }
 }
 
-impl MetaService for Cache {
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        self.groups.command(group, envelope)
+impl MetaService for CachingMetaService {
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        self.inner.command(group, envelope)
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         match query {
             Query::Object { bucket, key, which, wanted, limit } => {
-                self.object((group, ObjectQuery { bucket, key, which, wanted, limit })).boxed()
+                self.query_object((group, ObjectQuery { bucket, key, which, wanted, limit })).boxed()
             }
-            query => self.groups.query(group, query),
+            query => self.inner.query(group, query),
         }
     }
 
     fn leader(&self, group: GroupId) -> Option<DiskId> {
-        self.groups.leader(group)
+        self.inner.leader(group)
     }
 }
 
@@ -184,35 +195,37 @@ mod tests {
     use cairn_storage_base::types::BucketId;
 
     use super::*;
-    use crate::meta::query::Wanted;
+    use crate::meta::query::ByteSelection;
     use crate::meta::record::VersionSelector;
 
-    fn key(number: usize) -> Key {
+    fn key(number: usize) -> ReadCacheKey {
         let (bucket, key) = (BucketId(1), number.to_string());
-        (GroupId(1), ObjectQuery { bucket, key, which: VersionSelector::Current, wanted: Wanted::All, limit: 1 })
+        (GroupId(1), ObjectQuery { bucket, key, which: VersionSelector::Current, wanted: ByteSelection::All, limit: 1 })
     }
 
     #[test]
     fn only_frequent_queries_are_hot() {
-        let start = Moment::now();
-        let mut cache = Generations::new(1 << 20, start);
-        let mut is_hot = |ms| matches!(cache.find(&key(0), start.after(Duration::from_millis(ms))), Found::Hot);
+        let start = DualClockInstant::now();
+        let mut cache = ReadCacheGenerations::new(1 << 20, start);
+        let mut is_hot =
+            |ms| matches!(cache.lookup(&key(0), start.advanced_by(Duration::from_millis(ms))), ReadCacheLookup::Hot);
         assert_eq!([0, 150, 300, 450, 460, 470, 900].map(&mut is_hot), [false, false, false, false, true, true, false]);
     }
 
     #[test]
     fn the_cache_stays_within_its_budget_and_frees_it_over_time() {
-        let mut now = Moment::now();
-        let mut cache = Generations::new(1 << 20, now);
+        let mut now = DualClockInstant::now();
+        let mut cache = ReadCacheGenerations::new(1 << 20, now);
         for _ in 0..3 {
             for number in 0..1000 {
-                cache.find(&key(number), now);
-                cache.keep(&key(number), Answer::Referenced(vec![true; 16 << 10]), now, KEY_LEASE);
+                cache.lookup(&key(number), now);
+                cache.insert(&key(number), QueryResponse::Referenced(vec![true; 16 << 10]), now, KEY_LEASE_DURATION);
             }
-            let hits = (0..1000).filter(|number| matches!(cache.find(&key(*number), now), Found::Hit(_))).count();
+            let hits =
+                (0..1000).filter(|number| matches!(cache.lookup(&key(*number), now), ReadCacheLookup::Hit(_))).count();
             assert_eq!(hits, 30);
             assert!(cache.current.len() + cache.previous.len() < 100);
-            now = now.after(KEY_LEASE);
+            now = now.advanced_by(KEY_LEASE_DURATION);
         }
     }
 }

@@ -16,23 +16,25 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_storage_base::disk_share::Congested;
-use cairn_storage_base::request_context::{Phase, Timer, note_failure};
+use cairn_storage_base::disk_share::DiskCongested;
+use cairn_storage_base::request_context::{PhaseTimer, WaitPhase, record_failure_cause};
 use cairn_storage_base::types::{
-    BucketId, ChunkId, ClusterMap, DiskId, Epoch, GroupId, Level, Levels, NodeId, OperationId,
+    BucketId, ChunkId, ClusterLevel, ClusterMap, DiskId, Epoch, GroupId, NodeId, OperationId, UpgradeLevels,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-pub use self::ranges::{MAX_FETCH_BYTES, MAX_PIECES, RangeService};
+pub use self::ranges::{MAX_FETCH_BYTES, MAX_PIECES_PER_CALL, RangeService};
 use crate::cluster::report::NodeReport;
-use crate::meta::record::Author;
+use crate::meta::record::EventAuthor;
 use crate::meta::{
-    Answer, Command, Envelope, Outcome, Query, Rejection, TypedCommand, TypedQuery, UnexpectedResponse, queries,
+    Command, CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection, TypedCommand, TypedQuery,
+    UnexpectedResponse, queries,
 };
 use crate::status::{
-    DamagedCopy, DiskCondition, LevelReport, Listed, MetadataCheck, Overview, Requested, ScrubStatus, Stat, WalkStatus,
+    ChunkCopyStat, ClusterOverview, DamagedCopy, DiskCondition, LevelReport, ListedChunk, MetadataCheck,
+    ScanRequestState, ScanStatus, ScrubStatus,
 };
 
 /// Why a call to a Raft group failed. Whether a command took effect is then unknown; it is safe to resend the same
@@ -88,8 +90,8 @@ pub enum DiskError {
     Refused(String),
 }
 
-impl From<Congested> for DiskError {
-    fn from(Congested: Congested) -> Self {
+impl From<DiskCongested> for DiskError {
+    fn from(DiskCongested: DiskCongested) -> Self {
         Self::Busy
     }
 }
@@ -98,10 +100,10 @@ impl From<Congested> for DiskError {
 pub trait MetaService: Send + Sync + 'static {
     /// Commits and applies the command through the group's leader. Retries with the same operation id for about five
     /// seconds. The outer error means that the result is unknown.
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult>;
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult>;
 
     /// Runs a linearizable query: it sees everything that was committed before the call.
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>>;
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>>;
 
     /// Returns the disk of the group's leader, if this process knows it without sending a request.
     fn leader(&self, _group: GroupId) -> Option<DiskId> {
@@ -126,8 +128,8 @@ pub trait DiskService: Send + Sync + 'static {
 /// Returns the offset within a memory page at which a chunk of `len` bytes should start. A buffer with the chunk's
 /// on-disk alignment can be written without a copy. The offset is less than a page, and affects only speed.
 #[inline]
-pub fn place_in_page(len: usize) -> usize {
-    u32::try_from(len).map_or(0, cairn_storage_base::layout::header_len)
+pub fn chunk_page_offset(len: usize) -> usize {
+    u32::try_from(len).map_or(0, cairn_storage_base::layout::record_header_len)
 }
 
 /// The additional disk operations of repair and of administrative commands.
@@ -141,10 +143,10 @@ pub trait RepairService: DiskService {
     }
 
     /// Lists up to `limit` (at most 16,384) of the disk's chunks in id order, starting after `after`.
-    fn list(&self, after: Option<ChunkId>, limit: u32) -> BoxFuture<'_, Result<Vec<Listed>, DiskError>>;
+    fn list(&self, after: Option<ChunkId>, limit: u32) -> BoxFuture<'_, Result<Vec<ListedChunk>, DiskError>>;
 
     /// Returns the metadata of each chunk's copy without reading it. A copy known to be damaged counts as absent.
-    fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<Stat>>, DiskError>>;
+    fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<ChunkCopyStat>>, DiskError>>;
 
     /// Returns, for each chunk, the damaged copy that the disk keeps, if any part of one remains.
     fn damaged(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<DamagedCopy>>, DiskError>> {
@@ -171,11 +173,11 @@ pub trait RepairService: DiskService {
     fn scrub(&self, start: bool) -> BoxFuture<'_, Result<ScrubStatus, DiskError>>;
 
     /// Returns the disk's garbage collection status, after requesting a scan if `start`.
-    fn walk(&self, start: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>>;
+    fn walk(&self, start: bool) -> BoxFuture<'_, Result<ScanStatus, DiskError>>;
 
     /// Returns the state of the last requested [early sweep](crate::meta::garbage), after requesting one if `start`.
     /// Needs cluster level 6.
-    fn early_sweep(&self, _start: bool) -> BoxFuture<'_, Result<Requested, DiskError>> {
+    fn early_sweep(&self, _start: bool) -> BoxFuture<'_, Result<ScanRequestState, DiskError>> {
         std::future::ready(Err(DiskError::Refused("the disk does not support early sweeps".to_owned()))).boxed()
     }
 
@@ -192,11 +194,11 @@ pub trait RepairService: DiskService {
 #[derive(Clone)]
 pub struct Client {
     meta: Arc<dyn MetaService>,
-    disks: Arc<dyn Disks>,
+    disks: Arc<dyn ClusterDisks>,
 }
 
 /// Gives access to the disks of the cluster map, and reports which are available.
-pub trait Disks: Send + Sync + 'static {
+pub trait ClusterDisks: Send + Sync + 'static {
     /// The newest cluster map that this process has seen.
     fn map(&self) -> Arc<ClusterMap>;
 
@@ -220,8 +222,8 @@ pub trait Disks: Send + Sync + 'static {
     }
 
     /// Returns the cluster level; see [`Client::level`].
-    fn level(&self) -> Level {
-        Level::NEWEST
+    fn level(&self) -> ClusterLevel {
+        ClusterLevel::NEWEST
     }
 
     /// Returns a node's upgrade levels, after raising them to `raise_to` if that is given. `None` if the node's release
@@ -229,12 +231,12 @@ pub trait Disks: Send + Sync + 'static {
     fn level_report(
         &self,
         _node: NodeId,
-        _raise_to: Option<Levels>,
+        _raise_to: Option<UpgradeLevels>,
     ) -> BoxFuture<'_, Result<Option<LevelReport>, ServiceError>> {
         std::future::ready(Err(ServiceError::Unavailable)).boxed()
     }
 
-    /// See [`Client::scarce_memory`].
+    /// See [`Client::scarce_memory_parts`].
     fn scarce_memory(&self, _node: NodeId) -> BoxFuture<'_, Vec<String>> {
         std::future::ready(Vec::new()).boxed()
     }
@@ -244,17 +246,17 @@ pub trait Disks: Send + Sync + 'static {
         None
     }
 
-    /// Returns the nodes' diagnostic reports; see [`Client::reports`].
+    /// Returns the nodes' diagnostic reports; see [`Client::node_reports`].
     fn reports(&self) -> BoxFuture<'_, Vec<NodeReport>> {
         std::future::ready(Vec::new()).boxed()
     }
 
     /// Returns the state of all nodes and disks, for status output.
-    fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>>;
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>>;
 }
 
 impl Client {
-    pub fn new(meta: Arc<dyn MetaService>, disks: Arc<dyn Disks>) -> Self {
+    pub fn new(meta: Arc<dyn MetaService>, disks: Arc<dyn ClusterDisks>) -> Self {
         Self { meta, disks }
     }
 
@@ -263,7 +265,7 @@ impl Client {
         if max_bytes == 0 {
             return self;
         }
-        Self { meta: Arc::new(cache::Cache::new(self.meta, max_bytes)), disks: self.disks }
+        Self { meta: Arc::new(cache::CachingMetaService::new(self.meta, max_bytes)), disks: self.disks }
     }
 
     /// Sends a command under a new operation id.
@@ -272,52 +274,57 @@ impl Client {
         group: GroupId,
         command: C,
     ) -> Result<Result<C::Response, Rejection>, ServiceError> {
-        self.submit_as(None, Vec::new(), group, command).await
+        self.submit_authorized(None, Vec::new(), group, command).await
     }
 
-    /// Sends a command that is applied only if the bucket settings that authorized the request are unchanged. `judged`
+    /// Sends a command that is applied only if the bucket settings that authorized the request are unchanged. `settings_epochs`
     /// lists each such bucket with its settings epoch (its count of settings changes) at the time of authorization.
     /// `author` is the requester to name in the S3 event notifications that the command causes.
-    pub async fn submit_as<C: TypedCommand>(
+    pub async fn submit_authorized<C: TypedCommand>(
         &self,
-        author: Option<Box<Author>>,
-        judged: Vec<(BucketId, u64)>,
+        author: Option<Box<EventAuthor>>,
+        settings_epochs: Vec<(BucketId, u64)>,
         group: GroupId,
         command: C,
     ) -> Result<Result<C::Response, Rejection>, ServiceError> {
-        let envelope = Envelope { operation: OperationId::new(), command: command.encode(), judged, author };
-        Ok(C::decode_applied(self.send(group, envelope).await?)?)
+        let envelope = CommandEnvelope {
+            operation: OperationId::new(),
+            command: command.encode(),
+            judged: settings_epochs,
+            author,
+        };
+        Ok(C::decode_applied(self.submit_envelope(group, envelope).await?)?)
     }
 
     /// Sends a command under an operation id that the caller has issued.
-    pub async fn send(&self, group: GroupId, envelope: Envelope) -> CommandResult {
+    pub async fn submit_envelope(&self, group: GroupId, envelope: CommandEnvelope) -> CommandResult {
         // Refuse a command above the cluster level: a node of an older release could not decode it.
-        let allowed = self.level().require(envelope.command.level(), "this command");
-        allowed.map_err(|error| ServiceError::Refused(error.to_string()))?;
-        let _timer = Timer::start(Phase::Commit);
+        let level_check = self.level().require(envelope.command.required_level(), "this command");
+        level_check.map_err(|error| ServiceError::Refused(error.to_string()))?;
+        let _timer = PhaseTimer::start(WaitPhase::Commit);
         let response = match envelope.command.needs_prefetch() {
-            true => prefetch::repeat(envelope, move |envelope| self.meta.command(group, envelope)),
+            true => prefetch::retry_while_prefetching(envelope, move |envelope| self.meta.command(group, envelope)),
             false => self.meta.command(group, envelope),
         };
-        response.await.inspect_err(|error| note_group_failure(group, error))
+        response.await.inspect_err(|error| record_group_failure(group, error))
     }
 
     /// Runs a linearizable query on a group.
     pub async fn read<Q: TypedQuery>(&self, group: GroupId, query: Q) -> Result<Q::Response, ServiceError> {
-        let _timer = Timer::start(Phase::Lookup);
+        let _timer = PhaseTimer::start(WaitPhase::Lookup);
         Ok(Q::decode(
-            self.meta.query(group, query.encode()).await.inspect_err(|error| note_group_failure(group, error))?,
+            self.meta.query(group, query.encode()).await.inspect_err(|error| record_group_failure(group, error))?,
         )?)
     }
 
     /// Returns for each of up to 10,000 chunks of a group whether an object or an upload needs it. At level 1 a chunk
     /// also counts as needed until the manifests of its deleted objects are collected.
-    pub async fn needed(&self, group: GroupId, hashes: Vec<[u8; 32]>) -> Result<Vec<bool>, ServiceError> {
+    pub async fn check_chunks_needed(&self, group: GroupId, hashes: Vec<[u8; 32]>) -> Result<Vec<bool>, ServiceError> {
         let count = hashes.len();
         if count == 0 {
             return Ok(Vec::new());
         }
-        let needed = match self.level() >= Level::V2 {
+        let needed = match self.level() >= ClusterLevel::V2 {
             true => self.read(group, queries::Needed { hashes }).await?,
             false => self.read(group, queries::Referenced { hashes }).await?,
         };
@@ -326,7 +333,7 @@ impl Client {
 
     /// The cluster level: nothing of a higher level may be stored or sent. The level only rises, and this value may lag
     /// a second or two behind `cairn upgrade finish`.
-    pub fn level(&self) -> Level {
+    pub fn level(&self) -> ClusterLevel {
         self.disks.level()
     }
 
@@ -335,7 +342,7 @@ impl Client {
     }
 
     /// Tries to fetch a newer cluster map, and returns the newest one.
-    pub async fn refreshed_map(&self) -> Arc<ClusterMap> {
+    pub async fn refresh_map(&self) -> Arc<ClusterMap> {
         self.disks.refresh_map().await;
         self.map()
     }
@@ -358,12 +365,12 @@ impl Client {
 
     /// Returns another node's [`cairn_storage_base::memory_wait::scarce_parts`], or nothing if it does not respond or its
     /// release does not report them.
-    pub async fn scarce_memory(&self, node: NodeId) -> Vec<String> {
+    pub async fn scarce_memory_parts(&self, node: NodeId) -> Vec<String> {
         self.disks.scarce_memory(node).await
     }
 
     /// Returns the available diagnostic reports of the nodes. For a node that is down, its last report is returned.
-    pub async fn reports(&self) -> Vec<NodeReport> {
+    pub async fn node_reports(&self) -> Vec<NodeReport> {
         self.disks.reports().await
     }
 
@@ -371,19 +378,19 @@ impl Client {
     ///
     /// # Errors
     /// No node responds.
-    pub async fn overview(&self) -> Result<Overview, ServiceError> {
+    pub async fn overview(&self) -> Result<ClusterOverview, ServiceError> {
         self.disks.overview().await
     }
 }
 
 #[cold]
-fn note_group_failure(group: GroupId, error: &ServiceError) {
-    note_failure(format_args!("group {group}: {error}"));
+fn record_group_failure(group: GroupId, error: &ServiceError) {
+    record_failure_cause(format_args!("group {group}: {error}"));
 }
 
-/// The untyped forms of [`Client::read`], [`Client::submit`] and [`Client::submit_as`].
+/// The untyped forms of [`Client::read`], [`Client::submit`] and [`Client::submit_authorized`].
 impl Client {
-    pub async fn query(&self, group: GroupId, query: Query) -> Result<Answer, ServiceError> {
+    pub async fn query(&self, group: GroupId, query: Query) -> Result<QueryResponse, ServiceError> {
         self.read(group, query).await
     }
 
@@ -391,25 +398,25 @@ impl Client {
         self.submit(group, command).await
     }
 
-    pub async fn command_judged_by(
+    pub async fn command_with_epochs(
         &self,
-        judged: Vec<(BucketId, u64)>,
+        settings_epochs: Vec<(BucketId, u64)>,
         group: GroupId,
         command: Command,
     ) -> CommandResult {
-        self.submit_as(None, judged, group, command).await
+        self.submit_authorized(None, settings_epochs, group, command).await
     }
 
-    pub async fn command_of(
+    pub async fn command_with_author(
         &self,
-        author: Option<Box<Author>>,
-        judged: Vec<(BucketId, u64)>,
+        author: Option<Box<EventAuthor>>,
+        settings_epochs: Vec<(BucketId, u64)>,
         group: GroupId,
         command: Command,
     ) -> CommandResult {
-        self.submit_as(author, judged, group, command).await
+        self.submit_authorized(author, settings_epochs, group, command).await
     }
 }
 
 /// The outcome of a command or its rejection, if its group responded.
-pub type CommandResult = Result<Result<Outcome, Rejection>, ServiceError>;
+pub type CommandResult = Result<Result<CommandOutcome, Rejection>, ServiceError>;

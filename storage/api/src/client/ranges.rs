@@ -8,10 +8,10 @@ use cairn_storage_base::types::{ChunkId, Epoch};
 use futures::future::BoxFuture;
 
 use super::DiskError;
-use crate::status::{PieceInfo, RangeReport, Release};
+use crate::status::{PieceRelease, PieceStat, RangeReport};
 
 /// The most pieces or spans in one call, and the most pieces that one call lists.
-pub const MAX_PIECES: usize = 8_192;
+pub const MAX_PIECES_PER_CALL: usize = 8_192;
 /// The most bytes that one [`RangeService::fetch`] returns.
 pub const MAX_FETCH_BYTES: usize = 4 << 20;
 
@@ -23,10 +23,10 @@ pub trait RangeService: Send + Sync {
         &self,
         spans: Vec<RangeInclusive<ChunkId>>,
         limit: u32,
-    ) -> BoxFuture<'_, Result<Vec<PieceInfo>, DiskError>>;
+    ) -> BoxFuture<'_, Result<Vec<PieceStat>, DiskError>>;
 
     /// Looks up pieces without reading them. A piece known to be damaged counts as absent.
-    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceInfo>>, DiskError>>;
+    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceStat>>, DiskError>>;
 
     /// Reads whole pieces of the given lengths, verified by their block checksums. `None` for a piece that cannot be
     /// read. The caller checks the hashes.
@@ -38,7 +38,7 @@ pub trait RangeService: Send + Sync {
 
     /// Deletes pieces whose replacements were confirmed. False for a piece that belongs on this disk, was touched since
     /// it was looked up, or has another assignment epoch on this node.
-    fn release(&self, pieces: Vec<Release>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>>;
+    fn release(&self, pieces: Vec<PieceRelease>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>>;
 
     /// Has garbage collection check these pieces, because a reference to their chunks was removed.
     fn hint_garbage(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>>;

@@ -7,15 +7,15 @@
 
 use std::collections::HashSet;
 
-use cairn_storage_base::types::{ChunkId, GroupId, Level, ROOT_GROUP};
+use cairn_storage_base::types::{ChunkId, ClusterLevel, GroupId, ROOT_GROUP};
 use futures::future::try_join_all;
 
-use super::backup::unfinished_restore;
+use super::backup::fetch_unfinished_restore;
 use super::{Client, ServiceError};
 use crate::meta::backup::{BackupCommand, UnfinishedRestore};
 use crate::meta::{Command, queries};
 
-/// The result of [`awaited_chunks`].
+/// The result of [`find_awaited_chunks`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AwaitedChunks {
     NoRestore,
@@ -38,7 +38,7 @@ impl AwaitedChunks {
 ///
 /// # Errors
 /// The root group or `group` does not respond.
-pub async fn awaited_chunks(
+pub async fn find_awaited_chunks(
     client: &Client,
     group: GroupId,
     hashes: Vec<[u8; 32]>,
@@ -46,23 +46,23 @@ pub async fn awaited_chunks(
     if hashes.is_empty() {
         return Ok(AwaitedChunks::Listed(HashSet::new()));
     }
-    if unfinished_restore(client).await?.is_none() {
+    if fetch_unfinished_restore(client).await?.is_none() {
         return Ok(AwaitedChunks::NoRestore);
     }
-    if client.level() < Level::V7 {
+    if client.level() < ClusterLevel::V7 {
         return Ok(AwaitedChunks::Unknown);
     }
-    let listed = client.read(group, queries::AwaitedChunks { hashes }).await?;
-    Ok(listed.map_or(AwaitedChunks::Unknown, |hashes| AwaitedChunks::Listed(hashes.into_iter().collect())))
+    let awaited_hashes = client.read(group, queries::AwaitedChunks { hashes }).await?;
+    Ok(awaited_hashes.map_or(AwaitedChunks::Unknown, |hashes| AwaitedChunks::Listed(hashes.into_iter().collect())))
 }
 
 /// Returns `chunks`, which belong to one group, without those that are known to be awaited.
 ///
 /// # Errors
-/// See [`awaited_chunks`].
-pub async fn without_awaited(client: &Client, mut chunks: Vec<ChunkId>) -> Result<Vec<ChunkId>, ServiceError> {
+/// See [`find_awaited_chunks`].
+pub async fn exclude_awaited_chunks(client: &Client, mut chunks: Vec<ChunkId>) -> Result<Vec<ChunkId>, ServiceError> {
     let Some(group) = chunks.first().map(|chunk| chunk.group) else { return Ok(chunks) };
-    let awaited = awaited_chunks(client, group, chunks.iter().map(|chunk| chunk.hash).collect()).await?;
+    let awaited = find_awaited_chunks(client, group, chunks.iter().map(|chunk| chunk.hash).collect()).await?;
     chunks.retain(|chunk| !awaited.contains(&chunk.hash));
     Ok(chunks)
 }
@@ -71,29 +71,32 @@ pub async fn without_awaited(client: &Client, mut chunks: Vec<ChunkId>) -> Resul
 ///
 /// # Errors
 /// The group does not respond.
-pub async fn stop_awaiting(client: &Client, group: GroupId, hashes: Vec<[u8; 32]>) -> Result<(), ServiceError> {
-    if client.level() < Level::V7 {
+pub async fn stop_awaiting_chunks(client: &Client, group: GroupId, hashes: Vec<[u8; 32]>) -> Result<(), ServiceError> {
+    if client.level() < ClusterLevel::V7 {
         return Ok(());
     }
-    send(client, group, BackupCommand::StopAwaiting { hashes }).await
+    submit_backup_command(client, group, BackupCommand::StopAwaiting { hashes }).await
 }
 
 /// Ends the unfinished restore, if there is one, and returns it. Can be repeated.
 ///
 /// # Errors
 /// A group does not respond. The restore then stays unfinished.
-pub async fn end(client: &Client) -> Result<Option<UnfinishedRestore>, ServiceError> {
-    let Some(restore) = unfinished_restore(client).await? else { return Ok(None) };
+pub async fn end_restore(client: &Client) -> Result<Option<UnfinishedRestore>, ServiceError> {
+    let Some(restore) = fetch_unfinished_restore(client).await? else { return Ok(None) };
     // The root group's record goes last, so that an interruption leaves no list behind for good.
-    if client.level() >= Level::V7 {
+    if client.level() >= ClusterLevel::V7 {
         let groups = Vec::from_iter(client.map().metadata_groups());
-        try_join_all(groups.into_iter().map(|group| send(client, group, BackupCommand::ForgetAwaitedChunks))).await?;
+        try_join_all(
+            groups.into_iter().map(|group| submit_backup_command(client, group, BackupCommand::ForgetAwaitedChunks)),
+        )
+        .await?;
     }
-    send(client, ROOT_GROUP, BackupCommand::SetRestore(None)).await?;
+    submit_backup_command(client, ROOT_GROUP, BackupCommand::SetRestore(None)).await?;
     Ok(Some(restore))
 }
 
-async fn send(client: &Client, group: GroupId, command: BackupCommand) -> Result<(), ServiceError> {
+async fn submit_backup_command(client: &Client, group: GroupId, command: BackupCommand) -> Result<(), ServiceError> {
     let outcome = client.submit(group, Command::Backup(Box::new(command))).await?;
     outcome.map(drop).map_err(|rejection| ServiceError::Refused(rejection.to_string()))
 }

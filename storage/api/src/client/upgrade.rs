@@ -1,6 +1,6 @@
 //! `cairn upgrade`: surveys the levels of all nodes, and raises the cluster to the newest level.
 //!
-//! [`finish`] takes these steps. Each can be repeated, and after a crash the cluster keeps working.
+//! [`finish_upgrade`] takes these steps. Each can be repeated, and after a crash the cluster keeps working.
 //!
 //! | Step | After a crash |
 //! | --- | --- |
@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cairn_storage_base::types::{ClusterMap, DiskState, Level, Levels, NodeEntry, ROOT_GROUP};
+use cairn_storage_base::types::{ClusterLevel, ClusterMap, DiskState, NodeEntry, ROOT_GROUP, UpgradeLevels};
 use futures::future::join_all;
 
 use super::{Client, ServiceError};
@@ -33,9 +33,9 @@ pub enum UpgradeError {
     Service(#[from] ServiceError),
 }
 
-/// One node in a [`Survey`].
+/// One node in a [`LevelSurvey`].
 #[derive(Debug)]
-pub struct NodeSurvey {
+pub struct NodeLevelSurvey {
     pub node: NodeEntry,
     /// The node's levels. `Ok(None)` if its release predates cluster levels, and so supports level 1 only.
     pub report: Result<Option<LevelReport>, ServiceError>,
@@ -43,34 +43,34 @@ pub struct NodeSurvey {
 
 /// The levels of all nodes of a cluster map.
 #[derive(Debug)]
-pub struct Survey {
+pub struct LevelSurvey {
     map: ClusterMap,
     /// The cluster's level: the highest that any node has activated.
-    pub level: Level,
-    pub nodes: Vec<NodeSurvey>,
+    pub level: ClusterLevel,
+    pub nodes: Vec<NodeLevelSurvey>,
 }
 
-impl Survey {
+impl LevelSurvey {
     /// Requests the levels of every node of `map`, after raising them to `raise_to` if that is given.
-    async fn take(client: &Client, map: ClusterMap, raise_to: Option<Levels>) -> Self {
-        let ask = async |node: &NodeEntry| NodeSurvey {
+    async fn collect(client: &Client, map: ClusterMap, raise_to: Option<UpgradeLevels>) -> Self {
+        let survey_node = async |node: &NodeEntry| NodeLevelSurvey {
             node: node.clone(),
             report: client.disks.level_report(node.id, raise_to).await,
         };
-        let nodes = join_all(map.nodes.iter().map(ask)).await;
-        let reported = nodes.iter().filter_map(|node| Some(node.report.as_ref().ok()?.as_ref()?.levels.active));
-        Self { level: reported.fold(client.level(), Level::max), map, nodes }
+        let nodes = join_all(map.nodes.iter().map(survey_node)).await;
+        let active_levels = nodes.iter().filter_map(|node| Some(node.report.as_ref().ok()?.as_ref()?.levels.active));
+        Self { level: active_levels.fold(client.level(), ClusterLevel::max), map, nodes }
     }
 
     /// Lists the obstacles to raising the cluster level to `target`, each with its remedy. Empty if the cluster is
     /// already at that level.
-    pub fn blockers(&self, target: Level) -> Vec<String> {
+    pub fn blockers(&self, target: ClusterLevel) -> Vec<String> {
         if self.level >= target {
             return Vec::new();
         }
         let mut blockers = Vec::new();
         let mut old_gateways = BTreeSet::new();
-        for NodeSurvey { node, report } in &self.nodes {
+        for NodeLevelSurvey { node, report } in &self.nodes {
             let name = format!("node {} at {}", node.id.0, node.address);
             match report {
                 Err(ServiceError::Refused(cause)) => blockers.push(format!("{name}: {cause}")),
@@ -81,12 +81,12 @@ impl Survey {
                 Ok(Some(report)) if report.supported >= target => {
                     let disks = self.map.disks.iter().filter(|disk| disk.node == node.id);
                     let in_use = disks.filter(|disk| disk.state != DiskState::Removed).map(|disk| disk.id);
-                    let closed = in_use.filter(|disk| report.disks.iter().all(|(open, _)| open != disk));
-                    blockers.extend(closed.map(|disk| {
+                    let down_disks = in_use.filter(|disk| report.disks.iter().all(|(open, _)| open != disk));
+                    blockers.extend(down_disks.map(|disk| {
                         format!("disk {disk} of {name} is down: bring it back, or run `cairn disk remove {disk} --force` if it is lost")
                     }));
-                    let old = report.old_gateways.iter().filter(|(_, supported)| *supported < target);
-                    old_gateways.extend(old.map(|(address, _)| *address));
+                    let outdated = report.old_gateways.iter().filter(|(_, supported)| *supported < target);
+                    old_gateways.extend(outdated.map(|(address, _)| *address));
                 }
                 Ok(_) => blockers.push(format!("{name} runs an older release: upgrade it")),
             }
@@ -99,7 +99,7 @@ impl Survey {
     }
 
     /// Returns a message for each disk that does not require `target` yet, and that an older release could still open.
-    fn unprepared(&self, target: Level) -> impl Iterator<Item = String> {
+    fn unprepared_disk_messages(&self, target: ClusterLevel) -> impl Iterator<Item = String> {
         let reports = self.nodes.iter().filter_map(|node| node.report.as_ref().ok()?.as_ref());
         let disks = reports.flat_map(|report| &report.disks).filter(move |(_, required)| *required < target);
         disks.map(move |(disk, _)| format!("disk {disk} has not stored cluster level {target}"))
@@ -107,18 +107,18 @@ impl Survey {
 }
 
 /// Requests the levels of all nodes in the newest cluster map that this process knows. Needs no quorum.
-pub async fn survey(client: &Client) -> Survey {
-    Survey::take(client, (*client.map()).clone(), None).await
+pub async fn survey_levels(client: &Client) -> LevelSurvey {
+    LevelSurvey::collect(client, (*client.map()).clone(), None).await
 }
 
-/// Raises the cluster to [`Level::NEWEST`], after which older releases can no longer be used. Returns the resulting
+/// Raises the cluster to [`ClusterLevel::NEWEST`], after which older releases can no longer be used. Returns the resulting
 /// levels.
 ///
 /// # Errors
 /// See [`UpgradeError`]; after `Blocked` nothing has changed.
-pub async fn finish(client: &Client) -> Result<Survey, UpgradeError> {
-    let target = Level::NEWEST;
-    let before = Survey::take(client, committed_map(client).await?, None).await;
+pub async fn finish_upgrade(client: &Client) -> Result<LevelSurvey, UpgradeError> {
+    let target = ClusterLevel::NEWEST;
+    let before = LevelSurvey::collect(client, fetch_committed_map(client).await?, None).await;
     if before.level >= target {
         return Ok(before);
     }
@@ -127,32 +127,32 @@ pub async fn finish(client: &Client) -> Result<Survey, UpgradeError> {
         return Err(UpgradeError::Blocked(blockers));
     }
 
-    let prepare = Some(Levels { required: target, active: before.level });
-    let prepared = Survey::take(client, before.map, prepare).await;
+    let required_levels = Some(UpgradeLevels { required: target, active: before.level });
+    let prepared = LevelSurvey::collect(client, before.map, required_levels).await;
     // From here on no old node can join, but one may have joined since the first survey.
-    let checked = Survey::take(client, committed_map(client).await?, None).await;
+    let recheck = LevelSurvey::collect(client, fetch_committed_map(client).await?, None).await;
     let mut problems = prepared.blockers(target);
     if problems.is_empty() {
-        problems = checked.blockers(target).into_iter().chain(checked.unprepared(target)).collect();
+        problems = recheck.blockers(target).into_iter().chain(recheck.unprepared_disk_messages(target)).collect();
     }
     if !problems.is_empty() {
         return Err(UpgradeError::Interrupted(problems));
     }
 
-    let committed = commit_level(client, &checked.map, target).await;
-    committed.map_err(|error| UpgradeError::Interrupted(vec![format!("a metadata group failed: {error}")]))?;
-    let activated = Survey::take(client, checked.map, Some(Levels::at(target))).await;
-    Ok(Survey { level: target, ..activated })
+    let commit_result = commit_level(client, &recheck.map, target).await;
+    commit_result.map_err(|error| UpgradeError::Interrupted(vec![format!("a metadata group failed: {error}")]))?;
+    let activated = LevelSurvey::collect(client, recheck.map, Some(UpgradeLevels::settled_at(target))).await;
+    Ok(LevelSurvey { level: target, ..activated })
 }
 
-async fn committed_map(client: &Client) -> Result<ClusterMap, ServiceError> {
+async fn fetch_committed_map(client: &Client) -> Result<ClusterMap, ServiceError> {
     client.read(ROOT_GROUP, queries::Map {}).await?.ok_or(ServiceError::Unavailable)
 }
 
 /// Commits `level` in every group, the root group first. Every disk must already require the level, so that no older
 /// release can open it.
-pub async fn commit_level(client: &Client, map: &ClusterMap, level: Level) -> Result<(), ServiceError> {
-    if level == Level::V1 {
+pub async fn commit_level(client: &Client, map: &ClusterMap, level: ClusterLevel) -> Result<(), ServiceError> {
+    if level == ClusterLevel::V1 {
         // Groups start at level 1, and a level 1 binary cannot decode the command.
         return Ok(());
     }

@@ -24,11 +24,11 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use cairn_storage_base::types::{
-    ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Joining, NodeId, ReplicaId,
+    ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, JoiningReplica, NodeId, ReplicaId,
 };
 
-use super::space::Spaces;
-use super::topology::{Site, Topology, domain_sizes, survived};
+use super::space::SpaceByDisk;
+use super::topology::{DiskSite, DiskTopology, domain_sizes, tolerance_of_sites};
 
 /// The number of voters that survives one failure. No group has fewer while there are disks for them.
 const MIN_VOTERS: usize = 3;
@@ -36,16 +36,16 @@ const MIN_VOTERS: usize = 3;
 const MAX_VOTERS: usize = 5;
 /// How many low bits of a replica id number the replicas that one cluster map adds. The higher bits hold that map's
 /// epoch.
-const PER_EPOCH_BITS: u32 = 16;
+const REPLICA_SEQUENCE_BITS: u32 = 16;
 
 /// The observed state of disks and replicas, which the map does not record.
-pub trait Observed {
+pub trait ObservedHealth {
     /// Whether the disk serves reads and writes.
     fn is_up(&self, disk: DiskId) -> bool;
     /// Whether the disk has been unreachable for so long that other disks should take over its data.
     fn is_out(&self, disk: DiskId) -> bool;
     /// The state of a replica whose disk is up.
-    fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing;
+    fn standing(&self, group: GroupId, replica: ReplicaId) -> ReplicaHealth;
     /// Whether the disk is too full to take a voter only for the sake of an even load.
     fn is_full(&self, _disk: DiskId) -> bool {
         false
@@ -54,7 +54,7 @@ pub trait Observed {
 
 /// The state of a replica, as reported by its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum ReplicaHealth {
     /// The replica is running, or at least not reported as stopped.
     Runs,
     /// The replica will not run again: it stopped, or has lost its state.
@@ -64,56 +64,60 @@ pub enum Standing {
 }
 
 /// The epoch of the cluster map that allotted the replica's id.
-pub fn allotted_by(replica: ReplicaId) -> Epoch {
-    Epoch(replica.0 >> PER_EPOCH_BITS)
+pub fn allocation_epoch(replica: ReplicaId) -> Epoch {
+    Epoch(replica.0 >> REPLICA_SEQUENCE_BITS)
 }
 
 /// Whether the replica's id was allotted by `map` or an earlier one, excluding maps that were lost in a
 /// `cairn recover`. If so and `map` does not list the replica, the replica has left its Raft group.
-pub fn is_known_by(replica: ReplicaId, map: &ClusterMap) -> bool {
-    allotted_by(replica) <= map.epoch && !map.generation.has_lost(allotted_by(replica))
+pub fn is_replica_known_by(replica: ReplicaId, map: &ClusterMap) -> bool {
+    allocation_epoch(replica) <= map.epoch && !map.generation.has_lost_epoch(allocation_epoch(replica))
 }
 
 /// Returns the next cluster map, or `None` if nothing needs to change. The epoch is incremented only when the map is
 /// committed.
-pub fn plan(map: &ClusterMap, observed: &impl Observed) -> Option<ClusterMap> {
-    plan_with_space(map, observed, &Spaces::default())
+pub fn plan_next_map(map: &ClusterMap, observed: &impl ObservedHealth) -> Option<ClusterMap> {
+    plan_next_map_with_space(map, observed, &SpaceByDisk::default())
 }
 
 /// Like [`plan`], and keeps voters away from the disks that `spaces` shows to be nearly full.
-pub fn plan_with_space(map: &ClusterMap, observed: &impl Observed, spaces: &Spaces) -> Option<ClusterMap> {
-    let mut new = map.clone();
-    for disk in &mut new.disks {
+pub fn plan_next_map_with_space(
+    map: &ClusterMap,
+    observed: &impl ObservedHealth,
+    spaces: &SpaceByDisk,
+) -> Option<ClusterMap> {
+    let mut next_map = map.clone();
+    for disk in &mut next_map.disks {
         match disk.state {
             DiskState::Active if observed.is_out(disk.id) => disk.state = DiskState::Out,
             DiskState::Out if observed.is_up(disk.id) => disk.state = DiskState::Active,
             _ => {}
         }
     }
-    let mut ids = Ids { base: (map.epoch.0 + 1) << PER_EPOCH_BITS, next: 0 };
-    let mut groups = std::mem::take(&mut new.groups);
-    let mut disks = Disks::new(&new, observed, spaces);
+    let mut ids = ReplicaIdAllocator { base: (map.epoch.0 + 1) << REPLICA_SEQUENCE_BITS, next: 0 };
+    let mut groups = std::mem::take(&mut next_map.groups);
+    let mut disks = VoterSites::new(&next_map, observed, spaces);
     groups.iter().for_each(|entry| disks.add_load(entry, 1));
     for entry in &mut groups {
-        if let Some(planned) = (Planner { map: &new, disks: &disks, observed, entry }).plan(&mut ids) {
+        if let Some(planned) = (VoterPlanner { map: &next_map, disks: &disks, observed, entry }).plan_group(&mut ids) {
             disks.add_load(entry, -1);
             disks.add_load(&planned, 1);
             *entry = planned;
         }
     }
-    new.groups = groups;
-    (new != *map).then_some(new)
+    next_map.groups = groups;
+    (next_map != *map).then_some(next_map)
 }
 
 /// Balances leaders: picks a Raft group that `node` leads, and a voter to take it over on a node that leads at least
-/// two groups fewer. `leaders` lists all known leaders, and `may` filters the target voters. Each node decides for
+/// two groups fewer. `leaders` lists all known leaders, and `is_eligible` filters the target voters. Each node decides for
 /// itself, so two may pick the same third node, which then hands a group back.
-pub fn group_to_hand_over(
+pub fn pick_leadership_transfer(
     map: &ClusterMap,
-    observed: &impl Observed,
+    observed: &impl ObservedHealth,
     leaders: &[(GroupId, ReplicaId, DiskId)],
     node: NodeId,
-    may: impl Fn(GroupId, ReplicaId) -> bool,
+    is_eligible: impl Fn(GroupId, ReplicaId) -> bool,
 ) -> Option<(GroupId, ReplicaId)> {
     let node_of = |disk: DiskId| map.disk(disk).map(|entry| entry.node);
     let mut load: HashMap<NodeId, usize> = HashMap::new();
@@ -121,27 +125,29 @@ pub fn group_to_hand_over(
         *load.entry(leader).or_default() += 1;
     }
     let load = |node: NodeId| load.get(&node).copied().unwrap_or(0);
-    let own = leaders.iter().filter(|(_, _, disk)| node_of(*disk) == Some(node));
-    let entries = own.filter_map(|(group, ..)| map.group(*group));
-    let settled = entries.filter(|entry| entry.joining.is_empty() && entry.leaving.is_empty());
+    let local_leaders = leaders.iter().filter(|(_, _, disk)| node_of(*disk) == Some(node));
+    let entries = local_leaders.filter_map(|(group, ..)| map.group(*group));
+    let stable_groups = entries.filter(|entry| entry.joining.is_empty() && entry.leaving.is_empty());
     let voters =
-        settled.flat_map(|entry| entry.replicas.iter().map(move |(replica, disk)| (entry.id, *replica, *disk)));
-    let (load_there, group, replica) = voters
+        stable_groups.flat_map(|entry| entry.replicas.iter().map(move |(replica, disk)| (entry.id, *replica, *disk)));
+    let (target_load, group, replica) = voters
         .filter(|(group, replica, disk)| {
-            observed.is_up(*disk) && observed.standing(*group, *replica) == Standing::Runs && may(*group, *replica)
+            observed.is_up(*disk)
+                && observed.standing(*group, *replica) == ReplicaHealth::Runs
+                && is_eligible(*group, *replica)
         })
         .filter_map(|(group, replica, disk)| Some((load(node_of(disk)?), group, replica)))
         .min()?;
-    (load(node) >= load_there + 2).then_some((group, replica))
+    (load(node) >= target_load + 2).then_some((group, replica))
 }
 
-struct Ids {
+struct ReplicaIdAllocator {
     base: u64,
     next: u64,
 }
 
-impl Ids {
-    fn take(&mut self) -> ReplicaId {
+impl ReplicaIdAllocator {
+    fn allocate(&mut self) -> ReplicaId {
         self.next += 1;
         ReplicaId(self.base | self.next)
     }
@@ -150,41 +156,41 @@ impl Ids {
 type Voter = (ReplicaId, DiskId);
 
 /// The disks of the cluster, as places for voters.
-struct Disks<'a> {
-    topology: Topology<'a>,
+struct VoterSites<'a> {
+    topology: DiskTopology<'a>,
     /// The disks that are active and up.
-    candidates: Vec<Site>,
-    spaces: &'a Spaces,
+    candidates: Vec<DiskSite>,
+    spaces: &'a SpaceByDisk,
     /// The candidates that are not full.
-    with_space: Vec<Site>,
+    with_space: Vec<DiskSite>,
     /// How many voters a group should have.
-    voters: usize,
+    target_voters: usize,
     /// How many voters each disk, node and rack has once the changes in progress are complete.
     disk_load: Vec<i32>,
     node_load: Vec<i32>,
     rack_load: Vec<i32>,
 }
 
-impl<'a> Disks<'a> {
-    fn new(map: &'a ClusterMap, observed: &impl Observed, spaces: &'a Spaces) -> Self {
-        let topology = Topology::of(map).with_devices(spaces);
-        let mut candidates = topology.select(DiskEntry::accepts_chunks);
-        let voters = match domain_sizes(&candidates, |site| site.node)[..] {
+impl<'a> VoterSites<'a> {
+    fn new(map: &'a ClusterMap, observed: &impl ObservedHealth, spaces: &'a SpaceByDisk) -> Self {
+        let topology = DiskTopology::from_map(map).with_devices(spaces);
+        let mut candidates = topology.select_sites(DiskEntry::accepts_chunks);
+        let target_voters = match domain_sizes(&candidates, |site| site.node)[..] {
             _ if map.layout.failures < 2 => MIN_VOTERS,
             // Further voters would all be on the first node, and the group would no longer survive its loss.
             [_, 1, 1] => MIN_VOTERS,
             _ => candidates.len().clamp(MIN_VOTERS, MAX_VOTERS),
         };
-        candidates.retain(|site| observed.is_up(topology.entry(*site).id));
+        candidates.retain(|site| observed.is_up(topology.disk_entry(*site).id));
         let has_space = |disk: DiskId| !observed.is_full(disk) && !spaces.is_tight_for_voters(disk);
-        let with_space = candidates.iter().copied().filter(|site| has_space(topology.entry(*site).id)).collect();
+        let with_space = candidates.iter().copied().filter(|site| has_space(topology.disk_entry(*site).id)).collect();
         let zeros = || vec![0; map.disks.len()];
         Self {
             topology,
             candidates,
             spaces,
             with_space,
-            voters,
+            target_voters,
             disk_load: zeros(),
             node_load: zeros(),
             rack_load: zeros(),
@@ -192,53 +198,59 @@ impl<'a> Disks<'a> {
     }
 
     fn add_load(&mut self, entry: &GroupEntry, amount: i32) {
-        let stays = |(replica, _): &&Voter| entry.joining.iter().all(|one| one.replaces != Some(*replica));
+        let stays = |(replica, _): &&Voter| entry.joining.iter().all(|learner| learner.replaces != Some(*replica));
         let voters = entry.replicas.iter().filter(stays).map(|(_, disk)| *disk);
-        for site in voters.chain(entry.joining.iter().map(|one| one.disk)).filter_map(|disk| self.topology.site(disk)) {
+        for site in
+            voters.chain(entry.joining.iter().map(|learner| learner.disk)).filter_map(|disk| self.topology.site(disk))
+        {
             self.disk_load[site.disk] += amount;
             self.node_load[site.node] += amount;
             self.rack_load[site.rack] += amount;
         }
     }
 
-    fn sites(&self, voters: &[Voter]) -> Vec<Site> {
+    fn sites(&self, voters: &[Voter]) -> Vec<DiskSite> {
         voters.iter().filter_map(|(_, disk)| self.topology.site(*disk)).collect()
     }
 
     /// Rates `site` as the place for a voter beside the group's `others`. `vacated` is the site that the voter has now,
     /// if any; the load is counted without it.
-    fn cost(&self, site: Site, others: &[Site], vacated: Option<Site>) -> Cost {
+    fn cost(&self, site: DiskSite, others: &[DiskSite], vacated: Option<DiskSite>) -> VoterCost {
         let on_node = others.iter().filter(|other| other.node == site.node).count();
         let in_rack = others.iter().filter(|other| other.rack == site.rack).count();
         let on_device = others.iter().filter(|other| other.device == site.device).count();
         let node_load = self.node_load[site.node] - i32::from(vacated.is_some_and(|from| from.node == site.node));
         let rack_load = self.rack_load[site.rack] - i32::from(vacated.is_some_and(|from| from.rack == site.rack));
-        Cost { crowding: (on_node, in_rack, on_device), load: (node_load, rack_load) }
+        VoterCost { crowding: (on_node, in_rack, on_device), load: (node_load, rack_load) }
     }
 
-    fn is_nearly_full(&self, site: Site) -> bool {
-        self.spaces.is_tight_for_voters(self.topology.entry(site).id)
+    fn is_nearly_full(&self, site: DiskSite) -> bool {
+        self.spaces.is_tight_for_voters(self.topology.disk_entry(site).id)
     }
 
     /// Returns the disks that are not known to lack the space for a voter that is on `from`.
-    fn with_space_for(&self, from: Site) -> impl Iterator<Item = Site> {
-        let id = |site: Site| self.topology.entry(site).id;
+    fn sites_with_space_for(&self, from: DiskSite) -> impl Iterator<Item = DiskSite> {
+        let id = |site: DiskSite| self.topology.disk_entry(site).id;
         self.with_space.iter().copied().filter(move |to| self.spaces.fits_voter(id(from), id(*to)) != Some(false))
     }
 
     /// Returns the cheapest of `sites`. Free space counts for less than crowding, and for more than load. Among equals,
     /// the disk with the fewest voters wins.
-    fn cheapest(&self, sites: impl Iterator<Item = Site>, cost: impl Fn(Site) -> Cost) -> Option<Site> {
+    fn cheapest_site(
+        &self,
+        sites: impl Iterator<Item = DiskSite>,
+        cost: impl Fn(DiskSite) -> VoterCost,
+    ) -> Option<DiskSite> {
         sites.min_by_key(|site| {
-            let Cost { crowding, load } = cost(*site);
-            (crowding, self.is_nearly_full(*site), load, self.disk_load[site.disk], self.topology.entry(*site).id)
+            let VoterCost { crowding, load } = cost(*site);
+            (crowding, self.is_nearly_full(*site), load, self.disk_load[site.disk], self.topology.disk_entry(*site).id)
         })
     }
 }
 
 /// The cost of a voter's place. Each field counts other voters on the same node, then in the same rack.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Cost {
+struct VoterCost {
     /// Counts the voters of the same group, and last those on the same device.
     crowding: (usize, usize, usize),
     /// Counts the voters of all groups.
@@ -246,51 +258,53 @@ struct Cost {
 }
 
 /// How many nodes a group with these voters can lose.
-fn nodes_survived(voters: &[Site]) -> usize {
-    survived(voters, voters.len() / 2 + 1).map_or(0, |tolerance| tolerance.nodes)
+fn tolerated_node_failures(voters: &[DiskSite]) -> usize {
+    tolerance_of_sites(voters, voters.len() / 2 + 1).map_or(0, |tolerance| tolerance.nodes)
 }
 
 /// Plans the voters of one group.
-struct Planner<'a, O> {
+struct VoterPlanner<'a, O> {
     map: &'a ClusterMap,
-    disks: &'a Disks<'a>,
+    disks: &'a VoterSites<'a>,
     observed: &'a O,
     entry: &'a GroupEntry,
 }
 
-impl<O: Observed> Planner<'_, O> {
-    fn plan(&self, ids: &mut Ids) -> Option<GroupEntry> {
+impl<O: ObservedHealth> VoterPlanner<'_, O> {
+    fn plan_group(&self, ids: &mut ReplicaIdAllocator) -> Option<GroupEntry> {
         let mut entry = self.entry.clone();
         // A joining replica that cannot join leaves without ever voting. So does one that was to replace, on the same
         // disk, a voter that is running again.
-        let is_in_use = |one: &Joining| {
-            let runs = |(replica, disk): &(ReplicaId, DiskId)| {
-                Some(*replica) == one.replaces && *disk == one.disk && !self.is_lost(*replica)
+        let is_in_use = |learner: &JoiningReplica| {
+            let is_running = |(replica, disk): &(ReplicaId, DiskId)| {
+                Some(*replica) == learner.replaces && *disk == learner.disk && !self.is_lost(*replica)
             };
-            entry.replicas.iter().any(runs)
+            entry.replicas.iter().any(is_running)
         };
-        let may_join = |one: &&Joining| self.is_active(one.disk) && !self.is_lost(one.replica) && !is_in_use(one);
-        let may_join = |one: &&Joining| may_join(one) && !self.blocks_a_replacement(one);
-        let (stay, go): (Vec<Joining>, Vec<Joining>) = entry.joining.iter().partition(may_join);
-        entry.leaving.extend(go.iter().map(|joining| (joining.replica, joining.disk)));
-        entry.joining = stay;
+        let may_join = |learner: &&JoiningReplica| {
+            self.is_active(learner.disk) && !self.is_lost(learner.replica) && !is_in_use(learner)
+        };
+        let may_join = |learner: &&JoiningReplica| may_join(learner) && !self.blocks_a_replacement(learner);
+        let (staying, departing): (Vec<JoiningReplica>, Vec<JoiningReplica>) = entry.joining.iter().partition(may_join);
+        entry.leaving.extend(departing.iter().map(|joining| (joining.replica, joining.disk)));
+        entry.joining = staying;
         for at in 0..entry.joining.len() {
-            let Joining { replica, disk, replaces } = entry.joining[at];
-            if let Some(larger) = self.disk_for_refused_snapshot(&entry, (replica, disk), replaces) {
+            let JoiningReplica { replica, disk, replaces } = entry.joining[at];
+            if let Some(larger_disk) = self.disk_for_refused_snapshot(&entry, (replica, disk), replaces) {
                 entry.leaving.push((replica, disk));
-                entry.joining[at] = Joining { replica: ids.take(), disk: larger, replaces };
+                entry.joining[at] = JoiningReplica { replica: ids.allocate(), disk: larger_disk, replaces };
             }
         }
         if entry.joining.is_empty() && entry.leaving.is_empty() {
-            self.change(&mut entry, ids);
+            self.plan_membership_change(&mut entry, ids);
         }
         (entry != *self.entry).then_some(entry)
     }
 
     /// Whether a learner that cannot catch up would only move a sound voter, while another voter waits to be replaced.
-    fn blocks_a_replacement(&self, learner: &Joining) -> bool {
+    fn blocks_a_replacement(&self, learner: &JoiningReplica) -> bool {
         let is_sound = |(replica, disk): &&Voter| self.is_active(*disk) && !self.is_lost(*replica);
-        self.disks.spaces.refused_snapshot(self.entry.id, learner.replica).is_some() && {
+        self.disks.spaces.refused_snapshot_bytes(self.entry.id, learner.replica).is_some() && {
             let (sound, unsound): (Vec<Voter>, Vec<Voter>) = self.entry.replicas.iter().partition(is_sound);
             !unsound.is_empty() && sound.iter().any(|(replica, _)| learner.replaces == Some(*replica))
         }
@@ -304,71 +318,81 @@ impl<O: Observed> Planner<'_, O> {
         (member, disk): Voter,
         replaces: Option<ReplicaId>,
     ) -> Option<DiskId> {
-        let bytes = self.disks.spaces.refused_snapshot(entry.id, member)?;
+        let bytes = self.disks.spaces.refused_snapshot_bytes(entry.id, member)?;
         let from = self.disks.topology.site(disk)?;
-        let members = entry.replicas.iter().copied().chain(entry.joining.iter().map(|one| (one.replica, one.disk)));
+        let members =
+            entry.replicas.iter().copied().chain(entry.joining.iter().map(|learner| (learner.replica, learner.disk)));
         let staying: Vec<Voter> = members.filter(|(id, _)| *id != member && Some(*id) != replaces).collect();
         let others = self.disks.sites(&staying);
-        let id = |site: Site| self.disks.topology.entry(site).id;
-        let fits = |to: &Site| {
-            entry.all().all(|(_, taken)| taken != id(*to)) && self.disks.spaces.fits_snapshot(bytes, id(*to))
+        let id = |site: DiskSite| self.disks.topology.disk_entry(site).id;
+        let fits = |to: &DiskSite| {
+            entry.all_replicas().all(|(_, taken)| taken != id(*to)) && self.disks.spaces.fits_snapshot(bytes, id(*to))
         };
         let cost = |site| self.disks.cost(site, &others, Some(from));
-        let to = self.disks.cheapest(self.disks.with_space.iter().copied().filter(fits), cost)?;
+        let to = self.disks.cheapest_site(self.disks.with_space.iter().copied().filter(fits), cost)?;
         (cost(to).crowding <= cost(from).crowding).then(|| id(to))
     }
 
     /// Plans a change to the group's voters. Call it only when no other such change is in progress.
-    fn change(&self, entry: &mut GroupEntry, ids: &mut Ids) {
+    fn plan_membership_change(&self, entry: &mut GroupEntry, ids: &mut ReplicaIdAllocator) {
         let has_quorum = self.is_majority_running(&entry.replicas);
         // Without a majority, a lost voter is left alone: no replacement could join, and its remaining data may be the
         // last copy.
-        let is_good = |(replica, disk): &&Voter| self.is_active(*disk) && !(has_quorum && self.is_lost(*replica));
-        let (good, bad): (Vec<Voter>, Vec<Voter>) = entry.replicas.iter().partition(is_good);
-        entry.joining = pair_up(&self.additions(&good, has_quorum), &bad, ids);
+        let is_healthy = |(replica, disk): &&Voter| self.is_active(*disk) && !(has_quorum && self.is_lost(*replica));
+        let (healthy, unhealthy): (Vec<Voter>, Vec<Voter>) = entry.replicas.iter().partition(is_healthy);
+        entry.joining = pair_with_replaced_voters(&self.pick_new_voter_disks(&healthy, has_quorum), &unhealthy, ids);
         // Without a majority the membership cannot change, and the map must keep showing which voters are missing.
         if !entry.joining.is_empty() || !has_quorum {
             return;
         }
-        let removed = self.removals(&good, &bad);
+        let removed = self.pick_voters_to_remove(&healthy, &unhealthy);
         let find_space = |voter: &Voter| Some((voter.0, self.disk_for_refused_snapshot(self.entry, *voter, None)?));
         if !removed.is_empty() {
             entry.replicas.retain(|voter| !removed.contains(voter));
             entry.leaving = removed;
-        } else if bad.is_empty()
-            && let Some((victim, disk)) = good.iter().find_map(find_space).or_else(|| self.better_placement(&good))
+        } else if unhealthy.is_empty()
+            && let Some((replaced, disk)) =
+                healthy.iter().find_map(find_space).or_else(|| self.find_better_placement(&healthy))
         {
-            entry.joining.push(Joining { replica: ids.take(), disk, replaces: Some(victim) });
+            entry.joining.push(JoiningReplica { replica: ids.allocate(), disk, replaces: Some(replaced) });
         }
     }
 
-    /// Picks the disks for the voters that are missing beside `good`. A lost voter's disk qualifies only if
-    /// `over_lost`.
-    fn additions(&self, good: &[Voter], over_lost: bool) -> Vec<DiskId> {
+    /// Picks the disks for the voters that are missing beside `healthy`. A lost voter's disk qualifies only if
+    /// `may_reuse_lost`.
+    fn pick_new_voter_disks(&self, healthy: &[Voter], may_reuse_lost: bool) -> Vec<DiskId> {
         let mut taken = self.entry.replicas.clone();
-        taken.retain(|(replica, _)| !(over_lost && self.is_lost(*replica)));
-        let (taken, mut sites) = (self.disks.sites(&taken), self.disks.sites(good));
-        while sites.len() < self.disks.voters {
-            let free = self.disks.candidates.iter().copied().filter(|it| !taken.contains(it) && !sites.contains(it));
-            let Some(best) = self.disks.cheapest(free, |site| self.disks.cost(site, &sites, None)) else { break };
+        taken.retain(|(replica, _)| !(may_reuse_lost && self.is_lost(*replica)));
+        let (taken, mut sites) = (self.disks.sites(&taken), self.disks.sites(healthy));
+        while sites.len() < self.disks.target_voters {
+            let free = self
+                .disks
+                .candidates
+                .iter()
+                .copied()
+                .filter(|candidate| !taken.contains(candidate) && !sites.contains(candidate));
+            let Some(best) = self.disks.cheapest_site(free, |site| self.disks.cost(site, &sites, None)) else { break };
             sites.push(best);
         }
         // While the disks that it needs are down, a larger group may survive fewer nodes than the present one.
-        let present = self.entry.replicas.len().max(MIN_VOTERS);
-        while sites.len() > present && nodes_survived(&sites) < nodes_survived(&sites[..present]) {
+        let current_count = self.entry.replicas.len().max(MIN_VOTERS);
+        while sites.len() > current_count
+            && tolerated_node_failures(&sites) < tolerated_node_failures(&sites[..current_count])
+        {
             sites.pop();
         }
-        sites.iter().skip(good.len()).map(|site| self.disks.topology.entry(*site).id).collect()
+        sites.iter().skip(healthy.len()).map(|site| self.disks.topology.disk_entry(*site).id).collect()
     }
 
     /// Picks the voters that leave without a successor. A running voter leaves only while all that stay are running.
-    fn removals(&self, good: &[Voter], bad: &[Voter]) -> Vec<Voter> {
-        let all_run = good.iter().all(|voter| self.runs(voter));
-        if all_run && good.len() >= self.disks.voters {
+    fn pick_voters_to_remove(&self, healthy: &[Voter], unhealthy: &[Voter]) -> Vec<Voter> {
+        let are_all_running = healthy.iter().all(|voter| self.is_running(voter));
+        if are_all_running && healthy.len() >= self.disks.target_voters {
             // All surplus voters leave in one change, because four may survive fewer nodes than five or three.
-            let (mut staying, mut removed) = (good.to_vec(), bad.to_vec());
-            while staying.len() > self.disks.voters {
-                let Some((costliest, ..)) = self.costs(&staying).max_by_key(|(voter, _, cost, _)| (*cost, *voter))
+            let (mut staying, mut removed) = (healthy.to_vec(), unhealthy.to_vec());
+            while staying.len() > self.disks.target_voters {
+                let Some((costliest, ..)) =
+                    self.voter_costs(&staying).max_by_key(|(voter, _, cost, _)| (*cost, *voter))
                 else {
                     break;
                 };
@@ -381,14 +405,17 @@ impl<O: Observed> Planner<'_, O> {
         // leaves too if no disk could ever replace it, or the drain would never end.
         let leaves = |(_, disk): &Voter| match self.disk(*disk).map(|entry| entry.state) {
             None | Some(DiskState::Removed) => true,
-            Some(DiskState::Draining) => all_run && self.are_the_only_disks(good),
+            Some(DiskState::Draining) => are_all_running && self.are_the_only_disks(healthy),
             Some(DiskState::Active | DiskState::Out) => false,
         };
-        if good.is_empty() { Vec::new() } else { bad.iter().copied().filter(leaves).collect() }
+        if healthy.is_empty() { Vec::new() } else { unhealthy.iter().copied().filter(leaves).collect() }
     }
 
     /// Returns each voter with its site, the cost of that site, and the sites of the other voters.
-    fn costs<'v>(&'v self, voters: &'v [Voter]) -> impl Iterator<Item = (Voter, Site, Cost, Vec<Site>)> + 'v {
+    fn voter_costs<'v>(
+        &'v self,
+        voters: &'v [Voter],
+    ) -> impl Iterator<Item = (Voter, DiskSite, VoterCost, Vec<DiskSite>)> + 'v {
         voters.iter().filter_map(move |voter| {
             let site = self.disks.topology.site(voter.1)?;
             let mut others = self.disks.sites(voters);
@@ -398,33 +425,40 @@ impl<O: Observed> Planner<'_, O> {
     }
 
     /// Finds a voter, and a disk on which it costs less.
-    fn better_placement(&self, voters: &[Voter]) -> Option<(ReplicaId, DiskId)> {
-        let all_run = voters.iter().all(|voter| self.runs(voter));
-        let moves = self.costs(voters).filter_map(|((victim, _), from, now, others)| {
+    fn find_better_placement(&self, voters: &[Voter]) -> Option<(ReplicaId, DiskId)> {
+        let are_all_running = voters.iter().all(|voter| self.is_running(voter));
+        let moves = self.voter_costs(voters).filter_map(|((replaced, _), from, current_cost, others)| {
             let cost = |site| self.disks.cost(site, &others, Some(from));
-            let is_elsewhere = |site: &Site| site.node != from.node && !others.contains(site);
+            let is_elsewhere = |site: &DiskSite| site.node != from.node && !others.contains(site);
             let spread = || {
                 let free = self.disks.candidates.iter().copied().filter(|to| !others.contains(to));
-                let to = self.disks.cheapest(free, cost)?;
-                (cost(to).crowding < now.crowding).then_some(to)
+                let to = self.disks.cheapest_site(free, cost)?;
+                (cost(to).crowding < current_cost.crowding).then_some(to)
             };
             let find_space = || {
-                let to =
-                    self.disks.cheapest(self.disks.with_space_for(from).filter(|to| !others.contains(to)), cost)?;
-                (cost(to).crowding <= now.crowding).then_some(to)
+                let to = self
+                    .disks
+                    .cheapest_site(self.disks.sites_with_space_for(from).filter(|to| !others.contains(to)), cost)?;
+                (cost(to).crowding <= current_cost.crowding).then_some(to)
             };
             let even_out = || {
-                let to = self.disks.cheapest(self.disks.with_space_for(from).filter(is_elsewhere), cost)?;
-                (cost(to) < now).then_some(to)
+                let to = self.disks.cheapest_site(self.disks.sites_with_space_for(from).filter(is_elsewhere), cost)?;
+                (cost(to) < current_cost).then_some(to)
             };
-            let to = (now.crowding > (0, 0, 0))
+            let to = (current_cost.crowding > (0, 0, 0))
                 .then(spread)
                 .flatten()
-                .or_else(|| (all_run && self.disks.is_nearly_full(from)).then(find_space).flatten())
-                .or_else(|| (all_run && now.load > (0, 0)).then(even_out).flatten())?;
-            Some((now, Reverse(cost(to)), self.disks.disk_load[from.disk], victim, self.disks.topology.entry(to).id))
+                .or_else(|| (are_all_running && self.disks.is_nearly_full(from)).then(find_space).flatten())
+                .or_else(|| (are_all_running && current_cost.load > (0, 0)).then(even_out).flatten())?;
+            Some((
+                current_cost,
+                Reverse(cost(to)),
+                self.disks.disk_load[from.disk],
+                replaced,
+                self.disks.topology.disk_entry(to).id,
+            ))
         });
-        moves.max().map(|(.., victim, to)| (victim, to))
+        moves.max().map(|(.., replaced, to)| (replaced, to))
     }
 
     /// Whether no disk could ever join `voters`: not even one that is down for now.
@@ -434,19 +468,19 @@ impl<O: Observed> Planner<'_, O> {
     }
 
     fn is_lost(&self, replica: ReplicaId) -> bool {
-        self.observed.standing(self.entry.id, replica) == Standing::Lost
+        self.observed.standing(self.entry.id, replica) == ReplicaHealth::Lost
     }
 
-    fn runs(&self, (replica, disk): &Voter) -> bool {
-        self.observed.is_up(*disk) && self.observed.standing(self.entry.id, *replica) == Standing::Runs
+    fn is_running(&self, (replica, disk): &Voter) -> bool {
+        self.observed.is_up(*disk) && self.observed.standing(self.entry.id, *replica) == ReplicaHealth::Runs
     }
 
     fn is_majority_running(&self, voters: &[Voter]) -> bool {
-        2 * voters.iter().filter(|voter| self.runs(voter)).count() > voters.len()
+        2 * voters.iter().filter(|voter| self.is_running(voter)).count() > voters.len()
     }
 
     fn disk(&self, disk: DiskId) -> Option<&DiskEntry> {
-        self.disks.topology.site(disk).map(|site| self.disks.topology.entry(site))
+        self.disks.topology.site(disk).map(|site| self.disks.topology.disk_entry(site))
     }
 
     fn is_active(&self, disk: DiskId) -> bool {
@@ -454,13 +488,17 @@ impl<O: Observed> Planner<'_, O> {
     }
 }
 
-/// Creates a joining replica on each of `disks`, and lets each replace one of the `bad` voters while any is left.
-fn pair_up(disks: &[DiskId], bad: &[Voter], ids: &mut Ids) -> Vec<Joining> {
+/// Creates a joining replica on each of `disks`, and lets each replace one of the `unhealthy` voters while any is left.
+fn pair_with_replaced_voters(
+    disks: &[DiskId],
+    unhealthy: &[Voter],
+    ids: &mut ReplicaIdAllocator,
+) -> Vec<JoiningReplica> {
     // A disk holds one replica per group, so a new replica on a lost voter's disk must replace that voter.
-    let mut elsewhere: Vec<&Voter> = bad.iter().filter(|(_, disk)| !disks.contains(disk)).collect();
+    let mut elsewhere: Vec<&Voter> = unhealthy.iter().filter(|(_, disk)| !disks.contains(disk)).collect();
     let join = |disk: &DiskId| {
-        let victim = bad.iter().find(|(_, on)| on == disk).or_else(|| elsewhere.pop());
-        Joining { replica: ids.take(), disk: *disk, replaces: victim.map(|(replica, _)| *replica) }
+        let replaced = unhealthy.iter().find(|(_, voter_disk)| voter_disk == disk).or_else(|| elsewhere.pop());
+        JoiningReplica { replica: ids.allocate(), disk: *disk, replaces: replaced.map(|(replica, _)| *replica) }
     };
     disks.iter().map(join).collect()
 }

@@ -1,6 +1,6 @@
 use std::collections::{BTreeSet, HashSet};
 
-use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::placement::FailureTolerance;
 use cairn_storage_base::types::{ClusterId, NodeEntry, ROOT_GROUP};
 use cairn_storage_testing::fixtures::disk;
 use proptest::prelude::*;
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[derive(Default)]
-struct Seen {
+struct FakeHealth {
     down: HashSet<DiskId>,
     out: HashSet<DiskId>,
     full: HashSet<DiskId>,
@@ -16,7 +16,7 @@ struct Seen {
     broken: HashSet<(GroupId, ReplicaId)>,
 }
 
-impl Observed for Seen {
+impl ObservedHealth for FakeHealth {
     fn is_up(&self, disk: DiskId) -> bool {
         !self.down.contains(&disk)
     }
@@ -29,24 +29,24 @@ impl Observed for Seen {
         self.full.contains(&disk)
     }
 
-    fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing {
+    fn standing(&self, group: GroupId, replica: ReplicaId) -> ReplicaHealth {
         match (self.lost.contains(&(group, replica)), self.broken.contains(&(group, replica))) {
-            (true, _) => Standing::Lost,
-            (false, true) => Standing::Broken,
-            (false, false) => Standing::Runs,
+            (true, _) => ReplicaHealth::Lost,
+            (false, true) => ReplicaHealth::Broken,
+            (false, false) => ReplicaHealth::Runs,
         }
     }
 }
 
 /// A cluster whose disks are on the given nodes; every node is a rack of its own. All groups start on the first disk.
-fn cluster(nodes: &[u64], groups: u32) -> ClusterMap {
+fn cluster_map(nodes: &[u64], groups: u32) -> ClusterMap {
     let entry = |id: u64| NodeEntry { id: NodeId(id), address: format!("{id}"), rack: format!("rack {id}") };
     let distinct: BTreeSet<u64> = nodes.iter().copied().collect();
     ClusterMap {
         cluster: ClusterId([1; 16]),
         epoch: Epoch(1),
         nodes: distinct.into_iter().map(entry).collect(),
-        disks: (1..).zip(nodes).map(|(number, node)| active(number, *node)).collect(),
+        disks: (1..).zip(nodes).map(|(number, node)| active_disk(number, *node)).collect(),
         groups: (0..=groups)
             .map(|group| GroupEntry::new(GroupId(group), vec![(ReplicaId(u64::from(group) + 1), disk(1))]))
             .collect(),
@@ -54,21 +54,21 @@ fn cluster(nodes: &[u64], groups: u32) -> ClusterMap {
     }
 }
 
-fn active(number: u8, node: u64) -> DiskEntry {
+fn active_disk(number: u8, node: u64) -> DiskEntry {
     DiskEntry { id: disk(number), node: NodeId(node), weight: 1, state: DiskState::Active }
 }
 
 /// Applies plans as the group leaders would, until nothing changes.
-fn settled(mut map: ClusterMap, seen: &Seen) -> ClusterMap {
+fn plan_until_stable(mut map: ClusterMap, health: &FakeHealth) -> ClusterMap {
     let mut used: HashSet<(GroupId, ReplicaId)> =
-        map.groups.iter().flat_map(|group| group.all().map(|(replica, _)| (group.id, replica))).collect();
+        map.groups.iter().flat_map(|group| group.all_replicas().map(|(replica, _)| (group.id, replica))).collect();
     for _ in 0..100 {
-        let Some(next) = plan(&map, seen) else { return map };
+        let Some(next) = plan_next_map(&map, health) else { return map };
         map = ClusterMap { epoch: Epoch(map.epoch.0 + 1), ..next };
         for group in &mut map.groups {
             for joining in std::mem::take(&mut group.joining) {
                 assert!(used.insert((group.id, joining.replica)), "a replica's id is used once");
-                assert_eq!(joining.replica.0 >> PER_EPOCH_BITS, map.epoch.0);
+                assert_eq!(joining.replica.0 >> REPLICA_SEQUENCE_BITS, map.epoch.0);
                 group.replicas.retain(|(replica, _)| Some(*replica) != joining.replaces);
                 group.replicas.push((joining.replica, joining.disk));
             }
@@ -78,103 +78,103 @@ fn settled(mut map: ClusterMap, seen: &Seen) -> ClusterMap {
     panic!("the plans never end");
 }
 
-fn voters(map: &ClusterMap, group: GroupId) -> BTreeSet<DiskId> {
+fn voter_disks(map: &ClusterMap, group: GroupId) -> BTreeSet<DiskId> {
     map.group(group).unwrap().replicas.iter().map(|(_, disk)| *disk).collect()
 }
 
-fn nodes_of(map: &ClusterMap, group: GroupId) -> BTreeSet<NodeId> {
-    voters(map, group).iter().map(|id| map.disk(*id).unwrap().node).collect()
+fn voter_nodes(map: &ClusterMap, group: GroupId) -> BTreeSet<NodeId> {
+    voter_disks(map, group).iter().map(|id| map.disk(*id).unwrap().node).collect()
 }
 
 #[test]
 fn a_group_goes_from_one_voter_to_three_in_one_change() {
-    let map = cluster(&[1, 2, 3], 1);
-    let next = plan(&map, &Seen::default()).unwrap();
+    let map = cluster_map(&[1, 2, 3], 1);
+    let next = plan_next_map(&map, &FakeHealth::default()).unwrap();
     assert_eq!(next.groups[0].joining.len(), 2);
-    let settled = settled(map, &Seen::default());
-    assert_eq!(voters(&settled, ROOT_GROUP).len(), 3);
-    assert_eq!(plan(&settled, &Seen::default()), None);
+    let settled = plan_until_stable(map, &FakeHealth::default());
+    assert_eq!(voter_disks(&settled, ROOT_GROUP).len(), 3);
+    assert_eq!(plan_next_map(&settled, &FakeHealth::default()), None);
 }
 
 #[test]
 fn voters_spread_over_the_nodes_as_these_join() {
-    let mut map = cluster(&[1, 1, 1], 3);
-    map = settled(map, &Seen::default());
-    assert_eq!(nodes_of(&map, GroupId(1)).len(), 1);
+    let mut map = cluster_map(&[1, 1, 1], 3);
+    map = plan_until_stable(map, &FakeHealth::default());
+    assert_eq!(voter_nodes(&map, GroupId(1)).len(), 1);
     for (number, node) in [(4, 2), (5, 3)] {
         map.nodes.push(NodeEntry { id: NodeId(node), address: String::new(), rack: format!("rack {node}") });
-        map.disks.push(active(number, node));
-        map = settled(map, &Seen::default());
+        map.disks.push(active_disk(number, node));
+        map = plan_until_stable(map, &FakeHealth::default());
     }
     for group in 0..=3 {
-        assert_eq!(nodes_of(&map, GroupId(group)).len(), 3, "group {group}");
-        assert_eq!(voters(&map, GroupId(group)).len(), 3);
+        assert_eq!(voter_nodes(&map, GroupId(group)).len(), 3, "group {group}");
+        assert_eq!(voter_disks(&map, GroupId(group)).len(), 3);
     }
 }
 
 #[test]
 fn replicas_are_spread_over_the_disks_of_a_node() {
-    let map = settled(cluster(&[1, 2, 3, 3, 3, 3], 7), &Seen::default());
+    let map = plan_until_stable(cluster_map(&[1, 2, 3, 3, 3, 3], 7), &FakeHealth::default());
     for number in 3..=6 {
-        let load = map.groups.iter().flat_map(GroupEntry::all).filter(|(_, id)| *id == disk(number)).count();
+        let load = map.groups.iter().flat_map(GroupEntry::all_replicas).filter(|(_, id)| *id == disk(number)).count();
         assert_eq!(load, 2, "disk {number}");
     }
 }
 
 #[test]
-fn a_silent_disk_is_left_out_replaced_and_taken_back() {
-    let mut map = settled(cluster(&[1, 2, 3, 4], 1), &Seen::default());
-    let lost = *voters(&map, ROOT_GROUP).first().unwrap();
-    let only_down = Seen { down: HashSet::from([lost]), ..Seen::default() };
-    assert_eq!(plan(&map, &only_down), None, "it may come back any moment");
-    let out = Seen { down: HashSet::from([lost]), out: HashSet::from([lost]), ..Seen::default() };
-    map = settled(map, &out);
+fn an_unreachable_disk_is_marked_out_replaced_and_reactivated() {
+    let mut map = plan_until_stable(cluster_map(&[1, 2, 3, 4], 1), &FakeHealth::default());
+    let lost = *voter_disks(&map, ROOT_GROUP).first().unwrap();
+    let only_down = FakeHealth { down: HashSet::from([lost]), ..FakeHealth::default() };
+    assert_eq!(plan_next_map(&map, &only_down), None, "it may come back any moment");
+    let out = FakeHealth { down: HashSet::from([lost]), out: HashSet::from([lost]), ..FakeHealth::default() };
+    map = plan_until_stable(map, &out);
     assert_eq!(map.disk(lost).unwrap().state, DiskState::Out);
-    assert_eq!(voters(&map, ROOT_GROUP).len(), 3);
-    assert!(!voters(&map, ROOT_GROUP).contains(&lost));
-    map = settled(map, &Seen::default());
+    assert_eq!(voter_disks(&map, ROOT_GROUP).len(), 3);
+    assert!(!voter_disks(&map, ROOT_GROUP).contains(&lost));
+    map = plan_until_stable(map, &FakeHealth::default());
     assert_eq!(map.disk(lost).unwrap().state, DiskState::Active);
 }
 
 #[test]
-fn without_another_disk_a_silent_voter_counts_on_and_a_removed_one_goes() {
-    let mut map = settled(cluster(&[1, 2, 3], 1), &Seen::default());
-    let out = Seen { down: HashSet::from([disk(3)]), out: HashSet::from([disk(3)]), ..Seen::default() };
-    map = settled(map, &out);
-    assert_eq!(voters(&map, ROOT_GROUP).len(), 3);
+fn without_a_spare_disk_an_unreachable_voter_stays_and_a_removed_one_leaves() {
+    let mut map = plan_until_stable(cluster_map(&[1, 2, 3], 1), &FakeHealth::default());
+    let out = FakeHealth { down: HashSet::from([disk(3)]), out: HashSet::from([disk(3)]), ..FakeHealth::default() };
+    map = plan_until_stable(map, &out);
+    assert_eq!(voter_disks(&map, ROOT_GROUP).len(), 3);
     map.disks.iter_mut().find(|entry| entry.id == disk(3)).unwrap().state = DiskState::Removed;
-    map = settled(map, &out);
-    assert_eq!(voters(&map, ROOT_GROUP), BTreeSet::from([disk(1), disk(2)]));
+    map = plan_until_stable(map, &out);
+    assert_eq!(voter_disks(&map, ROOT_GROUP), BTreeSet::from([disk(1), disk(2)]));
 }
 
 #[test]
-fn a_newcomer_that_is_lost_before_it_votes_is_given_up() {
-    let map = cluster(&[1, 2, 3], 1);
-    let mut map = ClusterMap { epoch: Epoch(2), ..plan(&map, &Seen::default()).unwrap() };
+fn a_learner_that_is_lost_before_it_votes_is_abandoned() {
+    let map = cluster_map(&[1, 2, 3], 1);
+    let mut map = ClusterMap { epoch: Epoch(2), ..plan_next_map(&map, &FakeHealth::default()).unwrap() };
     map.disks[2].state = DiskState::Removed;
-    let next = plan(&map, &Seen::default()).unwrap();
+    let next = plan_next_map(&map, &FakeHealth::default()).unwrap();
     assert_eq!(next.groups[0].joining.len(), 1);
     assert_eq!(next.groups[0].leaving.len(), 1);
 }
 
 #[test]
 fn an_earlier_map_does_not_know_replicas_allotted_by_a_later_one() {
-    let map = cluster(&[1, 2, 3], 1);
-    let next = plan(&map, &Seen::default()).unwrap();
-    let newcomer = next.groups[0].joining[0].replica;
-    assert!(!is_known_by(newcomer, &map));
-    assert!(is_known_by(newcomer, &ClusterMap { epoch: Epoch(2), ..next }));
-    assert!(is_known_by(ReplicaId(1), &map));
+    let map = cluster_map(&[1, 2, 3], 1);
+    let next = plan_next_map(&map, &FakeHealth::default()).unwrap();
+    let learner = next.groups[0].joining[0].replica;
+    assert!(!is_replica_known_by(learner, &map));
+    assert!(is_replica_known_by(learner, &ClusterMap { epoch: Epoch(2), ..next }));
+    assert!(is_replica_known_by(ReplicaId(1), &map));
 }
 
 #[test]
 fn leaders_are_spread_over_the_nodes_until_nobody_has_two_more_than_another() {
-    let map = settled(cluster(&[1, 2, 3, 3], 6), &Seen::default());
+    let map = plan_until_stable(cluster_map(&[1, 2, 3, 3], 6), &FakeHealth::default());
     let mut leaders: Vec<_> =
         map.groups.iter().map(|group| (group.id, group.replicas[0].0, group.replicas[0].1)).collect();
     let mut moves = 0;
-    while let Some((group, to)) =
-        (1..=3).find_map(|node| group_to_hand_over(&map, &Seen::default(), &leaders, NodeId(node), |_, _| true))
+    while let Some((group, to)) = (1..=3)
+        .find_map(|node| pick_leadership_transfer(&map, &FakeHealth::default(), &leaders, NodeId(node), |_, _| true))
     {
         let voter = *map.group(group).unwrap().replicas.iter().find(|(replica, _)| *replica == to).unwrap();
         *leaders.iter_mut().find(|leader| leader.0 == group).unwrap() = (group, voter.0, voter.1);
@@ -189,18 +189,18 @@ fn leaders_are_spread_over_the_nodes_until_nobody_has_two_more_than_another() {
 
 #[test]
 fn a_group_is_not_handed_over_to_a_disk_that_is_down_or_while_its_voters_change() {
-    let map = settled(cluster(&[1, 2, 3], 3), &Seen::default());
+    let map = plan_until_stable(cluster_map(&[1, 2, 3], 3), &FakeHealth::default());
     let leaders: Vec<_> = map.groups.iter().map(|group| (group.id, ReplicaId(1), disk(1))).collect();
-    let down = Seen { down: HashSet::from([disk(2), disk(3)]), ..Seen::default() };
-    assert_eq!(group_to_hand_over(&map, &down, &leaders, NodeId(1), |_, _| true), None);
-    assert!(group_to_hand_over(&map, &Seen::default(), &leaders, NodeId(1), |_, _| true).is_some());
+    let down = FakeHealth { down: HashSet::from([disk(2), disk(3)]), ..FakeHealth::default() };
+    assert_eq!(pick_leadership_transfer(&map, &down, &leaders, NodeId(1), |_, _| true), None);
+    assert!(pick_leadership_transfer(&map, &FakeHealth::default(), &leaders, NodeId(1), |_, _| true).is_some());
     let none = |_: GroupId, _: ReplicaId| false;
-    assert_eq!(group_to_hand_over(&map, &Seen::default(), &leaders, NodeId(1), none), None);
+    assert_eq!(pick_leadership_transfer(&map, &FakeHealth::default(), &leaders, NodeId(1), none), None);
     let mut changing = map;
     for group in &mut changing.groups {
         group.leaving.push((ReplicaId(99), disk(3)));
     }
-    assert_eq!(group_to_hand_over(&changing, &Seen::default(), &leaders, NodeId(1), |_, _| true), None);
+    assert_eq!(pick_leadership_transfer(&changing, &FakeHealth::default(), &leaders, NodeId(1), |_, _| true), None);
 }
 
 /// The voter of a group on a disk.
@@ -210,12 +210,12 @@ fn voter_on(map: &ClusterMap, group: GroupId, on: DiskId) -> (GroupId, ReplicaId
 }
 
 #[test]
-fn a_voter_that_was_lost_on_a_disk_that_is_well_is_replaced_there_if_nowhere_else() {
-    let map = settled(cluster(&[1, 2, 3], 1), &Seen::default());
+fn a_voter_lost_on_a_healthy_disk_is_replaced_there_if_no_other_disk_is_free() {
+    let map = plan_until_stable(cluster_map(&[1, 2, 3], 1), &FakeHealth::default());
     let lost = voter_on(&map, ROOT_GROUP, disk(2));
-    let seen = Seen { lost: HashSet::from([lost]), ..Seen::default() };
-    let after = settled(map.clone(), &seen);
-    assert_eq!(voters(&after, ROOT_GROUP), voters(&map, ROOT_GROUP));
+    let health = FakeHealth { lost: HashSet::from([lost]), ..FakeHealth::default() };
+    let after = plan_until_stable(map.clone(), &health);
+    assert_eq!(voter_disks(&after, ROOT_GROUP), voter_disks(&map, ROOT_GROUP));
     assert_ne!(voter_on(&after, ROOT_GROUP, disk(2)), lost, "by another replica");
     assert_eq!(after.group(GroupId(1)), map.group(GroupId(1)), "nothing else moves");
     assert!(after.disks.iter().all(|disk| disk.state == DiskState::Active));
@@ -223,69 +223,73 @@ fn a_voter_that_was_lost_on_a_disk_that_is_well_is_replaced_there_if_nowhere_els
 
 #[test]
 fn a_new_replica_on_a_lost_voters_disk_replaces_that_voter() {
-    let mut map = cluster(&[1, 2, 3, 4, 5], 0);
+    let mut map = cluster_map(&[1, 2, 3, 4, 5], 0);
     let all = (1..=5).map(|number| (ReplicaId(u64::from(number)), disk(number))).collect();
     map.groups = vec![GroupEntry::new(ROOT_GROUP, all)];
     map.disks[3].state = DiskState::Out;
     map.disks[4].state = DiskState::Draining;
     let lost = HashSet::from([(ROOT_GROUP, ReplicaId(2))]);
-    let seen = Seen { down: HashSet::from([disk(4), disk(5)]), lost, ..Seen::default() };
-    assert_eq!(plan(&map, &seen), None, "two of five do not decide");
-    let seen = Seen { down: HashSet::from([disk(4)]), ..seen };
-    let next = plan(&map, &seen).unwrap();
+    let health = FakeHealth { down: HashSet::from([disk(4), disk(5)]), lost, ..FakeHealth::default() };
+    assert_eq!(plan_next_map(&map, &health), None, "two of five do not decide");
+    let health = FakeHealth { down: HashSet::from([disk(4)]), ..health };
+    let next = plan_next_map(&map, &health).unwrap();
     let joining = &next.groups[0].joining;
     assert_eq!(joining.iter().map(|one| (one.disk, one.replaces)).collect::<Vec<_>>(), [(disk(2), Some(ReplicaId(2)))]);
 }
 
 #[test]
-fn without_a_majority_that_runs_nothing_is_replaced() {
-    let map = settled(cluster(&[1, 2, 3], 0), &Seen::default());
+fn nothing_is_replaced_without_a_running_majority() {
+    let map = plan_until_stable(cluster_map(&[1, 2, 3], 0), &FakeHealth::default());
     let lost = |number| voter_on(&map, ROOT_GROUP, disk(number));
-    let two = Seen { lost: HashSet::from([lost(1), lost(2)]), ..Seen::default() };
-    assert_eq!(plan(&map, &two), None);
-    let one_and_down = Seen { lost: HashSet::from([lost(1)]), down: HashSet::from([disk(2)]), ..Seen::default() };
-    assert_eq!(plan(&map, &one_and_down), None);
-    let mut alone = cluster(&[1], 0);
+    let two = FakeHealth { lost: HashSet::from([lost(1), lost(2)]), ..FakeHealth::default() };
+    assert_eq!(plan_next_map(&map, &two), None);
+    let one_and_down =
+        FakeHealth { lost: HashSet::from([lost(1)]), down: HashSet::from([disk(2)]), ..FakeHealth::default() };
+    assert_eq!(plan_next_map(&map, &one_and_down), None);
+    let mut alone = cluster_map(&[1], 0);
     alone.groups[0].replicas = vec![lost(1)].into_iter().map(|(_, replica)| (replica, disk(1))).collect();
-    assert_eq!(plan(&alone, &two), None);
+    assert_eq!(plan_next_map(&alone, &two), None);
 }
 
 #[test]
 fn voters_that_failed_on_replicated_data_are_not_replaced() {
-    let map = settled(cluster(&[1, 2, 3, 4], 1), &Seen::default());
+    let map = plan_until_stable(cluster_map(&[1, 2, 3, 4], 1), &FakeHealth::default());
     let broken = map.group(GroupId(1)).unwrap().replicas.iter().map(|(replica, _)| (GroupId(1), *replica));
-    let all = Seen { broken: broken.clone().collect(), ..Seen::default() };
-    assert_eq!(plan(&map, &all), None);
-    let one = Seen { broken: broken.take(1).collect(), ..Seen::default() };
-    assert_eq!(plan(&map, &one), None);
+    let all = FakeHealth { broken: broken.clone().collect(), ..FakeHealth::default() };
+    assert_eq!(plan_next_map(&map, &all), None);
+    let one = FakeHealth { broken: broken.take(1).collect(), ..FakeHealth::default() };
+    assert_eq!(plan_next_map(&map, &one), None);
 }
 
 #[test]
 fn a_same_disk_replacement_is_abandoned_if_the_voter_runs_again() {
-    let map = settled(cluster(&[1, 2, 3], 0), &Seen::default());
+    let map = plan_until_stable(cluster_map(&[1, 2, 3], 0), &FakeHealth::default());
     let lost = voter_on(&map, ROOT_GROUP, disk(2));
-    let seen = Seen { lost: HashSet::from([lost]), ..Seen::default() };
-    let next = plan(&map, &seen).unwrap();
+    let health = FakeHealth { lost: HashSet::from([lost]), ..FakeHealth::default() };
+    let next = plan_next_map(&map, &health).unwrap();
     let next = ClusterMap { epoch: Epoch(map.epoch.0 + 1), ..next };
-    assert_eq!(plan(&next, &seen), None, "it joins");
-    let given_up = plan(&next, &Seen::default()).unwrap();
-    assert!(given_up.groups[0].joining.is_empty());
-    assert_eq!(given_up.groups[0].leaving.len(), 1);
+    assert_eq!(plan_next_map(&next, &health), None, "it joins");
+    let abandoned = plan_next_map(&next, &FakeHealth::default()).unwrap();
+    assert!(abandoned.groups[0].joining.is_empty());
+    assert_eq!(abandoned.groups[0].leaving.len(), 1);
     // A joining replica that is lost before it votes is abandoned too.
-    let newcomer = (ROOT_GROUP, next.groups[0].joining[0].replica);
-    let both = Seen { lost: HashSet::from([lost, newcomer]), ..Seen::default() };
-    assert!(plan(&next, &both).unwrap().groups[0].joining.is_empty());
+    let learner = (ROOT_GROUP, next.groups[0].joining[0].replica);
+    let both = FakeHealth { lost: HashSet::from([lost, learner]), ..FakeHealth::default() };
+    assert!(plan_next_map(&next, &both).unwrap().groups[0].joining.is_empty());
 }
 
 #[test]
 fn a_drained_voter_leaves_without_a_successor_only_if_there_can_be_none() {
-    let down = |number| Seen { down: HashSet::from([disk(number)]), ..Seen::default() };
-    let mut map = settled(cluster(&[1, 2, 3], 0), &Seen::default());
+    let down = |number| FakeHealth { down: HashSet::from([disk(number)]), ..FakeHealth::default() };
+    let mut map = plan_until_stable(cluster_map(&[1, 2, 3], 0), &FakeHealth::default());
     map.disks[2].state = DiskState::Draining;
-    assert_eq!(voters(&settled(map.clone(), &Seen::default()), ROOT_GROUP), BTreeSet::from([disk(1), disk(2)]));
-    assert_eq!(plan(&map, &down(2)), None, "the two that stay must both run");
-    map.disks.push(active(4, 3));
-    assert_eq!(plan(&map, &down(4)), None, "its successor is only down");
+    assert_eq!(
+        voter_disks(&plan_until_stable(map.clone(), &FakeHealth::default()), ROOT_GROUP),
+        BTreeSet::from([disk(1), disk(2)])
+    );
+    assert_eq!(plan_next_map(&map, &down(2)), None, "the two that stay must both run");
+    map.disks.push(active_disk(4, 3));
+    assert_eq!(plan_next_map(&map, &down(4)), None, "its successor is only down");
 }
 
 fn with_failures(mut map: ClusterMap, failures: u8) -> ClusterMap {
@@ -293,16 +297,20 @@ fn with_failures(mut map: ClusterMap, failures: u8) -> ClusterMap {
     map
 }
 
-fn tolerance(map: &ClusterMap, disks: &[DiskId]) -> Tolerance {
-    Tolerance::of(map, disks, disks.len() / 2 + 1).unwrap()
+fn tolerance(map: &ClusterMap, disks: &[DiskId]) -> FailureTolerance {
+    FailureTolerance::for_disks(map, disks, disks.len() / 2 + 1).unwrap()
 }
 
-fn tolerance_of(map: &ClusterMap, group: GroupId) -> Tolerance {
-    tolerance(map, &Vec::from_iter(voters(map, group)))
+fn group_tolerance(map: &ClusterMap, group: GroupId) -> FailureTolerance {
+    tolerance(map, &Vec::from_iter(voter_disks(map, group)))
 }
 
-fn load_of(map: &ClusterMap, node: NodeId) -> usize {
-    map.groups.iter().flat_map(GroupEntry::all).filter(|(_, disk)| map.disk(*disk).unwrap().node == node).count()
+fn voter_count_on(map: &ClusterMap, node: NodeId) -> usize {
+    map.groups
+        .iter()
+        .flat_map(GroupEntry::all_replicas)
+        .filter(|(_, disk)| map.disk(*disk).unwrap().node == node)
+        .count()
 }
 
 #[test]
@@ -315,9 +323,9 @@ fn two_failures_get_as_many_voters_as_help() {
         (&[1, 1, 1, 2, 3], 3, 1),
         (&[1, 1, 2, 3, 4, 5, 6], 5, 2),
     ] {
-        let map = settled(with_failures(cluster(nodes, 1), 2), &Seen::default());
+        let map = plan_until_stable(with_failures(cluster_map(nodes, 1), 2), &FakeHealth::default());
         assert_eq!(
-            (voters(&map, ROOT_GROUP).len(), tolerance_of(&map, ROOT_GROUP).nodes),
+            (voter_disks(&map, ROOT_GROUP).len(), group_tolerance(&map, ROOT_GROUP).nodes),
             (count, survived),
             "{nodes:?}"
         );
@@ -326,57 +334,60 @@ fn two_failures_get_as_many_voters_as_help() {
 
 #[test]
 fn a_group_neither_grows_nor_shrinks_into_a_weaker_one_while_a_disk_is_down() {
-    let three = settled(cluster(&[1, 1, 2, 2, 3], 0), &Seen::default());
-    let spare = (1..=5).map(disk).find(|disk| !voters(&three, ROOT_GROUP).contains(disk)).unwrap();
-    let down = Seen { down: HashSet::from([spare]), ..Seen::default() };
-    assert_eq!(plan(&with_failures(three.clone(), 2), &down), None);
-    let back = with_failures(settled(with_failures(three, 2), &Seen::default()), 1);
-    assert_eq!(plan(&back, &down), None);
-    let next = plan(&back, &Seen::default()).unwrap();
-    assert_eq!((next.groups[0].leaving.len(), tolerance_of(&next, ROOT_GROUP).nodes), (2, 1));
+    let three = plan_until_stable(cluster_map(&[1, 1, 2, 2, 3], 0), &FakeHealth::default());
+    let spare = (1..=5).map(disk).find(|disk| !voter_disks(&three, ROOT_GROUP).contains(disk)).unwrap();
+    let down = FakeHealth { down: HashSet::from([spare]), ..FakeHealth::default() };
+    assert_eq!(plan_next_map(&with_failures(three.clone(), 2), &down), None);
+    let back = with_failures(plan_until_stable(with_failures(three, 2), &FakeHealth::default()), 1);
+    assert_eq!(plan_next_map(&back, &down), None);
+    let next = plan_next_map(&back, &FakeHealth::default()).unwrap();
+    assert_eq!((next.groups[0].leaving.len(), group_tolerance(&next, ROOT_GROUP).nodes), (2, 1));
 }
 
 #[test]
 fn five_voters_drop_those_that_are_out_and_grow_again() {
-    let five = settled(with_failures(cluster(&[1, 2, 3, 4, 5], 0), 2), &Seen::default());
+    let five = plan_until_stable(with_failures(cluster_map(&[1, 2, 3, 4, 5], 0), 2), &FakeHealth::default());
     let gone = HashSet::from([disk(4), disk(5)]);
-    let three = settled(five, &Seen { down: gone.clone(), out: gone, ..Seen::default() });
-    assert_eq!(voters(&three, ROOT_GROUP), BTreeSet::from([1, 2, 3].map(disk)));
-    assert_eq!(voters(&settled(three, &Seen::default()), ROOT_GROUP).len(), 5);
+    let three = plan_until_stable(five, &FakeHealth { down: gone.clone(), out: gone, ..FakeHealth::default() });
+    assert_eq!(voter_disks(&three, ROOT_GROUP), BTreeSet::from([1, 2, 3].map(disk)));
+    assert_eq!(voter_disks(&plan_until_stable(three, &FakeHealth::default()), ROOT_GROUP).len(), 5);
 }
 
 #[test]
 fn a_group_without_a_majority_keeps_its_removed_voters_for_the_recovery() {
-    let mut map = settled(with_failures(cluster(&[1, 2, 3, 4], 0), 2), &Seen::default());
+    let mut map = plan_until_stable(with_failures(cluster_map(&[1, 2, 3, 4], 0), 2), &FakeHealth::default());
     map.disks[2..].iter_mut().for_each(|disk| disk.state = DiskState::Removed);
-    assert_eq!(plan(&map, &Seen { down: HashSet::from([disk(3), disk(4)]), ..Seen::default() }), None);
+    assert_eq!(
+        plan_next_map(&map, &FakeHealth { down: HashSet::from([disk(3), disk(4)]), ..FakeHealth::default() }),
+        None
+    );
 }
 
 #[test]
 fn no_voter_moves_within_a_node_or_to_a_full_disk_for_an_even_load() {
-    let mut single = settled(cluster(&[1, 1, 1], 4), &Seen::default());
-    single.disks.push(active(4, 1));
-    assert_eq!(plan(&single, &Seen::default()), None);
+    let mut single = plan_until_stable(cluster_map(&[1, 1, 1], 4), &FakeHealth::default());
+    single.disks.push(active_disk(4, 1));
+    assert_eq!(plan_next_map(&single, &FakeHealth::default()), None);
 
-    let full = Seen { full: HashSet::from([disk(4)]), ..Seen::default() };
-    let mut map = cluster(&[1, 2, 3, 4], 4);
-    map.groups = settled(cluster(&[1, 2, 3], 4), &Seen::default()).groups;
-    assert_eq!(plan(&map, &full), None);
-    assert_eq!(plan(&map, &Seen { down: HashSet::from([disk(1)]), ..Seen::default() }), None);
-    let next = plan(&map, &Seen::default()).unwrap();
+    let full = FakeHealth { full: HashSet::from([disk(4)]), ..FakeHealth::default() };
+    let mut map = cluster_map(&[1, 2, 3, 4], 4);
+    map.groups = plan_until_stable(cluster_map(&[1, 2, 3], 4), &FakeHealth::default()).groups;
+    assert_eq!(plan_next_map(&map, &full), None);
+    assert_eq!(plan_next_map(&map, &FakeHealth { down: HashSet::from([disk(1)]), ..FakeHealth::default() }), None);
+    let next = plan_next_map(&map, &FakeHealth::default()).unwrap();
     assert_eq!(next.groups.iter().map(|group| group.joining.len()).collect::<Vec<_>>(), [1, 1, 1, 0, 0]);
 }
 
 #[test]
 fn in_full_voters_spread_over_a_thousand_nodes_in_twenty_racks() {
-    let mut map = with_failures(cluster(&[0], 63), 2);
+    let mut map = with_failures(cluster_map(&[0], 63), 2);
     let node = |id: u64| NodeEntry { id: NodeId(id), address: String::new(), rack: (id / 50).to_string() };
     map.nodes = (0..1000).map(node).collect();
-    let entry = |number: u64| DiskEntry { id: DiskId(u128::from(number).to_be_bytes()), ..active(0, number / 4) };
+    let entry = |number: u64| DiskEntry { id: DiskId(u128::from(number).to_be_bytes()), ..active_disk(0, number / 4) };
     map.disks.extend((1..4000).map(entry));
-    let map = settled(map, &Seen::default());
+    let map = plan_until_stable(map, &FakeHealth::default());
     let mut racks = [0; 20];
-    let nodes: BTreeSet<NodeId> = map.groups.iter().flat_map(|group| nodes_of(&map, group.id)).collect();
+    let nodes: BTreeSet<NodeId> = map.groups.iter().flat_map(|group| voter_nodes(&map, group.id)).collect();
     nodes.iter().for_each(|node| racks[node.0 as usize / 50] += 1);
     assert_eq!(racks, [16; 20]);
 }
@@ -386,12 +397,12 @@ proptest! {
     fn growing_and_changing_the_setting_ends_in_the_best_placement(
         nodes in prop::collection::vec(1..7u64, 3..9), racks in 1..5u64, settings in prop::collection::vec(1..=2u8, 9),
     ) {
-        let whole = cluster(&nodes, 3);
+        let whole = cluster_map(&nodes, 3);
         let mut map = ClusterMap { disks: Vec::new(), ..whole.clone() };
         map.nodes.iter_mut().for_each(|node| node.rack = (node.id.0 % racks).to_string());
         for (disk, failures) in whole.disks.iter().zip(settings) {
             map.disks.push(disk.clone());
-            map = settled(with_failures(map, failures), &Seen::default());
+            map = plan_until_stable(with_failures(map, failures), &FakeHealth::default());
         }
         // Every set of voters that the setting allows, rated by nodes, then size, then racks.
         let rate = |disks: &[DiskId]| (tolerance(&map, disks).nodes, disks.len(), tolerance(&map, disks).racks);
@@ -400,10 +411,10 @@ proptest! {
         let all = (0..1 << nodes.len()).map(subset).filter(|disks: &Vec<_>| sizes.contains(&disks.len()));
         let best = all.map(|disks| rate(&disks)).max().unwrap();
         for group in &map.groups {
-            prop_assert_eq!(rate(&Vec::from_iter(voters(&map, group.id))), best);
+            prop_assert_eq!(rate(&Vec::from_iter(voter_disks(&map, group.id))), best);
         }
         if racks == 1 && map.nodes.len() >= 5 {
-            let loads: BTreeSet<usize> = map.nodes.iter().map(|node| load_of(&map, node.id)).collect();
+            let loads: BTreeSet<usize> = map.nodes.iter().map(|node| voter_count_on(&map, node.id)).collect();
             prop_assert!(loads.last().unwrap() - loads.first().unwrap() <= 1, "{loads:?}");
         }
     }
@@ -413,25 +424,25 @@ proptest! {
         nodes in prop::collection::vec(1..7u64, 3..9), before in 1..=2u8, after in 1..=2u8,
         faults in prop::collection::vec(0..12u8, 9),
     ) {
-        let mut map = with_failures(settled(with_failures(cluster(&nodes, 0), before), &Seen::default()), after);
-        let mut seen = Seen::default();
+        let mut map = with_failures(plan_until_stable(with_failures(cluster_map(&nodes, 0), before), &FakeHealth::default()), after);
+        let mut health = FakeHealth::default();
         for (disk, fault) in map.disks.iter_mut().zip(faults) {
             let voter = map.groups[0].replicas.iter().find(|(_, on)| *on == disk.id);
             match fault {
-                0 => _ = seen.down.insert(disk.id),
-                1 => _ = (seen.down.insert(disk.id), seen.out.insert(disk.id)),
+                0 => _ = health.down.insert(disk.id),
+                1 => _ = (health.down.insert(disk.id), health.out.insert(disk.id)),
                 2 => disk.state = DiskState::Draining,
-                3 => seen.lost.extend(voter.map(|(replica, _)| (ROOT_GROUP, *replica))),
+                3 => health.lost.extend(voter.map(|(replica, _)| (ROOT_GROUP, *replica))),
                 _ => {}
             }
         }
         let has_majority = |map: &ClusterMap| {
-            let runs = |(replica, disk): &&Voter| seen.is_up(*disk) && !seen.lost.contains(&(ROOT_GROUP, *replica));
+            let runs = |(replica, disk): &&Voter| health.is_up(*disk) && !health.lost.contains(&(ROOT_GROUP, *replica));
             2 * map.groups[0].replicas.iter().filter(runs).count() > map.groups[0].replicas.len()
         };
-        let end = settled(map.clone(), &seen);
+        let end = plan_until_stable(map.clone(), &health);
         prop_assert!(!has_majority(&map) || has_majority(&end));
-        prop_assert_eq!(voters(&end, ROOT_GROUP).len(), end.groups[0].replicas.len());
+        prop_assert_eq!(voter_disks(&end, ROOT_GROUP).len(), end.groups[0].replicas.len());
     }
 }
 
@@ -439,8 +450,8 @@ proptest! {
 fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
     use crate::cluster::space::DiskSpace;
 
-    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
-    map.disks.push(active(4, 1));
+    let mut map = plan_until_stable(cluster_map(&[1, 1, 1], 0), &FakeHealth::default());
+    map.disks.push(active_disk(4, 1));
     let joining = |free_mib: [u64; 4]| {
         let space = |(number, free): (u8, u64)| {
             let (file_system, free) = (number.into(), free << 20);
@@ -448,7 +459,11 @@ fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
                 DiskSpace { file_system, capacity: 1 << 30, free, metadata_bytes: 300 << 20, ..DiskSpace::default() };
             (NodeId(1), disk(number), space)
         };
-        let next = plan_with_space(&map, &Seen::default(), &Spaces::of_disks((1..).zip(free_mib).map(space)))?;
+        let next = plan_next_map_with_space(
+            &map,
+            &FakeHealth::default(),
+            &SpaceByDisk::from_disks((1..).zip(free_mib).map(space)),
+        )?;
         Some(next.groups[0].joining.iter().map(|joining| joining.disk).collect::<Vec<_>>())
     };
     assert_eq!(joining([500, 500, 500, 1000]), None);
@@ -460,13 +475,13 @@ fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
 fn voters_spread_over_the_metadata_devices_of_a_node() {
     use crate::cluster::space::DiskSpace;
 
-    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
-    map.disks.extend([active(4, 1), active(5, 1)]);
+    let mut map = plan_until_stable(cluster_map(&[1, 1, 1], 0), &FakeHealth::default());
+    map.disks.extend([active_disk(4, 1), active_disk(5, 1)]);
     let planned = |devices: [u64; 5]| {
         let space =
             |(number, file_system)| (disk(number), DiskSpace { file_system, free: 1 << 40, ..DiskSpace::default() });
-        let spaces = Spaces::default().with_metadata((1..).zip(devices).map(space));
-        let joining = plan_with_space(&map, &Seen::default(), &spaces)?.groups[0].joining[0];
+        let spaces = SpaceByDisk::default().with_metadata((1..).zip(devices).map(space));
+        let joining = plan_next_map_with_space(&map, &FakeHealth::default(), &spaces)?.groups[0].joining[0];
         Some((map.groups[0].replicas.iter().find(|voter| Some(voter.0) == joining.replaces).unwrap().1, joining.disk))
     };
     let (from, to) = planned([1, 1, 2, 2, 3]).unwrap();
@@ -476,7 +491,7 @@ fn voters_spread_over_the_metadata_devices_of_a_node() {
 }
 
 /// Returns disks with this many free mebibytes, where `member` of the root group has no space for 300.
-fn spaces_with_refused_snapshot(free_mib: &[u64], (replica, on): Voter) -> Spaces {
+fn spaces_with_refused_snapshot(free_mib: &[u64], (replica, on): Voter) -> SpaceByDisk {
     use crate::cluster::report::{SnapshotShortage, SpaceShortage};
     use crate::cluster::space::DiskSpace;
 
@@ -487,22 +502,23 @@ fn spaces_with_refused_snapshot(free_mib: &[u64], (replica, on): Voter) -> Space
     };
     let snapshot = Some(SnapshotShortage { bytes: 300 << 20, missing_bytes: 1, fits_without_state: false });
     let shortage = SpaceShortage { group: ROOT_GROUP, replica, disk: on, snapshot };
-    Spaces::of_disks((1..).zip(free_mib).map(space)).with_shortages([&shortage])
+    SpaceByDisk::from_disks((1..).zip(free_mib).map(space)).with_shortages([&shortage])
 }
 
 #[test]
 fn a_voter_or_learner_without_space_for_its_snapshot_moves_to_a_disk_that_has_it() {
-    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
-    map.disks.extend([active(4, 1), active(5, 1)]);
+    let mut map = plan_until_stable(cluster_map(&[1, 1, 1], 0), &FakeHealth::default());
+    map.disks.extend([active_disk(4, 1), active_disk(5, 1)]);
     let voter = *map.groups[0].replicas.iter().find(|(_, on)| *on == disk(2)).unwrap();
     let learners = |map: &ClusterMap, free_mib: [u64; 5], member| {
-        let next = plan_with_space(map, &Seen::default(), &spaces_with_refused_snapshot(&free_mib, member))?;
+        let next =
+            plan_next_map_with_space(map, &FakeHealth::default(), &spaces_with_refused_snapshot(&free_mib, member))?;
         Some(next.groups[0].joining.iter().map(|joining| (joining.disk, joining.replaces)).collect::<Vec<_>>())
     };
     assert_eq!(learners(&map, [900, 200, 900, 200, 200], voter), None);
     assert_eq!(learners(&map, [900, 200, 900, 200, 900], voter), Some(vec![(disk(5), Some(voter.0))]));
 
-    let learner = Joining { replica: ReplicaId(77), disk: disk(4), replaces: Some(voter.0) };
+    let learner = JoiningReplica { replica: ReplicaId(77), disk: disk(4), replaces: Some(voter.0) };
     map.groups[0].joining.push(learner);
     assert_eq!(learners(&map, [900, 200, 900, 200, 200], (learner.replica, learner.disk)), None);
     let moved = learners(&map, [900, 200, 900, 200, 900], (learner.replica, learner.disk));
@@ -511,11 +527,11 @@ fn a_voter_or_learner_without_space_for_its_snapshot_moves_to_a_disk_that_has_it
 
 #[test]
 fn a_move_that_cannot_finish_makes_way_for_the_replacement_of_a_lost_voter() {
-    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
-    map.disks.push(active(4, 1));
+    let mut map = plan_until_stable(cluster_map(&[1, 1, 1], 0), &FakeHealth::default());
+    map.disks.push(active_disk(4, 1));
     let [moved, lost, _] = map.groups[0].replicas[..] else { panic!("three voters") };
-    map.groups[0].joining.push(Joining { replica: ReplicaId(77), disk: disk(4), replaces: Some(moved.0) });
-    let seen = Seen { lost: [(ROOT_GROUP, lost.0)].into(), ..Seen::default() };
+    map.groups[0].joining.push(JoiningReplica { replica: ReplicaId(77), disk: disk(4), replaces: Some(moved.0) });
+    let health = FakeHealth { lost: [(ROOT_GROUP, lost.0)].into(), ..FakeHealth::default() };
     let spaces = spaces_with_refused_snapshot(&[900, 900, 900, 200], (ReplicaId(77), disk(4)));
-    assert_eq!(plan_with_space(&map, &seen, &spaces).unwrap().groups[0].leaving, [(ReplicaId(77), disk(4))]);
+    assert_eq!(plan_next_map_with_space(&map, &health, &spaces).unwrap().groups[0].leaving, [(ReplicaId(77), disk(4))]);
 }

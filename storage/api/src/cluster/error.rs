@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cairn_storage_base::types::{ClusterId, DiskId, Level};
+use cairn_storage_base::types::{ClusterId, ClusterLevel, DiskId};
 
 /// Why the directories could not be opened, or the node did not start. Rejected directories are left untouched.
 #[derive(Debug, thiserror::Error)]
@@ -20,9 +20,9 @@ pub enum StartError {
     #[error(
         "{} belongs to a cluster at level {level}, and this release supports levels up to {}; install a newer release",
         .path.display(),
-        Level::NEWEST
+        ClusterLevel::NEWEST
     )]
-    NewerLevel { path: PathBuf, level: Level },
+    NewerLevel { path: PathBuf, level: ClusterLevel },
     #[error("{} belongs to cluster {found}, {} to cluster {expected}", .path.display(), .other.display())]
     OtherCluster { path: PathBuf, found: ClusterId, other: PathBuf, expected: ClusterId },
     #[error(
@@ -54,7 +54,7 @@ pub enum StartError {
 
 impl StartError {
     /// Wraps a file system error with the path on which it occurred.
-    pub fn io(path: impl Into<PathBuf>, error: &std::io::Error) -> Self {
+    pub fn from_io(path: impl Into<PathBuf>, error: &std::io::Error) -> Self {
         let mut message = error.to_string();
         if error.kind() == std::io::ErrorKind::PermissionDenied {
             message.push_str("; run Cairn as the owner of the data directory, or change its owner");

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The device or resource that failed, and how. The names travel between nodes as JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum FailureKind {
+pub enum DiskFailureKind {
     /// The directory is absent, empty, or holds another disk.
     Missing,
     /// The node was started without the directory.
@@ -38,9 +38,9 @@ pub enum FailureKind {
     Unknown,
 }
 
-impl FailureKind {
-    pub fn because(self, why: impl Display) -> DiskFailure {
-        DiskFailure { kind: self, why: why.to_string() }
+impl DiskFailureKind {
+    pub fn with_reason(self, reason: impl Display) -> DiskFailure {
+        DiskFailure { kind: self, why: reason.to_string() }
     }
 
     /// Whether an open disk that fails in this way stays closed until the process restarts. A failed write must never
@@ -61,7 +61,7 @@ impl FailureKind {
         }
     }
 
-    pub fn is_of_metadata_directory(self) -> bool {
+    pub fn concerns_metadata_directory(self) -> bool {
         matches!(self, Self::MetadataDirectoryMissing | Self::MetadataDirectoryFailed)
     }
 }
@@ -69,29 +69,29 @@ impl FailureKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct DiskFailure {
-    pub kind: FailureKind,
+    pub kind: DiskFailureKind,
     pub why: String,
 }
 
 impl DiskFailure {
     /// Classifies a failure by the C library's message for its `errno`, which RocksDB passes on in no other form.
-    pub fn of_system(error: impl Display) -> Self {
+    pub fn from_system_error(error: impl Display) -> Self {
         const DEVICE_ERRORS: [&str; 4] =
             [": Input/output error", ": Read-only file system", ": No such device", ": Structure needs cleaning"];
         let text = format!(": {error}");
         let kind = match () {
-            () if descriptors::reports_exhaustion(&text) => FailureKind::NoDescriptors,
-            () if ballast::is_out_of_space(&text) => FailureKind::Full,
-            () if DEVICE_ERRORS.iter().any(|message| text.contains(message)) => FailureKind::Device,
-            () => FailureKind::Unknown,
+            () if descriptors::reports_fd_exhaustion(&text) => DiskFailureKind::NoDescriptors,
+            () if ballast::reports_out_of_space(&text) => DiskFailureKind::Full,
+            () if DEVICE_ERRORS.iter().any(|message| text.contains(message)) => DiskFailureKind::Device,
+            () => DiskFailureKind::Unknown,
         };
-        kind.because(error)
+        kind.with_reason(error)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::FailureKind::*;
+    use super::DiskFailureKind::*;
     use super::*;
 
     #[test]
@@ -99,13 +99,13 @@ mod tests {
         for (errno, kind) in
             [(5, Device), (30, Device), (23, NoDescriptors), (24, NoDescriptors), (28, Full), (13, Unknown)]
         {
-            assert_eq!(DiskFailure::of_system(std::io::Error::from_raw_os_error(errno)).kind, kind, "{errno}");
+            assert_eq!(DiskFailure::from_system_error(std::io::Error::from_raw_os_error(errno)).kind, kind, "{errno}");
         }
     }
 
     #[test]
     fn a_kind_of_a_newer_release_is_unknown() {
-        let kinds: Vec<FailureKind> = serde_json::from_str(r#"["metadata-lost", "overheated"]"#).unwrap();
+        let kinds: Vec<DiskFailureKind> = serde_json::from_str(r#"["metadata-lost", "overheated"]"#).unwrap();
         assert_eq!(kinds, [MetadataLost, Unknown]);
     }
 }

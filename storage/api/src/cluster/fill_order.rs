@@ -1,15 +1,15 @@
 //! The order in which a disk fills its new slots: the rows that are closest to losing data come first. Pure.
 
-use cairn_storage_base::types::{ClusterMap, DiskId, Form, Row};
+use cairn_storage_base::types::{ClusterMap, DiskId, PlacementRow, StorageForm};
 
 /// Returns the form and number of each row of the current tables in which the slot of `disk` is filling. Rows with the
-/// fewest [`spare_pieces`] come first; equally weak rows keep the order of the tables.
-pub fn fill_order(map: &ClusterMap, disk: DiskId, is_up: impl Fn(DiskId) -> bool) -> Vec<(Form, usize)> {
+/// fewest [`count_spare_pieces`] come first; equally weak rows keep the order of the tables.
+pub fn rows_in_fill_order(map: &ClusterMap, disk: DiskId, is_up: impl Fn(DiskId) -> bool) -> Vec<(StorageForm, usize)> {
     let mut filling = Vec::new();
     for (form, table) in map.layout.current_tables() {
         for (number, row) in table.rows().iter().enumerate() {
             if row.slots.iter().any(|slot| slot.disk == disk && slot.filling) {
-                filling.push((spare_pieces(form, row, &is_up), form, number));
+                filling.push((count_spare_pieces(form, row, &is_up), form, number));
             }
         }
     }
@@ -19,13 +19,13 @@ pub fn fill_order(map: &ClusterMap, disk: DiskId, is_up: impl Fn(DiskId) -> bool
 
 /// Returns how many more pieces the chunks of a row can lose and stay readable; negative if they are unreadable now.
 /// Counts the complete slots and the leavers whose disks are up. Two holders of the same shard count once.
-pub fn spare_pieces(form: Form, row: &Row, is_up: impl Fn(DiskId) -> bool) -> isize {
+pub fn count_spare_pieces(form: StorageForm, row: &PlacementRow, is_up: impl Fn(DiskId) -> bool) -> isize {
     let is_filling =
         |disk, position: usize| row.slots.get(position).is_some_and(|slot| slot.disk == disk && slot.filling);
     let holders = row.holders().filter(|(disk, position)| !is_filling(*disk, *position) && is_up(*disk));
     let (mut pieces, needed): (Vec<_>, _) = match form {
-        Form::Copies => (holders.map(|(disk, _)| (Some(disk), 0)).collect(), 1),
-        Form::Shards(scheme) => (holders.map(|(_, position)| (None, position)).collect(), scheme.data()),
+        StorageForm::Copies => (holders.map(|(disk, _)| (Some(disk), 0)).collect(), 1),
+        StorageForm::Shards(scheme) => (holders.map(|(_, position)| (None, position)).collect(), scheme.data_shards()),
     };
     pieces.sort_unstable();
     pieces.dedup();
@@ -37,32 +37,32 @@ mod tests {
     use cairn_storage_testing::fixtures::disk;
     use std::sync::Arc;
 
-    use cairn_storage_base::types::{Leaver, Scheme, ShardTable, Slot, Table};
+    use cairn_storage_base::types::{ErasureScheme, Leaver, PlacementTable, ShardTable, Slot};
 
     use super::*;
 
     /// A row in which disk 1 is filling, and each leaver had the given slot.
-    fn row(slots: &[u8], leaving: &[(u8, u8)]) -> Row {
-        Row {
+    fn row(slots: &[u8], leaving: &[(u8, u8)]) -> PlacementRow {
+        PlacementRow {
             slots: slots.iter().map(|number| Slot { disk: disk(*number), filling: *number == 1 }).collect(),
             leaving: leaving.iter().map(|&(number, position)| Leaver { disk: disk(number), position }).collect(),
-            ..Row::default()
+            ..PlacementRow::default()
         }
     }
 
     #[test]
     fn the_rows_with_the_fewest_spare_pieces_come_first() {
-        let scheme = Scheme::new(2, 2).unwrap();
+        let scheme = ErasureScheme::new(2, 2).unwrap();
         let copies =
             vec![row(&[1, 2, 3], &[(4, 0)]), row(&[2, 3, 4], &[]), row(&[1, 2, 3], &[(9, 0)]), row(&[1, 2, 9], &[])];
         // The leaver has the same shard as disk 2, so it adds no spare piece.
         let shards = vec![row(&[1, 2, 3, 4], &[(5, 1)]), row(&[1, 2, 9, 8], &[])];
         let mut map = ClusterMap::default();
-        map.layout.copies = Table::new(copies).map(Arc::new);
-        map.layout.shards = Some(ShardTable { scheme, table: Arc::new(Table::new(shards).unwrap()) });
-        let (copies, shards) = (Form::Copies, Form::Shards(scheme));
-        let order = fill_order(&map, disk(1), |id| id < disk(8));
+        map.layout.copies = PlacementTable::new(copies).map(Arc::new);
+        map.layout.shards = Some(ShardTable { scheme, table: Arc::new(PlacementTable::new(shards).unwrap()) });
+        let (copies, shards) = (StorageForm::Copies, StorageForm::Shards(scheme));
+        let order = rows_in_fill_order(&map, disk(1), |id| id < disk(8));
         assert_eq!(order, [(shards, 1), (copies, 3), (shards, 0), (copies, 2), (copies, 0)]);
-        assert_eq!(fill_order(&map, disk(2), |_| true), []);
+        assert_eq!(rows_in_fill_order(&map, disk(2), |_| true), []);
     }
 }

@@ -16,5 +16,5 @@ pub mod tolerance;
 mod topology;
 
 pub use error::StartError;
-pub use fill_order::{fill_order, spare_pieces};
-pub use secret::{RootCredentials, Secret};
+pub use fill_order::{count_spare_pieces, rows_in_fill_order};
+pub use secret::{ClusterSecret, RootCredentials};

@@ -1,42 +1,44 @@
 //! Decodes the failures of nodes up to release 0.3.0, which report them only as text. The texts here are those
 //! releases', and never change.
 
-use super::failure::{DiskFailure, FailureKind};
+use super::failure::{DiskFailure, DiskFailureKind};
 
 /// Returns the kind of a disk's failure.
-pub(super) fn disk_failure(why: &str) -> FailureKind {
-    let has = |parts: &[&str]| parts.iter().any(|part| why.contains(part));
-    match DiskFailure::of_system(why).kind {
-        FailureKind::NoDescriptors => FailureKind::NoDescriptors,
-        _ if why.starts_with("the metadata at") && has(&["has lost writes", "Corruption", "No such file"]) => {
-            FailureKind::MetadataLost
-        }
-        _ if why.ends_with("is being repaired") => FailureKind::Repairing,
-        _ if why.starts_with("the metadata directory") => match why.ends_with("is missing or not mounted") {
-            true => FailureKind::MetadataDirectoryMissing,
-            false => FailureKind::MetadataDirectoryFailed,
-        },
-        _ if why.starts_with("it is an older copy") => FailureKind::StaleCopy,
-        _ if why.starts_with("it is full") => FailureKind::Full,
-        _ if why.ends_with("without this directory") => FailureKind::NotConfigured,
-        FailureKind::Unknown if has(&["not respond"]) => FailureKind::Hung,
-        FailureKind::Unknown
-            if has(&["is it mounted?", "no longer mounted", "not exist", "not there", "now holds disk"]) =>
+pub(super) fn parse_disk_failure(reason: &str) -> DiskFailureKind {
+    let contains_any = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
+    match DiskFailure::from_system_error(reason).kind {
+        DiskFailureKind::NoDescriptors => DiskFailureKind::NoDescriptors,
+        _ if reason.starts_with("the metadata at")
+            && contains_any(&["has lost writes", "Corruption", "No such file"]) =>
         {
-            FailureKind::Missing
+            DiskFailureKind::MetadataLost
+        }
+        _ if reason.ends_with("is being repaired") => DiskFailureKind::Repairing,
+        _ if reason.starts_with("the metadata directory") => match reason.ends_with("is missing or not mounted") {
+            true => DiskFailureKind::MetadataDirectoryMissing,
+            false => DiskFailureKind::MetadataDirectoryFailed,
+        },
+        _ if reason.starts_with("it is an older copy") => DiskFailureKind::StaleCopy,
+        _ if reason.starts_with("it is full") => DiskFailureKind::Full,
+        _ if reason.ends_with("without this directory") => DiskFailureKind::NotConfigured,
+        DiskFailureKind::Unknown if contains_any(&["not respond"]) => DiskFailureKind::Hung,
+        DiskFailureKind::Unknown
+            if contains_any(&["is it mounted?", "no longer mounted", "not exist", "not there", "now holds disk"]) =>
+        {
+            DiskFailureKind::Missing
         }
         kind => kind,
     }
 }
 
 /// Whether a replica that is not running has lost its state.
-pub(super) fn is_replica_lost(why: &str) -> bool {
-    matches!(why, "the disk has no record of it" | "the disk has no memory of it")
+pub(super) fn is_replica_lost(reason: &str) -> bool {
+    matches!(reason, "the disk has no record of it" | "the disk has no memory of it")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::FailureKind::*;
+    use super::DiskFailureKind::*;
     use super::*;
 
     #[test]
@@ -60,7 +62,7 @@ mod tests {
             ("it is an older copy of a disk that others have seen since", StaleCopy),
             ("/mounted/d: Permission denied (os error 13)", Unknown),
         ] {
-            assert_eq!(disk_failure(text), kind, "{text}");
+            assert_eq!(parse_disk_failure(text), kind, "{text}");
         }
         assert!(is_replica_lost("the disk has no record of it") && !is_replica_lost("the Raft task panicked"));
     }

@@ -6,25 +6,25 @@ use cairn_storage_base::supervisor::TaskProblem;
 use cairn_storage_base::types::{ChunkId, ClusterId, DiskId, GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use super::failure::FailureKind;
+use super::failure::DiskFailureKind;
 use super::older_peers;
 use super::space::DiskSpace;
-use crate::status::EndedNews;
+use crate::status::StoppedReplicaReport;
 
 /// Internal route, GET: the node's own [`NodeReport`].
-pub const PATH: &str = "/v1/report";
+pub const NODE_REPORT_PATH: &str = "/v1/report";
 /// Internal route, GET: an array of the reports of all nodes.
-pub const ALL_PATH: &str = "/v1/reports";
+pub const ALL_REPORTS_PATH: &str = "/v1/reports";
 
 /// The most incomplete chunks that the report of a disk names.
 pub const MAX_NAMED_CHUNKS: u64 = 32;
 
 /// The message that tells the operator that a disk is a stale copy.
-pub const OLD_COPY: &str = "it is an older copy of a disk that others have seen since; it neither votes nor takes data. \
+pub const STALE_COPY_MESSAGE: &str = "it is an older copy of a disk that others have seen since; it neither votes nor takes data. \
     Empty the directory and start again: it comes back as a new disk";
 
 /// The start of every message about a separate metadata directory that cannot be used.
-pub const METADATA_DIRECTORY: &str = "the metadata directory";
+pub const METADATA_DIRECTORY_PREFIX: &str = "the metadata directory";
 
 /// One node's diagnostic report for `cairn status`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub struct NodeReport {
     pub node: NodeId,
     pub disks: Vec<DiskReport>,
     /// The addresses at which the node's last heartbeat failed.
-    pub unreachable: Vec<Unreachable>,
+    pub unreachable: Vec<UnreachablePeer>,
     pub conflict: Option<AddressConflict>,
     /// The voters that lag in the Raft groups which this node leads.
     pub lagging: Vec<LaggingVoter>,
@@ -56,10 +56,10 @@ pub struct NodeReport {
 
 impl NodeReport {
     /// Whether a replica of this node that is not running has lost its state. Otherwise a restart may run it again.
-    pub fn has_lost(&self, ended: &EndedNews) -> bool {
+    pub fn has_lost_replica(&self, stopped: &StoppedReplicaReport) -> bool {
         match &self.lost_replicas {
-            Some(lost) => lost.contains(&(ended.group, ended.replica)),
-            None => older_peers::is_replica_lost(&ended.why),
+            Some(lost) => lost.contains(&(stopped.group, stopped.replica)),
+            None => older_peers::is_replica_lost(&stopped.why),
         }
     }
 }
@@ -138,8 +138,8 @@ pub struct DiskReport {
     pub path: String,
     /// Why the disk or directory is not in use; `None` if it is in use.
     pub down: Option<String>,
-    /// The kind of `down`. Older releases omit it, so read it through [`Self::failure`].
-    pub down_kind: Option<FailureKind>,
+    /// The kind of `down`. Older releases omit it, so read it through [`Self::failure_kind`].
+    pub down_kind: Option<DiskFailureKind>,
     /// The disk that has taken this disk's place at `path`.
     pub replaced_by: Option<DiskId>,
     /// Whether the disk may refuse chunks for lack of space.
@@ -149,13 +149,13 @@ pub struct DiskReport {
     pub work: DiskWork,
     /// `None` if the disk is not open, or keeps its metadata in its data directory.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<MetadataReport>,
+    pub metadata: Option<MetadataDirectoryReport>,
 }
 
 /// A disk's separate metadata directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MetadataReport {
+pub struct MetadataDirectoryReport {
     pub path: String,
     /// The space of its file system, with the reserves of all disks that share it.
     pub space: DiskSpace,
@@ -163,25 +163,25 @@ pub struct MetadataReport {
 
 impl DiskReport {
     /// Returns why the disk is not in use; `None` if it is.
-    pub fn failure(&self) -> Option<FailureKind> {
-        self.down_kind.or_else(|| self.down.as_deref().map(older_peers::disk_failure))
+    pub fn failure_kind(&self) -> Option<DiskFailureKind> {
+        self.down_kind.or_else(|| self.down.as_deref().map(older_peers::parse_disk_failure))
     }
 
     /// Whether the disk is present but cannot be opened because its metadata is damaged.
     pub fn has_damaged_metadata(&self) -> bool {
-        self.failure() == Some(FailureKind::MetadataLost)
+        self.failure_kind() == Some(DiskFailureKind::MetadataLost)
     }
 
     /// Whether the node has taken the disk offline briefly to repair it.
     pub fn is_being_repaired(&self) -> bool {
-        self.failure() == Some(FailureKind::Repairing)
+        self.failure_kind() == Some(DiskFailureKind::Repairing)
     }
 }
 
 /// An address at which a heartbeat failed, and the cause.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Unreachable {
+pub struct UnreachablePeer {
     pub address: String,
     pub why: String,
     /// A node of another cluster responded.

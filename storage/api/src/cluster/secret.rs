@@ -16,20 +16,20 @@ pub const SECRET_FILE: &str = "cluster-secret";
 /// editor has changed the secret file's encoding or added comments.
 const FINGERPRINT_FILE: &str = "cluster-secret.id";
 /// The file that holds the root credentials, as lines of `NAME=VALUE`.
-pub const ROOT_FILE: &str = "root-credentials";
+pub const ROOT_CREDENTIALS_FILE: &str = "root-credentials";
 /// The shortest cluster secret that is accepted, in bytes.
 pub const MIN_SECRET_LEN: usize = 16;
 /// The maximum size of a file of secrets, in bytes.
-const MAX_LEN: u64 = 4096;
-const ROOT_HEADER: &str = "# The root credentials of this Cairn cluster. Format 1.";
-const ACCESS_KEY: &str = "CAIRN_ROOT_ACCESS_KEY";
-const SECRET_KEY: &str = "CAIRN_ROOT_SECRET_KEY";
+const MAX_FILE_LEN: u64 = 4096;
+const ROOT_FILE_HEADER: &str = "# The root credentials of this Cairn cluster. Format 1.";
+const ACCESS_KEY_VARIABLE: &str = "CAIRN_ROOT_ACCESS_KEY";
+const SECRET_KEY_VARIABLE: &str = "CAIRN_ROOT_SECRET_KEY";
 
 /// The shared secret with which the nodes and gateways of a cluster authenticate each other.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(Zeroizing<String>);
+pub struct ClusterSecret(Zeroizing<String>);
 
-impl Secret {
+impl ClusterSecret {
     /// Creates a secret from `text`, without surrounding whitespace.
     ///
     /// # Errors
@@ -56,13 +56,13 @@ impl Secret {
     ///
     /// Nodes still authenticate with the uncorrected secret, because release 0.1.0 included those characters, and a
     /// node cannot change its secret alone.
-    pub fn corrected(&self) -> Option<Self> {
-        Self::of_saved(self.as_bytes()).ok().filter(|corrected| corrected != self)
+    pub fn without_editor_artifacts(&self) -> Option<Self> {
+        Self::from_file_bytes(self.as_bytes()).ok().filter(|corrected| corrected != self)
     }
 
-    fn of_saved(bytes: &[u8]) -> Result<Self, String> {
+    fn from_file_bytes(bytes: &[u8]) -> Result<Self, String> {
         let text = text_file::decode(bytes).map_err(|problem| problem.to_string())?;
-        Self::new(&text_file::secret(&text)).map_err(|error| error.to_string())
+        Self::new(&text_file::extract_secret(&text)).map_err(|error| error.to_string())
     }
 
     /// Returns a 32-bit hash of the secret as a line of hex, enough to tell two readings of a file apart.
@@ -72,7 +72,7 @@ impl Secret {
     }
 }
 
-impl std::fmt::Debug for Secret {
+impl std::fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Secret(..)")
     }
@@ -100,22 +100,24 @@ impl RootCredentials {
 
     fn to_text(&self) -> Zeroizing<String> {
         let (access_key, secret_key) = (&self.access_key, &*self.secret_key);
-        Zeroizing::new(format!("{ROOT_HEADER}\n{ACCESS_KEY}={access_key}\n{SECRET_KEY}={secret_key}\n"))
+        Zeroizing::new(format!(
+            "{ROOT_FILE_HEADER}\n{ACCESS_KEY_VARIABLE}={access_key}\n{SECRET_KEY_VARIABLE}={secret_key}\n"
+        ))
     }
 
     /// Parses a credentials file. Returns `None` if the file has no entries.
     fn from_file(file: &TextFile) -> Result<Option<Self>, String> {
-        let text = file.text().map_err(|error| error.problem.to_string())?;
-        if text_file::entries(&text).next().is_none() {
+        let text = file.decode_text().map_err(|error| error.problem.to_string())?;
+        if text_file::content_lines(&text).next().is_none() {
             return Ok(None);
         }
-        let value = |wanted: &str| {
-            let mut pairs = text_file::entries(&text).filter_map(|(_, line)| line.split_once('='));
-            let (_, value) = pairs.find(|(name, _)| name.trim_start_matches("export ").trim() == wanted)?;
+        let value = |variable: &str| {
+            let mut pairs = text_file::content_lines(&text).filter_map(|(_, line)| line.split_once('='));
+            let (_, value) = pairs.find(|(name, _)| name.trim_start_matches("export ").trim() == variable)?;
             Some(value.trim()).filter(|value| !value.is_empty())
         };
         let required = |name: &str| value(name).ok_or_else(|| format!("it has no line {name}=VALUE"));
-        Ok(Some(Self::new(required(ACCESS_KEY)?, required(SECRET_KEY)?)))
+        Ok(Some(Self::new(required(ACCESS_KEY_VARIABLE)?, required(SECRET_KEY_VARIABLE)?)))
     }
 }
 
@@ -129,68 +131,73 @@ impl std::fmt::Debug for RootCredentials {
 ///
 /// # Errors
 /// [`StartError::Directory`] where no directory could store the secret, or every saved copy of it is unusable.
-pub fn cluster_secret(directories: &[PathBuf], given: Option<Secret>) -> Result<Secret, StartError> {
-    if let Some(given) = given {
-        return Ok(given);
+pub fn load_or_create_cluster_secret(
+    directories: &[PathBuf],
+    configured: Option<ClusterSecret>,
+) -> Result<ClusterSecret, StartError> {
+    if let Some(configured) = configured {
+        return Ok(configured);
     }
-    let (kept, usable) = read_secret(directories)?;
-    let secret = kept.unwrap_or_else(Secret::random);
-    save_everywhere(&usable, SECRET_FILE, &Zeroizing::new(format!("{}\n", &*secret.0)))?;
+    let (saved, writable_dirs) = read_secret(directories)?;
+    let secret = saved.unwrap_or_else(ClusterSecret::random);
+    save_in_all_directories(&writable_dirs, SECRET_FILE, &Zeroizing::new(format!("{}\n", &*secret.0)))?;
     // Failures are logged, and the node can run without this file.
-    let _ = save_everywhere(&usable, FINGERPRINT_FILE, &secret.fingerprint());
+    let _ = save_in_all_directories(&writable_dirs, FINGERPRINT_FILE, &secret.fingerprint());
     Ok(secret)
 }
 
 /// Returns the cluster secret saved in the directories, if any has a usable one. Unusable files are logged.
-pub fn kept_cluster_secret(directories: &[PathBuf]) -> Option<Secret> {
+pub fn load_cluster_secret(directories: &[PathBuf]) -> Option<ClusterSecret> {
     read_secret(directories).inspect_err(|error| tracing::error!(%error, "failed to read the cluster secret")).ok()?.0
 }
 
 /// Returns the saved cluster secret, and the directories whose file may be overwritten. A BOM or comment in the file is
 /// dropped only if the node is known to have run without it. Otherwise the cluster may be using it as part of the
 /// secret, so it stays.
-fn read_secret(directories: &[PathBuf]) -> Result<(Option<Secret>, Vec<PathBuf>), StartError> {
-    let verbatim = |file: &TextFile| Secret::new(str::from_utf8(file.bytes()).ok()?).ok();
-    let was_in_use = |secret: &Secret| {
+fn read_secret(directories: &[PathBuf]) -> Result<(Option<ClusterSecret>, Vec<PathBuf>), StartError> {
+    let verbatim = |file: &TextFile| ClusterSecret::new(str::from_utf8(file.bytes()).ok()?).ok();
+    let was_in_use = |secret: &ClusterSecret| {
         directories.iter().any(|directory| {
-            let open = |name| TextFile::open(&directory.join(name), MAX_LEN).ok();
+            let open = |name| TextFile::open(&directory.join(name), MAX_FILE_LEN).ok();
             open(FINGERPRINT_FILE).is_some_and(|file| file.bytes() == secret.fingerprint().as_bytes())
                 || open(SECRET_FILE).is_some_and(|file| verbatim(&file).as_ref() == Some(secret))
         })
     };
-    first_saved(directories, SECRET_FILE, |file| match (Secret::of_saved(file.bytes()), verbatim(file)) {
-        (Ok(bare), _) if was_in_use(&bare) => Ok(Some(bare)),
-        // A file of zeros is what a crash leaves on some file systems.
-        (_, Some(verbatim)) if !verbatim.0.starts_with('\0') => Ok(Some(verbatim)),
-        (bare, _) => bare.map(Some),
+    read_first_usable(directories, SECRET_FILE, |file| {
+        match (ClusterSecret::from_file_bytes(file.bytes()), verbatim(file)) {
+            (Ok(cleaned), _) if was_in_use(&cleaned) => Ok(Some(cleaned)),
+            // A file of zeros is what a crash leaves on some file systems.
+            (_, Some(verbatim)) if !verbatim.0.starts_with('\0') => Ok(Some(verbatim)),
+            (cleaned, _) => cleaned.map(Some),
+        }
     })
 }
 
-/// Returns the root credentials: the given ones, else the saved ones, else new ones if `make`. The flag tells whether
+/// Returns the root credentials: the given ones, else the saved ones, else new ones if `may_generate`. The flag tells whether
 /// they were just generated.
 ///
 /// # Errors
 /// [`StartError::Directory`] where no directory could store the credentials, or every saved copy of them is unusable.
-pub fn root_credentials(
+pub fn resolve_root_credentials(
     directories: &[PathBuf],
-    given: Option<RootCredentials>,
-    make: bool,
+    configured: Option<RootCredentials>,
+    may_generate: bool,
 ) -> Result<(Option<RootCredentials>, bool), StartError> {
-    if let Some(given) = given {
-        return Ok((Some(given), false));
+    if let Some(configured) = configured {
+        return Ok((Some(configured), false));
     }
-    let (kept, usable) = first_saved(directories, ROOT_FILE, RootCredentials::from_file)?;
-    let made = kept.is_none() && make;
-    let credentials = kept.or_else(|| made.then(RootCredentials::random));
+    let (saved, writable_dirs) = read_first_usable(directories, ROOT_CREDENTIALS_FILE, RootCredentials::from_file)?;
+    let is_generated = saved.is_none() && may_generate;
+    let credentials = saved.or_else(|| is_generated.then(RootCredentials::random));
     if let Some(credentials) = &credentials {
-        save_everywhere(&usable, ROOT_FILE, &credentials.to_text())?;
+        save_in_all_directories(&writable_dirs, ROOT_CREDENTIALS_FILE, &credentials.to_text())?;
     }
-    Ok((credentials, made))
+    Ok((credentials, is_generated))
 }
 
 /// Returns the root credentials saved in a directory, if they are readable and valid. Changes nothing.
-pub fn saved_root_credentials(directory: &Path) -> Option<RootCredentials> {
-    RootCredentials::from_file(&TextFile::open(&directory.join(ROOT_FILE), MAX_LEN).ok()?).ok()?
+pub fn load_root_credentials(directory: &Path) -> Option<RootCredentials> {
+    RootCredentials::from_file(&TextFile::open(&directory.join(ROOT_CREDENTIALS_FILE), MAX_FILE_LEN).ok()?).ok()?
 }
 
 /// Saves the root credentials in every directory, in place of any that are there.
@@ -198,20 +205,20 @@ pub fn saved_root_credentials(directory: &Path) -> Option<RootCredentials> {
 /// # Errors
 /// [`StartError::Directory`] where no directory could store them.
 pub fn save_root_credentials(directories: &[PathBuf], credentials: &RootCredentials) -> Result<(), StartError> {
-    save_everywhere(directories, ROOT_FILE, &credentials.to_text())
+    save_in_all_directories(directories, ROOT_CREDENTIALS_FILE, &credentials.to_text())
 }
 
 /// Parses the file `name` in each directory. Returns the first usable value, and the directories whose file may be
 /// overwritten; an unusable file is never overwritten.
-fn first_saved<T>(
+fn read_first_usable<T>(
     directories: &[PathBuf],
     name: &str,
     parse: impl Fn(&TextFile) -> Result<Option<T>, String>,
 ) -> Result<(Option<T>, Vec<PathBuf>), StartError> {
-    let (mut first, mut usable, mut unusable) = (None, Vec::new(), Vec::new());
+    let (mut first, mut writable_dirs, mut unusable) = (None, Vec::new(), Vec::new());
     for directory in directories {
         let path = directory.join(name);
-        let parsed = match TextFile::open(&path, MAX_LEN) {
+        let parsed = match TextFile::open(&path, MAX_FILE_LEN) {
             Ok(file) => parse(&file),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.problem.to_string()),
@@ -219,7 +226,7 @@ fn first_saved<T>(
         match parsed {
             Ok(value) => {
                 first = first.or(value);
-                usable.push(directory.clone());
+                writable_dirs.push(directory.clone());
             }
             Err(problem) => unusable.push((path, problem)),
         }
@@ -235,29 +242,29 @@ fn first_saved<T>(
             "this file is unusable, so another directory's copy is used; delete it to have it rewritten at the next start"
         );
     }
-    Ok((first, usable))
+    Ok((first, writable_dirs))
 }
 
 /// Writes `text` to every directory whose file differs. Succeeds if at least one directory then holds it.
-fn save_everywhere(directories: &[PathBuf], name: &str, text: &str) -> Result<(), StartError> {
-    let mut kept = false;
+fn save_in_all_directories(directories: &[PathBuf], name: &str, text: &str) -> Result<(), StartError> {
+    let mut is_saved = false;
     let mut failure = None;
     for directory in directories {
         let path = directory.join(name);
-        if TextFile::open(&path, MAX_LEN).is_ok_and(|there| there.bytes() == text.as_bytes()) {
-            kept = true;
+        if TextFile::open(&path, MAX_FILE_LEN).is_ok_and(|existing| existing.bytes() == text.as_bytes()) {
+            is_saved = true;
             continue;
         }
         match durable::write_atomic(&path, text.as_bytes(), 0o600) {
-            Ok(()) => kept = true,
+            Ok(()) => is_saved = true,
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to save a secret in a data directory");
-                failure = Some(StartError::io(path, &error));
+                failure = Some(StartError::from_io(path, &error));
             }
         }
     }
     match failure {
-        Some(failure) if !kept => Err(failure),
+        Some(failure) if !is_saved => Err(failure),
         _ => Ok(()),
     }
 }

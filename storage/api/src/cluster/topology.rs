@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::placement::FailureTolerance;
 use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId};
 
-use super::space::Spaces;
+use super::space::SpaceByDisk;
 
 /// A disk's position in the map's list of disks, with its node and rack numbered from zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Site {
+pub(super) struct DiskSite {
     pub disk: usize,
     /// The position of one of the disks that fail together with this one, because one device has their metadata.
     pub device: usize,
@@ -17,15 +17,15 @@ pub(super) struct Site {
     pub rack: usize,
 }
 
-pub(super) struct Topology<'a> {
+pub(super) struct DiskTopology<'a> {
     map: &'a ClusterMap,
     /// One for each disk of the map, in its order. No node or rack number reaches their count.
-    sites: Vec<Site>,
+    sites: Vec<DiskSite>,
     positions: HashMap<DiskId, usize>,
 }
 
-impl<'a> Topology<'a> {
-    pub fn of(map: &'a ClusterMap) -> Self {
+impl<'a> DiskTopology<'a> {
+    pub fn from_map(map: &'a ClusterMap) -> Self {
         let rack_names: HashMap<_, _> = map.nodes.iter().map(|node| (node.id, node.rack.as_str())).collect();
         let (mut nodes, mut racks) = (HashMap::new(), HashMap::new());
         let sites = map.disks.iter().enumerate().map(|(disk, entry)| {
@@ -34,20 +34,20 @@ impl<'a> Topology<'a> {
                 let next_rack = racks.len();
                 (next_node, *racks.entry(rack_names.get(&entry.node).copied()).or_insert(next_rack))
             });
-            Site { disk, device: disk, node, rack }
+            DiskSite { disk, device: disk, node, rack }
         });
         let sites = sites.collect();
         Self { map, sites, positions: map.disks.iter().map(|disk| disk.id).zip(0..).collect() }
     }
 
     /// Gives one device to the disks of a node that depend on the file system of a separate metadata directory.
-    pub fn with_devices(mut self, spaces: &Spaces) -> Self {
+    pub fn with_devices(mut self, spaces: &SpaceByDisk) -> Self {
         let mut devices = HashMap::new();
         for (site, entry) in self.sites.iter().zip(&self.map.disks) {
-            devices.extend(spaces.of_metadata(entry.id).map(|space| ((site.node, space.file_system), site.disk)));
+            devices.extend(spaces.metadata_space(entry.id).map(|space| ((site.node, space.file_system), site.disk)));
         }
         for (site, entry) in self.sites.iter_mut().zip(&self.map.disks) {
-            let space = spaces.of_metadata(entry.id).or(spaces.of(entry.id));
+            let space = spaces.metadata_space(entry.id).or(spaces.disk_space(entry.id));
             site.device =
                 space.and_then(|space| devices.get(&(site.node, space.file_system)).copied()).unwrap_or(site.disk);
         }
@@ -55,26 +55,26 @@ impl<'a> Topology<'a> {
     }
 
     /// Returns the most disks that fail with one device; at least 1.
-    pub fn most_on_one_device(&self) -> usize {
+    pub fn max_disks_per_device(&self) -> usize {
         domain_sizes(&self.sites, |site| site.device).first().copied().unwrap_or(1)
     }
 
-    pub fn site(&self, disk: DiskId) -> Option<Site> {
+    pub fn site(&self, disk: DiskId) -> Option<DiskSite> {
         self.positions.get(&disk).map(|position| self.sites[*position])
     }
 
-    pub fn entry(&self, site: Site) -> &'a DiskEntry {
+    pub fn disk_entry(&self, site: DiskSite) -> &'a DiskEntry {
         &self.map.disks[site.disk]
     }
 
     /// Returns the sites of the disks that pass `filter`.
-    pub fn select(&self, filter: impl Fn(&DiskEntry) -> bool) -> Vec<Site> {
-        self.sites.iter().copied().filter(|site| filter(self.entry(*site))).collect()
+    pub fn select_sites(&self, filter: impl Fn(&DiskEntry) -> bool) -> Vec<DiskSite> {
+        self.sites.iter().copied().filter(|site| filter(self.disk_entry(*site))).collect()
     }
 }
 
 /// Returns how many of the sites each node or rack has, the largest first.
-pub(super) fn domain_sizes(sites: &[Site], domain: impl Fn(&Site) -> usize) -> Vec<usize> {
+pub(super) fn domain_sizes(sites: &[DiskSite], domain: impl Fn(&DiskSite) -> usize) -> Vec<usize> {
     let mut domains: Vec<usize> = sites.iter().map(domain).collect();
     domains.sort_unstable();
     let mut sizes: Vec<usize> = domains.chunk_by(|left, right| left == right).map(<[usize]>::len).collect();
@@ -82,15 +82,15 @@ pub(super) fn domain_sizes(sites: &[Site], domain: impl Fn(&Site) -> usize) -> V
     sizes
 }
 
-/// Does what [`Tolerance::of`] does, without searching the map for each disk. Disks with one device count as one.
-pub(super) fn survived(sites: &[Site], needed: usize) -> Option<Tolerance> {
+/// Does what [`FailureTolerance::for_disks`] does, without searching the map for each disk. Disks with one device count as one.
+pub(super) fn tolerance_of_sites(sites: &[DiskSite], needed: usize) -> Option<FailureTolerance> {
     let disks = sites.len().checked_sub(needed)?;
     let losses = |sizes: Vec<usize>| {
         let mut spare = disks;
         sizes.into_iter().map_while(|size| spare.checked_sub(size).map(|left| spare = left)).count()
     };
     let (nodes, racks) = (domain_sizes(sites, |site| site.node), domain_sizes(sites, |site| site.rack));
-    Some(Tolerance {
+    Some(FailureTolerance {
         disks: losses(domain_sizes(sites, |site| site.device)),
         nodes: losses(nodes),
         racks: losses(racks),

@@ -2,26 +2,26 @@
 //! variants at the end.
 
 use bytes::Bytes;
-use cairn_storage_base::types::{BucketId, DiskId, Level, ReplicaId, UnixMillis, VersionId};
+use cairn_storage_base::types::{BucketId, ClusterLevel, DiskId, ReplicaId, UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
-use super::scope::Scope;
+use super::scope::CacheScope;
 
 /// The most backups that hold a group at a time.
-pub const MAX_HOLDS: usize = 16;
+pub const MAX_BACKUP_HOLDS: usize = 16;
 /// The longest lease of a hold, in milliseconds.
 pub const MAX_HOLD_MS: u64 = 60 * 60 * 1000;
 /// The longest name of a backup, in bytes.
 pub const MAX_BACKUP_NAME_LEN: usize = 128;
 /// The most destinations that a cluster remembers. It forgets the least recently used.
-pub const MAX_DESTINATIONS: usize = 256;
+pub const MAX_BACKUP_DESTINATIONS: usize = 256;
 
 /// A step of a backup or a restore. Each returns `Outcome::Done`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupCommand {
     /// Stops the collection of manifests for `lease_ms`, on behalf of the backup `id`. With `renew`, it is
     /// `Rejection::PreconditionFailed` if that backup's hold has lapsed. `Rejection::LimitExceeded` beyond
-    /// [`MAX_HOLDS`]. Any group.
+    /// [`MAX_BACKUP_HOLDS`]. Any group.
     Hold { id: u64, lease_ms: u64, renew: bool },
     /// Ends a hold, if it exists. Any group.
     Release { id: u64 },
@@ -41,7 +41,7 @@ pub enum BackupCommand {
     /// Records that the backup `id` was completed under `name`, and ends its hold. `Rejection::PreconditionFailed` if
     /// the hold has lapsed. Root group only.
     Complete { id: u64, name: String },
-    /// Records the newest backup in a repository; see [`Destination`]. Root group only; needs cluster level 5.
+    /// Records the newest backup in a repository; see [`BackupDestinationRecord`]. Root group only; needs cluster level 5.
     RecordDestination { location: [u8; 32], name: String, lost_chunks: u64 },
     /// Records that the chunks of a loaded backup have yet to be stored, or with `None` that this has ended. Root group
     /// only; needs cluster level 6.
@@ -57,30 +57,30 @@ pub enum BackupCommand {
 
 impl BackupCommand {
     /// See `Command::level`.
-    pub fn level(&self) -> Level {
+    pub fn required_level(&self) -> ClusterLevel {
         match self {
-            Self::TrackAwaitedChunks | Self::StopAwaiting { .. } | Self::ForgetAwaitedChunks => Level::V7,
-            Self::SetRestore(_) => Level::V6,
-            Self::RecordDestination { .. } => Level::V5,
+            Self::TrackAwaitedChunks | Self::StopAwaiting { .. } | Self::ForgetAwaitedChunks => ClusterLevel::V7,
+            Self::SetRestore(_) => ClusterLevel::V6,
+            Self::RecordDestination { .. } => ClusterLevel::V5,
             Self::Hold { .. }
             | Self::Release { .. }
             | Self::BeginLoad
             | Self::Load { .. }
             | Self::FinishLoad
             | Self::SetModified { .. }
-            | Self::Complete { .. } => Level::V4,
+            | Self::Complete { .. } => ClusterLevel::V4,
         }
     }
 
-    /// See `Command::grows`.
-    pub fn grows(&self) -> bool {
+    /// See `Command::consumes_space`.
+    pub fn consumes_space(&self) -> bool {
         matches!(self, Self::Load { .. })
     }
 
-    /// See `Command::scopes`. A group serves no objects while it is loaded.
-    pub fn scopes(&self) -> Vec<Scope<'_>> {
+    /// See `Command::affected_scopes`. A group serves no objects while it is loaded.
+    pub fn affected_scopes(&self) -> Vec<CacheScope<'_>> {
         match self {
-            Self::SetModified { bucket, key, .. } => vec![Scope::Key(*bucket, key)],
+            Self::SetModified { bucket, key, .. } => vec![CacheScope::Key(*bucket, key)],
             _ => Vec::new(),
         }
     }
@@ -88,7 +88,7 @@ impl BackupCommand {
 
 /// A running backup's lease on a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hold {
+pub struct BackupHold {
     pub id: u64,
     pub until_ms: UnixMillis,
 }
@@ -104,7 +104,7 @@ pub struct CompletedBackup {
 
 /// A repository that holds backups of this cluster, and the newest of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Destination {
+pub struct BackupDestinationRecord {
     /// A hash of the repository's path or URL.
     pub location: [u8; 32],
     pub name: String,
@@ -125,7 +125,7 @@ pub struct UnfinishedRestore {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
     /// The holds, some of which may have lapsed since the group's last command.
-    pub holds: Vec<Hold>,
+    pub holds: Vec<BackupHold>,
     /// Recorded in the root group only.
     pub last_completed: Option<CompletedBackup>,
 }
@@ -144,7 +144,7 @@ pub enum ExportStep {
     /// Has the leader apply all committed entries, and then no more for at most `pause_ms`.
     Pause { pause_ms: u32 },
     /// Opens the state at the pause for reading, and ends the pause. The backup must hold the group.
-    Open(PausedAt),
+    Open(PausePosition),
     /// Ends the pause without opening the state.
     Resume,
     /// Reads a frame from the replica that opened the state: the one after the last requested, or that one again.
@@ -153,7 +153,7 @@ pub enum ExportStep {
 
 /// The leader that is paused, and its last applied log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PausedAt {
+pub struct PausePosition {
     pub replica: ReplicaId,
     pub disk: DiskId,
     pub term: u64,
@@ -162,8 +162,8 @@ pub struct PausedAt {
 
 /// The result of `Query::Export`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExportAnswer {
-    Paused(PausedAt),
+pub enum ExportResponse {
+    Paused(PausePosition),
     /// The state was opened, or the pause was ended.
     Done,
     /// Another backup has paused the group, the pause has lapsed, or the leader has changed. Start a new attempt.

@@ -3,27 +3,27 @@
 use cairn_storage_base::types::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use super::history::Point;
+use super::history::HistoryPoint;
 use super::record::{ETag, VersionRecord};
 
-/// The most bins in an [`Activity`].
-pub const MAX_BINS: u32 = 1_000;
+/// The most bins in an [`BucketActivity`].
+pub const MAX_ACTIVITY_BINS: u32 = 1_000;
 
 /// The writes and deletes in the Unix seconds `from_s..to_s` of a history window.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Activity {
+pub struct BucketActivity {
     pub from_s: u64,
     pub to_s: u64,
     /// The length of a bin. The last one may be shorter.
     pub step_s: u64,
     /// Consecutive bins, starting at `from_s`.
-    pub bins: Vec<Bin>,
+    pub bins: Vec<ChangeCountBin>,
     /// Set if the query reached its bound on work: changes before this second are not counted.
     pub counted_from_s: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bin {
+pub struct ChangeCountBin {
     pub writes: u64,
     pub deletes: u64,
     pub first_delete_s: Option<u64>,
@@ -31,13 +31,13 @@ pub struct Bin {
 
 /// The fields of a version that a listing shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Summary {
+pub struct VersionSummary {
     pub size: u64,
     pub etag: ETag,
     pub modified_ms: UnixMillis,
 }
 
-impl From<&VersionRecord> for Summary {
+impl From<&VersionRecord> for VersionSummary {
     fn from(record: &VersionRecord) -> Self {
         Self { size: record.size, etag: record.etag, modified_ms: record.modified_ms }
     }
@@ -47,9 +47,9 @@ impl From<&VersionRecord> for Summary {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastState {
     /// The newest point that shows this state.
-    pub point: Point,
+    pub point: HistoryPoint,
     /// `None` if the key was absent.
-    pub object: Option<Summary>,
+    pub object: Option<VersionSummary>,
     /// The Unix second in which the state ended, if that is within the history window.
     pub ended_s: Option<u64>,
 }

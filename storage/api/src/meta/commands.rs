@@ -1,5 +1,5 @@
 //! The commands that return data, each with the type of its response. [`Command`] documents the fields. The others are
-//! sent as they are, and their callers ignore the [`Outcome`].
+//! sent as they are, and their callers ignore the [`CommandOutcome`].
 
 use std::convert::identity;
 
@@ -9,158 +9,162 @@ use cairn_storage_base::types::{
 };
 
 use super::command::{
-    CopyChunks, DeleteTarget, Deletion, NamedPart, NewBody, PutAnnotated, ResealedSecret, SetAnnotation, StorePart,
-    WriteCondition,
+    CompletedPartRef, CopyChunks, DeleteOutcome, DeleteTarget, NewBody, PutAnnotated, ResealedSecret, SetAnnotation,
+    StorePart, WriteCondition,
 };
-use super::history::{Copied, CopyKey, HistoryCommand, HistoryOutcome, Point, Snapshot, SnapshotKind};
-use super::lineage::Arrival;
+use super::history::{
+    BucketSnapshot, CopyKey, HistoryCommand, HistoryOutcome, HistoryPoint, KeyCopyOutcome, SnapshotKind,
+};
+use super::lineage::ReplicaArrival;
 use super::record::{
-    self, Attributes, Checksum, DirectoryEntry, ETag, Label, PartRecord, Setting, ShareChange, VersionRecord,
-    VersionSelector,
+    self, BucketSetting, Checksum, DirectoryEntry, ETag, ObjectAttributes, PartRecord, QuotaShareChange, VersionLabel,
+    VersionRecord, VersionSelector,
 };
-use super::replication::{Change, Conflict, Destination, ReplicaOf, ReplicationCommand};
-use super::request::{Request, TypedCommand, UnexpectedResponse, request, requests};
-use super::{Command, Outcome, Rejection, RootCommand};
+use super::replication::{
+    ReplicaProvenance, ReplicationChange, ReplicationCommand, ReplicationConflict, ReplicationDestination,
+};
+use super::request::{TypedCommand, TypedRequest, UnexpectedResponse, request, requests};
+use super::{Command, CommandOutcome, Rejection, RootCommand};
 
 /// The number of records that a bounded step has processed, and whether more work is ready.
 #[derive(Debug, Clone, Copy)]
-pub struct Progress {
+pub struct StepProgress {
     pub taken: u32,
     pub more: bool,
 }
 
 /// The response to `RootCommand::Create`, `CreateKey` and `AddPolicyVersion`, which IAM sends among its other changes.
-pub struct Created {
+pub struct CreatedEntity {
     pub at_ms: UnixMillis,
     pub version: u32,
 }
 
-impl TryFrom<Outcome> for Created {
+impl TryFrom<CommandOutcome> for CreatedEntity {
     type Error = UnexpectedResponse;
 
-    fn try_from(outcome: Outcome) -> Result<Self, UnexpectedResponse> {
-        let Outcome::Created { at_ms, version } = outcome else { return Err(UnexpectedResponse("Create")) };
+    fn try_from(outcome: CommandOutcome) -> Result<Self, UnexpectedResponse> {
+        let CommandOutcome::Created { at_ms, version } = outcome else { return Err(UnexpectedResponse("Create")) };
         Ok(Self { at_ms, version })
     }
 }
 
 /// The result for each target of a delete, in order.
-pub type Deletions = Vec<Result<Deletion, Rejection>>;
+pub type DeleteResults = Vec<Result<DeleteOutcome, Rejection>>;
 
-requests! { Command, Outcome, Command, identity, Some;
+requests! { Command, CommandOutcome, Command, identity, Some;
     PutObject {
         bucket: BucketId, key: String, condition: WriteCondition, owner: UserId, size: u64, etag: ETag,
-        checksum: Option<Checksum>, attributes: Attributes, body: NewBody
-    } -> Box<VersionRecord> { Outcome::Version(record) => record }
+        checksum: Option<Checksum>, attributes: ObjectAttributes, body: NewBody
+    } -> Box<VersionRecord> { CommandOutcome::Version(record) => record }
     CopyObject {
         source_bucket: BucketId, source_key: String, source_version: VersionId, bucket: BucketId, key: String,
-        condition: WriteCondition, owner: UserId, attributes: Option<Attributes>, labels: Vec<(Label, Bytes)>,
+        condition: WriteCondition, owner: UserId, attributes: Option<ObjectAttributes>, labels: Vec<(VersionLabel, Bytes)>,
         inline_id: ManifestId, checksum: Option<Checksum>
-    } -> Box<VersionRecord> { Outcome::Version(record) => record }
+    } -> Box<VersionRecord> { CommandOutcome::Version(record) => record }
     AppendObject {
         bucket: BucketId, key: String, condition: WriteCondition, version: VersionId, moved: Option<NewBody>, size: u64,
         part_checksum: Option<Checksum>, body: NewBody, manifest: ManifestId, etag: ETag, checksum: Option<Checksum>
-    } -> Box<VersionRecord> { Outcome::Version(record) => record }
+    } -> Box<VersionRecord> { CommandOutcome::Version(record) => record }
     PutPart {
         bucket: BucketId, key: String, upload: UploadId, number: u16, id: ManifestId, size: u64, md5: [u8; 16],
         checksum: Option<Checksum>, body: NewBody
-    } -> Box<PartRecord> { Outcome::Part(record) => record }
+    } -> Box<PartRecord> { CommandOutcome::Part(record) => record }
     CompleteUpload {
-        bucket: BucketId, key: String, upload: UploadId, condition: WriteCondition, parts: Vec<NamedPart>,
+        bucket: BucketId, key: String, upload: UploadId, condition: WriteCondition, parts: Vec<CompletedPartRef>,
         manifest: ManifestId, size: u64, etag: ETag, checksum: Option<Checksum>, request_digest: [u8; 32]
-    } -> Box<VersionRecord> { Outcome::Version(record) => record }
+    } -> Box<VersionRecord> { CommandOutcome::Version(record) => record }
     DeleteVersions {
         bucket: BucketId, owner: UserId, targets: Vec<(DeleteTarget, VersionSelector)>, bypass: bool
-    } -> Deletions { Outcome::Deletions(results) => results }
+    } -> DeleteResults { CommandOutcome::Deletions(results) => results }
     ExpireVersions {
         bucket: BucketId, owner: UserId, targets: Vec<(DeleteTarget, VersionSelector, Option<Bytes>)>
-    } -> Deletions { Outcome::Deletions(results) => results }
-    SetBucketSetting { bucket: BucketId, setting: Setting, value: Option<Bytes> } -> u64 { Outcome::Settings(epoch) => epoch }
-    PurgeBucket { bucket: BucketId, limit: u32 } -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
-    CollectGarbage { limit: u32, grace_ms: u64 } -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
-    Share { user: UserId, change: ShareChange } -> Option<record::Share> { Outcome::Share(share) => share.map(|share| *share) }
+    } -> DeleteResults { CommandOutcome::Deletions(results) => results }
+    SetBucketSetting { bucket: BucketId, setting: BucketSetting, value: Option<Bytes> } -> u64 { CommandOutcome::Settings(epoch) => epoch }
+    PurgeBucket { bucket: BucketId, limit: u32 } -> StepProgress { CommandOutcome::Progress { taken, more } => StepProgress { taken, more } }
+    CollectGarbage { limit: u32, grace_ms: u64 } -> StepProgress { CommandOutcome::Progress { taken, more } => StepProgress { taken, more } }
+    Share { user: UserId, change: QuotaShareChange } -> Option<record::QuotaShare> { CommandOutcome::Share(share) => share.map(|share| *share) }
 }
 
-request!(Command, Outcome; SetAnnotation, |set| Command::SetAnnotation(Box::new(set)), Some, Box<VersionRecord> {
-    Outcome::Version(record) => record
+request!(Command, CommandOutcome; SetAnnotation, |set| Command::SetAnnotation(Box::new(set)), Some, Box<VersionRecord> {
+    CommandOutcome::Version(record) => record
 });
-request!(Command, Outcome; PutAnnotated, |put| Command::PutAnnotated(Box::new(put)), Some, Box<VersionRecord> {
-    Outcome::Version(record) => record
+request!(Command, CommandOutcome; PutAnnotated, |put| Command::PutAnnotated(Box::new(put)), Some, Box<VersionRecord> {
+    CommandOutcome::Version(record) => record
 });
-request!(Command, Outcome; CopyChunks, |copy| Command::CopyChunks(Box::new(copy)), Some, Box<VersionRecord> {
-    Outcome::Version(record) => record
+request!(Command, CommandOutcome; CopyChunks, |copy| Command::CopyChunks(Box::new(copy)), Some, Box<VersionRecord> {
+    CommandOutcome::Version(record) => record
 });
-request!(Command, Outcome; StorePart, |part| Command::StorePart(Box::new(part)), Some, Box<PartRecord> {
-    Outcome::Part(record) => record
+request!(Command, CommandOutcome; StorePart, |part| Command::StorePart(Box::new(part)), Some, Box<PartRecord> {
+    CommandOutcome::Part(record) => record
 });
-request!(Command, Outcome; RootCommand, Command::Root, Some, Outcome { outcome => outcome });
-request!(Command, Outcome; HistoryCommand, history, Some, Outcome { outcome => outcome });
+request!(Command, CommandOutcome; RootCommand, Command::Root, Some, CommandOutcome { outcome => outcome });
+request!(Command, CommandOutcome; HistoryCommand, wrap_history_command, Some, CommandOutcome { outcome => outcome });
 
-requests! { Command, Outcome, RootCommand, Command::Root, Some;
-    ReserveBucket { name: String, owner: UserId, region: String, group: GroupId } -> DirectoryEntry { Outcome::Directory(entry) => entry }
-    ReclaimBucket { bucket: record::BucketRecord, group: GroupId, incarnation: u32 } -> DirectoryEntry { Outcome::Directory(entry) => entry }
-    ReplaceMap { expected: Epoch, map: ClusterMap } -> ClusterMap { Outcome::Map(map) => *map }
-    SealAnew { secret_keys: Vec<ResealedSecret> } -> u32 { Outcome::Progress { taken, .. } => taken }
+requests! { Command, CommandOutcome, RootCommand, Command::Root, Some;
+    ReserveBucket { name: String, owner: UserId, region: String, group: GroupId } -> DirectoryEntry { CommandOutcome::Directory(entry) => entry }
+    ReclaimBucket { bucket: record::BucketRecord, group: GroupId, incarnation: u32 } -> DirectoryEntry { CommandOutcome::Directory(entry) => entry }
+    ReplaceMap { expected: Epoch, map: ClusterMap } -> ClusterMap { CommandOutcome::Map(map) => *map }
+    SealAnew { secret_keys: Vec<ResealedSecret> } -> u32 { CommandOutcome::Progress { taken, .. } => taken }
 }
 
-requests! { Command, Outcome, HistoryCommand, history, of_history;
-    CreateSnapshot { bucket: BucketId, name: String, at: Point, kind: SnapshotKind, lifetime_ms: Option<u64> } -> Snapshot {
+requests! { Command, CommandOutcome, HistoryCommand, wrap_history_command, unwrap_history_outcome;
+    CreateSnapshot { bucket: BucketId, name: String, at: HistoryPoint, kind: SnapshotKind, lifetime_ms: Option<u64> } -> BucketSnapshot {
         HistoryOutcome::Snapshot(snapshot) => snapshot
     }
-    Copy { source: BucketId, at: Point, bucket: BucketId, owner: UserId, keys: Vec<CopyKey> } -> Vec<Result<Copied, Rejection>> {
+    Copy { source: BucketId, at: HistoryPoint, bucket: BucketId, owner: UserId, keys: Vec<CopyKey> } -> Vec<Result<KeyCopyOutcome, Rejection>> {
         HistoryOutcome::Copied(results) => results
     }
 }
 
-requests! { Command, Outcome, HistoryCommand, history, Some;
-    Purge { bucket: BucketId, key: String, limit: u32 } -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
+requests! { Command, CommandOutcome, HistoryCommand, wrap_history_command, Some;
+    Purge { bucket: BucketId, key: String, limit: u32 } -> StepProgress { CommandOutcome::Progress { taken, more } => StepProgress { taken, more } }
 }
 
-requests! { Command, Outcome, ReplicationCommand, |command| Command::Replication(Box::new(command)), Some;
-    Scan { bucket: BucketId, limit: u32 } -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
-    Mark { bucket: BucketId, key: String, owner: UserId, replica: ReplicaOf } -> Deletions { Outcome::Deletions(results) => results }
+requests! { Command, CommandOutcome, ReplicationCommand, |command| Command::Replication(Box::new(command)), Some;
+    Scan { bucket: BucketId, limit: u32 } -> StepProgress { CommandOutcome::Progress { taken, more } => StepProgress { taken, more } }
+    Mark { bucket: BucketId, key: String, owner: UserId, replica: ReplicaProvenance } -> DeleteResults { CommandOutcome::Deletions(results) => results }
     ReceiveMarker {
-        bucket: BucketId, key: String, owner: UserId, condition: WriteCondition, replica: Option<ReplicaOf>, arrival: Arrival
-    } -> Deletions {
-        Outcome::Deletions(results) => results
+        bucket: BucketId, key: String, owner: UserId, condition: WriteCondition, replica: Option<ReplicaProvenance>, arrival: ReplicaArrival
+    } -> DeleteResults {
+        CommandOutcome::Deletions(results) => results
     }
-    Resend { bucket: BucketId, destination: Destination, versions: Vec<(String, VersionId, Change)> } -> u32 {
-        Outcome::Progress { taken, .. } => taken
+    Resend { bucket: BucketId, destination: ReplicationDestination, versions: Vec<(String, VersionId, ReplicationChange)> } -> u32 {
+        CommandOutcome::Progress { taken, .. } => taken
     }
-    Supersede { bucket: BucketId, destination: Destination, owner: UserId, conflicts: Vec<Conflict> } -> u32 {
-        Outcome::Progress { taken, .. } => taken
+    Supersede { bucket: BucketId, destination: ReplicationDestination, owner: UserId, conflicts: Vec<ReplicationConflict> } -> u32 {
+        CommandOutcome::Progress { taken, .. } => taken
     }
 }
 
-fn history(command: HistoryCommand) -> Command {
+fn wrap_history_command(command: HistoryCommand) -> Command {
     Command::History(Box::new(command))
 }
 
-fn of_history(outcome: Outcome) -> Option<HistoryOutcome> {
-    if let Outcome::History(outcome) = outcome { Some(*outcome) } else { None }
+fn unwrap_history_outcome(outcome: CommandOutcome) -> Option<HistoryOutcome> {
+    if let CommandOutcome::History(outcome) = outcome { Some(*outcome) } else { None }
 }
 
 /// A write that may be marked as a replica.
 pub struct MaybeReplica<C>(pub C);
 
 /// The response to a [`MaybeReplica`].
-pub enum Written<T> {
+pub enum ReplicaWriteOutcome<T> {
     New(T),
-    /// See [`Outcome::AlreadyReplicated`].
+    /// See [`CommandOutcome::AlreadyReplicated`].
     AlreadyReplicated(Option<VersionId>),
 }
 
-impl<C: TypedCommand> Request<Command, Outcome> for MaybeReplica<C> {
-    type Response = Written<C::Response>;
+impl<C: TypedCommand> TypedRequest<Command, CommandOutcome> for MaybeReplica<C> {
+    type Response = ReplicaWriteOutcome<C::Response>;
 
     fn encode(self) -> Command {
         self.0.encode()
     }
 
-    fn decode(reply: Outcome) -> Result<Self::Response, UnexpectedResponse> {
-        match reply {
-            Outcome::AlreadyReplicated(version) => Ok(Written::AlreadyReplicated(version)),
-            reply => C::decode(reply).map(Written::New),
+    fn decode(outcome: CommandOutcome) -> Result<Self::Response, UnexpectedResponse> {
+        match outcome {
+            CommandOutcome::AlreadyReplicated(version) => Ok(ReplicaWriteOutcome::AlreadyReplicated(version)),
+            outcome => C::decode(outcome).map(ReplicaWriteOutcome::New),
         }
     }
 }

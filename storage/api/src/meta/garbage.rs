@@ -1,11 +1,11 @@
 //! Early garbage collection (cluster level 6), which frees deleted data within a minute, without trusting any clock.
 //!
 //! While something is to be collected, a group's leader divides the log into numbered *rounds*. It begins the next one
-//! when [`ROUND_TIME`] has passed and every voter has stored the entry that began the current one, or its floor.
+//! when [`MIN_ROUND_DURATION`] has passed and every voter has stored the entry that began the current one, or its floor.
 //!
 //! - An upload learns the round *before* it writes or touches its chunks, and commits them with that number. The commit
-//!   is rejected more than [`COMMIT_ROUNDS`] later. This is the *fence*.
-//! - A disk notes some unreferenced pieces as candidates, and *then* learns the round. [`WAIT_ROUNDS`] later it queries
+//!   is rejected more than [`MAX_COMMIT_AGE_ROUNDS`] later. This is the *fence*.
+//! - A disk notes some unreferenced pieces as candidates, and *then* learns the round. [`REMOVAL_DELAY_ROUNDS`] later it queries
 //!   their references again, and deletes those that have none and were not written or touched since it noted them.
 //!
 //! # Why no live chunk is deleted
@@ -44,22 +44,22 @@ use std::time::Duration;
 use cairn_storage_base::types::{ManifestId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
-use super::commands::Progress;
+use super::commands::StepProgress;
 use super::request::requests;
-use super::{Answer, Command, Outcome, Query};
+use super::{Command, CommandOutcome, Query, QueryResponse};
 
 /// The shortest duration of a round.
-pub const ROUND_TIME: Duration = Duration::from_secs(4);
+pub const MIN_ROUND_DURATION: Duration = Duration::from_secs(4);
 /// For how many further rounds a commit is accepted. Part of the format.
-pub const COMMIT_ROUNDS: u64 = 2;
+pub const MAX_COMMIT_AGE_ROUNDS: u64 = 2;
 /// How many rounds must begin before a deleted manifest or a candidate piece is removed. Part of the format.
-pub const WAIT_ROUNDS: u64 = COMMIT_ROUNDS + 3;
+pub const REMOVAL_DELAY_ROUNDS: u64 = MAX_COMMIT_AGE_ROUNDS + 3;
 /// The most manifests in one command or query.
-pub const MAX_MANIFESTS: usize = 1000;
+pub const MAX_MANIFESTS_PER_REQUEST: usize = 1000;
 
 /// A group's state of early collection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rounds {
+pub struct GarbageRounds {
     pub current: u64,
     /// The index of the log entry that began the current round.
     pub log_index: u64,
@@ -69,20 +69,20 @@ pub struct Rounds {
     pub swept_by: u64,
     /// The group's time when each of the latest rounds began, oldest first. Manifests that were deleted later are never
     /// dated earlier.
-    pub began_ms: [UnixMillis; WAIT_ROUNDS as usize],
+    pub began_ms: [UnixMillis; REMOVAL_DELAY_ROUNDS as usize],
     /// Set until the manifests that are dated before this time have been collected, at an operator's request.
     pub requested_ms: Option<UnixMillis>,
 }
 
-impl Rounds {
+impl GarbageRounds {
     /// Whether rounds are passing, so that transfers must renew their protection.
     pub fn is_active(&self) -> bool {
         self.current < self.wanted
     }
 
     /// Whether chunks that were written or touched after `round` began may still be committed.
-    pub fn admits(&self, round: u64) -> bool {
-        self.current.checked_sub(round).is_some_and(|age| age <= COMMIT_ROUNDS)
+    pub fn accepts_commit_from(&self, round: u64) -> bool {
+        self.current.checked_sub(round).is_some_and(|age| age <= MAX_COMMIT_AGE_ROUNDS)
     }
 
     /// The manifests that are dated before this time may be collected.
@@ -94,19 +94,19 @@ impl Rounds {
 /// Logs encode variants by position, so add new ones at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GarbageCommand {
-    /// Asks the leader for [`WAIT_ROUNDS`] more rounds. Returns the current one.
+    /// Asks the leader for [`REMOVAL_DELAY_ROUNDS`] more rounds. Returns the current one.
     RequestRounds,
     /// Begins the round after `current`, or fails with `Rejection::PreconditionFailed` if that is not the current one.
-    /// The sender must know that every voter has stored [`Rounds::log_index`], or that floor.
+    /// The sender must know that every voter has stored [`GarbageRounds::log_index`], or that floor.
     NextRound { current: u64 },
-    /// Asks the leader to collect all manifests that were deleted so far; see [`Rounds::requested_ms`].
+    /// Asks the leader to collect all manifests that were deleted so far; see [`GarbageRounds::requested_ms`].
     RequestCollection,
     /// Removes at most `limit` chunk references of the oldest deleted manifests that are dated before both `before_ms`
-    /// and [`Rounds::horizon_ms`]. Removes none during a backup.
+    /// and [`GarbageRounds::horizon_ms`]. Removes none during a backup.
     Collect { before_ms: UnixMillis, limit: u32 },
     /// Makes manifests that are being read count as deleted no earlier than now. Skips those that are gone.
     Hold { manifests: Vec<ManifestId> },
-    /// Announces that a disk has candidates which no upload seems to use; see [`Rounds::swept_by`].
+    /// Announces that a disk has candidates which no upload seems to use; see [`GarbageRounds::swept_by`].
     ExpectSweep,
 }
 
@@ -120,7 +120,7 @@ pub enum GarbageQuery {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GarbageState {
-    pub rounds: Rounds,
+    pub rounds: GarbageRounds,
     /// The number of deleted manifests that await collection.
     pub deleted_manifests: u64,
     /// Whether a running backup keeps all of them.
@@ -136,16 +136,16 @@ impl GarbageState {
     }
 }
 
-requests! { Command, Outcome, GarbageCommand, Command::Garbage, Some;
-    RequestRounds {} -> u64 { Outcome::Round(round) => round }
-    NextRound { current: u64 } -> u64 { Outcome::Round(round) => round }
-    ExpectSweep {} -> () { Outcome::Done => () }
-    RequestCollection {} -> () { Outcome::Done => () }
-    Collect { before_ms: UnixMillis, limit: u32 } -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
-    Hold { manifests: Vec<ManifestId> } -> () { Outcome::Done => () }
+requests! { Command, CommandOutcome, GarbageCommand, Command::Garbage, Some;
+    RequestRounds {} -> u64 { CommandOutcome::Round(round) => round }
+    NextRound { current: u64 } -> u64 { CommandOutcome::Round(round) => round }
+    ExpectSweep {} -> () { CommandOutcome::Done => () }
+    RequestCollection {} -> () { CommandOutcome::Done => () }
+    Collect { before_ms: UnixMillis, limit: u32 } -> StepProgress { CommandOutcome::Progress { taken, more } => StepProgress { taken, more } }
+    Hold { manifests: Vec<ManifestId> } -> () { CommandOutcome::Done => () }
 }
 
-requests! { Query, Answer, GarbageQuery, Query::Garbage, Some;
-    State { manifests: Vec<ManifestId> } -> GarbageState { Answer::Garbage(state) => *state }
-    Due { before_ms: UnixMillis, limit: u32 } -> (Vec<[u8; 32]>, u32) { Answer::DueGarbage { hashes, limit } => (hashes, limit) }
+requests! { Query, QueryResponse, GarbageQuery, Query::Garbage, Some;
+    State { manifests: Vec<ManifestId> } -> GarbageState { QueryResponse::Garbage(state) => *state }
+    Due { before_ms: UnixMillis, limit: u32 } -> (Vec<[u8; 32]>, u32) { QueryResponse::DueGarbage { hashes, limit } => (hashes, limit) }
 }

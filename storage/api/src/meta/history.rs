@@ -5,14 +5,14 @@
 //! of it.
 
 use bytes::Bytes;
-use cairn_storage_base::types::{BucketId, Level, UnixMillis, UserId, VersionId};
+use cairn_storage_base::types::{BucketId, ClusterLevel, UnixMillis, UserId, VersionId};
 use serde::{Deserialize, Serialize};
 
-use super::changes::{Activity, DeletedKeys, PastState, Summary};
-use super::command::{Deletion, Rejection};
-use super::query::{Answer, ListFrom, ObjectQuery, Query};
-use super::record::{Setting, VersionRecord, VersionSelector};
-use super::scope::Scope;
+use super::changes::{BucketActivity, DeletedKeys, PastState, VersionSummary};
+use super::command::{DeleteOutcome, Rejection};
+use super::query::{ListFrom, ObjectQuery, Query, QueryResponse};
+use super::record::{BucketSetting, VersionRecord, VersionSelector};
+use super::scope::CacheScope;
 use super::undelete::DeletedBucket;
 
 /// The most snapshots of one bucket. From cluster level 5, undo and job snapshots have a reserve beyond it.
@@ -24,13 +24,13 @@ pub const MAX_SNAPSHOT_NAME_LEN: usize = 63;
 /// The longest schedule name, in bytes. Its snapshots are named `NAME-YYYYMMDD-HHMMSS`.
 pub const MAX_SCHEDULE_NAME_LEN: usize = 32;
 /// The longest history window: ten years.
-pub const MAX_WINDOW_MS: u64 = 3_653 * 24 * 60 * 60 * 1000;
+pub const MAX_HISTORY_WINDOW_MS: u64 = 3_653 * 24 * 60 * 60 * 1000;
 /// The most keys in one [`HistoryCommand::Copy`] or one page of [`HistoryQuery::Diff`].
-pub const MAX_KEYS: usize = 1_000;
+pub const MAX_HISTORY_KEYS: usize = 1_000;
 
 /// Whether `name` may name a snapshot: lowercase letters, digits and hyphens, with no hyphen at either end. `now`
 /// is reserved for the present.
-pub fn is_valid_name(name: &str) -> bool {
+pub fn is_valid_snapshot_name(name: &str) -> bool {
     name != "now"
         && (1..=MAX_SNAPSHOT_NAME_LEN).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
@@ -40,7 +40,7 @@ pub fn is_valid_name(name: &str) -> bool {
 
 /// A moment in a bucket's life.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Point {
+pub enum HistoryPoint {
     /// The bucket as it is.
     Now,
     Snapshot(String),
@@ -61,7 +61,7 @@ pub enum SnapshotKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Snapshot {
+pub struct BucketSnapshot {
     pub name: String,
     /// The moment that the snapshot shows.
     pub at_ms: UnixMillis,
@@ -74,7 +74,7 @@ pub struct Snapshot {
 
 /// Takes a snapshot once in each period, counted from the Unix epoch, and keeps the newest `keep`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Schedule {
+pub struct SnapshotSchedule {
     pub name: String,
     /// The period, at least a second.
     pub every_ms: u64,
@@ -97,7 +97,7 @@ pub struct CopyKey {
 pub enum HistoryCommand {
     /// Names the moment `at`, in constant time. Returns [`HistoryOutcome::Snapshot`]; `Rejection::Exists` if the name
     /// is taken, and `Rejection::LimitExceeded` beyond [`MAX_SNAPSHOTS`], of which schedules reserve their `keep`.
-    CreateSnapshot { bucket: BucketId, name: String, at: Point, kind: SnapshotKind, lifetime_ms: Option<u64> },
+    CreateSnapshot { bucket: BucketId, name: String, at: HistoryPoint, kind: SnapshotKind, lifetime_ms: Option<u64> },
     /// Deletes a snapshot. Garbage collection then releases what only it kept.
     DeleteSnapshot { bucket: BucketId, name: String },
     /// Sets the bucket's history window: 0 turns it off, and `None` follows the cluster's default. A window that was off
@@ -107,14 +107,14 @@ pub enum HistoryCommand {
     SetDefaultWindow { window_ms: u64 },
     /// Adds or replaces the schedule of this name. `Rejection::LimitExceeded` beyond [`MAX_SCHEDULES`], or if the
     /// bucket could get more than [`MAX_SNAPSHOTS`].
-    PutSchedule { bucket: BucketId, schedule: Schedule },
+    PutSchedule { bucket: BucketId, schedule: SnapshotSchedule },
     /// Removes a schedule. Its snapshots stay.
     DeleteSchedule { bucket: BucketId, name: String },
-    /// Makes each of at most [`MAX_KEYS`] distinct keys of `bucket` equal to that key of `source` at `at`, sharing data.
+    /// Makes each of at most [`MAX_HISTORY_KEYS`] distinct keys of `bucket` equal to that key of `source` at `at`, sharing data.
     /// Returns [`HistoryOutcome::Copied`]. Within one bucket this is a restore: it writes new versions and delete
     /// markers as a PUT or DELETE would, and so never removes a locked version. Between two buckets it is a fork, whose
     /// objects get `owner`, keep their modification times, and have no ACL, lock or replication status.
-    Copy { source: BucketId, at: Point, bucket: BucketId, owner: UserId, keys: Vec<CopyKey> },
+    Copy { source: BucketId, at: HistoryPoint, bucket: BucketId, owner: UserId, keys: Vec<CopyKey> },
     /// Removes up to `limit` past states of a key from all snapshots and from the window, which then show it as absent.
     /// The current version is not affected. Returns `Outcome::Progress`.
     Purge { bucket: BucketId, key: String, limit: u32 },
@@ -123,15 +123,15 @@ pub enum HistoryCommand {
     Undelete { bucket: BucketId, incarnation: u32, name: String, owner: UserId },
     /// Ends the retention of a deleted bucket, so that it is purged. `Rejection::UnknownBucket` as for `Undelete`.
     DiscardDeleted { bucket: BucketId, incarnation: u32 },
-    /// Replaces `Setting::Keys` of a retained bucket. `Rejection::SettingsChanged` unless it is retained and has `old`.
+    /// Replaces `BucketSetting::Keys` of a retained bucket. `Rejection::SettingsChanged` unless it is retained and has `old`.
     ResealDeleted { bucket: BucketId, old: Bytes, new: Bytes },
 }
 
 impl HistoryCommand {
     /// See `Command::level`.
-    pub fn level(&self) -> Level {
+    pub fn required_level(&self) -> ClusterLevel {
         match self {
-            Self::Undelete { .. } | Self::DiscardDeleted { .. } | Self::ResealDeleted { .. } => Level::V5,
+            Self::Undelete { .. } | Self::DiscardDeleted { .. } | Self::ResealDeleted { .. } => ClusterLevel::V5,
             Self::CreateSnapshot { .. }
             | Self::DeleteSnapshot { .. }
             | Self::SetWindow { .. }
@@ -139,25 +139,25 @@ impl HistoryCommand {
             | Self::PutSchedule { .. }
             | Self::DeleteSchedule { .. }
             | Self::Copy { .. }
-            | Self::Purge { .. } => Level::V4,
+            | Self::Purge { .. } => ClusterLevel::V4,
         }
     }
 
-    /// See `Command::deletes`.
-    pub fn deletes(&self) -> bool {
+    /// See `Command::is_client_delete`.
+    pub fn is_client_delete(&self) -> bool {
         matches!(self, Self::DeleteSnapshot { .. } | Self::DiscardDeleted { .. })
     }
 
-    /// See `Command::grows`.
-    pub fn grows(&self) -> bool {
+    /// See `Command::consumes_space`.
+    pub fn consumes_space(&self) -> bool {
         matches!(self, Self::CreateSnapshot { .. } | Self::Copy { .. })
     }
 
-    /// See `Command::scopes`. Reads of the past are never cached.
-    pub fn scopes(&self) -> Vec<Scope<'_>> {
+    /// See `Command::affected_scopes`. Reads of the past are never cached.
+    pub fn affected_scopes(&self) -> Vec<CacheScope<'_>> {
         match self {
-            Self::Copy { bucket, keys, .. } => keys.iter().map(|copy| Scope::Key(*bucket, &copy.key)).collect(),
-            Self::Undelete { bucket, .. } => vec![Scope::Bucket(*bucket)],
+            Self::Copy { bucket, keys, .. } => keys.iter().map(|copy| CacheScope::Key(*bucket, &copy.key)).collect(),
+            Self::Undelete { bucket, .. } => vec![CacheScope::Bucket(*bucket)],
             _ => Vec::new(),
         }
     }
@@ -165,22 +165,22 @@ impl HistoryCommand {
 
 /// What [`HistoryCommand::Copy`] did to one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Copied {
+pub enum KeyCopyOutcome {
     /// The key has a new current version, which has this size.
     Written {
         version: VersionId,
         null: bool,
         size: u64,
     },
-    Deleted(Deletion),
+    Deleted(DeleteOutcome),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryOutcome {
-    Snapshot(Snapshot),
+    Snapshot(BucketSnapshot),
     /// The result for each key, in order: `Rejection::SourceChanged` if either of its versions differs, or a quota's
     /// rejection.
-    Copied(Vec<Result<Copied, Rejection>>),
+    Copied(Vec<Result<KeyCopyOutcome, Rejection>>),
 }
 
 /// Why a command or a query about history failed.
@@ -237,7 +237,7 @@ pub enum PastRead {
 
 impl Query {
     /// Returns this query as a read at `point`, or `None` if it does not read objects.
-    pub fn at(self, point: Point) -> Option<Self> {
+    pub fn at_point(self, point: HistoryPoint) -> Option<Self> {
         let read = match self {
             Self::Object { bucket, key, which, wanted, limit } => {
                 PastRead::Object(ObjectQuery { bucket, key, which, wanted, limit })
@@ -259,14 +259,14 @@ impl Query {
         Some(Self::History(Box::new(HistoryQuery::Read { point, read })))
     }
 
-    /// If `answer` is [`HistoryAnswer::Skipped`], moves this listing past the skipped keys and returns true. The caller
+    /// If `response` is [`HistoryResponse::Skipped`], moves this listing past the skipped keys and returns true. The caller
     /// must then send it again.
-    pub fn resume(&mut self, answer: &Answer) -> bool {
-        let (Self::History(query), Answer::History(answer)) = (self, answer) else { return false };
-        match (&mut **query, &**answer) {
+    pub fn advance_past_skipped(&mut self, response: &QueryResponse) -> bool {
+        let (Self::History(query), QueryResponse::History(response)) = (self, response) else { return false };
+        match (&mut **query, &**response) {
             (
                 HistoryQuery::Read { read: PastRead::List { from, .. } | PastRead::Versions { from, .. }, .. },
-                HistoryAnswer::Skipped { after, .. },
+                HistoryResponse::Skipped { after, .. },
             ) => {
                 *from = ListFrom::AfterKey(after.clone());
                 true
@@ -276,34 +276,41 @@ impl Query {
     }
 }
 
-/// A read of a bucket's history. A point that cannot be read gives [`HistoryAnswer::Failed`].
+/// A read of a bucket's history. A point that cannot be read gives [`HistoryResponse::Failed`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryQuery {
-    /// Returns the `Answer` of the corresponding `Query`, with the bucket's current settings epoch. A listing may
-    /// return a short page, or [`HistoryAnswer::Skipped`].
-    Read { point: Point, read: PastRead },
-    /// [`HistoryAnswer::Overview`].
+    /// Returns the `QueryResponse` of the corresponding `Query`, with the bucket's current settings epoch. A listing may
+    /// return a short page, or [`HistoryResponse::Skipped`].
+    Read { point: HistoryPoint, read: PastRead },
+    /// [`HistoryResponse::Overview`].
     Overview { bucket: BucketId },
-    /// [`HistoryAnswer::Diff`]: the keys after `after` that differ between two points, in byte order. Without `from`,
+    /// [`HistoryResponse::Diff`]: the keys after `after` that differ between two points, in byte order. Without `from`,
     /// every key at `to`.
-    Diff { bucket: BucketId, from: Option<Point>, to: Point, prefix: String, after: Option<String>, limit: u32 },
-    /// [`HistoryAnswer::DefaultWindow`].
+    Diff {
+        bucket: BucketId,
+        from: Option<HistoryPoint>,
+        to: HistoryPoint,
+        prefix: String,
+        after: Option<String>,
+        limit: u32,
+    },
+    /// [`HistoryResponse::DefaultWindow`].
     DefaultWindow,
-    /// [`HistoryAnswer::Saved`]: the past states that history holds, by key and then oldest first. `after` is the key
+    /// [`HistoryResponse::Saved`]: the past states that history holds, by key and then oldest first. `after` is the key
     /// and position of the last state of the previous page.
     Saved { bucket: BucketId, after: Option<(String, u128)>, limit: u32 },
-    /// [`HistoryAnswer::Activity`] for the part of the Unix seconds `from_s..to_s` that is within the window, in at most
+    /// [`HistoryResponse::Activity`] for the part of the Unix seconds `from_s..to_s` that is within the window, in at most
     /// `bins` bins. Needs cluster level 5.
     Activity { bucket: BucketId, from_s: u64, to_s: u64, bins: u32 },
-    /// [`HistoryAnswer::DeletedKeys`], in byte order from the key `start` on. Needs cluster level 5.
+    /// [`HistoryResponse::DeletedKeys`], in byte order from the key `start` on. Needs cluster level 5.
     DeletedKeys { bucket: BucketId, prefix: String, delimiter: Option<String>, start: String, limit: u32 },
-    /// [`HistoryAnswer::Previous`]. Needs cluster level 5.
+    /// [`HistoryResponse::Previous`]. Needs cluster level 5.
     Previous { bucket: BucketId, key: String },
-    /// [`HistoryAnswer::LastTags`]. Needs cluster level 5.
-    LastTags { bucket: BucketId, key: String, point: Point },
-    /// [`HistoryAnswer::DeletedBuckets`]: the retained buckets with greater ids, in order. Needs cluster level 5.
+    /// [`HistoryResponse::LastTags`]. Needs cluster level 5.
+    LastTags { bucket: BucketId, key: String, point: HistoryPoint },
+    /// [`HistoryResponse::DeletedBuckets`]: the retained buckets with greater ids, in order. Needs cluster level 5.
     DeletedBuckets { after: BucketId, limit: u16 },
-    /// [`HistoryAnswer::DeletedBucket`]: a retained bucket with its settings. Needs cluster level 5.
+    /// [`HistoryResponse::DeletedBucket`]: a retained bucket with its settings. Needs cluster level 5.
     DeletedBucket { bucket: BucketId },
 }
 
@@ -319,15 +326,15 @@ pub struct SavedState {
 
 /// A bucket's history settings, snapshots and usage.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overview {
+pub struct BucketHistoryOverview {
     /// The bucket's own window; `None` if it follows `default_window_ms`.
     pub window_ms: Option<u64>,
     pub default_window_ms: u64,
     /// The earliest time that can be read, if the bucket has a window.
     pub oldest_ms: Option<UnixMillis>,
     /// Oldest first.
-    pub snapshots: Vec<Snapshot>,
-    pub schedules: Vec<Schedule>,
+    pub snapshots: Vec<BucketSnapshot>,
+    pub schedules: Vec<SnapshotSchedule>,
     /// The number and total size of the past versions that history holds.
     pub objects: u64,
     pub bytes: u64,
@@ -336,7 +343,7 @@ pub struct Overview {
 /// A key whose state differs between two points. A state is its content and metadata, not its version id, time,
 /// lock or replication status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Difference {
+pub struct VersionDifference {
     pub key: String,
     pub from: Option<Box<VersionRecord>>,
     pub to: Option<Box<VersionRecord>>,
@@ -344,15 +351,15 @@ pub struct Difference {
 
 /// In each variant, `settings` is the bucket's settings epoch; `None` if the bucket is unknown or deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HistoryAnswer {
+pub enum HistoryResponse {
     Overview {
         settings: Option<u64>,
-        overview: Overview,
+        overview: BucketHistoryOverview,
     },
     /// A page is bounded in bytes and in keys examined, so it may be short or empty although `next` is set.
     Diff {
         settings: Option<u64>,
-        entries: Vec<Difference>,
+        entries: Vec<VersionDifference>,
         next: Option<String>,
     },
     DefaultWindow(u64),
@@ -361,7 +368,7 @@ pub enum HistoryAnswer {
         error: HistoryError,
     },
     /// A listing reached its bound on keys examined before it found an entry: all keys up to `after` were absent at the
-    /// point. See [`Query::resume`].
+    /// point. See [`Query::advance_past_skipped`].
     Skipped {
         settings: Option<u64>,
         after: String,
@@ -373,7 +380,7 @@ pub enum HistoryAnswer {
     },
     Activity {
         settings: Option<u64>,
-        activity: Activity,
+        activity: BucketActivity,
     },
     DeletedKeys {
         settings: Option<u64>,
@@ -381,7 +388,7 @@ pub enum HistoryAnswer {
     },
     Previous {
         settings: Option<u64>,
-        current: Option<Summary>,
+        current: Option<VersionSummary>,
         previous: Option<PastState>,
     },
     /// `Label::Tags` of the first objects with new tags that were deleted or replaced under the key after the point.
@@ -391,12 +398,12 @@ pub enum HistoryAnswer {
         labels: Vec<Option<bytes::Bytes>>,
     },
     DeletedBuckets(Vec<DeletedBucket>),
-    DeletedBucket(Option<(DeletedBucket, Vec<(Setting, Bytes)>)>),
+    DeletedBucket(Option<(DeletedBucket, Vec<(BucketSetting, Bytes)>)>),
 }
 
-impl HistoryAnswer {
+impl HistoryResponse {
     /// Returns the bucket's settings epoch, if the result is about a bucket.
-    pub fn settings(&self) -> Option<Option<u64>> {
+    pub fn settings_epoch(&self) -> Option<Option<u64>> {
         match self {
             Self::Overview { settings, .. }
             | Self::Diff { settings, .. }

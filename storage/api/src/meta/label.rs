@@ -1,18 +1,18 @@
-//! The values of `Label::Replication` and `Label::Condition`, and the versioned encoding that rules and lineages share with them.
+//! The values of `VersionLabel::Replication` and `VersionLabel::Condition`, and the versioned encoding that rules and lineages share with them.
 
 use bytes::Bytes;
 use cairn_storage_base::types::{UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::command::{Rejection, WriteCondition};
-use super::record::{Attributes, Label};
+use super::record::{ObjectAttributes, VersionLabel};
 
-/// The longest [`ReplicaOf::origin`], in bytes.
+/// The longest [`ReplicaProvenance::origin`], in bytes.
 pub const MAX_ORIGIN_LEN: usize = 128;
 
-/// The value of `Label::Replication`, shown as `x-amz-replication-status`.
+/// The value of `VersionLabel::Replication`, shown as `x-amz-replication-status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Status {
+pub enum ReplicationStatus {
     Pending,
     Completed,
     /// The last attempt failed. The entry stays queued and is retried.
@@ -23,10 +23,10 @@ pub enum Status {
     },
 }
 
-/// The first byte of an encoded [`Status`].
-const FORMAT: u8 = 1;
-/// The first byte of an encoded [`ReplicaOf`], which shares its label with [`Status`].
-const REPLICA_OF_FORMAT: u8 = 0x81;
+/// The first byte of an encoded [`ReplicationStatus`].
+const STATUS_FORMAT: u8 = 1;
+/// The first byte of an encoded [`ReplicaProvenance`], which shares its label with [`ReplicationStatus`].
+const REPLICA_PROVENANCE_FORMAT: u8 = 0x81;
 
 pub(super) fn encode(format: u8, value: &impl Serialize) -> Bytes {
     postcard::to_extend(value, vec![format]).unwrap_or_default().into()
@@ -37,22 +37,22 @@ pub(super) fn decode<T: serde::de::DeserializeOwned>(format: u8, bytes: &[u8]) -
     rest.is_empty().then_some(value)
 }
 
-impl Status {
+impl ReplicationStatus {
     pub fn encode(&self) -> Bytes {
-        encode(FORMAT, self)
+        encode(STATUS_FORMAT, self)
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        decode(FORMAT, bytes)
+        decode(STATUS_FORMAT, bytes)
     }
 
     /// Returns the status of a version, if it has one.
-    pub fn of(attributes: &Attributes) -> Option<Self> {
-        Self::decode(attributes.label(Label::Replication)?)
+    pub fn from_attributes(attributes: &ObjectAttributes) -> Option<Self> {
+        Self::decode(attributes.label(VersionLabel::Replication)?)
     }
 
     /// Returns the value of `x-amz-replication-status`.
-    pub fn name(&self) -> &'static str {
+    pub fn header_value(&self) -> &'static str {
         match self {
             Self::Pending => "PENDING",
             Self::Completed => "COMPLETED",
@@ -62,24 +62,24 @@ impl Status {
     }
 }
 
-/// Marks a write as a replica. It is the value of `Label::Replication` in `PutObject` and in a multipart upload; the
-/// state machine turns it into [`Status::Replica`], or returns `Outcome::AlreadyReplicated`.
+/// Marks a write as a replica. It is the value of `VersionLabel::Replication` in `PutObject` and in a multipart upload; the
+/// state machine turns it into [`ReplicationStatus::Replica`], or returns `Outcome::AlreadyReplicated`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaOf {
+pub struct ReplicaProvenance {
     /// `SOURCE/VERSION`, where `SOURCE` identifies a bucket of another cluster; see [`split_origin`].
     pub origin: String,
     /// The source version's modification time, which the replica keeps unless it is in the future.
     pub modified_ms: Option<UnixMillis>,
 }
 
-impl ReplicaOf {
+impl ReplicaProvenance {
     pub fn encode(&self) -> Bytes {
-        encode(REPLICA_OF_FORMAT, self)
+        encode(REPLICA_PROVENANCE_FORMAT, self)
     }
 
     /// Returns the mark in the attributes of a new version or an upload, if there is one.
-    pub fn of(attributes: &Attributes) -> Option<Self> {
-        decode(REPLICA_OF_FORMAT, attributes.label(Label::Replication)?)
+    pub fn from_attributes(attributes: &ObjectAttributes) -> Option<Self> {
+        decode(REPLICA_PROVENANCE_FORMAT, attributes.label(VersionLabel::Replication)?)
     }
 }
 
@@ -91,8 +91,8 @@ pub fn split_origin(origin: &str) -> Option<(&str, VersionId)> {
 }
 
 /// Returns the source of a replica, and its version id there. `None` if the version is no replica.
-pub fn origin(attributes: &Attributes) -> Option<(String, VersionId)> {
-    let Status::Replica { origin } = Status::of(attributes)? else { return None };
+pub fn replica_origin(attributes: &ObjectAttributes) -> Option<(String, VersionId)> {
+    let ReplicationStatus::Replica { origin } = ReplicationStatus::from_attributes(attributes)? else { return None };
     split_origin(&origin).map(|(source, version)| (source.to_owned(), version))
 }
 
@@ -100,7 +100,7 @@ pub fn origin(attributes: &Attributes) -> Option<(String, VersionId)> {
 const CONDITION_FORMAT: u8 = 1;
 
 impl WriteCondition {
-    /// Returns the value of `Label::Condition` for an upload with this condition, or `None` if it needs no label.
+    /// Returns the value of `VersionLabel::Condition` for an upload with this condition, or `None` if it needs no label.
     pub fn to_label(&self) -> Option<Bytes> {
         (*self != Self::Always).then(|| encode(CONDITION_FORMAT, self))
     }
@@ -109,8 +109,8 @@ impl WriteCondition {
     ///
     /// # Errors
     /// `Rejection::Invalid` if the label cannot be decoded, so that a condition is never ignored.
-    pub fn of_upload(attributes: &Attributes) -> Result<Self, Rejection> {
-        match attributes.label(Label::Condition) {
+    pub fn from_upload_attributes(attributes: &ObjectAttributes) -> Result<Self, Rejection> {
+        match attributes.label(VersionLabel::Condition) {
             None => Ok(Self::Always),
             Some(label) => decode(CONDITION_FORMAT, label).ok_or(Rejection::Invalid),
         }

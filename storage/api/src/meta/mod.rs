@@ -21,8 +21,8 @@ mod scope;
 pub mod undelete;
 pub mod usage;
 
-pub use command::{Batch, Command, Envelope, Outcome, Rejection, RootCommand};
+pub use command::{Command, CommandBatch, CommandEnvelope, CommandOutcome, Rejection, RootCommand};
 pub use error::StoreError;
-pub use query::{Answer, Query};
-pub use request::{Request, TypedCommand, TypedQuery, UnexpectedResponse};
-pub use scope::Scope;
+pub use query::{Query, QueryResponse};
+pub use request::{TypedCommand, TypedQuery, TypedRequest, UnexpectedResponse};
+pub use scope::CacheScope;

@@ -4,7 +4,7 @@
 //! Before it responds, the gateway waits for the other pieces, and reports them with [`Fail`] if they do not arrive.
 //! Otherwise it sends [`Confirm`] later, in a batch.
 //!
-//! The record covers a gateway that dies or is cut off in between. Leaders send [`Expire`] every [`EXPIRY_INTERVAL`], and
+//! The record covers a gateway that dies or is cut off in between. Leaders send [`Expire`] every [`PENDING_EXPIRY_INTERVAL`], and
 //! the second one queues the repair. A lost confirmation thus costs only a check of the disks. The disks' own check of new
 //! pieces cannot replace the record, because it skips the disks that are down or filling.
 
@@ -13,13 +13,13 @@ use std::time::Duration;
 use cairn_storage_base::types::ManifestId;
 use serde::{Deserialize, Serialize};
 
-use super::commands::Progress;
+use super::commands::StepProgress;
 use super::request::requests;
-use super::{Command, Outcome};
+use super::{Command, CommandOutcome};
 
-pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(4);
+pub const PENDING_EXPIRY_INTERVAL: Duration = Duration::from_secs(4);
 /// The most pending writes that one command resolves. Part of the format.
-pub const MAX_WRITES: usize = 1000;
+pub const MAX_WRITES_PER_COMMAND: usize = 1000;
 
 /// Writes are named by their manifests, and unknown ones are skipped. Logs encode variants by position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,8 +32,8 @@ pub enum PendingCommand {
     Expire,
 }
 
-requests! { Command, Outcome, PendingCommand, Command::Pending, Some;
-    Confirm { manifests: Vec<ManifestId> } -> () { Outcome::Done => () }
-    Fail { manifest: ManifestId } -> () { Outcome::Done => () }
-    Expire {} -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
+requests! { Command, CommandOutcome, PendingCommand, Command::Pending, Some;
+    Confirm { manifests: Vec<ManifestId> } -> () { CommandOutcome::Done => () }
+    Fail { manifest: ManifestId } -> () { CommandOutcome::Done => () }
+    Expire {} -> StepProgress { CommandOutcome::Progress { taken, more } => StepProgress { taken, more } }
 }

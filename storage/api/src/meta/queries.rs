@@ -1,4 +1,4 @@
-//! Each query with the type of its response. [`Query`] and [`Answer`] document the fields.
+//! Each query with the type of its response. [`Query`] and [`QueryResponse`] document the fields.
 
 use std::collections::BTreeSet;
 use std::convert::identity;
@@ -6,204 +6,207 @@ use std::convert::identity;
 use bytes::Bytes;
 use cairn_storage_base::types::{self, BucketId, ClusterMap, ManifestId, UnixMillis, UploadId, UserId, VersionId};
 
-use super::backup::{self, BackupStatus, ExportAnswer, ExportRequest};
-use super::changes::{self, PastState, Summary};
-use super::history::{self, Difference, HistoryAnswer, HistoryQuery, Point, SavedState};
+use super::backup::{self, BackupStatus, ExportRequest, ExportResponse};
+use super::changes::{self, PastState, VersionSummary};
+use super::history::{self, HistoryPoint, HistoryQuery, HistoryResponse, SavedState, VersionDifference};
 use super::lineage::Lineage;
 use super::query::{
-    self, DeleteMarker, GroupStatistics, ListEntry, ListFrom, ObjectAnswer, ObjectPart, UploadEntry, UploadState,
-    VersionEntry, Wanted,
+    self, ByteSelection, DeleteMarker, GroupStatistics, ListEntry, ListFrom, LocatedObject, ObjectPart, UploadEntry,
+    UploadState, VersionEntry,
 };
 use super::record::{
-    self, BucketRecord, ChunkSpan, Cursor, DirectoryEntry, Event, EventQueue, PartRecord, RepairEntry, Setting, Share,
-    UserRecord, VersionRecord, VersionSelector,
+    self, BucketEvent, BucketRecord, BucketSetting, ChunkSpan, DirectoryEntry, EventQueue, FeedCursor, PartRecord,
+    QuotaShare, RepairEntry, UserRecord, VersionRecord, VersionSelector,
 };
-use super::replication::{Audit, Backlog, Destination, Entry, ReplicationAnswer, ReplicationQuery};
+use super::replication::{
+    ReplicationAudit, ReplicationBacklog, ReplicationDestination, ReplicationEntry, ReplicationQuery,
+    ReplicationResponse,
+};
 use super::request::{request, requests};
-use super::{Answer, Query, lifecycle, undelete, usage};
+use super::{Query, QueryResponse, lifecycle, undelete, usage};
 
-type Hash = [u8; 32];
+type HashBytes = [u8; 32];
 
 /// A page of a listing, and whether another follows.
 #[derive(Debug)]
-pub struct Page<T> {
+pub struct ListingPage<T> {
     pub entries: Vec<T>,
     pub more: bool,
 }
 
 /// A version, or the delete marker that was found instead. `settings` is `None` if the bucket is unknown or deleted.
 #[derive(Debug)]
-pub struct Lookup {
+pub struct ObjectLookup {
     pub settings: Option<u64>,
-    pub object: Option<Box<ObjectAnswer>>,
+    pub object: Option<Box<LocatedObject>>,
     pub marker: Option<DeleteMarker>,
 }
 
 /// A page of a version's parts, of which it has `total`.
 #[derive(Debug)]
-pub struct PartsOfObject {
+pub struct ObjectPartsPage {
     pub record: Box<VersionRecord>,
-    pub page: Page<ObjectPart>,
+    pub page: ListingPage<ObjectPart>,
     pub total: u16,
 }
 
 /// A version with a page of its annotations. Without the version, the delete marker that was found instead, if any.
-pub type Annotated = Result<(Box<VersionRecord>, Page<(String, ObjectAnswer)>), Option<DeleteMarker>>;
+pub type AnnotationsLookup = Result<(Box<VersionRecord>, ListingPage<(String, LocatedObject)>), Option<DeleteMarker>>;
 
 /// A bucket's settings. `epoch` is `None` if the bucket is unknown or deleted.
 #[derive(Debug)]
-pub struct Settings {
+pub struct BucketSettingValues {
     pub epoch: Option<u64>,
-    pub values: Vec<(Setting, Bytes)>,
+    pub values: Vec<(BucketSetting, Bytes)>,
 }
 
-impl Settings {
-    pub fn get(&self, wanted: Setting) -> Option<&Bytes> {
-        self.values.iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value)
+impl BucketSettingValues {
+    pub fn get(&self, requested: BucketSetting) -> Option<&Bytes> {
+        self.values.iter().find(|(setting, _)| *setting == requested).map(|(_, value)| value)
     }
 }
 
-requests! { Query, Answer, Query, identity, Some;
-    Map {} -> Option<ClusterMap> { Answer::Map(map) => map.map(|map| *map) }
-    Pressure {} -> types::Pressure { Answer::Pressure(pressure) => pressure }
-    Level {} -> types::Level { Answer::Level(level) => level }
-    Clock {} -> (UnixMillis, u64) { Answer::Clock { time_ms, grace_ms } => (time_ms, grace_ms) }
-    Statistics {} -> GroupStatistics { Answer::Statistics(statistics) => statistics }
-    SpaceUsage {} -> usage::SpaceUsage { Answer::SpaceUsage(usage) => *usage }
-    Backup {} -> BackupStatus { Answer::Backup(status) => *status }
-    BackupDestinations {} -> Vec<backup::Destination> { Answer::BackupDestinations(all) => all }
-    UnfinishedRestore {} -> Option<backup::UnfinishedRestore> { Answer::UnfinishedRestore(restore) => restore }
-    AwaitedChunks { hashes: Vec<Hash> } -> Option<Vec<Hash>> { Answer::AwaitedChunks(awaited) => awaited }
+requests! { Query, QueryResponse, Query, identity, Some;
+    Map {} -> Option<ClusterMap> { QueryResponse::Map(map) => map.map(|map| *map) }
+    Pressure {} -> types::SpacePressure { QueryResponse::Pressure(pressure) => pressure }
+    Level {} -> types::ClusterLevel { QueryResponse::Level(level) => level }
+    Clock {} -> (UnixMillis, u64) { QueryResponse::Clock { time_ms, grace_ms } => (time_ms, grace_ms) }
+    Statistics {} -> GroupStatistics { QueryResponse::Statistics(statistics) => statistics }
+    SpaceUsage {} -> usage::SpaceUsage { QueryResponse::SpaceUsage(usage) => *usage }
+    Backup {} -> BackupStatus { QueryResponse::Backup(status) => *status }
+    BackupDestinations {} -> Vec<backup::BackupDestinationRecord> { QueryResponse::BackupDestinations(all) => all }
+    UnfinishedRestore {} -> Option<backup::UnfinishedRestore> { QueryResponse::UnfinishedRestore(restore) => restore }
+    AwaitedChunks { hashes: Vec<HashBytes> } -> Option<Vec<HashBytes>> { QueryResponse::AwaitedChunks(awaited) => awaited }
 
-    UserByAccessKey { access_key: String } -> Option<Box<UserRecord>> { Answer::User(user) => user }
-    UserById { id: UserId } -> Option<Box<UserRecord>> { Answer::User(user) => user }
-    Users {} -> Vec<UserRecord> { Answer::Users(users) => users }
+    UserByAccessKey { access_key: String } -> Option<Box<UserRecord>> { QueryResponse::User(user) => user }
+    UserById { id: UserId } -> Option<Box<UserRecord>> { QueryResponse::User(user) => user }
+    Users {} -> Vec<UserRecord> { QueryResponse::Users(users) => users }
     UserTable { known: u64 } -> Option<(u64, Box<query::UserTable>)> {
-        Answer::UserTable { epoch, table } => table.map(|table| (epoch, table))
+        QueryResponse::UserTable { epoch, table } => table.map(|table| (epoch, table))
     }
-    UserEpoch { known: u64 } -> u64 { Answer::UserTable { epoch, .. } => epoch }
-    OfUser { user: UserId } -> (Option<Share>, u64) {
-        Answer::OfUser { share, open_uploads } => (share.map(|share| *share), open_uploads)
+    UserEpoch { known: u64 } -> u64 { QueryResponse::UserTable { epoch, .. } => epoch }
+    OfUser { user: UserId } -> (Option<QuotaShare>, u64) {
+        QueryResponse::OfUser { share, open_uploads } => (share.map(|share| *share), open_uploads)
     }
 
-    Directory { name: String } -> Option<DirectoryEntry> { Answer::Directory(entry) => entry }
-    DirectoryList { owner: Option<UserId>, prefix: String, after: Option<String>, limit: u32 } -> Page<DirectoryEntry> {
-        Answer::DirectoryList { entries, more } => Page { entries, more }
+    Directory { name: String } -> Option<DirectoryEntry> { QueryResponse::Directory(entry) => entry }
+    DirectoryList { owner: Option<UserId>, prefix: String, after: Option<String>, limit: u32 } -> ListingPage<DirectoryEntry> {
+        QueryResponse::DirectoryList { entries, more } => ListingPage { entries, more }
     }
-    DirectoryUnfinished {} -> Vec<DirectoryEntry> { Answer::DirectoryList { entries, .. } => entries }
-    Bucket { bucket: BucketId } -> Option<(BucketRecord, u64)> { Answer::Bucket(bucket) => bucket }
-    BucketSettings { bucket: BucketId } -> Settings {
-        Answer::BucketSettings { settings, values } => Settings { epoch: settings, values }
+    DirectoryUnfinished {} -> Vec<DirectoryEntry> { QueryResponse::DirectoryList { entries, .. } => entries }
+    Bucket { bucket: BucketId } -> Option<(BucketRecord, u64)> { QueryResponse::Bucket(bucket) => bucket }
+    BucketSettings { bucket: BucketId } -> BucketSettingValues {
+        QueryResponse::BucketSettings { settings, values } => BucketSettingValues { epoch: settings, values }
     }
-    BucketsWith { setting: Setting } -> Vec<BucketId> { Answer::Buckets(buckets) => buckets }
-    SealedBuckets {} -> Vec<BucketId> { Answer::SealedBuckets(buckets) => buckets }
-    Usage { bucket: BucketId } -> Option<record::Usage> { Answer::Usage(usage) => usage }
-    Bookmark { bucket: BucketId } -> Option<lifecycle::Bookmark> { Answer::Bookmark(bookmark) => bookmark }
+    BucketsWith { setting: BucketSetting } -> Vec<BucketId> { QueryResponse::Buckets(buckets) => buckets }
+    SealedBuckets {} -> Vec<BucketId> { QueryResponse::SealedBuckets(buckets) => buckets }
+    Usage { bucket: BucketId } -> Option<record::BucketUsage> { QueryResponse::Usage(usage) => usage }
+    Bookmark { bucket: BucketId } -> Option<lifecycle::LifecycleBookmark> { QueryResponse::Bookmark(bookmark) => bookmark }
 
-    Object { bucket: BucketId, key: String, which: VersionSelector, wanted: Wanted, limit: u32 } -> Lookup {
-        Answer::Object { settings, object, marker } => Lookup { settings, object, marker }
+    Object { bucket: BucketId, key: String, which: VersionSelector, wanted: ByteSelection, limit: u32 } -> ObjectLookup {
+        QueryResponse::Object { settings, object, marker } => ObjectLookup { settings, object, marker }
     }
-    Chunks { manifest: ManifestId, offset: u64, limit: u32 } -> Vec<ChunkSpan> { Answer::Chunks(spans) => spans }
-    Shareable { manifest: ManifestId, range: std::ops::Range<u64> } -> Option<record::Shareable> {
-        Answer::Shareable(found) => found.map(|found| *found)
+    Chunks { manifest: ManifestId, offset: u64, limit: u32 } -> Vec<ChunkSpan> { QueryResponse::Chunks(spans) => spans }
+    Shareable { manifest: ManifestId, range: std::ops::Range<u64> } -> Option<record::ShareableChunks> {
+        QueryResponse::Shareable(found) => found.map(|found| *found)
     }
-    ObjectParts { bucket: BucketId, key: String, which: VersionSelector, after: u16, limit: u32 } -> Option<PartsOfObject> {
-        Answer::ObjectParts { record, parts, more, total, .. } =>
-            record.map(|record| PartsOfObject { record, page: Page { entries: parts, more }, total })
+    ObjectParts { bucket: BucketId, key: String, which: VersionSelector, after: u16, limit: u32 } -> Option<ObjectPartsPage> {
+        QueryResponse::ObjectParts { record, parts, more, total, .. } =>
+            record.map(|record| ObjectPartsPage { record, page: ListingPage { entries: parts, more }, total })
     }
     Annotations {
         bucket: BucketId, key: String, which: VersionSelector, prefix: String, after: String, limit: u32, with_bytes: bool
-    } -> Annotated {
-        Answer::Annotations { record, marker, entries, more, .. } =>
-            record.map(|record| (record, Page { entries, more })).ok_or(marker)
+    } -> AnnotationsLookup {
+        QueryResponse::Annotations { record, marker, entries, more, .. } =>
+            record.map(|record| (record, ListingPage { entries, more })).ok_or(marker)
     }
-    List { bucket: BucketId, prefix: String, delimiter: Option<String>, from: ListFrom, limit: u32 } -> Page<ListEntry> {
-        Answer::List { entries, more, .. } => Page { entries, more }
+    List { bucket: BucketId, prefix: String, delimiter: Option<String>, from: ListFrom, limit: u32 } -> ListingPage<ListEntry> {
+        QueryResponse::List { entries, more, .. } => ListingPage { entries, more }
     }
     Versions {
         bucket: BucketId, prefix: String, delimiter: Option<String>, from: ListFrom, after: Option<VersionSelector>, limit: u32
-    } -> Page<VersionEntry> { Answer::Versions { entries, more, .. } => Page { entries, more } }
+    } -> ListingPage<VersionEntry> { QueryResponse::Versions { entries, more, .. } => ListingPage { entries, more } }
 
-    Upload { bucket: BucketId, key: String, upload: UploadId } -> UploadState { Answer::Upload { upload, .. } => upload }
-    Parts { bucket: BucketId, key: String, upload: UploadId, after: u16, limit: u32 } -> (UploadState, Page<PartRecord>) {
-        Answer::Parts { upload, parts, more, .. } => (upload, Page { entries: parts, more })
+    Upload { bucket: BucketId, key: String, upload: UploadId } -> UploadState { QueryResponse::Upload { upload, .. } => upload }
+    Parts { bucket: BucketId, key: String, upload: UploadId, after: u16, limit: u32 } -> (UploadState, ListingPage<PartRecord>) {
+        QueryResponse::Parts { upload, parts, more, .. } => (upload, ListingPage { entries: parts, more })
     }
     Uploads {
         bucket: BucketId, prefix: String, delimiter: Option<String>, from: ListFrom, after_upload: Option<UploadId>, limit: u32
-    } -> Page<UploadEntry> { Answer::Uploads { entries, more, .. } => Page { entries, more } }
+    } -> ListingPage<UploadEntry> { QueryResponse::Uploads { entries, more, .. } => ListingPage { entries, more } }
 
-    Referenced { hashes: Vec<Hash> } -> Vec<bool> { Answer::Referenced(flags) => flags }
-    Needed { hashes: Vec<Hash> } -> Vec<bool> { Answer::Referenced(flags) => flags }
-    Collectable { hashes: Vec<Hash> } -> (Vec<bool>, u64) { Answer::Collectable { referenced, grace_ms } => (referenced, grace_ms) }
-    References { after: Option<Hash>, limit: u32 } -> Vec<Hash> { Answer::References(hashes) => hashes }
-    Referrers { hashes: Vec<Hash>, limit: u32 } -> BTreeSet<ManifestId> { Answer::Referrers(manifests) => manifests }
-    PendingWrites {} -> u64 { Answer::PendingWrites(count) => count }
-    PendingChunks { limit: u32 } -> Vec<RepairEntry> { Answer::Repairs(entries) => entries }
-    Repairs { limit: u32 } -> Vec<RepairEntry> { Answer::Repairs(entries) => entries }
-    DueGarbage { now_ms: UnixMillis, grace_ms: u64, limit: u32 } -> (Vec<Hash>, u32) {
-        Answer::DueGarbage { hashes, limit } => (hashes, limit)
+    Referenced { hashes: Vec<HashBytes> } -> Vec<bool> { QueryResponse::Referenced(flags) => flags }
+    Needed { hashes: Vec<HashBytes> } -> Vec<bool> { QueryResponse::Referenced(flags) => flags }
+    Collectable { hashes: Vec<HashBytes> } -> (Vec<bool>, u64) { QueryResponse::Collectable { referenced, grace_ms } => (referenced, grace_ms) }
+    References { after: Option<HashBytes>, limit: u32 } -> Vec<HashBytes> { QueryResponse::References(hashes) => hashes }
+    Referrers { hashes: Vec<HashBytes>, limit: u32 } -> BTreeSet<ManifestId> { QueryResponse::Referrers(manifests) => manifests }
+    PendingWrites {} -> u64 { QueryResponse::PendingWrites(count) => count }
+    PendingChunks { limit: u32 } -> Vec<RepairEntry> { QueryResponse::Repairs(entries) => entries }
+    Repairs { limit: u32 } -> Vec<RepairEntry> { QueryResponse::Repairs(entries) => entries }
+    DueGarbage { now_ms: UnixMillis, grace_ms: u64, limit: u32 } -> (Vec<HashBytes>, u32) {
+        QueryResponse::DueGarbage { hashes, limit } => (hashes, limit)
     }
 
-    EventQueues {} -> Vec<(String, EventQueue)> { Answer::EventQueues(queues) => queues }
-    Events { target: String, limit: u32 } -> (EventQueue, Vec<Event>) { Answer::Events { queue, events } => (queue, events) }
-    Feeds { cursors: Vec<(BucketId, Option<Cursor>)>, limit: u32 } -> Vec<Option<(Cursor, Vec<Event>)>> { Answer::Feeds(feeds) => feeds }
+    EventQueues {} -> Vec<(String, EventQueue)> { QueryResponse::EventQueues(queues) => queues }
+    Events { target: String, limit: u32 } -> (EventQueue, Vec<BucketEvent>) { QueryResponse::Events { queue, events } => (queue, events) }
+    Feeds { cursors: Vec<(BucketId, Option<FeedCursor>)>, limit: u32 } -> Vec<Option<(FeedCursor, Vec<BucketEvent>)>> { QueryResponse::Feeds(feeds) => feeds }
 }
 
-requests! { Query, Answer, HistoryQuery, |query| Query::History(Box::new(query)), of_history;
-    Overview { bucket: BucketId } -> Option<history::Overview> {
-        HistoryAnswer::Overview { settings, overview } => settings.map(|_| overview),
-        HistoryAnswer::Failed { settings: None, .. } => None
+requests! { Query, QueryResponse, HistoryQuery, |query| Query::History(Box::new(query)), unwrap_history_response;
+    Overview { bucket: BucketId } -> Option<history::BucketHistoryOverview> {
+        HistoryResponse::Overview { settings, overview } => settings.map(|_| overview),
+        HistoryResponse::Failed { settings: None, .. } => None
     }
     Diff {
-        bucket: BucketId, from: Option<Point>, to: Point, prefix: String, after: Option<String>, limit: u32
-    } -> (Vec<Difference>, Option<String>) { HistoryAnswer::Diff { entries, next, .. } => (entries, next) }
-    DeletedBuckets { after: BucketId, limit: u16 } -> Vec<undelete::DeletedBucket> { HistoryAnswer::DeletedBuckets(buckets) => buckets }
-    DeletedBucket { bucket: BucketId } -> Option<(undelete::DeletedBucket, Vec<(Setting, Bytes)>)> {
-        HistoryAnswer::DeletedBucket(found) => found
+        bucket: BucketId, from: Option<HistoryPoint>, to: HistoryPoint, prefix: String, after: Option<String>, limit: u32
+    } -> (Vec<VersionDifference>, Option<String>) { HistoryResponse::Diff { entries, next, .. } => (entries, next) }
+    DeletedBuckets { after: BucketId, limit: u16 } -> Vec<undelete::DeletedBucket> { HistoryResponse::DeletedBuckets(buckets) => buckets }
+    DeletedBucket { bucket: BucketId } -> Option<(undelete::DeletedBucket, Vec<(BucketSetting, Bytes)>)> {
+        HistoryResponse::DeletedBucket(found) => found
     }
-    DefaultWindow {} -> u64 { HistoryAnswer::DefaultWindow(window_ms) => window_ms }
-    Saved { bucket: BucketId, after: Option<(String, u128)>, limit: u32 } -> Page<SavedState> {
-        HistoryAnswer::Saved { entries, more, .. } => Page { entries, more }
+    DefaultWindow {} -> u64 { HistoryResponse::DefaultWindow(window_ms) => window_ms }
+    Saved { bucket: BucketId, after: Option<(String, u128)>, limit: u32 } -> ListingPage<SavedState> {
+        HistoryResponse::Saved { entries, more, .. } => ListingPage { entries, more }
     }
-    Activity { bucket: BucketId, from_s: u64, to_s: u64, bins: u32 } -> changes::Activity {
-        HistoryAnswer::Activity { activity, .. } => activity
+    Activity { bucket: BucketId, from_s: u64, to_s: u64, bins: u32 } -> changes::BucketActivity {
+        HistoryResponse::Activity { activity, .. } => activity
     }
     DeletedKeys {
         bucket: BucketId, prefix: String, delimiter: Option<String>, start: String, limit: u32
-    } -> changes::DeletedKeys { HistoryAnswer::DeletedKeys { page, .. } => page }
-    Previous { bucket: BucketId, key: String } -> (Option<Summary>, Option<PastState>) {
-        HistoryAnswer::Previous { current, previous, .. } => (current, previous)
+    } -> changes::DeletedKeys { HistoryResponse::DeletedKeys { page, .. } => page }
+    Previous { bucket: BucketId, key: String } -> (Option<VersionSummary>, Option<PastState>) {
+        HistoryResponse::Previous { current, previous, .. } => (current, previous)
     }
 }
 
-requests! { Query, Answer, ReplicationQuery, |query| Query::Replication(Box::new(query)), of_replication;
-    Backlogs {} -> Vec<Backlog> { ReplicationAnswer::Backlogs(backlogs) => backlogs }
-    Entries { bucket: BucketId, destination: Destination, after: Option<(String, VersionId)>, limit: u32 } -> Page<Entry> {
-        ReplicationAnswer::Entries { entries, more } => Page { entries, more }
+requests! { Query, QueryResponse, ReplicationQuery, |query| Query::Replication(Box::new(query)), unwrap_replication_response;
+    Backlogs {} -> Vec<ReplicationBacklog> { ReplicationResponse::Backlogs(backlogs) => backlogs }
+    Entries { bucket: BucketId, destination: ReplicationDestination, after: Option<(String, VersionId)>, limit: u32 } -> ListingPage<ReplicationEntry> {
+        ReplicationResponse::Entries { entries, more } => ListingPage { entries, more }
     }
-    Audits {} -> Vec<Audit> { ReplicationAnswer::Audits(audits) => audits }
+    Audits {} -> Vec<ReplicationAudit> { ReplicationResponse::Audits(audits) => audits }
 }
 
-requests! { Query, Answer, ReplicationQuery, |query| Query::Replication(Box::new(query)), Some;
+requests! { Query, QueryResponse, ReplicationQuery, |query| Query::Replication(Box::new(query)), Some;
     LabeledVersions {
         bucket: BucketId, prefix: String, delimiter: Option<String>, from: ListFrom, after: Option<VersionSelector>, limit: u32
-    } -> Page<VersionEntry> { Answer::Versions { entries, more, .. } => Page { entries, more } }
+    } -> ListingPage<VersionEntry> { QueryResponse::Versions { entries, more, .. } => ListingPage { entries, more } }
     FindCopy { bucket: BucketId, key: String, lineage: Lineage } -> Option<Box<VersionRecord>> {
-        Answer::Versions { mut entries, .. } => match entries.pop() {
+        QueryResponse::Versions { mut entries, .. } => match entries.pop() {
             Some(VersionEntry::Version { record, .. }) => Some(record),
             _ => None,
         }
     }
 }
 
-request!(Query, Answer; ExportRequest, |request| Query::Export(Box::new(request)), Some, ExportAnswer {
-    Answer::Export(answer) => answer
+request!(Query, QueryResponse; ExportRequest, |request| Query::Export(Box::new(request)), Some, ExportResponse {
+    QueryResponse::Export(response) => response
 });
 
-fn of_history(answer: Answer) -> Option<HistoryAnswer> {
-    if let Answer::History(answer) = answer { Some(*answer) } else { None }
+fn unwrap_history_response(response: QueryResponse) -> Option<HistoryResponse> {
+    if let QueryResponse::History(response) = response { Some(*response) } else { None }
 }
 
-fn of_replication(answer: Answer) -> Option<ReplicationAnswer> {
-    if let Answer::Replication(answer) = answer { Some(*answer) } else { None }
+fn unwrap_replication_response(response: QueryResponse) -> Option<ReplicationResponse> {
+    if let QueryResponse::Replication(response) = response { Some(*response) } else { None }
 }

@@ -5,25 +5,25 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_storage_base::types::{
-    BucketId, ClusterMap, Level, ManifestId, Pressure, UnixMillis, UploadId, UserId, VersionId,
+    BucketId, ClusterLevel, ClusterMap, ManifestId, SpacePressure, UnixMillis, UploadId, UserId, VersionId,
 };
 use serde::{Deserialize, Serialize};
 
-use super::backup::{BackupStatus, Destination, ExportAnswer, ExportRequest};
+use super::backup::{BackupDestinationRecord, BackupStatus, ExportRequest, ExportResponse};
 use super::garbage::{GarbageQuery, GarbageState};
-use super::history::{HistoryAnswer, HistoryQuery};
-use super::lifecycle::Bookmark;
+use super::history::{HistoryQuery, HistoryResponse};
+use super::lifecycle::LifecycleBookmark;
 use super::record::{
-    AccessKey, BucketRecord, ChunkSpan, CompletedUpload, Cursor, DirectoryEntry, Event, EventQueue, Group,
-    NamedDetails, NamedPolicy, OidcProvider, PartRecord, RepairEntry, Role, Setting, Share, UploadRecord, Usage,
-    UserRecord, UserRights, VersionRecord, VersionSelector,
+    AccessKey, BucketEvent, BucketRecord, BucketSetting, BucketUsage, ChunkSpan, CompletedUpload, DirectoryEntry,
+    EventQueue, FeedCursor, IamGroup, IamRole, NamedEntityDetails, NamedPolicy, OidcProvider, PartRecord, QuotaShare,
+    RepairEntry, UploadRecord, UserRecord, UserRights, VersionRecord, VersionSelector,
 };
-use super::replication::{ReplicationAnswer, ReplicationQuery};
+use super::replication::{ReplicationQuery, ReplicationResponse};
 use super::usage::SpaceUsage;
 
 /// The bytes of an object that a query requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum ByteSelection {
     /// No bytes, as for HEAD.
     Nothing,
     All,
@@ -49,55 +49,55 @@ pub enum ListFrom {
     AfterPrefix(String),
 }
 
-/// A read of a Raft group's state. Each variant names the `Answer` that it returns. A query is for the groups that hold
+/// A read of a Raft group's state. Each variant names the `QueryResponse` that it returns. A query is for the groups that hold
 /// buckets unless noted; `Statistics` is for any group. No result has more than 10,000 entries, regardless of the
 /// limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// `Answer::Map`: the cluster map. Root group.
+    /// `QueryResponse::Map`: the cluster map. Root group.
     Map,
-    /// `Answer::User`: the user whose primary access key this is. Root group.
+    /// `QueryResponse::User`: the user whose primary access key this is. Root group.
     UserByAccessKey {
         access_key: String,
     },
     UserById {
         id: UserId,
     },
-    /// `Answer::Users`: all users, sorted by name. Root group.
+    /// `QueryResponse::Users`: all users, sorted by name. Root group.
     Users,
-    /// `Answer::Directory`: the directory entry of the bucket with this name. Root group.
+    /// `QueryResponse::Directory`: the directory entry of the bucket with this name. Root group.
     Directory {
         name: String,
     },
-    /// `Answer::DirectoryList`: the active buckets of `owner` (all, if `None`), sorted by name. Root group.
+    /// `QueryResponse::DirectoryList`: the active buckets of `owner` (all, if `None`), sorted by name. Root group.
     DirectoryList {
         owner: Option<UserId>,
         prefix: String,
         after: Option<String>,
         limit: u32,
     },
-    /// `Answer::DirectoryList`: the buckets whose names are reserved but that are not active yet. Root group.
+    /// `QueryResponse::DirectoryList`: the buckets whose names are reserved but that are not active yet. Root group.
     DirectoryUnfinished,
 
-    /// `Answer::Bucket`: a bucket's record and settings epoch (its count of settings changes).
+    /// `QueryResponse::Bucket`: a bucket's record and settings epoch (its count of settings changes).
     Bucket {
         bucket: BucketId,
     },
-    /// `Answer::Object`: a version's record, and the inline body or the first `limit` chunks of the requested range.
+    /// `QueryResponse::Object`: a version's record, and the inline body or the first `limit` chunks of the requested range.
     Object {
         bucket: BucketId,
         key: String,
         which: VersionSelector,
-        wanted: Wanted,
+        wanted: ByteSelection,
         limit: u32,
     },
-    /// `Answer::Chunks`: the chunks of a manifest that overlap the bytes from `offset` on.
+    /// `QueryResponse::Chunks`: the chunks of a manifest that overlap the bytes from `offset` on.
     Chunks {
         manifest: ManifestId,
         offset: u64,
         limit: u32,
     },
-    /// `Answer::ObjectParts`: the parts of a multipart object with numbers above `after`.
+    /// `QueryResponse::ObjectParts`: the parts of a multipart object with numbers above `after`.
     ObjectParts {
         bucket: BucketId,
         key: String,
@@ -105,7 +105,7 @@ pub enum Query {
         after: u16,
         limit: u32,
     },
-    /// `Answer::List`: current objects, in byte order of their keys. `limit` counts keys and common prefixes together.
+    /// `QueryResponse::List`: current objects, in byte order of their keys. `limit` counts keys and common prefixes together.
     List {
         bucket: BucketId,
         prefix: String,
@@ -113,13 +113,13 @@ pub enum Query {
         from: ListFrom,
         limit: u32,
     },
-    /// `Answer::Upload`: the state of a multipart upload.
+    /// `QueryResponse::Upload`: the state of a multipart upload.
     Upload {
         bucket: BucketId,
         key: String,
         upload: UploadId,
     },
-    /// `Answer::Parts`: at most `limit` parts of an open upload, with numbers above `after`.
+    /// `QueryResponse::Parts`: at most `limit` parts of an open upload, with numbers above `after`.
     Parts {
         bucket: BucketId,
         key: String,
@@ -127,7 +127,7 @@ pub enum Query {
         after: u16,
         limit: u32,
     },
-    /// `Answer::Uploads`: open uploads, sorted by object key, then by time of initiation and upload id. Of the
+    /// `QueryResponse::Uploads`: open uploads, sorted by object key, then by time of initiation and upload id. Of the
     /// attributes, the records have only the initiator and the storage class.
     Uploads {
         bucket: BucketId,
@@ -139,44 +139,44 @@ pub enum Query {
         after_upload: Option<UploadId>,
         limit: u32,
     },
-    /// `Answer::Referenced`: for each of these chunks of this Raft group, whether a manifest refers to it.
+    /// `QueryResponse::Referenced`: for each of these chunks of this Raft group, whether a manifest refers to it.
     Referenced {
         hashes: Vec<[u8; 32]>,
     },
-    /// `Answer::References`: the distinct chunks that manifests reference, in hash order, starting after `after`.
+    /// `QueryResponse::References`: the distinct chunks that manifests reference, in hash order, starting after `after`.
     References {
         after: Option<[u8; 32]>,
         limit: u32,
     },
-    /// `Answer::Repairs`: the chunks that are queued for repair, oldest first.
+    /// `QueryResponse::Repairs`: the chunks that are queued for repair, oldest first.
     Repairs {
         limit: u32,
     },
-    /// `Answer::SealedBuckets`: deleted buckets that still have records to purge.
+    /// `QueryResponse::SealedBuckets`: deleted buckets that still have records to purge.
     SealedBuckets,
-    /// `Answer::Statistics`: the Raft group's counters.
+    /// `QueryResponse::Statistics`: the Raft group's counters.
     Statistics,
-    /// `Answer::Referrers`: the manifests that refer to any of these chunks of this group, each once.
+    /// `QueryResponse::Referrers`: the manifests that refer to any of these chunks of this group, each once.
     Referrers {
         hashes: Vec<[u8; 32]>,
         limit: u32,
     },
-    /// `Answer::Clock`: the Raft group's time and garbage collection grace period. Any group.
+    /// `QueryResponse::Clock`: the Raft group's time and garbage collection grace period. Any group.
     Clock,
-    /// `Answer::Collectable`: like `Referenced`, for a disk that is deciding which chunks to collect.
+    /// `QueryResponse::Collectable`: like `Referenced`, for a disk that is deciding which chunks to collect.
     Collectable {
         hashes: Vec<[u8; 32]>,
     },
-    /// `Answer::BucketSettings`: all settings of a bucket.
+    /// `QueryResponse::BucketSettings`: all settings of a bucket.
     BucketSettings {
         bucket: BucketId,
     },
-    /// `Answer::UserTable`: all users and their permissions, unless the user table's epoch still equals `known`.
-    /// `u64::MAX` never matches. `Answer::TooLarge` above [`MAX_TABLE_LEN`]. Root group.
+    /// `QueryResponse::UserTable`: all users and their permissions, unless the user table's epoch still equals `known`.
+    /// `u64::MAX` never matches. `QueryResponse::TooLarge` above [`MAX_USER_TABLE_LEN`]. Root group.
     UserTable {
         known: u64,
     },
-    /// `Answer::Versions`: versions and delete markers, in byte order of their keys and newest first within a key.
+    /// `QueryResponse::Versions`: versions and delete markers, in byte order of their keys and newest first within a key.
     Versions {
         bucket: BucketId,
         prefix: String,
@@ -186,22 +186,22 @@ pub enum Query {
         after: Option<VersionSelector>,
         limit: u32,
     },
-    /// `Answer::Buckets`: the buckets that have this setting, including deleted ones that are not yet purged.
+    /// `QueryResponse::Buckets`: the buckets that have this setting, including deleted ones that are not yet purged.
     BucketsWith {
-        setting: Setting,
+        setting: BucketSetting,
     },
-    /// `Answer::Usage`: the bytes and objects in a bucket that has a quota.
+    /// `QueryResponse::Usage`: the bytes and objects in a bucket that has a quota.
     Usage {
         bucket: BucketId,
     },
-    /// `Answer::EventQueues`: the event queue of each notification target, sorted by target name.
+    /// `QueryResponse::EventQueues`: the event queue of each notification target, sorted by target name.
     EventQueues,
-    /// `Answer::Events`: the oldest events queued for a notification target.
+    /// `QueryResponse::Events`: the oldest events queued for a notification target.
     Events {
         target: String,
         limit: u32,
     },
-    /// `Answer::Annotations`: a version's annotations, in byte order of their names.
+    /// `QueryResponse::Annotations`: a version's annotations, in byte order of their names.
     Annotations {
         bucket: BucketId,
         key: String,
@@ -213,39 +213,39 @@ pub enum Query {
         /// Also return the content or its location. Limits the result to one annotation.
         with_bytes: bool,
     },
-    /// `Answer::OfUser`: a user's quota share and open upload count in this metadata group.
+    /// `QueryResponse::OfUser`: a user's quota share and open upload count in this metadata group.
     OfUser {
         user: UserId,
     },
-    /// `Answer::Bookmark`: the progress of a bucket's lifecycle scan.
+    /// `QueryResponse::Bookmark`: the progress of a bucket's lifecycle scan.
     Bookmark {
         bucket: BucketId,
     },
-    /// `Answer::Feeds`: the events after these cursors, of at most `MAX_FEEDS` buckets. A cursor of `None` starts at
+    /// `QueryResponse::Feeds`: the events after these cursors, of at most `MAX_FEEDS` buckets. A cursor of `None` starts at
     /// the feed's end.
     Feeds {
-        cursors: Vec<(BucketId, Option<Cursor>)>,
+        cursors: Vec<(BucketId, Option<FeedCursor>)>,
         /// The maximum number of events across all feeds.
         limit: u32,
     },
-    /// `Answer::UserTable` without the table. While the epoch equals `known`, the leader delays the response by up to a
+    /// `QueryResponse::UserTable` without the table. While the epoch equals `known`, the leader delays the response by up to a
     /// second. Unlike other queries it is not linearizable: it only signals when to fetch the table. Root group.
     UserEpoch {
         known: u64,
     },
-    /// `Answer::Pressure`: the settings and state of disk space pressure (whether a disk is nearly full). Root group.
+    /// `QueryResponse::Pressure`: the settings and state of disk space pressure (whether a disk is nearly full). Root group.
     Pressure,
-    /// Looks up a version as `Object` does, and requests a lease for caching the result. Returns `Answer::LeasedObject`
-    /// if the leader grants one, else `Answer::Object`. The state machine never sees this query.
+    /// Looks up a version as `Object` does, and requests a lease for caching the result. Returns `QueryResponse::LeasedObject`
+    /// if the leader grants one, else `QueryResponse::Object`. The state machine never sees this query.
     LeasedObject(ObjectQuery),
-    /// `Answer::Level`: the cluster level that the group has committed. Any group. Send it only to a node that already
+    /// `QueryResponse::Level`: the cluster level that the group has committed. Any group. Send it only to a node that already
     /// requires a level above 1.
     Level,
-    /// `Answer::Referenced`: like `Referenced`, but ignores the manifests of deleted objects. Needs cluster level 2.
+    /// `QueryResponse::Referenced`: like `Referenced`, but ignores the manifests of deleted objects. Needs cluster level 2.
     Needed {
         hashes: Vec<[u8; 32]>,
     },
-    /// `Answer::DueGarbage`: the chunks whose references a `Command::CollectGarbage` with this `grace_ms` and `limit`
+    /// `QueryResponse::DueGarbage`: the chunks whose references a `Command::CollectGarbage` with this `grace_ms` and `limit`
     /// would remove at `now_ms`. Needs cluster level 3.
     DueGarbage {
         now_ms: UnixMillis,
@@ -265,7 +265,7 @@ pub enum Query {
     Garbage(GarbageQuery),
     /// The size of each kind of data in the group. Needs cluster level 6.
     SpaceUsage,
-    /// `Answer::Shareable`: the chunks that a copy of these bytes can share, if any. Needs cluster level 6.
+    /// `QueryResponse::Shareable`: the chunks that a copy of these bytes can share, if any. Needs cluster level 6.
     Shareable {
         manifest: ManifestId,
         range: std::ops::Range<u64>,
@@ -274,7 +274,7 @@ pub enum Query {
     UnfinishedRestore,
     /// The number of [pending writes](super::pending); needs cluster level 6.
     PendingWrites,
-    /// `Answer::Repairs`: the chunks of pending writes, with a `queued_ms` of 0. Needs cluster level 6.
+    /// `QueryResponse::Repairs`: the chunks of pending writes, with a `queued_ms` of 0. Needs cluster level 6.
     PendingChunks {
         limit: u32,
     },
@@ -290,7 +290,7 @@ pub struct ObjectQuery {
     pub bucket: BucketId,
     pub key: String,
     pub which: VersionSelector,
-    pub wanted: Wanted,
+    pub wanted: ByteSelection,
     pub limit: u32,
 }
 
@@ -303,7 +303,7 @@ impl From<ObjectQuery> for Query {
 impl Query {
     /// Whether the query reads only a few database keys.
     #[inline]
-    pub fn is_point(&self) -> bool {
+    pub fn is_point_lookup(&self) -> bool {
         matches!(
             self,
             Self::Map
@@ -328,7 +328,7 @@ impl Query {
 
 /// The result of a query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum QueryResponse {
     Map(Option<Box<ClusterMap>>),
     User(Option<Box<UserRecord>>),
     Users(Vec<UserRecord>),
@@ -343,7 +343,7 @@ pub enum Answer {
         /// The bucket's settings epoch (its count of settings changes); `None` if the bucket is unknown or deleted. The
         /// `settings` field of the other variants means the same.
         settings: Option<u64>,
-        object: Option<Box<ObjectAnswer>>,
+        object: Option<Box<LocatedObject>>,
         /// If there is no object: the delete marker that hides it, or that was requested.
         marker: Option<DeleteMarker>,
     },
@@ -399,8 +399,8 @@ pub enum Answer {
     BucketSettings {
         /// The settings epoch: the number of changes to the bucket's settings so far. It never decreases.
         settings: Option<u64>,
-        /// The settings that have a value, each once, in the order of [`Setting`].
-        values: Vec<(Setting, bytes::Bytes)>,
+        /// The settings that have a value, each once, in the order of [`BucketSetting`].
+        values: Vec<(BucketSetting, bytes::Bytes)>,
     },
     UserTable {
         /// Changes whenever the table does. Compare it only for equality.
@@ -416,12 +416,12 @@ pub enum Answer {
         more: bool,
     },
     Buckets(Vec<BucketId>),
-    Usage(Option<Usage>),
+    Usage(Option<BucketUsage>),
     EventQueues(Vec<(String, EventQueue)>),
     Events {
         queue: EventQueue,
         /// The oldest queued events. The first has the number `queue.first`.
-        events: Vec<Event>,
+        events: Vec<BucketEvent>,
     },
     Annotations {
         settings: Option<u64>,
@@ -429,40 +429,40 @@ pub enum Answer {
         record: Option<Box<VersionRecord>>,
         /// The delete marker that was found instead of a version, as in `Object`.
         marker: Option<DeleteMarker>,
-        entries: Vec<(String, ObjectAnswer)>,
+        entries: Vec<(String, LocatedObject)>,
         more: bool,
     },
     OfUser {
-        share: Option<Box<Share>>,
+        share: Option<Box<QuotaShare>>,
         open_uploads: u64,
     },
-    Bookmark(Option<Bookmark>),
+    Bookmark(Option<LifecycleBookmark>),
     /// For each cursor, the next cursor and the events in between; `None` if the feed or some of those events are gone.
-    Feeds(Vec<Option<(Cursor, Vec<Event>)>>),
-    Pressure(Pressure),
+    Feeds(Vec<Option<(FeedCursor, Vec<BucketEvent>)>>),
+    Pressure(SpacePressure),
     /// An `Object` result that stays valid for `lease`, measured from before the query was sent.
     LeasedObject {
         settings: u64,
-        object: Option<Box<ObjectAnswer>>,
+        object: Option<Box<LocatedObject>>,
         marker: Option<DeleteMarker>,
         lease: Duration,
     },
     /// The highest cluster level that the group has committed.
-    Level(Level),
+    Level(ClusterLevel),
     DueGarbage {
         /// May repeat a chunk, and may include chunks that keep a reference.
         hashes: Vec<[u8; 32]>,
         /// A command with this limit removes no reference to any other chunk. At most the query's limit.
         limit: u32,
     },
-    History(Box<HistoryAnswer>),
-    Replication(Box<ReplicationAnswer>),
+    History(Box<HistoryResponse>),
+    Replication(Box<ReplicationResponse>),
     Backup(Box<BackupStatus>),
-    Export(ExportAnswer),
-    BackupDestinations(Vec<Destination>),
+    Export(ExportResponse),
+    BackupDestinations(Vec<BackupDestinationRecord>),
     Garbage(Box<GarbageState>),
     SpaceUsage(Box<SpaceUsage>),
-    Shareable(Option<Box<super::record::Shareable>>),
+    Shareable(Option<Box<super::record::ShareableChunks>>),
     UnfinishedRestore(Option<super::backup::UnfinishedRestore>),
     PendingWrites(u64),
     AwaitedChunks(Option<Vec<[u8; 32]>>),
@@ -476,8 +476,8 @@ pub struct DeleteMarker {
     pub null: bool,
 }
 
-/// The maximum size of a [`UserTable`], in bytes. Additions stop well below it: see `record::MAX_SEALED_LEN`.
-pub const MAX_TABLE_LEN: usize = 63 << 20;
+/// The maximum size of a [`UserTable`], in bytes. Additions stop well below it: see `record::MAX_RESEALED_TABLE_LEN`.
+pub const MAX_USER_TABLE_LEN: usize = 63 << 20;
 
 /// All users, and everything that determines their permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -489,41 +489,41 @@ pub struct UserTable {
     /// Additional access keys (those not in a user's record), sorted by access key.
     pub keys: Vec<AccessKey>,
     /// The IAM groups, sorted by name.
-    pub groups: Vec<Group>,
+    pub groups: Vec<IamGroup>,
     /// The managed policies, sorted by name.
     pub policies: Vec<NamedPolicy>,
     /// The roles, sorted by name.
-    pub roles: Vec<Role>,
+    pub roles: Vec<IamRole>,
     /// The entities' paths, tags and policy versions, sorted by kind and name. Omits entities with default details.
-    pub details: Vec<NamedDetails>,
+    pub details: Vec<NamedEntityDetails>,
     /// The OpenID Connect providers, sorted by name.
     pub providers: Vec<OidcProvider>,
 }
 
 /// A version of an object and the location of the requested bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectAnswer {
+pub struct LocatedObject {
     pub record: VersionRecord,
-    pub bytes: WantedBytes,
+    pub bytes: LocatedBytes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WantedBytes {
+pub enum LocatedBytes {
     /// No bytes were requested.
     Nothing,
     /// The range starts at or after the end, is backwards, or there is no such part.
     Unsatisfiable,
     /// The whole inline body, of which `first..=last` was requested (`first > last` for an empty object). `part` is set
     /// if a part of a multipart object was requested.
-    Inline { bytes: bytes::Bytes, first: u64, last: u64, part: Option<PartOfObject> },
+    Inline { bytes: bytes::Bytes, first: u64, last: u64, part: Option<SelectedPart> },
     /// The chunks that overlap `first..=last`, in order, up to the limit. `Query::Chunks` returns the rest.
-    /// Empty, with `first > last`, for an empty part or object; empty for `Wanted::PartHead`.
-    Chunks { spans: Vec<ChunkSpan>, first: u64, last: u64, part: Option<PartOfObject> },
+    /// Empty, with `first > last`, for an empty part or object; empty for `ByteSelection::PartHead`.
+    Chunks { spans: Vec<ChunkSpan>, first: u64, last: u64, part: Option<SelectedPart> },
 }
 
 /// Describes the requested part of a multipart object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartOfObject {
+pub struct SelectedPart {
     pub number: u16,
     /// How many parts the object has.
     pub count: u16,

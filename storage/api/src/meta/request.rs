@@ -3,7 +3,7 @@
 
 use futures::future::Either;
 
-use super::{Answer, Command, Outcome, Query, Rejection};
+use super::{Command, CommandOutcome, Query, QueryResponse, Rejection};
 
 /// A group replied with a variant that does not belong to the request, or refused a query as invalid or too large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -11,7 +11,7 @@ use super::{Answer, Command, Outcome, Query, Rejection};
 pub struct UnexpectedResponse(pub &'static str);
 
 /// A request that is sent as a `Message`, and whose response arrives in a `Reply`.
-pub trait Request<Message, Reply> {
+pub trait TypedRequest<Message, Reply> {
     type Response;
 
     fn encode(self) -> Message;
@@ -21,28 +21,28 @@ pub trait Request<Message, Reply> {
     fn decode(reply: Reply) -> Result<Self::Response, UnexpectedResponse>;
 }
 
-/// A struct of `queries`, or a [`Query`], whose response is the whole [`Answer`].
-pub trait TypedQuery: Request<Query, Answer> {}
-impl<T: Request<Query, Answer>> TypedQuery for T {}
+/// A struct of `queries`, or a [`Query`], whose response is the whole [`QueryResponse`].
+pub trait TypedQuery: TypedRequest<Query, QueryResponse> {}
+impl<T: TypedRequest<Query, QueryResponse>> TypedQuery for T {}
 
-/// A struct of `commands`, or a [`Command`], whose response is the whole [`Outcome`].
-pub trait TypedCommand: Request<Command, Outcome> {
+/// A struct of `commands`, or a [`Command`], whose response is the whole [`CommandOutcome`].
+pub trait TypedCommand: TypedRequest<Command, CommandOutcome> {
     /// Decodes the outcome, unless the command was rejected.
     ///
     /// # Errors
     /// The outcome belongs to another command.
     fn decode_applied(
-        result: Result<Outcome, Rejection>,
+        result: Result<CommandOutcome, Rejection>,
     ) -> Result<Result<Self::Response, Rejection>, UnexpectedResponse> {
         result.map_or_else(|rejection| Ok(Err(rejection)), |outcome| Self::decode(outcome).map(Ok))
     }
 }
-impl<T: Request<Command, Outcome>> TypedCommand for T {}
+impl<T: TypedRequest<Command, CommandOutcome>> TypedCommand for T {}
 
-/// Implements [`Request`] for a type, given how it is encoded and how each possible reply is decoded.
+/// Implements [`TypedRequest`] for a type, given how it is encoded and how each possible reply is decoded.
 macro_rules! request {
     ($message:ty, $reply:ty; $name:ty, $encode:expr, $unwrap:expr, $response:ty { $($pattern:pat => $value:expr),+ }) => {
-        impl $crate::meta::request::Request<$message, $reply> for $name {
+        impl $crate::meta::request::TypedRequest<$message, $reply> for $name {
             type Response = $response;
 
             #[inline]
@@ -62,7 +62,7 @@ macro_rules! request {
     };
 }
 
-/// Defines a struct with the fields of each listed variant of `$variants`, and implements [`Request`] for it. `$wrap`
+/// Defines a struct with the fields of each listed variant of `$variants`, and implements [`TypedRequest`] for it. `$wrap`
 /// turns the variant into the message, and `$unwrap` takes the reply out of its enclosing variant.
 macro_rules! requests {
     ($message:ty, $reply:ty, $variants:ident, $wrap:expr, $unwrap:expr;
@@ -79,24 +79,24 @@ macro_rules! requests {
 
 pub(super) use {request, requests};
 
-request!(Query, Answer; Query, |query| query, Some, Answer { answer => answer });
-request!(Command, Outcome; Command, |command| command, Some, Outcome { outcome => outcome });
+request!(Query, QueryResponse; Query, |query| query, Some, QueryResponse { answer => answer });
+request!(Command, CommandOutcome; Command, |command| command, Some, CommandOutcome { outcome => outcome });
 
-/// `None` is sent as [`Command::Nothing`], and gets the response `None`. `C` must not return `Outcome::Done`.
-impl<C: TypedCommand> Request<Command, Outcome> for Option<C> {
+/// `None` is sent as [`Command::Nothing`], and gets the response `None`. `C` must not return `CommandOutcome::Done`.
+impl<C: TypedCommand> TypedRequest<Command, CommandOutcome> for Option<C> {
     type Response = Option<C::Response>;
 
     fn encode(self) -> Command {
         self.map_or(Command::Nothing, C::encode)
     }
 
-    fn decode(reply: Outcome) -> Result<Self::Response, UnexpectedResponse> {
-        if matches!(reply, Outcome::Done) { Ok(None) } else { C::decode(reply).map(Some) }
+    fn decode(reply: CommandOutcome) -> Result<Self::Response, UnexpectedResponse> {
+        if matches!(reply, CommandOutcome::Done) { Ok(None) } else { C::decode(reply).map(Some) }
     }
 }
 
 /// One of two commands that have the same response.
-impl<A: TypedCommand, B: TypedCommand<Response = A::Response>> Request<Command, Outcome> for Either<A, B> {
+impl<A: TypedCommand, B: TypedCommand<Response = A::Response>> TypedRequest<Command, CommandOutcome> for Either<A, B> {
     type Response = A::Response;
 
     fn encode(self) -> Command {
@@ -106,7 +106,7 @@ impl<A: TypedCommand, B: TypedCommand<Response = A::Response>> Request<Command, 
         }
     }
 
-    fn decode(reply: Outcome) -> Result<Self::Response, UnexpectedResponse> {
+    fn decode(reply: CommandOutcome) -> Result<Self::Response, UnexpectedResponse> {
         A::decode(reply)
     }
 }

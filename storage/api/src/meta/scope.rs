@@ -6,7 +6,7 @@ use super::command::Command;
 
 /// A set of `Query::Object` results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Scope<'a> {
+pub enum CacheScope<'a> {
     /// The results for all keys of a bucket. Each includes whether the bucket exists, and its settings epoch.
     Bucket(BucketId),
     /// The results for all versions of an object key.
@@ -17,7 +17,7 @@ impl Command {
     /// Returns the results that the command may change, in buckets without `Setting::Listened`. `CollectGarbage`
     /// removes that setting from buckets that the command does not name, so results for such buckets must not be
     /// cached.
-    pub fn scopes(&self) -> Vec<Scope<'_>> {
+    pub fn affected_scopes(&self) -> Vec<CacheScope<'_>> {
         match self {
             Self::PutObjectV1 { bucket, key, .. }
             | Self::PutObject { bucket, key, .. }
@@ -26,28 +26,28 @@ impl Command {
             | Self::CompleteUpload { bucket, key, .. }
             | Self::AppendObject { bucket, key, .. }
             | Self::SetLabel { bucket, key, .. }
-            | Self::SetLock { bucket, key, .. } => vec![Scope::Key(*bucket, key)],
-            Self::SetAnnotation(command) => vec![Scope::Key(command.bucket, &command.key)],
-            Self::PutAnnotated(command) => vec![Scope::Key(command.bucket, &command.key)],
-            Self::CopyChunks(copy) => vec![Scope::Key(copy.put.bucket, &copy.put.key)],
+            | Self::SetLock { bucket, key, .. } => vec![CacheScope::Key(*bucket, key)],
+            Self::SetAnnotation(command) => vec![CacheScope::Key(command.bucket, &command.key)],
+            Self::PutAnnotated(command) => vec![CacheScope::Key(command.bucket, &command.key)],
+            Self::CopyChunks(copy) => vec![CacheScope::Key(copy.put.bucket, &copy.put.key)],
             Self::RenameObject { bucket, source_key, key, .. } => {
-                vec![Scope::Key(*bucket, source_key), Scope::Key(*bucket, key)]
+                vec![CacheScope::Key(*bucket, source_key), CacheScope::Key(*bucket, key)]
             }
             Self::DeleteObjects { bucket, targets } => {
-                targets.iter().map(|target| Scope::Key(*bucket, &target.key)).collect()
+                targets.iter().map(|target| CacheScope::Key(*bucket, &target.key)).collect()
             }
             Self::DeleteVersions { bucket, targets, .. } => {
-                targets.iter().map(|(target, _)| Scope::Key(*bucket, &target.key)).collect()
+                targets.iter().map(|(target, _)| CacheScope::Key(*bucket, &target.key)).collect()
             }
             Self::ExpireVersions { bucket, targets, .. } => {
-                targets.iter().map(|(target, ..)| Scope::Key(*bucket, &target.key)).collect()
+                targets.iter().map(|(target, ..)| CacheScope::Key(*bucket, &target.key)).collect()
             }
-            Self::CreateBucket { bucket } | Self::CreateBucketWith { bucket, .. } => vec![Scope::Bucket(bucket.id)],
-            Self::SealBucket { bucket } | Self::SetBucketSetting { bucket, .. } => vec![Scope::Bucket(*bucket)],
-            Self::Listen { buckets } => buckets.iter().copied().map(Scope::Bucket).collect(),
-            Self::Backup(command) => command.scopes(),
-            Self::History(command) => command.scopes(),
-            Self::Replication(command) => command.scopes(),
+            Self::CreateBucket { bucket } | Self::CreateBucketWith { bucket, .. } => vec![CacheScope::Bucket(bucket.id)],
+            Self::SealBucket { bucket } | Self::SetBucketSetting { bucket, .. } => vec![CacheScope::Bucket(*bucket)],
+            Self::Listen { buckets } => buckets.iter().copied().map(CacheScope::Bucket).collect(),
+            Self::Backup(command) => command.affected_scopes(),
+            Self::History(command) => command.affected_scopes(),
+            Self::Replication(command) => command.affected_scopes(),
             Self::Nothing
             | Self::Root(_)
             | Self::Iam { .. }

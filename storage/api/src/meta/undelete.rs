@@ -11,15 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::record::BucketRecord;
 
 /// The name of the snapshot that shows a deleted bucket before it was emptied.
-pub const SNAPSHOT: &str = "before-delete";
+pub const BEFORE_DELETE_SNAPSHOT: &str = "before-delete";
 
 /// Returns a bucket's incarnation, which is the high half of its settings epoch.
-pub fn incarnation(epoch: u64) -> u32 {
+pub fn bucket_incarnation(epoch: u64) -> u32 {
     (epoch >> 32) as u32
 }
 
 /// Returns the settings epoch with which an incarnation starts.
-pub fn first_epoch(incarnation: u32) -> u64 {
+pub fn first_settings_epoch(incarnation: u32) -> u64 {
     u64::from(incarnation) << 32
 }
 
@@ -29,7 +29,7 @@ pub struct DeletedBucket {
     pub incarnation: u32,
     pub deleted_ms: UnixMillis,
     pub expires_ms: UnixMillis,
-    /// The moment that [`SNAPSHOT`] shows; `None` if the bucket was not emptied within its window.
+    /// The moment that [`BEFORE_DELETE_SNAPSHOT`] shows; `None` if the bucket was not emptied within its window.
     pub emptied_ms: Option<UnixMillis>,
     /// The number of writes, including changes of tags, ACLs and annotations, since the first delete.
     pub later_writes: u64,
@@ -40,7 +40,7 @@ pub struct DeletedBucket {
 
 /// Replaces the ARN of the bucket `old` in a policy, whose Deny statements would otherwise cover nothing after a
 /// rename. The state machine calls this, so its results must never change.
-pub fn rename_in_policy(policy: &[u8], old: &str, new: &str) -> Bytes {
+pub fn rename_bucket_in_policy(policy: &[u8], old: &str, new: &str) -> Bytes {
     let mut text = String::from_utf8_lossy(policy).into_owned();
     for end in ['"', '/', '\\', '*'] {
         text = text.replace(&format!(":s3:::{old}{end}"), &format!(":s3:::{new}{end}"));

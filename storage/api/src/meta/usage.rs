@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 /// A size, or a lower bound of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Measured {
+pub struct MeasuredBytes {
     pub bytes: u64,
     /// Whether something was not counted.
     pub is_partial: bool,
 }
 
-impl Measured {
+impl MeasuredBytes {
     pub const UNKNOWN: Self = Self { bytes: 0, is_partial: true };
 
     pub fn exact(bytes: u64) -> Self {
@@ -20,7 +20,7 @@ impl Measured {
     }
 }
 
-impl Add for Measured {
+impl Add for MeasuredBytes {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -32,27 +32,27 @@ impl Add for Measured {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceUsage {
     /// Includes `old_versions`.
-    pub all_versions: Measured,
-    pub old_versions: Measured,
+    pub all_versions: MeasuredBytes,
+    pub old_versions: MeasuredBytes,
     /// The past versions in the snapshots and history windows of existing buckets.
-    pub history: Measured,
+    pub history: MeasuredBytes,
     /// The past versions of deleted buckets.
-    pub deleted_buckets: Measured,
+    pub deleted_buckets: MeasuredBytes,
     /// The parts of open multipart uploads.
-    pub uploads: Measured,
+    pub uploads: MeasuredBytes,
     /// The deleted objects and parts whose manifests await collection. Unlike the others, this counts a shared chunk
     /// once, and not at all while an object or upload needs it.
-    pub garbage: Measured,
+    pub garbage: MeasuredBytes,
 }
 
 impl SpaceUsage {
     pub const UNKNOWN: Self = Self {
-        all_versions: Measured::UNKNOWN,
-        old_versions: Measured::UNKNOWN,
-        history: Measured::UNKNOWN,
-        deleted_buckets: Measured::UNKNOWN,
-        uploads: Measured::UNKNOWN,
-        garbage: Measured::UNKNOWN,
+        all_versions: MeasuredBytes::UNKNOWN,
+        old_versions: MeasuredBytes::UNKNOWN,
+        history: MeasuredBytes::UNKNOWN,
+        deleted_buckets: MeasuredBytes::UNKNOWN,
+        uploads: MeasuredBytes::UNKNOWN,
+        garbage: MeasuredBytes::UNKNOWN,
     };
 }
 

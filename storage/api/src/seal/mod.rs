@@ -19,10 +19,10 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cairn_storage_base::text_file::BOM;
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 use zeroize::Zeroizing;
 
-use crate::cluster::Secret;
+use crate::cluster::ClusterSecret;
 
 mod id;
 mod key_file;
@@ -30,21 +30,21 @@ mod portable;
 mod secret_key;
 pub mod transport;
 
-pub use id::{key_id_of, key_id_of_secret_key};
+pub use id::{sealing_key_id, secret_sealing_key_id};
 pub use key_file::KeyFileError;
 pub use portable::PortableKey;
 pub use secret_key::is_sealed;
 
 /// The minimum length of a master key, in bytes.
-pub const MIN_KEY_LEN: usize = 16;
+pub const MIN_MASTER_KEY_LEN: usize = 16;
 
-const VERSION: u8 = 1;
-const ID_LEN: usize = 4;
-const HEAD_LEN: usize = 1 + ID_LEN + NONCE_LEN;
+const FORMAT_VERSION: u8 = 1;
+const KEY_ID_LEN: usize = 4;
+const HEADER_LEN: usize = 1 + KEY_ID_LEN + NONCE_LEN;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
-    #[error("a master key must have at least {MIN_KEY_LEN} characters")]
+    #[error("a master key must have at least {MIN_MASTER_KEY_LEN} characters")]
     KeyTooShort,
     #[error("there is no master key")]
     NoKey,
@@ -63,34 +63,34 @@ pub enum SealError {
 pub struct Keyring {
     /// All master keys. The first encrypts, unless `transition` selects another.
     keys: Arc<[Arc<MasterKey>]>,
-    transition: Option<Arc<Transition>>,
+    transition: Option<Arc<LegacyKeyTransition>>,
     /// A comment line that may be meant as a key; see [`Self::ambiguous_line`].
     ambiguous_line: Option<usize>,
     /// The keys derived from the cluster secret, if `keys` includes them.
     portable: Option<PortableKey>,
     /// The keys of a cluster whose backup is being restored. They only decrypt stored data.
-    restored: Arc<[Arc<MasterKey>]>,
+    restored_keys: Arc<[Arc<MasterKey>]>,
 }
 
 /// The text, such as a comment, that release 0.1.0 would misread as a key and encrypt with. It stays in use until the
 /// cluster reaches level 2.
-struct Transition {
-    old: Arc<MasterKey>,
-    level: OnceLock<Box<dyn Fn() -> Level + Send + Sync>>,
+struct LegacyKeyTransition {
+    legacy_key: Arc<MasterKey>,
+    level: OnceLock<Box<dyn Fn() -> ClusterLevel + Send + Sync>>,
 }
 
 /// Describes text, such as a comment, that release 0.1.0 misread as a master key.
-struct Misreading {
+struct KeyMisreading {
     description: String,
     is_guessable: bool,
     was_reported: AtomicBool,
 }
 
 struct MasterKey {
-    id: [u8; ID_LEN],
+    id: [u8; KEY_ID_LEN],
     cipher: LessSafeKey,
-    nonces: Zeroizing<[u8; 32]>,
-    misreading: Option<Misreading>,
+    nonce_key: Zeroizing<[u8; 32]>,
+    misreading: Option<KeyMisreading>,
 }
 
 impl MasterKey {
@@ -101,19 +101,19 @@ impl MasterKey {
         Ok(Self {
             id: [id[0], id[1], id[2], id[3]],
             cipher: LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*cipher).map_err(|_| SealError::Cipher)?),
-            nonces: derive("cairn 2026-12-17 master key, nonces"),
+            nonce_key: derive("cairn 2026-12-17 master key, nonces"),
             misreading: None,
         })
     }
 
-    fn misread(text: &[u8], description: String, is_guessable: bool) -> Result<Arc<Self>, SealError> {
-        let misreading = Misreading { description, is_guessable, was_reported: AtomicBool::new(false) };
+    fn from_misread_text(text: &[u8], description: String, is_guessable: bool) -> Result<Arc<Self>, SealError> {
+        let misreading = KeyMisreading { description, is_guessable, was_reported: AtomicBool::new(false) };
         Ok(Arc::new(Self { misreading: Some(misreading), ..Self::new(text)? }))
     }
 
-    fn nonce(&self, purpose: &str, plain: &[u8]) -> [u8; NONCE_LEN] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.nonces);
-        hasher.update(&(purpose.len() as u64).to_le_bytes()).update(purpose.as_bytes()).update(plain);
+    fn derive_nonce(&self, purpose: &str, plaintext: &[u8]) -> [u8; NONCE_LEN] {
+        let mut hasher = blake3::Hasher::new_keyed(&self.nonce_key);
+        hasher.update(&(purpose.len() as u64).to_le_bytes()).update(purpose.as_bytes()).update(plaintext);
         let mut nonce = [0; NONCE_LEN];
         hasher.finalize_xof().fill(&mut nonce);
         nonce
@@ -127,20 +127,20 @@ impl Keyring {
     /// [`SealError::NoKey`], [`SealError::KeyTooShort`].
     pub fn new<'a>(keys: impl IntoIterator<Item = &'a str>) -> Result<Self, SealError> {
         let key = |text: &str| match text.trim() {
-            text if text.len() < MIN_KEY_LEN => Err(SealError::KeyTooShort),
+            text if text.len() < MIN_MASTER_KEY_LEN => Err(SealError::KeyTooShort),
             text => MasterKey::new(text.as_bytes()).map(Arc::new),
         };
         let keys: Vec<_> = keys.into_iter().map(key).collect::<Result<_, _>>()?;
-        if keys.is_empty() { Err(SealError::NoKey) } else { Ok(Self::of_keys(keys, None)) }
+        if keys.is_empty() { Err(SealError::NoKey) } else { Ok(Self::from_keys(keys, None)) }
     }
 
     /// Creates a keyring from the content of a key file, an environment variable or a command's output. See also
-    /// [`Self::follow_level`].
+    /// [`Self::set_level_source`].
     ///
     /// # Errors
     /// The content is not text, or has no key or a short one.
     pub fn parse(content: &[u8]) -> Result<Self, KeyFileError> {
-        let parsed = key_file::parse(content)?;
+        let parsed = key_file::parse_key_file(content)?;
         let ambiguous_line = parsed.ambiguous_lines.first().copied();
         for line in parsed.ambiguous_lines {
             tracing::warn!(
@@ -154,22 +154,24 @@ impl Keyring {
         }
         let intended = parsed.keys.iter().map(|key| MasterKey::new(key.as_bytes()).map(Arc::new));
         let misread = parsed.misread.into_iter();
-        let misread = misread.map(|key| MasterKey::misread(key.text.as_bytes(), key.description, key.is_guessable));
+        let misread =
+            misread.map(|key| MasterKey::from_misread_text(key.text.as_bytes(), key.description, key.is_guessable));
         let keys: Vec<_> = intended.chain(misread).collect::<Result<_, _>>()?;
-        let old = parsed.sealed_at_level_1.and_then(|index| keys.get(parsed.keys.len() + index)).cloned();
-        Ok(Self { ambiguous_line, ..Self::of_keys(keys, old) })
+        let legacy_key = parsed.level_1_key_index.and_then(|index| keys.get(parsed.keys.len() + index)).cloned();
+        Ok(Self { ambiguous_line, ..Self::from_keys(keys, legacy_key) })
     }
 
-    fn of_keys(keys: Vec<Arc<MasterKey>>, old: Option<Arc<MasterKey>>) -> Self {
-        let transition = old.map(|old| Arc::new(Transition { old, level: OnceLock::new() }));
+    fn from_keys(keys: Vec<Arc<MasterKey>>, legacy_key: Option<Arc<MasterKey>>) -> Self {
+        let transition =
+            legacy_key.map(|legacy_key| Arc::new(LegacyKeyTransition { legacy_key, level: OnceLock::new() }));
         Self { keys: keys.into(), transition, ..Self::default() }
     }
 
     /// Gives this keyring and all its clones the source of the cluster level. Until then they assume level 1. Only the
-    /// first call has an effect; it logs [`Self::warning`].
-    pub fn follow_level(&self, level: impl Fn() -> Level + Send + Sync + 'static) {
+    /// first call has an effect; it logs [`Self::misread_key_warning`].
+    pub fn set_level_source(&self, level: impl Fn() -> ClusterLevel + Send + Sync + 'static) {
         if self.transition.as_ref().is_some_and(|transition| transition.level.set(Box::new(level)).is_ok())
-            && let Some(warning) = self.warning()
+            && let Some(warning) = self.misread_key_warning()
         {
             tracing::warn!("{warning}");
         }
@@ -177,8 +179,8 @@ impl Keyring {
 
     /// Returns a warning for the operator while secrets are being encrypted under text that release 0.1.0 misread as a
     /// key.
-    pub fn warning(&self) -> Option<String> {
-        let Misreading { description, is_guessable, .. } = self.sealing_key().ok()?.misreading.as_ref()?;
+    pub fn misread_key_warning(&self) -> Option<String> {
+        let KeyMisreading { description, is_guessable, .. } = self.sealing_key().ok()?.misreading.as_ref()?;
         let risk = if *is_guessable { " Anyone who knows that line can decrypt them." } else { "" };
         Some(format!(
             "Secrets are encrypted under {description}, to stay compatible with the previous release.{risk} Keep that \
@@ -194,24 +196,24 @@ impl Keyring {
 
     fn sealing_key(&self) -> Result<&Arc<MasterKey>, SealError> {
         if let Some(transition) = &self.transition
-            && transition.level.get().is_none_or(|level| level() < Level::V2)
+            && transition.level.get().is_none_or(|level| level() < ClusterLevel::V2)
         {
-            return Ok(&transition.old);
+            return Ok(&transition.legacy_key);
         }
         let first = self.keys.first().ok_or(SealError::NoKey)?;
         if first.misreading.is_some() { Err(SealError::NoIntendedKey) } else { Ok(first) }
     }
 
-    fn seals_under(&self, key: &Arc<MasterKey>) -> bool {
+    fn is_sealing_key(&self, key: &Arc<MasterKey>) -> bool {
         self.sealing_key().is_ok_and(|sealing| Arc::ptr_eq(sealing, key))
     }
 
     /// Finds the master key with this id, to decrypt stored data. Warns once about each misread key that data still
     /// depends on.
-    fn key_of_stored(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
-        let key = self.keys.iter().chain(self.restored.iter()).find(|key| key.id == id)?;
+    fn find_key_for_stored(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
+        let key = self.keys.iter().chain(self.restored_keys.iter()).find(|key| key.id == id)?;
         if let Some(misreading) = &key.misreading
-            && !self.seals_under(key)
+            && !self.is_sealing_key(key)
             && !misreading.was_reported.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
@@ -226,45 +228,45 @@ impl Keyring {
 
     /// Finds the master key with this id, to decrypt a client's token. A guessable key allows forgery, so it is
     /// accepted only while it is still the key that encrypts.
-    fn key_of_token(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
+    fn find_key_for_token(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
         let key = self.keys.iter().find(|key| key.id == id)?;
         let is_guessable = key.misreading.as_ref().is_some_and(|misreading| misreading.is_guessable);
-        (!is_guessable || self.seals_under(key)).then_some(key)
+        (!is_guessable || self.is_sealing_key(key)).then_some(key)
     }
 
     /// Creates a keyring from raw keys of 32 random bytes each.
     ///
     /// # Errors
     /// [`SealError::Cipher`].
-    pub fn of_secrets<'a>(secrets: impl IntoIterator<Item = &'a [u8]>) -> Result<Self, SealError> {
+    pub fn from_raw_keys<'a>(secrets: impl IntoIterator<Item = &'a [u8]>) -> Result<Self, SealError> {
         let keys = secrets.into_iter().map(|secret| MasterKey::new(secret).map(Arc::new));
-        Ok(Self::of_keys(keys.collect::<Result<_, _>>()?, None))
+        Ok(Self::from_keys(keys.collect::<Result<_, _>>()?, None))
     }
 
     /// Derives the default keyring from the cluster secret, which every node and gateway has.
     ///
     /// # Errors
     /// [`SealError::Cipher`].
-    pub fn of_cluster(secret: &Secret) -> Result<Self, SealError> {
+    pub fn from_cluster_secret(secret: &ClusterSecret) -> Result<Self, SealError> {
         let derive =
             |secret: &[u8]| Zeroizing::new(blake3::derive_key("cairn 2026-12-17 master key of a cluster", secret));
         let misread = |secret: &[u8]| {
-            MasterKey::misread(
+            MasterKey::from_misread_text(
                 &*derive(secret),
                 "the cluster secret with a byte order mark or comment".to_owned(),
                 false,
             )
         };
-        let corrected = secret.corrected();
+        let corrected = secret.without_editor_artifacts();
         let bare = corrected.as_ref().unwrap_or(secret).as_bytes();
-        let old = corrected.as_ref().map(|_| misread(secret.as_bytes())).transpose()?;
+        let legacy_key = corrected.as_ref().map(|_| misread(secret.as_bytes())).transpose()?;
         let mut keys = vec![Arc::new(MasterKey::new(&*derive(bare))?)];
-        keys.extend(old.clone());
+        keys.extend(legacy_key.clone());
         // The BOM may have been removed since data was sealed.
         let with_bom = Zeroizing::new([BOM.to_string().as_bytes(), bare].concat());
         keys.push(misread(&with_bom)?);
         let portable = PortableKey::new([bare, secret.as_bytes(), with_bom.as_slice()].map(derive).into());
-        Ok(Self { portable: Some(portable), ..Self::of_keys(keys, old) })
+        Ok(Self { portable: Some(portable), ..Self::from_keys(keys, legacy_key) })
     }
 
     /// Appends the keys derived from the cluster secret, so that data encrypted before master keys were set can still
@@ -272,79 +274,79 @@ impl Keyring {
     ///
     /// # Errors
     /// [`SealError::Cipher`].
-    pub fn with_that_of_cluster(&self, secret: &Secret) -> Result<Self, SealError> {
-        if secret.corrected().is_some() {
+    pub fn with_cluster_keys(&self, secret: &ClusterSecret) -> Result<Self, SealError> {
+        if secret.without_editor_artifacts().is_some() {
             tracing::warn!(
                 "the cluster secret includes a byte order mark, a comment line or stray blanks, so processes with the \
                  bare secret cannot connect; see \"Changing the cluster secret\" in docs/guide/encryption.md"
             );
         }
-        let of_cluster = Self::of_cluster(secret)?;
-        let transition = if self.keys.is_empty() { of_cluster.transition } else { self.transition.clone() };
-        let keys = self.keys.iter().chain(of_cluster.keys.iter()).cloned().collect();
-        Ok(Self { keys, transition, portable: of_cluster.portable, ..self.clone() })
+        let cluster_keyring = Self::from_cluster_secret(secret)?;
+        let transition = if self.keys.is_empty() { cluster_keyring.transition } else { self.transition.clone() };
+        let keys = self.keys.iter().chain(cluster_keyring.keys.iter()).cloned().collect();
+        Ok(Self { keys, transition, portable: cluster_keyring.portable, ..self.clone() })
     }
 
-    /// Encrypts `plain` for a purpose, a context string such as `secret key of ACCESS_KEY`. The purpose is not stored,
+    /// Encrypts `plaintext` for a purpose, a context string such as `secret key of ACCESS_KEY`. The purpose is not stored,
     /// and must be given again to decrypt.
     ///
     /// # Errors
     /// [`SealError::Cipher`].
-    pub fn seal(&self, purpose: &str, plain: &[u8]) -> Result<Vec<u8>, SealError> {
+    pub fn seal(&self, purpose: &str, plaintext: &[u8]) -> Result<Vec<u8>, SealError> {
         let key = self.sealing_key()?;
-        let nonce = key.nonce(purpose, plain);
-        let mut body = plain.to_vec();
+        let nonce = key.derive_nonce(purpose, plaintext);
+        let mut body = plaintext.to_vec();
         let aad = Aad::from(purpose.as_bytes());
         key.cipher
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut body)
             .map_err(|_| SealError::Cipher)?;
-        Ok([&[VERSION][..], &key.id, &nonce, &body].concat())
+        Ok([&[FORMAT_VERSION][..], &key.id, &nonce, &body].concat())
     }
 
     /// Decrypts the output of [`Self::seal`], given the same purpose.
     ///
     /// # Errors
     /// [`SealError::OtherKey`], [`SealError::Damaged`].
-    pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
-        Self::open_with(|id| self.key_of_stored(id), purpose, sealed)
+    pub fn unseal(&self, purpose: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        Self::unseal_with(|id| self.find_key_for_stored(id), purpose, sealed)
     }
 
-    fn open_with<'a>(
-        find: impl FnOnce(&[u8]) -> Option<&'a Arc<MasterKey>>,
+    fn unseal_with<'a>(
+        find_key: impl FnOnce(&[u8]) -> Option<&'a Arc<MasterKey>>,
         purpose: &str,
         sealed: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, SealError> {
-        let (head, body) = sealed.split_at_checked(HEAD_LEN).ok_or(SealError::Damaged)?;
+        let (head, body) = sealed.split_at_checked(HEADER_LEN).ok_or(SealError::Damaged)?;
         let (version, head) = head.split_at(1);
-        let (id, nonce) = head.split_at(ID_LEN);
-        if version != [VERSION] {
+        let (id, nonce) = head.split_at(KEY_ID_LEN);
+        if version != [FORMAT_VERSION] {
             return Err(SealError::Damaged);
         }
-        let key = find(id).ok_or(SealError::OtherKey)?;
+        let key = find_key(id).ok_or(SealError::OtherKey)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError::Damaged)?;
         let mut body = Zeroizing::new(body.to_vec());
-        let plain = key.cipher.open_in_place(nonce, Aad::from(purpose.as_bytes()), &mut body);
-        let len = plain.map_err(|_| SealError::Damaged)?.len();
+        let plaintext = key.cipher.open_in_place(nonce, Aad::from(purpose.as_bytes()), &mut body);
+        let len = plaintext.map_err(|_| SealError::Damaged)?.len();
         body.truncate(len);
         Ok(body)
     }
 
-    /// Encrypts `plain` as [`Self::seal`] does, and returns it as URL-safe base64: letters, digits, `-` and `_`.
+    /// Encrypts `plaintext` as [`Self::seal`] does, and returns it as URL-safe base64: letters, digits, `-` and `_`.
     ///
     /// # Errors
     /// As [`Self::seal`].
-    pub fn seal_text(&self, purpose: &str, plain: &[u8]) -> Result<String, SealError> {
-        Ok(URL_SAFE_NO_PAD.encode(self.seal(purpose, plain)?))
+    pub fn seal_to_base64(&self, purpose: &str, plaintext: &[u8]) -> Result<String, SealError> {
+        Ok(URL_SAFE_NO_PAD.encode(self.seal(purpose, plaintext)?))
     }
 
-    /// Decrypts a token that a client presents. Unlike [`Self::open`], it accepts a guessable master key only while
+    /// Decrypts a token that a client presents. Unlike [`Self::unseal`], it accepts a guessable master key only while
     /// that is still the key that encrypts.
     ///
     /// # Errors
-    /// As [`Self::open`].
-    pub fn open_text(&self, purpose: &str, sealed: &str) -> Result<Zeroizing<Vec<u8>>, SealError> {
-        Self::open_with(
-            |id| self.key_of_token(id),
+    /// As [`Self::unseal`].
+    pub fn unseal_token(&self, purpose: &str, sealed: &str) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        Self::unseal_with(
+            |id| self.find_key_for_token(id),
             purpose,
             &URL_SAFE_NO_PAD.decode(sealed).map_err(|_| SealError::Damaged)?,
         )
@@ -368,12 +370,12 @@ mod tests {
     #[test]
     fn sealing_is_deterministic_and_bound_to_its_purpose() {
         let keys = Keyring::new([OLD]).unwrap();
-        for plain in [&b""[..], b"secret", &[7; 4096]] {
-            let sealed = keys.seal("key of anna", plain).unwrap();
-            assert_eq!(sealed, keys.seal("key of anna", plain).unwrap());
-            assert_eq!(*keys.open("key of anna", &sealed).unwrap(), plain);
-            assert_eq!(keys.open("key of bert", &sealed).unwrap_err(), SealError::Damaged);
-            assert!(plain.is_empty() || !sealed.windows(plain.len()).any(|part| part == plain));
+        for plaintext in [&b""[..], b"secret", &[7; 4096]] {
+            let sealed = keys.seal("key of anna", plaintext).unwrap();
+            assert_eq!(sealed, keys.seal("key of anna", plaintext).unwrap());
+            assert_eq!(*keys.unseal("key of anna", &sealed).unwrap(), plaintext);
+            assert_eq!(keys.unseal("key of bert", &sealed).unwrap_err(), SealError::Damaged);
+            assert!(plaintext.is_empty() || !sealed.windows(plaintext.len()).any(|part| part == plaintext));
         }
         assert_ne!(
             keys.seal("a", b"x").unwrap()[5..17],
@@ -383,26 +385,26 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_byte_or_a_cut_is_noticed_wherever_it_is() {
+    fn a_corrupt_byte_or_truncation_is_detected_at_any_offset() {
         let keys = Keyring::new([OLD]).unwrap();
         let sealed = keys.seal("", b"secret").unwrap();
         for at in 0..sealed.len() {
             let mut damaged = sealed.clone();
             damaged[at] ^= 1;
-            assert!(keys.open("", &damaged).is_err(), "byte {at}");
-            assert!(keys.open("", &sealed[..at]).is_err(), "cut at {at}");
+            assert!(keys.unseal("", &damaged).is_err(), "byte {at}");
+            assert!(keys.unseal("", &sealed[..at]).is_err(), "cut at {at}");
         }
     }
 
     #[test]
-    fn a_new_key_seals_and_the_old_one_opens_as_long_as_it_is_there() {
-        let (old, both, new) =
+    fn a_new_key_seals_and_the_old_one_unseals_while_it_is_in_the_keyring() {
+        let (old_ring, both, new) =
             (Keyring::new([OLD]).unwrap(), Keyring::new([NEW, OLD]).unwrap(), Keyring::new([NEW]).unwrap());
-        let sealed = old.seal_text("", b"secret").unwrap();
-        assert_eq!(*both.open_text("", &sealed).unwrap(), b"secret");
-        assert_eq!(new.open_text("", &sealed).unwrap_err(), SealError::OtherKey);
-        let resealed = both.seal_text("", b"secret").unwrap();
-        assert_eq!(*new.open_text("", &resealed).unwrap(), b"secret");
+        let sealed = old_ring.seal_to_base64("", b"secret").unwrap();
+        assert_eq!(*both.unseal_token("", &sealed).unwrap(), b"secret");
+        assert_eq!(new.unseal_token("", &sealed).unwrap_err(), SealError::OtherKey);
+        let resealed = both.seal_to_base64("", b"secret").unwrap();
+        assert_eq!(*new.unseal_token("", &resealed).unwrap(), b"secret");
     }
 
     #[test]

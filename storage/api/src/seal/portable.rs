@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use super::{Keyring, MasterKey, SealError};
 
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 const KEY_LEN: usize = 32;
 /// The most keys in an encoded [`PortableKey`].
 const MAX_KEYS: usize = 8;
@@ -26,7 +26,7 @@ impl PortableKey {
     /// Encodes the key as a version byte and 32 bytes per derived key. The result is not encrypted.
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(1 + KEY_LEN * self.0.len()));
-        bytes.push(VERSION);
+        bytes.push(FORMAT_VERSION);
         for key in &self.0 {
             bytes.extend_from_slice(key.as_slice());
         }
@@ -35,7 +35,7 @@ impl PortableKey {
 
     /// The inverse of [`Self::to_bytes`]; `None` for an unknown version or a wrong length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (keys, rest) = bytes.strip_prefix(&[VERSION])?.as_chunks::<KEY_LEN>();
+        let (keys, rest) = bytes.strip_prefix(&[FORMAT_VERSION])?.as_chunks::<KEY_LEN>();
         let is_valid = rest.is_empty() && (1..=MAX_KEYS).contains(&keys.len());
         is_valid.then(|| Self(keys.iter().map(|key| Zeroizing::new(*key)).collect()))
     }
@@ -59,30 +59,31 @@ impl Keyring {
     /// [`SealError::Cipher`].
     pub fn with_portable_key(&self, portable: &PortableKey) -> Result<Self, SealError> {
         let added = portable.0.iter().map(|key| MasterKey::new(key.as_slice()).map(Arc::new));
-        let restored = self.restored.iter().cloned().map(Ok).chain(added).collect::<Result<_, SealError>>()?;
-        Ok(Self { restored, ..self.clone() })
+        let restored = self.restored_keys.iter().cloned().map(Ok).chain(added).collect::<Result<_, SealError>>()?;
+        Ok(Self { restored_keys: restored, ..self.clone() })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::Secret;
+    use crate::cluster::ClusterSecret;
 
     #[test]
     fn a_portable_key_opens_the_old_clusters_secrets_and_never_seals() {
-        let (old_secret, new_secret) = (Secret::random(), Secret::random());
-        let old = Keyring::default().with_that_of_cluster(&old_secret).unwrap();
+        let (old_secret, new_secret) = (ClusterSecret::random(), ClusterSecret::random());
+        let old = Keyring::default().with_cluster_keys(&old_secret).unwrap();
         let sealed = old.seal("purpose", b"secret").unwrap();
-        let token = old.seal_text("purpose", b"token").unwrap();
+        let token = old.seal_to_base64("purpose", b"token").unwrap();
         let portable = PortableKey::from_bytes(&old.portable_key().unwrap().to_bytes()).unwrap();
 
         let alone = Keyring::default().with_portable_key(&portable).unwrap();
         assert_eq!(alone.seal("purpose", b"secret").unwrap_err(), SealError::NoKey);
-        let (both, new) = (alone.with_that_of_cluster(&new_secret).unwrap(), Keyring::of_cluster(&new_secret).unwrap());
-        assert_eq!(*both.open("purpose", &sealed).unwrap(), b"secret");
-        assert_eq!(new.open("purpose", &sealed).unwrap_err(), SealError::OtherKey);
-        assert_eq!(both.open_text("purpose", &token).unwrap_err(), SealError::OtherKey);
+        let (both, new) =
+            (alone.with_cluster_keys(&new_secret).unwrap(), Keyring::from_cluster_secret(&new_secret).unwrap());
+        assert_eq!(*both.unseal("purpose", &sealed).unwrap(), b"secret");
+        assert_eq!(new.unseal("purpose", &sealed).unwrap_err(), SealError::OtherKey);
+        assert_eq!(both.unseal_token("purpose", &token).unwrap_err(), SealError::OtherKey);
         assert_eq!(both.seal("purpose", b"secret"), new.seal("purpose", b"secret"));
         assert_eq!(both.portable_key().unwrap().to_bytes(), new.portable_key().unwrap().to_bytes());
     }
@@ -91,9 +92,9 @@ mod tests {
     fn a_portable_key_does_not_include_the_operators_master_key() {
         let operator = Keyring::new(["a master key of the operator"]).unwrap();
         assert!(operator.portable_key().is_none());
-        let keyring = operator.with_that_of_cluster(&Secret::random()).unwrap();
+        let keyring = operator.with_cluster_keys(&ClusterSecret::random()).unwrap();
         let restored = Keyring::default().with_portable_key(&keyring.portable_key().unwrap()).unwrap();
-        assert_eq!(restored.open("", &keyring.seal("", b"secret").unwrap()).unwrap_err(), SealError::OtherKey);
+        assert_eq!(restored.unseal("", &keyring.seal("", b"secret").unwrap()).unwrap_err(), SealError::OtherKey);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// A chunk that a disk has. Times are by the disk's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listed {
+pub struct ListedChunk {
     pub id: ChunkId,
     /// The chunk's length, in bytes.
     pub len: u32,
@@ -17,23 +17,24 @@ pub struct Listed {
 
 /// The metadata of a chunk's copy on a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stat {
+pub struct ChunkCopyStat {
     /// The chunk's length, in bytes.
     pub len: u32,
     /// When the copy was written, by the disk's clock.
     pub stored_ms: UnixMillis,
 }
 
-impl Stat {
+impl ChunkCopyStat {
     /// How long before a chunk was queued for repair a copy may have been written and still count as part of the same
     /// write, acknowledged too late. In milliseconds.
-    const LATE_COPY_MS: u64 = 60_000;
+    const LATE_COPY_WINDOW_MS: u64 = 60_000;
 
     /// Whether the copy on `disk` is trusted without verification, for a chunk queued for repair at `queued_ms` with
-    /// good copies on `known`. For a chunk queued because of damage, `known` is empty and no copy is trusted, since
+    /// good copies on `known_disks`. For a chunk queued because of damage, `known_disks` is empty and no copy is trusted, since
     /// disks also list unreadable copies.
-    pub fn is_trusted(self, disk: DiskId, known: &[DiskId], queued_ms: UnixMillis) -> bool {
-        !known.is_empty() && (known.contains(&disk) || self.stored_ms.saturating_add(Self::LATE_COPY_MS) >= queued_ms)
+    pub fn is_trusted(self, disk: DiskId, known_disks: &[DiskId], queued_ms: UnixMillis) -> bool {
+        !known_disks.is_empty()
+            && (known_disks.contains(&disk) || self.stored_ms.saturating_add(Self::LATE_COPY_WINDOW_MS) >= queued_ms)
     }
 }
 
@@ -54,8 +55,8 @@ pub struct ScrubStatus {
 
 /// The progress of a disk's garbage collection scan, which marks and deletes unreferenced chunks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WalkStatus {
-    pub requested: Requested,
+pub struct ScanStatus {
+    pub requested: ScanRequestState,
     /// When the last complete scan ended.
     pub finished_ms: Option<UnixMillis>,
     /// Chunks checked in the current scan, or else in the last one.
@@ -71,7 +72,7 @@ pub struct WalkStatus {
 /// The state of the last scan request since the disk was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Requested {
+pub enum ScanRequestState {
     #[default]
     Never,
     Waiting,

@@ -6,7 +6,10 @@ mod damage;
 mod disk;
 mod ranges;
 
-pub use cluster::{DiskNews, EndedNews, LevelReport, MAX_WHY_LEN, NodeNews, Overview, RefusedNode};
+pub use cluster::{
+    ClusterOverview, DiskHeartbeatState, LevelReport, MAX_REASON_LEN, NodeHeartbeatState, RefusedNode,
+    StoppedReplicaReport,
+};
 pub use damage::{DamagedCopy, DiskCondition, MetadataCheck, MetadataDamage};
-pub use disk::{Listed, Requested, ScrubStatus, Stat, WalkStatus};
-pub use ranges::{PieceInfo, RangeReport, Release, RowVersion};
+pub use disk::{ChunkCopyStat, ListedChunk, ScanRequestState, ScanStatus, ScrubStatus};
+pub use ranges::{PieceRelease, PieceStat, RangeReport, RowVersion};

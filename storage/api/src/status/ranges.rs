@@ -1,11 +1,11 @@
 //! The messages with which disks move pieces between each other under placement by ranges. They need cluster level 3.
 
-use cairn_storage_base::types::{ChunkId, Epoch, Form, Scheme, UnixMillis};
+use cairn_storage_base::types::{ChunkId, Epoch, ErasureScheme, StorageForm, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 /// A copy or shard on a disk, which is not known to be damaged. Times are by the disk's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PieceInfo {
+pub struct PieceStat {
     pub id: ChunkId,
     /// The piece's length, in bytes.
     pub len: u32,
@@ -18,18 +18,18 @@ pub struct PieceInfo {
 
 /// A request to delete a piece that other pieces have made unnecessary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Release {
+pub struct PieceRelease {
     pub id: ChunkId,
     /// The chunk's assignment epoch, under which the other pieces were confirmed.
     pub epoch: Epoch,
-    /// The piece's [`PieceInfo::touched_ms`], read before the other pieces were confirmed.
+    /// The piece's [`PieceStat::touched_ms`], read before the other pieces were confirmed.
     pub touched_ms: UnixMillis,
 }
 
 /// One version of a row of a placement table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RowVersion {
-    pub form: Form,
+    pub form: StorageForm,
     /// The number of rows in the table.
     pub rows: u32,
     pub number: u32,
@@ -48,7 +48,7 @@ pub struct RangeReport {
     pub released: Vec<RowVersion>,
     /// The retiring schemes of which the disk accepts no shard and has no needed one left, each with the
     /// `DataLayout::epoch` under which it checked that.
-    pub retired: Vec<(Scheme, Epoch)>,
+    pub retired: Vec<(ErasureScheme, Epoch)>,
     /// Whether the disk has a new chunk store or index, and may still lack pieces of slots that are not filling.
     pub is_refilling: bool,
 }

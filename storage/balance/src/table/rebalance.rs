@@ -4,123 +4,140 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use super::Planner;
-use crate::loads::Load;
+use super::TablePlanner;
+use crate::loads::DiskLoad;
 
 /// One move in a chain: a slot, and the disk that gives it up.
 #[derive(Clone, Copy)]
-struct Link {
-    number: usize,
+struct ChainMove {
+    row_number: usize,
     position: usize,
-    from: usize,
+    donor: usize,
 }
 
-impl Planner<'_> {
+impl TablePlanner<'_> {
     /// Moves slots toward the disks' shares. All rows must be well spread, and they stay so.
     pub(super) fn rebalance(&mut self) {
         if self.loads.is_balanced() {
             return;
         }
-        self.return_to_leavers();
+        self.return_slots_to_leavers();
         // Prefer moves that correct both disks, and among them those that even out the duties too.
         for (corrects_both, evens_duties) in [(true, true), (true, false), (false, true), (false, false)] {
-            for number in self.shuffled() {
+            for row_number in self.shuffled_row_numbers() {
                 if self.loads.is_balanced() {
                     return;
                 }
-                if let Some((position, disk)) = self.direct_move(number, corrects_both, evens_duties) {
-                    self.assign(number, position, disk);
+                if let Some((position, disk)) = self.find_direct_move(row_number, corrects_both, evens_duties) {
+                    self.assign_slot(row_number, position, disk);
                 }
             }
         }
         // Chains move more, so they wait until no busy row can offer a direct move later.
-        if self.leavers == 0 && !self.rows.iter().flat_map(|row| &row.slots).any(|slot| slot.filling) {
+        if self.reachable_leavers == 0 && !self.rows.iter().flat_map(|row| &row.slots).any(|slot| slot.filling) {
             let mut slots = vec![Vec::new(); self.topology.disks.len()];
-            for (number, members) in self.members.iter().enumerate() {
-                members.iter().flatten().zip(0..).for_each(|(disk, position)| slots[*disk].push((number, position)));
+            for (row_number, members) in self.slot_disks.iter().enumerate() {
+                members
+                    .iter()
+                    .flatten()
+                    .zip(0..)
+                    .for_each(|(disk, position)| slots[*disk].push((row_number, position)));
             }
-            while self.move_chain(&slots, Load::has_too_many, Load::is_below_share)
-                || self.move_chain(&slots, Load::is_above_share, Load::has_too_few)
+            while self.try_move_chain(&slots, DiskLoad::is_overloaded, DiskLoad::is_below_share)
+                || self.try_move_chain(&slots, DiskLoad::is_above_share, DiskLoad::is_underloaded)
             {}
         }
     }
 
     /// Gives slots back to disks that still have their pieces, such as a disk that was out.
-    fn return_to_leavers(&mut self) {
-        for number in self.shuffled() {
-            if self.rows[number].leaving.is_empty() {
+    fn return_slots_to_leavers(&mut self) {
+        for row_number in self.shuffled_row_numbers() {
+            if self.rows[row_number].leaving.is_empty() {
                 continue;
             }
-            let found = self.donors(number).into_iter().find_map(|(position, from)| {
-                let draft = self.may_move(number, position).then(|| self.draft(number, Some(position)))?;
-                let helps = |to: &Load| to.has_too_few() || to.is_below_share() && self.loads.of(from).has_too_many();
-                let mut holders = self.former_holders(number, position);
-                Some((position, holders.find(|to| helps(self.loads.of(*to)) && self.spread.admits(&draft, *to))?))
+            let best_move = self.donors_in_row(row_number).into_iter().find_map(|(position, donor)| {
+                let draft =
+                    self.may_move_slot(row_number, position).then(|| self.draft_row(row_number, Some(position)))?;
+                let improves_balance = |receiver: &DiskLoad| {
+                    receiver.is_underloaded()
+                        || receiver.is_below_share() && self.loads.disk_load(donor).is_overloaded()
+                };
+                let mut holders = self.former_holders(row_number, position);
+                Some((
+                    position,
+                    holders.find(|receiver| {
+                        improves_balance(self.loads.disk_load(*receiver)) && self.spread.can_add(&draft, *receiver)
+                    })?,
+                ))
             });
-            if let Some((position, disk)) = found {
-                self.assign(number, position, disk);
+            if let Some((position, disk)) = best_move {
+                self.assign_slot(row_number, position, disk);
             }
         }
     }
 
     /// Returns the positions and disks of a row that are above their share, the fullest first.
-    fn donors(&self, number: usize) -> Vec<(usize, usize)> {
-        let slots = self.members[number].iter().enumerate().filter_map(|(position, disk)| Some((position, (*disk)?)));
-        let mut donors: Vec<_> = slots.filter(|(_, disk)| self.loads.of(*disk).is_above_share()).collect();
-        donors.sort_by_key(|(_, disk)| Reverse(self.loads.rank(*disk)));
+    fn donors_in_row(&self, row_number: usize) -> Vec<(usize, usize)> {
+        let slots =
+            self.slot_disks[row_number].iter().enumerate().filter_map(|(position, disk)| Some((position, (*disk)?)));
+        let mut donors: Vec<_> = slots.filter(|(_, disk)| self.loads.disk_load(*disk).is_above_share()).collect();
+        donors.sort_by_key(|(_, disk)| Reverse(self.loads.fullness_rank(*disk)));
         donors
     }
 
-    fn is_idle(&self, number: usize) -> bool {
-        self.rows[number].slots.iter().all(|slot| !slot.filling) && self.may_add_leaver(number)
+    fn is_row_idle(&self, row_number: usize) -> bool {
+        self.rows[row_number].slots.iter().all(|slot| !slot.filling) && self.may_add_leaver(row_number)
     }
 
-    fn direct_move(&self, number: usize, corrects_both: bool, evens_duties: bool) -> Option<(usize, usize)> {
-        if !self.is_idle(number) {
+    fn find_direct_move(&self, row_number: usize, corrects_both: bool, evens_duties: bool) -> Option<(usize, usize)> {
+        if !self.is_row_idle(row_number) {
             return None;
         }
-        self.donors(number).into_iter().find_map(|(position, from)| {
-            let has_too_many = self.loads.of(from).has_too_many();
-            if corrects_both && !has_too_many || evens_duties && self.loads.duty_surplus(from, position) < 0 {
+        self.donors_in_row(row_number).into_iter().find_map(|(position, donor)| {
+            let is_overloaded = self.loads.disk_load(donor).is_overloaded();
+            if corrects_both && !is_overloaded || evens_duties && self.loads.duty_surplus(donor, position) < 0 {
                 return None;
             }
-            let draft = self.draft(number, Some(position));
-            let mut receivers = self.loads.receivers(corrects_both || !has_too_many);
-            let to = receivers
-                .find(|to| self.spread.admits(&draft, *to) && !self.is_leaving_other_slot(number, position, *to))?;
-            (!evens_duties || self.loads.duty_surplus(to, position) <= 0).then_some((position, to))
+            let draft = self.draft_row(row_number, Some(position));
+            let mut receivers = self.loads.receivers(corrects_both || !is_overloaded);
+            let receiver = receivers.find(|receiver| {
+                self.spread.can_add(&draft, *receiver) && !self.is_leaving_other_slot(row_number, position, *receiver)
+            })?;
+            (!evens_duties || self.loads.duty_surplus(receiver, position) <= 0).then_some((position, receiver))
         })
     }
 
-    /// Makes the shortest chain of moves, each in another row, from a disk that `gives` to one that `takes`. The disks
+    /// Makes the shortest chain of moves, each in another row, from a disk that `is_donor` to one that `is_receiver`. The disks
     /// between them keep their number of slots. Returns whether there is such a chain.
-    fn move_chain(
+    fn try_move_chain(
         &mut self,
         slots: &[Vec<(usize, usize)>],
-        gives: fn(&Load) -> bool,
-        takes: fn(&Load) -> bool,
+        is_donor: fn(&DiskLoad) -> bool,
+        is_receiver: fn(&DiskLoad) -> bool,
     ) -> bool {
         let (queue, mut unreached): (Vec<usize>, Vec<usize>) =
-            (0..slots.len()).partition(|disk| gives(self.loads.of(*disk)));
-        if !unreached.iter().any(|disk| takes(self.loads.of(*disk))) {
+            (0..slots.len()).partition(|disk| is_donor(self.loads.disk_load(*disk)));
+        if !unreached.iter().any(|disk| is_receiver(self.loads.disk_load(*disk))) {
             return false;
         }
         let mut queue = VecDeque::from(queue);
-        let mut links: Vec<Option<Link>> = vec![None; slots.len()];
-        while let Some(from) = queue.pop_front() {
-            for (number, position) in slots[from].iter().copied() {
-                let mut chain = std::iter::successors(links[from], |link| links[link.from]);
-                if !self.is_idle(number) || chain.any(|link| link.number == number) {
+        let mut links: Vec<Option<ChainMove>> = vec![None; slots.len()];
+        while let Some(donor) = queue.pop_front() {
+            for (row_number, position) in slots[donor].iter().copied() {
+                let mut chain = std::iter::successors(links[donor], |link| links[link.donor]);
+                if !self.is_row_idle(row_number) || chain.any(|link| link.row_number == row_number) {
                     continue;
                 }
-                let draft = self.draft(number, Some(position));
+                let draft = self.draft_row(row_number, Some(position));
                 let reached: Vec<usize>;
-                (reached, unreached) = unreached.into_iter().partition(|disk| self.spread.admits(&draft, *disk));
-                reached.iter().for_each(|disk| links[*disk] = Some(Link { number, position, from }));
-                if let Some(mut to) = reached.iter().copied().find(|disk| takes(self.loads.of(*disk))) {
-                    while let Some(link) = links[to] {
-                        self.assign(link.number, link.position, to);
-                        to = link.from;
+                (reached, unreached) = unreached.into_iter().partition(|disk| self.spread.can_add(&draft, *disk));
+                reached.iter().for_each(|disk| links[*disk] = Some(ChainMove { row_number, position, donor }));
+                if let Some(mut receiver) =
+                    reached.iter().copied().find(|disk| is_receiver(self.loads.disk_load(*disk)))
+                {
+                    while let Some(link) = links[receiver] {
+                        self.assign_slot(link.row_number, link.position, receiver);
+                        receiver = link.donor;
                     }
                     return true;
                 }

@@ -9,21 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_storage_api::status::{RangeReport, RowVersion};
 use cairn_storage_base::types::{
-    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, Form, GroupId, NodeEntry, NodeId, Row, Table,
+    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupId, NodeEntry, NodeId, PlacementRow, PlacementTable,
+    StorageForm,
 };
 
-use crate::share::{WHOLE, shares};
-use crate::spread::Spread;
+use crate::share::{WHOLE_SHARE, feasible_disk_shares};
+use crate::spread::SpreadRule;
 use crate::table::MAX_VOLUNTARY_LEAVERS_PER_ROW;
 use crate::topology::Topology;
-use crate::{initial, plan};
+use crate::{plan_placement_step, with_initial_tables};
 
-fn form(text: &str) -> Form {
+fn parse_form(text: &str) -> StorageForm {
     text.parse().unwrap()
 }
 
-fn needed(form: Form) -> usize {
-    if let Form::Shards(scheme) = form { scheme.data() } else { 1 }
+fn pieces_needed(form: StorageForm) -> usize {
+    if let StorageForm::Shards(scheme) = form { scheme.data_shards() } else { 1 }
 }
 
 /// Adds a disk, and its node if that is new.
@@ -34,13 +35,13 @@ fn add_disk(map: &mut ClusterMap, rack: u64, node: u64, weight: u32) -> DiskId {
     if map.node(node).is_none() {
         map.nodes.push(NodeEntry { id: node, address, rack: format!("rack-{rack}") });
     }
-    let id = DiskId(ChunkId::of(GroupId(0), &map.disks.len().to_le_bytes()).hash[..16].try_into().unwrap());
+    let id = DiskId(ChunkId::from_content(GroupId(0), &map.disks.len().to_le_bytes()).hash[..16].try_into().unwrap());
     map.disks.push(DiskEntry { id, node, weight, state: DiskState::Active });
     id
 }
 
 /// Returns a map without tables, with equal disks.
-fn hardware(racks: u64, nodes: u64, disks_per_node: u64) -> ClusterMap {
+fn uniform_cluster(racks: u64, nodes: u64, disks_per_node: u64) -> ClusterMap {
     let mut map = ClusterMap { epoch: Epoch(1), ..ClusterMap::default() };
     for disk in 0..nodes * disks_per_node {
         add_disk(&mut map, disk / disks_per_node % racks, disk / disks_per_node, 16_000);
@@ -48,17 +49,17 @@ fn hardware(racks: u64, nodes: u64, disks_per_node: u64) -> ClusterMap {
     map
 }
 
-fn formed(mut map: ClusterMap, redundancy: &str) -> ClusterMap {
-    map.layout.redundancy = form(redundancy);
-    initial(map)
+fn with_tables(mut map: ClusterMap, redundancy: &str) -> ClusterMap {
+    map.layout.redundancy = parse_form(redundancy);
+    with_initial_tables(map)
 }
 
-fn commit(map: &mut ClusterMap, new: ClusterMap) {
-    *map = map.succeeded_by(new).unwrap();
+fn commit_map(map: &mut ClusterMap, new: ClusterMap) {
+    *map = map.to_successor(new).unwrap();
 }
 
 /// Returns the reports of disks that have finished their work on the rows that `is_done` selects.
-fn reports(map: &ClusterMap, mut is_done: impl FnMut() -> bool) -> Vec<(DiskId, RangeReport)> {
+fn completion_reports(map: &ClusterMap, mut is_done: impl FnMut() -> bool) -> Vec<(DiskId, RangeReport)> {
     let mut reports: BTreeMap<DiskId, RangeReport> = BTreeMap::new();
     for (form, table) in map.layout.current_tables() {
         for (row, number) in table.rows().iter().zip(0..).filter(|_| is_done()) {
@@ -77,9 +78,9 @@ fn reports(map: &ClusterMap, mut is_done: impl FnMut() -> bool) -> Vec<(DiskId, 
 
 /// Commits one step and checks its invariants. Returns the fraction of a table's rows that began to fill, summed over
 /// their slots, by form; `None` if nothing changed.
-fn step(map: &mut ClusterMap, reports: &[(DiskId, RangeReport)]) -> Option<BTreeMap<Form, f64>> {
-    let new = plan(map, reports)?;
-    let topology = Topology::of(map);
+fn run_checked_step(map: &mut ClusterMap, reports: &[(DiskId, RangeReport)]) -> Option<BTreeMap<StorageForm, f64>> {
+    let new = plan_placement_step(map, reports)?;
+    let topology = Topology::from_map(map);
     let mut moved = BTreeMap::new();
     for (form, table) in new.layout.current_tables() {
         let Some(old) = map.layout.table(form) else { continue };
@@ -89,26 +90,34 @@ fn step(map: &mut ClusterMap, reports: &[(DiskId, RangeReport)]) -> Option<BTree
         moved.insert(form, count as f64 / table.rows().len() as f64);
     }
     assert_eq!(new.layout.retiring, map.layout.retiring);
-    commit(map, new);
+    commit_map(map, new);
     Some(moved)
 }
 
 /// Checks one row after a step, and returns how many of its slots got another disk.
-fn check_row(map: &ClusterMap, topology: &Topology, form: Form, old: &Row, new: &Row) -> usize {
-    let accepts = |disk: DiskId| topology.index(disk).is_some();
+fn check_row(
+    map: &ClusterMap,
+    topology: &Topology,
+    form: StorageForm,
+    old: &PlacementRow,
+    new: &PlacementRow,
+) -> usize {
+    let accepts = |disk: DiskId| topology.disk_index(disk).is_some();
     let state = |disk: DiskId| map.disk(disk).unwrap().state;
     let width =
-        if let Form::Shards(scheme) = form { scheme.width() } else { topology.disks.len().min(topology.copies) };
+        if let StorageForm::Shards(scheme) = form { scheme.width() } else { topology.disks.len().min(topology.copies) };
     assert_eq!(new.slots.len(), width);
     assert_eq!(new.slots.iter().filter(|slot| accepts(slot.disk)).count(), width.min(topology.disks.len()));
     assert!(new.leaving.iter().all(|leaver| state(leaver.disk) != DiskState::Removed));
-    let same_slot = |row: &Row, disk, position| row.position(disk).filter(|at| form == Form::Copies || *at == position);
-    let (mut moved, mut began) = (0, false);
+    let same_slot = |row: &PlacementRow, disk, position| {
+        row.slot_of(disk).filter(|index| form == StorageForm::Copies || *index == position)
+    };
+    let (mut moved, mut began_filling) = (0, false);
     for (position, slot) in new.slots.iter().enumerate() {
-        assert_eq!(new.position(slot.disk), Some(position), "a disk has two slots");
+        assert_eq!(new.slot_of(slot.disk), Some(position), "a disk has two slots");
         assert!(accepts(slot.disk) || slot.filling || state(slot.disk) == DiskState::Draining);
         match same_slot(old, slot.disk, position) {
-            Some(at) => began |= slot.filling && !old.slots[at].filling,
+            Some(index) => began_filling |= slot.filling && !old.slots[index].filling,
             None => {
                 assert!(slot.filling);
                 moved += 1;
@@ -118,32 +127,38 @@ fn check_row(map: &ClusterMap, topology: &Topology, form: Form, old: &Row, new: 
     for (position, slot) in old.slots.iter().enumerate() {
         if same_slot(new, slot.disk, position).is_none() && state(slot.disk) != DiskState::Removed {
             let leaver = new.leaving.iter().filter(|leaver| leaver.disk == slot.disk);
-            assert_eq!(leaver.filter(|one| form == Form::Copies || usize::from(one.position) == position).count(), 1);
+            assert_eq!(
+                leaver
+                    .filter(|candidate| form == StorageForm::Copies || usize::from(candidate.position) == position)
+                    .count(),
+                1
+            );
         }
     }
-    let is_changed = moved > 0 || began || old.slots.len() != width;
+    let is_changed = moved > 0 || began_filling || old.slots.len() != width;
     assert_eq!(new.epoch, if is_changed { Epoch(map.epoch.0 + 1) } else { old.epoch });
     assert!(is_changed || old.slots.iter().zip(&new.slots).all(|(old, new)| old.disk == new.disk));
     if moved > 0 && old.slots.len() == width && old.slots.iter().all(|slot| accepts(slot.disk)) {
         assert_eq!((moved, new.slots.iter().filter(|slot| slot.filling).count()), (1, 1), "{old:?} {new:?}");
-        let leavers = |row: &Row| row.leaving.iter().filter(|leaver| state(leaver.disk) != DiskState::Out).count();
+        let leavers =
+            |row: &PlacementRow| row.leaving.iter().filter(|leaver| state(leaver.disk) != DiskState::Out).count();
         assert!(leavers(new) <= leavers(old).max(MAX_VOLUNTARY_LEAVERS_PER_ROW));
     }
     moved
 }
 
 /// Runs steps until the map is stable. Returns their number, and the moves in the table of the chosen form.
-fn settle(map: &mut ClusterMap) -> (usize, f64) {
+fn run_until_stable(map: &mut ClusterMap) -> (usize, f64) {
     let mut total = 0.0;
     for steps in 0..100 {
-        let Some(moved) = step(map, &reports(map, || true)) else { return (steps, total) };
+        let Some(moved) = run_checked_step(map, &completion_reports(map, || true)) else { return (steps, total) };
         total += moved.get(&map.layout.redundancy).unwrap_or(&0.0);
     }
     panic!("the tables do not settle");
 }
 
 /// Counts each disk's slots at the given positions.
-fn slots(table: &Table, positions: std::ops::Range<usize>) -> BTreeMap<DiskId, usize> {
+fn count_slots(table: &PlacementTable, positions: std::ops::Range<usize>) -> BTreeMap<DiskId, usize> {
     let mut counts = BTreeMap::new();
     for slot in table.rows().iter().flat_map(|row| row.slots.iter().take(positions.end).skip(positions.start)) {
         *counts.entry(slot.disk).or_default() += 1;
@@ -152,26 +167,27 @@ fn slots(table: &Table, positions: std::ops::Range<usize>) -> BTreeMap<DiskId, u
 }
 
 /// Returns each disk's feasible share of the rows.
-fn feasible_shares(map: &ClusterMap, form: Form) -> BTreeMap<DiskId, f64> {
-    let topology = Topology::of(map);
-    let width = if let Form::Shards(scheme) = form { scheme.width() } else { 3 };
-    let shares = shares(&Spread::new(&topology, width, needed(form)));
-    topology.disks.iter().zip(shares).map(|(disk, share)| (disk.id, share as f64 / WHOLE as f64)).collect()
+fn feasible_shares(map: &ClusterMap, form: StorageForm) -> BTreeMap<DiskId, f64> {
+    let topology = Topology::from_map(map);
+    let width = if let StorageForm::Shards(scheme) = form { scheme.width() } else { 3 };
+    let shares = feasible_disk_shares(&SpreadRule::new(&topology, width, pieces_needed(form)));
+    topology.disks.iter().zip(shares).map(|(disk, share)| (disk.id, share as f64 / WHOLE_SHARE as f64)).collect()
 }
 
 /// Checks that each disk is within 5% of its feasible share, or within one slot.
 fn assert_balanced(map: &ClusterMap) {
     for (form, table) in map.layout.current_tables() {
-        let counts = slots(table, 0..16);
+        let counts = count_slots(table, 0..16);
         for (disk, share) in feasible_shares(map, form) {
-            let (has, wanted) = (*counts.get(&disk).unwrap_or(&0) as f64, share * table.rows().len() as f64);
-            assert!((has - wanted).abs() <= (wanted * 0.05).max(1.01), "{form}: {has} slots, not {wanted}");
+            let (actual, expected) = (*counts.get(&disk).unwrap_or(&0) as f64, share * table.rows().len() as f64);
+            assert!((actual - expected).abs() <= (expected * 0.05).max(1.01), "{form}: {actual} slots, not {expected}");
         }
     }
 }
 
 /// Returns the distinct sets of disks that form a table's rows.
-fn disk_sets(table: &Table) -> BTreeSet<Vec<DiskId>> {
-    let set = |row: &Row| row.slots.iter().map(|slot| slot.disk).collect::<BTreeSet<_>>().into_iter().collect();
+fn disk_sets(table: &PlacementTable) -> BTreeSet<Vec<DiskId>> {
+    let set =
+        |row: &PlacementRow| row.slots.iter().map(|slot| slot.disk).collect::<BTreeSet<_>>().into_iter().collect();
     table.rows().iter().map(set).collect()
 }

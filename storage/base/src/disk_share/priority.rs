@@ -1,12 +1,12 @@
 //! Marks a task's disk operations as background work. The mark is task-local, and internal requests pass it on.
 
 tokio::task_local! {
-    static CURRENT: Option<Priority>;
+    static CURRENT: Option<IoPriority>;
 }
 
 /// The importance of background work, which sets its share of a disk that clients also use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Priority {
+pub enum IoPriority {
     /// No redundancy is missing: rebalancing, conversion and verification.
     Low,
     /// A copy or shard is missing.
@@ -15,16 +15,16 @@ pub enum Priority {
     Urgent,
 }
 
-impl Priority {
+impl IoPriority {
     const ALL: [Self; 3] = [Self::Low, Self::Repair, Self::Urgent];
 
-    /// The priority of repairing a chunk that would survive the loss of `spare` more pieces.
-    pub fn of_repair(spare: isize) -> Self {
-        if spare > 0 { Self::Repair } else { Self::Urgent }
+    /// The priority of repairing a chunk that would survive the loss of `spare_pieces` more pieces.
+    pub fn for_repair(spare_pieces: isize) -> Self {
+        if spare_pieces > 0 { Self::Repair } else { Self::Urgent }
     }
 
     /// The fraction of a disk's time that work of this priority may take from clients.
-    pub fn share(self) -> f64 {
+    pub fn disk_time_fraction(self) -> f64 {
         match self {
             Self::Low => 0.2,
             Self::Repair => 0.5,
@@ -52,11 +52,11 @@ impl Priority {
 
     /// Makes this the current priority while `future` is polled. Spawned tasks do not inherit it.
     pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
-        Self::scope_if(Some(self), future)
+        Self::scope_optional(Some(self), future)
     }
 
-    /// Like [`Priority::scope`], where `None` stands for a client's request.
-    pub fn scope_if<F: Future>(priority: Option<Self>, future: F) -> impl Future<Output = F::Output> {
+    /// Like [`IoPriority::scope`], where `None` stands for a client's request.
+    pub fn scope_optional<F: Future>(priority: Option<Self>, future: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(priority, future)
     }
 }

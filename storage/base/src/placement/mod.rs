@@ -13,99 +13,99 @@
 mod score;
 mod tolerance;
 
-pub use tolerance::Tolerance;
+pub use tolerance::FailureTolerance;
 
 use crate::types::{ChunkId, ClusterMap, DiskEntry, DiskId, NodeId};
 
-/// Ranks all disks that accept chunks, for a chunk's copies. The first [`ClusterMap::copies`] are its assigned disks,
+/// Ranks all disks that accept chunks, for a chunk's copies. The first [`ClusterMap::copy_count`] are its assigned disks,
 /// and the next ones stand in for those that are down or full.
-pub fn order(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
-    let mut order = from_table(chunk, map);
-    if order.is_empty() {
-        return rendezvous(chunk, map);
+pub fn ranked_disks(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+    let mut ranking = disks_from_table(chunk, map);
+    if ranking.is_empty() {
+        return rendezvous_ranking(chunk, map);
     }
-    let mut others = rendezvous(chunk, map);
-    others.retain(|disk| !order.contains(disk));
-    order.append(&mut others);
-    order
+    let mut others = rendezvous_ranking(chunk, map);
+    others.retain(|disk| !ranking.contains(disk));
+    ranking.append(&mut others);
+    ranking
 }
 
 /// Returns the disks that the table of copies assigns to the chunk and that accept chunks.
-fn from_table(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+fn disks_from_table(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
     let slots = map.layout.copies.iter().flat_map(|table| &table.row_of(chunk).slots);
     slots.map(|slot| slot.disk).filter(|disk| map.disk(*disk).is_some_and(DiskEntry::accepts_chunks)).collect()
 }
 
 /// Ranks all disks that accept chunks by rendezvous hashing. The best disk of each rack comes first, then the best disk
 /// of each remaining node, then the rest.
-pub fn rendezvous(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
-    let places = Places::of(map);
-    let mut candidates: Vec<Candidate> = map
+pub fn rendezvous_ranking(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+    let domains = FailureDomains::from_map(map);
+    let mut candidates: Vec<ScoredDisk> = map
         .disks
         .iter()
         .filter(|disk| disk.accepts_chunks())
-        .map(|disk| Candidate {
-            score: score::score(chunk, disk.id, disk.weight),
+        .map(|disk| ScoredDisk {
+            score: score::rendezvous_score(chunk, disk.id, disk.weight),
             disk: disk.id,
-            place: places.place(disk.node),
+            domain: domains.domain_of(disk.node),
         })
         .collect();
     // The id breaks a tie of scores, so that the order does not depend on the order of disks in the map.
     candidates.sort_unstable_by_key(|candidate| (candidate.score, candidate.disk));
 
-    let mut order = Vec::with_capacity(candidates.len());
-    let mut rack_taken = vec![false; places.racks];
-    let mut node_taken = vec![false; places.nodes.len() + 1];
+    let mut ranking = Vec::with_capacity(candidates.len());
+    let mut rack_taken = vec![false; domains.rack_count];
+    let mut node_taken = vec![false; domains.nodes.len() + 1];
     candidates.retain(|candidate| {
-        let first = !std::mem::replace(&mut rack_taken[candidate.place.rack], true);
-        if first {
-            node_taken[candidate.place.node] = true;
-            order.push(candidate.disk);
+        let is_first = !std::mem::replace(&mut rack_taken[candidate.domain.rack], true);
+        if is_first {
+            node_taken[candidate.domain.node] = true;
+            ranking.push(candidate.disk);
         }
-        !first
+        !is_first
     });
     candidates.retain(|candidate| {
-        let first = !std::mem::replace(&mut node_taken[candidate.place.node], true);
-        if first {
-            order.push(candidate.disk);
+        let is_first = !std::mem::replace(&mut node_taken[candidate.domain.node], true);
+        if is_first {
+            ranking.push(candidate.disk);
         }
-        !first
+        !is_first
     });
-    order.extend(candidates.iter().map(|candidate| candidate.disk));
-    order
+    ranking.extend(candidates.iter().map(|candidate| candidate.disk));
+    ranking
 }
 
-/// Returns the chunk's assigned disks: the first [`ClusterMap::copies`] of [`order`].
-pub fn homes(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
-    let mut homes = from_table(chunk, map);
-    if homes.len() < map.copies() {
-        homes = order(chunk, map);
+/// Returns the chunk's assigned disks: the first [`ClusterMap::copy_count`] of [`ranked_disks`].
+pub fn assigned_disks(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+    let mut assigned = disks_from_table(chunk, map);
+    if assigned.len() < map.copy_count() {
+        assigned = ranked_disks(chunk, map);
     }
-    homes.truncate(map.copies());
-    homes
+    assigned.truncate(map.copy_count());
+    assigned
 }
 
-struct Candidate {
+struct ScoredDisk {
     score: u64,
     disk: DiskId,
-    place: Place,
+    domain: FailureDomain,
 }
 
 /// A node and its rack, numbered from zero within one map.
 #[derive(Clone, Copy)]
-struct Place {
+struct FailureDomain {
     node: usize,
     rack: usize,
 }
 
 /// The nodes of a cluster map, sorted by id, each with its node and rack number.
-struct Places {
-    nodes: Vec<(NodeId, Place)>,
-    racks: usize,
+struct FailureDomains {
+    nodes: Vec<(NodeId, FailureDomain)>,
+    rack_count: usize,
 }
 
-impl Places {
-    fn of(map: &ClusterMap) -> Self {
+impl FailureDomains {
+    fn from_map(map: &ClusterMap) -> Self {
         let mut by_rack: Vec<(&str, NodeId)> = map.nodes.iter().map(|node| (node.rack.as_str(), node.id)).collect();
         by_rack.sort_unstable();
         let mut nodes = Vec::with_capacity(by_rack.len());
@@ -116,17 +116,17 @@ impl Places {
                 racks += 1;
                 previous = Some(rack);
             }
-            nodes.push((id, Place { node: number, rack: racks - 1 }));
+            nodes.push((id, FailureDomain { node: number, rack: racks - 1 }));
         }
         nodes.sort_unstable_by_key(|(id, _)| *id);
         // One more rack and node, for disks whose node the map does not have.
-        Self { nodes, racks: racks + 1 }
+        Self { nodes, rack_count: racks + 1 }
     }
 
-    fn place(&self, node: NodeId) -> Place {
+    fn domain_of(&self, node: NodeId) -> FailureDomain {
         match self.nodes.binary_search_by_key(&node, |(id, _)| *id) {
-            Ok(at) => self.nodes[at].1,
-            Err(_) => Place { node: self.nodes.len(), rack: self.racks - 1 },
+            Ok(index) => self.nodes[index].1,
+            Err(_) => FailureDomain { node: self.nodes.len(), rack: self.rack_count - 1 },
         }
     }
 }

@@ -10,26 +10,26 @@ const STEP_BITS: u32 = 10;
 
 /// Returns a disk's score for a chunk, where lower is better: `-log2(u) / weight` for a `u` in (0, 1) drawn from the
 /// two ids. `weight` is above zero.
-pub fn score(chunk: &ChunkId, disk: DiskId, weight: u32) -> u64 {
+pub fn rendezvous_score(chunk: &ChunkId, disk: DiskId, weight: u32) -> u64 {
     // At most 38 bits, so the shift loses none and preserves precision when dividing by a large weight.
-    (negative_log2(draw(chunk, disk)) << 25) / u64::from(weight.max(1))
+    (negative_log2(hash_chunk_and_disk(chunk, disk)) << 25) / u64::from(weight.max(1))
 }
 
 /// Returns 64 pseudo-random bits from both ids. The chunk id is a hash and the disk id is random, so mixing is enough.
-fn draw(chunk: &ChunkId, disk: DiskId) -> u64 {
-    let (c0, c1) = (word(&chunk.hash[..8]), word(&chunk.hash[8..16]));
-    let (d0, d1) = (word(&disk.0[..8]), word(&disk.0[8..]));
-    let once = mix(c0 ^ d0 ^ u64::from(chunk.group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    mix(once.rotate_left(32) ^ c1 ^ d1.wrapping_mul(0xd6e8_feb8_6659_fd93))
+fn hash_chunk_and_disk(chunk: &ChunkId, disk: DiskId) -> u64 {
+    let (c0, c1) = (read_u64_le(&chunk.hash[..8]), read_u64_le(&chunk.hash[8..16]));
+    let (d0, d1) = (read_u64_le(&disk.0[..8]), read_u64_le(&disk.0[8..]));
+    let first_mix = splitmix64_finalize(c0 ^ d0 ^ u64::from(chunk.group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    splitmix64_finalize(first_mix.rotate_left(32) ^ c1 ^ d1.wrapping_mul(0xd6e8_feb8_6659_fd93))
 }
 
 /// Decodes eight little-endian bytes.
-fn word(bytes: &[u8]) -> u64 {
+fn read_u64_le(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
 }
 
 /// The finalizer of splitmix64: a bijection in which each bit of the input moves half of the output's.
-fn mix(mut x: u64) -> u64 {
+fn splitmix64_finalize(mut x: u64) -> u64 {
     x ^= x >> 30;
     x = x.wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x ^= x >> 27;
@@ -46,13 +46,13 @@ fn negative_log2(bits: u64) -> u64 {
     let fraction = (bits << zeros) & (u64::MAX >> 1);
     let step = (fraction >> (63 - STEP_BITS)) as usize;
     let within = (fraction >> (63 - STEP_BITS - 32)) & u64::from(u32::MAX);
-    let (low, high) = (LOG2[step], LOG2[step + 1]);
+    let (low, high) = (LOG2_TABLE[step], LOG2_TABLE[step + 1]);
     let log2 = low + (((high - low) * within) >> 32);
     ((u64::from(zeros) + 1) << FRACTION_BITS) - log2
 }
 
 /// A table of `log2(1 + step / STEPS)` with 32 bits after the point.
-static LOG2: [u64; STEPS + 1] = {
+static LOG2_TABLE: [u64; STEPS + 1] = {
     let mut table = [0u64; STEPS + 1];
     let mut step = 0;
     while step < STEPS {
@@ -85,13 +85,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_logarithm_is_that_of_floating_point_and_never_rises() {
+    fn the_logarithm_matches_floating_point_and_never_rises() {
         let mut last = u64::MAX;
         for step in 1..=4096u64 {
             let bits = (step << 52).wrapping_sub(1);
-            let ours = negative_log2(bits) as f64 / 2f64.powi(32);
+            let actual = negative_log2(bits) as f64 / 2f64.powi(32);
             let exact = -(bits as f64 / 2f64.powi(64)).log2();
-            assert!((ours - exact).abs() < 1e-6, "{bits}: {ours} is not {exact}");
+            assert!((actual - exact).abs() < 1e-6, "{bits}: {actual} is not {exact}");
             assert!(negative_log2(bits) <= last, "{bits}");
             last = negative_log2(bits);
         }
@@ -101,7 +101,7 @@ mod tests {
     fn extreme_draws_and_weights_do_not_overflow() {
         assert!(negative_log2(0) <= 64 << FRACTION_BITS);
         assert!(negative_log2(u64::MAX) < 1 << 24);
-        let chunk = ChunkId::of(crate::types::GroupId(1), b"x");
-        assert!(score(&chunk, DiskId([1; 16]), 1) > score(&chunk, DiskId([1; 16]), u32::MAX));
+        let chunk = ChunkId::from_content(crate::types::GroupId(1), b"x");
+        assert!(rendezvous_score(&chunk, DiskId([1; 16]), 1) > rendezvous_score(&chunk, DiskId([1; 16]), u32::MAX));
     }
 }

@@ -6,26 +6,30 @@ use crate::types::{ClusterMap, DiskId, DiskState};
 
 /// How many disks, nodes or racks may fail at once, whichever they are. Each count stands alone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tolerance {
+pub struct FailureTolerance {
     pub disks: usize,
     pub nodes: usize,
     pub racks: usize,
 }
 
-impl Tolerance {
+impl FailureTolerance {
     /// Returns the failures after which `needed` of the distinct `disks` remain: one copy, k shards, or a majority of
     /// voters. `None` if there are too few already. Disks that are not in the map do not count.
-    pub fn of(map: &ClusterMap, disks: &[DiskId], needed: usize) -> Option<Self> {
+    pub fn for_disks(map: &ClusterMap, disks: &[DiskId], needed: usize) -> Option<Self> {
         let nodes: Vec<_> = disks.iter().filter_map(|disk| Some(map.disk(*disk)?.node)).collect();
         let spare = nodes.len().checked_sub(needed)?;
         let racks = nodes.iter().map(|node| map.node(*node).map(|entry| entry.rack.as_str()));
-        Some(Self { disks: spare, nodes: losses_within(nodes.iter(), spare), racks: losses_within(racks, spare) })
+        Some(Self {
+            disks: spare,
+            nodes: survivable_domain_losses(nodes.iter(), spare),
+            racks: survivable_domain_losses(racks, spare),
+        })
     }
 
     /// Returns the failures that the cluster undertakes to survive: as many as the operator chose, if the metadata can
     /// keep a majority of its nodes. Disks that are out still count, so that an outage does not weaken the guarantee.
     /// Racks are used where possible, but never required.
-    pub fn promised(map: &ClusterMap) -> Self {
+    pub fn guaranteed(map: &ClusterMap) -> Self {
         let is_member = |state| matches!(state, DiskState::Active | DiskState::Out);
         let failures = usize::from(map.layout.failures);
         let (mut nodes, mut disks) = (Vec::new(), 0usize);
@@ -42,12 +46,12 @@ impl Tolerance {
     }
 
     /// Whether `needed` of the distinct `disks` remain after the failures that the cluster undertakes to survive.
-    pub fn keeps_promise(map: &ClusterMap, disks: &[DiskId], needed: usize) -> bool {
-        Self::of(map, disks, needed).is_some_and(|reached| reached.covers(Self::promised(map)))
+    pub fn meets_guarantee(map: &ClusterMap, disks: &[DiskId], needed: usize) -> bool {
+        Self::for_disks(map, disks, needed).is_some_and(|tolerance| tolerance.is_at_least(Self::guaranteed(map)))
     }
 
     /// Whether this tolerance is at least `other` in every count.
-    pub fn covers(self, other: Self) -> bool {
+    pub fn is_at_least(self, other: Self) -> bool {
         self.disks >= other.disks && self.nodes >= other.nodes && self.racks >= other.racks
     }
 
@@ -60,7 +64,7 @@ impl Tolerance {
 }
 
 /// Returns how many failure domains, the largest first, together have at most `spare` of the `members`.
-fn losses_within<T: Ord>(members: impl Iterator<Item = T>, mut spare: usize) -> usize {
+fn survivable_domain_losses<T: Ord>(members: impl Iterator<Item = T>, mut spare: usize) -> usize {
     let mut domains = BTreeMap::new();
     members.for_each(|domain| *domains.entry(domain).or_insert(0usize) += 1);
     let mut sizes: Vec<usize> = domains.into_values().collect();
@@ -87,7 +91,7 @@ mod tests {
             let disks: Vec<_> = map.disks.iter().map(|disk| disk.id).collect();
             let is_fatal = |lost: &u32| nodes.iter().filter(|node| lost >> **node & 1 == 0).count() < needed;
             let fewest_fatal = (0..32u32).filter(is_fatal).map(u32::count_ones).min().unwrap() as usize;
-            prop_assert_eq!(Tolerance::of(&map, &disks, needed).map(|found| found.nodes), fewest_fatal.checked_sub(1));
+            prop_assert_eq!(FailureTolerance::for_disks(&map, &disks, needed).map(|tolerance| tolerance.nodes), fewest_fatal.checked_sub(1));
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The context of the client request that a task works for: its id, which internal requests pass on to storage nodes,
-//! and, while the request is traced, its [`Timeline`].
+//! and, while the request is traced, its [`RequestTimeline`].
 //!
 //! The context is task-local, so that the code below the gateway needs no parameter for it. A task that is spawned for a
-//! request must [`inherit`] it.
+//! request must [`inherit_context`] it.
 
 mod timeline;
 
@@ -13,8 +13,8 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tracing::{Instrument, Span};
 
-use self::timeline::Timeline;
-pub use self::timeline::{Breakdown, DiskCall, Phase};
+use self::timeline::RequestTimeline;
+pub use self::timeline::{DiskCall, TimeBreakdown, WaitPhase};
 use crate::types::DiskId;
 
 tokio::task_local! {
@@ -57,12 +57,12 @@ impl fmt::Display for RequestId {
 #[derive(Debug, Clone)]
 pub struct RequestContext {
     pub id: RequestId,
-    timeline: Option<Arc<Mutex<Timeline>>>,
-    failure: Arc<Mutex<Failure>>,
+    timeline: Option<Arc<Mutex<RequestTimeline>>>,
+    failure: Arc<Mutex<RecordedFailure>>,
 }
 
 #[derive(Debug, Default)]
-struct Failure {
+struct RecordedFailure {
     last_cause: Option<String>,
     is_caused_by_client: bool,
 }
@@ -74,8 +74,8 @@ impl RequestContext {
     }
 
     /// Creates a context that records where the time since `started` goes.
-    pub fn traced(id: RequestId, started: Instant) -> Self {
-        Self { timeline: Some(Arc::new(Mutex::new(Timeline::new(started)))), ..Self::new(id) }
+    pub fn with_tracing(id: RequestId, started: Instant) -> Self {
+        Self { timeline: Some(Arc::new(Mutex::new(RequestTimeline::new(started)))), ..Self::new(id) }
     }
 
     /// Makes this the current context while `future` is polled.
@@ -89,84 +89,84 @@ impl RequestContext {
     }
 
     /// Starts timing a wait of this request.
-    pub fn timer(&self, phase: Phase) -> Timer {
-        self.start(phase, None)
+    pub fn start_timer(&self, phase: WaitPhase) -> PhaseTimer {
+        self.start_wait(phase, None)
     }
 
     /// Returns where the time has gone so far, if the request is traced.
-    pub fn breakdown(&self) -> Option<Breakdown> {
+    pub fn time_breakdown(&self) -> Option<TimeBreakdown> {
         Some(self.timeline.as_ref()?.lock().breakdown(Instant::now()))
     }
 
-    /// Returns the last text given to [`note_failure`].
+    /// Returns the last text given to [`record_failure_cause`].
     pub fn last_failure(&self) -> Option<String> {
         self.failure.lock().last_cause.clone()
     }
 
-    /// Whether [`note_client_cause`] was called.
+    /// Whether [`mark_client_caused`] was called.
     pub fn is_failure_caused_by_client(&self) -> bool {
         self.failure.lock().is_caused_by_client
     }
 
-    fn start(&self, phase: Phase, disk: Option<DiskId>) -> Timer {
-        Timer(self.timeline.clone().map(|timeline| {
-            let wait = timeline.lock().begin(phase, disk, Instant::now());
-            (timeline, wait)
+    fn start_wait(&self, phase: WaitPhase, disk: Option<DiskId>) -> PhaseTimer {
+        PhaseTimer(self.timeline.clone().map(|timeline| {
+            let wait_id = timeline.lock().begin_wait(phase, disk, Instant::now());
+            (timeline, wait_id)
         }))
     }
 }
 
 /// Returns the id of the request that the current task works for.
-pub fn current_id() -> Option<RequestId> {
+pub fn current_request_id() -> Option<RequestId> {
     CURRENT.try_with(|context| Some(context.as_ref()?.id)).ok()?
 }
 
 /// Records why a step of the current request failed, such as a call to a group or a disk.
-pub fn note_failure(cause: fmt::Arguments<'_>) {
-    change_failure(|failure| failure.last_cause = Some(cause.to_string()));
+pub fn record_failure_cause(cause: fmt::Arguments<'_>) {
+    update_failure(|failure| failure.last_cause = Some(cause.to_string()));
 }
 
 /// Records that the current request's server error is due to clients, as after a race between them or under a fault
 /// rule. It then does not count against the cluster's health.
-pub fn note_client_cause() {
-    change_failure(|failure| failure.is_caused_by_client = true);
+pub fn mark_client_caused() {
+    update_failure(|failure| failure.is_caused_by_client = true);
 }
 
-fn change_failure(change: impl FnOnce(&mut Failure)) {
+fn update_failure(change: impl FnOnce(&mut RecordedFailure)) {
     // Background work has no request.
     let _ = CURRENT.try_with(|context| context.as_ref().map(|context| change(&mut context.failure.lock())));
 }
 
 /// Gives a future that is about to be spawned the current request's context and span.
-pub fn inherit<F: Future>(future: F) -> impl Future<Output = F::Output> {
+pub fn inherit_context<F: Future>(future: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(CURRENT.try_with(Clone::clone).ok().flatten(), future.in_current_span())
 }
 
 /// Times one wait of a traced request, until it is dropped.
 #[derive(Debug, Default)]
 #[must_use = "the wait ends when this is dropped"]
-pub struct Timer(Option<(Arc<Mutex<Timeline>>, u64)>);
+pub struct PhaseTimer(Option<(Arc<Mutex<RequestTimeline>>, u64)>);
 
-impl Timer {
+impl PhaseTimer {
     /// Starts timing a wait of the current request.
-    pub fn start(phase: Phase) -> Self {
-        Self::of_current(phase, None)
+    pub fn start(phase: WaitPhase) -> Self {
+        Self::for_current_request(phase, None)
     }
 
-    /// Starts timing the current request's read or write of a chunk on `disk`.
-    pub fn disk(disk: DiskId) -> Self {
-        Self::of_current(Phase::Chunks, Some(disk))
+    /// Starts timing the current request's read or write of a chunk on `start_disk_call`.
+    pub fn start_disk_call(disk: DiskId) -> Self {
+        Self::for_current_request(WaitPhase::Chunks, Some(disk))
     }
 
-    fn of_current(phase: Phase, disk: Option<DiskId>) -> Self {
-        CURRENT.try_with(|context| Some(context.as_ref()?.start(phase, disk))).ok().flatten().unwrap_or_default()
+    fn for_current_request(phase: WaitPhase, disk: Option<DiskId>) -> Self {
+        CURRENT.try_with(|context| Some(context.as_ref()?.start_wait(phase, disk))).ok().flatten().unwrap_or_default()
     }
 }
 
-impl Drop for Timer {
+impl Drop for PhaseTimer {
     fn drop(&mut self) {
-        if let Some((timeline, wait)) = &self.0 {
-            timeline.lock().end(*wait, Instant::now());
+        if let Some((timeline, wait_id)) = &self.0 {
+            timeline.lock().end_wait(*wait_id, Instant::now());
         }
     }
 }
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_id_parses_as_one() {
+    fn only_a_well_formed_request_id_parses() {
         let id = RequestId::random();
         assert_eq!(RequestId::parse(id.as_str().as_bytes()), Some(id));
         for text in ["", "0123456789ABCDE", "0123456789ABCDEF0", "0123456789abcdef", "0123456789ABCD\n "] {
@@ -186,14 +186,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_spawned_task_has_the_context_only_if_it_inherits_it() {
-        let context = RequestContext::traced(RequestId::random(), Instant::now());
+        let context = RequestContext::with_tracing(RequestId::random(), Instant::now());
         let call = |disk| async move {
-            drop(Timer::disk(DiskId([disk; 16])));
-            current_id()
+            drop(PhaseTimer::start_disk_call(DiskId([disk; 16])));
+            current_request_id()
         };
         assert_eq!(context.scope(async { tokio::spawn(call(1)).await.unwrap() }).await, None);
-        assert_eq!(context.breakdown().unwrap().slowest_call, None);
-        assert_eq!(context.scope(async { tokio::spawn(inherit(call(2))).await.unwrap() }).await, Some(context.id));
-        assert_eq!(context.breakdown().unwrap().slowest_call.unwrap().disk, DiskId([2; 16]));
+        assert_eq!(context.time_breakdown().unwrap().slowest_call, None);
+        assert_eq!(
+            context.scope(async { tokio::spawn(inherit_context(call(2))).await.unwrap() }).await,
+            Some(context.id)
+        );
+        assert_eq!(context.time_breakdown().unwrap().slowest_call.unwrap().disk, DiskId([2; 16]));
     }
 }

@@ -8,7 +8,7 @@ use super::SIMULATOR;
 
 /// The space of a file system.
 #[derive(Debug, Clone, Copy)]
-pub struct FileSystem {
+pub struct FileSystemCapacity {
     pub capacity_bytes: u64,
     /// The bytes that this process may still write.
     pub free_bytes: u64,
@@ -17,12 +17,12 @@ pub struct FileSystem {
 }
 
 /// Measures the file system that holds `path`.
-pub fn file_system(path: &Path) -> io::Result<FileSystem> {
+pub fn file_system_space(path: &Path) -> io::Result<FileSystemCapacity> {
     if let Some(simulator) = SIMULATOR.get() {
-        return Ok(simulator.file_system(path)?.1);
+        return Ok(simulator.device_and_space(path)?.1);
     }
     let stat = rustix::fs::statvfs(path)?;
-    Ok(FileSystem {
+    Ok(FileSystemCapacity {
         capacity_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
         free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
         free_inodes: (stat.f_files > 0).then_some(stat.f_favail),
@@ -30,9 +30,9 @@ pub fn file_system(path: &Path) -> io::Result<FileSystem> {
 }
 
 /// Returns the device number of the file system that holds `path`.
-pub fn device(path: &Path) -> io::Result<u64> {
+pub fn device_number(path: &Path) -> io::Result<u64> {
     match SIMULATOR.get() {
-        Some(simulator) => Ok(simulator.file_system(path)?.0),
+        Some(simulator) => Ok(simulator.device_and_space(path)?.0),
         None => Ok(std::fs::metadata(path)?.dev()),
     }
 }
@@ -40,5 +40,5 @@ pub fn device(path: &Path) -> io::Result<u64> {
 /// Adds a simulated disk's latency and faults to a durable write to a real file. Does nothing outside a simulation.
 #[inline]
 pub fn simulate_sync(path: &Path, len: usize) -> io::Result<()> {
-    SIMULATOR.get().map_or(Ok(()), |simulator| simulator.sync(path, len))
+    SIMULATOR.get().map_or(Ok(()), |simulator| simulator.simulate_sync(path, len))
 }

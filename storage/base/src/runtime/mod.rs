@@ -17,9 +17,9 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::task::Waker;
 
-pub use self::blocking::{BlockingShare, chunk_readers, index_readers, max_blocking_threads};
-pub use self::file_system::{FileSystem, device, file_system, simulate_sync};
-pub use self::thread::{Condvar, Thread, block_on, spawn_blocking, spawn_thread};
+pub use self::blocking::{BlockingThreadLimit, chunk_readers_per_disk, index_readers_per_disk, max_blocking_threads};
+pub use self::file_system::{FileSystemCapacity, device_number, file_system_space, simulate_sync};
+pub use self::thread::{Condvar, ThreadHandle, block_on, spawn_blocking, spawn_thread};
 
 /// The machine of a simulated process.
 pub trait Simulator: Sync {
@@ -32,9 +32,9 @@ pub trait Simulator: Sync {
     /// Suspends the calling thread until its waker is used.
     fn park(&self);
     /// Returns the device number and the space of the file system that holds `path`.
-    fn file_system(&self, path: &Path) -> io::Result<(u64, FileSystem)>;
+    fn device_and_space(&self, path: &Path) -> io::Result<(u64, FileSystemCapacity)>;
     /// Waits for as long as the disk that holds `path` takes to write and fsync `len` bytes.
-    fn sync(&self, path: &Path, len: usize) -> io::Result<()>;
+    fn simulate_sync(&self, path: &Path, len: usize) -> io::Result<()>;
     /// Records that the metadata database at `path` takes `bytes` of its disk.
     fn set_database_size(&self, _path: &Path, _bytes: u64) {}
 }
@@ -42,7 +42,7 @@ pub trait Simulator: Sync {
 static SIMULATOR: OnceLock<&'static dyn Simulator> = OnceLock::new();
 
 /// Hands this process over to a simulator. Only the first call has an effect.
-pub fn simulate(simulator: &'static dyn Simulator) {
+pub fn install_simulator(simulator: &'static dyn Simulator) {
     SIMULATOR.get_or_init(|| simulator);
 }
 
@@ -60,6 +60,6 @@ pub fn simulate_database_size(path: &Path, bytes: u64) {
 }
 
 /// Returns the number of CPUs that this process may use.
-pub fn cpus() -> usize {
+pub fn cpu_count() -> usize {
     if is_simulated() { 2 } else { std::thread::available_parallelism().map_or(1, usize::from) }
 }

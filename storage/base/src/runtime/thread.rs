@@ -45,39 +45,41 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// The handle of a thread. Dropping it detaches the thread.
 #[derive(Debug)]
-pub struct Thread(Handle);
+pub struct ThreadHandle(ThreadKind);
 
 #[derive(Debug)]
-enum Handle {
+enum ThreadKind {
     System(std::thread::JoinHandle<()>),
     /// Closed when the thread ends.
     Simulated(oneshot::Receiver<()>),
 }
 
 /// Runs `body` on a new thread.
-pub fn spawn_thread(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<Thread> {
+pub fn spawn_thread(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<ThreadHandle> {
     let Some(simulator) = SIMULATOR.get() else {
-        return Ok(Thread(Handle::System(std::thread::Builder::new().name(name.to_owned()).spawn(body)?)));
+        return Ok(ThreadHandle(ThreadKind::System(std::thread::Builder::new().name(name.to_owned()).spawn(body)?)));
     };
     let (running, ended) = oneshot::channel();
     simulator.spawn_thread(Box::new(move || {
         body();
         drop(running);
     }));
-    Ok(Thread(Handle::Simulated(ended)))
+    Ok(ThreadHandle(ThreadKind::Simulated(ended)))
 }
 
-impl Thread {
-    pub(crate) fn into_system(self) -> Option<std::thread::JoinHandle<()>> {
-        if let Handle::System(handle) = self.0 { Some(handle) } else { None }
+impl ThreadHandle {
+    pub(crate) fn into_std_handle(self) -> Option<std::thread::JoinHandle<()>> {
+        if let ThreadKind::System(handle) = self.0 { Some(handle) } else { None }
     }
 
     /// Waits for the thread to end, unless it is the caller. Fails if it panicked.
     pub fn join(self) -> std::thread::Result<()> {
         match self.0 {
-            Handle::System(handle) if handle.thread().id() != std::thread::current().id() => handle.join()?,
-            Handle::Simulated(ended) if SIMULATOR.get().is_some_and(|it| it.waker().is_some()) => drop(block_on(ended)),
-            Handle::System(_) | Handle::Simulated(_) => {}
+            ThreadKind::System(handle) if handle.thread().id() != std::thread::current().id() => handle.join()?,
+            ThreadKind::Simulated(ended) if SIMULATOR.get().is_some_and(|simulator| simulator.waker().is_some()) => {
+                drop(block_on(ended))
+            }
+            ThreadKind::System(_) | ThreadKind::Simulated(_) => {}
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! writer or a state machine in place. A task that returns has finished, and dropping its future cancels it.
 //!
 //! A task is *stuck* if one poll, or one step of a thread, does not end, or if a periodic task stops waking up. A loop
-//! that keeps retrying is not stuck. openraft owns its tasks; `Replica::has_ended` detects their death.
+//! that keeps retrying is not stuck. openraft owns its tasks; `Replica::detect_unexpected_stop` detects their death.
 
 pub mod faults;
 mod registry;
@@ -24,50 +24,50 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use self::faults::Fault;
-use self::registry::{Declaration, Registration, STABLE_AFTER};
-pub use self::registry::{TaskProblem, problems};
+use self::faults::TaskFault;
+use self::registry::{STABLE_AFTER, TaskDeclaration, TaskRegistration};
+pub use self::registry::{TaskProblem, task_problems};
 use crate::backoff::Backoff;
-use crate::runtime::{self, Thread};
+use crate::runtime::{self, ThreadHandle};
 
-const RESTARTS: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 /// The most characters of a panic's message that are reported.
 const MAX_MESSAGE_CHARS: usize = 200;
 
 /// The task starts again after a backoff. It must rebuild its state from its arguments.
-pub enum Restart {}
+pub enum RestartTask {}
 /// The task's disk is taken out of service until the process restarts.
 pub enum StopDisk {}
 /// The task's Raft replica stops, and its group replaces it.
 pub enum StopReplica {}
 /// The process exits, so that its service manager restarts it.
-pub enum Exit {}
+pub enum ExitProcess {}
 
 /// A kind of task, of which several may run at once.
-pub struct Task<OnPanic>(Declaration, PhantomData<OnPanic>);
+pub struct SupervisedTask<OnPanic>(TaskDeclaration, PhantomData<OnPanic>);
 
 /// The panic that ended a task.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("the task {task} panicked: {message}")]
-pub struct Panicked {
+pub struct TaskPanic {
     task: &'static str,
     message: String,
 }
 
-static EXIT: OnceLock<fn() -> !> = OnceLock::new();
+static EXIT_HOOK: OnceLock<fn() -> !> = OnceLock::new();
 
 thread_local! {
-    static CURRENT_THREAD: RefCell<Option<Registration>> = const { RefCell::new(None) };
+    static CURRENT_THREAD: RefCell<Option<TaskRegistration>> = const { RefCell::new(None) };
 }
 
 /// Starts looking for stuck tasks, and sets the function that ends the process. Without this call, the panic of an
-/// [`Exit`] task unwinds like any other.
+/// [`ExitProcess`] task unwinds like any other.
 ///
 /// # Errors
 /// A thread cannot be created.
 #[expect(clippy::disallowed_methods, reason = "the watchdog has its own thread, so that it outlasts a blocked runtime")]
-pub fn start(exit: fn() -> !) -> io::Result<()> {
-    if EXIT.set(exit).is_err() {
+pub fn start_watchdog(exit: fn() -> !) -> io::Result<()> {
+    if EXIT_HOOK.set(exit).is_err() {
         return Ok(());
     }
     // `increase()` in an alert misses the first panic unless the series exists before it.
@@ -78,14 +78,14 @@ pub fn start(exit: fn() -> !) -> io::Result<()> {
     tasks::WATCHDOG.spawn_thread(|| {
         let mut stuck = Vec::new();
         loop {
-            std::thread::sleep(crate::timer::until_next(registry::TICK));
-            idle();
-            registry::tick(&mut stuck);
+            std::thread::sleep(crate::timer::until_next_tick(registry::WATCHDOG_INTERVAL));
+            mark_thread_idle();
+            registry::advance_watchdog(&mut stuck);
         }
     })
 }
 
-impl Task<Restart> {
+impl SupervisedTask<RestartTask> {
     /// Runs `task(state)` until it returns, and again after each panic.
     pub fn run<S, F>(self, state: S, task: impl Fn(S) -> F + Send + 'static) -> BoxFuture<'static, ()>
     where
@@ -105,23 +105,23 @@ impl Task<Restart> {
     }
 }
 
-impl Task<StopReplica> {
+impl SupervisedTask<StopReplica> {
     /// Spawns `task`, and calls `stop_replica` if it panics.
-    pub fn spawn(self, task: BoxFuture<'static, ()>, stop_replica: impl FnOnce(Panicked) + Send + 'static) {
+    pub fn spawn(self, task: BoxFuture<'static, ()>, stop_replica: impl FnOnce(TaskPanic) + Send + 'static) {
         spawn(Box::pin(async move { run_once(self.0, task).await.unwrap_or_else(stop_replica) }));
     }
 }
 
-impl Task<StopDisk> {
+impl SupervisedTask<StopDisk> {
     /// Runs `task` until it returns.
     ///
     /// # Errors
     /// It panicked, and the caller must stop its disk.
-    pub fn run(self, task: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), Panicked>> {
+    pub fn run(self, task: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), TaskPanic>> {
         run_once(self.0, task)
     }
 
-    /// Runs `body` on a new thread, and calls `stop_disk` if it panics. `body` calls [`working`] and [`idle`].
+    /// Runs `body` on a new thread, and calls `stop_disk` if it panics. `body` calls [`mark_thread_busy`] and [`mark_thread_idle`].
     ///
     /// # Errors
     /// The thread cannot be created.
@@ -129,8 +129,8 @@ impl Task<StopDisk> {
         self,
         disk: String,
         body: impl FnOnce() + Send + 'static,
-        stop_disk: impl FnOnce(Panicked) + Send + 'static,
-    ) -> io::Result<Thread> {
+        stop_disk: impl FnOnce(TaskPanic) + Send + 'static,
+    ) -> io::Result<ThreadHandle> {
         spawn_thread(self.0, Some(disk), Box::new(body), Box::new(stop_disk))
     }
 
@@ -142,17 +142,17 @@ impl Task<StopDisk> {
         self,
         disk: String,
         body: impl FnOnce() + Send + 'static,
-        stop_disk: impl FnOnce(Panicked) + Send + 'static,
+        stop_disk: impl FnOnce(TaskPanic) + Send + 'static,
     ) -> io::Result<std::thread::JoinHandle<()>> {
-        self.start_thread(disk, body, stop_disk)?.into_system().ok_or_else(|| io::ErrorKind::Unsupported.into())
+        self.start_thread(disk, body, stop_disk)?.into_std_handle().ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 }
 
-impl Task<Exit> {
+impl SupervisedTask<ExitProcess> {
     /// Runs `task` until it returns, and ends the process if it panics.
     #[inline(never)]
     pub fn run(self, task: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
-        Box::pin(async move { run_once(self.0, task).await.unwrap_or_else(exit) })
+        Box::pin(async move { run_once(self.0, task).await.unwrap_or_else(exit_process) })
     }
 
     /// Like [`Self::run`], on a Tokio task of its own.
@@ -165,26 +165,26 @@ impl Task<Exit> {
     /// # Errors
     /// The thread cannot be created.
     pub fn spawn_thread(self, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        spawn_thread(self.0, None, Box::new(body), Box::new(exit)).map(drop)
+        spawn_thread(self.0, None, Box::new(body), Box::new(exit_process)).map(drop)
     }
 }
 
 /// Records that this thread begins a step, which should end within a minute. Does nothing on an unsupervised thread.
-pub fn working() {
-    mark_thread(true);
+pub fn mark_thread_busy() {
+    set_thread_busy(true);
 }
 
 /// Records that this thread may now wait for any length of time.
-pub fn idle() {
-    mark_thread(false);
+pub fn mark_thread_idle() {
+    set_thread_busy(false);
 }
 
-fn mark_thread(is_busy: bool) {
+fn set_thread_busy(is_busy: bool) {
     CURRENT_THREAD.with_borrow(|current| {
         let Some(registration) = current else { return };
-        registration.mark(is_busy);
-        if faults::apply(registration.name()) == Some(Fault::Stall) {
-            registration.mark(true);
+        registration.record_progress(is_busy);
+        if faults::apply_pending_fault(registration.name()) == Some(TaskFault::Stall) {
+            registration.record_progress(true);
             loop {
                 std::thread::park();
             }
@@ -199,17 +199,17 @@ fn spawn(task: BoxFuture<'static, ()>) -> JoinHandle<()> {
 }
 
 fn spawn_thread(
-    declaration: Declaration,
+    declaration: TaskDeclaration,
     disk: Option<String>,
     body: Box<dyn FnOnce() + Send>,
-    on_panic: Box<dyn FnOnce(Panicked) + Send>,
-) -> io::Result<Thread> {
+    on_panic: Box<dyn FnOnce(TaskPanic) + Send>,
+) -> io::Result<ThreadHandle> {
     // Simulated threads share their thread-local variables, and are killed by unwinding.
     if runtime::is_simulated() {
         return runtime::spawn_thread(declaration.name, body);
     }
     let supervised = move || {
-        CURRENT_THREAD.set(Some(Registration::new(declaration, disk)));
+        CURRENT_THREAD.set(Some(TaskRegistration::new(declaration, disk)));
         let result = catch_unwind(AssertUnwindSafe(body));
         CURRENT_THREAD.set(None);
         if let Err(payload) = result {
@@ -221,17 +221,20 @@ fn spawn_thread(
 
 #[inline(never)]
 fn run_with_restarts(
-    declaration: Declaration,
-    mut create: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>,
+    declaration: TaskDeclaration,
+    mut create_task: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let registration = Registration::new(declaration, None);
+        let registration = TaskRegistration::new(declaration, None);
         let mut panics = 0u32;
         loop {
-            let (started, create) = (Instant::now(), &mut create);
-            let Err(panicked) = watch(&registration, Box::pin(async move { create().await })).await else { return };
+            let (started, create_task) = (Instant::now(), &mut create_task);
+            let Err(panicked) = poll_supervised(&registration, Box::pin(async move { create_task().await })).await
+            else {
+                return;
+            };
             panics = if started.elapsed() < STABLE_AFTER { panics.saturating_add(1) } else { 1 };
-            let delay = RESTARTS.nth(panics - 1);
+            let delay = RESTART_BACKOFF.nth_delay(panics - 1);
             tracing::error!(task = declaration.name, panics, "a background task panicked; restarting it");
             registration.record_panics(panics, panicked.message);
             sleep(delay).await;
@@ -240,41 +243,41 @@ fn run_with_restarts(
 }
 
 #[inline(never)]
-fn run_once(declaration: Declaration, task: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), Panicked>> {
-    Box::pin(async move { watch(&Registration::new(declaration, None), task).await })
+fn run_once(declaration: TaskDeclaration, task: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), TaskPanic>> {
+    Box::pin(async move { poll_supervised(&TaskRegistration::new(declaration, None), task).await })
 }
 
 /// Polls `task` to its end, and records each poll.
-async fn watch(registration: &Registration, mut task: BoxFuture<'_, ()>) -> Result<(), Panicked> {
+async fn poll_supervised(registration: &TaskRegistration, mut task: BoxFuture<'_, ()>) -> Result<(), TaskPanic> {
     let mut is_stalled = false;
-    let watched = poll_fn(|context| {
+    let supervised = poll_fn(|context| {
         if is_stalled {
             return Poll::Pending;
         }
         registration.set_waker(context.waker());
-        registration.mark(true);
-        let polled = catch_unwind(AssertUnwindSafe(|| {
-            is_stalled = faults::apply(registration.name()) == Some(Fault::Stall);
+        registration.record_progress(true);
+        let poll_result = catch_unwind(AssertUnwindSafe(|| {
+            is_stalled = faults::apply_pending_fault(registration.name()) == Some(TaskFault::Stall);
             if is_stalled { Poll::Pending } else { task.as_mut().poll(context) }
         }));
-        registration.mark(false);
-        match polled {
+        registration.record_progress(false);
+        match poll_result {
             Ok(poll) => poll.map(Ok),
             Err(payload) => Poll::Ready(Err(record_panic(registration.name(), &*payload))),
         }
     });
-    watched.await
+    supervised.await
 }
 
-fn record_panic(task: &'static str, payload: &(dyn Any + Send)) -> Panicked {
+fn record_panic(task: &'static str, payload: &(dyn Any + Send)) -> TaskPanic {
     metrics::counter!("cairn_task_panics_total", "task" => task).increment(1);
     let message = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
     let message = message.unwrap_or("no message").chars().take_while(|char| !char.is_control());
-    Panicked { task, message: message.take(MAX_MESSAGE_CHARS).collect() }
+    TaskPanic { task, message: message.take(MAX_MESSAGE_CHARS).collect() }
 }
 
-fn exit(panicked: Panicked) {
-    let Some(exit) = EXIT.get() else { resume_unwind(Box::new(panicked.to_string())) };
+fn exit_process(panicked: TaskPanic) {
+    let Some(exit) = EXIT_HOOK.get() else { resume_unwind(Box::new(panicked.to_string())) };
     tracing::error!(task = panicked.task, "an essential task panicked; exiting");
     exit()
 }

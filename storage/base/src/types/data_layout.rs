@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ChunkId, DiskId, Epoch, Form, Level, Scheme, Table};
+use super::{ChunkId, ClusterLevel, DiskId, Epoch, ErasureScheme, PlacementTable, StorageForm};
 
 /// How a cluster protects its data. The default is the behaviour below cluster level 3: one failure, three copies,
 /// placed by rendezvous hashing.
@@ -13,11 +13,11 @@ pub struct DataLayout {
     /// How many simultaneous failures the operator wants the cluster to survive: 1 or 2.
     pub failures: u8,
     /// The form that the operator chose. A scheme takes effect, in `shards`, once the cluster has the disks for it.
-    pub redundancy: Form,
+    pub redundancy: StorageForm,
     /// The epoch of the cluster map in which `copies` was created, or `shards` last got another scheme or none.
     pub epoch: Epoch,
     /// The placement of copies; `None` under rendezvous hashing.
-    pub copies: Option<Arc<Table>>,
+    pub copies: Option<Arc<PlacementTable>>,
     /// The scheme in which long chunks are stored now. Needs `copies`.
     pub shards: Option<ShardTable>,
     /// Earlier schemes whose shards are still read and converted, but no longer written. Their rows do not change.
@@ -35,14 +35,14 @@ pub struct DataLayout {
 /// A scheme with the placement of its shards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardTable {
-    pub scheme: Scheme,
-    pub table: Arc<Table>,
+    pub scheme: ErasureScheme,
+    pub table: Arc<PlacementTable>,
 }
 
 impl Default for DataLayout {
     fn default() -> Self {
         let (copies, shards, retiring, shares) = (None, None, Vec::new(), Vec::new());
-        let redundancy = Form::Copies;
+        let redundancy = StorageForm::Copies;
         Self { failures: 1, redundancy, epoch: Epoch(0), copies, shards, retiring, extra_copies: 0, shares }
     }
 }
@@ -52,22 +52,22 @@ impl DataLayout {
     pub const FULL_SHARE: u16 = 1000;
 
     /// The lowest cluster level at which a map with this layout may be stored or sent.
-    pub fn level(&self) -> Level {
+    pub fn required_level(&self) -> ClusterLevel {
         match self {
-            _ if self.extra_copies > 0 || !self.shares.is_empty() => Level::V5,
-            _ if *self == Self::default() => Level::V1,
-            _ => Level::V3,
+            _ if self.extra_copies > 0 || !self.shares.is_empty() => ClusterLevel::V5,
+            _ if *self == Self::default() => ClusterLevel::V1,
+            _ => ClusterLevel::V3,
         }
     }
 
     /// The number of copies of a chunk in a cluster with enough disks.
     #[inline]
-    pub fn wanted_copies(&self) -> usize {
-        (3 + usize::from(self.extra_copies)).min(Scheme::MAX_WIDTH)
+    pub fn target_copy_count(&self) -> usize {
+        (3 + usize::from(self.extra_copies)).min(ErasureScheme::MAX_WIDTH)
     }
 
     /// Returns the thousandths of the disk's weight that count in the placement tables.
-    pub fn share(&self, disk: DiskId) -> u16 {
+    pub fn disk_share(&self, disk: DiskId) -> u16 {
         self.shares.iter().find(|(id, _)| *id == disk).map_or(Self::FULL_SHARE, |(_, share)| *share)
     }
 
@@ -79,39 +79,42 @@ impl DataLayout {
 
     /// The scheme of which disks accept shards.
     #[inline]
-    pub fn scheme(&self) -> Option<Scheme> {
+    pub fn scheme(&self) -> Option<ErasureScheme> {
         self.shards.as_ref().map(|shards| shards.scheme)
     }
 
     /// Returns the form that a chunk of `stored_len` bytes (after encryption) should have.
     #[inline]
-    pub fn form_for(&self, stored_len: u32) -> Form {
-        self.scheme().filter(|scheme| scheme.applies_to(stored_len)).map_or(Form::Copies, Form::Shards)
+    pub fn form_for(&self, stored_len: u32) -> StorageForm {
+        self.scheme()
+            .filter(|scheme| scheme.applies_to_len(stored_len))
+            .map_or(StorageForm::Copies, StorageForm::Shards)
     }
 
     /// Returns the tables that take new pieces: that of the current scheme, if any, then that of copies.
-    pub fn current_tables(&self) -> impl Iterator<Item = (Form, &Table)> {
-        let shards = self.shards.iter().map(|shards| (Form::Shards(shards.scheme), &*shards.table));
-        shards.chain(self.copies.iter().map(|table| (Form::Copies, &**table)))
+    pub fn current_tables(&self) -> impl Iterator<Item = (StorageForm, &PlacementTable)> {
+        let shards = self.shards.iter().map(|shards| (StorageForm::Shards(shards.scheme), &*shards.table));
+        shards.chain(self.copies.iter().map(|table| (StorageForm::Copies, &**table)))
     }
 
     /// Returns all tables in the order in which readers try them: the current ones, then the retiring ones.
-    pub fn tables(&self) -> impl Iterator<Item = (Form, &Table)> {
-        self.current_tables().chain(self.retiring.iter().map(|shards| (Form::Shards(shards.scheme), &*shards.table)))
+    pub fn tables(&self) -> impl Iterator<Item = (StorageForm, &PlacementTable)> {
+        self.current_tables()
+            .chain(self.retiring.iter().map(|shards| (StorageForm::Shards(shards.scheme), &*shards.table)))
     }
 
     /// Returns the table of a current or retiring form.
-    pub fn table(&self, form: Form) -> Option<&Table> {
-        self.tables().find(|(of, _)| *of == form).map(|(_, table)| table)
+    pub fn table(&self, form: StorageForm) -> Option<&PlacementTable> {
+        self.tables().find(|(table_form, _)| *table_form == form).map(|(_, table)| table)
     }
 
     /// Whether a piece of `len` bytes belongs on `disk` for good: it has the right form, and its slot is that disk's.
     /// Always false under rendezvous hashing.
     pub fn belongs_on(&self, piece: &ChunkId, len: u32, disk: DiskId) -> bool {
-        let position = |form| self.table(form).and_then(|table| table.row_of(piece).position(disk));
+        let position = |form| self.table(form).and_then(|table| table.row_of(piece).slot_of(disk));
         match piece.shard() {
             Some(shard) => self.scheme() == Some(shard.scheme()) && position(piece.form()) == Some(shard.index()),
-            None => self.form_for(len) == Form::Copies && position(Form::Copies).is_some(),
+            None => self.form_for(len) == StorageForm::Copies && position(StorageForm::Copies).is_some(),
         }
     }
 

@@ -116,7 +116,7 @@ random_id!(
 impl ManifestId {
     /// Returns an id of 48 bits of time and 80 random bits. Such ids sort after those of older bodies, so a database
     /// neither searches nor rewrites its older files to store them. Only speed depends on the clock.
-    pub fn ascending(now_ms: u64) -> Self {
+    pub fn time_ordered(now_ms: u64) -> Self {
         let mut id = Self::random();
         id.0[..6].copy_from_slice(&now_ms.to_be_bytes()[2..]);
         id
@@ -148,7 +148,7 @@ impl ChunkId {
 
     /// The id of `bytes` in `group`.
     #[inline]
-    pub fn of(group: GroupId, bytes: &[u8]) -> Self {
+    pub fn from_content(group: GroupId, bytes: &[u8]) -> Self {
         Self { group, hash: *blake3::hash(bytes).as_bytes() }
     }
 
@@ -172,9 +172,9 @@ impl ChunkId {
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.chunk().group, hex::encode(self.hash))?;
+        write!(f, "{}-{}", self.chunk_id().group, hex::encode(self.hash))?;
         let Some(shard) = self.shard() else { return Ok(()) };
-        write!(f, ".{}.{}.{}", shard.scheme().data(), shard.scheme().parity(), shard.index())
+        write!(f, ".{}.{}.{}", shard.scheme().data_shards(), shard.scheme().parity_shards(), shard.index())
     }
 }
 
@@ -197,7 +197,7 @@ impl FromStr for ChunkId {
             match shard[..] {
                 [] => Some(id),
                 [data, parity, index] if u16::try_from(id.group.0).is_ok() => {
-                    Some(id.with_shard(super::Scheme::new(data, parity).ok()?.shard(index.into())?))
+                    Some(id.with_shard(super::ErasureScheme::new(data, parity).ok()?.shard(index.into())?))
                 }
                 _ => None,
             }
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn ascending_manifest_ids_sort_by_time_and_differ_within_a_millisecond() {
         let times = [0, 255, 256, 1_700_000_000_000, 1_700_000_000_001];
-        assert!(times.map(|time| ManifestId::ascending(time).0).is_sorted());
-        assert_ne!(ManifestId::ascending(7), ManifestId::ascending(7));
+        assert!(times.map(|time| ManifestId::time_ordered(time).0).is_sorted());
+        assert_ne!(ManifestId::time_ordered(7), ManifestId::time_ordered(7));
     }
 }

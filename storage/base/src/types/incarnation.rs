@@ -19,27 +19,27 @@ pub struct Incarnation {
 pub const MAX_INCARNATIONS: usize = 16;
 
 impl Incarnation {
-    /// Returns the history `before` plus a new incarnation numbered at least `incarnation`. Drops the oldest entries
+    /// Returns the history `history` plus a new incarnation numbered at least `min_incarnation`. Drops the oldest entries
     /// beyond `MAX_INCARNATIONS`.
-    pub fn begin(before: &[Self], incarnation: u64) -> Vec<Self> {
-        let next = before.last().map_or(1, |last| last.incarnation.saturating_add(1)).max(incarnation);
+    pub fn extend_history(history: &[Self], min_incarnation: u64) -> Vec<Self> {
+        let next = history.last().map_or(1, |last| last.incarnation.saturating_add(1)).max(min_incarnation);
         // 52 bits, to fit a JSON number exactly.
-        let now = Self { incarnation: next, instance: (rand::random::<u64>() >> 12).max(1) };
-        let kept = before.len().saturating_sub(MAX_INCARNATIONS - 1);
-        before.iter().skip(kept).copied().chain([now]).collect()
+        let newest = Self { incarnation: next, instance: (rand::random::<u64>() >> 12).max(1) };
+        let skip_count = history.len().saturating_sub(MAX_INCARNATIONS - 1);
+        history.iter().skip(skip_count).copied().chain([newest]).collect()
     }
 
-    pub fn is(self, other: Self) -> bool {
+    pub fn matches(self, other: Self) -> bool {
         let unknown = self.instance == 0 || other.instance == 0;
         self.incarnation == other.incarnation && (unknown || self.instance == other.instance)
     }
 
-    /// Whether this incarnation is part of the disk history `lives` (oldest first). An incarnation older than the whole
+    /// Whether this incarnation is part of the disk history `history` (oldest first). An incarnation older than the whole
     /// history is assumed to be part of it.
-    pub fn was_lived(self, lives: &[Self]) -> bool {
-        match lives.iter().position(|life| life.incarnation >= self.incarnation) {
-            Some(0) if lives[0].incarnation > self.incarnation => true,
-            Some(at) => lives[at].is(self),
+    pub fn is_in_history(self, history: &[Self]) -> bool {
+        match history.iter().position(|entry| entry.incarnation >= self.incarnation) {
+            Some(0) if history[0].incarnation > self.incarnation => true,
+            Some(index) => history[index].matches(self),
             None => false,
         }
     }
@@ -49,41 +49,41 @@ impl Incarnation {
 mod tests {
     use super::*;
 
-    fn life(incarnation: u64, instance: u64) -> Incarnation {
+    fn incarnation_with(incarnation: u64, instance: u64) -> Incarnation {
         Incarnation { incarnation, instance }
     }
 
     #[test]
     fn a_stale_copy_is_detected_however_often_it_is_started() {
-        let image = vec![life(3, 30), life(5, 50)];
-        let mut disk = Incarnation::begin(&image, 0);
-        disk = Incarnation::begin(&disk, 9);
+        let image = vec![incarnation_with(3, 30), incarnation_with(5, 50)];
+        let mut disk = Incarnation::extend_history(&image, 0);
+        disk = Incarnation::extend_history(&disk, 9);
         let remembered = disk[disk.len() - 1];
         assert_eq!(remembered.incarnation, 9);
-        assert!(remembered.was_lived(&disk) && remembered.was_lived(&Incarnation::begin(&disk, 0)));
+        assert!(remembered.is_in_history(&disk) && remembered.is_in_history(&Incarnation::extend_history(&disk, 0)));
         let mut copy = image;
         for _ in 0..12 {
-            copy = Incarnation::begin(&copy, 0);
-            assert!(!remembered.was_lived(&copy), "{copy:?}");
+            copy = Incarnation::extend_history(&copy, 0);
+            assert!(!remembered.is_in_history(&copy), "{copy:?}");
         }
         // The disk's history skips the remembered incarnation.
-        assert!(!life(7, 70).was_lived(&disk));
+        assert!(!incarnation_with(7, 70).is_in_history(&disk));
     }
 
     #[test]
     fn incarnations_from_release_0_1_0_are_trusted() {
-        let disk = Incarnation::begin(&[life(5, 0)], 0);
+        let disk = Incarnation::extend_history(&[incarnation_with(5, 0)], 0);
         assert_eq!(disk[1].incarnation, 6);
-        assert!(life(5, 0).was_lived(&disk) && life(2, 0).was_lived(&disk));
-        assert!(!life(7, 0).was_lived(&disk));
+        assert!(incarnation_with(5, 0).is_in_history(&disk) && incarnation_with(2, 0).is_in_history(&disk));
+        assert!(!incarnation_with(7, 0).is_in_history(&disk));
     }
 
     #[test]
     fn the_incarnation_history_is_bounded() {
-        let mut lives = Vec::new();
+        let mut history = Vec::new();
         for _ in 0..40 {
-            lives = Incarnation::begin(&lives, 0);
+            history = Incarnation::extend_history(&history, 0);
         }
-        assert_eq!((lives.len(), lives[0].incarnation, lives[15].incarnation), (MAX_INCARNATIONS, 25, 40));
+        assert_eq!((history.len(), history[0].incarnation, history[15].incarnation), (MAX_INCARNATIONS, 25, 40));
     }
 }

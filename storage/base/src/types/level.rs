@@ -1,6 +1,6 @@
 //! Cluster levels: which stored and transmitted formats a cluster may use.
 //!
-//! A binary supports every level from 1 to [`Level::NEWEST`]. A cluster stays at its level, and so can run two releases
+//! A binary supports every level from 1 to [`ClusterLevel::NEWEST`]. A cluster stays at its level, and so can run two releases
 //! side by side, until `cairn upgrade finish` raises it. A released level never changes: a new format takes a new
 //! level.
 
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 /// lists what each level adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Level(pub u32);
+pub struct ClusterLevel(pub u32);
 
-impl Level {
+impl ClusterLevel {
     /// The formats of release f172897.
     pub const V1: Self = Self(1);
     pub const V2: Self = Self(2);
@@ -42,7 +42,7 @@ impl Level {
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for ClusterLevel {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(formatter)
     }
@@ -56,24 +56,24 @@ impl fmt::Display for Level {
 )]
 pub struct LevelTooLow {
     pub feature: String,
-    pub needed: Level,
-    pub current: Level,
+    pub needed: ClusterLevel,
+    pub current: ClusterLevel,
 }
 
 /// The progress of an upgrade on one node or disk. Both levels only rise, `required` first, so that older binaries are
 /// locked out before a new format is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Levels {
+pub struct UpgradeLevels {
     /// The cluster level (version of the stored and transmitted formats) that a binary must support to open the disk,
     /// or to call the node, that these levels describe.
-    pub required: Level,
+    pub required: ClusterLevel,
     /// The cluster level whose formats may be used: every disk requires it and every Raft group has committed it.
-    pub active: Level,
+    pub active: ClusterLevel,
 }
 
-impl Levels {
+impl UpgradeLevels {
     /// Returns the levels of a cluster that is at `level`, with no upgrade under way.
-    pub const fn at(level: Level) -> Self {
+    pub const fn settled_at(level: ClusterLevel) -> Self {
         Self { required: level, active: level }
     }
 

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterId, DataLayout, DiskId, Epoch, Generation, GroupId, Level, NodeId, Relation, ReplicaId, StorageRule,
+    ClusterGeneration, ClusterId, ClusterLevel, DataLayout, DiskId, Epoch, GenerationRelation, GroupId, NodeId,
+    ReplicaId, StorageRule,
 };
 
 /// Everything that placement and routing need to know about the cluster. Its epoch only grows. This is the current
@@ -16,7 +17,7 @@ pub struct ClusterMap {
     pub disks: Vec<DiskEntry>,
     /// Every Raft group with its replicas, the root group first.
     pub groups: Vec<GroupEntry>,
-    pub generation: Generation,
+    pub generation: ClusterGeneration,
     pub settings: ClusterSettings,
     pub layout: DataLayout,
     /// How objects are stored where their bucket has no rule of its own.
@@ -30,7 +31,7 @@ pub struct ClusterMap {
 /// Cluster-wide settings that affect data. A field is `None` in a map from release 0.1.0, which did not store it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// The time within which deleted data frees its space, in milliseconds; see [`super::Grace`].
+    /// The time within which deleted data frees its space, in milliseconds; see [`super::GcGrace`].
     pub gc_grace_ms: Option<u64>,
     /// How long a disk may be unreachable before other disks take over its chunks, in milliseconds.
     pub out_after_ms: Option<u64>,
@@ -45,24 +46,24 @@ impl ClusterSettings {
         self.out_after_ms.unwrap_or(10 * 60 * 1000)
     }
 
-    /// Returns the names of the settings for which `given` has a different value, for use in a warning.
-    pub fn differing(&self, given: &Self) -> Vec<&'static str> {
-        let differs = |given: Option<u64>, own: u64| given.is_some_and(|given| given != own);
-        let grace = differs(given.gc_grace_ms, self.gc_grace_ms()).then_some("gc-grace");
-        let out = differs(given.out_after_ms, self.out_after_ms()).then_some("out-after");
+    /// Returns the names of the settings for which `other` has a different value, for use in a warning.
+    pub fn differing_names(&self, other: &Self) -> Vec<&'static str> {
+        let differs = |other: Option<u64>, current: u64| other.is_some_and(|other| other != current);
+        let grace = differs(other.gc_grace_ms, self.gc_grace_ms()).then_some("gc-grace");
+        let out = differs(other.out_after_ms, self.out_after_ms()).then_some("out-after");
         grace.into_iter().chain(out).collect()
     }
 
-    /// Returns these settings, with unset values taken from `given`.
-    pub fn or(&self, given: &Self) -> Self {
+    /// Returns these settings, with unset values taken from `fallback`.
+    pub fn with_fallback(&self, fallback: &Self) -> Self {
         Self {
-            gc_grace_ms: self.gc_grace_ms.or(given.gc_grace_ms),
-            out_after_ms: self.out_after_ms.or(given.out_after_ms),
+            gc_grace_ms: self.gc_grace_ms.or(fallback.gc_grace_ms),
+            out_after_ms: self.out_after_ms.or(fallback.out_after_ms),
         }
     }
 
     /// Returns the effective settings, with defaults filled in.
-    pub fn whole(&self) -> Self {
+    pub fn with_defaults(&self) -> Self {
         Self { gc_grace_ms: Some(self.gc_grace_ms()), out_after_ms: Some(self.out_after_ms()) }
     }
 }
@@ -133,14 +134,14 @@ pub struct GroupEntry {
     pub id: GroupId,
     /// The voters, including those that become voters once the group applies the membership change.
     pub replicas: Vec<(ReplicaId, DiskId)>,
-    pub joining: Vec<Joining>,
+    pub joining: Vec<JoiningReplica>,
     /// Voters and learners to be removed from the group.
     pub leaving: Vec<(ReplicaId, DiskId)>,
 }
 
 /// A replica that is to become a voter once it has caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joining {
+pub struct JoiningReplica {
     pub replica: ReplicaId,
     pub disk: DiskId,
     /// The voter that this replica replaces.
@@ -154,7 +155,7 @@ impl GroupEntry {
     }
 
     /// Returns all replicas of the group: voters, joining and leaving.
-    pub fn all(&self) -> impl Iterator<Item = (ReplicaId, DiskId)> + '_ {
+    pub fn all_replicas(&self) -> impl Iterator<Item = (ReplicaId, DiskId)> + '_ {
         let joining = self.joining.iter().map(|joining| (joining.replica, joining.disk));
         self.replicas.iter().copied().chain(joining).chain(self.leaving.iter().copied())
     }
@@ -162,31 +163,35 @@ impl GroupEntry {
 
 impl ClusterMap {
     /// The lowest cluster level at which this map may be stored or sent.
-    pub fn level(&self) -> Level {
+    pub fn required_level(&self) -> ClusterLevel {
         if self.new_buckets_need_policy {
-            return Level::V7;
+            return ClusterLevel::V7;
         }
         if self.minio_defaults {
-            return Level::V5;
+            return ClusterLevel::V5;
         }
-        self.layout.level().max(if self.storage_rule == StorageRule::default() { Level::V1 } else { Level::V4 })
+        self.layout.required_level().max(if self.storage_rule == StorageRule::default() {
+            ClusterLevel::V1
+        } else {
+            ClusterLevel::V4
+        })
     }
 
-    /// The target number of copies of each chunk: [`DataLayout::wanted_copies`], or fewer if fewer disks accept chunks.
+    /// The target number of copies of each chunk: [`DataLayout::target_copy_count`], or fewer if fewer disks accept chunks.
     #[inline]
-    pub fn copies(&self) -> usize {
-        self.disks.iter().filter(|disk| disk.accepts_chunks()).take(self.layout.wanted_copies()).count()
+    pub fn copy_count(&self) -> usize {
+        self.disks.iter().filter(|disk| disk.accepts_chunks()).take(self.layout.target_copy_count()).count()
     }
 
     /// Whether the cluster has three or more nodes, so that new data must reach two, but disks that are out leave fewer
     /// than two that accept chunks. Nodes that are draining or removed do not count.
     pub fn lacks_second_node(&self) -> bool {
-        self.nodes_up_to_three(&[DiskState::Active]) < 2
-            && self.nodes_up_to_three(&[DiskState::Active, DiskState::Out]) > 2
+        self.count_nodes_up_to_three(&[DiskState::Active]) < 2
+            && self.count_nodes_up_to_three(&[DiskState::Active, DiskState::Out]) > 2
     }
 
     /// Counts the nodes that have a disk with a weight in one of `states`, saturating at three.
-    pub fn nodes_up_to_three(&self, states: &[DiskState]) -> usize {
+    pub fn count_nodes_up_to_three(&self, states: &[DiskState]) -> usize {
         let mut nodes =
             self.disks.iter().filter(|disk| disk.weight > 0 && states.contains(&disk.state)).map(|disk| disk.node);
         let Some(first) = nodes.next() else { return 0 };
@@ -203,22 +208,22 @@ impl ClusterMap {
     /// Returns `new` as the successor of this map, with the next epoch. Only `cairn recover` skips epochs, so that no
     /// epoch is used twice, even by nodes that missed the recovery. Returns `None` if `new` belongs to another cluster,
     /// or to an older or diverged generation (history of recoveries).
-    pub fn succeeded_by(&self, new: Self) -> Option<Self> {
+    pub fn to_successor(&self, new: Self) -> Option<Self> {
         let next = Epoch(self.epoch.0.checked_add(1)?);
-        let epoch = match self.generation.of(&new.generation) {
-            Relation::Same => next,
-            Relation::Newer => next.max(new.epoch),
-            Relation::Older | Relation::Foreign => return None,
+        let epoch = match self.generation.compare_peer(&new.generation) {
+            GenerationRelation::Same => next,
+            GenerationRelation::Newer => next.max(new.epoch),
+            GenerationRelation::Older | GenerationRelation::Foreign => return None,
         };
         (self.cluster == new.cluster).then_some(Self { epoch, ..new })
     }
 
     /// Whether this map replaces `other`: it has a later epoch, or follows a `cairn recover` that `other` has missed.
     pub fn supersedes(&self, other: &Self) -> bool {
-        match other.generation.of(&self.generation) {
-            Relation::Newer => true,
-            Relation::Same => self.epoch > other.epoch,
-            Relation::Older | Relation::Foreign => false,
+        match other.generation.compare_peer(&self.generation) {
+            GenerationRelation::Newer => true,
+            GenerationRelation::Same => self.epoch > other.epoch,
+            GenerationRelation::Older | GenerationRelation::Foreign => false,
         }
     }
 
@@ -228,7 +233,7 @@ impl ClusterMap {
     }
 
     /// Whether both maps assign chunks to the same disks.
-    pub fn places_like(&self, other: &Self) -> bool {
+    pub fn has_same_placement(&self, other: &Self) -> bool {
         let racks = |map: &Self| map.nodes.iter().map(|node| (node.id, node.rack.clone())).collect::<Vec<_>>();
         self.disks == other.disks && racks(self) == racks(other) && self.layout == other.layout
     }

@@ -9,24 +9,24 @@ use std::borrow::Cow;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    ClusterId, ClusterMap, ClusterSettings, DataLayout, DiskEntry, DiskId, Epoch, Generation, GroupEntry, Level,
-    NodeEntry, StorageRule,
+    ClusterGeneration, ClusterId, ClusterLevel, ClusterMap, ClusterSettings, DataLayout, DiskEntry, DiskId, Epoch,
+    GroupEntry, NodeEntry, StorageRule,
 };
 
 #[derive(Serialize, Deserialize)]
-struct Encoded<'a> {
+struct EncodedClusterMap<'a> {
     cluster: ClusterId,
     epoch: Epoch,
     nodes: Cow<'a, [NodeEntry]>,
     disks: Cow<'a, [DiskEntry]>,
     groups: Cow<'a, [GroupEntry]>,
-    generation: Cow<'a, Generation>,
+    generation: Cow<'a, ClusterGeneration>,
     gc_grace_ms: Option<u64>,
-    tail: Tail<'a>,
+    tail: EncodedMapTail<'a>,
 }
 
 #[derive(Serialize, Deserialize)]
-enum Tail<'a> {
+enum EncodedMapTail<'a> {
     NoOutAfter,
     OutAfter(u64),
     Level3 {
@@ -73,8 +73,8 @@ impl Serialize for ClusterMap {
             new_buckets_need_policy,
         } = self;
         let ClusterSettings { gc_grace_ms, out_after_ms } = *settings;
-        let tail = if self.level() >= Level::V7 {
-            Tail::Level7 {
+        let tail = if self.required_level() >= ClusterLevel::V7 {
+            EncodedMapTail::Level7 {
                 out_after_ms,
                 layout: Cow::Borrowed(layout),
                 storage_rule: *storage_rule,
@@ -83,9 +83,9 @@ impl Serialize for ClusterMap {
                 minio_defaults: *minio_defaults,
                 new_buckets_need_policy: *new_buckets_need_policy,
             }
-        } else if self.level() >= Level::V5 {
+        } else if self.required_level() >= ClusterLevel::V5 {
             let (extra_copies, shares) = (layout.extra_copies, Cow::from(&layout.shares));
-            Tail::Level5 {
+            EncodedMapTail::Level5 {
                 out_after_ms,
                 layout: Cow::Borrowed(layout),
                 storage_rule: *storage_rule,
@@ -94,31 +94,39 @@ impl Serialize for ClusterMap {
                 minio_defaults: *minio_defaults,
             }
         } else if *storage_rule != StorageRule::default() {
-            Tail::Level4 { out_after_ms, layout: Cow::Borrowed(layout), storage_rule: *storage_rule }
+            EncodedMapTail::Level4 { out_after_ms, layout: Cow::Borrowed(layout), storage_rule: *storage_rule }
         } else if *layout == DataLayout::default() {
-            out_after_ms.map_or(Tail::NoOutAfter, Tail::OutAfter)
+            out_after_ms.map_or(EncodedMapTail::NoOutAfter, EncodedMapTail::OutAfter)
         } else {
-            Tail::Level3 { out_after_ms, layout: Cow::Borrowed(layout) }
+            EncodedMapTail::Level3 { out_after_ms, layout: Cow::Borrowed(layout) }
         };
         let (nodes, disks, groups, generation) = (nodes.into(), disks.into(), groups.into(), Cow::Borrowed(generation));
-        Encoded { cluster: *cluster, epoch: *epoch, nodes, disks, groups, generation, gc_grace_ms, tail }
+        EncodedClusterMap { cluster: *cluster, epoch: *epoch, nodes, disks, groups, generation, gc_grace_ms, tail }
             .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for ClusterMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let map = Encoded::deserialize(deserializer)?;
-        let minio_defaults =
-            matches!(map.tail, Tail::Level5 { minio_defaults: true, .. } | Tail::Level7 { minio_defaults: true, .. });
-        let new_buckets_need_policy = matches!(map.tail, Tail::Level7 { new_buckets_need_policy: true, .. });
+        let map = EncodedClusterMap::deserialize(deserializer)?;
+        let minio_defaults = matches!(
+            map.tail,
+            EncodedMapTail::Level5 { minio_defaults: true, .. } | EncodedMapTail::Level7 { minio_defaults: true, .. }
+        );
+        let new_buckets_need_policy = matches!(map.tail, EncodedMapTail::Level7 { new_buckets_need_policy: true, .. });
         let (out_after_ms, layout, storage_rule) = match map.tail {
-            Tail::NoOutAfter => (None, DataLayout::default(), StorageRule::default()),
-            Tail::OutAfter(out_after_ms) => (Some(out_after_ms), DataLayout::default(), StorageRule::default()),
-            Tail::Level3 { out_after_ms, layout } => (out_after_ms, layout.into_owned(), StorageRule::default()),
-            Tail::Level4 { out_after_ms, layout, storage_rule } => (out_after_ms, layout.into_owned(), storage_rule),
-            Tail::Level5 { out_after_ms, layout, storage_rule, minio_defaults: _, extra_copies, shares }
-            | Tail::Level7 { out_after_ms, layout, storage_rule, extra_copies, shares, .. } => {
+            EncodedMapTail::NoOutAfter => (None, DataLayout::default(), StorageRule::default()),
+            EncodedMapTail::OutAfter(out_after_ms) => {
+                (Some(out_after_ms), DataLayout::default(), StorageRule::default())
+            }
+            EncodedMapTail::Level3 { out_after_ms, layout } => {
+                (out_after_ms, layout.into_owned(), StorageRule::default())
+            }
+            EncodedMapTail::Level4 { out_after_ms, layout, storage_rule } => {
+                (out_after_ms, layout.into_owned(), storage_rule)
+            }
+            EncodedMapTail::Level5 { out_after_ms, layout, storage_rule, minio_defaults: _, extra_copies, shares }
+            | EncodedMapTail::Level7 { out_after_ms, layout, storage_rule, extra_copies, shares, .. } => {
                 let layout = DataLayout { extra_copies, shares: shares.into_owned(), ..layout.into_owned() };
                 (out_after_ms, layout, storage_rule)
             }
@@ -144,7 +152,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::types::{Compression, Dedup, Form, Leaver, Row, Scheme, ShardTable, Slot, Table};
+    use crate::types::{
+        Compression, DedupMode, ErasureScheme, Leaver, PlacementRow, PlacementTable, ShardTable, Slot, StorageForm,
+    };
 
     #[test]
     fn the_default_layout_keeps_the_encoding_of_level_1() {
@@ -164,7 +174,7 @@ mod tests {
         let shares = vec![(DiskId([1; 16]), 250)];
         for layout in [DataLayout { extra_copies: 1, ..default() }, DataLayout { shares, ..default() }] {
             let map = ClusterMap { layout, ..ClusterMap::default() };
-            assert_eq!(map.level(), Level::V5);
+            assert_eq!(map.required_level(), ClusterLevel::V5);
             assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
         }
     }
@@ -172,7 +182,7 @@ mod tests {
     #[test]
     fn minio_defaults_are_encoded_and_need_level_5() {
         let map = ClusterMap { minio_defaults: true, ..ClusterMap::default() };
-        assert_eq!(map.level(), Level::V5);
+        assert_eq!(map.required_level(), ClusterLevel::V5);
         assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
     }
 
@@ -181,7 +191,7 @@ mod tests {
         for minio_defaults in [false, true] {
             let layout = DataLayout { extra_copies: 1, ..DataLayout::default() };
             let map = ClusterMap { new_buckets_need_policy: true, minio_defaults, layout, ..ClusterMap::default() };
-            assert_eq!(map.level(), Level::V7);
+            assert_eq!(map.required_level(), ClusterLevel::V7);
             assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
         }
     }
@@ -189,7 +199,7 @@ mod tests {
     #[test]
     fn the_encoding_of_level_4_is_frozen() {
         let storage_rule =
-            StorageRule { dedup: Dedup::Content, compression: Compression::Zstd, ..StorageRule::default() };
+            StorageRule { dedup: DedupMode::Content, compression: Compression::Zstd, ..StorageRule::default() };
         let map = ClusterMap { storage_rule, ..ClusterMap::default() };
         let bytes = postcard::to_stdvec(&map).unwrap();
         assert_eq!(hex::encode(&bytes[22..]), "03000100000000000180802001");
@@ -199,12 +209,12 @@ mod tests {
     #[test]
     fn the_encoding_of_level_3_is_frozen() {
         let slots = vec![Slot { disk: DiskId([1; 16]), filling: false }, Slot { disk: DiskId([2; 16]), filling: true }];
-        let row = Row { epoch: Epoch(7), slots, leaving: vec![Leaver { disk: DiskId([1; 16]), position: 1 }] };
-        let table = Arc::new(Table::new(vec![row]).unwrap());
-        let scheme = Scheme::new(4, 2).unwrap();
+        let row = PlacementRow { epoch: Epoch(7), slots, leaving: vec![Leaver { disk: DiskId([1; 16]), position: 1 }] };
+        let table = Arc::new(PlacementTable::new(vec![row]).unwrap());
+        let scheme = ErasureScheme::new(4, 2).unwrap();
         let layout = DataLayout {
             failures: 2,
-            redundancy: Form::Shards(scheme),
+            redundancy: StorageForm::Shards(scheme),
             epoch: Epoch(9),
             copies: Some(table.clone()),
             shards: None,

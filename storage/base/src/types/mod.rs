@@ -13,18 +13,20 @@ mod storage_rule;
 mod table;
 
 pub use data_layout::{DataLayout, ShardTable};
-pub use generation::{Generation, Recovered, Relation, Stamp};
-pub use grace::{Grace, Pressure, PressureChange};
+pub use generation::{ClusterGeneration, GenerationRelation, GenerationStamp, RecoveryEvent};
+pub use grace::{GcGrace, PressureChange, SpacePressure};
 pub use id::{
     BucketId, ChunkId, ClusterId, DiskId, Epoch, GroupId, ManifestId, NodeId, OperationId, ReplicaId, UploadId, UserId,
     VersionId,
 };
 pub use incarnation::Incarnation;
-pub use level::{Level, LevelTooLow, Levels};
-pub use map::{ClusterMap, ClusterMapV1, ClusterSettings, DiskEntry, DiskState, GroupEntry, Joining, NodeEntry};
-pub use piece::{Form, InvalidForm, Scheme, Shard};
-pub use storage_rule::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, InvalidRule, StorageRule};
-pub use table::{Leaver, Row, Slot, Table};
+pub use level::{ClusterLevel, LevelTooLow, UpgradeLevels};
+pub use map::{ClusterMap, ClusterMapV1, ClusterSettings, DiskEntry, DiskState, GroupEntry, JoiningReplica, NodeEntry};
+pub use piece::{ErasureScheme, InvalidForm, Shard, StorageForm};
+pub use storage_rule::{
+    AverageChunkSize, BucketStorageRule, BucketStorageRules, Compression, DedupMode, InvalidStorageRule, StorageRule,
+};
+pub use table::{Leaver, PlacementRow, PlacementTable, Slot};
 
 /// Milliseconds since the Unix epoch, UTC.
 pub type UnixMillis = u64;

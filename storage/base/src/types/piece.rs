@@ -7,7 +7,7 @@
 //! | --- | --- | --- | --- | --- | --- |
 //! | Field | codec (1) | data shards | parity shards | shard index | group |
 //!
-//! Call [`ChunkId::chunk`] on an id that a disk listed before using its `group`. This format needs cluster level 3.
+//! Call [`ChunkId::chunk_id`] on an id that a disk listed before using its `group`. This format needs cluster level 3.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{ChunkId, GroupId};
 
 /// The codec number in a shard's id. Another codec would produce other parity bytes, and so needs another number.
-const CODEC: u32 = 1;
+const CODEC_ID: u32 = 1;
 const GROUP_MASK: u32 = 0xffff;
 /// The fewest bytes of a chunk for each data shard. Readers rely on it to know the form of a chunk, so it is frozen.
 const MIN_SHARD_LEN: usize = 64 << 10;
@@ -27,7 +27,7 @@ const MIN_SHARD_LEN: usize = 64 << 10;
 /// shards restore it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "(u8, u8)", into = "(u8, u8)")]
-pub struct Scheme {
+pub struct ErasureScheme {
     data: u8,
     parity: u8,
 }
@@ -39,7 +39,7 @@ pub struct Scheme {
 )]
 pub struct InvalidForm;
 
-impl Scheme {
+impl ErasureScheme {
     /// The largest number of shards of one chunk.
     pub const MAX_WIDTH: usize = 16;
 
@@ -51,25 +51,25 @@ impl Scheme {
     }
 
     #[inline]
-    pub fn data(self) -> usize {
+    pub fn data_shards(self) -> usize {
         self.data.into()
     }
 
     #[inline]
-    pub fn parity(self) -> usize {
+    pub fn parity_shards(self) -> usize {
         self.parity.into()
     }
 
     /// The number of data and parity shards together.
     #[inline]
     pub fn width(self) -> usize {
-        self.data() + self.parity()
+        self.data_shards() + self.parity_shards()
     }
 
     /// Whether a chunk of `stored_len` bytes (after encryption) is coded. Shorter chunks stay copies.
     #[inline]
-    pub fn applies_to(self, stored_len: u32) -> bool {
-        stored_len as usize >= self.data() * MIN_SHARD_LEN
+    pub fn applies_to_len(self, stored_len: u32) -> bool {
+        stored_len as usize >= self.data_shards() * MIN_SHARD_LEN
     }
 
     /// Returns the shards in index order, data shards first.
@@ -92,7 +92,7 @@ impl Scheme {
     }
 }
 
-impl TryFrom<(u8, u8)> for Scheme {
+impl TryFrom<(u8, u8)> for ErasureScheme {
     type Error = InvalidForm;
 
     fn try_from((data, parity): (u8, u8)) -> Result<Self, InvalidForm> {
@@ -100,13 +100,13 @@ impl TryFrom<(u8, u8)> for Scheme {
     }
 }
 
-impl From<Scheme> for (u8, u8) {
-    fn from(scheme: Scheme) -> Self {
+impl From<ErasureScheme> for (u8, u8) {
+    fn from(scheme: ErasureScheme) -> Self {
         (scheme.data, scheme.parity)
     }
 }
 
-impl fmt::Display for Scheme {
+impl fmt::Display for ErasureScheme {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}+{}", self.data, self.parity)
     }
@@ -115,13 +115,13 @@ impl fmt::Display for Scheme {
 /// One shard of a scheme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Shard {
-    scheme: Scheme,
+    scheme: ErasureScheme,
     index: u8,
 }
 
 impl Shard {
     #[inline]
-    pub fn scheme(self) -> Scheme {
+    pub fn scheme(self) -> ErasureScheme {
         self.scheme
     }
 
@@ -132,20 +132,20 @@ impl Shard {
     }
 
     fn tag(self) -> u32 {
-        let Scheme { data, parity } = self.scheme;
-        CODEC << 28 | u32::from(data) << 24 | u32::from(parity) << 20 | u32::from(self.index) << 16
+        let ErasureScheme { data, parity } = self.scheme;
+        CODEC_ID << 28 | u32::from(data) << 24 | u32::from(parity) << 20 | u32::from(self.index) << 16
     }
 }
 
 /// How a chunk is stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Form {
+pub enum StorageForm {
     #[default]
     Copies,
-    Shards(Scheme),
+    Shards(ErasureScheme),
 }
 
-impl fmt::Display for Form {
+impl fmt::Display for StorageForm {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Copies => formatter.write_str("copies"),
@@ -154,7 +154,7 @@ impl fmt::Display for Form {
     }
 }
 
-impl FromStr for Form {
+impl FromStr for StorageForm {
     type Err = InvalidForm;
 
     fn from_str(text: &str) -> Result<Self, InvalidForm> {
@@ -163,7 +163,7 @@ impl FromStr for Form {
         }
         let (data, parity) = text.split_once('+').ok_or(InvalidForm)?;
         let number = |text: &str| text.trim().parse().map_err(|_| InvalidForm);
-        Scheme::new(number(data)?, number(parity)?).map(Self::Shards)
+        ErasureScheme::new(number(data)?, number(parity)?).map(Self::Shards)
     }
 }
 
@@ -176,10 +176,10 @@ impl ChunkId {
 
     /// Returns the id of this chunk's piece at `position` of a row: a shard, or the copy.
     #[inline]
-    pub fn piece(self, form: Form, position: usize) -> Option<Self> {
+    pub fn piece_id(self, form: StorageForm, position: usize) -> Option<Self> {
         match form {
-            Form::Copies => Some(self.chunk()),
-            Form::Shards(scheme) => Some(self.with_shard(scheme.shard(position)?)),
+            StorageForm::Copies => Some(self.chunk_id()),
+            StorageForm::Shards(scheme) => Some(self.with_shard(scheme.shard(position)?)),
         }
     }
 
@@ -187,21 +187,21 @@ impl ChunkId {
     #[inline]
     pub fn shard(self) -> Option<Shard> {
         let field = |shift: u32| (self.group.0 >> shift & 0xf) as u8;
-        if u32::from(field(28)) != CODEC {
+        if u32::from(field(28)) != CODEC_ID {
             return None;
         }
-        Scheme::new(field(24), field(20)).ok()?.shard(field(16).into())
+        ErasureScheme::new(field(24), field(20)).ok()?.shard(field(16).into())
     }
 
     /// Returns the form to which this piece belongs.
     #[inline]
-    pub fn form(self) -> Form {
-        self.shard().map_or(Form::Copies, |shard| Form::Shards(shard.scheme))
+    pub fn form(self) -> StorageForm {
+        self.shard().map_or(StorageForm::Copies, |shard| StorageForm::Shards(shard.scheme))
     }
 
     /// Returns the id of the chunk to which this piece belongs.
     #[inline]
-    pub fn chunk(self) -> Self {
+    pub fn chunk_id(self) -> Self {
         if self.shard().is_some() { Self { group: GroupId(self.group.0 & GROUP_MASK), ..self } } else { self }
     }
 }
@@ -212,13 +212,14 @@ mod tests {
 
     #[test]
     fn every_shard_id_names_its_chunk_and_shard_and_parses_back() {
-        let chunk = ChunkId::of(GroupId(0xffff), b"x");
-        assert_eq!((chunk.shard(), chunk.chunk(), chunk.form()), (None, chunk, Form::Copies));
-        let schemes: Vec<_> = (0..=17).flat_map(|k| (0..=17).filter_map(move |m| Scheme::new(k, m).ok())).collect();
+        let chunk = ChunkId::from_content(GroupId(0xffff), b"x");
+        assert_eq!((chunk.shard(), chunk.chunk_id(), chunk.form()), (None, chunk, StorageForm::Copies));
+        let schemes: Vec<_> =
+            (0..=17).flat_map(|k| (0..=17).filter_map(move |m| ErasureScheme::new(k, m).ok())).collect();
         assert_eq!(schemes.len(), 105);
         for shard in schemes.iter().flat_map(|scheme| scheme.shards()) {
             let id = chunk.with_shard(shard);
-            assert_eq!((id.shard(), id.chunk()), (Some(shard), chunk));
+            assert_eq!((id.shard(), id.chunk_id()), (Some(shard), chunk));
             assert_eq!(id.to_string().parse(), Ok(id));
             let spans = schemes.iter().filter(|scheme| scheme.id_span().contains(&id));
             assert_eq!(spans.collect::<Vec<_>>(), [&shard.scheme()]);
@@ -227,7 +228,7 @@ mod tests {
 
     #[test]
     fn the_shard_id_format_is_frozen() {
-        let shard = Scheme::new(4, 2).unwrap().shard(5).unwrap();
+        let shard = ErasureScheme::new(4, 2).unwrap().shard(5).unwrap();
         let id = ChunkId { group: GroupId(3), hash: [0; 32] }.with_shard(shard);
         assert_eq!(id.to_bytes()[..4], [0x14, 0x25, 0, 3]);
         assert_eq!(id.to_string(), format!("3-{}.4.2.5", "0".repeat(64)));
@@ -236,10 +237,10 @@ mod tests {
     #[test]
     fn a_form_is_copies_or_a_supported_scheme() {
         for text in ["copies", "2+1", "4+2", "12+4"] {
-            assert_eq!(text.parse::<Form>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<StorageForm>().unwrap().to_string(), text);
         }
         for text in ["", "3", "1+2", "4+0", "13+4", "4+2+1", "200+200", "EC:2"] {
-            assert_eq!(text.parse::<Form>(), Err(InvalidForm), "{text}");
+            assert_eq!(text.parse::<StorageForm>(), Err(InvalidForm), "{text}");
         }
     }
 }

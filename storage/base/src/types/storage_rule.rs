@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// How a body is split into chunks. Equal chunks of one metadata group are stored once. Encoded by position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Dedup {
+pub enum DedupMode {
     /// At fixed offsets, so only data at the same offset is shared.
     #[default]
     Fixed,
@@ -35,14 +35,14 @@ pub enum Compression {
 /// The target length of content-defined chunks: a power of two from 64 KiB to 2 MiB. Encoded as a number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "u64", into = "u64")]
-pub struct AverageChunk(u32);
+pub struct AverageChunkSize(u32);
 
 /// A value or a list of rules that is not valid. The message is a sentence for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidRule(String);
+pub struct InvalidStorageRule(String);
 
-impl Dedup {
+impl DedupMode {
     pub const ALL: [Self; 2] = [Self::Fixed, Self::Content];
 }
 
@@ -50,7 +50,7 @@ impl Compression {
     pub const ALL: [Self; 2] = [Self::Off, Self::Zstd];
 }
 
-impl AverageChunk {
+impl AverageChunkSize {
     pub const ALL: [Self; 6] =
         [Self(64 << 10), Self(128 << 10), Self(256 << 10), Self(512 << 10), Self(1 << 20), Self(2 << 20)];
 
@@ -59,29 +59,29 @@ impl AverageChunk {
     }
 }
 
-impl Default for AverageChunk {
+impl Default for AverageChunkSize {
     /// Short enough to pay off in the aws CLI's parts of 8 MiB, and long enough to be erasure-coded at 4+2.
     fn default() -> Self {
         Self(512 << 10)
     }
 }
 
-impl From<AverageChunk> for u64 {
-    fn from(average: AverageChunk) -> Self {
+impl From<AverageChunkSize> for u64 {
+    fn from(average: AverageChunkSize) -> Self {
         average.0.into()
     }
 }
 
-impl TryFrom<u64> for AverageChunk {
-    type Error = InvalidRule;
+impl TryFrom<u64> for AverageChunkSize {
+    type Error = InvalidStorageRule;
 
-    fn try_from(bytes: u64) -> Result<Self, InvalidRule> {
-        let found = Self::ALL.into_iter().find(|average| u64::from(*average) == bytes);
-        found.ok_or_else(|| not_one_of("average chunk size", &Self::ALL))
+    fn try_from(bytes: u64) -> Result<Self, InvalidStorageRule> {
+        let matching = Self::ALL.into_iter().find(|average| u64::from(*average) == bytes);
+        matching.ok_or_else(|| invalid_choice_error("average chunk size", &Self::ALL))
     }
 }
 
-impl fmt::Display for Dedup {
+impl fmt::Display for DedupMode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(match self {
             Self::Fixed => "fixed",
@@ -99,96 +99,96 @@ impl fmt::Display for Compression {
     }
 }
 
-impl fmt::Display for AverageChunk {
+impl fmt::Display for AverageChunkSize {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (count, unit) = if self.0 < 1 << 20 { (self.0 >> 10, "KiB") } else { (self.0 >> 20, "MiB") };
         formatter.pad(&format!("{count}{unit}"))
     }
 }
 
-impl FromStr for Dedup {
-    type Err = InvalidRule;
+impl FromStr for DedupMode {
+    type Err = InvalidStorageRule;
 
-    fn from_str(text: &str) -> Result<Self, InvalidRule> {
-        parse("deduplication", &Self::ALL, text)
+    fn from_str(text: &str) -> Result<Self, InvalidStorageRule> {
+        parse_choice("deduplication", &Self::ALL, text)
     }
 }
 
 impl FromStr for Compression {
-    type Err = InvalidRule;
+    type Err = InvalidStorageRule;
 
-    fn from_str(text: &str) -> Result<Self, InvalidRule> {
-        parse("compression", &Self::ALL, text)
+    fn from_str(text: &str) -> Result<Self, InvalidStorageRule> {
+        parse_choice("compression", &Self::ALL, text)
     }
 }
 
-impl FromStr for AverageChunk {
-    type Err = InvalidRule;
+impl FromStr for AverageChunkSize {
+    type Err = InvalidStorageRule;
 
-    fn from_str(text: &str) -> Result<Self, InvalidRule> {
-        let named = || parse("average chunk size", &Self::ALL, &text.replace(' ', ""));
-        text.parse::<u64>().map_or_else(|_| named(), Self::try_from)
+    fn from_str(text: &str) -> Result<Self, InvalidStorageRule> {
+        let parse_by_name = || parse_choice("average chunk size", &Self::ALL, &text.replace(' ', ""));
+        text.parse::<u64>().map_or_else(|_| parse_by_name(), Self::try_from)
     }
 }
 
-fn parse<T: fmt::Display + Copy>(setting: &str, all: &[T], text: &str) -> Result<T, InvalidRule> {
-    let found = all.iter().find(|value| value.to_string().eq_ignore_ascii_case(text));
-    found.copied().ok_or_else(|| not_one_of(setting, all))
+fn parse_choice<T: fmt::Display + Copy>(setting: &str, choices: &[T], text: &str) -> Result<T, InvalidStorageRule> {
+    let matching = choices.iter().find(|value| value.to_string().eq_ignore_ascii_case(text));
+    matching.copied().ok_or_else(|| invalid_choice_error(setting, choices))
 }
 
-fn not_one_of<T: fmt::Display>(setting: &str, all: &[T]) -> InvalidRule {
-    let names: Vec<_> = all.iter().map(T::to_string).collect();
-    InvalidRule(format!("The {setting} must be one of: {}.", names.join(", ")))
+fn invalid_choice_error<T: fmt::Display>(setting: &str, choices: &[T]) -> InvalidStorageRule {
+    let names: Vec<_> = choices.iter().map(T::to_string).collect();
+    InvalidStorageRule(format!("The {setting} must be one of: {}.", names.join(", ")))
 }
 
 /// All settings for storing one body. The cluster map holds the cluster's default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageRule {
-    pub dedup: Dedup,
-    /// Applies only with [`Dedup::Content`].
-    pub average_chunk: AverageChunk,
+    pub dedup: DedupMode,
+    /// Applies only with [`DedupMode::Content`].
+    pub average_chunk: AverageChunkSize,
     pub compression: Compression,
 }
 
 /// A bucket's rule for the keys that have this prefix and this suffix. A setting that it leaves out is inherited.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct BucketRule {
+pub struct BucketStorageRule {
     pub prefix: String,
     pub suffix: String,
-    pub dedup: Option<Dedup>,
-    pub average_chunk: Option<AverageChunk>,
+    pub dedup: Option<DedupMode>,
+    pub average_chunk: Option<AverageChunkSize>,
     pub compression: Option<Compression>,
 }
 
-impl BucketRule {
+impl BucketStorageRule {
     /// Whether the rule sets nothing.
     pub fn is_empty(&self) -> bool {
         self.dedup.is_none() && self.average_chunk.is_none() && self.compression.is_none()
     }
 
     /// Whether both rules apply to the same keys.
-    pub fn has_filter_of(&self, other: &Self) -> bool {
+    pub fn has_same_filter(&self, other: &Self) -> bool {
         (&self.prefix, &self.suffix) == (&other.prefix, &other.suffix)
     }
 
     /// Orders rules from the least to the most specific.
-    fn rank(&self) -> (usize, usize, &str, &str) {
+    fn specificity(&self) -> (usize, usize, &str, &str) {
         (self.prefix.len() + self.suffix.len(), self.prefix.len(), &self.prefix, &self.suffix)
     }
 }
 
 /// A bucket's valid rules, the most specific last. Stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Vec<BucketRule>", into = "Vec<BucketRule>")]
-pub struct BucketRules(Vec<BucketRule>);
+#[serde(try_from = "Vec<BucketStorageRule>", into = "Vec<BucketStorageRule>")]
+pub struct BucketStorageRules(Vec<BucketStorageRule>);
 
-impl BucketRules {
+impl BucketStorageRules {
     pub const MAX_RULES: usize = 32;
     /// The maximum length of a rule's prefix and suffix together, in bytes.
     pub const MAX_FILTER_LEN: usize = 200;
 
-    pub fn rules(&self) -> &[BucketRule] {
+    pub fn rules(&self) -> &[BucketStorageRule] {
         &self.0
     }
 
@@ -203,28 +203,28 @@ impl BucketRules {
     }
 }
 
-impl TryFrom<Vec<BucketRule>> for BucketRules {
-    type Error = InvalidRule;
+impl TryFrom<Vec<BucketStorageRule>> for BucketStorageRules {
+    type Error = InvalidStorageRule;
 
-    fn try_from(mut rules: Vec<BucketRule>) -> Result<Self, InvalidRule> {
-        rules.sort_unstable_by(|one, other| one.rank().cmp(&other.rank()));
+    fn try_from(mut rules: Vec<BucketStorageRule>) -> Result<Self, InvalidStorageRule> {
+        rules.sort_unstable_by(|one, other| one.specificity().cmp(&other.specificity()));
         let problem = if rules.len() > Self::MAX_RULES {
             format!("A bucket can have at most {} storage rules.", Self::MAX_RULES)
         } else if rules.iter().any(|rule| rule.prefix.len() + rule.suffix.len() > Self::MAX_FILTER_LEN) {
             format!("A rule's prefix and suffix can have at most {} bytes together.", Self::MAX_FILTER_LEN)
-        } else if rules.iter().any(BucketRule::is_empty) {
+        } else if rules.iter().any(BucketStorageRule::is_empty) {
             "A storage rule must set the deduplication, the average chunk size or the compression.".to_owned()
-        } else if rules.iter().zip(rules.iter().skip(1)).any(|(one, next)| one.has_filter_of(next)) {
+        } else if rules.iter().zip(rules.iter().skip(1)).any(|(one, next)| one.has_same_filter(next)) {
             "Two storage rules have the same prefix and suffix.".to_owned()
         } else {
             return Ok(Self(rules));
         };
-        Err(InvalidRule(problem))
+        Err(InvalidStorageRule(problem))
     }
 }
 
-impl From<BucketRules> for Vec<BucketRule> {
-    fn from(rules: BucketRules) -> Self {
+impl From<BucketStorageRules> for Vec<BucketStorageRule> {
+    fn from(rules: BucketStorageRules) -> Self {
         rules.0
     }
 }
@@ -233,14 +233,14 @@ impl From<BucketRules> for Vec<BucketRule> {
 mod tests {
     use super::*;
 
-    fn rule(prefix: &str, suffix: &str, compression: Compression) -> BucketRule {
+    fn rule(prefix: &str, suffix: &str, compression: Compression) -> BucketStorageRule {
         let (prefix, suffix) = (prefix.to_owned(), suffix.to_owned());
-        BucketRule { prefix, suffix, compression: Some(compression), ..BucketRule::default() }
+        BucketStorageRule { prefix, suffix, compression: Some(compression), ..BucketStorageRule::default() }
     }
 
     #[test]
     fn the_most_specific_rule_wins_in_any_order_and_the_rest_is_inherited() {
-        let default = StorageRule { dedup: Dedup::Content, ..StorageRule::default() };
+        let default = StorageRule { dedup: DedupMode::Content, ..StorageRule::default() };
         let mut list = vec![
             rule("", "", Compression::Zstd),
             rule("", ".gz", Compression::Off),
@@ -250,13 +250,13 @@ mod tests {
         ];
         for _ in 0..list.len() {
             list.rotate_left(1);
-            let rules = BucketRules::try_from(list.clone()).unwrap();
+            let rules = BucketStorageRules::try_from(list.clone()).unwrap();
             for (key, is_compressed) in [("a", true), ("a.gz", false), ("in/a.gz", false), ("up/a.gz", true)] {
                 let compression = if is_compressed { Compression::Zstd } else { Compression::Off };
                 assert_eq!(rules.resolve(key, default), StorageRule { compression, ..default }, "{key}");
             }
         }
-        assert_eq!(BucketRules::default().resolve("a", default), default);
+        assert_eq!(BucketStorageRules::default().resolve("a", default), default);
     }
 
     #[test]
@@ -265,21 +265,21 @@ mod tests {
         for (list, cause) in [
             ((0..33).map(|number| off(&number.to_string())).collect(), "at most 32"),
             (vec![off(&"a".repeat(201))], "200 bytes"),
-            (vec![BucketRule::default()], "must set"),
+            (vec![BucketStorageRule::default()], "must set"),
             (vec![off("a"), off("b"), off("a")], "the same prefix"),
         ] {
-            assert!(BucketRules::try_from(list).unwrap_err().to_string().contains(cause), "{cause}");
+            assert!(BucketStorageRules::try_from(list).unwrap_err().to_string().contains(cause), "{cause}");
         }
     }
 
     #[test]
     fn values_are_parsed_as_they_are_shown() {
-        for average in AverageChunk::ALL {
+        for average in AverageChunkSize::ALL {
             assert_eq!(average.to_string().parse(), Ok(average));
             assert_eq!(average.bytes().to_string().parse(), Ok(average));
         }
-        assert_eq!("1 mib".parse(), Ok(AverageChunk(1 << 20)));
-        assert!(["", "0", "300KiB", "4MiB"].iter().all(|text| text.parse::<AverageChunk>().is_err()));
+        assert_eq!("1 mib".parse(), Ok(AverageChunkSize(1 << 20)));
+        assert!(["", "0", "300KiB", "4MiB"].iter().all(|text| text.parse::<AverageChunkSize>().is_err()));
         assert_eq!("lz4".parse::<Compression>().unwrap_err().to_string(), "The compression must be one of: off, zstd.");
     }
 }

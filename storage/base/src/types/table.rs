@@ -5,18 +5,18 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{ChunkId, DiskId, Epoch, Scheme};
+use super::{ChunkId, DiskId, Epoch, ErasureScheme};
 
 /// The assignment of hash ranges to disks, for one form. Row `n` covers the hashes whose top bits are `n`, so doubling
 /// the rows moves nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Table {
-    rows: Vec<Row>,
+pub struct PlacementTable {
+    rows: Vec<PlacementRow>,
 }
 
 /// The disks of one hash range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Row {
+pub struct PlacementRow {
     /// The epoch of the cluster map in which a slot last got another disk or began to fill.
     pub epoch: Epoch,
     /// The assigned disks, which are distinct. In a table of shards, slot `i` stores shard `i`.
@@ -41,10 +41,10 @@ pub struct Leaver {
     pub position: u8,
 }
 
-impl Row {
+impl PlacementRow {
     /// Returns the slot that is assigned to `disk`.
     #[inline]
-    pub fn position(&self, disk: DiskId) -> Option<usize> {
+    pub fn slot_of(&self, disk: DiskId) -> Option<usize> {
         self.slots.iter().position(|slot| slot.disk == disk)
     }
 
@@ -55,52 +55,52 @@ impl Row {
     }
 }
 
-impl Table {
+impl PlacementTable {
     pub const MAX_ROWS: usize = 1 << 16;
 
     /// Returns `None` unless the number of rows is a power of two up to [`Self::MAX_ROWS`], and no row has more than
-    /// [`Scheme::MAX_WIDTH`] slots.
-    pub fn new(rows: Vec<Row>) -> Option<Self> {
-        let fits = rows.iter().all(|row| row.slots.len() <= Scheme::MAX_WIDTH);
+    /// [`ErasureScheme::MAX_WIDTH`] slots.
+    pub fn new(rows: Vec<PlacementRow>) -> Option<Self> {
+        let fits = rows.iter().all(|row| row.slots.len() <= ErasureScheme::MAX_WIDTH);
         (fits && rows.len().is_power_of_two() && rows.len() <= Self::MAX_ROWS).then_some(Self { rows })
     }
 
     #[inline]
-    pub fn rows(&self) -> &[Row] {
+    pub fn rows(&self) -> &[PlacementRow] {
         &self.rows
     }
 
-    pub fn rows_mut(&mut self) -> &mut [Row] {
+    pub fn rows_mut(&mut self) -> &mut [PlacementRow] {
         &mut self.rows
     }
 
     /// Returns the number of the row that covers a chunk or any of its pieces.
     #[inline]
-    pub fn number_of(&self, id: &ChunkId) -> usize {
+    pub fn row_number_of(&self, id: &ChunkId) -> usize {
         (usize::from(u16::from_be_bytes([id.hash[0], id.hash[1]])) * self.rows.len()) >> 16
     }
 
     /// Returns the row that covers a chunk or any of its pieces.
     #[inline]
-    pub fn row_of(&self, id: &ChunkId) -> &Row {
-        &self.rows[self.number_of(id)]
+    pub fn row_of(&self, id: &ChunkId) -> &PlacementRow {
+        &self.rows[self.row_number_of(id)]
     }
 
-    /// Returns the ids in row `number` that have the group, and the shard if any, of `like`.
-    pub fn id_span(&self, number: usize, like: ChunkId) -> RangeInclusive<ChunkId> {
+    /// Returns the ids in row `row_number` that have the group, and the shard if any, of `template`.
+    pub fn id_span(&self, row_number: usize, template: ChunkId) -> RangeInclusive<ChunkId> {
         let step = Self::MAX_ROWS / self.rows.len();
         let bound = |top: usize, rest: u8| {
             let mut hash = [rest; 32];
             hash[..2].copy_from_slice(&(top as u16).to_be_bytes());
-            ChunkId { group: like.group, hash }
+            ChunkId { group: template.group, hash }
         };
-        bound(number * step, 0)..=bound((number + 1) * step - 1, 0xff)
+        bound(row_number * step, 0)..=bound((row_number + 1) * step - 1, 0xff)
     }
 }
 
-/// The encoding of a [`Table`] at cluster level 3. Rows refer to disks by their index in `disks`.
+/// The encoding of a [`PlacementTable`] at cluster level 3. Rows refer to disks by their index in `disks`.
 #[derive(Serialize, Deserialize)]
-struct Encoded {
+struct EncodedTable {
     disks: Vec<DiskId>,
     rows: Vec<EncodedRow>,
 }
@@ -113,7 +113,7 @@ struct EncodedRow {
     leaving: Vec<(usize, u8)>,
 }
 
-impl Serialize for Table {
+impl Serialize for PlacementTable {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (mut disks, mut indexes) = (Vec::new(), HashMap::new());
         let mut index = |disk: DiskId| {
@@ -128,17 +128,17 @@ impl Serialize for Table {
             leaving: row.leaving.iter().map(|leaver| (index(leaver.disk), leaver.position)).collect(),
         });
         let rows = rows.collect();
-        Encoded { disks, rows }.serialize(serializer)
+        EncodedTable { disks, rows }.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Table {
+impl<'de> Deserialize<'de> for PlacementTable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let Encoded { disks, rows } = Encoded::deserialize(deserializer)?;
+        let EncodedTable { disks, rows } = EncodedTable::deserialize(deserializer)?;
         let slot = |slot: usize| Some(Slot { disk: *disks.get(slot / 2)?, filling: slot % 2 == 1 });
         let leaver = |(disk, position): (usize, u8)| Some(Leaver { disk: *disks.get(disk)?, position });
         let rows = rows.into_iter().map(|row| {
-            Some(Row {
+            Some(PlacementRow {
                 epoch: row.epoch,
                 slots: row.slots.into_iter().map(slot).collect::<Option<_>>()?,
                 leaving: row.leaving.into_iter().map(leaver).collect::<Option<_>>()?,
@@ -159,10 +159,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_chunk_lies_in_the_span_of_its_own_row_only(hash: [u8; 32], bits in 0..=10u32) {
-            let table = Table::new(vec![Row::default(); 1 << bits]).unwrap();
+            let table = PlacementTable::new(vec![PlacementRow::default(); 1 << bits]).unwrap();
             let id = ChunkId { group: GroupId(2), hash };
             let rows: Vec<_> = (0..1 << bits).filter(|row| table.id_span(*row, id).contains(&id)).collect();
-            prop_assert_eq!(rows, [table.number_of(&id)]);
+            prop_assert_eq!(rows, [table.row_number_of(&id)]);
         }
     }
 }

@@ -27,28 +27,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use cairn_storage_base::ballast;
 use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::descriptors;
-use cairn_storage_base::layout::blocks;
+use cairn_storage_base::layout::block_count;
 use cairn_storage_base::memory;
 use cairn_storage_base::types::{ChunkId, GroupId, UnixMillis};
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
-use self::queue::{Change, QueueCache};
-pub use self::work::{WorkItem, Worklist};
+use self::queue::{QueueCache, QueueChange};
+pub use self::work::{Worklist, WorklistItem};
 use crate::error::ChunkError;
 use crate::format::{decode_checksums, record_len, u32_at, u64_at};
 
-const CHUNK: u8 = b'c';
-const FREED: u8 = b'f';
-const LIVE: u8 = b's';
-const LENGTH: u8 = b'l';
-const CHECKPOINT: &[u8] = b"p";
-const UNREAD: u8 = b'u';
+const CHUNK_PREFIX: u8 = b'c';
+const FREED_PREFIX: u8 = b'f';
+const LIVE_PREFIX: u8 = b's';
+const LENGTH_PREFIX: u8 = b'l';
+const CHECKPOINT_KEY: &[u8] = b"p";
+const UNREAD_PREFIX: u8 = b'u';
 const ENTRY_VERSION: u8 = 1;
-const ENTRY_FIXED: usize = 48;
+const ENTRY_FIXED_LEN: usize = 48;
 
 /// The location of a chunk's record in the segment files. A record that was written later compares greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Location {
+pub struct RecordLocation {
     pub segment: u64,
     /// The offset from the start of the segment, in bytes.
     pub offset: u64,
@@ -56,8 +56,8 @@ pub struct Location {
 
 /// A chunk's index entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
-    pub location: Location,
+pub struct ChunkIndexEntry {
+    pub location: RecordLocation,
     /// The chunk's length, in bytes.
     pub len: u32,
     /// When the chunk's record was written.
@@ -65,22 +65,22 @@ pub struct Entry {
     /// When the chunk was last put or touched (marked as in use by an upload).
     pub touched_ms: UnixMillis,
     /// When the chunk was marked as garbage, if it is marked.
-    pub condemned_ms: Option<UnixMillis>,
+    pub marked_ms: Option<UnixMillis>,
     /// CRC-32C of each block, duplicated here so that a range read need not read the record's header.
     pub checksums: Box<[u32]>,
 }
 
 /// The number of indexed chunks in a segment, and their total size in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Live {
+pub struct LiveTotals {
     pub chunks: u64,
     pub bytes: u64,
 }
 
 /// A segment record that is no longer used, but still takes up disk space until a hole is punched over it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Freed {
-    pub location: Location,
+pub struct FreedRecord {
+    pub location: RecordLocation,
     /// The whole record's length, in bytes.
     pub len: u64,
     pub id: ChunkId,
@@ -88,37 +88,37 @@ pub struct Freed {
 
 /// A set of index changes that is written atomically.
 #[derive(Default)]
-pub struct Changes {
+pub struct IndexChanges {
     batch: WriteBatch,
     /// The batch's changes to the queues, for their caches.
-    freed: Vec<Change<Location, Freed>>,
-    work: [Vec<Change<ChunkId, u64>>; 3],
+    freed: Vec<QueueChange<RecordLocation, FreedRecord>>,
+    work: [Vec<QueueChange<ChunkId, u64>>; 3],
 }
 
-pub struct Index {
+pub struct ChunkIndex {
     db: DB,
     /// The error of the first lookup that hit a corrupt RocksDB block or a missing table file.
-    damage: OnceLock<(DatabaseErrorKind, String)>,
+    corruption: OnceLock<(DatabaseErrorKind, String)>,
     has_worklists: AtomicBool,
     /// For each worklist, how many writes have added to it since the index was opened.
     additions: [AtomicU64; 3],
-    freed: QueueCache<Location, Freed>,
+    freed_cache: QueueCache<RecordLocation, FreedRecord>,
     /// For each worklist, the stamps of its first pieces.
-    work: [QueueCache<ChunkId, u64>; 3],
+    worklist_caches: [QueueCache<ChunkId, u64>; 3],
     #[cfg(test)]
-    synced: crate::sim::SyncedLog,
+    synced_log: crate::sim::SyncedLog,
 }
 
-impl Entry {
+impl ChunkIndexEntry {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(ENTRY_FIXED + 4 * self.checksums.len());
-        out.extend_from_slice(&[ENTRY_VERSION, u8::from(self.condemned_ms.is_some()), 0, 0]);
+        let mut out = Vec::with_capacity(ENTRY_FIXED_LEN + 4 * self.checksums.len());
+        out.extend_from_slice(&[ENTRY_VERSION, u8::from(self.marked_ms.is_some()), 0, 0]);
         out.extend_from_slice(&self.len.to_le_bytes());
         out.extend_from_slice(&self.location.segment.to_le_bytes());
         out.extend_from_slice(&self.location.offset.to_le_bytes());
         out.extend_from_slice(&self.stored_ms.to_le_bytes());
         out.extend_from_slice(&self.touched_ms.to_le_bytes());
-        out.extend_from_slice(&self.condemned_ms.unwrap_or(0).to_le_bytes());
+        out.extend_from_slice(&self.marked_ms.unwrap_or(0).to_le_bytes());
         for checksum in &self.checksums {
             out.extend_from_slice(&checksum.to_le_bytes());
         }
@@ -126,81 +126,81 @@ impl Entry {
     }
 
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
-        if value.len() < ENTRY_FIXED || value[0] != ENTRY_VERSION {
+        if value.len() < ENTRY_FIXED_LEN || value[0] != ENTRY_VERSION {
             return None;
         }
         let len = u32_at(value, 4)?;
-        let sums = &value[ENTRY_FIXED..];
-        (sums.len() == 4 * blocks(len)).then_some(())?;
+        let checksum_bytes = &value[ENTRY_FIXED_LEN..];
+        (checksum_bytes.len() == 4 * block_count(len)).then_some(())?;
         Some(Self {
-            location: Location { segment: u64_at(value, 8)?, offset: u64_at(value, 16)? },
+            location: RecordLocation { segment: u64_at(value, 8)?, offset: u64_at(value, 16)? },
             len,
             stored_ms: u64_at(value, 24)?,
             touched_ms: u64_at(value, 32)?,
-            condemned_ms: if value[1] & 1 == 1 { Some(u64_at(value, 40)?) } else { None },
-            checksums: decode_checksums(sums),
+            marked_ms: if value[1] & 1 == 1 { Some(u64_at(value, 40)?) } else { None },
+            checksums: decode_checksums(checksum_bytes),
         })
     }
 }
 
-impl Index {
+impl ChunkIndex {
     /// Opens the index, or creates an empty one.
-    pub fn open(path: &Path, options: &crate::Options) -> Result<Self, ChunkError> {
+    pub fn open(path: &Path, options: &crate::ChunkStoreOptions) -> Result<Self, ChunkError> {
         let mut settings = database_options(options);
-        if ballast::free(path).is_ok_and(|free| free < options.reserve_bytes / 2) {
+        if ballast::free_bytes(path).is_ok_and(|free| free < options.reserve_bytes / 2) {
             settings = settings.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS)?;
         }
         let db = DB::open(&settings, path)?;
-        let has_worklists = db.get(work::note_key(work::ENABLED))?.is_some().into();
+        let has_worklists = db.get(work::note_key(work::WORKLISTS_ENABLED_NOTE))?.is_some().into();
         Ok(Self {
             has_worklists,
             additions: Default::default(),
-            freed: QueueCache::new(Location::default()),
-            work: Worklist::ALL.map(|_| QueueCache::new(ChunkId { group: GroupId(0), hash: [0; 32] })),
+            freed_cache: QueueCache::new(RecordLocation::default()),
+            worklist_caches: Worklist::ALL.map(|_| QueueCache::new(ChunkId { group: GroupId(0), hash: [0; 32] })),
             db,
-            damage: OnceLock::new(),
+            corruption: OnceLock::new(),
             #[cfg(test)]
-            synced: crate::sim::SyncedLog::new(path),
+            synced_log: crate::sim::SyncedLog::new(path),
         })
     }
 
     /// Returns the error of the first lookup that hit a corrupt RocksDB block or a missing table file.
-    pub fn damage(&self) -> Option<&(DatabaseErrorKind, String)> {
-        self.damage.get()
+    pub fn corruption(&self) -> Option<&(DatabaseErrorKind, String)> {
+        self.corruption.get()
     }
 
-    fn note_damage(&self, error: &rocksdb::Error) {
+    fn record_if_corruption(&self, error: &rocksdb::Error) {
         let kind = DatabaseErrorKind::from_status(error);
         if kind.is_damage() || kind == DatabaseErrorKind::UnopenedFile {
-            self.damage.get_or_init(|| (kind, error.to_string()));
+            self.corruption.get_or_init(|| (kind, error.to_string()));
         }
     }
 
     /// Looks up a chunk's entry. Takes microseconds if the RocksDB block is cached, otherwise one disk read.
-    pub fn get(&self, id: &ChunkId) -> Result<Option<Entry>, ChunkError> {
-        let found = self.db.get_pinned(chunk_key(id)).inspect_err(|error| self.note_damage(error))?;
-        let Some(value) = found else { return Ok(None) };
-        Entry::decode(&value).map(Some).ok_or_else(|| malformed("entry"))
+    pub fn get(&self, id: &ChunkId) -> Result<Option<ChunkIndexEntry>, ChunkError> {
+        let stored = self.db.get_pinned(chunk_key(id)).inspect_err(|error| self.record_if_corruption(error))?;
+        let Some(value) = stored else { return Ok(None) };
+        ChunkIndexEntry::decode(&value).map(Some).ok_or_else(|| malformed_error("entry"))
     }
 
     /// Looks up a chunk's entry without disk I/O. `None` does not mean that the chunk is absent.
-    pub fn get_cached(&self, id: &ChunkId) -> Option<Entry> {
+    pub fn get_cached(&self, id: &ChunkId) -> Option<ChunkIndexEntry> {
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::BlockCache);
-        Entry::decode(&self.db.get_pinned_opt(chunk_key(id), &options).ok()??)
+        ChunkIndexEntry::decode(&self.db.get_pinned_opt(chunk_key(id), &options).ok()??)
     }
 
     /// Lists up to `limit` chunks in id order, starting after the id `after`.
-    pub fn list(&self, after: Option<&ChunkId>, limit: usize) -> Result<Vec<(ChunkId, Entry)>, ChunkError> {
-        let from = after.map_or_else(|| vec![CHUNK], |id| successor(chunk_key(id).to_vec()));
-        self.between(&from, vec![CHUNK + 1], limit, "entry", decode_chunk)
+    pub fn list(&self, after: Option<&ChunkId>, limit: usize) -> Result<Vec<(ChunkId, ChunkIndexEntry)>, ChunkError> {
+        let from = after.map_or_else(|| vec![CHUNK_PREFIX], |id| successor_key(chunk_key(id).to_vec()));
+        self.scan_range(&from, vec![CHUNK_PREFIX + 1], limit, "entry", decode_chunk)
     }
 
     /// Lists up to `limit` unused segment records that wait for hole punching, starting at `from`.
-    pub fn freed(&self, from: Location, limit: usize) -> Result<Vec<Freed>, ChunkError> {
-        let items = self.freed.read(Bound::Included(from), limit, |start, limit| {
-            let from = seek_key(&[FREED], start.map(|location| freed_key(location).to_vec()));
-            self.between(&from, vec![FREED + 1], limit, "freed record", |key, value| {
+    pub fn list_freed(&self, from: RecordLocation, limit: usize) -> Result<Vec<FreedRecord>, ChunkError> {
+        let items = self.freed_cache.read(Bound::Included(from), limit, |start, limit| {
+            let from = seek_key(&[FREED_PREFIX], start.map(|location| freed_key(location).to_vec()));
+            self.scan_range(&from, vec![FREED_PREFIX + 1], limit, "freed record", |key, value| {
                 decode_freed(key, value).map(|freed| (freed.location, freed))
             })
         })?;
@@ -208,21 +208,21 @@ impl Index {
     }
 
     /// Whether the segment record at this location is unused and waits for hole punching.
-    pub fn is_freed(&self, location: Location) -> Result<bool, ChunkError> {
+    pub fn is_freed(&self, location: RecordLocation) -> Result<bool, ChunkError> {
         Ok(self.db.get_pinned(freed_key(location))?.is_some())
     }
 
     /// Returns the number and total size of the indexed chunks in each segment.
-    pub fn live(&self) -> Result<Vec<(u64, Live)>, ChunkError> {
-        self.between(&[LIVE], vec![LIVE + 1], usize::MAX, "segment statistics record", |key, value| {
+    pub fn list_live_totals(&self) -> Result<Vec<(u64, LiveTotals)>, ChunkError> {
+        self.scan_range(&[LIVE_PREFIX], vec![LIVE_PREFIX + 1], usize::MAX, "segment statistics record", |key, value| {
             let segment = u64::from_be_bytes(key.get(1..)?.try_into().ok()?);
-            Some((segment, Live { chunks: u64_at(value, 0)?, bytes: u64_at(value, 8)? }))
+            Some((segment, LiveTotals { chunks: u64_at(value, 0)?, bytes: u64_at(value, 8)? }))
         })
     }
 
     /// Decodes up to `limit` records with keys in `from..until`; `kind` names them in errors. The upper bound keeps
     /// RocksDB from stepping over the tombstones beyond it.
-    fn between<T>(
+    fn scan_range<T>(
         &self,
         from: &[u8],
         until: Vec<u8>,
@@ -234,54 +234,54 @@ impl Index {
         options.set_iterate_upper_bound(until);
         let items = self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options).take(limit);
         let decoded = items.map(|item| {
-            let (key, value) = item.inspect_err(|error| self.note_damage(error))?;
-            decode(&key, &value).ok_or_else(|| malformed(kind))
+            let (key, value) = item.inspect_err(|error| self.record_if_corruption(error))?;
+            decode(&key, &value).ok_or_else(|| malformed_error(kind))
         });
         decoded.collect()
     }
 
     /// Returns the offset from which an earlier recovery failed to read the segment, if any. The segment must be
     /// replayed from there, even if that precedes the checkpoint.
-    pub fn unread(&self, segment: u64) -> Result<Option<u64>, ChunkError> {
-        let Some(value) = self.db.get_pinned(segment_key(UNREAD, segment))? else { return Ok(None) };
-        u64_at(&value, 0).map(Some).ok_or_else(|| malformed("unread segment"))
+    pub fn unread_offset(&self, segment: u64) -> Result<Option<u64>, ChunkError> {
+        let Some(value) = self.db.get_pinned(segment_key(UNREAD_PREFIX, segment))? else { return Ok(None) };
+        u64_at(&value, 0).map(Some).ok_or_else(|| malformed_error("unread segment"))
     }
 
     /// Returns the position before which all segment records are indexed or abandoned, so crash recovery starts there.
     /// Without a stored checkpoint, returns the start of the first segment.
-    pub fn checkpoint(&self) -> Result<Location, ChunkError> {
-        let Some(value) = self.db.get_pinned(CHECKPOINT)? else { return Ok(Location::default()) };
-        let decode = || Some(Location { segment: u64_at(&value, 0)?, offset: u64_at(&value, 8)? });
-        decode().ok_or_else(|| malformed("checkpoint"))
+    pub fn checkpoint(&self) -> Result<RecordLocation, ChunkError> {
+        let Some(value) = self.db.get_pinned(CHECKPOINT_KEY)? else { return Ok(RecordLocation::default()) };
+        let decode = || Some(RecordLocation { segment: u64_at(&value, 0)?, offset: u64_at(&value, 8)? });
+        decode().ok_or_else(|| malformed_error("checkpoint"))
     }
 
     /// Durably records that all records before this position are indexed or abandoned. The checkpoint follows those
     /// records' entries in the write-ahead log, so no crash can keep the checkpoint and lose an entry.
-    pub fn set_checkpoint(&self, position: Location) -> Result<(), ChunkError> {
+    pub fn set_checkpoint(&self, position: RecordLocation) -> Result<(), ChunkError> {
         let mut value = [0; 16];
         value[..8].copy_from_slice(&position.segment.to_le_bytes());
         value[8..].copy_from_slice(&position.offset.to_le_bytes());
-        let mut changes = Changes::default();
-        changes.batch.put(CHECKPOINT, value);
+        let mut changes = IndexChanges::default();
+        changes.batch.put(CHECKPOINT_KEY, value);
         self.write(changes, true)
     }
 
     /// Writes the changes. With `sync`, they and all earlier changes are durable on return.
-    pub fn write(&self, changes: Changes, sync: bool) -> Result<(), ChunkError> {
+    pub fn write(&self, changes: IndexChanges, sync: bool) -> Result<(), ChunkError> {
         let mut options = WriteOptions::default();
         options.set_sync(sync);
         self.db.write_opt(changes.batch, &options)?;
-        self.freed.update(&changes.freed);
-        self.work.iter().zip(&changes.work).for_each(|(cache, changes)| cache.update(changes));
+        self.freed_cache.update(&changes.freed);
+        self.worklist_caches.iter().zip(&changes.work).for_each(|(cache, changes)| cache.update(changes));
         #[cfg(test)]
-        self.synced.note(sync);
+        self.synced_log.record_write(sync);
         Ok(())
     }
 
     /// Returns the fsynced length of each write-ahead log file, which is what would survive a power failure.
     #[cfg(test)]
-    pub fn synced(&self) -> std::collections::HashMap<std::path::PathBuf, u64> {
-        self.synced.get()
+    pub fn synced_log_lengths(&self) -> std::collections::HashMap<std::path::PathBuf, u64> {
+        self.synced_log.lengths()
     }
 
     /// Flushes the memtables, so that the next start has no log to replay.
@@ -290,8 +290,8 @@ impl Index {
     }
 }
 
-impl Changes {
-    pub fn put(&mut self, id: &ChunkId, entry: &Entry) {
+impl IndexChanges {
+    pub fn put(&mut self, id: &ChunkId, entry: &ChunkIndexEntry) {
         self.batch.put(chunk_key(id), entry.encode());
     }
 
@@ -300,42 +300,42 @@ impl Changes {
     }
 
     /// Queues the unused segment record at `location` for hole punching.
-    pub fn free(&mut self, location: Location, len: u32, id: &ChunkId) {
+    pub fn add_freed(&mut self, location: RecordLocation, len: u32, id: &ChunkId) {
         let mut value = [0; 8 + ChunkId::LEN];
         value[..8].copy_from_slice(&record_len(len).to_le_bytes());
         value[8..].copy_from_slice(&id.to_bytes());
         self.batch.put(freed_key(location), value);
-        self.freed.push((location, Some(Freed { location, len: record_len(len), id: *id })));
+        self.freed.push((location, Some(FreedRecord { location, len: record_len(len), id: *id })));
     }
 
     /// Removes the segment record at `location` from the queue for hole punching.
-    pub fn forget_freed(&mut self, location: Location) {
+    pub fn remove_freed(&mut self, location: RecordLocation) {
         self.batch.delete(freed_key(location));
         self.freed.push((location, None));
     }
 
-    pub fn set_live(&mut self, segment: u64, live: Live) {
+    pub fn set_live_totals(&mut self, segment: u64, live: LiveTotals) {
         let mut value = [0; 16];
         value[..8].copy_from_slice(&live.chunks.to_le_bytes());
         value[8..].copy_from_slice(&live.bytes.to_le_bytes());
-        self.batch.put(segment_key(LIVE, segment), value);
+        self.batch.put(segment_key(LIVE_PREFIX, segment), value);
     }
 
     /// Records that recovery failed to read some of the segment from `offset` on.
-    pub fn set_unread(&mut self, segment: u64, offset: u64) {
-        self.batch.put(segment_key(UNREAD, segment), offset.to_le_bytes());
+    pub fn set_unread_offset(&mut self, segment: u64, offset: u64) {
+        self.batch.put(segment_key(UNREAD_PREFIX, segment), offset.to_le_bytes());
     }
 
     /// Records that recovery has now read the whole segment.
-    pub fn forget_unread(&mut self, segment: u64) {
-        self.batch.delete(segment_key(UNREAD, segment));
+    pub fn clear_unread_offset(&mut self, segment: u64) {
+        self.batch.delete(segment_key(UNREAD_PREFIX, segment));
     }
 
     /// Removes the statistics, the length and the unread offset of a segment that was deleted.
-    pub fn forget_segment(&mut self, segment: u64) {
-        self.batch.delete(segment_key(LIVE, segment));
-        self.batch.delete(segment_key(LENGTH, segment));
-        self.forget_unread(segment);
+    pub fn remove_segment(&mut self, segment: u64) {
+        self.batch.delete(segment_key(LIVE_PREFIX, segment));
+        self.batch.delete(segment_key(LENGTH_PREFIX, segment));
+        self.clear_unread_offset(segment);
     }
 
     pub fn len(&self) -> usize {
@@ -343,7 +343,7 @@ impl Changes {
     }
 }
 
-fn database_options(options: &crate::Options) -> rocksdb::Options {
+fn database_options(options: &crate::ChunkStoreOptions) -> rocksdb::Options {
     let mut table = rocksdb::BlockBasedOptions::default();
     table.set_bloom_filter(10.0, false);
     // All memory that grows with the number of chunks is in the cache, whose size is bounded.
@@ -355,43 +355,43 @@ fn database_options(options: &crate::Options) -> rocksdb::Options {
     if let Some(cache) = &options.block_cache {
         table.set_block_cache(cache);
     }
-    let mut out = rocksdb::Options::default();
-    out.create_if_missing(true);
-    out.set_block_based_table_factory(&table);
+    let mut db_options = rocksdb::Options::default();
+    db_options.create_if_missing(true);
+    db_options.set_block_based_table_factory(&table);
     // Hashes and checksums do not compress.
-    out.set_compression_type(rocksdb::DBCompressionType::None);
+    db_options.set_compression_type(rocksdb::DBCompressionType::None);
     // At the shared limit, RocksDB flushes the database that is written next, which is usually one of metadata. So all
     // indexes together stay well below it.
-    let share = memory::limit(memory::Part::WriteBuffers) / 8 * 3 / memory::disks();
-    out.set_write_buffer_size(memory::write_buffer(16 << 20).min(share));
+    let share = memory::limit(memory::MemoryPart::WriteBuffers) / 8 * 3 / memory::disk_count();
+    db_options.set_write_buffer_size(memory::scale_memtable_size(16 << 20).min(share));
     // Flush the write-ahead log before it can use up the disk's reserve of free space.
-    out.set_max_total_wal_size((options.reserve_bytes / 8).clamp(8 << 20, 64 << 20));
-    let (open_files, shard_bits) = descriptors::budget().table_cache();
-    out.set_max_open_files(open_files);
-    out.set_table_cache_num_shard_bits(shard_bits);
-    out.set_bytes_per_sync(1 << 20);
+    db_options.set_max_total_wal_size((options.reserve_bytes / 8).clamp(8 << 20, 64 << 20));
+    let (open_files, shard_bits) = descriptors::installed_limits().table_cache_options();
+    db_options.set_max_open_files(open_files);
+    db_options.set_table_cache_num_shard_bits(shard_bits);
+    db_options.set_bytes_per_sync(1 << 20);
     // Replay a truncated log up to the cut; the crate's documentation explains why that is enough.
-    out.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);
-    out.set_keep_log_file_num(2);
-    out.set_log_level(rocksdb::LogLevel::Warn);
+    db_options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);
+    db_options.set_keep_log_file_num(2);
+    db_options.set_log_level(rocksdb::LogLevel::Warn);
     if let Some(manager) = &options.write_buffer_manager {
-        out.set_write_buffer_manager(manager);
+        db_options.set_write_buffer_manager(manager);
     }
-    out
+    db_options
 }
 
 fn chunk_key(id: &ChunkId) -> [u8; 1 + ChunkId::LEN] {
-    let mut key = [CHUNK; 1 + ChunkId::LEN];
+    let mut key = [CHUNK_PREFIX; 1 + ChunkId::LEN];
     key[1..].copy_from_slice(&id.to_bytes());
     key
 }
 
-fn decode_chunk(key: &[u8], value: &[u8]) -> Option<(ChunkId, Entry)> {
-    Some((ChunkId::from_bytes(key.get(1..)?)?, Entry::decode(value)?))
+fn decode_chunk(key: &[u8], value: &[u8]) -> Option<(ChunkId, ChunkIndexEntry)> {
+    Some((ChunkId::from_bytes(key.get(1..)?)?, ChunkIndexEntry::decode(value)?))
 }
 
 /// Returns the first key that is greater than `key`.
-fn successor(mut key: Vec<u8>) -> Vec<u8> {
+fn successor_key(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }
@@ -400,33 +400,33 @@ fn successor(mut key: Vec<u8>) -> Vec<u8> {
 fn seek_key(prefix: &[u8], start: Bound<Vec<u8>>) -> Vec<u8> {
     match start {
         Bound::Included(key) => key,
-        Bound::Excluded(key) => successor(key),
+        Bound::Excluded(key) => successor_key(key),
         Bound::Unbounded => prefix.to_vec(),
     }
 }
 
-fn freed_key(location: Location) -> [u8; 17] {
-    let mut key = [FREED; 17];
+fn freed_key(location: RecordLocation) -> [u8; 17] {
+    let mut key = [FREED_PREFIX; 17];
     key[1..9].copy_from_slice(&location.segment.to_be_bytes());
     key[9..].copy_from_slice(&location.offset.to_be_bytes());
     key
 }
 
-pub(crate) fn decode_freed(key: &[u8], value: &[u8]) -> Option<Freed> {
+pub(crate) fn decode_freed(key: &[u8], value: &[u8]) -> Option<FreedRecord> {
     let segment = u64::from_be_bytes(key.get(1..9)?.try_into().ok()?);
     let offset = u64::from_be_bytes(key.get(9..)?.try_into().ok()?);
     let id = ChunkId::from_bytes(value.get(8..)?)?;
-    Some(Freed { location: Location { segment, offset }, len: u64_at(value, 0)?, id })
+    Some(FreedRecord { location: RecordLocation { segment, offset }, len: u64_at(value, 0)?, id })
 }
 
-fn segment_key(what: u8, segment: u64) -> [u8; 9] {
-    let mut key = [what; 9];
+fn segment_key(prefix: u8, segment: u64) -> [u8; 9] {
+    let mut key = [prefix; 9];
     key[1..].copy_from_slice(&segment.to_be_bytes());
     key
 }
 
-fn malformed(what: &str) -> ChunkError {
-    ChunkError::Index(format!("a malformed {what}"))
+fn malformed_error(kind: &str) -> ChunkError {
+    ChunkError::Index(format!("a malformed {kind}"))
 }
 
 #[cfg(test)]
@@ -435,36 +435,43 @@ mod tests {
 
     #[test]
     fn an_entry_reads_back_and_its_format_is_frozen() {
-        let entry = Entry {
-            location: Location { segment: 2, offset: 8192 },
+        let entry = ChunkIndexEntry {
+            location: RecordLocation { segment: 2, offset: 8192 },
             len: 70_000,
             stored_ms: 3,
             touched_ms: 4,
-            condemned_ms: Some(5),
+            marked_ms: Some(5),
             checksums: Box::new([6, 7]),
         };
-        assert_eq!(Entry::decode(&entry.encode()), Some(entry.clone()));
+        assert_eq!(ChunkIndexEntry::decode(&entry.encode()), Some(entry.clone()));
         assert_eq!(hex::encode(entry.encode()), ENTRY_V1);
-        let cleared = Entry { condemned_ms: None, ..entry };
-        assert_eq!(Entry::decode(&cleared.encode()), Some(cleared.clone()));
-        assert_eq!(Entry::decode(&cleared.encode()[1..]), None);
+        let cleared = ChunkIndexEntry { marked_ms: None, ..entry };
+        assert_eq!(ChunkIndexEntry::decode(&cleared.encode()), Some(cleared.clone()));
+        assert_eq!(ChunkIndexEntry::decode(&cleared.encode()[1..]), None);
     }
 
     const ENTRY_V1: &str = "0101000070110100020000000000000000200000000000000300000000000000040000000000000005000000000000000600000007000000";
 
     #[test]
-    fn lists_go_on_after_a_chunk_and_stop_at_the_last() {
+    fn listing_resumes_after_a_chunk_and_stops_at_the_last() {
         let dir = tempfile::tempdir().unwrap();
-        let index = Index::open(dir.path(), &crate::Options::default()).unwrap();
-        let mut ids: Vec<ChunkId> = (0..10u32).map(|i| ChunkId::of(GroupId(i % 2), &i.to_le_bytes())).collect();
+        let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
+        let mut ids: Vec<ChunkId> =
+            (0..10u32).map(|i| ChunkId::from_content(GroupId(i % 2), &i.to_le_bytes())).collect();
         ids.sort();
-        let mut changes = Changes::default();
+        let mut changes = IndexChanges::default();
         for (i, id) in ids.iter().enumerate() {
-            let location = Location { segment: 1, offset: i as u64 };
-            let entry =
-                Entry { location, len: 0, stored_ms: 0, touched_ms: 0, condemned_ms: None, checksums: Box::new([]) };
+            let location = RecordLocation { segment: 1, offset: i as u64 };
+            let entry = ChunkIndexEntry {
+                location,
+                len: 0,
+                stored_ms: 0,
+                touched_ms: 0,
+                marked_ms: None,
+                checksums: Box::new([]),
+            };
             changes.put(id, &entry);
-            changes.free(location, 0, id);
+            changes.add_freed(location, 0, id);
         }
         index.write(changes, false).unwrap();
         let mut seen = Vec::new();
@@ -474,6 +481,6 @@ mod tests {
             seen.extend(next);
         }
         assert_eq!(seen, ids);
-        assert_eq!(index.freed(Location { segment: 1, offset: 4 }, 100).unwrap().len(), 6);
+        assert_eq!(index.list_freed(RecordLocation { segment: 1, offset: 4 }, 100).unwrap().len(), 6);
     }
 }

@@ -6,14 +6,14 @@ use proptest::prelude::*;
 use rocksdb::perf::{PerfContext, PerfMetric};
 
 use super::*;
-use crate::index::{Changes, Index, Location, Worklist};
+use crate::index::{ChunkIndex, IndexChanges, RecordLocation, Worklist};
 
-fn changes() -> impl Strategy<Value = Vec<Change<u8, u8>>> {
+fn changes() -> impl Strategy<Value = Vec<QueueChange<u8, u8>>> {
     let change = || (0..70u8, any::<Option<u8>>());
-    prop_oneof![vec(change(), 0..4), vec(change(), 0..CAPACITY + 8)]
+    prop_oneof![vec(change(), 0..4), vec(change(), 0..MAX_CACHED_ITEMS + 8)]
 }
 
-fn write(stored: &mut BTreeMap<u8, u8>, cache: &QueueCache<u8, u8>, changes: &[Change<u8, u8>]) {
+fn write(stored: &mut BTreeMap<u8, u8>, cache: &QueueCache<u8, u8>, changes: &[QueueChange<u8, u8>]) {
     for (key, value) in changes {
         match value {
             Some(value) => stored.insert(*key, *value),
@@ -37,53 +37,53 @@ proptest! {
             write(&mut stored, &cache, &before);
             let start = [Bound::Unbounded, Bound::Included(key), Bound::Excluded(key)][kind];
             let expected = page(&stored, start, limit);
-            let found = cache.read(start, limit, |start, limit| {
+            let actual = cache.read(start, limit, |start, limit| {
                 let scanned = page(&stored, start, limit);
                 write(&mut stored, &cache, &during);
                 Ok(scanned)
             });
-            prop_assert_eq!(found.unwrap(), expected);
-            prop_assert!(cache.front.lock().items.len() <= CAPACITY);
+            prop_assert_eq!(actual.unwrap(), expected);
+            prop_assert!(cache.front.lock().items.len() <= MAX_CACHED_ITEMS);
         }
     }
 }
 
 /// Adds items to every queue, or removes them. Their keys are spread over the key space.
-fn set_queued(index: &Index, numbers: std::ops::Range<u64>, is_queued: bool) {
-    let mut changes = Changes::default();
+fn set_queued(index: &ChunkIndex, numbers: std::ops::Range<u64>, is_queued: bool) {
+    let mut changes = IndexChanges::default();
     for number in numbers {
-        let id = ChunkId::of(GroupId(1), &number.to_le_bytes());
-        let location = Location { segment: 1, offset: number.reverse_bits() };
+        let id = ChunkId::from_content(GroupId(1), &number.to_le_bytes());
+        let location = RecordLocation { segment: 1, offset: number.reverse_bits() };
         if is_queued {
-            changes.free(location, 0, &id);
+            changes.add_freed(location, 0, &id);
         } else {
-            changes.forget_freed(location);
+            changes.remove_freed(location);
         }
-        Worklist::ALL.into_iter().for_each(|list| changes.set_work(list, &id, is_queued.then_some(number)));
+        Worklist::ALL.into_iter().for_each(|list| changes.set_work_item(list, &id, is_queued.then_some(number)));
     }
     index.write(changes, false).unwrap();
 }
 
 /// Reads every range of the index, whose queues must have `len` items. Returns the number of skipped tombstones.
-fn skipped_by_reads(index: &Index, len: usize) -> u64 {
+fn count_skipped_tombstones(index: &ChunkIndex, len: usize) -> u64 {
     let mut counters = PerfContext::default();
     counters.reset();
-    assert_eq!(index.freed(Location::default(), 256).unwrap().len(), len);
+    assert_eq!(index.list_freed(RecordLocation::default(), 256).unwrap().len(), len);
     for list in Worklist::ALL {
-        assert_eq!(index.work(list, None, 256).unwrap().len(), len);
+        assert_eq!(index.list_work(list, None, 256).unwrap().len(), len);
     }
-    assert!(index.list(None, 256).unwrap().is_empty() && index.live().unwrap().is_empty());
+    assert!(index.list(None, 256).unwrap().is_empty() && index.list_live_totals().unwrap().is_empty());
     counters.metric(PerfMetric::InternalDeleteSkippedCount)
 }
 
 #[test]
 fn reads_skip_no_tombstones_after_little_or_much_churn() {
     let dir = tempfile::tempdir().unwrap();
-    let index = Index::open(dir.path(), &crate::Options::default()).unwrap();
+    let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
     set_queued(&index, 0..10, true);
     for first in (10..11_000).step_by(10) {
         set_queued(&index, first..first + 10, true);
-        assert_eq!(skipped_by_reads(&index, 20), 0, "after {first} items");
+        assert_eq!(count_skipped_tombstones(&index, 20), 0, "after {first} items");
         set_queued(&index, first..first + 10, false);
     }
 }
@@ -91,15 +91,15 @@ fn reads_skip_no_tombstones_after_little_or_much_churn() {
 #[test]
 fn the_tombstones_of_a_backlog_are_skipped_only_once() {
     let dir = tempfile::tempdir().unwrap();
-    let index = Index::open(dir.path(), &crate::Options::default()).unwrap();
+    let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
     set_queued(&index, 0..1000, true);
-    assert_eq!(skipped_by_reads(&index, 256), 0);
+    assert_eq!(count_skipped_tombstones(&index, 256), 0);
     set_queued(&index, 10..1000, false);
-    assert!((1..=4 * 990).contains(&skipped_by_reads(&index, 10)));
-    assert_eq!(skipped_by_reads(&index, 10), 0);
+    assert!((1..=4 * 990).contains(&count_skipped_tombstones(&index, 10)));
+    assert_eq!(count_skipped_tombstones(&index, 10), 0);
 
     drop(index);
-    let index = Index::open(dir.path(), &crate::Options::default()).unwrap();
-    skipped_by_reads(&index, 10);
-    assert_eq!(skipped_by_reads(&index, 10), 0);
+    let index = ChunkIndex::open(dir.path(), &crate::ChunkStoreOptions::default()).unwrap();
+    count_skipped_tombstones(&index, 10);
+    assert_eq!(count_skipped_tombstones(&index, 10), 0);
 }

@@ -5,14 +5,17 @@ use std::sync::atomic::Ordering;
 
 use cairn_storage_base::types::ChunkId;
 
-use super::{Changes, Entry, Index, LENGTH, chunk_key, decode_chunk, seek_key, segment_key, successor};
+use super::{
+    ChunkIndex, ChunkIndexEntry, IndexChanges, LENGTH_PREFIX, chunk_key, decode_chunk, seek_key, segment_key,
+    successor_key,
+};
 use crate::error::ChunkError;
 use crate::format::u64_at;
 
-const WORK: u8 = b'w';
-const NOTE: u8 = b'n';
+const WORK_PREFIX: u8 = b'w';
+const NOTE_PREFIX: u8 = b'n';
 /// The note whose presence enables the worklists.
-pub(super) const ENABLED: &str = "worklists";
+pub(super) const WORKLISTS_ENABLED_NOTE: &str = "worklists";
 
 /// A list of pieces. Deleting a piece removes it from all lists. The numbers are part of the index format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -31,7 +34,7 @@ impl Worklist {
 
 /// A piece on a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WorkItem {
+pub struct WorklistItem {
     pub list: Worklist,
     pub id: ChunkId,
     /// Changes whenever the piece is added to the list, so that finishing an item cannot cancel a later addition.
@@ -39,31 +42,31 @@ pub struct WorkItem {
 }
 
 fn work_key(list: Worklist, id: &ChunkId) -> Vec<u8> {
-    [WORK, list as u8].into_iter().chain(id.to_bytes()).collect()
+    [WORK_PREFIX, list as u8].into_iter().chain(id.to_bytes()).collect()
 }
 
 pub(super) fn note_key(name: &str) -> Vec<u8> {
-    [NOTE].into_iter().chain(name.bytes()).collect()
+    [NOTE_PREFIX].into_iter().chain(name.bytes()).collect()
 }
 
-impl Index {
+impl ChunkIndex {
     pub fn has_worklists(&self) -> bool {
         self.has_worklists.load(Ordering::Acquire)
     }
 
     /// Enables the worklists, and saves the lengths of the segments that were written without them.
-    pub fn start_worklists(&self, lengths: impl IntoIterator<Item = (u64, u64)>) -> Result<(), ChunkError> {
+    pub fn enable_worklists(&self, lengths: impl IntoIterator<Item = (u64, u64)>) -> Result<(), ChunkError> {
         if !self.has_worklists() {
-            let mut changes = Changes::default();
-            lengths.into_iter().for_each(|(segment, len)| changes.set_length(segment, len));
-            changes.batch.put(note_key(ENABLED), b"");
+            let mut changes = IndexChanges::default();
+            lengths.into_iter().for_each(|(segment, len)| changes.set_segment_len(segment, len));
+            changes.batch.put(note_key(WORKLISTS_ENABLED_NOTE), b"");
             self.write(changes, true)?;
             self.has_worklists.store(true, Ordering::Release);
         }
         Ok(())
     }
 
-    pub fn additions(&self, list: Worklist) -> u64 {
+    pub fn addition_count(&self, list: Worklist) -> u64 {
         self.additions[list as usize].load(Ordering::Acquire)
     }
 
@@ -73,23 +76,23 @@ impl Index {
     }
 
     /// Returns the saved length of a segment's file, in bytes.
-    pub fn length(&self, segment: u64) -> Result<Option<u64>, ChunkError> {
-        Ok(self.db.get_pinned(segment_key(LENGTH, segment))?.and_then(|value| u64_at(&value, 0)))
+    pub fn saved_segment_len(&self, segment: u64) -> Result<Option<u64>, ChunkError> {
+        Ok(self.db.get_pinned(segment_key(LENGTH_PREFIX, segment))?.and_then(|value| u64_at(&value, 0)))
     }
 
     /// Returns each segment whose length is saved, with that length.
-    pub fn lengths(&self) -> Result<Vec<(u64, u64)>, ChunkError> {
-        self.between(&[LENGTH], vec![LENGTH + 1], usize::MAX, "segment length", |key, value| {
+    pub fn saved_segment_lens(&self) -> Result<Vec<(u64, u64)>, ChunkError> {
+        self.scan_range(&[LENGTH_PREFIX], vec![LENGTH_PREFIX + 1], usize::MAX, "segment length", |key, value| {
             Some((u64::from_be_bytes(key.get(1..)?.try_into().ok()?), u64_at(value, 0)?))
         })
     }
 
-    pub fn note(&self, name: &str) -> Result<Option<Vec<u8>>, ChunkError> {
+    pub fn load_note(&self, name: &str) -> Result<Option<Vec<u8>>, ChunkError> {
         Ok(self.db.get(note_key(name))?)
     }
 
-    pub fn set_note(&self, name: &str, value: &[u8]) -> Result<(), ChunkError> {
-        let mut changes = Changes::default();
+    pub fn save_note(&self, name: &str, value: &[u8]) -> Result<(), ChunkError> {
+        let mut changes = IndexChanges::default();
         changes.batch.put(note_key(name), value);
         self.write(changes, true)
     }
@@ -99,30 +102,45 @@ impl Index {
         Ok(self.db.get_pinned(work_key(list, id))?.and_then(|value| u64_at(&value, 0)))
     }
 
-    pub fn work(&self, list: Worklist, after: Option<ChunkId>, limit: usize) -> Result<Vec<WorkItem>, ChunkError> {
+    pub fn list_work(
+        &self,
+        list: Worklist,
+        after: Option<ChunkId>,
+        limit: usize,
+    ) -> Result<Vec<WorklistItem>, ChunkError> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let items = self.work[list as usize].read(start, limit, |start, limit| {
-            let from = seek_key(&[WORK, list as u8], start.map(|id| work_key(list, &id)));
-            self.between(&from, vec![WORK, list as u8 + 1], limit, "worklist item", |key, value| {
+        let items = self.worklist_caches[list as usize].read(start, limit, |start, limit| {
+            let from = seek_key(&[WORK_PREFIX, list as u8], start.map(|id| work_key(list, &id)));
+            self.scan_range(&from, vec![WORK_PREFIX, list as u8 + 1], limit, "worklist item", |key, value| {
                 Some((ChunkId::from_bytes(key.get(2..)?)?, u64_at(value, 0)?))
             })
         })?;
-        Ok(items.into_iter().map(|(id, stamp)| WorkItem { list, id, stamp }).collect())
+        Ok(items.into_iter().map(|(id, stamp)| WorklistItem { list, id, stamp }).collect())
     }
 
-    pub fn list_span(&self, span: &RangeInclusive<ChunkId>, limit: usize) -> Result<Vec<(ChunkId, Entry)>, ChunkError> {
-        self.between(&chunk_key(span.start()), successor(chunk_key(span.end()).to_vec()), limit, "entry", decode_chunk)
+    pub fn list_span(
+        &self,
+        span: &RangeInclusive<ChunkId>,
+        limit: usize,
+    ) -> Result<Vec<(ChunkId, ChunkIndexEntry)>, ChunkError> {
+        self.scan_range(
+            &chunk_key(span.start()),
+            successor_key(chunk_key(span.end()).to_vec()),
+            limit,
+            "entry",
+            decode_chunk,
+        )
     }
 }
 
-impl Changes {
+impl IndexChanges {
     /// Records that a segment's file has at least `len` durable bytes.
-    pub fn set_length(&mut self, segment: u64, len: u64) {
-        self.batch.put(segment_key(LENGTH, segment), len.to_le_bytes());
+    pub fn set_segment_len(&mut self, segment: u64, len: u64) {
+        self.batch.put(segment_key(LENGTH_PREFIX, segment), len.to_le_bytes());
     }
 
     /// Puts a piece on a list with this stamp, or removes it with `None`.
-    pub fn set_work(&mut self, list: Worklist, id: &ChunkId, stamp: Option<u64>) {
+    pub fn set_work_item(&mut self, list: Worklist, id: &ChunkId, stamp: Option<u64>) {
         match stamp {
             Some(stamp) => self.batch.put(work_key(list, id), stamp.to_le_bytes()),
             None => self.batch.delete(work_key(list, id)),

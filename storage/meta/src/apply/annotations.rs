@@ -5,33 +5,35 @@
 
 use std::collections::BTreeSet;
 
-use cairn_storage_api::meta::command::{NewBody, NewContent, Outcome, PutAnnotated, Rejection, SetAnnotation};
+use cairn_storage_api::meta::command::{CommandOutcome, NewBody, NewContent, PutAnnotated, Rejection, SetAnnotation};
 use cairn_storage_api::meta::record::{
-    AnnotationSet, Label, Lock, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS, VersionRecord,
+    AnnotationSet, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS, VersionLabel, VersionLock,
+    VersionRecord,
 };
 use cairn_storage_base::types::{UserId, VersionId};
 
-use super::counter::less;
-use super::ledger::{Change, Holding};
-use super::objects::Content;
-use super::{Applied, Applier, decrease, increase, require};
+use super::counter::subtract_or_zero;
+use super::ledger::{HeldContent, HoldChange};
+use super::objects::NewVersionFields;
+use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::{Cf, Key};
+use crate::overlay::StateReader;
+use crate::schema::{DbKey, MetaCf};
 use crate::stored::{self, VersionHead};
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `Command::SetAnnotation`: sets or deletes one annotation of a version.
-    pub(super) fn set_annotation(&mut self, command: &SetAnnotation) -> Applied<Outcome> {
+    pub(super) fn set_annotation(&mut self, command: &SetAnnotation) -> ApplyResult<CommandOutcome> {
         let SetAnnotation { bucket, key, version, while_current, name, content, bypass } = command;
-        let place = (*bucket, key.as_str());
-        self.check_bucket(*bucket)?;
-        let seen = self.load_version(place, *version)?.filter(|(slot, _)| slot.cf == Cf::Current || !while_current);
-        let (slot, mut record) = seen.ok_or(Rejection::SourceChanged)?;
-        let mut set = AnnotationSet::of(&record.attributes).unwrap_or(self.new_set());
+        let object = (*bucket, key.as_str());
+        self.require_live_bucket(*bucket)?;
+        let loaded =
+            self.load_version(object, *version)?.filter(|(db_key, _)| db_key.cf == MetaCf::Current || !while_current);
+        let (db_key, mut record) = loaded.ok_or(Rejection::SourceChanged)?;
+        let mut set = AnnotationSet::from_attributes(&record.attributes).unwrap_or(self.new_annotation_set());
         let old: Option<VersionHead> = self.overlay.load(&self.keys.annotation(set.id, name))?;
-        let lock = Lock::decode(record.attributes.label(Label::Lock));
-        if old.is_some() && !lock.lets_delete(self.state.expiry_time_ms(), *bypass) {
+        let lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+        if old.is_some() && !lock.allows_delete(self.state.expiry_time_ms(), *bypass) {
             return Err(Rejection::Locked.into());
         }
         if let Some(content) = content {
@@ -40,100 +42,102 @@ impl Applier<'_> {
                 return Err(Rejection::LimitExceeded.into());
             }
             let mut added = content.size;
-            if self.is_in_ledger(place)? {
+            if self.is_in_ledger(object)? {
                 // A set that has another holder is copied, and both count.
-                let is_saved = slot.cf == Cf::Current && self.would_save(place)?;
-                let freed = self.bytes_freed_by(place, Holding::annotations(set), is_saved)?;
+                let is_saved = db_key.cf == MetaCf::Current && self.would_save_to_history(object)?;
+                let freed = self.bytes_freed_by(object, HeldContent::for_annotations(set), is_saved)?;
                 increase(&mut added, set.bytes.saturating_sub(freed));
             }
             self.check_quota_for_part(*bucket, added, old.as_ref().map_or(0, |old| old.size))?;
         }
 
-        self.save_before_change(place, &slot)?;
-        self.count_holding(place, Change::Release, Holding::annotations(set))?;
+        self.save_history_before_change(object, &db_key)?;
+        self.account_for_content(object, HoldChange::Release, HeldContent::for_annotations(set))?;
         set.id = self.unshare_annotations(set.id)?;
         if let Some(old) = old {
             self.overlay.delete(self.keys.annotation(set.id, name));
-            self.release(&old.body)?;
-            set.count = less(set.count, 1);
+            self.release_body(&old.body)?;
+            set.count = subtract_or_zero(set.count, 1);
             decrease(&mut set.bytes, old.size);
         }
         if let Some(content) = content {
             self.add_annotation((&mut set, record.owner), name, content)?;
         }
-        self.count_holding(place, Change::Hold, Holding::annotations(set))?;
-        record.attributes.set_label(Label::Annotations, AnnotationSet { changed: self.place, ..set }.encode());
-        self.overlay.put(slot, &record)?;
-        Ok(Outcome::Version(Box::new(record)))
+        self.account_for_content(object, HoldChange::Hold, HeldContent::for_annotations(set))?;
+        record
+            .attributes
+            .set_label(VersionLabel::Annotations, AnnotationSet { changed: self.log_position, ..set }.encode());
+        self.overlay.put(db_key, &record)?;
+        Ok(CommandOutcome::Version(Box::new(record)))
     }
 
     /// Applies `Command::PutAnnotated`: creates an object together with its annotations.
-    pub(super) fn put_annotated(&mut self, command: &PutAnnotated) -> Applied<Outcome> {
+    pub(super) fn put_annotated(&mut self, command: &PutAnnotated) -> ApplyResult<CommandOutcome> {
         let PutAnnotated { bucket, key, condition, owner, object, read, annotations } = command;
-        let place = (*bucket, key.as_str());
-        require(annotations.len() <= MAX_ANNOTATIONS as usize)?;
-        require(annotations.is_sorted_by(|(one, _), (next, _)| one < next))?;
+        let target = (*bucket, key.as_str());
+        require_valid(annotations.len() <= MAX_ANNOTATIONS as usize)?;
+        require_valid(annotations.is_sorted_by(|(one, _), (next, _)| one < next))?;
         annotations.iter().try_for_each(|(name, content)| self.check_annotation(name, content))?;
-        let all = || annotations.iter().map(|(_, content)| content).chain([object]);
+        let all_contents = || annotations.iter().map(|(_, content)| content).chain([object]);
         let mut ids = BTreeSet::new();
-        require(all().all(|content| match &content.body {
+        require_valid(all_contents().all(|content| match &content.body {
             NewBody::Empty => true,
             NewBody::Inline { id, .. } | NewBody::Chunks { id, .. } => ids.insert(id),
         }))?;
-        let bytes = all().fold(0, |bytes, content| content.size.saturating_add(bytes));
-        let versioning = self.check_bucket(*bucket)?;
-        let old = self.current(place)?;
+        let bytes = all_contents().fold(0, |bytes, content| content.size.saturating_add(bytes));
+        let versioning = self.require_live_bucket(*bucket)?;
+        let old = self.load_current_head(target)?;
         if read.is_some_and(|read| read != old.as_ref().and_then(|old| old.annotations)) {
             return Err(Rejection::SourceChanged.into());
         }
-        self.check_quota_for_version(place, versioning, old.as_ref(), (bytes, 0))?;
+        self.check_quota_for_version(target, versioning, old.as_ref(), (bytes, 0))?;
 
         let NewContent { size, etag, checksum, mut attributes, body } = object.clone();
         attributes.clear_replication();
-        let content = Content { size, etag, checksum, owner: *owner, attributes };
-        let mut outcome = self.put_object(place, condition, content, &body)?;
-        if let Outcome::Version(record) = &mut outcome {
-            let mut set = self.new_set();
+        let content = NewVersionFields { size, etag, checksum, owner: *owner, attributes };
+        let mut outcome = self.put_object(target, condition, content, &body)?;
+        if let CommandOutcome::Version(record) = &mut outcome {
+            let mut set = self.new_annotation_set();
             for (name, content) in annotations {
                 self.add_annotation((&mut set, *owner), name, content)?;
             }
-            self.count_holding(place, Change::Hold, Holding::annotations(set))?;
-            record.attributes.set_label(Label::Annotations, set.encode());
-            self.overlay.put(self.key_of(place), &**record)?;
+            self.account_for_content(target, HoldChange::Hold, HeldContent::for_annotations(set))?;
+            record.attributes.set_label(VersionLabel::Annotations, set.encode());
+            self.overlay.put(self.current_version_key(target), &**record)?;
         }
         Ok(outcome)
     }
 
-    /// Removes at most `left` annotations of deleted versions, and returns whether more remain. The delay before their
+    /// Removes at most `remaining` annotations of deleted versions, and returns whether more remain. The delay before their
     /// manifests are garbage-collected starts now.
-    pub(super) fn collect_annotations(&mut self, left: &mut u32) -> Result<bool, MetaError> {
-        let dead = self.keys.all_dead_annotations();
-        for (key, value) in self.overlay.scan(&dead, *left as usize)? {
+    pub(super) fn collect_annotations(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
+        let dead_sets = self.keys.all_dead_annotations();
+        for (key, value) in self.overlay.scan(&dead_sets, *remaining as usize)? {
             let set: VersionId = stored::decode(&value, &key)?;
-            let rest = self.keys.annotations_of(set, "");
-            for (key, value) in self.overlay.scan(&rest, *left as usize)? {
+            let set_range = self.keys.annotations_with_prefix(set, "");
+            for (key, value) in self.overlay.scan(&set_range, *remaining as usize)? {
                 let annotation: VersionHead = stored::decode(&value, &key)?;
-                self.release(&annotation.body)?;
-                self.overlay.delete(Key { cf: rest.cf, bytes: key });
-                *left = left.saturating_sub(1);
+                self.release_body(&annotation.body)?;
+                self.overlay.delete(DbKey { cf: set_range.cf, bytes: key });
+                *remaining = remaining.saturating_sub(1);
             }
-            if !self.overlay.is_empty(&rest)? {
+            if !self.overlay.is_range_empty(&set_range)? {
                 return Ok(true);
             }
             self.overlay.delete(self.keys.dead_annotations(set));
         }
-        Ok(!self.overlay.is_empty(&dead)?)
+        Ok(!self.overlay.is_range_empty(&dead_sets)?)
     }
 
-    fn new_set(&self) -> AnnotationSet {
-        AnnotationSet { id: self.place, changed: self.place, count: 0, bytes: 0 }
+    fn new_annotation_set(&self) -> AnnotationSet {
+        AnnotationSet { id: self.log_position, changed: self.log_position, count: 0, bytes: 0 }
     }
 
-    fn check_annotation(&self, name: &str, content: &NewContent) -> Applied<()> {
-        require((1..=MAX_ANNOTATION_NAME_LEN).contains(&name.len()))?;
-        require(content.size <= MAX_ANNOTATION_LEN as u64 && content.attributes.has_good_labels())?;
+    fn check_annotation(&self, name: &str, content: &NewContent) -> ApplyResult<()> {
+        require_valid((1..=MAX_ANNOTATION_NAME_LEN).contains(&name.len()))?;
+        require_valid(content.size <= MAX_ANNOTATION_LEN as u64 && content.attributes.has_valid_labels())?;
         self.check_body(&content.body, content.size)?;
-        self.check_touch(&content.body)
+        self.check_chunks_recently_touched(&content.body)
     }
 
     /// Writes an annotation that has been validated and whose name is unused.
@@ -144,7 +148,7 @@ impl Applier<'_> {
         content: &NewContent,
     ) -> Result<(), MetaError> {
         let NewContent { size, etag, checksum, attributes, body } = content.clone();
-        let (version, modified_ms, body) = (self.place, self.timestamp_ms, self.write_body(&body, size)?);
+        let (version, modified_ms, body) = (self.log_position, self.timestamp_ms, self.write_body(&body, size)?);
         let record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null: true };
         self.overlay.put(self.keys.annotation(set.id, name), &record)?;
         set.count = set.count.saturating_add(1);

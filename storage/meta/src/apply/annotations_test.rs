@@ -1,101 +1,106 @@
 use std::collections::BTreeMap;
 
-use cairn_storage_api::meta::command::{Command, Replaces, WriteCondition};
-use cairn_storage_api::meta::query::{Answer, Query, Wanted};
-use cairn_storage_api::meta::record::{Attributes, Quota, Setting, VersionSelector};
+use cairn_storage_api::meta::command::{Command, RenameOverwrite, WriteCondition};
+use cairn_storage_api::meta::query::{ByteSelection, Query, QueryResponse};
+use cairn_storage_api::meta::record::{BucketSetting, ObjectAttributes, Quota, VersionSelector};
 use proptest::prelude::*;
 
 use super::*;
-use crate::check::check;
-use crate::testing::{BUCKET, Rig, chunks, etag};
+use crate::check::check_invariants;
+use crate::testing::{BUCKET, GroupRig, chunked_body, etag};
 
 /// The content is inline if its length is odd.
-fn content(rig: &mut Rig, len: u32) -> NewContent {
-    let id = rig.id();
+fn new_content(rig: &mut GroupRig, len: u32) -> NewContent {
+    let id = rig.next_manifest_id();
     let inline = || NewBody::Inline { id, bytes: vec![b'x'; len as usize].into() };
-    let body = if len % 2 == 1 { inline() } else { chunks(id, &[len]).0 };
-    NewContent { size: len.into(), etag: etag(1), checksum: None, attributes: Attributes::default(), body }
+    let body = if len % 2 == 1 { inline() } else { chunked_body(id, &[len]).0 };
+    NewContent { size: len.into(), etag: etag(1), checksum: None, attributes: ObjectAttributes::default(), body }
 }
 
-fn version(rig: &Rig, key: &str) -> VersionId {
-    rig.read(key, Wanted::Nothing, 0).map(|(record, _)| record.version).unwrap_or_default()
+fn current_version(rig: &GroupRig, key: &str) -> VersionId {
+    rig.read_object(key, ByteSelection::Nothing, 0).map(|(record, _)| record.version).unwrap_or_default()
 }
 
-fn annotate(rig: &mut Rig, key: &str, name: &str, len: Option<u32>) -> Box<SetAnnotation> {
-    let (version, content) = (version(rig, key), len.map(|len| content(rig, len)));
+fn annotation_command(rig: &mut GroupRig, key: &str, name: &str, len: Option<u32>) -> Box<SetAnnotation> {
+    let (version, content) = (current_version(rig, key), len.map(|len| new_content(rig, len)));
     let (key, name) = (key.to_owned(), name.to_owned());
     Box::new(SetAnnotation { bucket: BUCKET, key, version, while_current: true, name, content, bypass: false })
 }
 
-fn set(rig: &mut Rig, key: &str, name: &str, len: Option<u32>) -> Result<(), Rejection> {
-    let command = annotate(rig, key, name, len);
+fn set_annotation(rig: &mut GroupRig, key: &str, name: &str, len: Option<u32>) -> Result<(), Rejection> {
+    let command = annotation_command(rig, key, name, len);
     rig.run(Command::SetAnnotation(command)).map(drop)
 }
 
 /// An object of one byte.
-fn put(rig: &mut Rig, key: &str, annotations: &BTreeMap<String, u32>) -> Result<(), Rejection> {
-    let annotations = annotations.iter().map(|(name, len)| (name.clone(), content(rig, *len))).collect();
-    let (key, condition, object) = (key.to_owned(), WriteCondition::Always, content(rig, 1));
+fn put_annotated(rig: &mut GroupRig, key: &str, annotations: &BTreeMap<String, u32>) -> Result<(), Rejection> {
+    let annotations = annotations.iter().map(|(name, len)| (name.clone(), new_content(rig, *len))).collect();
+    let (key, condition, object) = (key.to_owned(), WriteCondition::Always, new_content(rig, 1));
     let command =
         PutAnnotated { bucket: BUCKET, key, condition, owner: UserId::default(), object, read: None, annotations };
     rig.run(Command::PutAnnotated(Box::new(command))).map(drop)
 }
 
-fn listed(rig: &Rig, key: &str) -> Option<BTreeMap<String, u32>> {
+fn list_annotations(rig: &GroupRig, key: &str) -> Option<BTreeMap<String, u32>> {
     let (key, which, prefix, after) = (key.to_owned(), VersionSelector::Current, String::new(), String::new());
     let query = Query::Annotations { bucket: BUCKET, key, which, prefix, after, limit: 1000, with_bytes: false };
-    let Answer::Annotations { record, entries, .. } = rig.ask(query) else { panic!("unexpected query result") };
+    let QueryResponse::Annotations { record, entries, .. } = rig.query(query) else {
+        panic!("unexpected query result")
+    };
     record.map(|_| entries.into_iter().map(|(name, entry)| (name, entry.record.size as u32)).collect())
 }
 
 #[test]
 fn a_version_can_have_a_thousand_annotations_which_are_collected_in_steps() {
-    let mut rig = Rig::with_bucket();
-    put(&mut rig, "a", &(0..MAX_ANNOTATIONS).map(|name| (name.to_string(), 1)).collect()).unwrap();
-    assert_eq!(set(&mut rig, "a", "one-more", Some(1)), Err(Rejection::LimitExceeded));
-    assert_eq!(set(&mut rig, "a", "7", Some(3)), Ok(()));
-    rig.delete("a").unwrap();
+    let mut rig = GroupRig::with_bucket();
+    put_annotated(&mut rig, "a", &(0..MAX_ANNOTATIONS).map(|name| (name.to_string(), 1)).collect()).unwrap();
+    assert_eq!(set_annotation(&mut rig, "a", "one-more", Some(1)), Err(Rejection::LimitExceeded));
+    assert_eq!(set_annotation(&mut rig, "a", "7", Some(3)), Ok(()));
+    rig.delete_object("a").unwrap();
     for (taken, more) in [(600, true), (400, false)] {
-        assert_eq!(rig.run(Command::CollectGarbage { limit: 600, grace_ms: 0 }), Ok(Outcome::Progress { taken, more }));
-        check(&rig.store);
+        assert_eq!(
+            rig.run(Command::CollectGarbage { limit: 600, grace_ms: 0 }),
+            Ok(CommandOutcome::Progress { taken, more })
+        );
+        check_invariants(&rig.store);
     }
 }
 
 #[test]
 fn an_annotation_for_the_current_version_is_not_set_on_an_older_one() {
-    let mut rig = Rig::with_bucket();
-    rig.set(Setting::Versioning, Some(b"Enabled")).unwrap();
+    let mut rig = GroupRig::with_bucket();
+    rig.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
     rig.put_bytes("a", b"first");
-    let mut late = annotate(&mut rig, "a", "n", Some(1));
+    let mut late = annotation_command(&mut rig, "a", "n", Some(1));
     rig.put_bytes("a", b"second");
     assert_eq!(rig.run(Command::SetAnnotation(late.clone())), Err(Rejection::SourceChanged));
     late.while_current = false;
     assert!(rig.run(Command::SetAnnotation(late)).is_ok());
-    assert_eq!(listed(&rig, "a"), Some(BTreeMap::new()));
-    check(&rig.store);
+    assert_eq!(list_annotations(&rig, "a"), Some(BTreeMap::new()));
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn a_self_copy_does_not_lose_concurrently_added_annotations() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_bytes("a", b"object");
     let (bucket, key, condition, owner) = (BUCKET, "a".to_owned(), WriteCondition::Always, UserId::default());
     let shared = Command::CopyObject {
         source_bucket: bucket,
         source_key: key.clone(),
-        source_version: version(&rig, "a"),
+        source_version: current_version(&rig, "a"),
         bucket,
         key: key.clone(),
         condition: condition.clone(),
         owner,
         attributes: None,
         labels: Vec::new(),
-        inline_id: rig.id(),
+        inline_id: rig.next_manifest_id(),
         checksum: None,
     };
-    let object = content(&mut rig, 1);
+    let object = new_content(&mut rig, 1);
     let copied = PutAnnotated { bucket, key, condition, owner, object, read: Some(None), annotations: Vec::new() };
-    set(&mut rig, "a", "n", Some(1)).unwrap();
+    set_annotation(&mut rig, "a", "n", Some(1)).unwrap();
     for copy in [shared, Command::PutAnnotated(Box::new(copied))] {
         assert_eq!(rig.run(copy), Err(Rejection::SourceChanged));
     }
@@ -109,44 +114,44 @@ proptest! {
         steps in proptest::collection::vec((0u8..9, 0usize..2, 0u8..4, 1u32..40), 1..60)
     ) {
         const QUOTA: u32 = 100;
-        let mut rig = Rig::with_bucket();
+        let mut rig = GroupRig::with_bucket();
         let quota = Some(Quota { bytes: Some(QUOTA.into()), objects: None });
         rig.run(Command::SetQuota { bucket: BUCKET, quota }).unwrap();
         let mut model: [Option<BTreeMap<String, u32>>; 2] = [None, None];
         for (kind, at, name, len) in steps {
             let (key, other, name) = (["a", "b"][at], ["b", "a"][at], name.to_string());
             let mut next = model.clone();
-            let done = match (kind, &mut next[at]) {
+            let result = match (kind, &mut next[at]) {
                 (0..4, Some(set_of_key)) => {
                     set_of_key.insert(name.clone(), len);
-                    set(&mut rig, key, &name, Some(len))
+                    set_annotation(&mut rig, key, &name, Some(len))
                 }
                 (4, Some(set_of_key)) => {
                     set_of_key.remove(&name);
-                    set(&mut rig, key, &name, None)
+                    set_annotation(&mut rig, key, &name, None)
                 }
                 (5, Some(_)) => {
                     next[1 - at] = next[at].take();
-                    let (source_version, replaces) = (version(&rig, key), Replaces::Anything);
+                    let (source_version, replaces) = (current_version(&rig, key), RenameOverwrite::Anything);
                     let (bucket, source_key, key) = (BUCKET, key.to_owned(), other.to_owned());
                     rig.run(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None })
                         .map(drop)
                 }
                 (6, object) => {
                     *object = None;
-                    rig.delete(key).map(drop)
+                    rig.delete_object(key).map(drop)
                 }
                 (7, _) => rig.run(Command::CollectGarbage { limit: 2, grace_ms: 0 }).map(drop),
-                (_, object) => put(&mut rig, key, object.insert(model[1 - at].clone().unwrap_or_default())),
+                (_, object) => put_annotated(&mut rig, key, object.insert(model[1 - at].clone().unwrap_or_default())),
             };
             let fits = next.iter().flatten().map(|set| 1 + set.values().sum::<u32>()).sum::<u32>() <= QUOTA;
-            prop_assert_eq!(done, if fits { Ok(()) } else { Err(Rejection::QuotaExceeded) });
+            prop_assert_eq!(result, if fits { Ok(()) } else { Err(Rejection::QuotaExceeded) });
             model = if fits { next } else { model };
-            prop_assert_eq!(&[listed(&rig, "a"), listed(&rig, "b")], &model);
-            check(&rig.store);
+            prop_assert_eq!(&[list_annotations(&rig, "a"), list_annotations(&rig, "b")], &model);
+            check_invariants(&rig.store);
         }
-        rig.delete("a").and(rig.delete("b")).unwrap();
-        rig.collect_all(3, 0);
-        prop_assert_eq!(check(&rig.store), 0, "chunks are still referenced");
+        rig.delete_object("a").and(rig.delete_object("b")).unwrap();
+        rig.collect_all_garbage(3, 0);
+        prop_assert_eq!(check_invariants(&rig.store), 0, "chunks are still referenced");
     }
 }

@@ -4,24 +4,26 @@
 //! Of several appends at the same offset, one succeeds. An append changes neither existing bytes nor copies of the
 //! object.
 
-use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, WriteCondition};
-use cairn_storage_api::meta::record::{Amount, Body, Checksum, ChecksumKind, ETag, VersionRecord, Versioning};
+use cairn_storage_api::meta::command::{CommandOutcome, NewBody, Rejection, WriteCondition};
+use cairn_storage_api::meta::record::{
+    Checksum, ChecksumKind, ETag, StoredBody, UsageAmount, VersionRecord, Versioning,
+};
 use cairn_storage_base::types::{ManifestId, VersionId};
 
-use super::ledger::{Change, Holding};
-use super::objects::Place;
+use super::ledger::{HeldContent, HoldChange};
+use super::objects::ObjectRef;
 use super::uploads::MAX_PARTS;
-use super::{Applied, Applier, increase, require};
+use super::{ApplyResult, CommandApplier, increase, require_valid};
 use crate::error::MetaError;
-use crate::manifest::PAGE_ENTRIES;
-use crate::overlay::Read;
-use crate::schema::PagePlace;
+use crate::manifest::ENTRIES_PER_PAGE;
+use crate::overlay::StateReader;
+use crate::schema::PagePosition;
 use crate::stored::{ManifestHeader, ManifestKind, PartEntry, PartPage};
 
 /// The arguments of `Command::AppendObject`.
-pub(super) struct Append<'a> {
+pub(super) struct AppendArgs<'a> {
     pub version: VersionId,
-    pub moved: Option<&'a NewBody>,
+    pub rechunked_body: Option<&'a NewBody>,
     pub size: u64,
     pub part_checksum: Option<&'a Checksum>,
     pub body: &'a NewBody,
@@ -30,154 +32,162 @@ pub(super) struct Append<'a> {
     pub checksum: Option<&'a Checksum>,
 }
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `Command::AppendObject`: adds a part to an object's current version.
     pub(super) fn append_object(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         condition: &WriteCondition,
-        append: Append<'_>,
-    ) -> Applied<Outcome> {
-        let Append { version, moved, size, body, manifest, .. } = append;
-        require(are_valid_parts(manifest, [Some(body), moved]))?;
+        append: AppendArgs<'_>,
+    ) -> ApplyResult<CommandOutcome> {
+        let AppendArgs { version, rechunked_body, size, body, manifest, .. } = append;
+        require_valid(are_valid_parts(manifest, [Some(body), rechunked_body]))?;
         self.check_body(body, size)?;
-        let versioning = self.check_bucket(place.0)?;
+        let versioning = self.require_live_bucket(object.0)?;
         // Appending works in place, and a versioned bucket must preserve the old version.
-        require(versioning == Versioning::Unversioned)?;
-        let slot = self.key_of(place);
-        let record: Option<VersionRecord> = self.overlay.load(&slot)?;
-        condition.judge(record.as_ref().map(|record| &record.etag))?;
+        require_valid(versioning == Versioning::Unversioned)?;
+        let db_key = self.current_version_key(object);
+        let record: Option<VersionRecord> = self.overlay.load(&db_key)?;
+        condition.check(record.as_ref().map(|record| &record.etag))?;
         let mut record = record.filter(|record| record.version == version).ok_or(Rejection::SourceChanged)?;
-        require(matches!(record.body, Body::Inline(_)) == moved.is_some())?;
-        if let Some(moved) = moved {
-            self.check_body(moved, record.size)?;
-            self.check_touch(moved)?;
+        require_valid(matches!(record.body, StoredBody::Inline(_)) == rechunked_body.is_some())?;
+        if let Some(rechunked_body) = rechunked_body {
+            self.check_body(rechunked_body, record.size)?;
+            self.check_chunks_recently_touched(rechunked_body)?;
         }
-        self.check_touch(body)?;
-        require(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
-        let grown = record.size.checked_add(size).ok_or(Rejection::Invalid)?;
-        if self.parts_manifest(&record.body)?.and_then(|(_, header)| count(&header)).unwrap_or(1) >= MAX_PARTS {
+        self.check_chunks_recently_touched(body)?;
+        require_valid(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
+        let new_size = record.size.checked_add(size).ok_or(Rejection::Invalid)?;
+        if self.load_parts_manifest(&record.body)?.and_then(|(_, header)| part_count(&header)).unwrap_or(1) >= MAX_PARTS
+        {
             return Err(Rejection::LimitExceeded.into());
         }
-        self.check_quota_for_append(place, &record, size)?;
+        self.check_quota_for_append(object, &record, size)?;
 
         // Save first: the row's reference keeps the manifest from growing in place.
-        self.save_before_change(place, &slot)?;
-        self.count_write(place.0)?;
-        let added =
+        self.save_history_before_change(object, &db_key)?;
+        self.record_write_activity(object.0)?;
+        let new_part =
             PartEntry { number: 2, size, body: self.write_body(body, size)?, checksum: append.part_checksum.cloned() };
-        let parts = self.parts_manifest(&record.body)?;
+        let parts = self.load_parts_manifest(&record.body)?;
         // An empty body has no ledger entry to extend.
-        let extended = parts.as_ref().filter(|(_, header)| header.holders == 1 && record.size > 0).map(|(id, _)| *id);
-        match extended {
-            Some(id) if self.is_in_ledger(place)? => self.extend_ledger(place.0, id, &added.body)?,
+        let extended_id =
+            parts.as_ref().filter(|(_, header)| header.holders == 1 && record.size > 0).map(|(id, _)| *id);
+        match extended_id {
+            Some(id) if self.is_in_ledger(object)? => self.extend_ledger(object.0, id, &new_part.body)?,
             Some(_) => {}
-            None => self.count_holding(place, Change::Release, Holding::record(&record))?,
+            None => self.account_for_content(object, HoldChange::Release, HeldContent::for_record(&record))?,
         }
         let id = match parts {
             Some((id, header)) if header.holders == 1 => {
-                self.add_part(id, header, added)?;
+                self.add_part_in_place(id, header, new_part)?;
                 id
             }
             Some((id, header)) => {
-                let mut entries = self.shared_parts(id, &header)?;
+                let mut entries = self.share_parts(id, &header)?;
                 let number = entries.last().map_or(1, |last| last.number.saturating_add(1));
-                entries.push(PartEntry { number, ..added });
-                self.release(&record.body)?;
-                self.write_parts(manifest, grown, &entries)?;
+                entries.push(PartEntry { number, ..new_part });
+                self.release_body(&record.body)?;
+                self.write_parts_manifest(manifest, new_size, &entries)?;
                 manifest
             }
             None => {
                 let checksum = record.checksum.filter(|checksum| checksum.kind == ChecksumKind::FullObject);
-                let body = match moved {
-                    Some(moved) => {
-                        self.release(&record.body)?;
-                        self.write_body(moved, record.size)?
+                let body = match rechunked_body {
+                    Some(rechunked_body) => {
+                        self.release_body(&record.body)?;
+                        self.write_body(rechunked_body, record.size)?
                     }
                     // The version's reference to the body passes to the parts manifest.
                     None => record.body,
                 };
                 let first = PartEntry { number: 1, size: record.size, body, checksum };
-                self.write_parts(manifest, grown, &[first, added])?;
+                self.write_parts_manifest(manifest, new_size, &[first, new_part])?;
                 manifest
             }
         };
         increase(&mut self.state.statistics.object_bytes, size);
         // A new version id lets readers of the old version detect the change.
-        (record.version, record.modified_ms) = (self.place, self.timestamp_ms);
-        (record.size, record.etag, record.checksum) = (grown, append.etag, append.checksum.cloned());
-        record.body = Body::Manifest(id);
+        (record.version, record.modified_ms) = (self.log_position, self.timestamp_ms);
+        (record.size, record.etag, record.checksum) = (new_size, append.etag, append.checksum.cloned());
+        record.body = StoredBody::Manifest(id);
         record.attributes.clear_replication();
-        self.overlay.put(slot, &record)?;
-        match extended {
-            Some(_) => self.adjust_usage(place, increase, Amount::bytes(size))?,
-            None => self.count_holding(place, Change::Hold, Holding::record(&record))?,
+        self.overlay.put(db_key, &record)?;
+        match extended_id {
+            Some(_) => self.adjust_usage(object, increase, UsageAmount::from_bytes(size))?,
+            None => self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(&record))?,
         }
-        Ok(Outcome::Version(Box::new(record)))
+        Ok(CommandOutcome::Version(Box::new(record)))
     }
 
-    fn check_quota_for_append(&self, place: Place<'_>, record: &VersionRecord, size: u64) -> Applied<()> {
-        if !self.is_in_ledger(place)? {
-            return self.check_quota_for_part(place.0, size, 0);
+    fn check_quota_for_append(&self, object: ObjectRef<'_>, record: &VersionRecord, size: u64) -> ApplyResult<()> {
+        if !self.is_in_ledger(object)? {
+            return self.check_quota_for_part(object.0, size, 0);
         }
         // An inline body is stored again as chunks. Any other becomes the start of the new body.
         let (added, is_kept) = match record.body {
-            Body::Inline(_) => (size.saturating_add(record.size), self.would_save(place)?),
+            StoredBody::Inline(_) => (size.saturating_add(record.size), self.would_save_to_history(object)?),
             _ => (size, true),
         };
-        let freed = self.bytes_freed_by(place, Holding { annotations: None, ..Holding::record(record) }, is_kept)?;
-        self.check_quota_for_part(place.0, added, freed)
+        let freed =
+            self.bytes_freed_by(object, HeldContent { annotations: None, ..HeldContent::for_record(record) }, is_kept)?;
+        self.check_quota_for_part(object.0, added, freed)
     }
 
     /// Returns the manifest of a body that consists of parts.
-    fn parts_manifest(&self, body: &Body) -> Result<Option<(ManifestId, ManifestHeader)>, MetaError> {
-        let Body::Manifest(id) = body else { return Ok(None) };
-        Ok(Some((*id, self.manifest(*id)?)).filter(|(_, header)| count(header).is_some()))
+    fn load_parts_manifest(&self, body: &StoredBody) -> Result<Option<(ManifestId, ManifestHeader)>, MetaError> {
+        let StoredBody::Manifest(id) = body else { return Ok(None) };
+        Ok(Some((*id, self.load_manifest(*id)?)).filter(|(_, header)| part_count(header).is_some()))
     }
 
     /// Adds a part in place to a manifest that only one version references.
-    fn add_part(&mut self, id: ManifestId, mut header: ManifestHeader, part: PartEntry) -> Result<(), MetaError> {
-        let slot = self.keys.manifest(id);
-        let corrupt = || MetaError::corrupt("manifest of parts", &slot.bytes);
+    fn add_part_in_place(
+        &mut self,
+        id: ManifestId,
+        mut header: ManifestHeader,
+        part: PartEntry,
+    ) -> Result<(), MetaError> {
+        let db_key = self.keys.manifest(id);
+        let corrupt = || MetaError::corrupt("manifest of parts", &db_key.bytes);
         let ManifestKind::Parts { count, index } = &mut header.kind else { return Err(corrupt()) };
         let (_, last) = index.last().ok_or_else(corrupt)?;
-        let at = self.keys.page(id, *last);
-        let mut page: PartPage = self.overlay.load(&at)?.ok_or_else(corrupt)?;
+        let page_key = self.keys.manifest_page(id, *last);
+        let mut page: PartPage = self.overlay.load(&page_key)?.ok_or_else(corrupt)?;
         let number = page.0.last().ok_or_else(corrupt)?.number.saturating_add(1);
         let part = PartEntry { number, ..part };
-        let grown = header.size.saturating_add(part.size);
-        if page.0.len() < PAGE_ENTRIES {
+        let new_size = header.size.saturating_add(part.size);
+        if page.0.len() < ENTRIES_PER_PAGE {
             page.0.push(part);
-            self.overlay.put(at, &page)?;
+            self.overlay.put(page_key, &page)?;
         } else {
-            let place = PagePlace { offset: header.size, entry: u32::from(*count) };
-            index.push((number, place));
-            self.overlay.put(self.keys.page(id, place), &PartPage(vec![part]))?;
+            let page_position = PagePosition { offset: header.size, entry: u32::from(*count) };
+            index.push((number, page_position));
+            self.overlay.put(self.keys.manifest_page(id, page_position), &PartPage(vec![part]))?;
         }
-        (*count, header.size) = (count.saturating_add(1), grown);
-        self.overlay.put(slot, &header)
+        (*count, header.size) = (count.saturating_add(1), new_size);
+        self.overlay.put(db_key, &header)
     }
 
     /// Returns the parts of a shared manifest for use in a new one, adding a reference to each.
-    fn shared_parts(&mut self, id: ManifestId, header: &ManifestHeader) -> Result<Vec<PartEntry>, MetaError> {
+    fn share_parts(&mut self, id: ManifestId, header: &ManifestHeader) -> Result<Vec<PartEntry>, MetaError> {
         let ManifestKind::Parts { index, .. } = &header.kind else { return Ok(Vec::new()) };
         let mut entries = Vec::new();
-        for (_, place) in index {
-            let at = self.keys.page(id, *place);
+        for (_, page_position) in index {
+            let page_key = self.keys.manifest_page(id, *page_position);
             let page: PartPage =
-                self.overlay.load(&at)?.ok_or_else(|| MetaError::corrupt("page of parts", &at.bytes))?;
+                self.overlay.load(&page_key)?.ok_or_else(|| MetaError::corrupt("page of parts", &page_key.bytes))?;
             entries.extend(page.0);
         }
         for entry in &entries {
             // Parts are never inline, so the `inline_id` argument is unused.
-            self.share(&entry.body, id)?;
+            self.share_body(&entry.body, id)?;
         }
         Ok(entries)
     }
 }
 
 /// Returns the number of parts in a manifest; `None` for a chunk manifest.
-fn count(header: &ManifestHeader) -> Option<usize> {
+fn part_count(header: &ManifestHeader) -> Option<usize> {
     match &header.kind {
         ManifestKind::Chunks => None,
         ManifestKind::Parts { count, .. } => Some(usize::from(*count)),

@@ -1,21 +1,22 @@
-use cairn_storage_api::meta::command::{Command, NamedPart};
-use cairn_storage_api::meta::query::{Answer, ObjectPart, Query, Wanted, WantedBytes};
-use cairn_storage_api::meta::record::{Quota, Setting, VersionSelector};
+use cairn_storage_api::meta::command::{Command, CompletedPartRef};
+use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes, ObjectPart, Query, QueryResponse};
+use cairn_storage_api::meta::record::{BucketSetting, Quota, VersionSelector};
 
 use super::*;
-use crate::check::check;
-use crate::testing::{BUCKET, Rig, chunks, etag, hash, put_part};
+use crate::check::check_invariants;
+use crate::testing::{BUCKET, GroupRig, chunk_hash, chunked_body, etag, put_part_command};
 
 /// Appends to the current version.
-fn append(rig: &mut Rig, key: &str, lens: &[u32]) -> Result<Outcome, Rejection> {
-    let command = appending(rig, key, lens);
+fn append(rig: &mut GroupRig, key: &str, lens: &[u32]) -> Result<CommandOutcome, Rejection> {
+    let command = append_command(rig, key, lens);
     rig.run(command)
 }
 
-fn appending(rig: &mut Rig, key: &str, lens: &[u32]) -> Command {
-    let (record, _) = rig.read(key, Wanted::Nothing, 0).unwrap();
-    let moved = matches!(record.body, Body::Inline(_)).then(|| chunks(rig.id(), &[record.size as u32]).0);
-    let (body, size) = if lens.is_empty() { (NewBody::Empty, 0) } else { chunks(rig.id(), lens) };
+fn append_command(rig: &mut GroupRig, key: &str, lens: &[u32]) -> Command {
+    let (record, _) = rig.read_object(key, ByteSelection::Nothing, 0).unwrap();
+    let moved = matches!(record.body, StoredBody::Inline(_))
+        .then(|| chunked_body(rig.next_manifest_id(), &[record.size as u32]).0);
+    let (body, size) = if lens.is_empty() { (NewBody::Empty, 0) } else { chunked_body(rig.next_manifest_id(), lens) };
     Command::AppendObject {
         bucket: BUCKET,
         key: key.to_owned(),
@@ -25,17 +26,17 @@ fn appending(rig: &mut Rig, key: &str, lens: &[u32]) -> Command {
         size,
         part_checksum: None,
         body,
-        manifest: rig.id(),
+        manifest: rig.next_manifest_id(),
         etag: etag(record.size + size + 1_000),
         checksum: None,
     }
 }
 
 /// Returns the part numbers and sizes.
-fn parts(rig: &Rig, key: &str) -> Vec<(u16, u64)> {
+fn list_parts(rig: &GroupRig, key: &str) -> Vec<(u16, u64)> {
     let (bucket, key) = (BUCKET, key.to_owned());
-    match rig.ask(Query::ObjectParts { bucket, key, which: VersionSelector::Current, after: 0, limit: 20_000 }) {
-        Answer::ObjectParts { parts, total, .. } => {
+    match rig.query(Query::ObjectParts { bucket, key, which: VersionSelector::Current, after: 0, limit: 20_000 }) {
+        QueryResponse::ObjectParts { parts, total, .. } => {
             assert_eq!(parts.len(), usize::from(total));
             parts.iter().map(|ObjectPart { number, size, .. }| (*number, *size)).collect()
         }
@@ -43,145 +44,151 @@ fn parts(rig: &Rig, key: &str) -> Vec<(u16, u64)> {
     }
 }
 
-fn size(rig: &Rig, key: &str) -> u64 {
-    rig.read(key, Wanted::Nothing, 0).unwrap().0.size
+fn object_size(rig: &GroupRig, key: &str) -> u64 {
+    rig.read_object(key, ByteSelection::Nothing, 0).unwrap().0.size
 }
 
 #[test]
 fn an_object_of_any_kind_grows_by_parts_and_leaves_nothing_behind() {
-    let mut rig = Rig::with_bucket();
-    rig.put("empty", NewBody::Empty, 0).unwrap();
+    let mut rig = GroupRig::with_bucket();
+    rig.put_object("empty", NewBody::Empty, 0).unwrap();
     rig.put_bytes("short", b"12345");
     let long = rig.put_chunks("long", &[10, 10]);
-    let upload = rig.create_upload("parts");
-    let named = vec![rig.put_part("parts", upload, 3, &[7]), rig.put_part("parts", upload, 9, &[8])];
-    rig.complete("parts", upload, named, 15).unwrap();
+    let upload = rig.start_upload("parts");
+    let part_refs = vec![rig.upload_part("parts", upload, 3, &[7]), rig.upload_part("parts", upload, 9, &[8])];
+    rig.complete_upload("parts", upload, part_refs, 15).unwrap();
     for key in ["empty", "short", "long", "parts"] {
         append(&mut rig, key, &[4, 5]).unwrap();
         append(&mut rig, key, &[]).unwrap();
         append(&mut rig, key, &[6]).unwrap();
-        check(&rig.store);
+        check_invariants(&rig.store);
     }
-    assert_eq!(parts(&rig, "empty"), [(1, 0), (2, 9), (3, 0), (4, 6)]);
-    assert_eq!(parts(&rig, "short"), [(1, 5), (2, 9), (3, 0), (4, 6)]);
-    assert_eq!(parts(&rig, "long"), [(1, 20), (2, 9), (3, 0), (4, 6)]);
-    assert_eq!(parts(&rig, "parts"), [(3, 7), (9, 8), (10, 9), (11, 0), (12, 6)]);
-    let spans = rig.spans("long", Wanted::Between(10, 34), 10);
+    assert_eq!(list_parts(&rig, "empty"), [(1, 0), (2, 9), (3, 0), (4, 6)]);
+    assert_eq!(list_parts(&rig, "short"), [(1, 5), (2, 9), (3, 0), (4, 6)]);
+    assert_eq!(list_parts(&rig, "long"), [(1, 20), (2, 9), (3, 0), (4, 6)]);
+    assert_eq!(list_parts(&rig, "parts"), [(3, 7), (9, 8), (10, 9), (11, 0), (12, 6)]);
+    let spans = rig.read_spans("long", ByteSelection::Between(10, 34), 10);
     assert_eq!(
         spans.iter().map(|span| (span.offset, span.len)).collect::<Vec<_>>(),
         [(10, 10), (20, 4), (24, 5), (29, 6)]
     );
-    assert_eq!(spans[0].hash, hash(long, 1), "existing data does not move");
+    assert_eq!(spans[0].hash, chunk_hash(long, 1), "existing data does not move");
     assert_eq!(rig.statistics().object_bytes, 15 + 20 + 35 + 30);
 
     for key in ["empty", "short", "long", "parts"] {
-        rig.delete(key).unwrap();
+        rig.delete_object(key).unwrap();
     }
     rig.now += 1;
-    rig.collect_all(100, 0);
-    assert_eq!(check(&rig.store), 0, "no reference is left");
+    rig.collect_all_garbage(100, 0);
+    assert_eq!(check_invariants(&rig.store), 0, "no reference is left");
     assert_eq!(rig.statistics().manifests, 0);
 }
 
 #[test]
 fn only_one_of_two_concurrent_appends_succeeds() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_chunks("k", &[10]);
-    let (one, other) = (appending(&mut rig, "k", &[1]), appending(&mut rig, "k", &[2]));
+    let (one, other) = (append_command(&mut rig, "k", &[1]), append_command(&mut rig, "k", &[2]));
     let one = rig.envelope(one);
     assert!(rig.apply(vec![one.clone()]).remove(0).is_ok());
     assert_eq!(rig.run(other), Err(Rejection::SourceChanged));
     assert!(rig.apply(vec![one]).remove(0).is_ok(), "a retry returns the same result");
-    assert_eq!(size(&rig, "k"), 11, "a retry appends nothing");
-    rig.delete("k").unwrap();
+    assert_eq!(object_size(&rig, "k"), 11, "a retry appends nothing");
+    rig.delete_object("k").unwrap();
     rig.put_chunks("k", &[11]);
-    let mut late = appending(&mut rig, "k", &[1]);
-    rig.delete("k").unwrap();
+    let mut late = append_command(&mut rig, "k", &[1]);
+    rig.delete_object("k").unwrap();
     assert_eq!(rig.run(late.clone()), Err(Rejection::SourceChanged));
     if let Command::AppendObject { condition, .. } = &mut late {
         *condition = WriteCondition::ETag(etag(11));
     }
     assert_eq!(rig.run(late), Err(Rejection::NoSuchKey));
-    check(&rig.store);
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn a_copy_does_not_grow_with_its_source() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_chunks("k", &[10]);
     append(&mut rig, "k", &[1]).unwrap();
-    let (record, _) = rig.read("k", Wanted::Nothing, 0).unwrap();
-    let copy = crate::testing::copy(("k", record.version), "copy", record.owner, rig.id());
+    let (record, _) = rig.read_object("k", ByteSelection::Nothing, 0).unwrap();
+    let copy = crate::testing::copy_object_command(("k", record.version), "copy", record.owner, rig.next_manifest_id());
     rig.run(copy).unwrap();
     append(&mut rig, "k", &[2]).unwrap();
     append(&mut rig, "k", &[3]).unwrap();
     append(&mut rig, "copy", &[7]).unwrap();
-    check(&rig.store);
-    assert_eq!(parts(&rig, "k"), [(1, 10), (2, 1), (3, 2), (4, 3)]);
-    assert_eq!(parts(&rig, "copy"), [(1, 10), (2, 1), (3, 7)]);
-    rig.delete("k").unwrap();
+    check_invariants(&rig.store);
+    assert_eq!(list_parts(&rig, "k"), [(1, 10), (2, 1), (3, 2), (4, 3)]);
+    assert_eq!(list_parts(&rig, "copy"), [(1, 10), (2, 1), (3, 7)]);
+    rig.delete_object("k").unwrap();
     rig.now += 1;
-    rig.collect_all(100, 0);
-    check(&rig.store);
-    assert_eq!(rig.spans("copy", Wanted::All, 10).len(), 3);
+    rig.collect_all_garbage(100, 0);
+    check_invariants(&rig.store);
+    assert_eq!(rig.read_spans("copy", ByteSelection::All, 10).len(), 3);
 }
 
 #[test]
 fn parts_are_found_however_many_were_appended() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_chunks("k", &[1]);
     for _ in 1..600 {
         append(&mut rig, "k", &[1]).unwrap();
     }
-    check(&rig.store);
-    assert_eq!(parts(&rig, "k"), (1..=600).map(|number| (number, 1)).collect::<Vec<_>>());
+    check_invariants(&rig.store);
+    assert_eq!(list_parts(&rig, "k"), (1..=600).map(|number| (number, 1)).collect::<Vec<_>>());
     for at in [0, 255, 256, 511, 512, 599] {
-        let spans = rig.spans("k", Wanted::Between(at, at), 10);
+        let spans = rig.read_spans("k", ByteSelection::Between(at, at), 10);
         assert_eq!(spans.iter().map(|span| span.offset).collect::<Vec<_>>(), [at]);
     }
-    let Some((_, WantedBytes::Chunks { first, last, .. })) = rig.read("k", Wanted::Part(300), 1) else { panic!() };
+    let Some((_, LocatedBytes::Chunks { first, last, .. })) = rig.read_object("k", ByteSelection::Part(300), 1) else {
+        panic!()
+    };
     assert_eq!((first, last), (299, 299));
 }
 
 #[test]
 fn an_object_has_ten_thousand_parts_at_most() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
-    let named: Vec<_> = (1..10_000).map(|number| NamedPart { number, id: rig.id() }).collect();
-    let put = named.iter().map(|part| put_part("k", upload, part.number, part.id, &[]));
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
+    let part_refs: Vec<_> = (1..10_000).map(|number| CompletedPartRef { number, id: rig.next_manifest_id() }).collect();
+    let put = part_refs.iter().map(|part| put_part_command("k", upload, part.number, part.id, &[]));
     let envelopes = put.map(|command| rig.envelope(command)).collect();
     assert!(rig.apply(envelopes).iter().all(Result::is_ok));
-    rig.complete("k", upload, named, 0).unwrap();
+    rig.complete_upload("k", upload, part_refs, 0).unwrap();
     append(&mut rig, "k", &[1]).unwrap();
     assert_eq!(append(&mut rig, "k", &[1]), Err(Rejection::LimitExceeded));
-    check(&rig.store);
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn invalid_appends_are_rejected() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_bytes("short", b"12345");
-    let mut command = appending(&mut rig, "short", &[1]);
+    let mut command = append_command(&mut rig, "short", &[1]);
     let Command::AppendObject { moved, body, .. } = &mut command else { panic!() };
-    let (good, own) = (moved.take(), body.clone());
+    let (valid_moved, original_body) = (moved.take(), body.clone());
     assert_eq!(rig.run(command.clone()), Err(Rejection::Invalid), "its bytes would be lost");
-    let with = |new_moved, new_body| {
+    let command_with = |new_moved, new_body| {
         let mut command = command.clone();
         let Command::AppendObject { moved, body, part_checksum, checksum, .. } = &mut command else { panic!() };
         (*moved, *body, *part_checksum, *checksum) = (Some(new_moved), new_body, None, None);
         command
     };
     let inline = NewBody::Inline { id: ManifestId([0xee; 16]), bytes: bytes::Bytes::from_static(b"1") };
-    let good = good.unwrap();
-    for command in [with(own.clone(), own.clone()), with(good.clone(), inline.clone()), with(inline, own.clone())] {
+    let valid_moved = valid_moved.unwrap();
+    for command in [
+        command_with(original_body.clone(), original_body.clone()),
+        command_with(valid_moved.clone(), inline.clone()),
+        command_with(inline, original_body.clone()),
+    ] {
         assert_eq!(rig.run(command), Err(Rejection::Invalid));
     }
     let quota = Quota { bytes: Some(6), objects: Some(1) };
     rig.run(Command::SetQuota { bucket: BUCKET, quota: Some(quota) }).unwrap();
     assert_eq!(append(&mut rig, "short", &[2]), Err(Rejection::QuotaExceeded));
     append(&mut rig, "short", &[1]).unwrap();
-    check(&rig.store);
-    rig.set(Setting::Versioning, Some(b"Suspended")).unwrap();
+    check_invariants(&rig.store);
+    rig.set_setting(BucketSetting::Versioning, Some(b"Suspended")).unwrap();
     assert_eq!(append(&mut rig, "short", &[]), Err(Rejection::Invalid));
-    check(&rig.store);
+    check_invariants(&rig.store);
 }

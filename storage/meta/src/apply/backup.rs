@@ -2,34 +2,37 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{
-    BackupCommand, CompletedBackup, Destination, Hold, MAX_BACKUP_NAME_LEN, MAX_DESTINATIONS, MAX_HOLD_MS, MAX_HOLDS,
-    UnfinishedRestore,
+    BackupCommand, BackupDestinationRecord, BackupHold, CompletedBackup, MAX_BACKUP_DESTINATIONS, MAX_BACKUP_HOLDS,
+    MAX_BACKUP_NAME_LEN, MAX_HOLD_MS, UnfinishedRestore,
 };
-use cairn_storage_api::meta::command::{Command, NewBody, Outcome, Rejection, RootCommand};
+use cairn_storage_api::meta::command::{Command, CommandOutcome, NewBody, Rejection, RootCommand};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
 use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ROOT_GROUP, UnixMillis, VersionId};
 
-use super::objects::Place;
-use super::time::SKEW_MS;
-use super::{Applied, Applier, require};
+use super::objects::ObjectRef;
+use super::time::MAX_CLOCK_SKEW_MS;
+use super::{ApplyResult, CommandApplier, require_valid};
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::backup::is_portable;
-use crate::schema::{Cf, PREFIX_LEN, referenced_hash};
-use crate::stored::Flag;
-use crate::stored::backup::{Content, Destinations, End, Frame, Holds, Loading, Record, Verbatim, VersionBase};
+use crate::overlay::StateReader;
+use crate::schema::backup::belongs_in_backup;
+use crate::schema::{KEY_PREFIX_LEN, MetaCf, parse_referenced_hash};
+use crate::stored::PresenceFlag;
+use crate::stored::backup::{
+    BackupFrame, BackupHolds, BackupRecord, ExportEnd, FrameContent, LoadProgress, StoredDestinations, VerbatimValue,
+    VersionBase,
+};
 use crate::versions;
 
 /// How much each restore adds to the version base. No log reaches this index, so the new version ids also exceed those
 /// that the old cluster issued after its backup.
 const VERSION_BASE_STEP: u64 = 1 << 48;
 
-/// More records than a group without buckets and users has in `Cf::General`.
+/// More records than a group without buckets and users has in `MetaCf::General`.
 const MAX_UNUSED_RECORDS: usize = 32;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `Command::Backup`.
-    pub(super) fn backup(&mut self, command: &BackupCommand) -> Applied<Outcome> {
+    pub(super) fn apply_backup_command(&mut self, command: &BackupCommand) -> ApplyResult<CommandOutcome> {
         match command {
             BackupCommand::Hold { id, lease_ms, renew } => self.hold_for_backup(*id, *lease_ms, *renew)?,
             BackupCommand::Release { id } => self.release_backup_hold(*id)?,
@@ -37,77 +40,77 @@ impl Applier<'_> {
             BackupCommand::RecordDestination { location, name, lost_chunks } => {
                 self.record_destination(*location, name, *lost_chunks)?;
             }
-            BackupCommand::SetRestore(restore) => self.set_restore(restore.as_ref())?,
+            BackupCommand::SetRestore(restore) => self.set_unfinished_restore(restore.as_ref())?,
             BackupCommand::TrackAwaitedChunks => self.track_awaited_chunks()?,
             BackupCommand::StopAwaiting { hashes } => {
-                require(hashes.len() <= MAX_CHUNKS_PER_BODY)?;
-                hashes.iter().for_each(|hash| self.stop_awaiting(hash));
+                require_valid(hashes.len() <= MAX_CHUNKS_PER_BODY)?;
+                hashes.iter().for_each(|hash| self.stop_awaiting_chunk(hash));
             }
             BackupCommand::ForgetAwaitedChunks => self.forget_awaited_chunks(),
             BackupCommand::BeginLoad => self.begin_load()?,
             BackupCommand::Load { frame } => self.load_frame(frame)?,
             BackupCommand::FinishLoad => self.finish_load()?,
             BackupCommand::SetModified { bucket, key, version, modified_ms } => {
-                self.set_modified((*bucket, key), *version, *modified_ms)?;
+                self.set_modified_time((*bucket, key), *version, *modified_ms)?;
             }
         }
-        Ok(Outcome::Done)
+        Ok(CommandOutcome::Done)
     }
 
     /// Whether a running backup forbids the collection of manifests. Removes lapsed holds, so that a clock that goes
     /// back cannot revive one after manifests were collected.
-    pub(super) fn is_held_for_backup(&mut self) -> Result<bool, MetaError> {
-        let holds = self.backup_holds()?;
+    pub(super) fn refresh_backup_holds(&mut self) -> Result<bool, MetaError> {
+        let holds = self.active_backup_holds()?;
         let is_held = !holds.is_empty();
         self.put_backup_holds(holds)?;
         Ok(is_held)
     }
 
     /// Returns the holds that have not lapsed, shortening those that were taken under a clock that was far ahead.
-    fn backup_holds(&self) -> Result<Vec<Hold>, MetaError> {
-        let Holds(holds) = self.overlay.load(&self.keys.backup_holds())?.unwrap_or_default();
+    fn active_backup_holds(&self) -> Result<Vec<BackupHold>, MetaError> {
+        let BackupHolds(holds) = self.overlay.load(&self.keys.backup_holds())?.unwrap_or_default();
         let latest_ms = self.state.time_ms.saturating_add(MAX_HOLD_MS);
         let active = holds.into_iter().filter(|hold| hold.until_ms > self.state.time_ms);
-        Ok(active.map(|hold| Hold { until_ms: hold.until_ms.min(latest_ms), ..hold }).collect())
+        Ok(active.map(|hold| BackupHold { until_ms: hold.until_ms.min(latest_ms), ..hold }).collect())
     }
 
-    fn put_backup_holds(&mut self, holds: Vec<Hold>) -> Result<(), MetaError> {
+    fn put_backup_holds(&mut self, holds: Vec<BackupHold>) -> Result<(), MetaError> {
         let key = self.keys.backup_holds();
         if !holds.is_empty() {
-            self.overlay.put(key, &Holds(holds))?;
+            self.overlay.put(key, &BackupHolds(holds))?;
         } else if self.overlay.contains(&key)? {
             self.overlay.delete(key);
         }
         Ok(())
     }
 
-    fn hold_for_backup(&mut self, id: u64, lease_ms: u64, renew: bool) -> Applied<()> {
-        require((1..=MAX_HOLD_MS).contains(&lease_ms))?;
-        let mut holds = self.backup_holds()?;
+    fn hold_for_backup(&mut self, id: u64, lease_ms: u64, renew: bool) -> ApplyResult<()> {
+        require_valid((1..=MAX_HOLD_MS).contains(&lease_ms))?;
+        let mut holds = self.active_backup_holds()?;
         if renew && holds.iter().all(|hold| hold.id != id) {
             return Err(Rejection::PreconditionFailed.into());
         }
         holds.retain(|hold| hold.id != id);
-        if holds.len() >= MAX_HOLDS {
+        if holds.len() >= MAX_BACKUP_HOLDS {
             return Err(Rejection::LimitExceeded.into());
         }
-        holds.push(Hold { id, until_ms: self.state.time_ms.saturating_add(lease_ms) });
+        holds.push(BackupHold { id, until_ms: self.state.time_ms.saturating_add(lease_ms) });
         Ok(self.put_backup_holds(holds)?)
     }
 
     fn release_backup_hold(&mut self, id: u64) -> Result<(), MetaError> {
-        let mut holds = self.backup_holds()?;
+        let mut holds = self.active_backup_holds()?;
         holds.retain(|hold| hold.id != id);
         self.put_backup_holds(holds)
     }
 
-    fn complete_backup(&mut self, id: u64, name: &str) -> Applied<()> {
-        require(self.group == ROOT_GROUP && (1..=MAX_BACKUP_NAME_LEN).contains(&name.len()))?;
+    fn complete_backup(&mut self, id: u64, name: &str) -> ApplyResult<()> {
+        require_valid(self.group == ROOT_GROUP && (1..=MAX_BACKUP_NAME_LEN).contains(&name.len()))?;
         let last: Option<CompletedBackup> = self.overlay.load(&self.keys.last_backup())?;
         if last.is_some_and(|last| last.id == id) {
             return Ok(());
         }
-        if self.backup_holds()?.iter().all(|hold| hold.id != id) {
+        if self.active_backup_holds()?.iter().all(|hold| hold.id != id) {
             return Err(Rejection::PreconditionFailed.into());
         }
         let completed = CompletedBackup { id, name: name.to_owned(), time_ms: self.timestamp_ms };
@@ -115,61 +118,66 @@ impl Applier<'_> {
         Ok(self.release_backup_hold(id)?)
     }
 
-    fn record_destination(&mut self, location: [u8; 32], name: &str, lost_chunks: u64) -> Applied<()> {
-        require(self.group == ROOT_GROUP && (1..=MAX_BACKUP_NAME_LEN).contains(&name.len()))?;
+    fn record_destination(&mut self, location: [u8; 32], name: &str, lost_chunks: u64) -> ApplyResult<()> {
+        require_valid(self.group == ROOT_GROUP && (1..=MAX_BACKUP_NAME_LEN).contains(&name.len()))?;
         let key = self.keys.backup_destinations();
-        let Destinations(mut all) = self.overlay.load(&key)?.unwrap_or_default();
-        all.retain(|known| known.location != location);
-        all.push(Destination { location, name: name.to_owned(), time_ms: self.timestamp_ms, lost_chunks });
-        all.drain(..all.len().saturating_sub(MAX_DESTINATIONS));
-        Ok(self.overlay.put(key, &Destinations(all))?)
+        let StoredDestinations(mut destinations) = self.overlay.load(&key)?.unwrap_or_default();
+        destinations.retain(|known| known.location != location);
+        destinations.push(BackupDestinationRecord {
+            location,
+            name: name.to_owned(),
+            time_ms: self.timestamp_ms,
+            lost_chunks,
+        });
+        destinations.drain(..destinations.len().saturating_sub(MAX_BACKUP_DESTINATIONS));
+        Ok(self.overlay.put(key, &StoredDestinations(destinations))?)
     }
 
-    fn set_restore(&mut self, restore: Option<&UnfinishedRestore>) -> Applied<()> {
-        require(self.group == ROOT_GROUP)?;
+    fn set_unfinished_restore(&mut self, restore: Option<&UnfinishedRestore>) -> ApplyResult<()> {
+        require_valid(self.group == ROOT_GROUP)?;
         let key = self.keys.unfinished_restore();
         let Some(restore) = restore else {
             self.overlay.delete(key);
             return Ok(());
         };
-        require((1..=MAX_BACKUP_NAME_LEN).contains(&restore.backup.len()))?;
+        require_valid((1..=MAX_BACKUP_NAME_LEN).contains(&restore.backup.len()))?;
         Ok(self.overlay.put(key, restore)?)
     }
 
-    fn track_awaited_chunks(&mut self) -> Applied<()> {
-        require(self.group != ROOT_GROUP)?;
-        self.overlay.put(self.keys.tracks_awaited_chunks(), &Flag)?;
-        self.origin.tracks_awaited_chunks = true;
+    fn track_awaited_chunks(&mut self) -> ApplyResult<()> {
+        require_valid(self.group != ROOT_GROUP)?;
+        self.overlay.put(self.keys.awaited_tracking_flag(), &PresenceFlag)?;
+        self.restore_state.tracks_awaited_chunks = true;
         Ok(())
     }
 
-    fn stop_awaiting(&mut self, hash: &[u8; 32]) {
-        if self.origin.tracks_awaited_chunks {
+    fn stop_awaiting_chunk(&mut self, hash: &[u8; 32]) {
+        if self.restore_state.tracks_awaited_chunks {
             self.overlay.delete(self.keys.awaited_chunk(hash));
         }
     }
 
     /// Takes the chunks that a client has written off the list of awaited ones, because an acknowledged object now
     /// relies on their pieces. The body of a copy that shares its source's chunks names no disks, and has written none.
-    pub(super) fn stop_awaiting_written(&mut self, body: &NewBody) {
+    pub(super) fn stop_awaiting_written_chunks(&mut self, body: &NewBody) {
         if let NewBody::Chunks { chunks, disks, .. } = body
             && !disks.is_empty()
         {
-            chunks.iter().for_each(|chunk| self.stop_awaiting(&chunk.hash));
+            chunks.iter().for_each(|chunk| self.stop_awaiting_chunk(&chunk.hash));
         }
     }
 
     fn forget_awaited_chunks(&mut self) {
-        if std::mem::take(&mut self.origin.tracks_awaited_chunks) {
-            self.overlay.drop_range(self.keys.awaited_chunks());
-            self.overlay.delete(self.keys.tracks_awaited_chunks());
+        if std::mem::take(&mut self.restore_state.tracks_awaited_chunks) {
+            self.overlay.delete_range(self.keys.awaited_chunks());
+            self.overlay.delete(self.keys.awaited_tracking_flag());
         }
     }
 
     /// Rejects a command that could read or change a partly loaded state. Garbage collection, for one, would take a
     /// record that is not loaded yet for corruption.
     pub(super) fn check_not_loading(&self, command: &Command) -> Result<(), Rejection> {
-        if !self.origin.is_loading {
+        if !self.restore_state.is_loading {
             return Ok(());
         }
         let is_allowed = match command {
@@ -186,118 +194,120 @@ impl Applier<'_> {
         if is_allowed { Ok(()) } else { Err(Rejection::InUse) }
     }
 
-    fn begin_load(&mut self) -> Applied<()> {
-        if self.origin.is_loading {
+    fn begin_load(&mut self) -> ApplyResult<()> {
+        if self.restore_state.is_loading {
             return Ok(());
         }
         // Every object belongs to a bucket, and a deleted bucket leaves a tombstone.
-        let records = self.overlay.scan(&self.keys.all(Cf::General), MAX_UNUSED_RECORDS)?;
-        let is_content = |key: &[u8]| is_portable(Cf::General, key.get(PREFIX_LEN..).unwrap_or_default());
+        let records = self.overlay.scan(&self.keys.whole_family(MetaCf::General), MAX_UNUSED_RECORDS)?;
+        let is_content = |key: &[u8]| belongs_in_backup(MetaCf::General, key.get(KEY_PREFIX_LEN..).unwrap_or_default());
         if records.len() == MAX_UNUSED_RECORDS
             || records.iter().any(|(key, _)| is_content(key))
-            || self.overlay.contains(&self.keys.loading())?
+            || self.overlay.contains(&self.keys.load_progress())?
         {
             return Err(Rejection::InUse.into());
         }
-        self.overlay.put(self.keys.loading(), &Loading::default())?;
-        self.origin.is_loading = true;
+        self.overlay.put(self.keys.load_progress(), &LoadProgress::default())?;
+        self.restore_state.is_loading = true;
         Ok(())
     }
 
     /// Returns the progress of the load; `Rejection::InUse` if none was begun.
-    fn load_progress(&self) -> Applied<Loading> {
-        Ok(self.overlay.load(&self.keys.loading())?.ok_or(Rejection::InUse)?)
+    fn current_load_progress(&self) -> ApplyResult<LoadProgress> {
+        Ok(self.overlay.load(&self.keys.load_progress())?.ok_or(Rejection::InUse)?)
     }
 
-    fn load_frame(&mut self, bytes: &Bytes) -> Applied<()> {
-        let mut loading = self.load_progress()?;
-        if loading.is_finished {
+    fn load_frame(&mut self, bytes: &Bytes) -> ApplyResult<()> {
+        let mut progress = self.current_load_progress()?;
+        if progress.is_finished {
             return Err(Rejection::InUse.into());
         }
-        let frame = Frame::decode(bytes).map_err(|_| Rejection::Invalid)?;
-        require(frame.group == self.group)?;
-        if frame.after.frames < loading.chain.frames {
+        let frame = BackupFrame::decode(bytes).map_err(|_| Rejection::Invalid)?;
+        require_valid(frame.group == self.group)?;
+        if frame.after.frames < progress.chain.frames {
             // A repeat. Of the earlier frames, only the last can be compared.
             let mut repeated = frame.after;
             repeated.push(bytes);
-            let differs = repeated.frames == loading.chain.frames && repeated != loading.chain;
+            let differs = repeated.frames == progress.chain.frames && repeated != progress.chain;
             return if differs { Err(Rejection::PreconditionFailed.into()) } else { Ok(()) };
         }
-        if frame.after != loading.chain || loading.end.is_some() {
+        if frame.after != progress.chain || progress.end.is_some() {
             return Err(Rejection::PreconditionFailed.into());
         }
         match frame.content {
-            Content::Records(records) => self.load_records(records)?,
-            Content::End(end) => {
-                require(end.state().is_ok() && next_version_base(&end).is_some())?;
-                loading.end = Some(end);
+            FrameContent::Records(records) => self.load_records(records)?,
+            FrameContent::End(end) => {
+                require_valid(end.decode_state().is_ok() && next_version_base(&end).is_some())?;
+                progress.end = Some(end);
             }
         }
-        loading.chain.push(bytes);
-        Ok(self.overlay.put(self.keys.loading(), &loading)?)
+        progress.chain.push(bytes);
+        Ok(self.overlay.put(self.keys.load_progress(), &progress)?)
     }
 
-    fn load_records(&mut self, records: Vec<Record>) -> Applied<()> {
-        let check = |(tag, suffix, value): Record| {
-            let cf = Cf::from_tag(tag).filter(|cf| is_portable(*cf, &suffix) && !value.is_empty())?;
-            Some((self.keys.with_suffix(cf, &suffix), Verbatim(value)))
+    fn load_records(&mut self, records: Vec<BackupRecord>) -> ApplyResult<()> {
+        let check = |(tag, suffix, value): BackupRecord| {
+            let cf = MetaCf::from_tag(tag).filter(|cf| belongs_in_backup(*cf, &suffix) && !value.is_empty())?;
+            Some((self.keys.with_suffix(cf, &suffix), VerbatimValue(value)))
         };
         let records = records.into_iter().map(check).collect::<Option<Vec<_>>>().ok_or(Rejection::Invalid)?;
-        self.changes_buckets = true;
+        self.has_bucket_changes = true;
         for (key, value) in records {
-            if self.origin.tracks_awaited_chunks
-                && key.cf == Cf::References
-                && let Some(hash) = referenced_hash(&key.bytes)
+            if self.restore_state.tracks_awaited_chunks
+                && key.cf == MetaCf::References
+                && let Some(hash) = parse_referenced_hash(&key.bytes)
             {
-                self.overlay.put(self.keys.awaited_chunk(&hash), &Flag)?;
+                self.overlay.put(self.keys.awaited_chunk(&hash), &PresenceFlag)?;
             }
             self.overlay.put(key, &value)?;
         }
         Ok(())
     }
 
-    fn finish_load(&mut self) -> Applied<()> {
-        let loading = self.load_progress()?;
-        if loading.is_finished {
+    fn finish_load(&mut self) -> ApplyResult<()> {
+        let progress = self.current_load_progress()?;
+        if progress.is_finished {
             return Ok(());
         }
-        let end = loading.end.ok_or(Rejection::PreconditionFailed)?;
-        let (loaded, version_base) = (end.state()?, next_version_base(&end).ok_or(Rejection::Invalid)?);
-        self.state.next_bucket = loaded.next_bucket;
-        self.state.statistics = loaded.statistics;
+        let end = progress.end.ok_or(Rejection::PreconditionFailed)?;
+        let (loaded_state, version_base) = (end.decode_state()?, next_version_base(&end).ok_or(Rejection::Invalid)?);
+        self.state.next_bucket = loaded_state.next_bucket;
+        self.state.statistics = loaded_state.statistics;
         // New records must not be dated before loaded ones. If this cluster's clocks are further behind than skew
         // explains, the next entry sets the time back.
-        self.state.time_ms = self.state.time_ms.max(loaded.time_ms);
-        self.state.high_ms = self.state.high_ms.max(loaded.time_ms);
-        self.state.steady_ms = self.state.steady_ms.max(loaded.steady_ms);
+        self.state.time_ms = self.state.time_ms.max(loaded_state.time_ms);
+        self.state.high_ms = self.state.high_ms.max(loaded_state.time_ms);
+        self.state.steady_ms = self.state.steady_ms.max(loaded_state.steady_ms);
         if self.group == ROOT_GROUP {
             // The root group has no versions, and its user epoch uses the high bits of the index otherwise.
-            self.users_changed()?;
+            self.advance_user_epoch()?;
         } else {
             self.overlay.put(self.keys.version_base(), &VersionBase(version_base))?;
-            self.origin.version_base = version_base;
+            self.restore_state.version_base = version_base;
         }
-        self.origin.is_loading = false;
-        self.add_ledgers()?;
-        Ok(self.overlay.put(self.keys.loading(), &Loading { chain: loading.chain, end: None, is_finished: true })?)
+        self.restore_state.is_loading = false;
+        self.add_missing_ledgers()?;
+        Ok(self
+            .overlay
+            .put(self.keys.load_progress(), &LoadProgress { chain: progress.chain, end: None, is_finished: true })?)
     }
 
-    pub(super) fn set_modified(
+    pub(super) fn set_modified_time(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         version: VersionId,
         modified_ms: UnixMillis,
-    ) -> Applied<()> {
-        require(self.group != ROOT_GROUP && modified_ms <= self.timestamp_ms.saturating_add(SKEW_MS))?;
-        self.check_bucket(place.0)?;
-        let slot = versions::slot(&self.overlay, &self.keys, place, VersionSelector::Id(version))?;
-        let slot = slot.ok_or(Rejection::NoSuchKey)?;
-        let record: VersionRecord = self.overlay.load(&slot)?.ok_or(Rejection::NoSuchKey)?;
-        Ok(self.overlay.put(slot, &VersionRecord { modified_ms, ..record })?)
+    ) -> ApplyResult<()> {
+        require_valid(self.group != ROOT_GROUP && modified_ms <= self.timestamp_ms.saturating_add(MAX_CLOCK_SKEW_MS))?;
+        self.require_live_bucket(object.0)?;
+        let db_key = versions::find_version_key(&self.overlay, &self.keys, object, VersionSelector::Id(version))?;
+        let db_key = db_key.ok_or(Rejection::NoSuchKey)?;
+        let record: VersionRecord = self.overlay.load(&db_key)?.ok_or(Rejection::NoSuchKey)?;
+        Ok(self.overlay.put(db_key, &VersionRecord { modified_ms, ..record })?)
     }
 }
 
 /// Returns the version base of the group that loads an export, if that leaves room for its whole log.
-fn next_version_base(end: &End) -> Option<u64> {
+fn next_version_base(end: &ExportEnd) -> Option<u64> {
     end.version_base.checked_add(VERSION_BASE_STEP).filter(|base| base.checked_add(VERSION_BASE_STEP).is_some())
 }

@@ -2,30 +2,30 @@
 //! empty, retained for its history window if it has one (`history/undelete.rs`), and then purged in bounded steps.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::command::{Outcome, Rejection};
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
 use cairn_storage_api::meta::record::{
-    BucketRecord, CompletedUpload, MAX_SETTING_LEN, Setting, UploadRecord, Usage, Versioning,
+    BucketRecord, BucketSetting, BucketUsage, CompletedUpload, MAX_SETTING_LEN, UploadRecord, Versioning,
 };
 use cairn_storage_base::types::BucketId;
 
-use super::{Applied, Applier, decrease, increase, require};
+use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::setting_in;
-use crate::stored::{self, Flag, StoredBucket, StoredSetting};
+use crate::overlay::StateReader;
+use crate::schema::parse_setting_kind;
+use crate::stored::{self, PresenceFlag, StoredBucket, StoredSetting};
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Writes a bucket record. All such writes must go through here, because views cache its settings epoch.
     pub(super) fn put_bucket(&mut self, bucket: BucketId, stored: &StoredBucket) -> Result<(), MetaError> {
-        self.changes_buckets = true;
+        self.has_bucket_changes = true;
         self.overlay.put(self.keys.bucket(bucket), stored)
     }
 
     /// Applies `Command::CreateBucket`. If the bucket already exists, returns its record.
-    pub(super) fn create_bucket(&mut self, bucket: &BucketRecord) -> Applied<Outcome> {
-        let slot = self.keys.bucket(bucket.id);
-        match self.overlay.load(&slot)? {
-            Some(StoredBucket::Kept { record, .. }) if !record.sealed => return Ok(Outcome::Bucket(record)),
+    pub(super) fn create_bucket(&mut self, bucket: &BucketRecord) -> ApplyResult<CommandOutcome> {
+        let db_key = self.keys.bucket(bucket.id);
+        match self.overlay.load(&db_key)? {
+            Some(StoredBucket::Kept { record, .. }) if !record.sealed => return Ok(CommandOutcome::Bucket(record)),
             Some(_) => return Err(Rejection::UnknownBucket.into()),
             None => {}
         }
@@ -34,31 +34,31 @@ impl Applier<'_> {
             bucket.id,
             &StoredBucket::Kept { record: record.clone(), epoch: 0, versioning: Versioning::default() },
         )?;
-        if self.share_of(bucket.id)?.is_some() {
-            self.put_usage(bucket.id, Some(&Usage::default()))?;
+        if self.load_owner_quota_share(bucket.id)?.is_some() {
+            self.put_usage(bucket.id, Some(&BucketUsage::default()))?;
         }
         increase(&mut self.state.statistics.buckets, 1);
-        Ok(Outcome::Bucket(record))
+        Ok(CommandOutcome::Bucket(record))
     }
 
     /// Applies `Command::CreateBucketWith`: creates a bucket with initial settings.
-    pub(super) fn create_bucket_with(
+    pub(super) fn create_bucket_with_settings(
         &mut self,
         bucket: &BucketRecord,
-        settings: &[(Setting, Bytes)],
-    ) -> Applied<Outcome> {
-        require(settings.iter().all(|(_, value)| value.len() <= MAX_SETTING_LEN))?;
-        let versioning = settings.iter().find(|(setting, _)| *setting == Setting::Versioning);
+        settings: &[(BucketSetting, Bytes)],
+    ) -> ApplyResult<CommandOutcome> {
+        require_valid(settings.iter().all(|(_, value)| value.len() <= MAX_SETTING_LEN))?;
+        let versioning = settings.iter().find(|(setting, _)| *setting == BucketSetting::Versioning);
         let versioning = match versioning {
-            Some((_, value)) => Versioning::named(value).ok_or(Rejection::Invalid)?,
+            Some((_, value)) => Versioning::from_setting(value).ok_or(Rejection::Invalid)?,
             None => Versioning::default(),
         };
-        let is_lockable = settings.iter().any(|(setting, _)| *setting == Setting::ObjectLock);
-        require(versioning == Versioning::Enabled || !is_lockable)?;
-        let slot = self.keys.bucket(bucket.id);
-        let is_new = !self.overlay.contains(&slot)?;
+        let is_lockable = settings.iter().any(|(setting, _)| *setting == BucketSetting::ObjectLock);
+        require_valid(versioning == Versioning::Enabled || !is_lockable)?;
+        let db_key = self.keys.bucket(bucket.id);
+        let is_new = !self.overlay.contains(&db_key)?;
         let outcome = self.create_bucket(bucket)?;
-        if let Outcome::Bucket(record) = &outcome
+        if let CommandOutcome::Bucket(record) = &outcome
             && is_new
         {
             for (setting, value) in settings {
@@ -70,84 +70,84 @@ impl Applier<'_> {
     }
 
     /// Applies `Command::SealBucket`: closes an empty bucket for deletion.
-    pub(super) fn seal_bucket(&mut self, bucket: BucketId) -> Applied<Outcome> {
-        let slot = self.keys.bucket(bucket);
-        let Some(StoredBucket::Kept { record, epoch, versioning }) = self.overlay.load(&slot)? else {
+    pub(super) fn begin_bucket_deletion(&mut self, bucket: BucketId) -> ApplyResult<CommandOutcome> {
+        let db_key = self.keys.bucket(bucket);
+        let Some(StoredBucket::Kept { record, epoch, versioning }) = self.overlay.load(&db_key)? else {
             return Err(Rejection::UnknownBucket.into());
         };
         if record.sealed {
             return Err(Rejection::UnknownBucket.into());
         }
         self.check_no_snapshots(bucket)?;
-        let empty = self.overlay.is_empty(&self.keys.current_of(bucket, b""))?
-            && self.overlay.is_empty(&self.keys.versions_of(bucket, b""))?;
-        if !empty {
+        let is_empty = self.overlay.is_range_empty(&self.keys.current_with_prefix(bucket, b""))?
+            && self.overlay.is_range_empty(&self.keys.noncurrent_with_prefix(bucket, b""))?;
+        if !is_empty {
             return Err(Rejection::BucketNotEmpty.into());
         }
 
-        let is_retained = self.retain_bucket(bucket)?;
+        let is_retained = self.retain_deleted_bucket(bucket)?;
         let record = BucketRecord { sealed: true, ..record };
         self.put_bucket(bucket, &StoredBucket::Kept { record: record.clone(), epoch, versioning })?;
         if !is_retained {
-            self.queue_purge(bucket)?;
+            self.queue_bucket_purge(bucket)?;
         }
-        self.overlay.delete(self.keys.bookmark(bucket));
+        self.overlay.delete(self.keys.lifecycle_bookmark(bucket));
         decrease(&mut self.state.statistics.buckets, 1);
-        Ok(Outcome::Bucket(record))
+        Ok(CommandOutcome::Bucket(record))
     }
 
     /// Hands a sealed bucket to garbage collection.
-    pub(super) fn queue_purge(&mut self, bucket: BucketId) -> Result<(), MetaError> {
-        self.overlay.put(self.keys.sealed_bucket(bucket), &Flag)?;
+    pub(super) fn queue_bucket_purge(&mut self, bucket: BucketId) -> Result<(), MetaError> {
+        self.overlay.put(self.keys.bucket_to_purge(bucket), &PresenceFlag)?;
         self.put_usage(bucket, None)?;
         self.end_history(bucket)
     }
 
     /// Applies `Command::PurgeBucket`: removes up to `limit` records of a sealed (deleted) bucket. A sealed bucket has
     /// no versions, so only uploads, history, settings and its record remain.
-    pub(super) fn purge_bucket(&mut self, bucket: BucketId, limit: u32) -> Applied<Outcome> {
+    pub(super) fn purge_bucket(&mut self, bucket: BucketId, limit: u32) -> ApplyResult<CommandOutcome> {
         match self.overlay.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Kept { record, .. }) if record.sealed => {}
             Some(StoredBucket::Kept { .. }) => return Err(Rejection::Invalid.into()),
             Some(StoredBucket::Purged) | None => return Err(Rejection::UnknownBucket.into()),
         }
-        require(!self.overlay.contains(&self.keys.retained(bucket))?)?;
+        require_valid(!self.overlay.contains(&self.keys.retained_bucket(bucket))?)?;
         let limit = limit.max(1);
-        let mut left = limit;
+        let mut remaining = limit;
 
-        for (key, value) in self.overlay.scan(&self.keys.uploads_of(bucket, b""), left as usize)? {
+        for (key, value) in self.overlay.scan(&self.keys.uploads_with_prefix(bucket, b""), remaining as usize)? {
             let upload: UploadRecord = stored::decode(&value, &key)?;
-            for part in self.parts(upload.id, left as usize)? {
-                self.release(&part.body)?;
+            for part in self.load_upload_parts(upload.id, remaining as usize)? {
+                self.release_body(&part.body)?;
                 self.overlay.delete(self.keys.part(upload.id, part.number));
-                left = left.saturating_sub(1);
+                remaining = remaining.saturating_sub(1);
             }
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
-            self.close_upload((bucket, &upload.key), upload.initiated_ms, upload.id)?;
-            left -= 1;
+            self.remove_upload_records((bucket, &upload.key), upload.initiated_ms, upload.id)?;
+            remaining -= 1;
         }
-        for (key, value) in self.overlay.scan(&self.keys.completed_of(bucket), left as usize)? {
+        for (key, value) in self.overlay.scan(&self.keys.completed_uploads_in(bucket), remaining as usize)? {
             let completed: CompletedUpload = stored::decode(&value, &key)?;
-            self.overlay.delete(self.keys.completed(bucket, completed.key.as_bytes(), completed.id));
+            self.overlay.delete(self.keys.completed_upload(bucket, completed.key.as_bytes(), completed.id));
             self.overlay.delete(self.keys.completed_order(completed.completed_ms, completed.id));
-            left = left.saturating_sub(1);
+            remaining = remaining.saturating_sub(1);
         }
-        self.purge_history(bucket, &mut left)?;
-        self.purge_replication(bucket, &mut left)?;
-        for (key, _) in self.overlay.scan(&self.keys.settings_of(bucket), left as usize)? {
-            let setting = setting_in(&key).ok_or_else(|| MetaError::corrupt("setting", &key))?;
+        self.purge_history(bucket, &mut remaining)?;
+        self.purge_replication(bucket, &mut remaining)?;
+        for (key, _) in self.overlay.scan(&self.keys.settings_of(bucket), remaining as usize)? {
+            let setting = parse_setting_kind(&key).ok_or_else(|| MetaError::corrupt("setting", &key))?;
             self.overlay.delete(self.keys.setting(bucket, setting));
-            left = left.saturating_sub(1);
+            remaining = remaining.saturating_sub(1);
         }
-        if left == 0 {
-            return Ok(Outcome::Progress { taken: limit, more: true });
+        if remaining == 0 {
+            return Ok(CommandOutcome::Progress { taken: limit, more: true });
         }
         self.put_bucket(bucket, &StoredBucket::Purged)?;
-        self.overlay.delete(self.keys.sealed_bucket(bucket));
+        self.overlay.delete(self.keys.bucket_to_purge(bucket));
         self.overlay.delete(self.keys.upload_count(bucket));
-        Ok(Outcome::Progress { taken: limit - left + 1, more: false })
+        Ok(CommandOutcome::Progress { taken: limit - remaining + 1, more: false })
     }
 }
 

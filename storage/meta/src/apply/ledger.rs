@@ -11,21 +11,21 @@
 
 use std::collections::BTreeMap;
 
-use cairn_storage_api::meta::record::{AnnotationSet, Body, VersionRecord};
+use cairn_storage_api::meta::record::{AnnotationSet, StoredBody, VersionRecord};
 use cairn_storage_base::types::{BucketId, ManifestId};
 
-use super::counter::less;
-use super::objects::Place;
-use super::{Applier, increase};
+use super::counter::subtract_or_zero;
+use super::objects::ObjectRef;
+use super::{CommandApplier, increase};
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::{Key, PagePlace};
+use crate::overlay::StateReader;
+use crate::schema::{DbKey, PagePosition};
 use crate::stored::{LedgerEntry, ManifestKind, PartPage, VersionHead};
 
 /// The content that a version or a history row references.
 #[derive(Clone, Copy)]
-pub(super) struct Holding<'a> {
-    pub body: &'a Body,
+pub(super) struct HeldContent<'a> {
+    pub body: &'a StoredBody,
     /// The size of the body, in bytes.
     pub size: u64,
     pub annotations: Option<AnnotationSet>,
@@ -33,82 +33,82 @@ pub(super) struct Holding<'a> {
     pub is_object: bool,
 }
 
-impl<'a> Holding<'a> {
-    pub fn version(head: &'a VersionHead) -> Self {
-        Self { is_object: !head.is_delete_marker(), ..Self::row(head) }
+impl<'a> HeldContent<'a> {
+    pub fn for_version(head: &'a VersionHead) -> Self {
+        Self { is_object: !head.is_delete_marker(), ..Self::for_history_row(head) }
     }
 
-    pub fn row(head: &'a VersionHead) -> Self {
+    pub fn for_history_row(head: &'a VersionHead) -> Self {
         Self { body: &head.body, size: head.size, annotations: head.annotations, is_object: false }
     }
 
-    pub fn record(record: &'a VersionRecord) -> Self {
-        let annotations = AnnotationSet::of(&record.attributes);
+    pub fn for_record(record: &'a VersionRecord) -> Self {
+        let annotations = AnnotationSet::from_attributes(&record.attributes);
         Self { body: &record.body, size: record.size, annotations, is_object: !record.is_delete_marker() }
     }
 
-    pub fn annotations(set: AnnotationSet) -> Self {
-        Self { body: &Body::Empty, size: 0, annotations: Some(set), is_object: false }
+    pub fn for_annotations(set: AnnotationSet) -> Self {
+        Self { body: &StoredBody::Empty, size: 0, annotations: Some(set), is_object: false }
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub fn total_bytes(&self) -> u64 {
         self.size.saturating_add(self.annotations.map_or(0, |set| set.bytes))
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum HoldChange {
     Hold,
     Release,
 }
 
 /// The effect of some changes on a ledger. Nothing is written yet, so a quota check can discard it.
 #[derive(Default)]
-pub(super) struct Posting {
+pub(super) struct LedgerDelta {
     pub added_bytes: u64,
     pub freed_bytes: u64,
-    entries: BTreeMap<Key, LedgerEntry>,
+    entries: BTreeMap<DbKey, LedgerEntry>,
 }
 
-impl Posting {
-    fn count(&mut self, change: Change, bytes: u64) {
+impl LedgerDelta {
+    fn count_bytes(&mut self, change: HoldChange, bytes: u64) {
         match change {
-            Change::Hold => increase(&mut self.added_bytes, bytes),
-            Change::Release => increase(&mut self.freed_bytes, bytes),
+            HoldChange::Hold => increase(&mut self.added_bytes, bytes),
+            HoldChange::Release => increase(&mut self.freed_bytes, bytes),
         }
     }
 }
 
 /// The manifest id and size of a part.
-type Part = (ManifestId, u64);
+type LedgerPart = (ManifestId, u64);
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     pub(super) fn has_ledger(&self, bucket: BucketId) -> Result<bool, MetaError> {
-        self.overlay.contains(&self.keys.has_ledger(bucket))
+        self.overlay.contains(&self.keys.ledger_flag(bucket))
     }
 
     /// Computes the effect of `changes`, in order. Without a ledger, every holder counts in full.
-    pub(super) fn plan_posting(
+    pub(super) fn plan_ledger_delta(
         &self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         has_ledger: bool,
-        changes: &[(Change, Holding<'_>)],
-    ) -> Result<Posting, MetaError> {
-        let mut ledger = Ledger { applier: self, place, posting: Posting::default() };
-        for (change, holding) in changes {
+        changes: &[(HoldChange, HeldContent<'_>)],
+    ) -> Result<LedgerDelta, MetaError> {
+        let mut ledger = LedgerPlanner { applier: self, object, delta: LedgerDelta::default() };
+        for (change, content) in changes {
             match has_ledger {
-                true => ledger.change(*change, holding)?,
-                false => ledger.posting.count(*change, holding.bytes()),
+                true => ledger.apply_change(*change, content)?,
+                false => ledger.delta.count_bytes(*change, content.total_bytes()),
             }
         }
-        Ok(ledger.posting)
+        Ok(ledger.delta)
     }
 
-    pub(super) fn write_posting(&mut self, posting: Posting) -> Result<(), MetaError> {
-        for (slot, entry) in posting.entries {
+    pub(super) fn write_ledger_delta(&mut self, delta: LedgerDelta) -> Result<(), MetaError> {
+        for (db_key, entry) in delta.entries {
             match entry.holders {
-                0 => self.overlay.delete(slot),
-                _ => self.overlay.put(slot, &entry)?,
+                0 => self.overlay.delete(db_key),
+                _ => self.overlay.put(db_key, &entry)?,
             }
         }
         Ok(())
@@ -116,8 +116,15 @@ impl Applier<'_> {
 
     /// Records a part that was appended in place to a nonempty manifest with one holder. That holder's reference to the
     /// previous part passes to the new one.
-    pub(super) fn extend_ledger(&mut self, bucket: BucketId, id: ManifestId, part: &Body) -> Result<(), MetaError> {
-        let (Body::Manifest(part), Some((first, _))) = (part, self.parts_in(id, false)?.next().transpose()?) else {
+    pub(super) fn extend_ledger(
+        &mut self,
+        bucket: BucketId,
+        id: ManifestId,
+        part: &StoredBody,
+    ) -> Result<(), MetaError> {
+        let (StoredBody::Manifest(part), Some((first, _))) =
+            (part, self.iter_manifest_parts(id, false)?.next().transpose()?)
+        else {
             return Ok(());
         };
         match self.overlay.load(&self.keys.ledger_part(bucket, first))? {
@@ -129,33 +136,34 @@ impl Applier<'_> {
     }
 
     /// Iterates over the nonempty parts of a manifest, reading each page only when it is reached.
-    fn parts_in(
+    fn iter_manifest_parts(
         &self,
         id: ManifestId,
         is_reversed: bool,
-    ) -> Result<impl Iterator<Item = Result<Part, MetaError>>, MetaError> {
-        let header = self.manifest(id)?;
-        let (only, mut index) = match header.kind {
+    ) -> Result<impl Iterator<Item = Result<LedgerPart, MetaError>>, MetaError> {
+        let header = self.load_manifest(id)?;
+        let (single_part, mut index) = match header.kind {
             ManifestKind::Chunks => (Some(Ok((id, header.size))), Vec::new()),
             ManifestKind::Parts { index, .. } => (None, index),
         };
         if is_reversed {
             index.reverse();
         }
-        let parts = index.into_iter().flat_map(move |(_, place)| match self.parts_on_page(id, place) {
-            Ok(parts) if is_reversed => parts.into_iter().rev().map(Ok).collect(),
-            Ok(parts) => parts.into_iter().map(Ok).collect(),
-            Err(error) => vec![Err(error)],
-        });
-        Ok(only.into_iter().chain(parts))
+        let parts =
+            index.into_iter().flat_map(move |(_, page_position)| match self.load_page_parts(id, page_position) {
+                Ok(parts) if is_reversed => parts.into_iter().rev().map(Ok).collect(),
+                Ok(parts) => parts.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            });
+        Ok(single_part.into_iter().chain(parts))
     }
 
-    fn parts_on_page(&self, id: ManifestId, place: PagePlace) -> Result<Vec<Part>, MetaError> {
-        let slot = self.keys.page(id, place);
+    fn load_page_parts(&self, id: ManifestId, page_position: PagePosition) -> Result<Vec<LedgerPart>, MetaError> {
+        let db_key = self.keys.manifest_page(id, page_position);
         let PartPage(entries) =
-            self.overlay.load(&slot)?.ok_or_else(|| MetaError::corrupt("page of parts", &slot.bytes))?;
+            self.overlay.load(&db_key)?.ok_or_else(|| MetaError::corrupt("page of parts", &db_key.bytes))?;
         let parts = entries.into_iter().filter_map(|entry| match entry.body {
-            Body::Manifest(part) => Some((part, entry.size)),
+            StoredBody::Manifest(part) => Some((part, entry.size)),
             _ => None,
         });
         Ok(parts.collect())
@@ -163,81 +171,82 @@ impl Applier<'_> {
 }
 
 /// A bucket's ledger with the pending changes of one object key.
-struct Ledger<'a, 'db> {
-    applier: &'a Applier<'db>,
-    place: Place<'a>,
-    posting: Posting,
+struct LedgerPlanner<'a, 'db> {
+    applier: &'a CommandApplier<'db>,
+    object: ObjectRef<'a>,
+    delta: LedgerDelta,
 }
 
-impl Ledger<'_, '_> {
-    fn change(&mut self, change: Change, holding: &Holding<'_>) -> Result<(), MetaError> {
-        let (keys, (bucket, key)) = (self.applier.keys, self.place);
-        if let Some(set) = holding.annotations.filter(|set| set.bytes > 0)
-            && self.step(keys.ledger_set(bucket, set.id), change)?
+impl LedgerPlanner<'_, '_> {
+    fn apply_change(&mut self, change: HoldChange, content: &HeldContent<'_>) -> Result<(), MetaError> {
+        let (keys, (bucket, key)) = (self.applier.keys, self.object);
+        if let Some(set) = content.annotations.filter(|set| set.bytes > 0)
+            && self.adjust_holders(keys.ledger_annotation_set(bucket, set.id), change)?
         {
-            self.posting.count(change, set.bytes);
+            self.delta.count_bytes(change, set.bytes);
         }
-        let counts_in_full = match *holding.body {
-            Body::Inline(id) => self.step(keys.ledger_inline(bucket, id), change)?,
-            Body::Manifest(id) if holding.size > 0 => {
-                self.change_parts(change, id, holding.size)?;
+        let counts_in_full = match *content.body {
+            StoredBody::Inline(id) => self.adjust_holders(keys.ledger_inline(bucket, id), change)?,
+            StoredBody::Manifest(id) if content.size > 0 => {
+                self.apply_change_to_parts(change, id, content.size)?;
                 // A copy: this is the key's only version of the manifest, and another key has one too.
-                holding.is_object
-                    && self.step(keys.ledger_versions(bucket, id, key), change)?
-                    && !self.step(keys.ledger_keys(bucket, id), change)?
+                content.is_object
+                    && self.adjust_holders(keys.ledger_version_count(bucket, id, key), change)?
+                    && !self.adjust_holders(keys.ledger_key_count(bucket, id), change)?
             }
-            Body::Manifest(_) | Body::Empty | Body::DeleteMarker => false,
+            StoredBody::Manifest(_) | StoredBody::Empty | StoredBody::DeleteMarker => false,
         };
         if counts_in_full {
-            self.posting.count(change, holding.size);
+            self.delta.count_bytes(change, content.size);
         }
         Ok(())
     }
 
-    fn change_parts(&mut self, change: Change, id: ManifestId, size: u64) -> Result<(), MetaError> {
+    fn apply_change_to_parts(&mut self, change: HoldChange, id: ManifestId, size: u64) -> Result<(), MetaError> {
         let applier = self.applier;
-        let Some((first, _)) = applier.parts_in(id, false)?.next().transpose()? else { return Ok(()) };
-        let root = self.entry(self.slot(first))?;
+        let Some((first, _)) = applier.iter_manifest_parts(id, false)?.next().transpose()? else { return Ok(()) };
+        let root = self.entry_mut(self.part_key(first))?;
         if root.holders == 0 || root.whole == Some(id) {
             root.whole = Some(id);
-            if self.step(self.slot(first), change)? {
-                self.posting.count(change, size);
+            if self.adjust_holders(self.part_key(first), change)? {
+                self.delta.count_bytes(change, size);
             }
             return Ok(());
         }
         if let LedgerEntry { mut holders, whole: Some(other) } = *root {
-            for part in applier.parts_in(other, true)? {
-                self.posting.entries.insert(self.slot(part?.0), LedgerEntry { holders, whole: None });
+            for part in applier.iter_manifest_parts(other, true)? {
+                self.delta.entries.insert(self.part_key(part?.0), LedgerEntry { holders, whole: None });
                 holders = 1;
             }
         }
-        for part in applier.parts_in(id, true)? {
+        for part in applier.iter_manifest_parts(id, true)? {
             let (part, size) = part?;
-            if !self.step(self.slot(part), change)? {
+            if !self.adjust_holders(self.part_key(part), change)? {
                 break;
             }
-            self.posting.count(change, size);
+            self.delta.count_bytes(change, size);
         }
         Ok(())
     }
 
-    fn slot(&self, part: ManifestId) -> Key {
-        self.applier.keys.ledger_part(self.place.0, part)
+    fn part_key(&self, part: ManifestId) -> DbKey {
+        self.applier.keys.ledger_part(self.object.0, part)
     }
 
     /// Adds or removes a holder, and returns whether it was the first or the last.
-    fn step(&mut self, slot: Key, change: Change) -> Result<bool, MetaError> {
-        let entry = self.entry(slot)?;
+    fn adjust_holders(&mut self, db_key: DbKey, change: HoldChange) -> Result<bool, MetaError> {
+        let entry = self.entry_mut(db_key)?;
         let before = entry.holders;
         entry.holders = match change {
-            Change::Hold => before.saturating_add(1),
-            Change::Release => less(before, 1),
+            HoldChange::Hold => before.saturating_add(1),
+            HoldChange::Release => subtract_or_zero(before, 1),
         };
         Ok(before == 0 || entry.holders == 0)
     }
 
-    fn entry(&mut self, slot: Key) -> Result<&mut LedgerEntry, MetaError> {
-        let stored = if self.posting.entries.contains_key(&slot) { None } else { self.applier.overlay.load(&slot)? };
-        Ok(self.posting.entries.entry(slot).or_insert_with(|| stored.unwrap_or_default()))
+    fn entry_mut(&mut self, db_key: DbKey) -> Result<&mut LedgerEntry, MetaError> {
+        let stored =
+            if self.delta.entries.contains_key(&db_key) { None } else { self.applier.overlay.load(&db_key)? };
+        Ok(self.delta.entries.entry(db_key).or_insert_with(|| stored.unwrap_or_default()))
     }
 }

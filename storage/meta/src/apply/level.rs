@@ -1,77 +1,77 @@
 //! The cluster level that a Raft group has committed, which determines the commands it accepts.
 
-use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_base::types::Level;
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
+use cairn_storage_base::types::ClusterLevel;
 
-use super::{Applied, Applier};
+use super::{ApplyResult, CommandApplier};
 use crate::error::MetaError;
-use crate::overlay::Read;
+use crate::overlay::StateReader;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Raises the cluster level that the group has committed. A lower or equal one changes nothing.
-    pub(super) fn set_level(&mut self, level: Level) -> Applied<Outcome> {
-        if level > self.level()? {
-            self.overlay.put(self.keys.level(), &level)?;
-            self.add_ledgers()?;
+    pub(super) fn set_level(&mut self, level: ClusterLevel) -> ApplyResult<CommandOutcome> {
+        if level > self.committed_level()? {
+            self.overlay.put(self.keys.cluster_level(), &level)?;
+            self.add_missing_ledgers()?;
         }
-        Ok(Outcome::Done)
+        Ok(CommandOutcome::Done)
     }
 
     /// Rejects a command that needs a cluster level that the group has not committed.
-    pub(super) fn check_level(&self, needed: Level) -> Applied<()> {
+    pub(super) fn check_level(&self, required: ClusterLevel) -> ApplyResult<()> {
         // Most commands are of level 1, and need no lookup.
-        if needed > Level::V1 && needed > self.level()? {
+        if required > ClusterLevel::V1 && required > self.committed_level()? {
             return Err(Rejection::LevelTooLow.into());
         }
         Ok(())
     }
 
-    pub(super) fn level(&self) -> Result<Level, MetaError> {
-        Ok(self.overlay.load(&self.keys.level())?.unwrap_or(Level::V1))
+    pub(super) fn committed_level(&self) -> Result<ClusterLevel, MetaError> {
+        Ok(self.overlay.load(&self.keys.cluster_level())?.unwrap_or(ClusterLevel::V1))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use cairn_storage_api::meta::command::Command;
-    use cairn_storage_api::meta::query::{Answer, Query};
+    use cairn_storage_api::meta::query::{Query, QueryResponse};
 
     use super::*;
-    use crate::overlay::Overlay;
-    use crate::schema::{Cf, FIRST_GENERATION, Keys, Table};
+    use crate::overlay::WriteOverlay;
+    use crate::schema::{FIRST_GENERATION, KeyBuilder, MetaCf, MetaTable};
     use crate::stored::GroupState;
-    use crate::testing::{Rig, dump};
+    use crate::testing::{GroupRig, dump_records};
 
-    fn accepts(rig: &Rig, needed: Level) -> bool {
+    fn accepts_level(rig: &GroupRig, required: ClusterLevel) -> bool {
         let group = rig.store.group();
-        let (overlay, keys) = (Overlay::new(&rig.store.db), Keys::new(group, FIRST_GENERATION));
-        Applier::new(overlay, keys, group, GroupState::default()).check_level(needed).is_ok()
+        let (overlay, keys) = (WriteOverlay::new(&rig.store.db), KeyBuilder::new(group, FIRST_GENERATION));
+        CommandApplier::new(overlay, keys, group, GroupState::default()).check_level(required).is_ok()
     }
 
     #[test]
     fn a_group_accepts_a_level_once_it_has_committed_it_and_never_goes_back() {
-        let mut rig = Rig::new();
-        assert_eq!(rig.ask(Query::Level), Answer::Level(Level::V1));
-        assert!(accepts(&rig, Level::V1) && !accepts(&rig, Level::V2));
-        for level in [Level::V2, Level::V2, Level::V1] {
-            assert_eq!(rig.run(Command::SetLevel { level }), Ok(Outcome::Done));
-            assert_eq!(rig.ask(Query::Level), Answer::Level(Level::V2));
+        let mut rig = GroupRig::new();
+        assert_eq!(rig.query(Query::Level), QueryResponse::Level(ClusterLevel::V1));
+        assert!(accepts_level(&rig, ClusterLevel::V1) && !accepts_level(&rig, ClusterLevel::V2));
+        for level in [ClusterLevel::V2, ClusterLevel::V2, ClusterLevel::V1] {
+            assert_eq!(rig.run(Command::SetLevel { level }), Ok(CommandOutcome::Done));
+            assert_eq!(rig.query(Query::Level), QueryResponse::Level(ClusterLevel::V2));
         }
-        assert!(accepts(&rig, Level::V2) && !accepts(&rig, Level(3)));
+        assert!(accepts_level(&rig, ClusterLevel::V2) && !accepts_level(&rig, ClusterLevel(3)));
     }
 
     #[test]
     fn a_group_at_level_3_rejects_every_command_of_level_4_and_stores_nothing() {
-        let contents = |rig: &Rig| {
-            let mut records = dump(&rig.store);
-            let progress = [Table::State as u8, Table::Marker as u8];
+        let contents = |rig: &GroupRig| {
+            let mut records = dump_records(&rig.store);
+            let progress = [MetaTable::State as u8, MetaTable::Marker as u8];
             records.retain(|(cf, key), _| {
-                *cf != Cf::Operations as u8 && (*cf != Cf::General as u8 || !progress.contains(&key[0]))
+                *cf != MetaCf::Operations as u8 && (*cf != MetaCf::General as u8 || !progress.contains(&key[0]))
             });
             records
         };
-        let mut rig = Rig::with_bucket();
-        rig.run(Command::SetLevel { level: Level::V3 }).unwrap();
+        let mut rig = GroupRig::with_bucket();
+        rig.run(Command::SetLevel { level: ClusterLevel::V3 }).unwrap();
         let before = contents(&rig);
         for command in cairn_storage_testing::level4::commands() {
             // No level allows a command to set the replication status.
@@ -79,14 +79,14 @@ mod tests {
                 if matches!(command, Command::SetLabel { .. }) { Rejection::Invalid } else { Rejection::LevelTooLow };
             assert_eq!(rig.run(command.clone()), Err(expected), "{command:?}");
         }
-        rig.collect_all(10, 0);
+        rig.collect_all_garbage(10, 0);
         assert_eq!(contents(&rig), before);
     }
 
     #[test]
     fn a_group_at_level_4_rejects_the_commands_of_level_5() {
-        let mut rig = Rig::with_bucket();
-        rig.run(Command::SetLevel { level: Level::V4 }).unwrap();
+        let mut rig = GroupRig::with_bucket();
+        rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
         for command in cairn_storage_testing::level5::commands() {
             assert_eq!(rig.run(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
         }
@@ -94,8 +94,8 @@ mod tests {
 
     #[test]
     fn a_group_at_level_5_rejects_the_commands_of_level_6() {
-        let mut rig = Rig::with_bucket();
-        rig.run(Command::SetLevel { level: Level::V5 }).unwrap();
+        let mut rig = GroupRig::with_bucket();
+        rig.run(Command::SetLevel { level: ClusterLevel::V5 }).unwrap();
         for command in cairn_storage_testing::level6::commands() {
             assert_eq!(rig.run(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
         }

@@ -30,150 +30,155 @@ mod time;
 mod uploads;
 mod versions;
 
-use cairn_storage_api::meta::command::{Batch, Command, Envelope, MAX_AUTHORIZING_BUCKETS, Outcome, Rejection};
+use cairn_storage_api::meta::command::{
+    Command, CommandBatch, CommandEnvelope, CommandOutcome, MAX_AUTHORIZING_BUCKETS, Rejection,
+};
 use cairn_storage_api::meta::record::Versioning;
 use cairn_storage_base::types::{BucketId, GroupId, ROOT_GROUP, UnixMillis, VersionId};
 
 use self::counter::{decrease, increase};
 use crate::error::MetaError;
-use crate::overlay::{Overlay, Read};
-use crate::schema::Keys;
-use crate::stored::backup::Origin;
+use crate::overlay::{StateReader, WriteOverlay};
+use crate::schema::KeyBuilder;
+use crate::stored::backup::GroupRestoreState;
 use crate::stored::{GroupState, StoredBucket};
 
 /// The longest object key, in bytes of UTF-8. Source: the S3 user guide, "Naming Amazon S3 objects".
 const MAX_KEY_LEN: usize = 1024;
 
 /// Why a command has no outcome.
-enum Failure {
+enum ApplyFailure {
     /// A check failed, and the command changed nothing.
     Rejected(Rejection),
     /// The state machine itself failed; none of the entries in this call is written.
-    Broken(MetaError),
+    Fatal(MetaError),
 }
 
-impl From<Rejection> for Failure {
+impl From<Rejection> for ApplyFailure {
     fn from(rejection: Rejection) -> Self {
         Self::Rejected(rejection)
     }
 }
 
-impl From<MetaError> for Failure {
+impl From<MetaError> for ApplyFailure {
     fn from(error: MetaError) -> Self {
-        Self::Broken(error)
+        Self::Fatal(error)
     }
 }
 
-type Applied<T> = Result<T, Failure>;
+type ApplyResult<T> = Result<T, ApplyFailure>;
 
 /// Applies the log entries of one `GroupStore::apply` call, in order.
-pub(crate) struct Applier<'a> {
-    pub(crate) overlay: Overlay<'a>,
+pub(crate) struct CommandApplier<'a> {
+    pub(crate) overlay: WriteOverlay<'a>,
     pub(crate) state: GroupState,
-    pub(crate) origin: Origin,
+    pub(crate) restore_state: GroupRestoreState,
     /// Whether any bucket record was written, which invalidates the cached settings epochs.
-    pub(crate) changes_buckets: bool,
-    keys: Keys,
+    pub(crate) has_bucket_changes: bool,
+    keys: KeyBuilder,
     group: GroupId,
     /// The log position of the command being applied, plus the version base of a restored group.
-    pub(crate) place: VersionId,
+    pub(crate) log_position: VersionId,
     /// The positions of commands to reject without running them, because they read damaged records.
-    pub(crate) skipped: &'a [VersionId],
+    pub(crate) skipped_positions: &'a [VersionId],
     /// The leader's clock when it created the log entry being applied.
-    stamped_ms: UnixMillis,
+    leader_time_ms: UnixMillis,
     /// The timestamp for records created now: the leader's timestamp, but no earlier than the times used for expiry.
     timestamp_ms: UnixMillis,
 }
 
-impl<'a> Applier<'a> {
-    pub(crate) fn new(overlay: Overlay<'a>, keys: Keys, group: GroupId, state: GroupState) -> Self {
+impl<'a> CommandApplier<'a> {
+    pub(crate) fn new(overlay: WriteOverlay<'a>, keys: KeyBuilder, group: GroupId, state: GroupState) -> Self {
         Self {
             overlay,
             state,
-            origin: Origin::default(),
-            changes_buckets: false,
+            restore_state: GroupRestoreState::default(),
+            has_bucket_changes: false,
             keys,
             group,
-            place: VersionId::default(),
-            skipped: &[],
-            stamped_ms: 0,
+            log_position: VersionId::default(),
+            skipped_positions: &[],
+            leader_time_ms: 0,
             timestamp_ms: 0,
         }
     }
 
     /// Applies the entry at `log_index`, and returns the result of each of its commands.
-    pub(crate) fn entry(
+    pub(crate) fn apply_entry(
         &mut self,
         log_index: u64,
-        batch: &Batch,
-    ) -> Result<Vec<Result<Outcome, Rejection>>, MetaError> {
-        self.change_time(|applier| applier.advance_time(batch.stamped_ms))?;
+        batch: &CommandBatch,
+    ) -> Result<Vec<Result<CommandOutcome, Rejection>>, MetaError> {
+        self.update_time(|applier| applier.advance_time(batch.stamped_ms))?;
         self.expire_operations();
         let mut results = Vec::with_capacity(batch.envelopes.len());
         for (position, envelope) in (0..).zip(&batch.envelopes) {
-            self.place = VersionId { log_index: log_index.saturating_add(self.origin.version_base), position };
-            results.push(self.envelope(envelope)?);
+            self.log_position =
+                VersionId { log_index: log_index.saturating_add(self.restore_state.version_base), position };
+            results.push(self.apply_envelope(envelope)?);
         }
         Ok(results)
     }
 
-    fn envelope(&mut self, envelope: &Envelope) -> Result<Result<Outcome, Rejection>, MetaError> {
-        if self.skipped.contains(&self.place) {
+    fn apply_envelope(&mut self, envelope: &CommandEnvelope) -> Result<Result<CommandOutcome, Rejection>, MetaError> {
+        if self.skipped_positions.contains(&self.log_position) {
             return Ok(Err(Rejection::Damaged));
         }
-        if let Some(known) = self.known_result(envelope.operation)? {
-            return Ok(known);
+        if let Some(stored_result) = self.load_stored_result(envelope.operation)? {
+            return Ok(stored_result);
         }
         let delete_run = self.plan_delete_run(&envelope.command)?;
-        let checked = self.check_settings_epochs(&envelope.judged);
-        let result = match checked.and_then(|()| self.command_with_replication(envelope)) {
+        let epoch_check = self.check_settings_epochs(&envelope.judged);
+        let result = match epoch_check.and_then(|()| self.apply_and_replicate(envelope)) {
             Ok(outcome) => {
-                self.change_delete_run(delete_run)?;
+                self.store_delete_run(delete_run)?;
                 if let Some(author) = &envelope.author {
                     self.emit_events(&envelope.command, &outcome, author)?;
                 }
                 Ok(outcome)
             }
-            Err(Failure::Rejected(rejection)) => Err(rejection),
-            Err(Failure::Broken(error)) => return Err(error),
+            Err(ApplyFailure::Rejected(rejection)) => Err(rejection),
+            Err(ApplyFailure::Fatal(error)) => return Err(error),
         };
         self.store_result(envelope.operation, result)
     }
 
-    fn command(&mut self, command: &Command) -> Applied<Outcome> {
-        self.check_level(command.level())?;
+    fn apply_command(&mut self, command: &Command) -> ApplyResult<CommandOutcome> {
+        self.check_level(command.required_level())?;
         self.check_not_loading(command)?;
-        let root = self.group == ROOT_GROUP;
+        let is_root_group = self.group == ROOT_GROUP;
         match command {
-            Command::Nothing => Ok(Outcome::Done),
+            Command::Nothing => Ok(CommandOutcome::Done),
             Command::ResetClock => {
-                self.change_time(Self::reset_clock)?;
-                Ok(Outcome::Done)
+                self.update_time(Self::reset_clock)?;
+                Ok(CommandOutcome::Done)
             }
             Command::SetLevel { level } => self.set_level(*level),
-            Command::Backup(command) => self.backup(command),
-            Command::Root(command) if root => self.root(command),
-            Command::Iam { judged, command } if root => self.iam(judged.as_deref(), command),
+            Command::Backup(command) => self.apply_backup_command(command),
+            Command::Root(command) if is_root_group => self.apply_root_command(command),
+            Command::Iam { judged: authorized, command } if is_root_group => {
+                self.apply_iam_command(authorized.as_deref(), command)
+            }
             Command::Root(_) | Command::Iam { .. } => Err(Rejection::Invalid.into()),
-            _ if root => Err(Rejection::Invalid.into()),
-            Command::Garbage(command) => self.garbage(command),
-            Command::Pending(command) => self.resolve_pending(command),
-            Command::History(command) => self.history(command),
-            Command::Replication(command) => self.replication(command),
+            _ if is_root_group => Err(Rejection::Invalid.into()),
+            Command::Garbage(command) => self.apply_garbage_command(command),
+            Command::Pending(command) => self.apply_pending_command(command),
+            Command::History(command) => self.apply_history_command(command),
+            Command::Replication(command) => self.apply_replication_command(command),
             Command::CreateBucket { bucket } => self.create_bucket(bucket),
-            Command::SealBucket { bucket } => self.seal_bucket(*bucket),
+            Command::SealBucket { bucket } => self.begin_bucket_deletion(*bucket),
             Command::PurgeBucket { bucket, limit } => self.purge_bucket(*bucket, *limit),
-            Command::CreateBucketWith { bucket, settings } => self.create_bucket_with(bucket, settings),
+            Command::CreateBucketWith { bucket, settings } => self.create_bucket_with_settings(bucket, settings),
             Command::PutObjectV1 { bucket, key, condition, owner, size, etag, checksum, attributes, body } => {
                 let attributes = attributes.clone().into();
                 let (size, etag, owner) = (*size, *etag, *owner);
-                let content = objects::Content { size, etag, checksum: checksum.clone(), owner, attributes };
+                let content = objects::NewVersionFields { size, etag, checksum: checksum.clone(), owner, attributes };
                 self.put_object((*bucket, key), condition, content, body)
             }
             Command::PutObject { bucket, key, condition, owner, size, etag, checksum, attributes, body } => {
                 let attributes = attributes.clone();
                 let (size, etag, owner) = (*size, *etag, *owner);
-                let content = objects::Content { size, etag, checksum: checksum.clone(), owner, attributes };
+                let content = objects::NewVersionFields { size, etag, checksum: checksum.clone(), owner, attributes };
                 self.put_object((*bucket, key), condition, content, body)
             }
             Command::CopyObjectV1 {
@@ -188,8 +193,8 @@ impl<'a> Applier<'a> {
                 inline_id,
                 checksum,
             } => {
-                let source = objects::Source {
-                    place: (*source_bucket, source_key),
+                let source = objects::CopyObjectSource {
+                    object: (*source_bucket, source_key),
                     version: *source_version,
                     attributes: attributes.clone().map(Into::into),
                     labels: &[],
@@ -210,8 +215,8 @@ impl<'a> Applier<'a> {
                 inline_id,
                 checksum,
             } => {
-                let source = objects::Source {
-                    place: (*source_bucket, source_key),
+                let source = objects::CopyObjectSource {
+                    object: (*source_bucket, source_key),
                     version: *source_version,
                     attributes: attributes.clone(),
                     labels,
@@ -231,12 +236,12 @@ impl<'a> Applier<'a> {
             Command::StorePart(command) => self.store_part(command),
             Command::DeleteObjects { bucket, targets } => self.delete_objects(*bucket, targets),
             Command::DeleteVersions { bucket, owner, targets, bypass } => {
-                let targets = targets.iter().map(|(target, which)| (target, *which, None));
-                Ok(Outcome::Deletions(self.delete_versions(*bucket, (*owner, *bypass), targets)?))
+                let targets = targets.iter().map(|(target, selector)| (target, *selector, None));
+                Ok(CommandOutcome::Deletions(self.delete_versions(*bucket, (*owner, *bypass), targets)?))
             }
             Command::ExpireVersions { bucket, owner, targets } => {
-                let targets = targets.iter().map(|(target, which, tags)| (target, *which, Some(tags.as_ref())));
-                Ok(Outcome::Deletions(self.delete_versions(*bucket, (*owner, false), targets)?))
+                let targets = targets.iter().map(|(target, selector, tags)| (target, *selector, Some(tags.as_ref())));
+                Ok(CommandOutcome::Deletions(self.delete_versions(*bucket, (*owner, false), targets)?))
             }
             Command::SetLock { bucket, key, version, change, bypass } => {
                 self.set_lock((*bucket, key), *version, *change, *bypass)
@@ -251,12 +256,12 @@ impl<'a> Applier<'a> {
                 self.create_upload((*bucket, key), *upload, *owner, attributes.clone(), *checksum, *most)
             }
             Command::CreateUploadBy { bucket, key, upload, owner, attributes, checksum, most, user, most_of_user } => {
-                self.count_upload(*bucket, *upload, (*user, *most_of_user), |applier| {
+                self.create_upload_for_user(*bucket, *upload, (*user, *most_of_user), |applier| {
                     applier.create_upload((*bucket, key), *upload, *owner, attributes.clone(), *checksum, *most)
                 })
             }
             Command::PutPart { bucket, key, upload, number, id, size, md5, checksum, body } => {
-                let part = uploads::NewPart { number: *number, id: *id, size: *size, md5: *md5, checksum, body };
+                let part = uploads::PutPartArgs { number: *number, id: *id, size: *size, md5: *md5, checksum, body };
                 self.put_part((*bucket, key), *upload, part)
             }
             Command::CompleteUpload {
@@ -271,7 +276,7 @@ impl<'a> Applier<'a> {
                 checksum,
                 request_digest,
             } => {
-                let complete = uploads::Complete {
+                let complete = uploads::CompleteUploadArgs {
                     upload: *upload,
                     parts,
                     manifest: *manifest,
@@ -288,21 +293,23 @@ impl<'a> Applier<'a> {
             Command::FinishRepair { done } => self.finish_repairs(done),
             Command::SetGrace { grace_ms } => {
                 self.set_grace(*grace_ms);
-                Ok(Outcome::Done)
+                Ok(CommandOutcome::Done)
             }
             Command::SetBookmark { bucket, bookmark } => {
-                self.check_bucket(*bucket)?;
-                self.overlay.put(self.keys.bookmark(*bucket), bookmark)?;
-                Ok(Outcome::Done)
+                self.require_live_bucket(*bucket)?;
+                self.overlay.put(self.keys.lifecycle_bookmark(*bucket), bookmark)?;
+                Ok(CommandOutcome::Done)
             }
-            Command::Share { user, change } => self.change_share(*user, *change),
+            Command::Share { user, change } => self.change_quota_share(*user, *change),
             Command::SetQuota { bucket, quota } => self.set_quota(*bucket, *quota),
             Command::SetBucketSetting { bucket, setting, value } => {
                 self.set_bucket_setting(*bucket, *setting, value.as_ref())
             }
-            Command::Listen { buckets } => self.listen(buckets),
+            Command::Listen { buckets } => self.lease_feeds(buckets),
             Command::RemoveEvents(removal) => self.remove_events(removal),
-            Command::ServeEvents { target, server, delivered } => self.serve_events(target, *server, *delivered),
+            Command::ServeEvents { target, server, delivered } => {
+                self.lease_and_trim_events(target, *server, *delivered)
+            }
             Command::AppendObject {
                 bucket,
                 key,
@@ -316,9 +323,9 @@ impl<'a> Applier<'a> {
                 etag,
                 checksum,
             } => {
-                let append = append::Append {
+                let append = append::AppendArgs {
                     version: *version,
-                    moved: moved.as_ref(),
+                    rechunked_body: moved.as_ref(),
                     size: *size,
                     part_checksum: part_checksum.as_ref(),
                     body,
@@ -332,7 +339,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Checks that the bucket exists and is not sealed (deleted), and returns its versioning state.
-    fn check_bucket(&self, bucket: BucketId) -> Applied<Versioning> {
+    fn require_live_bucket(&self, bucket: BucketId) -> ApplyResult<Versioning> {
         match self.overlay.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Kept { record, versioning, .. }) if !record.sealed => Ok(versioning),
             _ => Err(Rejection::UnknownBucket.into()),
@@ -341,9 +348,9 @@ impl<'a> Applier<'a> {
 
     /// Checks that these buckets' settings are unchanged since authorization. The command itself checks that the
     /// buckets exist.
-    fn check_settings_epochs(&self, judged: &[(BucketId, u64)]) -> Applied<()> {
-        require(judged.len() <= MAX_AUTHORIZING_BUCKETS)?;
-        for (bucket, expected) in judged {
+    fn check_settings_epochs(&self, settings_epochs: &[(BucketId, u64)]) -> ApplyResult<()> {
+        require_valid(settings_epochs.len() <= MAX_AUTHORIZING_BUCKETS)?;
+        for (bucket, expected) in settings_epochs {
             match self.overlay.load(&self.keys.bucket(*bucket))? {
                 Some(StoredBucket::Kept { record, epoch, .. }) if !record.sealed && epoch != *expected => {
                     return Err(Rejection::SettingsChanged.into());
@@ -355,11 +362,11 @@ impl<'a> Applier<'a> {
     }
 }
 
-/// Returns `Err(Rejection::Invalid)` unless `holds`.
-fn require(holds: bool) -> Result<(), Rejection> {
-    if holds { Ok(()) } else { Err(Rejection::Invalid) }
+/// Returns `Err(Rejection::Invalid)` unless `condition`.
+fn require_valid(condition: bool) -> Result<(), Rejection> {
+    if condition { Ok(()) } else { Err(Rejection::Invalid) }
 }
 
-fn check_key(key: &str) -> Result<(), Rejection> {
-    require(!key.is_empty() && key.len() <= MAX_KEY_LEN)
+fn check_object_key(key: &str) -> Result<(), Rejection> {
+    require_valid(!key.is_empty() && key.len() <= MAX_KEY_LEN)
 }

@@ -4,259 +4,261 @@
 //! again.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, Replaces, WriteCondition};
-use cairn_storage_api::meta::lineage::Arrival;
+use cairn_storage_api::meta::command::{CommandOutcome, NewBody, Rejection, RenameOverwrite, WriteCondition};
+use cairn_storage_api::meta::lineage::ReplicaArrival;
 use cairn_storage_api::meta::record::{
-    Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
+    Checksum, ETag, ObjectAttributes, StoredBody, VersionLabel, VersionLock, VersionRecord, VersionSelector, Versioning,
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionId};
 
-use super::ledger::{Change, Holding};
-use super::{Applied, Applier, check_key, increase, require};
+use super::ledger::{HeldContent, HoldChange};
+use super::{ApplyResult, CommandApplier, check_object_key, increase, require_valid};
 use crate::error::MetaError;
-use crate::order::Position;
-use crate::overlay::Read;
-use crate::schema::Key;
+use crate::order::VersionPosition;
+use crate::overlay::StateReader;
+use crate::schema::DbKey;
 use crate::stored::VersionHead;
 use crate::versions;
 
 /// A bucket and an object key in it.
-pub(super) type Place<'a> = (BucketId, &'a str);
+pub(super) type ObjectRef<'a> = (BucketId, &'a str);
 
 /// The fields of a new version, except its id, time and body.
-pub(super) struct Content {
+pub(super) struct NewVersionFields {
     pub size: u64,
     pub etag: ETag,
     pub checksum: Option<Checksum>,
     pub owner: UserId,
-    pub attributes: Attributes,
+    pub attributes: ObjectAttributes,
 }
 
 /// The source of a copy, and the metadata that overrides the source's.
-pub(super) struct Source<'a> {
-    pub place: Place<'a>,
+pub(super) struct CopyObjectSource<'a> {
+    pub object: ObjectRef<'a>,
     pub version: VersionId,
     /// The copy's attributes. `None` copies the source's, with `labels` as their labels.
-    pub attributes: Option<Attributes>,
-    pub labels: &'a [(Label, Bytes)],
+    pub attributes: Option<ObjectAttributes>,
+    pub labels: &'a [(VersionLabel, Bytes)],
     pub checksum: Option<&'a Checksum>,
 }
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `Command::PutObject`: writes a new current version, if the condition and the quotas allow it.
     pub(super) fn put_object(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         condition: &WriteCondition,
-        content: Content,
+        content: NewVersionFields,
         body: &NewBody,
-    ) -> Applied<Outcome> {
-        check_key(place.1)?;
-        require(content.attributes.has_good_labels())?;
+    ) -> ApplyResult<CommandOutcome> {
+        check_object_key(object.1)?;
+        require_valid(content.attributes.has_valid_labels())?;
         self.check_body(body, content.size)?;
-        let versioning = self.check_bucket(place.0)?;
-        let old = self.current(place)?;
-        condition.judge(old.as_ref().map(|old| &old.etag))?;
-        self.check_touch(body)?;
-        self.check_quota_for_version(place, versioning, old.as_ref(), (content.size, 0))?;
+        let versioning = self.require_live_bucket(object.0)?;
+        let old = self.load_current_head(object)?;
+        condition.check(old.as_ref().map(|old| &old.etag))?;
+        self.check_chunks_recently_touched(body)?;
+        self.check_quota_for_version(object, versioning, old.as_ref(), (content.size, 0))?;
 
         let body = self.write_body(body, content.size)?;
-        Ok(Outcome::Version(self.add_version(place, versioning, content, body, old)?))
+        Ok(CommandOutcome::Version(self.add_version(object, versioning, content, body, old)?))
     }
 
     /// Applies `Command::CopyObject`: creates a version that shares the source's body.
     pub(super) fn copy_object(
         &mut self,
-        source: Source<'_>,
-        place: Place<'_>,
+        source: CopyObjectSource<'_>,
+        object: ObjectRef<'_>,
         condition: &WriteCondition,
         owner: UserId,
         inline_id: ManifestId,
-    ) -> Applied<Outcome> {
-        check_key(place.1)?;
-        self.check_bucket(source.place.0)?;
-        let versioning = self.check_bucket(place.0)?;
-        let (_, from) = self.load_version(source.place, source.version)?.ok_or(Rejection::SourceChanged)?;
-        if source.place == place && from.attributes.label(Label::Annotations).is_some() {
+    ) -> ApplyResult<CommandOutcome> {
+        check_object_key(object.1)?;
+        self.require_live_bucket(source.object.0)?;
+        let versioning = self.require_live_bucket(object.0)?;
+        let (_, source_record) = self.load_version(source.object, source.version)?.ok_or(Rejection::SourceChanged)?;
+        if source.object == object && source_record.attributes.label(VersionLabel::Annotations).is_some() {
             // Annotations were added after the gateway read the source, and would be lost.
             return Err(Rejection::SourceChanged.into());
         }
-        if let Body::Inline(_) = from.body {
-            require(!self.overlay.contains(&self.keys.inline(inline_id))?)?;
+        if let StoredBody::Inline(_) = source_record.body {
+            require_valid(!self.overlay.contains(&self.keys.inline_body(inline_id))?)?;
         }
-        let old = self.current(place)?;
-        condition.judge(old.as_ref().map(|old| &old.etag))?;
+        let old = self.load_current_head(object)?;
+        condition.check(old.as_ref().map(|old| &old.etag))?;
 
-        let mut attributes =
-            source.attributes.unwrap_or(Attributes { labels: source.labels.to_vec(), ..from.attributes });
-        require(attributes.has_good_labels())?;
+        let mut attributes = source
+            .attributes
+            .unwrap_or(ObjectAttributes { labels: source.labels.to_vec(), ..source_record.attributes });
+        require_valid(attributes.has_valid_labels())?;
         attributes.clear_replication();
-        self.check_quota_for_copy(place, versioning, old.as_ref(), (&from.body, from.size))?;
+        self.check_quota_for_copy(object, versioning, old.as_ref(), (&source_record.body, source_record.size))?;
         // Add the new reference before releasing the old one, so that a self-copy never leaves the body unreferenced.
-        let body = self.share(&from.body, inline_id)?;
-        let content = Content {
-            size: from.size,
-            etag: from.etag,
-            checksum: source.checksum.cloned().or(from.checksum),
+        let body = self.share_body(&source_record.body, inline_id)?;
+        let content = NewVersionFields {
+            size: source_record.size,
+            etag: source_record.etag,
+            checksum: source.checksum.cloned().or(source_record.checksum),
             owner,
             attributes,
         };
-        Ok(Outcome::Version(self.add_version(place, versioning, content, body, old)?))
+        Ok(CommandOutcome::Version(self.add_version(object, versioning, content, body, old)?))
     }
 
     /// Applies `Command::RenameObject`: moves an object to another key of an unversioned bucket.
     pub(super) fn rename_object(
         &mut self,
-        source: Place<'_>,
+        source: ObjectRef<'_>,
         version: VersionId,
-        place: Place<'_>,
-        replaces: Replaces,
-        remembered: Option<(UploadId, [u8; 32])>,
-    ) -> Applied<Outcome> {
-        check_key(place.1)?;
-        let versioning = self.check_bucket(place.0)?;
+        object: ObjectRef<'_>,
+        replaces: RenameOverwrite,
+        idempotency: Option<(UploadId, [u8; 32])>,
+    ) -> ApplyResult<CommandOutcome> {
+        check_object_key(object.1)?;
+        let versioning = self.require_live_bucket(object.0)?;
         // Versions cannot move from one key to another.
-        require(versioning == Versioning::Unversioned && source != place)?;
-        let slot = self.key_of(source);
-        let record: Option<VersionRecord> = self.overlay.load(&slot)?;
+        require_valid(versioning == Versioning::Unversioned && source != object)?;
+        let db_key = self.current_version_key(source);
+        let record: Option<VersionRecord> = self.overlay.load(&db_key)?;
         let mut record = record.filter(|record| record.version == version).ok_or(Rejection::SourceChanged)?;
-        let old = self.current(place)?;
+        let old = self.load_current_head(object)?;
         let is_expected = match replaces {
-            Replaces::Anything => true,
-            Replaces::Nothing => old.is_none(),
-            Replaces::Version(version) => old.as_ref().is_some_and(|old| old.version == version),
+            RenameOverwrite::Anything => true,
+            RenameOverwrite::Nothing => old.is_none(),
+            RenameOverwrite::Version(version) => old.as_ref().is_some_and(|old| old.version == version),
         };
         if !is_expected {
             return Err(Rejection::SourceChanged.into());
         }
-        if let Some((id, _)) = remembered
-            && self.overlay.contains(&self.keys.completed(place.0, b"", id))?
+        if let Some((id, _)) = idempotency
+            && self.overlay.contains(&self.keys.completed_upload(object.0, b"", id))?
         {
             return Err(Rejection::Exists.into());
         }
 
-        self.retire_current(place, versioning, old.as_ref())?;
-        self.save_before_change(source, &slot)?;
+        self.retire_current_version(object, versioning, old.as_ref())?;
+        self.save_history_before_change(source, &db_key)?;
         self.save_last_tags(source)?;
-        self.overlay.delete(slot);
+        self.overlay.delete(db_key);
         record.attributes.clear_replication();
         // A new version id lets readers of the key's previous object detect the change.
-        record.version = self.place;
-        self.overlay.put(self.key_of(place), &record)?;
-        self.count_delete(source.0)?;
-        self.count_write(place.0)?;
-        self.count_holding(place, Change::Hold, Holding::record(&record))?;
-        self.count_holding(source, Change::Release, Holding::record(&record))?;
-        if let Some((id, digest)) = remembered {
-            self.remember_rename(place.0, id, digest, &record)?;
+        record.version = self.log_position;
+        self.overlay.put(self.current_version_key(object), &record)?;
+        self.record_delete_activity(source.0)?;
+        self.record_write_activity(object.0)?;
+        self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(&record))?;
+        self.account_for_content(source, HoldChange::Release, HeldContent::for_record(&record))?;
+        if let Some((id, digest)) = idempotency {
+            self.record_completed_rename(object.0, id, digest, &record)?;
         }
-        Ok(Outcome::Version(Box::new(record)))
+        Ok(CommandOutcome::Version(Box::new(record)))
     }
 
     /// Applies `Command::SetLabel`: sets or removes a label of a version, if the label still has the expected value.
     pub(super) fn set_label(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         version: VersionId,
-        label: Label,
+        label: VersionLabel,
         (expected, value): (Option<&Bytes>, Option<&Bytes>),
-    ) -> Applied<Outcome> {
-        self.check_bucket(place.0)?;
+    ) -> ApplyResult<CommandOutcome> {
+        self.require_live_bucket(object.0)?;
         // These labels have their own commands and rules.
-        require(!matches!(label, Label::Lock | Label::Annotations))?;
-        let Some((slot, mut record)) = self.load_version(place, version)? else {
-            let is_there = self.overlay.contains(&self.key_of(place))?;
-            return Err(if is_there { Rejection::SourceChanged } else { Rejection::NoSuchKey }.into());
+        require_valid(!matches!(label, VersionLabel::Lock | VersionLabel::Annotations))?;
+        let Some((db_key, mut record)) = self.load_version(object, version)? else {
+            let key_exists = self.overlay.contains(&self.current_version_key(object))?;
+            return Err(if key_exists { Rejection::SourceChanged } else { Rejection::NoSuchKey }.into());
         };
         if record.attributes.label(label) != expected {
             return Err(Rejection::SourceChanged.into());
         }
-        let lock = Lock::decode(record.attributes.label(Label::Lock));
-        if label == Label::Encryption && !lock.lets_delete(self.state.expiry_time_ms(), false) {
+        let lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+        if label == VersionLabel::Encryption && !lock.allows_delete(self.state.expiry_time_ms(), false) {
             return Err(Rejection::Locked.into());
         }
         record.attributes.set_label(label, value.cloned());
-        require(record.attributes.has_good_labels())?;
-        if label != Label::Replication && expected != value {
-            self.save_before_change(place, &slot)?;
+        require_valid(record.attributes.has_valid_labels())?;
+        if label != VersionLabel::Replication && expected != value {
+            self.save_history_before_change(object, &db_key)?;
         }
-        self.overlay.put(slot, &record)?;
-        Ok(Outcome::Done)
+        self.overlay.put(db_key, &record)?;
+        Ok(CommandOutcome::Done)
     }
 
     /// Returns the database key and record of a version, unless it is gone or is a delete marker.
     pub(super) fn load_version(
         &self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         version: VersionId,
-    ) -> Result<Option<(Key, VersionRecord)>, MetaError> {
-        let Some(slot) = versions::slot(&self.overlay, &self.keys, place, VersionSelector::Id(version))? else {
+    ) -> Result<Option<(DbKey, VersionRecord)>, MetaError> {
+        let Some(db_key) = versions::find_version_key(&self.overlay, &self.keys, object, VersionSelector::Id(version))?
+        else {
             return Ok(None);
         };
-        let record: Option<VersionRecord> = self.overlay.load(&slot)?;
-        Ok(record.filter(|record| !record.is_delete_marker()).map(|record| (slot, record)))
+        let record: Option<VersionRecord> = self.overlay.load(&db_key)?;
+        Ok(record.filter(|record| !record.is_delete_marker()).map(|record| (db_key, record)))
     }
 
     /// Loads the current version of an object, without its attributes.
-    pub(super) fn current(&self, place: Place<'_>) -> Result<Option<VersionHead>, MetaError> {
-        self.overlay.load(&self.key_of(place))
+    pub(super) fn load_current_head(&self, object: ObjectRef<'_>) -> Result<Option<VersionHead>, MetaError> {
+        self.overlay.load(&self.current_version_key(object))
     }
 
-    /// Makes a new version current in place of `old`, unless it is an [`Arrival`] that belongs beneath a newer version.
+    /// Makes a new version current in place of `old`, unless it is an [`ReplicaArrival`] that belongs beneath a newer version.
     /// The caller passes on its reference to `body`.
     pub(super) fn add_version(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         versioning: Versioning,
-        content: Content,
-        body: Body,
+        content: NewVersionFields,
+        body: StoredBody,
         old: Option<VersionHead>,
     ) -> Result<Box<VersionRecord>, MetaError> {
-        let Content { size, etag, checksum, owner, mut attributes } = content;
-        let arrival = Arrival::of(&attributes);
+        let NewVersionFields { size, etag, checksum, owner, mut attributes } = content;
+        let arrival = ReplicaArrival::from_attributes(&attributes);
         // The new version holds no reference to the annotation set that a command may name.
-        attributes.set_label(Label::Annotations, None);
+        attributes.set_label(VersionLabel::Annotations, None);
         // A status belongs to the version that it was read from. The `replication` module sets the new one's.
         attributes.clear_replication();
-        let (version, modified_ms, null) = (self.place, self.timestamp_ms, versioning != Versioning::Enabled);
+        let (version, modified_ms, null) = (self.log_position, self.timestamp_ms, versioning != Versioning::Enabled);
         let mut record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
         if let Some(arrival) = &arrival {
-            self.adopt(&mut record, arrival);
-            if let Position::Beneath(version) = self.position_of(place, versioning, arrival)? {
+            self.adopt_arrival_lineage(&mut record, arrival);
+            if let VersionPosition::Beneath(version) = self.find_arrival_position(object, versioning, arrival)? {
                 record.version = version;
-                self.overlay.put(self.version_key(place, version), &record)?;
-                self.count_version(place, &record)?;
+                self.overlay.put(self.noncurrent_version_key(object, version), &record)?;
+                self.count_new_version(object, &record)?;
                 return Ok(Box::new(record));
             }
         }
-        self.replace_current(place, versioning, old.as_ref(), &mut record)?;
+        self.replace_current_version(object, versioning, old.as_ref(), &mut record)?;
         Ok(Box::new(record))
     }
 
     /// Stores `record` as the current version in place of `old`.
-    pub(super) fn replace_current(
+    pub(super) fn replace_current_version(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
         record: &mut VersionRecord,
     ) -> Result<(), MetaError> {
-        self.order_as_newest(place, versioning, record)?;
-        self.retire_current(place, versioning, old)?;
-        self.overlay.put(self.key_of(place), record)?;
-        self.count_write(place.0)?;
-        self.count_version(place, record)
+        self.ensure_newest_stamp(object, versioning, record)?;
+        self.retire_current_version(object, versioning, old)?;
+        self.overlay.put(self.current_version_key(object), record)?;
+        self.record_write_activity(object.0)?;
+        self.count_new_version(object, record)
     }
 
-    fn count_version(&mut self, place: Place<'_>, record: &VersionRecord) -> Result<(), MetaError> {
+    fn count_new_version(&mut self, object: ObjectRef<'_>, record: &VersionRecord) -> Result<(), MetaError> {
         increase(&mut self.state.statistics.objects, 1);
         increase(&mut self.state.statistics.object_bytes, record.size);
-        self.count_holding(place, Change::Hold, Holding::record(record))
+        self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(record))
     }
 
     /// Returns the database key of the current version.
-    pub(super) fn key_of(&self, (bucket, key): Place<'_>) -> Key {
-        self.keys.current(bucket, key.as_bytes())
+    pub(super) fn current_version_key(&self, (bucket, key): ObjectRef<'_>) -> DbKey {
+        self.keys.current_version(bucket, key.as_bytes())
     }
 }
 

@@ -2,32 +2,35 @@
 //! issued, and older operations are rejected, so expired results are safe to delete. If the time is set back,
 //! operations whose results may have been deleted are still rejected.
 
-use cairn_storage_api::meta::command::{Outcome, Rejection};
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
 use cairn_storage_base::types::OperationId;
 
-use super::Applier;
+use super::CommandApplier;
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::stored::Kept;
+use crate::overlay::StateReader;
+use crate::stored::StoredResult;
 
 /// How long a command's result is kept to answer retries, in milliseconds after the operation was issued.
 const RESULT_RETENTION_MS: u64 = 10 * 60 * 1000;
 
 /// Stored command results expire a minute at a time, with one range deletion instead of a tombstone each.
-const STEP_MS: u64 = 60 * 1000;
+const EXPIRY_STEP_MS: u64 = 60 * 1000;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Returns the stored result of an operation that was already applied, or a rejection if the operation is so old
     /// that its result may have been deleted.
-    pub(super) fn known_result(&self, operation: OperationId) -> Result<Option<Result<Outcome, Rejection>>, MetaError> {
+    pub(super) fn load_stored_result(
+        &self,
+        operation: OperationId,
+    ) -> Result<Option<Result<CommandOutcome, Rejection>>, MetaError> {
         let oldest = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS).max(self.state.forgotten_ms);
         if operation.issued_ms < oldest {
             return Ok(Some(Err(Rejection::OperationTooOld)));
         }
-        let kept = self.overlay.load::<Kept>(&self.keys.operation(operation))?.map(|kept| kept.0);
-        Ok(kept.map(|result| match result {
-            Ok(Outcome::VersionV1(record)) => Ok(Outcome::Version(Box::new((*record).into()))),
-            Ok(Outcome::VersionV2(record)) => Ok(Outcome::Version(Box::new((*record).into()))),
+        let stored = self.overlay.load::<StoredResult>(&self.keys.operation_result(operation))?.map(|stored| stored.0);
+        Ok(stored.map(|result| match result {
+            Ok(CommandOutcome::VersionV1(record)) => Ok(CommandOutcome::Version(Box::new((*record).into()))),
+            Ok(CommandOutcome::VersionV2(record)) => Ok(CommandOutcome::Version(Box::new((*record).into()))),
             result => result,
         }))
     }
@@ -36,23 +39,23 @@ impl Applier<'_> {
     pub(super) fn store_result(
         &mut self,
         operation: OperationId,
-        result: Result<Outcome, Rejection>,
-    ) -> Result<Result<Outcome, Rejection>, MetaError> {
+        result: Result<CommandOutcome, Rejection>,
+    ) -> Result<Result<CommandOutcome, Rejection>, MetaError> {
         self.state.newest_issued_ms = self.state.newest_issued_ms.max(operation.issued_ms);
-        let kept = Kept(result);
-        self.overlay.put(self.keys.operation(operation), &kept)?;
-        Ok(kept.0)
+        let stored = StoredResult(result);
+        self.overlay.put(self.keys.operation_result(operation), &stored)?;
+        Ok(stored.0)
     }
 
     /// Deletes expired command results, a whole minute at a time. Keeps the results of operations that are newer than
     /// any seen ten minutes ago, in case the clock has jumped.
     pub(super) fn expire_operations(&mut self) {
-        let past = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS);
-        let long_ago = self.state.issued_ms[0].saturating_add(1);
-        let to = (past - past % STEP_MS).min(long_ago);
+        let cutoff_ms = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS);
+        let safe_cutoff_ms = self.state.issued_ms[0].saturating_add(1);
+        let to = (cutoff_ms - cutoff_ms % EXPIRY_STEP_MS).min(safe_cutoff_ms);
         let from = self.state.operations_from_ms;
         if to > from {
-            self.overlay.drop_range(self.keys.operations(from, to));
+            self.overlay.delete_range(self.keys.operation_results(from, to));
             self.state.operations_from_ms = to;
             self.state.forgotten_ms = self.state.forgotten_ms.max(to);
         }

@@ -7,20 +7,22 @@
 
 use std::borrow::Cow;
 
-use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_api::meta::record::{Amount, Body, PartRecord, Quota, UploadRecord, Usage, Versioning};
-use cairn_storage_base::types::{BucketId, Level, VersionId};
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
+use cairn_storage_api::meta::record::{
+    BucketUsage, PartRecord, Quota, StoredBody, UploadRecord, UsageAmount, Versioning,
+};
+use cairn_storage_base::types::{BucketId, ClusterLevel, VersionId};
 
-use super::ledger::{Change, Holding};
-use super::objects::Place;
-use super::{Applied, Applier, decrease, increase};
+use super::ledger::{HeldContent, HoldChange};
+use super::objects::ObjectRef;
+use super::{ApplyResult, CommandApplier, decrease, increase};
 use crate::error::MetaError;
-use crate::list::text;
-use crate::overlay::{Pair, Read};
-use crate::schema::history::row_key;
-use crate::schema::{KeyRange, current_key, sealed_id, upload_key, versioned_key};
-use crate::stored::history::Row;
-use crate::stored::{self, Flag, VersionHead};
+use crate::list::decode_key_text;
+use crate::overlay::{KeyValuePair, StateReader};
+use crate::schema::history::parse_row_key;
+use crate::schema::{KeyRange, parse_bucket_id, parse_current_key, parse_noncurrent_key, parse_upload_key};
+use crate::stored::history::HistoryRow;
+use crate::stored::{self, PresenceFlag, VersionHead};
 
 /// How many rows (versions, uploads and parts) the command that sets a quota counts toward the bucket's usage;
 /// `CollectGarbage` counts the rest. An object key with more rows is still counted in one command, so that no change to
@@ -28,45 +30,57 @@ use crate::stored::{self, Flag, VersionHead};
 pub(super) const INITIAL_COUNT_ROWS: u32 = 1_000;
 
 /// The maximum number of database rows in memory at a time while counting usage, however many an object key has.
-const PAGE: usize = 1_000;
+const SCAN_PAGE_ROWS: usize = 1_000;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `Command::SetQuota`: sets or removes a bucket's quota, and starts counting its usage if needed.
-    pub(super) fn set_quota(&mut self, bucket: BucketId, quota: Option<Quota>) -> Applied<Outcome> {
-        self.check_bucket(bucket)?;
+    pub(super) fn set_quota(&mut self, bucket: BucketId, quota: Option<Quota>) -> ApplyResult<CommandOutcome> {
+        self.require_live_bucket(bucket)?;
         // Keep tracking usage if the owner has a quota.
-        let quota = quota.or(self.share_of(bucket)?.map(|_| Quota::default()));
-        let mut left = INITIAL_COUNT_ROWS;
-        match (quota, self.overlay.load::<Usage>(&self.keys.usage(bucket))?) {
+        let quota = quota.or(self.load_owner_quota_share(bucket)?.map(|_| Quota::default()));
+        let mut remaining = INITIAL_COUNT_ROWS;
+        match (quota, self.overlay.load::<BucketUsage>(&self.keys.bucket_usage(bucket))?) {
             (None, _) => self.put_usage(bucket, None)?,
-            (Some(quota), None) => self.begin_usage(bucket, quota, &mut left)?,
+            (Some(quota), None) => self.begin_tracking_usage(bucket, quota, &mut remaining)?,
             (Some(quota), Some(usage)) => {
-                self.put_usage(bucket, Some(&Usage { quota, ..usage }))?;
-                self.count_bucket(bucket, &mut left)?;
+                self.put_usage(bucket, Some(&BucketUsage { quota, ..usage }))?;
+                self.count_bucket_usage(bucket, &mut remaining)?;
             }
         }
-        Ok(Outcome::Done)
+        Ok(CommandOutcome::Done)
     }
 
-    /// Starts tracking a bucket's usage, and counts its first `left` rows (versions, uploads and parts).
-    pub(super) fn begin_usage(&mut self, bucket: BucketId, quota: Quota, left: &mut u32) -> Result<(), MetaError> {
+    /// Starts tracking a bucket's usage, and counts its first `remaining` rows (versions, uploads and parts).
+    pub(super) fn begin_tracking_usage(
+        &mut self,
+        bucket: BucketId,
+        quota: Quota,
+        remaining: &mut u32,
+    ) -> Result<(), MetaError> {
         self.put_usage(bucket, None)?;
-        self.overlay.put(self.keys.uncounted(bucket), &Flag)?;
-        self.put_usage(bucket, Some(&Usage { quota, counts_from: Some(String::new()), ..Usage::default() }))?;
-        self.count_bucket(bucket, left)
+        self.overlay.put(self.keys.uncounted_flag(bucket), &PresenceFlag)?;
+        self.put_usage(
+            bucket,
+            Some(&BucketUsage { quota, counts_from: Some(String::new()), ..BucketUsage::default() }),
+        )?;
+        self.count_bucket_usage(bucket, remaining)
     }
 
     /// From cluster level 5, restarts the count of each bucket whose usage was counted without a ledger.
-    pub(super) fn add_ledgers(&mut self) -> Result<(), MetaError> {
-        if self.origin.is_loading || self.level()? < Level::V5 {
+    pub(super) fn add_missing_ledgers(&mut self) -> Result<(), MetaError> {
+        if self.restore_state.is_loading || self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
-        let (mut all, mut left) = (self.keys.all_usages(), INITIAL_COUNT_ROWS);
-        while let Some(page) = self.next_page(&mut all, &mut 0)? {
+        let (mut usage_range, mut remaining) = (self.keys.all_usages(), INITIAL_COUNT_ROWS);
+        while let Some(page) = self.scan_next_page(&mut usage_range, &mut 0)? {
             for (raw, value) in page {
-                let bucket = sealed_id(&raw).ok_or_else(|| MetaError::corrupt("usage", &raw))?;
+                let bucket = parse_bucket_id(&raw).ok_or_else(|| MetaError::corrupt("usage", &raw))?;
                 if !self.has_ledger(bucket)? {
-                    self.begin_usage(bucket, stored::decode::<Usage>(&value, &raw)?.quota, &mut left)?;
+                    self.begin_tracking_usage(
+                        bucket,
+                        stored::decode::<BucketUsage>(&value, &raw)?.quota,
+                        &mut remaining,
+                    )?;
                 }
             }
         }
@@ -74,57 +88,57 @@ impl Applier<'_> {
     }
 
     /// Writes or deletes a bucket's usage. All such writes go through here, to keep the owner's quota share in step.
-    pub(super) fn put_usage(&mut self, bucket: BucketId, usage: Option<&Usage>) -> Result<(), MetaError> {
-        let slot = self.keys.usage(bucket);
-        let old: Option<Usage> = self.overlay.load(&slot)?;
-        self.adjust_share(bucket, old.as_ref(), usage)?;
+    pub(super) fn put_usage(&mut self, bucket: BucketId, usage: Option<&BucketUsage>) -> Result<(), MetaError> {
+        let db_key = self.keys.bucket_usage(bucket);
+        let old: Option<BucketUsage> = self.overlay.load(&db_key)?;
+        self.adjust_quota_share(bucket, old.as_ref(), usage)?;
         if let Some(usage) = usage {
-            if old.is_none() && self.level()? >= Level::V5 {
-                self.overlay.put(self.keys.has_ledger(bucket), &Flag)?;
+            if old.is_none() && self.committed_level()? >= ClusterLevel::V5 {
+                self.overlay.put(self.keys.ledger_flag(bucket), &PresenceFlag)?;
             }
-            return self.overlay.put(slot, usage);
+            return self.overlay.put(db_key, usage);
         }
         match old {
             Some(old) if old.bytes > 0 && self.has_ledger(bucket)? => {
-                self.overlay.drop_range(self.keys.ledger_of(bucket))
+                self.overlay.delete_range(self.keys.ledger_range(bucket))
             }
             // The ledger is empty, and range deletions slow down reads.
-            Some(_) => self.overlay.delete(self.keys.has_ledger(bucket)),
+            Some(_) => self.overlay.delete(self.keys.ledger_flag(bucket)),
             None => {}
         }
-        self.overlay.delete(slot);
-        self.overlay.delete(self.keys.uncounted(bucket));
+        self.overlay.delete(db_key);
+        self.overlay.delete(self.keys.uncounted_flag(bucket));
         Ok(())
     }
 
-    /// Continues counting the usage of buckets, for up to `left` rows. Returns whether more remain.
-    pub(super) fn count_usage(&mut self, mut left: u32) -> Result<bool, MetaError> {
+    /// Continues counting the usage of buckets, for up to `remaining` rows. Returns whether more remain.
+    pub(super) fn continue_counting_usage(&mut self, mut remaining: u32) -> Result<bool, MetaError> {
         let uncounted = self.keys.all_uncounted();
         while let Some((key, _)) = self.overlay.scan(&uncounted, 1)?.pop() {
-            if left == 0 {
+            if remaining == 0 {
                 return Ok(true);
             }
-            let bucket = sealed_id(&key).ok_or_else(|| MetaError::corrupt("uncounted bucket", &key))?;
-            self.count_bucket(bucket, &mut left)?;
+            let bucket = parse_bucket_id(&key).ok_or_else(|| MetaError::corrupt("uncounted bucket", &key))?;
+            self.count_bucket_usage(bucket, &mut remaining)?;
         }
         Ok(false)
     }
 
-    fn count_bucket(&mut self, bucket: BucketId, left: &mut u32) -> Result<(), MetaError> {
-        let slot = self.keys.usage(bucket);
-        let Some(mut usage) = self.overlay.load::<Usage>(&slot)? else {
+    fn count_bucket_usage(&mut self, bucket: BucketId, remaining: &mut u32) -> Result<(), MetaError> {
+        let db_key = self.keys.bucket_usage(bucket);
+        let Some(mut usage) = self.overlay.load::<BucketUsage>(&db_key)? else {
             return self.put_usage(bucket, None);
         };
         while let Some(from) = usage.counts_from.clone() {
-            let Some(key) = self.first_key(bucket, from.as_bytes())? else {
+            let Some(key) = self.find_next_object_key(bucket, from.as_bytes())? else {
                 usage.counts_from = None;
-                self.overlay.delete(self.keys.uncounted(bucket));
+                self.overlay.delete(self.keys.uncounted_flag(bucket));
                 break;
             };
-            if *left == 0 {
+            if *remaining == 0 {
                 break;
             }
-            let Amount { objects, bytes } = self.count_key((bucket, &key), left)?;
+            let UsageAmount { objects, bytes } = self.count_key_usage((bucket, &key), remaining)?;
             increase(&mut usage.objects, objects);
             increase(&mut usage.bytes, bytes);
             // The smallest key that sorts after `key`.
@@ -134,20 +148,24 @@ impl Applier<'_> {
     }
 
     /// Returns the first object key at or after `from` that has versions, history or open uploads.
-    fn first_key(&self, bucket: BucketId, from: &[u8]) -> Result<Option<String>, MetaError> {
-        type KeyOf = fn(&[u8]) -> Option<Cow<'_, [u8]>>;
+    fn find_next_object_key(&self, bucket: BucketId, from: &[u8]) -> Result<Option<String>, MetaError> {
+        type ObjectKeyParser = fn(&[u8]) -> Option<Cow<'_, [u8]>>;
         let keys = &self.keys;
-        let places: [(KeyRange, Vec<u8>, KeyOf); 4] = [
-            (keys.current_of(bucket, b""), keys.current(bucket, from).bytes, current_key),
-            (keys.versions_of(bucket, b""), keys.versions_to(bucket, from).from, versioned_key),
-            (keys.rows_of(bucket, b""), keys.rows_to(bucket, from).from, row_key),
-            (keys.uploads_of(bucket, b""), keys.uploads_to(bucket, from).from, upload_key),
+        let ranges: [(KeyRange, Vec<u8>, ObjectKeyParser); 4] = [
+            (keys.current_with_prefix(bucket, b""), keys.current_version(bucket, from).bytes, parse_current_key),
+            (
+                keys.noncurrent_with_prefix(bucket, b""),
+                keys.noncurrent_for_key(bucket, from).from,
+                parse_noncurrent_key,
+            ),
+            (keys.rows_with_prefix(bucket, b""), keys.rows_for_key(bucket, from).from, parse_row_key),
+            (keys.uploads_with_prefix(bucket, b""), keys.uploads_for_key(bucket, from).from, parse_upload_key),
         ];
         let mut first: Option<String> = None;
-        for (range, from, key_of) in places {
+        for (range, from, parse_key) in ranges {
             let Some((raw, _)) = self.overlay.scan(&range.starting_at(from), 1)?.pop() else { continue };
-            let key = key_of(&raw).ok_or_else(|| MetaError::corrupt("key", &raw))?;
-            let key = text(&key, &raw)?;
+            let key = parse_key(&raw).ok_or_else(|| MetaError::corrupt("key", &raw))?;
+            let key = decode_key_text(&key, &raw)?;
             if first.as_ref().is_none_or(|first| key < *first) {
                 first = Some(key);
             }
@@ -156,41 +174,41 @@ impl Applier<'_> {
     }
 
     /// Enters an object key in the ledger, and returns the usage that its versions, history and open upload parts add.
-    /// Subtracts the rows read from `left`.
-    fn count_key(&mut self, place: Place<'_>, left: &mut u32) -> Result<Amount, MetaError> {
-        let (bucket, key) = (place.0, place.1.as_bytes());
-        let Amount { mut objects, mut bytes } = Amount::default();
+    /// Subtracts the rows read from `remaining`.
+    fn count_key_usage(&mut self, object: ObjectRef<'_>, remaining: &mut u32) -> Result<UsageAmount, MetaError> {
+        let (bucket, key) = (object.0, object.1.as_bytes());
+        let UsageAmount { mut objects, mut bytes } = UsageAmount::default();
         let has_ledger = self.has_ledger(bucket)?;
-        let mut hold = |applier: &mut Self, holding: Holding<'_>| {
-            let posting = applier.plan_posting(place, has_ledger, &[(Change::Hold, holding)])?;
-            increase(&mut objects, holding.is_object.into());
-            increase(&mut bytes, posting.added_bytes);
-            applier.write_posting(posting)
+        let mut add_holder = |applier: &mut Self, content: HeldContent<'_>| {
+            let delta = applier.plan_ledger_delta(object, has_ledger, &[(HoldChange::Hold, content)])?;
+            increase(&mut objects, content.is_object.into());
+            increase(&mut bytes, delta.added_bytes);
+            applier.write_ledger_delta(delta)
         };
-        if let Some(current) = self.current(place)? {
-            *left = left.saturating_sub(1);
-            hold(self, Holding::version(&current))?;
+        if let Some(current) = self.load_current_head(object)? {
+            *remaining = remaining.saturating_sub(1);
+            add_holder(self, HeldContent::for_version(&current))?;
         }
-        let mut versions = self.keys.versions_to(bucket, key);
-        while let Some(page) = self.next_page(&mut versions, left)? {
+        let mut versions = self.keys.noncurrent_for_key(bucket, key);
+        while let Some(page) = self.scan_next_page(&mut versions, remaining)? {
             for (raw, value) in page {
-                hold(self, Holding::version(&stored::decode::<VersionHead>(&value, &raw)?))?;
+                add_holder(self, HeldContent::for_version(&stored::decode::<VersionHead>(&value, &raw)?))?;
             }
         }
-        let mut history = self.keys.rows_to(bucket, key);
-        while let Some(page) = self.next_page(&mut history, left)? {
+        let mut history = self.keys.rows_for_key(bucket, key);
+        while let Some(page) = self.scan_next_page(&mut history, remaining)? {
             for (raw, value) in page {
-                if let Row(Some(saved)) = stored::decode::<Row<VersionHead>>(&value, &raw)? {
-                    hold(self, Holding::row(&saved))?;
+                if let HistoryRow(Some(saved)) = stored::decode::<HistoryRow<VersionHead>>(&value, &raw)? {
+                    add_holder(self, HeldContent::for_history_row(&saved))?;
                 }
             }
         }
-        let mut uploads = self.keys.uploads_to(bucket, key);
-        while let Some(page) = self.next_page(&mut uploads, left)? {
+        let mut uploads = self.keys.uploads_for_key(bucket, key);
+        while let Some(page) = self.scan_next_page(&mut uploads, remaining)? {
             for (raw, value) in page {
                 let upload: UploadRecord = stored::decode(&value, &raw)?;
-                let mut parts = self.keys.parts_of(upload.id, 0);
-                while let Some(page) = self.next_page(&mut parts, left)? {
+                let mut parts_range = self.keys.parts_after(upload.id, 0);
+                while let Some(page) = self.scan_next_page(&mut parts_range, remaining)? {
                     for (raw, value) in page {
                         let part: PartRecord = stored::decode(&value, &raw)?;
                         increase(&mut bytes, part.size);
@@ -198,151 +216,163 @@ impl Applier<'_> {
                 }
             }
         }
-        Ok(Amount { objects, bytes })
+        Ok(UsageAmount { objects, bytes })
     }
 
-    /// Returns the first page of `range` and advances the range past it. Subtracts the rows read from `left`.
-    pub(super) fn next_page(&self, range: &mut KeyRange, left: &mut u32) -> Result<Option<Vec<Pair>>, MetaError> {
-        let page = self.overlay.scan(range, PAGE)?;
+    /// Returns the first page of `range` and advances the range past it. Subtracts the rows read from `remaining`.
+    pub(super) fn scan_next_page(
+        &self,
+        range: &mut KeyRange,
+        remaining: &mut u32,
+    ) -> Result<Option<Vec<KeyValuePair>>, MetaError> {
+        let page = self.overlay.scan(range, SCAN_PAGE_ROWS)?;
         range.from = match page.last() {
             // The smallest key that sorts after `last`.
-            Some((last, _)) if page.len() == PAGE => [last.as_slice(), &[0]].concat(),
+            Some((last, _)) if page.len() == SCAN_PAGE_ROWS => [last.as_slice(), &[0]].concat(),
             _ => range.to.clone(),
         };
-        *left = left.saturating_sub(page.len() as u32);
+        *remaining = remaining.saturating_sub(page.len() as u32);
         Ok((!page.is_empty()).then_some(page))
     }
 
     /// Returns the bucket's usage, if that is tracked and includes the key.
-    fn usage_with(&self, (bucket, key): Place<'_>) -> Result<Option<Usage>, MetaError> {
-        let usage: Option<Usage> = self.overlay.load(&self.keys.usage(bucket))?;
+    fn usage_covering_key(&self, (bucket, key): ObjectRef<'_>) -> Result<Option<BucketUsage>, MetaError> {
+        let usage: Option<BucketUsage> = self.overlay.load(&self.keys.bucket_usage(bucket))?;
         Ok(usage.filter(|usage| usage.counts_from.as_deref().is_none_or(|from| key < from)))
     }
 
     /// Whether the bucket has a ledger that includes the key.
-    pub(super) fn is_in_ledger(&self, place: Place<'_>) -> Result<bool, MetaError> {
-        Ok(self.usage_with(place)?.is_some() && self.has_ledger(place.0)?)
+    pub(super) fn is_in_ledger(&self, object: ObjectRef<'_>) -> Result<bool, MetaError> {
+        Ok(self.usage_covering_key(object)?.is_some() && self.has_ledger(object.0)?)
     }
 
     /// Adjusts the bucket's usage for bytes that nothing shares. `change` is [`increase`] or [`decrease`].
     pub(super) fn adjust_usage(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         change: fn(&mut u64, u64),
-        Amount { objects, bytes }: Amount,
+        UsageAmount { objects, bytes }: UsageAmount,
     ) -> Result<(), MetaError> {
-        let Some(mut usage) = self.usage_with(place)? else { return Ok(()) };
+        let Some(mut usage) = self.usage_covering_key(object)? else { return Ok(()) };
         change(&mut usage.objects, objects);
         change(&mut usage.bytes, bytes);
-        self.put_usage(place.0, Some(&usage))
+        self.put_usage(object.0, Some(&usage))
     }
 
     /// Adjusts the bucket's usage and ledger for a version or a history row that is added or removed.
-    pub(super) fn count_holding(
+    pub(super) fn account_for_content(
         &mut self,
-        place: Place<'_>,
-        change: Change,
-        holding: Holding<'_>,
+        object: ObjectRef<'_>,
+        change: HoldChange,
+        content: HeldContent<'_>,
     ) -> Result<(), MetaError> {
-        let Some(mut usage) = self.usage_with(place)? else { return Ok(()) };
-        let posting = self.plan_posting(place, self.has_ledger(place.0)?, &[(change, holding)])?;
+        let Some(mut usage) = self.usage_covering_key(object)? else { return Ok(()) };
+        let delta = self.plan_ledger_delta(object, self.has_ledger(object.0)?, &[(change, content)])?;
         match change {
-            Change::Hold => increase(&mut usage.objects, holding.is_object.into()),
-            Change::Release => decrease(&mut usage.objects, holding.is_object.into()),
+            HoldChange::Hold => increase(&mut usage.objects, content.is_object.into()),
+            HoldChange::Release => decrease(&mut usage.objects, content.is_object.into()),
         }
-        increase(&mut usage.bytes, posting.added_bytes);
-        decrease(&mut usage.bytes, posting.freed_bytes);
-        self.write_posting(posting)?;
-        self.put_usage(place.0, Some(&usage))
+        increase(&mut usage.bytes, delta.added_bytes);
+        decrease(&mut usage.bytes, delta.freed_bytes);
+        self.write_ledger_delta(delta)?;
+        self.put_usage(object.0, Some(&usage))
     }
 
-    /// Checks that the quotas allow a new version of `size` bytes that replaces `old` and `parts` bytes of parts.
+    /// Checks that the quotas allow a new version of `size` bytes that replaces `old` and `parts_bytes` bytes of parts.
     pub(super) fn check_quota_for_version(
         &self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
-        (size, parts): (u64, u64),
-    ) -> Applied<()> {
-        self.check_replacement(place, versioning, old, None, (size, parts))
+        (size, parts_bytes): (u64, u64),
+    ) -> ApplyResult<()> {
+        self.check_quota_for_replacement(object, versioning, old, None, (size, parts_bytes))
     }
 
     /// Checks that the quotas allow a version that replaces `old` with a copy of a body of `size` bytes.
     pub(super) fn check_quota_for_copy(
         &self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
-        (body, size): (&Body, u64),
-    ) -> Applied<()> {
-        let shared = Holding { body, size, annotations: None, is_object: true };
+        (body, size): (&StoredBody, u64),
+    ) -> ApplyResult<()> {
+        let shared = HeldContent { body, size, annotations: None, is_object: true };
         match body {
-            Body::Manifest(_) => self.check_replacement(place, versioning, old, Some(shared), (0, 0)),
-            _ => self.check_replacement(place, versioning, old, None, (size, 0)),
+            StoredBody::Manifest(_) => self.check_quota_for_replacement(object, versioning, old, Some(shared), (0, 0)),
+            _ => self.check_quota_for_replacement(object, versioning, old, None, (size, 0)),
         }
     }
 
-    fn check_replacement(
+    fn check_quota_for_replacement(
         &self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
-        shared: Option<Holding<'_>>,
-        (size, parts): (u64, u64),
-    ) -> Applied<()> {
-        let Some(usage) = self.overlay.load::<Usage>(&self.keys.usage(place.0))? else { return Ok(()) };
+        shared: Option<HeldContent<'_>>,
+        (size, parts_bytes): (u64, u64),
+    ) -> ApplyResult<()> {
+        let Some(usage) = self.overlay.load::<BucketUsage>(&self.keys.bucket_usage(object.0))? else { return Ok(()) };
         // The version that the write removes. Must match `retire_current`.
-        let dropped = match (versioning, old) {
+        let replaced = match (versioning, old) {
             (Versioning::Enabled, _) => None,
             (Versioning::Unversioned, old) => old.cloned(),
             (Versioning::Suspended, Some(old)) if old.null => Some(old.clone()),
             (Versioning::Suspended, _) => {
-                match self.overlay.load::<VersionId>(&self.keys.null_version(place.0, place.1.as_bytes()))? {
-                    Some(null) => self.overlay.load(&self.version_key(place, null))?,
+                match self.overlay.load::<VersionId>(&self.keys.null_version(object.0, object.1.as_bytes()))? {
+                    Some(null) => self.overlay.load(&self.noncurrent_version_key(object, null))?,
                     None => None,
                 }
             }
         };
-        let dropped = dropped.as_ref().map(Holding::version);
+        let replaced = replaced.as_ref().map(HeldContent::for_version);
         let saved = match old {
-            Some(old) if self.would_save(place)? => Some(Holding::row(old)),
+            Some(old) if self.would_save_to_history(object)? => Some(HeldContent::for_history_row(old)),
             _ => None,
         };
-        let held = saved.into_iter().chain(shared).map(|holding| (Change::Hold, holding));
-        let changes: Vec<_> = held.chain(dropped.map(|holding| (Change::Release, holding))).collect();
-        let posting = self.plan_posting(place, self.is_in_ledger(place)?, &changes)?;
-        let objects = dropped.is_some_and(|dropped| dropped.is_object).into();
-        let removed = Amount { objects, bytes: posting.freed_bytes.saturating_add(parts) };
-        self.check_quota(place.0, &usage, Amount::object(size.saturating_add(posting.added_bytes)), removed)
+        let holds = saved.into_iter().chain(shared).map(|content| (HoldChange::Hold, content));
+        let changes: Vec<_> = holds.chain(replaced.map(|content| (HoldChange::Release, content))).collect();
+        let delta = self.plan_ledger_delta(object, self.is_in_ledger(object)?, &changes)?;
+        let objects = replaced.is_some_and(|replaced| replaced.is_object).into();
+        let removed = UsageAmount { objects, bytes: delta.freed_bytes.saturating_add(parts_bytes) };
+        self.check_quota(object.0, &usage, UsageAmount::one_object(size.saturating_add(delta.added_bytes)), removed)
     }
 
-    /// Returns the bytes that releasing `holding` would free, for a key in the ledger. `is_kept` means that something
+    /// Returns the bytes that releasing `content` would free, for a key in the ledger. `is_kept` means that something
     /// other than a version takes over its content.
     pub(super) fn bytes_freed_by(
         &self,
-        place: Place<'_>,
-        holding: Holding<'_>,
+        object: ObjectRef<'_>,
+        content: HeldContent<'_>,
         is_kept: bool,
     ) -> Result<u64, MetaError> {
-        let kept = is_kept.then_some((Change::Hold, Holding { is_object: false, ..holding }));
-        let changes: Vec<_> = kept.into_iter().chain([(Change::Release, holding)]).collect();
-        Ok(self.plan_posting(place, true, &changes)?.freed_bytes)
+        let new_holder = is_kept.then_some((HoldChange::Hold, HeldContent { is_object: false, ..content }));
+        let changes: Vec<_> = new_holder.into_iter().chain([(HoldChange::Release, content)]).collect();
+        Ok(self.plan_ledger_delta(object, true, &changes)?.freed_bytes)
     }
 
-    /// Checks that the quotas allow a part of `size` bytes that replaces one of `old` bytes.
-    pub(super) fn check_quota_for_part(&self, bucket: BucketId, size: u64, old: u64) -> Applied<()> {
-        match self.overlay.load::<Usage>(&self.keys.usage(bucket))? {
-            Some(usage) => self.check_quota(bucket, &usage, Amount::bytes(size), Amount::bytes(old)),
+    /// Checks that the quotas allow a part of `size` bytes that replaces one of `old_size` bytes.
+    pub(super) fn check_quota_for_part(&self, bucket: BucketId, size: u64, old_size: u64) -> ApplyResult<()> {
+        match self.overlay.load::<BucketUsage>(&self.keys.bucket_usage(bucket))? {
+            Some(usage) => {
+                self.check_quota(bucket, &usage, UsageAmount::from_bytes(size), UsageAmount::from_bytes(old_size))
+            }
             None => Ok(()),
         }
     }
 
-    fn check_quota(&self, bucket: BucketId, usage: &Usage, added: Amount, removed: Amount) -> Applied<()> {
+    fn check_quota(
+        &self,
+        bucket: BucketId,
+        usage: &BucketUsage,
+        added: UsageAmount,
+        removed: UsageAmount,
+    ) -> ApplyResult<()> {
         if !usage.allows(added, removed) {
             return Err(Rejection::QuotaExceeded.into());
         }
-        let growth = added.minus(removed);
-        match self.share_of(bucket)? {
+        let growth = added.saturating_sub(removed);
+        match self.load_owner_quota_share(bucket)? {
             Some((_, share)) if !share.allows(growth, self.timestamp_ms) => {
                 Err(Rejection::ShareExceeded(growth.objects, growth.bytes).into())
             }
@@ -352,9 +382,13 @@ impl Applier<'_> {
 }
 
 /// Returns the usage of one version, including its annotations.
-pub(super) fn held(head: &VersionHead) -> Amount {
+pub(super) fn usage_of_version(head: &VersionHead) -> UsageAmount {
     let annotations = head.annotations.map_or(0, |set| set.bytes);
-    if head.is_delete_marker() { Amount::default() } else { Amount::object(head.size.saturating_add(annotations)) }
+    if head.is_delete_marker() {
+        UsageAmount::default()
+    } else {
+        UsageAmount::one_object(head.size.saturating_add(annotations))
+    }
 }
 
 #[cfg(test)]

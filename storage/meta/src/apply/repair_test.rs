@@ -1,22 +1,22 @@
 use cairn_storage_api::meta::command::{Command, NewBody};
-use cairn_storage_api::meta::query::{Answer, Query};
+use cairn_storage_api::meta::query::{Query, QueryResponse};
 use cairn_storage_api::meta::record::{ChunkEntry, RepairEntry};
 use cairn_storage_testing::fixtures::disk;
 
 use super::*;
-use crate::check::check;
-use crate::testing::{Rig, open_db};
+use crate::check::check_invariants;
+use crate::testing::{GroupRig, open_db};
 
-fn queue(rig: &Rig) -> Vec<RepairEntry> {
-    match rig.ask(Query::Repairs { limit: 100 }) {
-        Answer::Repairs(entries) => entries,
+fn repair_queue(rig: &GroupRig) -> Vec<RepairEntry> {
+    match rig.query(Query::Repairs { limit: 100 }) {
+        QueryResponse::Repairs(entries) => entries,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn a_chunk_is_queued_once_at_its_latest_queue_time() {
-    let mut rig = Rig::new();
+    let mut rig = GroupRig::new();
     let add = |hashes: &[u8], known: &[u8]| Command::QueueRepair {
         hashes: hashes.iter().map(|hash| [*hash; 32]).collect(),
         known: known.iter().map(|id| disk(*id)).collect(),
@@ -24,11 +24,11 @@ fn a_chunk_is_queued_once_at_its_latest_queue_time() {
     rig.run(add(&[1, 2], &[7])).unwrap();
     rig.now += 10;
     rig.run(add(&[3, 1], &[8, 7])).unwrap();
-    let entries = queue(&rig);
+    let entries = repair_queue(&rig);
     assert_eq!(entries.iter().map(|entry| entry.hash[0]).collect::<Vec<_>>(), [2, 1, 3]);
     assert_eq!(entries[1].known, [disk(8), disk(7)]);
     assert_eq!(rig.statistics().queued_repairs, 3);
-    check(&rig.store);
+    check_invariants(&rig.store);
 
     let many = vec![[0; 32]; MAX_CHUNKS_PER_BODY + 1];
     assert_eq!(
@@ -39,42 +39,43 @@ fn a_chunk_is_queued_once_at_its_latest_queue_time() {
 
 #[test]
 fn a_finished_repair_does_not_clear_a_requeued_chunk() {
-    let mut rig = Rig::new();
+    let mut rig = GroupRig::new();
     let add = Command::QueueRepair { hashes: vec![[1; 32], [2; 32]], known: Vec::new() };
     rig.run(add).unwrap();
-    let seen: Vec<_> = queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();
+    let seen: Vec<_> = repair_queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();
     // Queued again before the clock moved on.
     rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
     rig.run(Command::FinishRepair { done: seen }).unwrap();
-    let left = queue(&rig);
-    assert_eq!(left.iter().map(|entry| entry.hash[0]).collect::<Vec<_>>(), [1]);
-    check(&rig.store);
-    let done = left.iter().map(|entry| (entry.hash, entry.queued_ms)).chain([([9; 32], u64::MAX)]).collect();
+    let remaining = repair_queue(&rig);
+    assert_eq!(remaining.iter().map(|entry| entry.hash[0]).collect::<Vec<_>>(), [1]);
+    check_invariants(&rig.store);
+    let done = remaining.iter().map(|entry| (entry.hash, entry.queued_ms)).chain([([9; 32], u64::MAX)]).collect();
     rig.run(Command::FinishRepair { done }).unwrap();
     assert_eq!(rig.statistics().queued_repairs, 0);
-    check(&rig.store);
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn only_an_empty_queue_is_reported_without_a_scan() {
     // Use a separate database, so that no other test flushes it.
     let dir = tempfile::tempdir().unwrap();
-    let mut rig =
-        Rig::over(crate::GroupStore::open(open_db(dir.path()), cairn_storage_base::types::GroupId(1)).unwrap());
-    let at_once = |rig: &Rig| rig.store.query_in_memory(&Query::Repairs { limit: 100 }).unwrap();
+    let mut rig = GroupRig::from_store(
+        crate::GroupStore::open(open_db(dir.path()), cairn_storage_base::types::GroupId(1)).unwrap(),
+    );
+    let query_in_memory = |rig: &GroupRig| rig.store.query_in_memory(&Query::Repairs { limit: 100 }).unwrap();
     rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
-    assert_eq!(at_once(&rig), None);
-    let done = queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();
+    assert_eq!(query_in_memory(&rig), None);
+    let done = repair_queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();
     rig.run(Command::FinishRepair { done }).unwrap();
-    assert_eq!(at_once(&rig), Some(Answer::Repairs(Vec::new())));
+    assert_eq!(query_in_memory(&rig), Some(QueryResponse::Repairs(Vec::new())));
 }
 
 #[test]
 fn after_a_report_of_damage_no_copy_is_known_until_the_chunk_is_written_again() {
-    let mut rig = Rig::with_bucket();
-    let commit = |rig: &mut Rig, acknowledged: u32| {
+    let mut rig = GroupRig::with_bucket();
+    let commit = |rig: &mut GroupRig, acknowledged: u32| {
         let body = NewBody::Chunks {
-            id: rig.id(),
+            id: rig.next_manifest_id(),
             chunks: vec![ChunkEntry::new([1; 32], 5)],
             disks: vec![disk(1), disk(2), disk(3)],
             acknowledged: vec![acknowledged],
@@ -83,14 +84,14 @@ fn after_a_report_of_damage_no_copy_is_known_until_the_chunk_is_written_again() 
             round: 0,
             is_pending: false,
         };
-        rig.put("k", body, 5).unwrap();
-        queue(rig).remove(0).known
+        rig.put_object("k", body, 5).unwrap();
+        repair_queue(rig).remove(0).known
     };
     assert_eq!(commit(&mut rig, 0b011), [disk(1), disk(2)]);
     // A damage report, followed by the scan of a disk that lists its copy.
     for known in [Vec::new(), vec![disk(1)]] {
         rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known }).unwrap();
-        assert!(queue(&rig)[0].known.is_empty());
+        assert!(repair_queue(&rig)[0].known.is_empty());
     }
     assert_eq!(commit(&mut rig, 0b110), [disk(2), disk(3)]);
     assert_eq!(commit(&mut rig, 0b011), [disk(1), disk(2), disk(3)], "repeated writes do not clear the known disks");

@@ -1,27 +1,27 @@
 //! Multipart upload commands. Parts stay where they were written: Complete creates a manifest of their manifests, which
 //! takes over the references to them.
 
-use cairn_storage_api::meta::command::{NamedPart, NewBody, Outcome, Rejection, WriteCondition};
+use cairn_storage_api::meta::command::{CommandOutcome, CompletedPartRef, NewBody, Rejection, WriteCondition};
 use cairn_storage_api::meta::record::{
-    Amount, Attributes, Body, Checksum, ChecksumAlgorithm, ChecksumKind, CompletedUpload, ETag, Label, PartRecord,
-    UploadRecord, VersionRecord,
+    Checksum, ChecksumAlgorithm, ChecksumKind, CompletedUpload, ETag, ObjectAttributes, PartRecord, StoredBody,
+    UploadRecord, UsageAmount, VersionLabel, VersionRecord,
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UnixMillis, UploadId, UserId};
 
-use super::counter::less;
-use super::objects::{Content, Place};
-use super::{Applied, Applier, check_key, decrease, increase, require};
+use super::counter::subtract_or_zero;
+use super::objects::{NewVersionFields, ObjectRef};
+use super::{ApplyResult, CommandApplier, check_object_key, decrease, increase, require_valid};
 use crate::error::MetaError;
 use crate::manifest;
-use crate::overlay::Read;
-use crate::schema::PREFIX_LEN;
+use crate::overlay::StateReader;
+use crate::schema::KEY_PREFIX_LEN;
 use crate::stored::{self, KeySuffix, ManifestHeader, ManifestKind, PartEntry, PartPage, UploadCount, UploadHandle};
 
 /// The most parts of an upload. Source: the S3 user guide, "Amazon S3 multipart upload limits".
 pub(super) const MAX_PARTS: usize = 10_000;
 
 /// The arguments of `Command::PutPart`.
-pub(super) struct NewPart<'a> {
+pub(super) struct PutPartArgs<'a> {
     pub number: u16,
     pub id: ManifestId,
     pub size: u64,
@@ -31,9 +31,9 @@ pub(super) struct NewPart<'a> {
 }
 
 /// The arguments of `Command::CompleteUpload`.
-pub(super) struct Complete<'a> {
+pub(super) struct CompleteUploadArgs<'a> {
     pub upload: UploadId,
-    pub parts: &'a [NamedPart],
+    pub parts: &'a [CompletedPartRef],
     pub manifest: ManifestId,
     pub size: u64,
     pub etag: ETag,
@@ -41,20 +41,20 @@ pub(super) struct Complete<'a> {
     pub request_digest: [u8; 32],
 }
 
-impl Applier<'_> {
-    /// Applies `Command::CreateUpload` and its variants. `most` limits the bucket's open uploads; 0 means no limit.
+impl CommandApplier<'_> {
+    /// Applies `Command::CreateUpload` and its variants. `max_uploads` limits the bucket's open uploads; 0 means no limit.
     pub(super) fn create_upload(
         &mut self,
-        (bucket, key): Place<'_>,
+        (bucket, key): ObjectRef<'_>,
         upload: UploadId,
         owner: UserId,
-        attributes: Attributes,
+        attributes: ObjectAttributes,
         checksum: Option<(ChecksumAlgorithm, ChecksumKind)>,
-        most: u32,
-    ) -> Applied<Outcome> {
-        check_key(key)?;
-        require(attributes.has_good_labels() && WriteCondition::of_upload(&attributes).is_ok())?;
-        self.check_bucket(bucket)?;
+        max_uploads: u32,
+    ) -> ApplyResult<CommandOutcome> {
+        check_object_key(key)?;
+        require_valid(attributes.has_valid_labels() && WriteCondition::from_upload_attributes(&attributes).is_ok())?;
+        self.require_live_bucket(bucket)?;
         let handle = self.keys.upload_handle(bucket, key.as_bytes(), upload);
         if self.overlay.contains(&handle)? {
             return Err(Rejection::Exists.into());
@@ -62,9 +62,9 @@ impl Applier<'_> {
         let count = match self.overlay.load(&self.keys.upload_count(bucket))? {
             Some(UploadCount(count)) => count,
             // No counter yet: this is the bucket's first upload, or the first since a release that kept no count.
-            None => self.overlay.scan(&self.keys.uploads_of(bucket, b""), usize::MAX)?.len() as u64,
+            None => self.overlay.scan(&self.keys.uploads_with_prefix(bucket, b""), usize::MAX)?.len() as u64,
         };
-        if most > 0 && count >= u64::from(most) {
+        if max_uploads > 0 && count >= u64::from(max_uploads) {
             return Err(Rejection::LimitExceeded.into());
         }
 
@@ -74,22 +74,22 @@ impl Applier<'_> {
         self.overlay.put(handle, &UploadHandle { initiated_ms })?;
         self.overlay.put(self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload), &record)?;
         increase(&mut self.state.statistics.open_uploads, 1);
-        Ok(Outcome::Done)
+        Ok(CommandOutcome::Done)
     }
 
     /// Applies `Command::CreateUploadBy`: runs `create` and counts the upload against `user`. Uploads created by the
     /// older commands count against no user, in every release.
-    pub(super) fn count_upload(
+    pub(super) fn create_upload_for_user(
         &mut self,
         bucket: BucketId,
         upload: UploadId,
-        (user, most): (UserId, u32),
-        create: impl FnOnce(&mut Self) -> Applied<Outcome>,
-    ) -> Applied<Outcome> {
+        (user, max_uploads): (UserId, u32),
+        create: impl FnOnce(&mut Self) -> ApplyResult<CommandOutcome>,
+    ) -> ApplyResult<CommandOutcome> {
         // Check the bucket first: a bucket of this name may have been recreated in another group.
-        self.check_bucket(bucket)?;
-        let count = self.uploads_of_user(user)?;
-        if most > 0 && count >= u64::from(most) {
+        self.require_live_bucket(bucket)?;
+        let count = self.count_user_uploads(user)?;
+        if max_uploads > 0 && count >= u64::from(max_uploads) {
             return Err(Rejection::TooManyUploads.into());
         }
         let outcome = create(self)?;
@@ -98,176 +98,196 @@ impl Applier<'_> {
         Ok(outcome)
     }
 
-    fn uploads_of_user(&self, user: UserId) -> Result<u64, MetaError> {
+    fn count_user_uploads(&self, user: UserId) -> Result<u64, MetaError> {
         Ok(self.overlay.load(&self.keys.user_upload_count(user))?.map_or(0, |UploadCount(count)| count))
     }
 
     /// Applies `Command::PutPart`: stores a part, replacing any with the same number.
-    pub(super) fn put_part(&mut self, place: Place<'_>, upload: UploadId, part: NewPart<'_>) -> Applied<Outcome> {
-        let NewPart { number, id, size, md5, checksum, body } = part;
-        require((1..=MAX_PARTS).contains(&usize::from(number)))?;
+    pub(super) fn put_part(
+        &mut self,
+        object: ObjectRef<'_>,
+        upload: UploadId,
+        part: PutPartArgs<'_>,
+    ) -> ApplyResult<CommandOutcome> {
+        let PutPartArgs { number, id, size, md5, checksum, body } = part;
+        require_valid((1..=MAX_PARTS).contains(&usize::from(number)))?;
         // Parts are never inline: readers of multipart objects expect only chunks.
-        require(match body {
+        require_valid(match body {
             NewBody::Empty => true,
             NewBody::Inline { .. } => false,
             NewBody::Chunks { id: body, .. } => *body == id,
         })?;
         self.check_body(body, size)?;
-        self.check_bucket(place.0)?;
-        self.initiated(place, upload)?;
-        self.check_touch(body)?;
+        self.require_live_bucket(object.0)?;
+        self.require_open_upload(object, upload)?;
+        self.check_chunks_recently_touched(body)?;
 
-        let slot = self.keys.part(upload, number);
-        let old: Option<PartRecord> = self.overlay.load(&slot)?;
+        let db_key = self.keys.part(upload, number);
+        let old: Option<PartRecord> = self.overlay.load(&db_key)?;
         let old_size = old.as_ref().map_or(0, |old| old.size);
-        self.check_quota_for_part(place.0, size, old_size)?;
+        self.check_quota_for_part(object.0, size, old_size)?;
         if let Some(old) = old {
-            self.release(&old.body)?;
+            self.release_body(&old.body)?;
         }
-        self.adjust_usage(place, decrease, Amount::bytes(old_size))?;
-        self.adjust_usage(place, increase, Amount::bytes(size))?;
+        self.adjust_usage(object, decrease, UsageAmount::from_bytes(old_size))?;
+        self.adjust_usage(object, increase, UsageAmount::from_bytes(size))?;
         let body = self.write_body(body, size)?;
         let modified_ms = self.timestamp_ms;
         let record = PartRecord { number, id, modified_ms, size, md5, checksum: checksum.clone(), body };
-        self.overlay.put(slot, &record)?;
-        Ok(Outcome::Part(Box::new(record)))
+        self.overlay.put(db_key, &record)?;
+        Ok(CommandOutcome::Part(Box::new(record)))
     }
 
     /// Applies `Command::CompleteUpload`: creates a version from the listed parts, and releases the other parts. Both
     /// `condition` and the condition that the upload was created with must hold.
     pub(super) fn complete_upload(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         condition: &WriteCondition,
-        complete: Complete<'_>,
-    ) -> Applied<Outcome> {
-        let Complete { upload, parts, manifest, size, etag, checksum, .. } = complete;
-        require(!parts.is_empty() && parts.len() <= MAX_PARTS)?;
-        require(parts.is_sorted_by(|one, next| one.number < next.number))?;
-        require(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
-        let versioning = self.check_bucket(place.0)?;
-        let initiated_ms = self.initiated(place, upload)?;
-        let (entries, others) = self.named_parts(upload, parts)?;
-        require(entries.iter().try_fold(0u64, |sum, entry| sum.checked_add(entry.size)) == Some(size))?;
-        let old = self.current(place)?;
+        complete: CompleteUploadArgs<'_>,
+    ) -> ApplyResult<CommandOutcome> {
+        let CompleteUploadArgs { upload, parts, manifest, size, etag, checksum, .. } = complete;
+        require_valid(!parts.is_empty() && parts.len() <= MAX_PARTS)?;
+        require_valid(parts.is_sorted_by(|one, next| one.number < next.number))?;
+        require_valid(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
+        let versioning = self.require_live_bucket(object.0)?;
+        let initiated_ms = self.require_open_upload(object, upload)?;
+        let (entries, unlisted) = self.partition_listed_parts(upload, parts)?;
+        require_valid(entries.iter().try_fold(0u64, |sum, entry| sum.checked_add(entry.size)) == Some(size))?;
+        let old = self.load_current_head(object)?;
         let current_etag = old.as_ref().map(|old| &old.etag);
-        condition.judge(current_etag)?;
-        WriteCondition::of_upload(&self.upload_record(place, initiated_ms, upload)?.attributes)?.judge(current_etag)?;
-        let in_parts = others.iter().fold(size, |sum, part| sum.saturating_add(part.size));
-        self.check_quota_for_version(place, versioning, old.as_ref(), (size, in_parts))?;
+        condition.check(current_etag)?;
+        WriteCondition::from_upload_attributes(&self.load_upload_record(object, initiated_ms, upload)?.attributes)?
+            .check(current_etag)?;
+        let parts_bytes = unlisted.iter().fold(size, |sum, part| sum.saturating_add(part.size));
+        self.check_quota_for_version(object, versioning, old.as_ref(), (size, parts_bytes))?;
 
-        self.adjust_usage(place, decrease, Amount::bytes(in_parts))?;
-        for part in &others {
-            self.release(&part.body)?;
+        self.adjust_usage(object, decrease, UsageAmount::from_bytes(parts_bytes))?;
+        for part in &unlisted {
+            self.release_body(&part.body)?;
             self.overlay.delete(self.keys.part(upload, part.number));
         }
         for entry in &entries {
             self.overlay.delete(self.keys.part(upload, entry.number));
         }
-        let mut record = self.close_upload(place, initiated_ms, upload)?;
-        record.attributes.set_label(Label::Initiator, None);
-        record.attributes.set_label(Label::Condition, None);
-        self.lock_by_default(place.0, &mut record.attributes)?;
-        self.write_parts(manifest, size, &entries)?;
-        let content =
-            Content { size, etag, checksum: checksum.cloned(), owner: record.owner, attributes: record.attributes };
-        let added = self.add_version(place, versioning, content, Body::Manifest(manifest), old)?;
+        let mut record = self.remove_upload_records(object, initiated_ms, upload)?;
+        record.attributes.set_label(VersionLabel::Initiator, None);
+        record.attributes.set_label(VersionLabel::Condition, None);
+        self.apply_default_retention(object.0, &mut record.attributes)?;
+        self.write_parts_manifest(manifest, size, &entries)?;
+        let content = NewVersionFields {
+            size,
+            etag,
+            checksum: checksum.cloned(),
+            owner: record.owner,
+            attributes: record.attributes,
+        };
+        let new_version = self.add_version(object, versioning, content, StoredBody::Manifest(manifest), old)?;
         let completed = CompletedUpload {
             id: upload,
-            key: place.1.to_owned(),
+            key: object.1.to_owned(),
             completed_ms: self.state.time_ms,
             request_digest: complete.request_digest,
             etag,
-            version: added.version,
+            version: new_version.version,
             size,
             checksum: checksum.cloned(),
         };
-        self.remember(place.0, &completed)?;
-        Ok(Outcome::Version(added))
+        self.record_completed_upload(object.0, &completed)?;
+        Ok(CommandOutcome::Version(new_version))
     }
 
     /// Applies `Command::AbortUpload`: removes an upload and releases its parts.
-    pub(super) fn abort_upload(&mut self, place: Place<'_>, upload: UploadId) -> Applied<Outcome> {
-        self.check_bucket(place.0)?;
-        let initiated_ms = self.initiated(place, upload)?;
-        for part in self.parts(upload, usize::MAX)? {
-            self.adjust_usage(place, decrease, Amount::bytes(part.size))?;
-            self.release(&part.body)?;
+    pub(super) fn abort_upload(&mut self, object: ObjectRef<'_>, upload: UploadId) -> ApplyResult<CommandOutcome> {
+        self.require_live_bucket(object.0)?;
+        let initiated_ms = self.require_open_upload(object, upload)?;
+        for part in self.load_upload_parts(upload, usize::MAX)? {
+            self.adjust_usage(object, decrease, UsageAmount::from_bytes(part.size))?;
+            self.release_body(&part.body)?;
             self.overlay.delete(self.keys.part(upload, part.number));
         }
-        self.close_upload(place, initiated_ms, upload)?;
-        Ok(Outcome::Done)
+        self.remove_upload_records(object, initiated_ms, upload)?;
+        Ok(CommandOutcome::Done)
     }
 
     /// Returns when an open upload was initiated; `Rejection::NoSuchUpload` if it is not open.
-    fn initiated(&self, (bucket, key): Place<'_>, upload: UploadId) -> Applied<UnixMillis> {
+    fn require_open_upload(&self, (bucket, key): ObjectRef<'_>, upload: UploadId) -> ApplyResult<UnixMillis> {
         let handle: Option<UploadHandle> =
             self.overlay.load(&self.keys.upload_handle(bucket, key.as_bytes(), upload))?;
         Ok(handle.ok_or(Rejection::NoSuchUpload)?.initiated_ms)
     }
 
     /// Loads the record of an upload that is known to be open.
-    fn upload_record(
+    fn load_upload_record(
         &self,
-        (bucket, key): Place<'_>,
+        (bucket, key): ObjectRef<'_>,
         initiated_ms: UnixMillis,
         upload: UploadId,
     ) -> Result<UploadRecord, MetaError> {
-        let slot = self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload);
-        self.overlay.load(&slot)?.ok_or_else(|| MetaError::corrupt("upload", &slot.bytes))
+        let db_key = self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload);
+        self.overlay.load(&db_key)?.ok_or_else(|| MetaError::corrupt("upload", &db_key.bytes))
     }
 
     /// The first `limit` parts of an upload.
-    pub(super) fn parts(&self, upload: UploadId, limit: usize) -> Result<Vec<PartRecord>, MetaError> {
-        let pairs = self.overlay.scan(&self.keys.parts_of(upload, 0), limit)?;
+    pub(super) fn load_upload_parts(&self, upload: UploadId, limit: usize) -> Result<Vec<PartRecord>, MetaError> {
+        let pairs = self.overlay.scan(&self.keys.parts_after(upload, 0), limit)?;
         pairs.iter().map(|(key, value)| stored::decode(value, key)).collect()
     }
 
     /// Returns the listed parts as manifest entries, and the upload's remaining parts.
-    fn named_parts(&self, upload: UploadId, named: &[NamedPart]) -> Applied<(Vec<PartEntry>, Vec<PartRecord>)> {
-        let mut named = named.iter().peekable();
-        let (mut entries, mut others) = (Vec::with_capacity(named.len()), Vec::new());
-        for part in self.parts(upload, usize::MAX)? {
-            if named.next_if(|named| named.number == part.number && named.id == part.id).is_some() {
+    fn partition_listed_parts(
+        &self,
+        upload: UploadId,
+        listed: &[CompletedPartRef],
+    ) -> ApplyResult<(Vec<PartEntry>, Vec<PartRecord>)> {
+        let mut listed = listed.iter().peekable();
+        let (mut entries, mut unlisted) = (Vec::with_capacity(listed.len()), Vec::new());
+        for part in self.load_upload_parts(upload, usize::MAX)? {
+            if listed.next_if(|listed| listed.number == part.number && listed.id == part.id).is_some() {
                 let PartRecord { number, size, body, checksum, .. } = part;
                 entries.push(PartEntry { number, size, body, checksum });
             } else {
-                others.push(part);
+                unlisted.push(part);
             }
         }
         // Both lists are sorted by number, so a missing or changed part leaves itself and all later ones unmatched.
-        if named.next().is_some() {
+        if listed.next().is_some() {
             return Err(Rejection::UploadChanged.into());
         }
-        Ok((entries, others))
+        Ok((entries, unlisted))
     }
 
-    pub(super) fn write_parts(&mut self, id: ManifestId, size: u64, entries: &[PartEntry]) -> Result<(), MetaError> {
+    pub(super) fn write_parts_manifest(
+        &mut self,
+        id: ManifestId,
+        size: u64,
+        entries: &[PartEntry],
+    ) -> Result<(), MetaError> {
         let mut index = Vec::new();
-        for (place, page) in manifest::pages(entries) {
-            index.extend(page.first().map(|entry| (entry.number, place)));
-            self.overlay.put(self.keys.page(id, place), &PartPage(page.to_vec()))?;
+        for (page_position, page) in manifest::split_into_pages(entries) {
+            index.extend(page.first().map(|entry| (entry.number, page_position)));
+            self.overlay.put(self.keys.manifest_page(id, page_position), &PartPage(page.to_vec()))?;
         }
         let count = u16::try_from(entries.len()).unwrap_or(u16::MAX);
         self.write_manifest(id, &ManifestHeader::new(size, ManifestKind::Parts { count, index }))
     }
 
     /// Removes an upload's records. Its parts must already be deleted or owned by a manifest.
-    pub(super) fn close_upload(
+    pub(super) fn remove_upload_records(
         &mut self,
-        (bucket, key): Place<'_>,
+        (bucket, key): ObjectRef<'_>,
         initiated_ms: UnixMillis,
         upload: UploadId,
     ) -> Result<UploadRecord, MetaError> {
-        let record = self.upload_record((bucket, key), initiated_ms, upload)?;
+        let record = self.load_upload_record((bucket, key), initiated_ms, upload)?;
         self.overlay.delete(self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload));
         self.overlay.delete(self.keys.upload_handle(bucket, key.as_bytes(), upload));
         if let Some(UploadCount(count)) = self.overlay.load(&self.keys.upload_count(bucket))? {
-            self.overlay.put(self.keys.upload_count(bucket), &UploadCount(less(count, 1)))?;
+            self.overlay.put(self.keys.upload_count(bucket), &UploadCount(subtract_or_zero(count, 1)))?;
         }
         if let Some(user) = self.overlay.load::<UserId>(&self.keys.upload_user(upload))? {
             self.overlay.delete(self.keys.upload_user(upload));
-            match self.uploads_of_user(user)? {
+            match self.count_user_uploads(user)? {
                 0 | 1 => self.overlay.delete(self.keys.user_upload_count(user)),
                 count => self.overlay.put(self.keys.user_upload_count(user), &UploadCount(count - 1))?,
             }
@@ -277,15 +297,15 @@ impl Applier<'_> {
     }
 
     /// Records a completed upload, so that a repeated Complete gets the same response.
-    fn remember(&mut self, bucket: BucketId, completed: &CompletedUpload) -> Result<(), MetaError> {
-        let slot = self.keys.completed(bucket, completed.key.as_bytes(), completed.id);
-        let suffix = KeySuffix(bytes::Bytes::copy_from_slice(&slot.bytes[PREFIX_LEN..]));
+    fn record_completed_upload(&mut self, bucket: BucketId, completed: &CompletedUpload) -> Result<(), MetaError> {
+        let db_key = self.keys.completed_upload(bucket, completed.key.as_bytes(), completed.id);
+        let suffix = KeySuffix(bytes::Bytes::copy_from_slice(&db_key.bytes[KEY_PREFIX_LEN..]));
         self.overlay.put(self.keys.completed_order(completed.completed_ms, completed.id), &suffix)?;
-        self.overlay.put(slot, completed)
+        self.overlay.put(db_key, completed)
     }
 
     /// Records a completed rename, so that a repeated one gets the same response.
-    pub(super) fn remember_rename(
+    pub(super) fn record_completed_rename(
         &mut self,
         bucket: BucketId,
         id: UploadId,
@@ -302,7 +322,7 @@ impl Applier<'_> {
             size: record.size,
             checksum: None,
         };
-        self.remember(bucket, &completed)
+        self.record_completed_upload(bucket, &completed)
     }
 }
 

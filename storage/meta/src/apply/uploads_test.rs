@@ -1,53 +1,57 @@
 use bytes::Bytes;
 use cairn_storage_api::meta::command::Command;
-use cairn_storage_api::meta::query::{Answer, Query, UploadState, Wanted};
-use cairn_storage_api::meta::record::{DefaultRetention, Lock, LockMode, ObjectLock, Period, Retention, Setting};
-use cairn_storage_base::types::Level;
+use cairn_storage_api::meta::query::{ByteSelection, Query, QueryResponse, UploadState};
+use cairn_storage_api::meta::record::{
+    BucketObjectLock, BucketSetting, DefaultRetention, LockMode, Retention, RetentionPeriod, VersionLock,
+};
+use cairn_storage_base::types::ClusterLevel;
 
 use super::*;
-use crate::check::check;
-use crate::testing::{BUCKET, Rig, chunks, complete, create_upload, put_part};
+use crate::check::check_invariants;
+use crate::testing::{
+    BUCKET, GroupRig, chunked_body, complete_upload_command, create_upload_command, put_part_command,
+};
 
-fn state(rig: &Rig, key: &str, upload: UploadId) -> UploadState {
-    match rig.ask(Query::Upload { bucket: BUCKET, key: key.to_owned(), upload }) {
-        Answer::Upload { upload, .. } => upload,
+fn upload_state(rig: &GroupRig, key: &str, upload: UploadId) -> UploadState {
+    match rig.query(Query::Upload { bucket: BUCKET, key: key.to_owned(), upload }) {
+        QueryResponse::Upload { upload, .. } => upload,
         other => panic!("{other:?}"),
     }
 }
 
-fn numbers(rig: &Rig, upload: UploadId, after: u16, limit: u32) -> (Vec<u16>, bool) {
-    match rig.ask(Query::Parts { bucket: BUCKET, key: "k".to_owned(), upload, after, limit }) {
-        Answer::Parts { parts, more, .. } => (parts.iter().map(|part| part.number).collect(), more),
+fn part_numbers(rig: &GroupRig, upload: UploadId, after: u16, limit: u32) -> (Vec<u16>, bool) {
+    match rig.query(Query::Parts { bucket: BUCKET, key: "k".to_owned(), upload, after, limit }) {
+        QueryResponse::Parts { parts, more, .. } => (parts.iter().map(|part| part.number).collect(), more),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn parts_are_listed_by_number_and_a_second_one_replaces_the_first() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
     for number in [300, 2, 10_000, 1, 2] {
-        rig.put_part("k", upload, number, &[5]);
+        rig.upload_part("k", upload, number, &[5]);
     }
-    assert_eq!(numbers(&rig, upload, 0, 10), (vec![1, 2, 300, 10_000], false));
-    assert_eq!(numbers(&rig, upload, 1, 2), (vec![2, 300], true));
-    assert_eq!(numbers(&rig, upload, 300, 1), (vec![10_000], false));
-    assert_eq!(numbers(&rig, upload, 0, 0), (vec![], false));
+    assert_eq!(part_numbers(&rig, upload, 0, 10), (vec![1, 2, 300, 10_000], false));
+    assert_eq!(part_numbers(&rig, upload, 1, 2), (vec![2, 300], true));
+    assert_eq!(part_numbers(&rig, upload, 300, 1), (vec![10_000], false));
+    assert_eq!(part_numbers(&rig, upload, 0, 0), (vec![], false));
     assert_eq!(rig.statistics().garbage_manifests, 1);
-    check(&rig.store);
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn a_part_is_refused_without_its_upload_or_out_of_bounds() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
-    let id = rig.id();
-    assert_eq!(rig.run(put_part("other", upload, 1, id, &[5])), Err(Rejection::NoSuchUpload));
-    assert_eq!(rig.run(put_part("k", UploadId([1; 16]), 1, id, &[5])), Err(Rejection::NoSuchUpload));
-    assert_eq!(rig.run(put_part("k", upload, 0, id, &[5])), Err(Rejection::Invalid));
-    assert_eq!(rig.run(put_part("k", upload, 10_001, id, &[5])), Err(Rejection::Invalid));
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
+    let id = rig.next_manifest_id();
+    assert_eq!(rig.run(put_part_command("other", upload, 1, id, &[5])), Err(Rejection::NoSuchUpload));
+    assert_eq!(rig.run(put_part_command("k", UploadId([1; 16]), 1, id, &[5])), Err(Rejection::NoSuchUpload));
+    assert_eq!(rig.run(put_part_command("k", upload, 0, id, &[5])), Err(Rejection::Invalid));
+    assert_eq!(rig.run(put_part_command("k", upload, 10_001, id, &[5])), Err(Rejection::Invalid));
     let with_body = |body| {
-        let mut command = put_part("k", upload, 1, id, &[5]);
+        let mut command = put_part_command("k", upload, 1, id, &[5]);
         if let Command::PutPart { body: slot, .. } = &mut command {
             *slot = body;
         }
@@ -55,231 +59,233 @@ fn a_part_is_refused_without_its_upload_or_out_of_bounds() {
     };
     let inline = NewBody::Inline { id, bytes: vec![0; 5].into() };
     assert_eq!(rig.run(with_body(inline)), Err(Rejection::Invalid));
-    let (other, _) = chunks(ManifestId([3; 16]), &[5]);
+    let (other, _) = chunked_body(ManifestId([3; 16]), &[5]);
     assert_eq!(rig.run(with_body(other)), Err(Rejection::Invalid), "the id differs from the body's");
-    assert!(rig.run(put_part("k", upload, 1, id, &[5])).is_ok());
-    assert_eq!(rig.run(create_upload("k", upload)), Err(Rejection::Exists));
-    check(&rig.store);
+    assert!(rig.run(put_part_command("k", upload, 1, id, &[5])).is_ok());
+    assert_eq!(rig.run(create_upload_command("k", upload)), Err(Rejection::Exists));
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn complete_takes_over_the_listed_parts_and_releases_the_others() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_chunks("k", &[1]);
-    let upload = rig.create_upload("k");
-    let first = rig.put_part("k", upload, 1, &[5, 6]);
-    rig.put_part("k", upload, 2, &[9]);
-    let third = rig.put_part("k", upload, 3, &[7]);
-    let Ok(Outcome::Version(record)) = rig.complete("k", upload, vec![first, third], 18) else { panic!() };
+    let upload = rig.start_upload("k");
+    let first = rig.upload_part("k", upload, 1, &[5, 6]);
+    rig.upload_part("k", upload, 2, &[9]);
+    let third = rig.upload_part("k", upload, 3, &[7]);
+    let Ok(CommandOutcome::Version(record)) = rig.complete_upload("k", upload, vec![first, third], 18) else {
+        panic!()
+    };
     assert_eq!((record.size, record.owner), (18, UserId([9; 16])));
-    assert_eq!(rig.spans("k", Wanted::All, 10).len(), 3);
+    assert_eq!(rig.read_spans("k", ByteSelection::All, 10).len(), 3);
     let statistics = rig.statistics();
     assert_eq!((statistics.open_uploads, statistics.garbage_manifests), (0, 2));
-    let UploadState::Completed(completed) = state(&rig, "k", upload) else { panic!() };
+    let UploadState::Completed(completed) = upload_state(&rig, "k", upload) else { panic!() };
     assert_eq!((completed.version, completed.size), (record.version, 18));
-    check(&rig.store);
+    check_invariants(&rig.store);
 
     rig.now += 1;
-    rig.collect_all(100, 0);
-    assert_eq!(check(&rig.store), 3);
-    rig.delete("k").unwrap();
-    rig.collect_all(1, 0);
-    assert_eq!(check(&rig.store), 0);
+    rig.collect_all_garbage(100, 0);
+    assert_eq!(check_invariants(&rig.store), 3);
+    rig.delete_object("k").unwrap();
+    rig.collect_all_garbage(1, 0);
+    assert_eq!(check_invariants(&rig.store), 0);
 }
 
 #[test]
 fn complete_with_a_changed_part_leaves_the_upload_open() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
-    let old = rig.put_part("k", upload, 1, &[5]);
-    let new = rig.put_part("k", upload, 1, &[5]);
-    let second = rig.put_part("k", upload, 2, &[6]);
-    let missing = NamedPart { number: 3, id: second.id };
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
+    let old = rig.upload_part("k", upload, 1, &[5]);
+    let new = rig.upload_part("k", upload, 1, &[5]);
+    let second = rig.upload_part("k", upload, 2, &[6]);
+    let missing = CompletedPartRef { number: 3, id: second.id };
     for (parts, size) in [(vec![old], 5), (vec![old, second], 11), (vec![new, second, missing], 17)] {
-        assert_eq!(rig.complete("k", upload, parts, size), Err(Rejection::UploadChanged));
+        assert_eq!(rig.complete_upload("k", upload, parts, size), Err(Rejection::UploadChanged));
     }
-    assert_eq!(rig.complete("k", upload, vec![new, second], 10), Err(Rejection::Invalid), "a wrong size");
-    assert_eq!(rig.complete("k", upload, vec![second, new], 11), Err(Rejection::Invalid), "a wrong order");
-    assert_eq!(rig.complete("k", upload, vec![new, new], 10), Err(Rejection::Invalid), "a part twice");
-    assert_eq!(rig.complete("k", upload, vec![], 0), Err(Rejection::Invalid));
-    assert!(matches!(state(&rig, "k", upload), UploadState::Open(_)));
-    assert!(rig.keys().is_empty());
-    check(&rig.store);
-    assert!(rig.complete("k", upload, vec![new, second], 11).is_ok());
-    assert_eq!(rig.complete("k", upload, vec![new, second], 11), Err(Rejection::NoSuchUpload));
+    assert_eq!(rig.complete_upload("k", upload, vec![new, second], 10), Err(Rejection::Invalid), "a wrong size");
+    assert_eq!(rig.complete_upload("k", upload, vec![second, new], 11), Err(Rejection::Invalid), "a wrong order");
+    assert_eq!(rig.complete_upload("k", upload, vec![new, new], 10), Err(Rejection::Invalid), "a part twice");
+    assert_eq!(rig.complete_upload("k", upload, vec![], 0), Err(Rejection::Invalid));
+    assert!(matches!(upload_state(&rig, "k", upload), UploadState::Open(_)));
+    assert!(rig.list_keys().is_empty());
+    check_invariants(&rig.store);
+    assert!(rig.complete_upload("k", upload, vec![new, second], 11).is_ok());
+    assert_eq!(rig.complete_upload("k", upload, vec![new, second], 11), Err(Rejection::NoSuchUpload));
 }
 
 #[test]
 fn a_condition_that_fails_at_complete_leaves_the_upload_open() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_bytes("k", b"here");
-    let upload = rig.create_upload("k");
-    let part = rig.put_part("k", upload, 1, &[5]);
-    let mut command = complete("k", upload, vec![part], ManifestId([9; 16]), 5);
+    let upload = rig.start_upload("k");
+    let part = rig.upload_part("k", upload, 1, &[5]);
+    let mut command = complete_upload_command("k", upload, vec![part], ManifestId([9; 16]), 5);
     if let Command::CompleteUpload { condition, .. } = &mut command {
         *condition = WriteCondition::Absent;
     }
     assert_eq!(rig.run(command), Err(Rejection::PreconditionFailed));
-    assert!(matches!(state(&rig, "k", upload), UploadState::Open(_)));
-    check(&rig.store);
+    assert!(matches!(upload_state(&rig, "k", upload), UploadState::Open(_)));
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn an_upload_of_one_empty_part_makes_an_empty_object() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
-    let part = rig.put_part("k", upload, 1, &[]);
-    rig.complete("k", upload, vec![part], 0).unwrap();
-    assert!(rig.spans("k", Wanted::All, 10).is_empty());
-    assert!(rig.spans("k", Wanted::Part(1), 10).is_empty());
-    check(&rig.store);
-    rig.delete("k").unwrap();
-    rig.collect_all(10, 0);
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
+    let part = rig.upload_part("k", upload, 1, &[]);
+    rig.complete_upload("k", upload, vec![part], 0).unwrap();
+    assert!(rig.read_spans("k", ByteSelection::All, 10).is_empty());
+    assert!(rig.read_spans("k", ByteSelection::Part(1), 10).is_empty());
+    check_invariants(&rig.store);
+    rig.delete_object("k").unwrap();
+    rig.collect_all_garbage(10, 0);
     assert_eq!(rig.statistics().manifests, 0);
 }
 
 #[test]
 fn the_initiator_is_kept_until_the_upload_completes() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.upload_id();
-    let mut create = create_upload("k", upload);
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.next_upload_id();
+    let mut create = create_upload_command("k", upload);
     let Command::CreateUpload { attributes, .. } = &mut create else { panic!() };
-    attributes.set_label(Label::Acl, Some(Bytes::from_static(b"acl")));
-    attributes.set_label(Label::Initiator, Some(Bytes::from_static(b"who")));
+    attributes.set_label(VersionLabel::Acl, Some(Bytes::from_static(b"acl")));
+    attributes.set_label(VersionLabel::Initiator, Some(Bytes::from_static(b"who")));
     rig.run(create).unwrap();
-    let UploadState::Open(open) = state(&rig, "k", upload) else { panic!() };
-    assert_eq!(open.attributes.label(Label::Initiator), Some(&Bytes::from_static(b"who")));
-    let part = rig.put_part("k", upload, 1, &[5]);
-    let Ok(Outcome::Version(record)) = rig.complete("k", upload, vec![part], 5) else { panic!() };
-    assert_eq!(record.attributes.labels, [(Label::Acl, Bytes::from_static(b"acl"))]);
+    let UploadState::Open(open) = upload_state(&rig, "k", upload) else { panic!() };
+    assert_eq!(open.attributes.label(VersionLabel::Initiator), Some(&Bytes::from_static(b"who")));
+    let part = rig.upload_part("k", upload, 1, &[5]);
+    let Ok(CommandOutcome::Version(record)) = rig.complete_upload("k", upload, vec![part], 5) else { panic!() };
+    assert_eq!(record.attributes.labels, [(VersionLabel::Acl, Bytes::from_static(b"acl"))]);
 }
 
-fn create_upload_if(rig: &mut Rig, label: Option<Bytes>) -> Result<UploadId, Rejection> {
-    let upload = rig.upload_id();
-    let mut create = create_upload("k", upload);
+fn create_upload_if(rig: &mut GroupRig, label: Option<Bytes>) -> Result<UploadId, Rejection> {
+    let upload = rig.next_upload_id();
+    let mut create = create_upload_command("k", upload);
     let Command::CreateUpload { attributes, .. } = &mut create else { panic!() };
-    attributes.set_label(Label::Condition, label);
+    attributes.set_label(VersionLabel::Condition, label);
     rig.run(create).map(|_| upload)
 }
 
 #[test]
 fn the_condition_of_an_upload_is_evaluated_at_completion() {
-    let mut rig = Rig::with_bucket();
-    rig.run(Command::SetLevel { level: Level::V7 }).unwrap();
+    let mut rig = GroupRig::with_bucket();
+    rig.run(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
     let [first, second] = [(); 2].map(|()| create_upload_if(&mut rig, WriteCondition::Absent.to_label()).unwrap());
-    let [first_part, second_part] = [first, second].map(|upload| rig.put_part("k", upload, 1, &[5]));
-    let Ok(Outcome::Version(record)) = rig.complete("k", first, vec![first_part], 5) else { panic!() };
+    let [first_part, second_part] = [first, second].map(|upload| rig.upload_part("k", upload, 1, &[5]));
+    let Ok(CommandOutcome::Version(record)) = rig.complete_upload("k", first, vec![first_part], 5) else { panic!() };
     assert_eq!(record.attributes.labels, []);
 
-    assert_eq!(rig.complete("k", second, vec![second_part], 5), Err(Rejection::PreconditionFailed));
-    assert!(matches!(state(&rig, "k", second), UploadState::Open(_)));
-    rig.delete("k").unwrap();
-    rig.complete("k", second, vec![second_part], 5).unwrap();
-    check(&rig.store);
+    assert_eq!(rig.complete_upload("k", second, vec![second_part], 5), Err(Rejection::PreconditionFailed));
+    assert!(matches!(upload_state(&rig, "k", second), UploadState::Open(_)));
+    rig.delete_object("k").unwrap();
+    rig.complete_upload("k", second, vec![second_part], 5).unwrap();
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn the_condition_of_an_upload_needs_level_7_and_a_known_format() {
-    let mut rig = Rig::with_bucket();
-    rig.run(Command::SetLevel { level: Level::V6 }).unwrap();
+    let mut rig = GroupRig::with_bucket();
+    rig.run(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
     assert!(create_upload_if(&mut rig, WriteCondition::Absent.to_label()).is_err());
-    rig.run(Command::SetLevel { level: Level::V7 }).unwrap();
+    rig.run(Command::SetLevel { level: ClusterLevel::V7 }).unwrap();
     assert_eq!(create_upload_if(&mut rig, Some(Bytes::from_static(&[2, 1]))), Err(Rejection::Invalid));
     assert!(create_upload_if(&mut rig, Some(Bytes::from_static(&[1, 1]))).is_ok());
 }
 
 #[test]
 fn abort_releases_all_parts() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
     for number in 1..=5 {
-        rig.put_part("k", upload, number, &[5]);
+        rig.upload_part("k", upload, number, &[5]);
     }
     let abort = Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload };
-    assert_eq!(rig.run(abort.clone()), Ok(Outcome::Done));
+    assert_eq!(rig.run(abort.clone()), Ok(CommandOutcome::Done));
     assert_eq!(rig.run(abort), Err(Rejection::NoSuchUpload));
-    assert_eq!(state(&rig, "k", upload), UploadState::Unknown);
+    assert_eq!(upload_state(&rig, "k", upload), UploadState::Unknown);
     let statistics = rig.statistics();
     assert_eq!((statistics.open_uploads, statistics.garbage_manifests), (0, 5));
-    check(&rig.store);
-    rig.collect_all(2, 0);
-    assert_eq!(check(&rig.store), 0);
+    check_invariants(&rig.store);
+    rig.collect_all_garbage(2, 0);
+    assert_eq!(check_invariants(&rig.store), 0);
 }
 
 #[test]
 fn a_completed_upload_is_remembered_for_a_day() {
-    let mut rig = Rig::with_bucket();
-    let upload = rig.create_upload("k");
-    let part = rig.put_part("k", upload, 1, &[5]);
-    rig.complete("k", upload, vec![part], 5).unwrap();
+    let mut rig = GroupRig::with_bucket();
+    let upload = rig.start_upload("k");
+    let part = rig.upload_part("k", upload, 1, &[5]);
+    rig.complete_upload("k", upload, vec![part], 5).unwrap();
     let day = 24 * 60 * 60 * 1000;
     rig.now += day - 1;
-    rig.collect_all(10, day);
-    assert!(matches!(state(&rig, "k", upload), UploadState::Completed(_)));
+    rig.collect_all_garbage(10, day);
+    assert!(matches!(upload_state(&rig, "k", upload), UploadState::Completed(_)));
     rig.now += 1;
-    rig.collect_all(10, day);
-    assert_eq!(state(&rig, "k", upload), UploadState::Unknown);
-    check(&rig.store);
+    rig.collect_all_garbage(10, day);
+    assert_eq!(upload_state(&rig, "k", upload), UploadState::Unknown);
+    check_invariants(&rig.store);
 }
 
 /// As for any version, the default retention at the time of its creation applies.
 #[test]
-fn an_object_of_parts_is_locked_by_the_default_that_the_bucket_has_when_it_is_completed() {
-    let mut rig = Rig::with_bucket();
-    rig.set(Setting::Versioning, Some(b"Enabled")).unwrap();
-    let made = |rig: &mut Rig, own: Option<Retention>, default: Option<DefaultRetention>| {
-        let upload = rig.upload_id();
-        let mut create = create_upload("k", upload);
+fn a_multipart_object_gets_the_default_retention_in_force_at_completion() {
+    let mut rig = GroupRig::with_bucket();
+    rig.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
+    let complete_with = |rig: &mut GroupRig, explicit: Option<Retention>, default: Option<DefaultRetention>| {
+        let upload = rig.next_upload_id();
+        let mut create = create_upload_command("k", upload);
         if let Command::CreateUpload { attributes, .. } = &mut create {
-            attributes.set_label(Label::Lock, Lock { legal_hold: None, retention: own }.encode());
+            attributes.set_label(VersionLabel::Lock, VersionLock { legal_hold: None, retention: explicit }.encode());
         }
         rig.run(create).unwrap();
         rig.now += 5_000;
-        let part = rig.put_part("k", upload, 1, &[5]);
-        rig.set(Setting::ObjectLock, Some(&ObjectLock { default }.encode())).unwrap();
-        let Ok(Outcome::Version(record)) = rig.complete("k", upload, vec![part], 5) else { panic!() };
-        Lock::decode(record.attributes.label(Label::Lock)).retention
+        let part = rig.upload_part("k", upload, 1, &[5]);
+        rig.set_setting(BucketSetting::ObjectLock, Some(&BucketObjectLock { default }.encode())).unwrap();
+        let Ok(CommandOutcome::Version(record)) = rig.complete_upload("k", upload, vec![part], 5) else { panic!() };
+        VersionLock::decode(record.attributes.label(VersionLabel::Lock)).retention
     };
-    let default = DefaultRetention { mode: LockMode::Governance, period: Period::Days(2) };
-    assert_eq!(made(&mut rig, None, None), None);
-    let by_default = made(&mut rig, None, Some(default));
+    let default = DefaultRetention { mode: LockMode::Governance, period: RetentionPeriod::Days(2) };
+    assert_eq!(complete_with(&mut rig, None, None), None);
+    let by_default = complete_with(&mut rig, None, Some(default));
     assert_eq!(by_default, Some(Retention { mode: LockMode::Governance, until_ms: rig.now + 2 * 86_400_000 }));
-    let own = Some(Retention { mode: LockMode::Compliance, until_ms: rig.now + 60_000 });
-    assert_eq!(made(&mut rig, own, Some(default)), own);
-    assert_eq!(made(&mut rig, None, None), None, "the default was removed meanwhile");
-    check(&rig.store);
+    let explicit = Some(Retention { mode: LockMode::Compliance, until_ms: rig.now + 60_000 });
+    assert_eq!(complete_with(&mut rig, explicit, Some(default)), explicit);
+    assert_eq!(complete_with(&mut rig, None, None), None, "the default was removed meanwhile");
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn the_uploads_of_a_user_are_bounded_until_one_is_closed() {
-    let mut rig = Rig::with_bucket();
-    let by = |user: u8, upload: u8, most| Command::CreateUploadBy {
+    let mut rig = GroupRig::with_bucket();
+    let create_by_user = |user: u8, upload: u8, max_uploads| Command::CreateUploadBy {
         bucket: BUCKET,
         key: "k".to_owned(),
         upload: UploadId([upload; 16]),
         owner: UserId([9; 16]),
-        attributes: Attributes::default(),
+        attributes: ObjectAttributes::default(),
         checksum: None,
-        most,
+        most: max_uploads,
         user: UserId([user; 16]),
         most_of_user: 2,
     };
     let abort = |upload| Command::AbortUpload { bucket: BUCKET, key: "k".to_owned(), upload };
-    let uncounted = rig.create_upload("k");
-    rig.run(by(9, 101, 0)).unwrap();
+    let uncounted = rig.start_upload("k");
+    rig.run(create_by_user(9, 101, 0)).unwrap();
     assert_eq!(
-        rig.run(by(9, 102, 2)),
+        rig.run(create_by_user(9, 102, 2)),
         Err(Rejection::LimitExceeded),
         "an upload rejected by the bucket's limit does not count"
     );
-    rig.run(by(9, 102, 0)).unwrap();
+    rig.run(create_by_user(9, 102, 0)).unwrap();
     rig.run(abort(uncounted)).unwrap();
-    assert_eq!(rig.run(by(9, 103, 0)), Err(Rejection::TooManyUploads));
-    rig.run(by(8, 104, 0)).unwrap();
+    assert_eq!(rig.run(create_by_user(9, 103, 0)), Err(Rejection::TooManyUploads));
+    rig.run(create_by_user(8, 104, 0)).unwrap();
     rig.run(abort(UploadId([101; 16]))).unwrap();
-    rig.run(by(9, 103, 0)).unwrap();
-    check(&rig.store);
+    rig.run(create_by_user(9, 103, 0)).unwrap();
+    check_invariants(&rig.store);
     rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
     rig.run(Command::PurgeBucket { bucket: BUCKET, limit: 100 }).unwrap();
-    check(&rig.store);
+    check_invariants(&rig.store);
 }

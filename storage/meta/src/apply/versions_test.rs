@@ -1,196 +1,198 @@
 use cairn_storage_api::meta::command::Command;
-use cairn_storage_api::meta::query::{Answer, ListFrom, Query, VersionEntry, Wanted};
+use cairn_storage_api::meta::query::{ByteSelection, ListFrom, Query, QueryResponse, VersionEntry};
 use cairn_storage_api::meta::record::{LockMode, Retention};
 use cairn_storage_base::types::UnixMillis;
 
 use super::*;
-use crate::check::check;
-use crate::testing::{BUCKET, Rig};
+use crate::check::check_invariants;
+use crate::testing::{BUCKET, GroupRig};
 
-fn bucket(versioning: &[u8]) -> Rig {
-    let mut rig = Rig::with_bucket();
-    rig.set(Setting::Versioning, Some(versioning)).unwrap();
+fn bucket_with_versioning(versioning: &[u8]) -> GroupRig {
+    let mut rig = GroupRig::with_bucket();
+    rig.set_setting(BucketSetting::Versioning, Some(versioning)).unwrap();
     rig
 }
 
-fn delete(rig: &mut Rig, which: VersionSelector) -> Deletion {
+fn delete(rig: &mut GroupRig, selector: VersionSelector) -> DeleteOutcome {
     let target = DeleteTarget { key: "k".to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
     let command = Command::DeleteVersions {
         bucket: BUCKET,
         owner: UserId([7; 16]),
-        targets: vec![(target, which)],
+        targets: vec![(target, selector)],
         bypass: false,
     };
     let deletion = match rig.run(command) {
-        Ok(Outcome::Deletions(mut deletions)) => deletions.remove(0).unwrap(),
+        Ok(CommandOutcome::Deletions(mut deletions)) => deletions.remove(0).unwrap(),
         other => panic!("{other:?}"),
     };
-    check(&rig.store);
+    check_invariants(&rig.store);
     deletion
 }
 
 /// Returns the key's versions, newest first: the size (none for a delete marker) and whether it is the null version.
-fn versions(rig: &Rig) -> Vec<(Option<u64>, bool)> {
+fn list_versions(rig: &GroupRig) -> Vec<(Option<u64>, bool)> {
     let (prefix, from) = (String::new(), ListFrom::Start);
     let query = Query::Versions { bucket: BUCKET, prefix, delimiter: None, from, after: None, limit: 100 };
-    let Answer::Versions { entries, .. } = rig.ask(query) else { panic!() };
-    let shown = |entry| match entry {
+    let QueryResponse::Versions { entries, .. } = rig.query(query) else { panic!() };
+    let summarize = |entry| match entry {
         VersionEntry::Version { record, .. } => ((!record.is_delete_marker()).then_some(record.size), record.null),
         VersionEntry::CommonPrefix(prefix) => panic!("{prefix}"),
     };
-    entries.into_iter().map(shown).collect()
+    entries.into_iter().map(summarize).collect()
 }
 
 /// Lists the key's versions after the given one: each version, and whether it is the latest.
-fn after(rig: &Rig, version: VersionId) -> Vec<(VersionId, bool)> {
+fn list_versions_after(rig: &GroupRig, version: VersionId) -> Vec<(VersionId, bool)> {
     let (prefix, from, after) = (String::new(), ListFrom::AfterKey("k".to_owned()), Some(VersionSelector::Id(version)));
     let query = Query::Versions { bucket: BUCKET, prefix, delimiter: None, from, after, limit: 100 };
-    let Answer::Versions { entries, .. } = rig.ask(query) else { panic!() };
-    let shown = |entry| match entry {
+    let QueryResponse::Versions { entries, .. } = rig.query(query) else { panic!() };
+    let summarize = |entry| match entry {
         VersionEntry::Version { record, is_latest, .. } => (record.version, is_latest),
         VersionEntry::CommonPrefix(prefix) => panic!("{prefix}"),
     };
-    entries.into_iter().map(shown).collect()
+    entries.into_iter().map(summarize).collect()
 }
 
-fn size(rig: &Rig) -> Option<u64> {
-    rig.read("k", Wanted::Nothing, 1).map(|(record, _)| record.size)
+fn current_size(rig: &GroupRig) -> Option<u64> {
+    rig.read_object("k", ByteSelection::Nothing, 1).map(|(record, _)| record.size)
 }
 
 #[test]
 fn a_delete_hides_the_key_and_removing_the_marker_brings_it_back() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     rig.put_bytes("k", b"1");
     rig.put_bytes("k", b"22");
-    let Deletion::Marked { version, null: false } = delete(&mut rig, VersionSelector::Current) else { panic!() };
-    assert_eq!((size(&rig), rig.keys()), (None, Vec::new()));
-    assert_eq!(versions(&rig), [(None, false), (Some(2), false), (Some(1), false)]);
+    let DeleteOutcome::Marked { version, null: false } = delete(&mut rig, VersionSelector::Current) else { panic!() };
+    assert_eq!((current_size(&rig), rig.list_keys()), (None, Vec::new()));
+    assert_eq!(list_versions(&rig), [(None, false), (Some(2), false), (Some(1), false)]);
     assert_eq!(rig.run(Command::SealBucket { bucket: BUCKET }), Err(Rejection::BucketNotEmpty));
     assert_eq!(
         delete(&mut rig, VersionSelector::Id(version)),
-        Deletion::Removed { version, null: false, marker: true }
+        DeleteOutcome::Removed { version, null: false, marker: true }
     );
-    assert_eq!(size(&rig), Some(2));
-    assert_eq!(delete(&mut rig, VersionSelector::Id(version)), Deletion::Nothing, "it is gone");
+    assert_eq!(current_size(&rig), Some(2));
+    assert_eq!(delete(&mut rig, VersionSelector::Id(version)), DeleteOutcome::Nothing, "it is gone");
 }
 
 #[test]
 fn removing_the_current_version_promotes_the_previous_one() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     for bytes in [&b"1"[..], b"22", b"333"] {
         rig.put_bytes("k", bytes);
     }
     for left in [Some(2), Some(1), None] {
-        let (record, _) = rig.read("k", Wanted::Nothing, 1).unwrap();
+        let (record, _) = rig.read_object("k", ByteSelection::Nothing, 1).unwrap();
         delete(&mut rig, VersionSelector::Id(record.version));
-        assert_eq!(size(&rig), left);
+        assert_eq!(current_size(&rig), left);
     }
-    assert_eq!((versions(&rig), rig.statistics().objects), (Vec::new(), 0));
+    assert_eq!((list_versions(&rig), rig.statistics().objects), (Vec::new(), 0));
     assert!(rig.run(Command::SealBucket { bucket: BUCKET }).is_ok());
 }
 
 #[test]
 fn a_version_that_became_the_newest_between_two_pages_is_the_latest() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     rig.put_bytes("k", b"1");
-    let oldest = rig.read("k", Wanted::Nothing, 1).unwrap().0.version;
-    let Deletion::Marked { version: marker, .. } = delete(&mut rig, VersionSelector::Current) else { panic!() };
+    let oldest = rig.read_object("k", ByteSelection::Nothing, 1).unwrap().0.version;
+    let DeleteOutcome::Marked { version: marker, .. } = delete(&mut rig, VersionSelector::Current) else { panic!() };
     rig.put_bytes("k", b"22");
-    let shown = rig.read("k", Wanted::Nothing, 1).unwrap().0.version;
-    assert_eq!(after(&rig, shown), [(marker, false), (oldest, false)]);
-    delete(&mut rig, VersionSelector::Id(shown));
-    assert_eq!(after(&rig, shown), [(marker, true), (oldest, false)]);
-    assert_eq!(after(&rig, marker), [(oldest, false)]);
+    let visible = rig.read_object("k", ByteSelection::Nothing, 1).unwrap().0.version;
+    assert_eq!(list_versions_after(&rig, visible), [(marker, false), (oldest, false)]);
+    delete(&mut rig, VersionSelector::Id(visible));
+    assert_eq!(list_versions_after(&rig, visible), [(marker, true), (oldest, false)]);
+    assert_eq!(list_versions_after(&rig, marker), [(oldest, false)]);
     delete(&mut rig, VersionSelector::Id(marker));
-    assert_eq!(after(&rig, marker), [(oldest, true)]);
+    assert_eq!(list_versions_after(&rig, marker), [(oldest, true)]);
 }
 
 /// A command steps over earlier tombstones once, not once per target.
 #[test]
 fn ten_thousand_delete_markers_of_one_key_are_deleted_at_a_linear_cost() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     rig.put_bytes("k", b"1");
     let (bucket, owner) = (BUCKET, UserId([7; 16]));
     let target = DeleteTarget { key: "k".to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
-    let run = |which: VersionSelector| Command::DeleteVersions {
+    let run = |selector: VersionSelector| Command::DeleteVersions {
         bucket,
         owner,
-        targets: vec![(target.clone(), which)],
+        targets: vec![(target.clone(), selector)],
         bypass: false,
     };
     let mut markers = Vec::new();
     for _ in 0..10 {
         let envelopes = (0..1000).map(|_| rig.envelope(run(VersionSelector::Current))).collect();
         for outcome in rig.apply(envelopes) {
-            let Ok(Outcome::Deletions(deletions)) = outcome else { panic!() };
-            let Ok(Deletion::Marked { version, .. }) = deletions[0] else { panic!() };
+            let Ok(CommandOutcome::Deletions(deletions)) = outcome else { panic!() };
+            let Ok(DeleteOutcome::Marked { version, .. }) = deletions[0] else { panic!() };
             markers.push(version);
         }
     }
     markers.reverse();
-    let cost = crate::testing::comparisons(|| {
+    let cost = crate::testing::count_key_comparisons(|| {
         for markers in markers.chunks(1000) {
             let targets = markers.iter().map(|version| (target.clone(), VersionSelector::Id(*version))).collect();
-            let answer = rig.run(Command::DeleteVersions { bucket, owner, targets, bypass: false });
-            let Ok(Outcome::Deletions(deletions)) = answer else { panic!() };
-            assert!(deletions.iter().all(|deletion| matches!(deletion, Ok(Deletion::Removed { marker: true, .. }))));
+            let result = rig.run(Command::DeleteVersions { bucket, owner, targets, bypass: false });
+            let Ok(CommandOutcome::Deletions(deletions)) = result else { panic!() };
+            assert!(
+                deletions.iter().all(|deletion| matches!(deletion, Ok(DeleteOutcome::Removed { marker: true, .. })))
+            );
         }
     });
     assert!(cost < 10_000 * 1_000);
-    assert_eq!((size(&rig), versions(&rig)), (Some(1), vec![(Some(1), false)]));
+    assert_eq!((current_size(&rig), list_versions(&rig)), (Some(1), vec![(Some(1), false)]));
 }
 
 #[test]
 fn an_unversioned_object_is_the_null_version_and_a_suspended_bucket_replaces_it() {
-    let mut rig = Rig::with_bucket();
+    let mut rig = GroupRig::with_bucket();
     rig.put_bytes("k", b"1");
-    rig.set(Setting::Versioning, Some(b"Enabled")).unwrap();
+    rig.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
     rig.put_bytes("k", b"22");
-    assert_eq!(versions(&rig), [(Some(2), false), (Some(1), true)]);
-    rig.set(Setting::Versioning, Some(b"Suspended")).unwrap();
+    assert_eq!(list_versions(&rig), [(Some(2), false), (Some(1), true)]);
+    rig.set_setting(BucketSetting::Versioning, Some(b"Suspended")).unwrap();
     rig.put_bytes("k", b"333");
-    check(&rig.store);
-    assert_eq!(versions(&rig), [(Some(3), true), (Some(2), false)], "there is one null version");
-    assert!(matches!(delete(&mut rig, VersionSelector::Current), Deletion::Marked { null: true, .. }));
-    assert_eq!(versions(&rig), [(None, true), (Some(2), false)], "the marker is the null version now");
-    assert!(matches!(delete(&mut rig, VersionSelector::Null), Deletion::Removed { null: true, marker: true, .. }));
-    assert_eq!(size(&rig), Some(2));
+    check_invariants(&rig.store);
+    assert_eq!(list_versions(&rig), [(Some(3), true), (Some(2), false)], "there is one null version");
+    assert!(matches!(delete(&mut rig, VersionSelector::Current), DeleteOutcome::Marked { null: true, .. }));
+    assert_eq!(list_versions(&rig), [(None, true), (Some(2), false)], "the marker is the null version now");
+    assert!(matches!(delete(&mut rig, VersionSelector::Null), DeleteOutcome::Removed { null: true, marker: true, .. }));
+    assert_eq!(current_size(&rig), Some(2));
 }
 
 #[test]
 fn a_bucket_never_becomes_unversioned_again() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     for value in [None, Some(&b""[..]), Some(b"enabled")] {
-        assert_eq!(rig.set(Setting::Versioning, value), Err(Rejection::Invalid));
+        assert_eq!(rig.set_setting(BucketSetting::Versioning, value), Err(Rejection::Invalid));
     }
     rig.put_bytes("k", b"1");
     rig.put_bytes("k", b"22");
-    assert_eq!(versions(&rig).len(), 2);
+    assert_eq!(list_versions(&rig).len(), 2);
 }
 
 #[test]
 fn a_locked_version_cannot_be_deleted_but_can_be_hidden() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     rig.put_bytes("k", b"1");
-    let (record, _) = rig.read("k", Wanted::Nothing, 1).unwrap();
+    let (record, _) = rig.read_object("k", ByteSelection::Nothing, 1).unwrap();
     let version = record.version;
-    let lock = |rig: &mut Rig, change, bypass| {
+    let lock = |rig: &mut GroupRig, change, bypass| {
         rig.run(Command::SetLock { bucket: BUCKET, key: "k".to_owned(), version, change, bypass })
     };
-    let until = |rig: &Rig, mode, ms| LockChange::Retention(Some(Retention { mode, until_ms: rig.now + ms }));
-    let remove = |rig: &mut Rig, bypass| {
+    let until = |rig: &GroupRig, mode, ms| LockChange::Retention(Some(Retention { mode, until_ms: rig.now + ms }));
+    let remove = |rig: &mut GroupRig, bypass| {
         let (key, condition) = ("k".to_owned(), WriteCondition::Always);
         let targets =
             vec![(DeleteTarget { key, condition, modified_ms: None, size: None }, VersionSelector::Id(version))];
         let command = Command::DeleteVersions { bucket: BUCKET, owner: UserId::default(), targets, bypass };
-        let Ok(Outcome::Deletions(mut deletions)) = rig.run(command) else { panic!() };
+        let Ok(CommandOutcome::Deletions(mut deletions)) = rig.run(command) else { panic!() };
         deletions.remove(0)
     };
     let governed = until(&rig, LockMode::Governance, 60_000);
     assert_eq!(lock(&mut rig, governed, false), Err(Rejection::Invalid), "the bucket has no lock");
-    rig.set(Setting::ObjectLock, Some(b"{}")).unwrap();
-    for (setting, value) in [(Setting::Versioning, Some(&b"Suspended"[..])), (Setting::ObjectLock, None)] {
-        assert_eq!(rig.set(setting, value), Err(Rejection::Invalid));
+    rig.set_setting(BucketSetting::ObjectLock, Some(b"{}")).unwrap();
+    for (setting, value) in [(BucketSetting::Versioning, Some(&b"Suspended"[..])), (BucketSetting::ObjectLock, None)] {
+        assert_eq!(rig.set_setting(setting, value), Err(Rejection::Invalid));
     }
 
     lock(&mut rig, governed, false).unwrap();
@@ -203,56 +205,62 @@ fn a_locked_version_cannot_be_deleted_but_can_be_hidden() {
         assert_eq!(lock(&mut rig, change, true), Err(Rejection::Locked));
     }
     assert_eq!(remove(&mut rig, true), Err(Rejection::Locked));
-    assert!(matches!(delete(&mut rig, VersionSelector::Current), Deletion::Marked { .. }), "a marker deletes nothing");
+    assert!(
+        matches!(delete(&mut rig, VersionSelector::Current), DeleteOutcome::Marked { .. }),
+        "a marker deletes nothing"
+    );
 
     rig.now += 60_000;
     lock(&mut rig, LockChange::LegalHold(true), false).unwrap();
     assert_eq!(remove(&mut rig, true), Err(Rejection::Locked));
     lock(&mut rig, LockChange::LegalHold(false), false).unwrap();
-    assert!(matches!(remove(&mut rig, false), Ok(Deletion::Removed { .. })));
-    assert_eq!(versions(&rig), [(None, false)]);
+    assert!(matches!(remove(&mut rig, false), Ok(DeleteOutcome::Removed { .. })));
+    assert_eq!(list_versions(&rig), [(None, false)]);
 }
 
 #[test]
 fn expiration_by_tags_requires_the_tags_to_be_unchanged() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     rig.put_bytes("k", b"1");
-    let version = rig.read("k", Wanted::Nothing, 1).unwrap().0.version;
+    let version = rig.read_object("k", ByteSelection::Nothing, 1).unwrap().0.version;
     let tags = Some(Bytes::from_static(b"[]"));
     let (bucket, key) = (BUCKET, "k".to_owned());
-    let expire = |rig: &mut Rig, tags: &Option<Bytes>| {
+    let expire = |rig: &mut GroupRig, tags: &Option<Bytes>| {
         let target =
             DeleteTarget { key: key.clone(), condition: WriteCondition::Always, modified_ms: None, size: None };
         let (owner, targets) = (UserId::default(), vec![(target, VersionSelector::Current, tags.clone())]);
-        let Ok(Outcome::Deletions(mut deletions)) = rig.run(Command::ExpireVersions { bucket, owner, targets }) else {
+        let Ok(CommandOutcome::Deletions(mut deletions)) = rig.run(Command::ExpireVersions { bucket, owner, targets })
+        else {
             panic!()
         };
         deletions.remove(0)
     };
     assert_eq!(expire(&mut rig, &tags), Err(Rejection::PreconditionFailed));
-    let (label, expected, value) = (Label::Tags, None, tags.clone());
+    let (label, expected, value) = (VersionLabel::Tags, None, tags.clone());
     rig.run(Command::SetLabel { bucket, key: key.clone(), version, label, expected, value }).unwrap();
     assert_eq!(expire(&mut rig, &None), Err(Rejection::PreconditionFailed));
-    assert_eq!(size(&rig), Some(1));
-    assert!(matches!(expire(&mut rig, &tags), Ok(Deletion::Marked { .. })));
+    assert_eq!(current_size(&rig), Some(1));
+    assert!(matches!(expire(&mut rig, &tags), Ok(DeleteOutcome::Marked { .. })));
 }
 
 #[test]
 fn an_unreadable_lock_holds_forever() {
-    let lock =
-        Lock { legal_hold: Some(true), retention: Some(Retention { mode: LockMode::Governance, until_ms: 300 }) };
+    let lock = VersionLock {
+        legal_hold: Some(true),
+        retention: Some(Retention { mode: LockMode::Governance, until_ms: 300 }),
+    };
     let label = lock.encode().unwrap();
-    assert_eq!(Lock::decode(Some(&label)), lock);
-    assert_eq!(Lock::decode(None).encode(), None);
+    assert_eq!(VersionLock::decode(Some(&label)), lock);
+    assert_eq!(VersionLock::decode(None).encode(), None);
     for damaged in [&b""[..], &label[..10], b"\x02\0\0\0\0\0\0\0\0\0\0", b"\x01\0\x03\0\0\0\0\0\0\0\0"] {
-        let lock = Lock::decode(Some(&bytes::Bytes::copy_from_slice(damaged)));
-        assert!(!lock.lets_delete(UnixMillis::MAX - 1, true), "{damaged:?}");
+        let lock = VersionLock::decode(Some(&bytes::Bytes::copy_from_slice(damaged)));
+        assert!(!lock.allows_delete(UnixMillis::MAX - 1, true), "{damaged:?}");
     }
 }
 
 #[test]
 fn a_key_is_read_and_listed_without_stepping_over_its_versions() {
-    let mut rig = bucket(b"Enabled");
+    let mut rig = bucket_with_versioning(b"Enabled");
     let target = DeleteTarget { key: "k".to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
     let (bucket, owner) = (BUCKET, UserId([7; 16]));
     let hide = || Command::DeleteVersions {
@@ -263,11 +271,11 @@ fn a_key_is_read_and_listed_without_stepping_over_its_versions() {
     };
     for _ in 0..10 {
         let envelopes = (0..1000).map(|_| rig.envelope(hide())).collect();
-        assert!(rig.apply(envelopes).iter().all(|outcome| matches!(outcome, Ok(Outcome::Deletions(_)))));
+        assert!(rig.apply(envelopes).iter().all(|outcome| matches!(outcome, Ok(CommandOutcome::Deletions(_)))));
     }
     rig.put_bytes("k", b"1");
-    let cost = crate::testing::comparisons(|| {
-        assert_eq!((size(&rig), rig.keys().len(), versions(&rig).len()), (Some(1), 1, 100));
+    let cost = crate::testing::count_key_comparisons(|| {
+        assert_eq!((current_size(&rig), rig.list_keys().len(), list_versions(&rig).len()), (Some(1), 1, 100));
     });
     assert!(cost < 10_000, "fewer than one for each version");
 }

@@ -3,79 +3,87 @@
 use bytes::Bytes;
 use cairn_storage_base::types::{GroupId, ManifestId};
 
-use super::dead::DeadHolders;
+use super::dead::DeadHolderCounts;
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::backup::is_portable;
-use crate::schema::{Cf, PREFIX_LEN, SCHEMA};
-use crate::snapshot::FRAME_LEN;
+use crate::overlay::StateReader;
+use crate::schema::backup::belongs_in_backup;
+use crate::schema::{KEY_PREFIX_LEN, MetaCf, SCHEMA_VERSION};
+use crate::snapshot::TARGET_FRAME_LEN;
 use crate::store::GroupStore;
-use crate::stored::backup::{Chain, Content, End, Frame, Record, VersionBase};
-use crate::stored::{self, ChunkPage, Flag, GroupState, ManifestHeader, ManifestKind};
-use crate::view::View;
+use crate::stored::backup::{BackupFrame, BackupRecord, ExportEnd, FrameChain, FrameContent, VersionBase};
+use crate::stored::{self, ChunkPage, GroupState, ManifestHeader, ManifestKind, PresenceFlag};
+use crate::view::StateView;
 
-/// The column families to scan. The records of `Cf::References` are derived from the pages that are exported.
-const SCANNED: [Cf; 5] = [Cf::Current, Cf::Versions, Cf::Inline, Cf::Manifests, Cf::General];
+/// The column families to scan. The records of `MetaCf::References` are derived from the pages that are exported.
+const EXPORTED_FAMILIES: [MetaCf; 5] =
+    [MetaCf::Current, MetaCf::Versions, MetaCf::Inline, MetaCf::Manifests, MetaCf::General];
 
 /// A frame is shorter than this only at the end of a column family, or before a large record.
 const MIN_FRAME_LEN: usize = 48 << 10;
 
 /// Yields the frames of a group's export. It holds a RocksDB snapshot, which keeps overwritten records on disk.
 pub struct ExportReader<'a> {
-    view: View<'a>,
+    view: StateView<'a>,
     group: GroupId,
-    chain: Chain,
-    /// The index in [`SCANNED`] of the family being read, and the key to resume at.
-    family: usize,
-    from: Vec<u8>,
-    manifests: Manifests,
+    chain: FrameChain,
+    /// The index in [`EXPORTED_FAMILIES`] of the family being read, and the key to resume at.
+    family_index: usize,
+    resume_key: Vec<u8>,
+    manifests: ManifestExporter,
     has_ended: bool,
 }
 
 /// The records of the frame being filled.
 #[derive(Default)]
-struct Records {
-    records: Vec<Record>,
+struct FrameRecords {
+    records: Vec<BackupRecord>,
     len: usize,
 }
 
-impl Records {
-    fn push(&mut self, cf: Cf, key: &[u8], value: &[u8]) {
-        let suffix = key.get(PREFIX_LEN..).unwrap_or_default();
+impl FrameRecords {
+    fn push(&mut self, cf: MetaCf, key: &[u8], value: &[u8]) {
+        let suffix = key.get(KEY_PREFIX_LEN..).unwrap_or_default();
         self.len += suffix.len() + value.len() + 8;
         self.records.push((cf as u8, Bytes::copy_from_slice(suffix), Bytes::copy_from_slice(value)));
     }
 
     /// Whether the frame ends before this record. The key's hash decides, so a changed record does not shift the later
     /// frames, and backups can share them. A large record gets a frame of its own, so that every frame fits in a command.
-    fn ends_before(&self, key: &[u8], value: &[u8]) -> bool {
+    fn should_end_before(&self, key: &[u8], value: &[u8]) -> bool {
         let is_boundary = || {
-            let [low, high, ..] = *blake3::hash(key.get(PREFIX_LEN..).unwrap_or_default()).as_bytes();
+            let [low, high, ..] = *blake3::hash(key.get(KEY_PREFIX_LEN..).unwrap_or_default()).as_bytes();
             // On average, once in 64 KiB.
             usize::from(u16::from_le_bytes([low, high])) < key.len() + value.len()
         };
-        !self.records.is_empty() && (self.len + value.len() > FRAME_LEN || self.len >= MIN_FRAME_LEN && is_boundary())
+        !self.records.is_empty()
+            && (self.len + value.len() > TARGET_FRAME_LEN || self.len >= MIN_FRAME_LEN && is_boundary())
     }
 }
 
-/// Exports the manifests that are in use, given the records of `Cf::Manifests` in order.
+/// Exports the manifests that are in use, given the records of `MetaCf::Manifests` in order.
 #[derive(Default)]
-struct Manifests {
-    dead: DeadHolders,
+struct ManifestExporter {
+    dead_holders: DeadHolderCounts,
     /// The manifest whose pages come next; `None` if it is omitted.
     current: Option<(ManifestId, ManifestHeader)>,
     count: u64,
 }
 
-impl Manifests {
-    fn push(&mut self, view: &View<'_>, key: &[u8], value: &[u8], out: &mut Records) -> Result<(), MetaError> {
-        let parts = key.get(PREFIX_LEN..).and_then(<[u8]>::split_first_chunk::<16>);
-        let (id, place) = parts.ok_or_else(|| MetaError::corrupt("manifest key", key))?;
+impl ManifestExporter {
+    fn push(
+        &mut self,
+        view: &StateView<'_>,
+        key: &[u8],
+        value: &[u8],
+        out: &mut FrameRecords,
+    ) -> Result<(), MetaError> {
+        let parts = key.get(KEY_PREFIX_LEN..).and_then(<[u8]>::split_first_chunk::<16>);
+        let (id, page_suffix) = parts.ok_or_else(|| MetaError::corrupt("manifest key", key))?;
         let id = ManifestId(*id);
-        if place.is_empty() {
+        if page_suffix.is_empty() {
             let mut header: ManifestHeader = stored::decode(value, key)?;
             if header.holders > 0 {
-                header.holders = header.holders.saturating_sub(self.dead.of(view, id)?);
+                header.holders = header.holders.saturating_sub(self.dead_holders.count_for(view, id)?);
             }
             self.current = (header.holders > 0).then_some((id, header));
             self.count += u64::from(self.current.is_some());
@@ -86,19 +94,19 @@ impl Manifests {
             // The reader of a single frame needs the header to decode the page.
             self.push_header(view, out)?;
         }
-        out.push(Cf::Manifests, key, value);
+        out.push(MetaCf::Manifests, key, value);
         if header.kind == ManifestKind::Chunks {
-            let flag = stored::encode(&Flag)?;
+            let flag = stored::encode(&PresenceFlag)?;
             for chunk in stored::decode::<ChunkPage>(value, key)?.0 {
-                out.push(Cf::References, &view.keys.reference(&chunk.hash, id).bytes, &flag);
+                out.push(MetaCf::References, &view.keys.chunk_reference(&chunk.hash, id).bytes, &flag);
             }
         }
         Ok(())
     }
 
-    fn push_header(&self, view: &View<'_>, out: &mut Records) -> Result<(), MetaError> {
+    fn push_header(&self, view: &StateView<'_>, out: &mut FrameRecords) -> Result<(), MetaError> {
         if let Some((id, header)) = &self.current {
-            out.push(Cf::Manifests, &view.keys.manifest(*id).bytes, &stored::encode(header)?);
+            out.push(MetaCf::Manifests, &view.keys.manifest(*id).bytes, &stored::encode(header)?);
         }
         Ok(())
     }
@@ -110,40 +118,45 @@ impl GroupStore {
         ExportReader {
             view: self.view(),
             group: self.group,
-            chain: Chain::default(),
-            family: 0,
-            from: Vec::new(),
-            manifests: Manifests::default(),
+            chain: FrameChain::default(),
+            family_index: 0,
+            resume_key: Vec::new(),
+            manifests: ManifestExporter::default(),
             has_ended: false,
         }
     }
 }
 
 impl ExportReader<'_> {
-    fn frame(&mut self) -> Result<Vec<u8>, MetaError> {
-        let mut out = Records::default();
-        while let Some(cf) = SCANNED.get(self.family).filter(|_| out.records.is_empty()) {
-            if self.gather(*cf, &mut out)? {
-                self.family += 1;
+    fn read_next_frame(&mut self) -> Result<Vec<u8>, MetaError> {
+        let mut out = FrameRecords::default();
+        while let Some(cf) = EXPORTED_FAMILIES.get(self.family_index).filter(|_| out.records.is_empty()) {
+            if self.fill_frame_from(*cf, &mut out)? {
+                self.family_index += 1;
             }
         }
         self.has_ended = out.records.is_empty();
-        let content = if self.has_ended { Content::End(self.end()?) } else { Content::Records(out.records) };
-        let frame = Frame { schema: SCHEMA, group: self.group, after: self.chain, content }.encode()?;
+        let content = if self.has_ended {
+            FrameContent::End(self.build_end_record()?)
+        } else {
+            FrameContent::Records(out.records)
+        };
+        let frame = BackupFrame { schema: SCHEMA_VERSION, group: self.group, after: self.chain, content }.encode()?;
         self.chain.push(&frame);
         Ok(frame)
     }
 
     /// Adds records of a column family until the frame is full. Returns whether the family is exhausted.
-    fn gather(&mut self, cf: Cf, out: &mut Records) -> Result<bool, MetaError> {
-        let mut iter = self.view.iter(&self.view.keys.all(cf).starting_at(std::mem::take(&mut self.from)))?;
+    fn fill_frame_from(&mut self, cf: MetaCf, out: &mut FrameRecords) -> Result<bool, MetaError> {
+        let mut iter =
+            self.view.iter(&self.view.keys.whole_family(cf).starting_at(std::mem::take(&mut self.resume_key)))?;
         while let Some((key, value)) = iter.item() {
-            let is_exported = is_portable(cf, key.get(PREFIX_LEN..).unwrap_or_default());
-            if is_exported && out.ends_before(key, value) {
-                self.from = key.to_vec();
+            let is_exported = belongs_in_backup(cf, key.get(KEY_PREFIX_LEN..).unwrap_or_default());
+            if is_exported && out.should_end_before(key, value) {
+                self.resume_key = key.to_vec();
                 return Ok(false);
             }
-            if cf == Cf::Manifests {
+            if cf == MetaCf::Manifests {
                 self.manifests.push(&self.view, key, value, out)?;
             } else if is_exported {
                 out.push(cf, key, value);
@@ -154,13 +167,13 @@ impl ExportReader<'_> {
         Ok(true)
     }
 
-    fn end(&self) -> Result<End, MetaError> {
-        let mut state: GroupState = self.view.load(&self.view.keys.state())?.unwrap_or_default();
+    fn build_end_record(&self) -> Result<ExportEnd, MetaError> {
+        let mut state: GroupState = self.view.load(&self.view.keys.group_state())?.unwrap_or_default();
         state.statistics.manifests = self.manifests.count;
         state.statistics.garbage_manifests = 0;
         state.statistics.queued_repairs = 0;
         let VersionBase(version_base) = self.view.load(&self.view.keys.version_base())?.unwrap_or_default();
-        Ok(End { state: stored::encode(&state)?.into(), version_base })
+        Ok(ExportEnd { state: stored::encode(&state)?.into(), version_base })
     }
 }
 
@@ -172,7 +185,7 @@ impl Iterator for ExportReader<'_> {
         if self.has_ended {
             return None;
         }
-        let frame = self.frame();
+        let frame = self.read_next_frame();
         self.has_ended |= frame.is_err();
         Some(frame)
     }

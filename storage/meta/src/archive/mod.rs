@@ -14,62 +14,64 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::BackupCommand;
-use cairn_storage_api::meta::command::{Batch, Command, Envelope};
-use cairn_storage_api::meta::query::{Answer, Query};
+use cairn_storage_api::meta::command::{Command, CommandBatch, CommandEnvelope};
+use cairn_storage_api::meta::query::{Query, QueryResponse};
 use cairn_storage_api::meta::record::ChunkEntry;
-use cairn_storage_base::types::{GroupId, Level, OperationId};
+use cairn_storage_base::types::{ClusterLevel, GroupId, OperationId};
 use rocksdb::{Cache, DB, Options};
 
 pub use self::export::ExportReader;
-pub use self::reader::GroupReader;
-pub use self::secrets::{StoredSecret, secrets_in};
+pub use self::reader::ArchiveGroupReader;
+pub use self::secrets::{StoredSecret, list_frame_secrets};
 use crate::error::MetaError;
-use crate::schema::{Cf, column_families};
+use crate::schema::{MetaCf, column_families};
 use crate::store::GroupStore;
-use crate::stored::backup::{Chain, Content, Frame};
+use crate::stored::backup::{BackupFrame, FrameChain, FrameContent};
 use crate::stored::{self, ChunkPage, ManifestHeader, ManifestKind};
 
-/// The block cache of an [`Archive`], in bytes.
-const CACHE_LEN: usize = 32 << 20;
+/// The block cache of an [`MetadataArchive`], in bytes.
+const BLOCK_CACHE_BYTES: usize = 32 << 20;
 
-/// Returns the chunks that one frame of an export lists, each as [`ChunkEntry::opaque`] describes it. A chunk may
+/// Returns the chunks that one frame of an export lists, each as [`ChunkEntry::as_stored_bytes`] describes it. A chunk may
 /// appear several times, and in several frames.
 ///
 /// # Errors
 /// The frame is malformed, or was written by a newer release.
-pub fn chunks_in(frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
-    chunks_of(&Frame::decode(frame)?)
+pub fn list_frame_chunks(frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
+    list_decoded_frame_chunks(&BackupFrame::decode(frame)?)
 }
 
 /// Returns whether a frame has a version, a delete marker or an inline body.
 ///
 /// # Errors
-/// As [`chunks_in`].
-pub fn has_objects(frame: &[u8]) -> Result<bool, MetaError> {
-    let Content::Records(records) = Frame::decode(frame)?.content else { return Ok(false) };
-    Ok(records.iter().any(|(cf, ..)| matches!(Cf::from_tag(*cf), Some(Cf::Current | Cf::Versions | Cf::Inline))))
+/// As [`list_frame_chunks`].
+pub fn frame_has_objects(frame: &[u8]) -> Result<bool, MetaError> {
+    let FrameContent::Records(records) = BackupFrame::decode(frame)?.content else { return Ok(false) };
+    Ok(records
+        .iter()
+        .any(|(cf, ..)| matches!(MetaCf::from_tag(*cf), Some(MetaCf::Current | MetaCf::Versions | MetaCf::Inline))))
 }
 
 /// Splits a frame into its head, which depends on all earlier frames, and its content, which is the same in every
 /// export until its records change. Returns `None` if the head is malformed.
 pub fn split_frame(frame: &[u8]) -> Option<(&[u8], &[u8])> {
-    frame.split_at_checked(frame.len() - Frame::content_of(frame)?.len())
+    frame.split_at_checked(frame.len() - BackupFrame::encoded_content(frame)?.len())
 }
 
 /// A frame repeats a manifest's header before that manifest's first page in the frame.
-fn chunks_of(frame: &Frame) -> Result<Vec<ChunkEntry>, MetaError> {
-    let Content::Records(records) = &frame.content else { return Ok(Vec::new()) };
+fn list_decoded_frame_chunks(frame: &BackupFrame) -> Result<Vec<ChunkEntry>, MetaError> {
+    let FrameContent::Records(records) = &frame.content else { return Ok(Vec::new()) };
     let mut chunks = Vec::new();
     let mut manifest: Option<(&[u8; 16], ManifestKind)> = None;
-    for (_, key, value) in records.iter().filter(|(cf, ..)| *cf == Cf::Manifests as u8) {
-        let (id, place) = key.split_first_chunk().ok_or_else(|| MetaError::corrupt("manifest key", key))?;
-        if place.is_empty() {
+    for (_, key, value) in records.iter().filter(|(cf, ..)| *cf == MetaCf::Manifests as u8) {
+        let (id, page_suffix) = key.split_first_chunk().ok_or_else(|| MetaError::corrupt("manifest key", key))?;
+        if page_suffix.is_empty() {
             manifest = Some((id, stored::decode::<ManifestHeader>(value, key)?.kind));
             continue;
         }
         match manifest.as_ref().filter(|(current, _)| *current == id) {
             Some((_, ManifestKind::Chunks)) => {
-                chunks.extend(stored::decode::<ChunkPage>(value, key)?.0.iter().map(ChunkEntry::opaque));
+                chunks.extend(stored::decode::<ChunkPage>(value, key)?.0.iter().map(ChunkEntry::as_stored_bytes));
             }
             Some((_, ManifestKind::Parts { .. })) => {}
             None => return Err(MetaError::BadSnapshot("a manifest's page has no header")),
@@ -78,10 +80,10 @@ fn chunks_of(frame: &Frame) -> Result<Vec<ChunkEntry>, MetaError> {
     Ok(chunks)
 }
 
-/// Lists the chunks of one group's frames, as [`chunks_in`] does, and checks that the frames are a whole export.
+/// Lists the chunks of one group's frames, as [`list_frame_chunks`] does, and checks that the frames are a whole export.
 #[derive(Debug, Default)]
 pub struct ChunkScanner {
-    chain: Chain,
+    chain: FrameChain,
     has_ended: bool,
 }
 
@@ -89,9 +91,9 @@ impl ChunkScanner {
     /// Takes the next frame, and returns its chunks.
     ///
     /// # Errors
-    /// As [`chunks_in`], or the frame does not follow the previous one.
+    /// As [`list_frame_chunks`], or the frame does not follow the previous one.
     pub fn push(&mut self, frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
-        chunks_of(&self.check(frame)?)
+        list_decoded_frame_chunks(&self.verify_next_frame(frame)?)
     }
 
     /// Checks that the last frame of the export was pushed.
@@ -102,23 +104,23 @@ impl ChunkScanner {
         if self.has_ended { Ok(()) } else { Err(MetaError::BadSnapshot("it is truncated")) }
     }
 
-    fn check(&mut self, bytes: &[u8]) -> Result<Frame, MetaError> {
-        let frame = Frame::decode(bytes)?;
+    fn verify_next_frame(&mut self, bytes: &[u8]) -> Result<BackupFrame, MetaError> {
+        let frame = BackupFrame::decode(bytes)?;
         if self.has_ended || frame.after != self.chain {
             return Err(MetaError::BadSnapshot("a frame is missing, repeated or changed"));
         }
         self.chain.push(bytes);
-        self.has_ended = matches!(frame.content, Content::End(_));
+        self.has_ended = matches!(frame.content, FrameContent::End(_));
         Ok(frame)
     }
 }
 
 /// A scratch database that answers queries from the groups of a backup. All calls block.
-pub struct Archive {
+pub struct MetadataArchive {
     db: Arc<DB>,
 }
 
-impl Archive {
+impl MetadataArchive {
     /// Creates the database in `dir`, which the caller removes after dropping the archive.
     ///
     /// # Errors
@@ -127,7 +129,7 @@ impl Archive {
         let mut options = Options::default();
         options.create_if_missing(true);
         options.create_missing_column_families(true);
-        let families = column_families(&Cache::new_lru_cache(CACHE_LEN));
+        let families = column_families(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
         Ok(Self { db: Arc::new(DB::open_cf_with_opts(&options, dir, families)?) })
     }
 
@@ -135,47 +137,50 @@ impl Archive {
     ///
     /// # Errors
     /// The frames cannot be read, or are not one whole export of that group. The group is then empty.
-    pub fn install(
+    pub fn install_group(
         &self,
         group: GroupId,
         frames: impl IntoIterator<Item = std::io::Result<Vec<u8>>>,
     ) -> Result<(), MetaError> {
         let store = GroupStore::open(self.db.clone(), group)?;
         store.wipe()?;
-        let loaded = load(&store, frames);
-        if loaded.is_err() {
+        let load_result = load_frames(&store, frames);
+        if load_result.is_err() {
             store.wipe()?;
         }
-        loaded
+        load_result
     }
 
     /// Evaluates a query against an installed group. Any other group is empty.
     ///
     /// # Errors
     /// The database failed, or a record is corrupt.
-    pub fn query(&self, group: GroupId, query: &Query) -> Result<Answer, MetaError> {
+    pub fn query(&self, group: GroupId, query: &Query) -> Result<QueryResponse, MetaError> {
         GroupStore::open(self.db.clone(), group)?.query(query)
     }
 }
 
 /// Loads the frames with the commands that a restored cluster applies.
-fn load(store: &GroupStore, frames: impl IntoIterator<Item = std::io::Result<Vec<u8>>>) -> Result<(), MetaError> {
+fn load_frames(
+    store: &GroupStore,
+    frames: impl IntoIterator<Item = std::io::Result<Vec<u8>>>,
+) -> Result<(), MetaError> {
     let mut index = 0;
     let mut run = |command: Command| -> Result<(), MetaError> {
         index += 1;
         let operation = OperationId { issued_ms: 0, random: index };
-        let envelopes = vec![Envelope { operation, command, judged: Vec::new(), author: None }];
-        let results = store.apply(&[(index, Batch { stamped_ms: 0, envelopes })], &[])?;
+        let envelopes = vec![CommandEnvelope { operation, command, judged: Vec::new(), author: None }];
+        let results = store.apply(&[(index, CommandBatch { stamped_ms: 0, envelopes })], &[])?;
         let is_accepted = results.iter().flatten().all(Result::is_ok);
         if is_accepted { Ok(()) } else { Err(MetaError::BadSnapshot("a frame is invalid or of another Raft group")) }
     };
     let backup = |command| Command::Backup(Box::new(command));
-    run(Command::SetLevel { level: Level::NEWEST })?;
+    run(Command::SetLevel { level: ClusterLevel::NEWEST })?;
     run(backup(BackupCommand::BeginLoad))?;
     let mut scanner = ChunkScanner::default();
     for frame in frames {
         let frame = Bytes::from(frame?);
-        scanner.check(&frame)?;
+        scanner.verify_next_frame(&frame)?;
         run(backup(BackupCommand::Load { frame }))?;
     }
     scanner.finish()?;

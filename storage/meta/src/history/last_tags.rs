@@ -2,29 +2,34 @@
 
 use std::collections::BTreeSet;
 
-use cairn_storage_api::meta::history::{HistoryAnswer, Point};
+use cairn_storage_api::meta::history::{HistoryPoint, HistoryResponse};
 use cairn_storage_base::types::BucketId;
 
-use super::timeline;
+use super::load_timeline;
 use crate::error::MetaError;
 use crate::stored::history::LastTags;
-use crate::view::View;
+use crate::view::StateView;
 
 /// The most records that apply to one point. A policy is evaluated for each distinct tag set in them.
 const MAX_RECORDS: usize = 8;
 
-pub(super) fn read(view: &View<'_>, bucket: BucketId, key: &str, point: &Point) -> Result<HistoryAnswer, MetaError> {
-    let Some((settings, timeline)) = timeline(view, bucket)? else {
-        return Ok(HistoryAnswer::LastTags { settings: None, labels: Vec::new() });
+pub(super) fn read_last_tags(
+    view: &StateView<'_>,
+    bucket: BucketId,
+    key: &str,
+    point: &HistoryPoint,
+) -> Result<HistoryResponse, MetaError> {
+    let Some((settings, timeline)) = load_timeline(view, bucket)? else {
+        return Ok(HistoryResponse::LastTags { settings: None, labels: Vec::new() });
     };
     let settings = Some(settings);
-    let records = match timeline.resolve(view, &view.keys, point)? {
+    let records = match timeline.resolve_point(view, &view.keys, point)? {
         Ok(Some(mark)) => {
             view.load_range::<LastTags>(&view.keys.last_tags_from(bucket, key.as_bytes(), mark), MAX_RECORDS)?.0
         }
         Ok(None) => Vec::new(),
-        Err(error) => return Ok(HistoryAnswer::Failed { settings, error }),
+        Err(error) => return Ok(HistoryResponse::Failed { settings, error }),
     };
     let labels: BTreeSet<_> = records.into_iter().flat_map(|LastTags(labels)| labels).collect();
-    Ok(HistoryAnswer::LastTags { settings, labels: labels.into_iter().collect() })
+    Ok(HistoryResponse::LastTags { settings, labels: labels.into_iter().collect() })
 }

@@ -3,7 +3,7 @@
 //! A *mark* is a moment of a bucket. The start of every second within the history window is a *live* mark, and so is
 //! each snapshot. Before a key's current version changes, its state is saved as a *row* under the newest live mark,
 //! unless the key has a row at or after that mark. So a key's state at a live mark is its first row at or after that
-//! mark or, without one, its entry in `Cf::Current`.
+//! mark or, without one, its entry in `MetaCf::Current`.
 
 mod activity;
 mod cursor;
@@ -15,113 +15,119 @@ mod list;
 mod previous;
 pub(crate) mod timeline;
 
-use cairn_storage_api::meta::history::{HistoryAnswer, HistoryError, HistoryQuery, Overview, PastRead, Point};
-use cairn_storage_api::meta::query::{Answer, ListEntry, ListFrom, ObjectQuery, VersionEntry, Wanted};
-use cairn_storage_api::meta::record::{Label, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::history::{
+    BucketHistoryOverview, HistoryError, HistoryPoint, HistoryQuery, HistoryResponse, PastRead,
+};
+use cairn_storage_api::meta::query::{ByteSelection, ListEntry, ListFrom, ObjectQuery, QueryResponse, VersionEntry};
+use cairn_storage_api::meta::record::{VersionLabel, VersionRecord, VersionSelector};
 use cairn_storage_base::types::BucketId;
 
-use self::cursor::Cursor;
-use self::list::Listing;
-use self::previous::Search;
-use self::timeline::{Now, Timeline};
+use self::cursor::HistoryCursor;
+use self::list::PastListing;
+use self::previous::PastStateSearch;
+use self::timeline::{BucketTimeline, HistoryClock};
 use crate::error::MetaError;
-use crate::list::{MAX_ENTRIES, Rules};
-use crate::overlay::Read;
+use crate::list::{ListingParams, MAX_RESULT_ENTRIES};
+use crate::overlay::StateReader;
 use crate::read;
-use crate::schema::history::Mark;
+use crate::schema::history::HistoryMark;
 use crate::stored::GroupState;
-use crate::stored::history::{DefaultWindow, Schedules, StoredSnapshot};
-use crate::view::View;
+use crate::stored::history::{DefaultWindow, StoredSchedules, StoredSnapshot};
+use crate::view::StateView;
 
 /// How far the present may be ahead of a group's last log entry, in milliseconds. A group has an entry every minute.
-const IDLE_MS: u64 = 2 * 60 * 1000;
+const MAX_IDLE_MS: u64 = 2 * 60 * 1000;
 
-pub(crate) fn evaluate(view: &View<'_>, query: &HistoryQuery) -> Result<Answer, MetaError> {
-    let answer = match query {
+pub(crate) fn evaluate_history_query(view: &StateView<'_>, query: &HistoryQuery) -> Result<QueryResponse, MetaError> {
+    let response = match query {
         HistoryQuery::Read { point, read } => return read_at(view, point, read),
-        HistoryQuery::DeletedBuckets { after, limit } => deleted_buckets::list(view, *after, *limit)?,
-        HistoryQuery::DeletedBucket { bucket } => deleted_buckets::get(view, *bucket)?,
+        HistoryQuery::DeletedBuckets { after, limit } => deleted_buckets::list_deleted_buckets(view, *after, *limit)?,
+        HistoryQuery::DeletedBucket { bucket } => deleted_buckets::get_deleted_bucket(view, *bucket)?,
         HistoryQuery::DefaultWindow => {
             let default: Option<DefaultWindow> = view.load(&view.keys.default_window())?;
-            HistoryAnswer::DefaultWindow(default.unwrap_or_default().window_ms)
+            HistoryResponse::DefaultWindow(default.unwrap_or_default().window_ms)
         }
-        HistoryQuery::Overview { bucket } => match timeline(view, *bucket)? {
+        HistoryQuery::Overview { bucket } => match load_timeline(view, *bucket)? {
             Some((settings, timeline)) => {
-                HistoryAnswer::Overview { settings: Some(settings), overview: overview(view, &timeline)? }
+                HistoryResponse::Overview { settings: Some(settings), overview: build_overview(view, &timeline)? }
             }
-            None => HistoryAnswer::Overview { settings: None, overview: Overview::default() },
+            None => HistoryResponse::Overview { settings: None, overview: BucketHistoryOverview::default() },
         },
-        HistoryQuery::LastTags { bucket, key, point } => last_tags::read(view, *bucket, key, point)?,
+        HistoryQuery::LastTags { bucket, key, point } => last_tags::read_last_tags(view, *bucket, key, point)?,
         HistoryQuery::Saved { bucket, after, limit } => {
-            let settings = view.settings(*bucket)?;
-            let (entries, more) = list::saved(view, *bucket, after.as_ref(), (*limit as usize).clamp(1, MAX_ENTRIES))?;
-            HistoryAnswer::Saved { settings, entries, more }
+            let settings = view.settings_epoch(*bucket)?;
+            let (entries, more) =
+                list::list_saved_states(view, *bucket, after.as_ref(), (*limit as usize).clamp(1, MAX_RESULT_ENTRIES))?;
+            HistoryResponse::Saved { settings, entries, more }
         }
         HistoryQuery::Activity { bucket, from_s, to_s, bins } => {
             let (settings, activity) =
-                with_timeline(view, *bucket, |timeline| activity::sum(view, timeline, *from_s..*to_s, *bins))?;
-            HistoryAnswer::Activity { settings, activity }
+                with_timeline(view, *bucket, |timeline| activity::sum_activity(view, timeline, *from_s..*to_s, *bins))?;
+            HistoryResponse::Activity { settings, activity }
         }
         HistoryQuery::DeletedKeys { bucket, prefix, delimiter, start, limit } => {
             let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
-            let limit = (*limit as usize).clamp(1, MAX_ENTRIES);
-            let rules = Rules { bucket: *bucket, prefix, delimiter, from: &ListFrom::Start, limit };
-            let (settings, page) =
-                with_timeline(view, *bucket, |timeline| Search::new(view, timeline)?.deleted_keys(&rules, start))?;
-            HistoryAnswer::DeletedKeys { settings, page }
+            let limit = (*limit as usize).clamp(1, MAX_RESULT_ENTRIES);
+            let params = ListingParams { bucket: *bucket, prefix, delimiter, from: &ListFrom::Start, limit };
+            let (settings, page) = with_timeline(view, *bucket, |timeline| {
+                PastStateSearch::new(view, timeline)?.list_deleted_keys(&params, start)
+            })?;
+            HistoryResponse::DeletedKeys { settings, page }
         }
         HistoryQuery::Previous { bucket, key } => {
-            let (settings, (current, previous)) =
-                with_timeline(view, *bucket, |timeline| Search::new(view, timeline)?.states(key.as_bytes()))?;
-            HistoryAnswer::Previous { settings, current, previous }
+            let (settings, (current, previous)) = with_timeline(view, *bucket, |timeline| {
+                PastStateSearch::new(view, timeline)?.current_and_previous(key.as_bytes())
+            })?;
+            HistoryResponse::Previous { settings, current, previous }
         }
-        HistoryQuery::Diff { bucket, from, to, prefix, after, limit } => match timeline(view, *bucket)? {
+        HistoryQuery::Diff { bucket, from, to, prefix, after, limit } => match load_timeline(view, *bucket)? {
             Some((settings, timeline)) => {
                 let settings = Some(settings);
-                let from = from.as_ref().map(|from| timeline.resolve(view, &view.keys, from)).transpose()?;
-                let page = diff::Page { bucket: *bucket, prefix, after: after.as_deref(), limit: *limit as usize };
-                match (from.transpose(), timeline.resolve(view, &view.keys, to)?) {
-                    (Err(error), _) | (_, Err(error)) => HistoryAnswer::Failed { settings, error },
+                let from = from.as_ref().map(|from| timeline.resolve_point(view, &view.keys, from)).transpose()?;
+                let page =
+                    diff::DiffPageRequest { bucket: *bucket, prefix, after: after.as_deref(), limit: *limit as usize };
+                match (from.transpose(), timeline.resolve_point(view, &view.keys, to)?) {
+                    (Err(error), _) | (_, Err(error)) => HistoryResponse::Failed { settings, error },
                     (Ok(from), Ok(to)) => {
                         let (entries, next) = match from {
-                            Some(from) => diff::between(view, &page, from, to)?,
-                            None => diff::everything(view, &page, to)?,
+                            Some(from) => diff::diff_between_marks(view, &page, from, to)?,
+                            None => diff::diff_from_empty(view, &page, to)?,
                         };
-                        HistoryAnswer::Diff { settings, entries, next }
+                        HistoryResponse::Diff { settings, entries, next }
                     }
                 }
             }
-            None => HistoryAnswer::Diff { settings: None, entries: Vec::new(), next: None },
+            None => HistoryResponse::Diff { settings: None, entries: Vec::new(), next: None },
         },
     };
-    Ok(Answer::History(Box::new(answer)))
+    Ok(QueryResponse::History(Box::new(response)))
 }
 
 /// Returns a bucket's settings epoch and timeline; `None` if the bucket is unknown or deleted.
-fn timeline(view: &View<'_>, bucket: BucketId) -> Result<Option<(u64, Timeline)>, MetaError> {
-    let Some((record, settings)) = view.bucket(bucket)? else { return Ok(None) };
-    let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
-    let latest_ms = state.stamped_ms.max(state.time_ms).saturating_add(IDLE_MS);
-    let now = Now { latest_ms, expiry_ms: state.expiry_time_ms() };
-    Ok(Some((settings, Timeline::load(view, &view.keys, bucket, now)?.created_at(record.created_ms))))
+fn load_timeline(view: &StateView<'_>, bucket: BucketId) -> Result<Option<(u64, BucketTimeline)>, MetaError> {
+    let Some((record, settings)) = view.load_live_bucket(bucket)? else { return Ok(None) };
+    let state = view.load::<GroupState>(&view.keys.group_state())?.unwrap_or_default();
+    let latest_ms = state.stamped_ms.max(state.time_ms).saturating_add(MAX_IDLE_MS);
+    let now = HistoryClock { latest_ms, expiry_ms: state.expiry_time_ms() };
+    Ok(Some((settings, BucketTimeline::load(view, &view.keys, bucket, now)?.with_creation_time(record.created_ms))))
 }
 
 /// Returns a bucket's settings epoch and the result of `read`, or an empty result if the bucket is unknown or deleted.
 fn with_timeline<T: Default>(
-    view: &View<'_>,
+    view: &StateView<'_>,
     bucket: BucketId,
-    read: impl FnOnce(&Timeline) -> Result<T, MetaError>,
+    read: impl FnOnce(&BucketTimeline) -> Result<T, MetaError>,
 ) -> Result<(Option<u64>, T), MetaError> {
-    let Some((settings, timeline)) = timeline(view, bucket)? else { return Ok((None, T::default())) };
+    let Some((settings, timeline)) = load_timeline(view, bucket)? else { return Ok((None, T::default())) };
     Ok((Some(settings), read(&timeline)?))
 }
 
-fn overview(view: &View<'_>, timeline: &Timeline) -> Result<Overview, MetaError> {
-    let Timeline { bucket, history, default, .. } = timeline;
-    let (mut snapshots, _) = view.load_range::<StoredSnapshot>(&view.keys.snapshots_of(*bucket), usize::MAX)?;
+fn build_overview(view: &StateView<'_>, timeline: &BucketTimeline) -> Result<BucketHistoryOverview, MetaError> {
+    let BucketTimeline { bucket, history, default_window: default, .. } = timeline;
+    let (mut snapshots, _) = view.load_range::<StoredSnapshot>(&view.keys.bucket_snapshots(*bucket), usize::MAX)?;
     snapshots.sort_by_key(|stored| (stored.mark, stored.snapshot.id));
-    let Schedules(schedules) = view.load(&view.keys.schedules(*bucket))?.unwrap_or_default();
-    Ok(Overview {
+    let StoredSchedules(schedules) = view.load(&view.keys.schedules(*bucket))?.unwrap_or_default();
+    Ok(BucketHistoryOverview {
         window_ms: history.window_ms,
         default_window_ms: default.window_ms,
         oldest_ms: timeline.oldest_ms(),
@@ -132,71 +138,77 @@ fn overview(view: &View<'_>, timeline: &Timeline) -> Result<Overview, MetaError>
     })
 }
 
-fn read_at(view: &View<'_>, point: &Point, read: &PastRead) -> Result<Answer, MetaError> {
+fn read_at(view: &StateView<'_>, point: &HistoryPoint, read: &PastRead) -> Result<QueryResponse, MetaError> {
     let (PastRead::Object(ObjectQuery { bucket, .. })
     | PastRead::ObjectParts { bucket, .. }
     | PastRead::Annotations { bucket, .. }
     | PastRead::List { bucket, .. }
     | PastRead::Versions { bucket, .. }) = *read;
     // An unknown bucket reads as empty, as it does in the present.
-    let (settings, mark) = match timeline(view, bucket)? {
-        Some((settings, timeline)) => match timeline.resolve(view, &view.keys, point)? {
+    let (settings, mark) = match load_timeline(view, bucket)? {
+        Some((settings, timeline)) => match timeline.resolve_point(view, &view.keys, point)? {
             Ok(mark) => (Some(settings), mark),
-            Err(error) => return Ok(failed(settings, error)),
+            Err(error) => return Ok(failure_response(settings, error)),
         },
         None => (None, None),
     };
-    let bounded = |limit: &u32| (*limit as usize).min(MAX_ENTRIES);
+    let clamp_limit = |limit: &u32| (*limit as usize).min(MAX_RESULT_ENTRIES);
     match read {
-        PastRead::Object(ObjectQuery { key, which, wanted, limit, .. }) => {
-            let record = version(view, (bucket, key), mark, *which)?;
-            let object = record.map(|record| read::object_of(view, record, *wanted, bounded(limit))).transpose()?;
-            Ok(Answer::Object { settings, object, marker: None })
+        PastRead::Object(ObjectQuery { key, which: selector, wanted: requested, limit, .. }) => {
+            let record = load_version_at(view, (bucket, key), mark, *selector)?;
+            let object =
+                record.map(|record| read::locate_object(view, record, *requested, clamp_limit(limit))).transpose()?;
+            Ok(QueryResponse::Object { settings, object, marker: None })
         }
-        PastRead::ObjectParts { key, which, after, limit, .. } => {
-            read::parts_of(view, settings, version(view, (bucket, key), mark, *which)?, *after, bounded(limit))
-        }
-        PastRead::Annotations { key, which, prefix, after, limit, with_bytes, .. } => {
-            let wanted = if *with_bytes { (Wanted::All, 1) } else { (Wanted::Nothing, bounded(limit)) };
-            let record = version(view, (bucket, key), mark, *which)?;
-            read::annotations_of(view, settings, (record, None), (prefix, after), wanted)
+        PastRead::ObjectParts { key, which: selector, after, limit, .. } => read::list_object_parts(
+            view,
+            settings,
+            load_version_at(view, (bucket, key), mark, *selector)?,
+            *after,
+            clamp_limit(limit),
+        ),
+        PastRead::Annotations { key, which: selector, prefix, after, limit, with_bytes, .. } => {
+            let requested =
+                if *with_bytes { (ByteSelection::All, 1) } else { (ByteSelection::Nothing, clamp_limit(limit)) };
+            let record = load_version_at(view, (bucket, key), mark, *selector)?;
+            read::list_annotations(view, settings, (record, None), (prefix, after), requested)
         }
         PastRead::List { prefix, delimiter, from, limit, .. }
         | PastRead::Versions { prefix, delimiter, from, limit, .. } => {
             let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
-            let rules = Rules { bucket, prefix, delimiter, from, limit: bounded(limit) };
-            let (entries, more) = match list::objects(view, &rules, mark)? {
-                Listing::Page(entries, more) => (entries, more),
-                Listing::Skipped(after) => {
-                    return Ok(Answer::History(Box::new(HistoryAnswer::Skipped { settings, after })));
+            let params = ListingParams { bucket, prefix, delimiter, from, limit: clamp_limit(limit) };
+            let (entries, more) = match list::list_objects_at(view, &params, mark)? {
+                PastListing::Page(entries, more) => (entries, more),
+                PastListing::Skipped(after) => {
+                    return Ok(QueryResponse::History(Box::new(HistoryResponse::Skipped { settings, after })));
                 }
             };
             if matches!(read, PastRead::List { .. }) {
-                return Ok(Answer::List { settings, entries, more });
+                return Ok(QueryResponse::List { settings, entries, more });
             }
             let entries = entries.into_iter().map(|entry| match entry {
                 ListEntry::Key(key, record) => VersionEntry::Version { key, record: Box::new(record), is_latest: true },
                 ListEntry::CommonPrefix(prefix) => VersionEntry::CommonPrefix(prefix),
             });
-            Ok(Answer::Versions { settings, entries: entries.collect(), more })
+            Ok(QueryResponse::Versions { settings, entries: entries.collect(), more })
         }
     }
 }
 
-fn failed(settings: u64, error: HistoryError) -> Answer {
-    Answer::History(Box::new(HistoryAnswer::Failed { settings: Some(settings), error }))
+fn failure_response(settings: u64, error: HistoryError) -> QueryResponse {
+    QueryResponse::History(Box::new(HistoryResponse::Failed { settings: Some(settings), error }))
 }
 
-/// Returns the version that a key had at `mark` (now, if `None`), provided that `which` selects it.
-fn version(
-    view: &View<'_>,
+/// Returns the version that a key had at `mark` (now, if `None`), provided that `selector` selects it.
+fn load_version_at(
+    view: &StateView<'_>,
     (bucket, key): (BucketId, &str),
-    mark: Option<Mark>,
-    which: VersionSelector,
+    mark: Option<HistoryMark>,
+    selector: VersionSelector,
 ) -> Result<Option<VersionRecord>, MetaError> {
-    let mut rows = view.iter(&view.keys.rows_to(bucket, key.as_bytes()))?;
-    let record = Cursor::state_of(view, &mut rows, (bucket, key), mark)?;
-    let mut record = record.filter(|record| match which {
+    let mut rows = view.iter(&view.keys.rows_for_key(bucket, key.as_bytes()))?;
+    let record = HistoryCursor::load_state_at(view, &mut rows, (bucket, key), mark)?;
+    let mut record = record.filter(|record| match selector {
         VersionSelector::Current => true,
         VersionSelector::Null => record.null,
         VersionSelector::Id(version) => record.version == version,
@@ -204,7 +216,7 @@ fn version(
     });
     if let Some(record) = &mut record {
         // History does not track this label, so its value may be from any later time.
-        record.attributes.set_label(Label::Replication, None);
+        record.attributes.set_label(VersionLabel::Replication, None);
     }
     Ok(record)
 }

@@ -2,64 +2,64 @@
 
 use std::collections::BTreeMap;
 
-use cairn_storage_api::meta::command::{DeleteTarget, Deletion, Outcome, Rejection, WriteCondition};
+use cairn_storage_api::meta::command::{CommandOutcome, DeleteOutcome, DeleteTarget, Rejection, WriteCondition};
 use cairn_storage_api::meta::history::{
-    Copied, CopyKey, HistoryCommand, HistoryError, HistoryOutcome, Point, Snapshot,
+    BucketSnapshot, CopyKey, HistoryCommand, HistoryError, HistoryOutcome, HistoryPoint, KeyCopyOutcome,
 };
-use cairn_storage_api::meta::record::{Body, Label, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::record::{StoredBody, VersionLabel, VersionRecord, VersionSelector};
 use cairn_storage_base::types::{BucketId, ManifestId, UserId, VersionId};
 
-use super::{Answer, Content, Model};
+use super::{ModelContent, ModelResult, ReferenceModel};
 
 /// The current versions of a bucket at one moment.
-pub(crate) type Objects = BTreeMap<String, (VersionRecord, Content)>;
+pub(crate) type ModelObjects = BTreeMap<String, (VersionRecord, ModelContent)>;
 
 #[derive(Debug, Default)]
-pub(crate) struct History {
-    pub snapshots: BTreeMap<String, (Snapshot, Objects)>,
+pub(crate) struct ModelHistory {
+    pub snapshots: BTreeMap<String, (BucketSnapshot, ModelObjects)>,
     /// The objects at the start of each second that had a log entry.
-    pub seconds: BTreeMap<u64, Objects>,
+    pub seconds: BTreeMap<u64, ModelObjects>,
     window_ms: Option<u64>,
     /// The earliest second that could be read when a window last changed.
     since_s: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Histories {
-    pub buckets: BTreeMap<BucketId, History>,
+pub(crate) struct ModelHistories {
+    pub buckets: BTreeMap<BucketId, ModelHistory>,
     default_window_ms: u64,
     /// Whether any history command was applied.
     is_used: bool,
 }
 
-impl Model {
+impl ReferenceModel {
     pub(super) fn begin_second(&mut self) {
         for bucket in self.buckets.keys().copied().collect::<Vec<_>>() {
-            let objects = self.objects(bucket);
+            let objects = self.current_objects(bucket);
             self.history.buckets.entry(bucket).or_default().seconds.entry(self.time_ms / 1000).or_insert(objects);
         }
     }
 
-    fn objects(&self, bucket: BucketId) -> Objects {
-        let keys = self.versions.keys().filter(|(of, _)| *of == bucket);
-        keys.filter_map(|at| Some((at.1.clone(), self.current(at)?.clone()))).collect()
+    fn current_objects(&self, bucket: BucketId) -> ModelObjects {
+        let keys = self.versions.keys().filter(|(key_bucket, _)| *key_bucket == bucket);
+        keys.filter_map(|object| Some((object.1.clone(), self.current_version(object)?.clone()))).collect()
     }
 
     /// Hides the id of a manifest once history is used: whether an append keeps the id then depends on how far garbage
     /// collection has come. The tests still compare the manifest's chunks. Also hides the lineage, which a version gets
     /// if its key was written in the same millisecond. `apply/replication/sites` models that.
-    pub fn comparable(&self, record: &VersionRecord) -> VersionRecord {
+    pub fn normalize_record(&self, record: &VersionRecord) -> VersionRecord {
         let mut record = record.clone();
-        record.attributes.labels.retain(|(label, _)| *label != Label::Lineage);
-        if matches!(record.body, Body::Manifest(_)) && self.history.is_used {
-            record.body = Body::Manifest(ManifestId([0; 16]));
+        record.attributes.labels.retain(|(label, _)| *label != VersionLabel::Lineage);
+        if matches!(record.body, StoredBody::Manifest(_)) && self.history.is_used {
+            record.body = StoredBody::Manifest(ManifestId([0; 16]));
         }
         record
     }
 
     pub fn window_ms(&self, bucket: BucketId) -> u64 {
-        let own = self.history.buckets.get(&bucket).and_then(|history| history.window_ms);
-        own.unwrap_or(self.history.default_window_ms)
+        let bucket_window_ms = self.history.buckets.get(&bucket).and_then(|history| history.window_ms);
+        bucket_window_ms.unwrap_or(self.history.default_window_ms)
     }
 
     /// The second from which on every second must be readable; `None` without a window.
@@ -72,17 +72,19 @@ impl Model {
     }
 
     /// Returns a bucket's objects at `point`. A time must be within the window.
-    pub fn objects_at(&self, bucket: BucketId, point: &Point) -> Result<Objects, HistoryError> {
+    pub fn objects_at(&self, bucket: BucketId, point: &HistoryPoint) -> Result<ModelObjects, HistoryError> {
         let history = self.history.buckets.get(&bucket);
         Ok(match point {
-            Point::Now => self.objects(bucket),
-            Point::Snapshot(name) => {
+            HistoryPoint::Now => self.current_objects(bucket),
+            HistoryPoint::Snapshot(name) => {
                 history.and_then(|history| history.snapshots.get(name)).ok_or(HistoryError::NoSuchSnapshot)?.1.clone()
             }
-            Point::Time(time_ms) => match history.and_then(|history| history.seconds.range(time_ms / 1000..).next()) {
-                Some((_, objects)) => objects.clone(),
-                None => self.objects(bucket),
-            },
+            HistoryPoint::Time(time_ms) => {
+                match history.and_then(|history| history.seconds.range(time_ms / 1000..).next()) {
+                    Some((_, objects)) => objects.clone(),
+                    None => self.current_objects(bucket),
+                }
+            }
         })
     }
 
@@ -93,8 +95,8 @@ impl Model {
         }
     }
 
-    fn history_of(&mut self, bucket: BucketId) -> Result<&mut History, Rejection> {
-        self.live(bucket)?;
+    fn history_mut(&mut self, bucket: BucketId) -> Result<&mut ModelHistory, Rejection> {
+        self.require_live_bucket(bucket)?;
         Ok(self.history.buckets.entry(bucket).or_default())
     }
 
@@ -104,93 +106,96 @@ impl Model {
         self.history.buckets.entry(bucket).or_default().since_s = since_s;
     }
 
-    pub(super) fn history_command(&mut self, place: VersionId, command: HistoryCommand) -> Answer {
+    pub(super) fn apply_history_command(&mut self, log_position: VersionId, command: HistoryCommand) -> ModelResult {
         self.history.is_used = true;
         match command {
             HistoryCommand::CreateSnapshot { bucket, name, at, kind, lifetime_ms: None } => {
-                if self.history_of(bucket)?.snapshots.contains_key(&name) {
+                if self.history_mut(bucket)?.snapshots.contains_key(&name) {
                     return Err(Rejection::Exists);
                 }
                 let objects = self.objects_at(bucket, &at)?;
                 let at_ms = match at {
-                    Point::Now => self.time_ms,
-                    Point::Time(time_ms) => time_ms / 1000 * 1000,
-                    Point::Snapshot(other) => self.history_of(bucket)?.snapshots[&other].0.at_ms,
+                    HistoryPoint::Now => self.time_ms,
+                    HistoryPoint::Time(time_ms) => time_ms / 1000 * 1000,
+                    HistoryPoint::Snapshot(other) => self.history_mut(bucket)?.snapshots[&other].0.at_ms,
                 };
-                let snapshot = Snapshot { name: name.clone(), at_ms, id: place, kind, expires_ms: None };
-                self.history_of(bucket)?.snapshots.insert(name, (snapshot.clone(), objects));
-                return Ok(Outcome::History(Box::new(HistoryOutcome::Snapshot(snapshot))));
+                let snapshot = BucketSnapshot { name: name.clone(), at_ms, id: log_position, kind, expires_ms: None };
+                self.history_mut(bucket)?.snapshots.insert(name, (snapshot.clone(), objects));
+                return Ok(CommandOutcome::History(Box::new(HistoryOutcome::Snapshot(snapshot))));
             }
             HistoryCommand::DeleteSnapshot { bucket, name } => {
-                self.history_of(bucket)?.snapshots.remove(&name).ok_or(HistoryError::NoSuchSnapshot)?;
+                self.history_mut(bucket)?.snapshots.remove(&name).ok_or(HistoryError::NoSuchSnapshot)?;
             }
             HistoryCommand::SetWindow { bucket, window_ms } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 self.pin_window(bucket);
-                self.history_of(bucket)?.window_ms = window_ms;
+                self.history_mut(bucket)?.window_ms = window_ms;
             }
             HistoryCommand::SetDefaultWindow { window_ms } => {
                 self.buckets.keys().copied().collect::<Vec<_>>().into_iter().for_each(|bucket| self.pin_window(bucket));
                 self.history.default_window_ms = window_ms;
             }
             HistoryCommand::Copy { source, at, bucket, owner, keys } => {
-                self.live(source)?;
-                self.live(bucket)?;
+                self.require_live_bucket(source)?;
+                self.require_live_bucket(bucket)?;
                 let mut objects = self.objects_at(source, &at)?;
                 let results = keys.into_iter().map(|copy| {
                     let from = objects.remove(&copy.key);
-                    self.copy(place, (bucket, owner, source != bucket), copy, from)
+                    self.copy_key(log_position, (bucket, owner, source != bucket), copy, from)
                 });
-                return Ok(Outcome::History(Box::new(HistoryOutcome::Copied(results.collect()))));
+                return Ok(CommandOutcome::History(Box::new(HistoryOutcome::Copied(results.collect()))));
             }
             HistoryCommand::Purge { bucket, key, .. } => {
-                let History { snapshots, seconds, .. } = self.history_of(bucket)?;
+                let ModelHistory { snapshots, seconds, .. } = self.history_mut(bucket)?;
                 for objects in snapshots.values_mut().map(|(_, objects)| objects).chain(seconds.values_mut()) {
                     objects.remove(&key);
                 }
                 // The tests purge with a limit that is never reached.
-                return Ok(Outcome::Progress { taken: 0, more: false });
+                return Ok(CommandOutcome::Progress { taken: 0, more: false });
             }
             HistoryCommand::Undelete { bucket, incarnation, name, owner } => {
                 return self.undelete(bucket, incarnation, name, owner);
             }
             HistoryCommand::DiscardDeleted { bucket, incarnation } => {
                 self.check_retained(bucket, incarnation)?;
-                self.discard(bucket);
+                self.discard_bucket(bucket);
             }
             other => panic!("{other:?}"),
         }
-        Ok(Outcome::Done)
+        Ok(CommandOutcome::Done)
     }
 
-    fn copy(
+    fn copy_key(
         &mut self,
-        place: VersionId,
+        log_position: VersionId,
         (bucket, owner, is_fork): (BucketId, UserId, bool),
         CopyKey { key, source, replaces }: CopyKey,
-        from: Option<(VersionRecord, Content)>,
-    ) -> Result<Copied, Rejection> {
-        let at = (bucket, key);
-        let old = self.current(&at).map(|(record, _)| record.version);
+        from: Option<(VersionRecord, ModelContent)>,
+    ) -> Result<KeyCopyOutcome, Rejection> {
+        let object = (bucket, key);
+        let old = self.current_version(&object).map(|(record, _)| record.version);
         if (from.as_ref().map(|(record, _)| record.version), old) != (source, replaces) {
             return Err(Rejection::SourceChanged);
         }
         let Some((mut record, content)) = from else {
-            let target = DeleteTarget { key: at.1, condition: WriteCondition::Always, modified_ms: None, size: None };
-            return Ok(Copied::Deleted(match old {
-                Some(_) => self.delete(place, (bucket, owner, false), (target, VersionSelector::Current))?,
-                None => Deletion::Nothing,
+            let target =
+                DeleteTarget { key: object.1, condition: WriteCondition::Always, modified_ms: None, size: None };
+            return Ok(KeyCopyOutcome::Deleted(match old {
+                Some(_) => {
+                    self.delete_version(log_position, (bucket, owner, false), (target, VersionSelector::Current))?
+                }
+                None => DeleteOutcome::Nothing,
             }));
         };
-        record.version = place;
-        record.attributes.set_label(Label::Lock, None);
+        record.version = log_position;
+        record.attributes.set_label(VersionLabel::Lock, None);
         if is_fork {
             record.owner = owner;
-            record.attributes.set_label(Label::Acl, None);
+            record.attributes.set_label(VersionLabel::Acl, None);
         } else {
             record.modified_ms = self.time_ms;
         }
-        let VersionRecord { version, null, size, .. } = self.write(at, record, content);
-        Ok(Copied::Written { version, null, size })
+        let VersionRecord { version, null, size, .. } = self.push_version(object, record, content);
+        Ok(KeyCopyOutcome::Written { version, null, size })
     }
 }

@@ -10,185 +10,199 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
-    Command, DeleteTarget, Deletion, Envelope, LockChange, NewBody, Outcome, Rejection, Replaces, WriteCondition,
+    Command, CommandEnvelope, CommandOutcome, DeleteOutcome, DeleteTarget, LockChange, NewBody, Rejection,
+    RenameOverwrite, WriteCondition,
 };
 use cairn_storage_api::meta::record::{
-    Attributes, Body, BucketRecord, ETag, Label, Lock, PartRecord, Quota, Setting, VersionRecord, VersionSelector,
-    Versioning,
+    BucketRecord, BucketSetting, ETag, ObjectAttributes, PartRecord, Quota, StoredBody, VersionLabel, VersionLock,
+    VersionRecord, VersionSelector, Versioning,
 };
-use cairn_storage_base::types::{BucketId, Level, OperationId, UnixMillis, UploadId, UserId, VersionId};
+use cairn_storage_base::types::{BucketId, ClusterLevel, OperationId, UnixMillis, UploadId, UserId, VersionId};
 
-type Answer = Result<Outcome, Rejection>;
+type ModelResult = Result<CommandOutcome, Rejection>;
 
 /// The bytes of a body, as far as the state machine knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Content {
+pub(crate) struct ModelContent {
     pub inline: Bytes,
     pub chunks: Vec<([u8; 32], u32)>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Upload {
-    pub parts: BTreeMap<u16, (PartRecord, Content)>,
+pub(crate) struct ModelUpload {
+    pub parts: BTreeMap<u16, (PartRecord, ModelContent)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Settings {
+pub(crate) struct ModelSettings {
     pub epoch: u64,
-    pub values: BTreeMap<Setting, Bytes>,
+    pub values: BTreeMap<BucketSetting, Bytes>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Model {
+pub(crate) struct ReferenceModel {
     pub time_ms: UnixMillis,
-    pub level: Option<Level>,
+    pub level: Option<ClusterLevel>,
     pub buckets: BTreeMap<BucketId, BucketRecord>,
     pub purged: Vec<BucketId>,
-    pub settings: BTreeMap<BucketId, Settings>,
+    pub settings: BTreeMap<BucketId, ModelSettings>,
     /// The versions of each key, newest first, including delete markers.
-    pub versions: BTreeMap<(BucketId, String), Vec<(VersionRecord, Content)>>,
-    pub uploads: BTreeMap<(BucketId, String, UploadId), Upload>,
+    pub versions: BTreeMap<(BucketId, String), Vec<(VersionRecord, ModelContent)>>,
+    pub uploads: BTreeMap<(BucketId, String, UploadId), ModelUpload>,
     pub quotas: BTreeMap<BucketId, Quota>,
-    pub history: history::Histories,
-    pub deletions: undelete::Deletions,
+    pub history: history::ModelHistories,
+    pub deletions: undelete::ModelDeletions,
     /// Bodies with a parts manifest. An append keeps such a manifest unless it is shared.
-    of_parts: Vec<Body>,
-    results: HashMap<OperationId, Answer>,
+    multipart_bodies: Vec<StoredBody>,
+    results: HashMap<OperationId, ModelResult>,
 }
 
-impl Model {
-    pub fn entry(&mut self, stamped_ms: UnixMillis) {
+impl ReferenceModel {
+    pub fn begin_entry(&mut self, stamped_ms: UnixMillis) {
         self.time_ms = self.time_ms.max(stamped_ms);
         self.begin_second();
     }
 
     /// Returns a bucket's settings epoch.
-    pub fn epoch(&self, bucket: BucketId) -> u64 {
+    pub fn settings_epoch(&self, bucket: BucketId) -> u64 {
         self.settings.get(&bucket).map_or(0, |settings| settings.epoch)
     }
 
-    /// Returns the result that the state machine must produce. The counts in `Outcome::Progress` are not modeled.
-    pub fn apply(&mut self, place: VersionId, envelope: &Envelope) -> Answer {
+    /// Returns the result that the state machine must produce. The counts in `CommandOutcome::Progress` are not modeled.
+    pub fn apply(&mut self, log_position: VersionId, envelope: &CommandEnvelope) -> ModelResult {
         if envelope.operation.issued_ms + 600_000 < self.time_ms {
             return Err(Rejection::OperationTooOld);
         }
-        if let Some(known) = self.results.get(&envelope.operation) {
-            return known.clone();
+        if let Some(stored_result) = self.results.get(&envelope.operation) {
+            return stored_result.clone();
         }
-        let is_other = |(bucket, epoch): &(BucketId, u64)| self.live(*bucket).is_ok() && *epoch != self.epoch(*bucket);
-        let answer = match envelope.judged.iter().any(is_other) {
-            true => Err(Rejection::SettingsChanged),
-            false => self.within_quotas(place, &envelope.command),
+        let is_stale = |(bucket, epoch): &(BucketId, u64)| {
+            self.require_live_bucket(*bucket).is_ok() && *epoch != self.settings_epoch(*bucket)
         };
-        if answer.is_ok() {
+        let result = match envelope.judged.iter().any(is_stale) {
+            true => Err(Rejection::SettingsChanged),
+            false => self.apply_within_quotas(log_position, &envelope.command),
+        };
+        if result.is_ok() {
             self.track_deletions(&envelope.command);
         }
-        self.results.insert(envelope.operation, answer.clone());
-        answer
+        self.results.insert(envelope.operation, result.clone());
+        result
     }
 
-    fn live(&self, bucket: BucketId) -> Result<(), Rejection> {
+    fn require_live_bucket(&self, bucket: BucketId) -> Result<(), Rejection> {
         let live = self.buckets.get(&bucket).is_some_and(|record| !record.sealed);
         live.then_some(()).ok_or(Rejection::UnknownBucket)
     }
 
     pub fn versioning(&self, bucket: BucketId) -> Versioning {
-        let value = self.settings.get(&bucket).and_then(|settings| settings.values.get(&Setting::Versioning));
-        value.and_then(|value| Versioning::named(value)).unwrap_or_default()
+        let value = self.settings.get(&bucket).and_then(|settings| settings.values.get(&BucketSetting::Versioning));
+        value.and_then(|value| Versioning::from_setting(value)).unwrap_or_default()
     }
 
     /// Returns the newest version, unless it is a delete marker.
-    pub fn current(&self, at: &(BucketId, String)) -> Option<&(VersionRecord, Content)> {
-        self.versions.get(at)?.first().filter(|(record, _)| !record.is_delete_marker())
+    pub fn current_version(&self, object: &(BucketId, String)) -> Option<&(VersionRecord, ModelContent)> {
+        self.versions.get(object)?.first().filter(|(record, _)| !record.is_delete_marker())
     }
 
-    pub fn find(&self, at: &(BucketId, String), which: VersionSelector) -> Option<&(VersionRecord, Content)> {
-        match which {
-            VersionSelector::Current => self.current(at),
-            VersionSelector::Null => self.versions.get(at)?.iter().find(|(record, _)| record.null),
-            VersionSelector::Id(version) => self.versions.get(at)?.iter().find(|(record, _)| record.version == version),
+    pub fn find_version(
+        &self,
+        object: &(BucketId, String),
+        selector: VersionSelector,
+    ) -> Option<&(VersionRecord, ModelContent)> {
+        match selector {
+            VersionSelector::Current => self.current_version(object),
+            VersionSelector::Null => self.versions.get(object)?.iter().find(|(record, _)| record.null),
+            VersionSelector::Id(version) => {
+                self.versions.get(object)?.iter().find(|(record, _)| record.version == version)
+            }
             VersionSelector::Noncurrent(version) => {
-                let is_current = self.current(at).is_some_and(|(record, _)| record.version == version);
-                self.find(at, VersionSelector::Id(version)).filter(|_| !is_current)
+                let is_current = self.current_version(object).is_some_and(|(record, _)| record.version == version);
+                self.find_version(object, VersionSelector::Id(version)).filter(|_| !is_current)
             }
         }
     }
 
     /// Makes a version the newest one.
-    fn write(&mut self, at: (BucketId, String), record: VersionRecord, content: Content) -> VersionRecord {
-        let record = VersionRecord { null: self.versioning(at.0) != Versioning::Enabled, ..record };
-        let versions = self.versions.entry(at).or_default();
+    fn push_version(
+        &mut self,
+        object: (BucketId, String),
+        record: VersionRecord,
+        content: ModelContent,
+    ) -> VersionRecord {
+        let record = VersionRecord { null: self.versioning(object.0) != Versioning::Enabled, ..record };
+        let versions = self.versions.entry(object).or_default();
         versions.retain(|(old, _)| !record.null || !old.null);
         versions.insert(0, (record.clone(), content));
         record
     }
 
-    fn delete(
+    fn delete_version(
         &mut self,
-        place: VersionId,
+        log_position: VersionId,
         (bucket, owner, bypass): (BucketId, UserId, bool),
-        (target, which): (DeleteTarget, VersionSelector),
-    ) -> Result<Deletion, Rejection> {
+        (target, selector): (DeleteTarget, VersionSelector),
+    ) -> Result<DeleteOutcome, Rejection> {
         let at = (bucket, target.key);
-        let found = self.find(&at, which).map(|(record, _)| record.clone());
-        let object = found.as_ref().filter(|record| !record.is_delete_marker());
+        let existing = self.find_version(&at, selector).map(|(record, _)| record.clone());
+        let object = existing.as_ref().filter(|record| !record.is_delete_marker());
         let has_versions =
-            which == VersionSelector::Current && self.versions.get(&at).is_some_and(|all| !all.is_empty());
+            selector == VersionSelector::Current && self.versions.get(&at).is_some_and(|all| !all.is_empty());
         check_condition(object.map(|record| record.etag), &target.condition)
             .map_err(|rejection| if has_versions { Rejection::PreconditionFailed } else { rejection })?;
-        if which == VersionSelector::Current && self.versioning(bucket) != Versioning::Unversioned {
+        if selector == VersionSelector::Current && self.versioning(bucket) != Versioning::Unversioned {
             let marker = VersionRecord {
-                version: place,
+                version: log_position,
                 modified_ms: self.time_ms,
                 size: 0,
                 etag: ETag { md5: [0; 16], parts: None },
                 checksum: None,
                 owner,
-                attributes: Attributes::default(),
-                body: Body::DeleteMarker,
+                attributes: ObjectAttributes::default(),
+                body: StoredBody::DeleteMarker,
                 null: false,
             };
             // Deleting a key twice in one command creates one marker.
-            self.versions.entry(at.clone()).or_default().retain(|(old, _)| old.version != place);
-            let VersionRecord { version, null, .. } = self.write(at, marker, Content::default());
-            return Ok(Deletion::Marked { version, null });
+            self.versions.entry(at.clone()).or_default().retain(|(old, _)| old.version != log_position);
+            let VersionRecord { version, null, .. } = self.push_version(at, marker, ModelContent::default());
+            return Ok(DeleteOutcome::Marked { version, null });
         }
-        let Some(found) = found else { return Ok(Deletion::Nothing) };
-        if !Lock::decode(found.attributes.label(Label::Lock)).lets_delete(self.time_ms, bypass) {
+        let Some(existing) = existing else { return Ok(DeleteOutcome::Nothing) };
+        if !VersionLock::decode(existing.attributes.label(VersionLabel::Lock)).allows_delete(self.time_ms, bypass) {
             return Err(Rejection::Locked);
         }
-        let (version, null, marker) = (found.version, found.null, found.is_delete_marker());
+        let (version, null, marker) = (existing.version, existing.null, existing.is_delete_marker());
         self.versions.entry(at).or_default().retain(|(old, _)| old.version != version);
-        Ok(Deletion::Removed { version, null, marker })
+        Ok(DeleteOutcome::Removed { version, null, marker })
     }
 
     fn check_condition(&self, bucket: BucketId, key: &str, condition: &WriteCondition) -> Result<(), Rejection> {
-        check_condition(self.current(&(bucket, key.to_owned())).map(|(record, _)| record.etag), condition)
+        check_condition(self.current_version(&(bucket, key.to_owned())).map(|(record, _)| record.etag), condition)
     }
 
-    fn command(&mut self, place: VersionId, command: &Command) -> Answer {
+    fn apply_command(&mut self, log_position: VersionId, command: &Command) -> ModelResult {
         match command.clone() {
             Command::CreateBucket { bucket } => {
                 if let Some(record) = self.buckets.get(&bucket.id).filter(|record| !record.sealed) {
-                    return Ok(Outcome::Bucket(record.clone()));
+                    return Ok(CommandOutcome::Bucket(record.clone()));
                 }
                 if self.buckets.contains_key(&bucket.id) || self.purged.contains(&bucket.id) {
                     return Err(Rejection::UnknownBucket);
                 }
                 let record = BucketRecord { created_ms: self.time_ms, ..bucket };
                 self.buckets.insert(record.id, record.clone());
-                Ok(Outcome::Bucket(record))
+                Ok(CommandOutcome::Bucket(record))
             }
             Command::SealBucket { bucket } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 self.check_no_snapshots(bucket)?;
                 if self.versions.iter().any(|((at, _), versions)| *at == bucket && !versions.is_empty()) {
                     return Err(Rejection::BucketNotEmpty);
                 }
-                self.retain(place, bucket);
+                self.retain_or_discard(log_position, bucket);
                 let record = self.buckets.get_mut(&bucket).ok_or(Rejection::UnknownBucket)?;
                 record.sealed = true;
-                Ok(Outcome::Bucket(record.clone()))
+                Ok(CommandOutcome::Bucket(record.clone()))
             }
             Command::PurgeBucket { bucket, .. } => match self.buckets.get(&bucket) {
                 None => Err(Rejection::UnknownBucket),
@@ -201,19 +215,19 @@ impl Model {
                     self.purged.push(bucket);
                     self.uploads.retain(|(at, _, _), _| *at != bucket);
                     self.settings.remove(&bucket);
-                    Ok(Outcome::Progress { taken: 0, more: false })
+                    Ok(CommandOutcome::Progress { taken: 0, more: false })
                 }
             },
-            Command::CollectGarbage { .. } => Ok(Outcome::Progress { taken: 0, more: false }),
+            Command::CollectGarbage { .. } => Ok(CommandOutcome::Progress { taken: 0, more: false }),
             Command::PutObject { bucket, key, condition, owner, size, etag, checksum, attributes, body } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 self.check_condition(bucket, &key, &condition)?;
-                let (body, content) = content_of(&body);
+                let (body, content) = model_body(&body);
                 let modified_ms = self.time_ms;
-                let (version, null) = (place, false);
+                let (version, null) = (log_position, false);
                 let record =
                     VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
-                Ok(Outcome::Version(Box::new(self.write((bucket, key), record, content))))
+                Ok(CommandOutcome::Version(Box::new(self.push_version((bucket, key), record, content))))
             }
             Command::CopyObject {
                 source_bucket,
@@ -228,182 +242,190 @@ impl Model {
                 inline_id,
                 checksum,
             } => {
-                self.live(source_bucket)?;
-                self.live(bucket)?;
-                let source = self.find(&(source_bucket, source_key), VersionSelector::Id(source_version)).cloned();
+                self.require_live_bucket(source_bucket)?;
+                self.require_live_bucket(bucket)?;
+                let source =
+                    self.find_version(&(source_bucket, source_key), VersionSelector::Id(source_version)).cloned();
                 let source = source.filter(|(record, _)| !record.is_delete_marker());
                 let (from, content) = source.ok_or(Rejection::SourceChanged)?;
                 self.check_condition(bucket, &key, &condition)?;
                 let record = VersionRecord {
-                    version: place,
+                    version: log_position,
                     modified_ms: self.time_ms,
                     owner,
-                    attributes: attributes.unwrap_or(Attributes { labels, ..from.attributes }),
+                    attributes: attributes.unwrap_or(ObjectAttributes { labels, ..from.attributes }),
                     checksum: checksum.or(from.checksum),
-                    body: if let Body::Inline(_) = from.body { Body::Inline(inline_id) } else { from.body },
+                    body: if let StoredBody::Inline(_) = from.body { StoredBody::Inline(inline_id) } else { from.body },
                     ..from
                 };
-                Ok(Outcome::Version(Box::new(self.write((bucket, key), record, content))))
+                Ok(CommandOutcome::Version(Box::new(self.push_version((bucket, key), record, content))))
             }
             Command::RenameObject { bucket, source_key, source_version, key, replaces, .. } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 if self.versioning(bucket) != Versioning::Unversioned || source_key == key {
                     return Err(Rejection::Invalid);
                 }
                 let (from, to) = ((bucket, source_key), (bucket, key));
-                let source = self.current(&from).filter(|(record, _)| record.version == source_version).cloned();
+                let source =
+                    self.current_version(&from).filter(|(record, _)| record.version == source_version).cloned();
                 let (record, content) = source.ok_or(Rejection::SourceChanged)?;
                 let expected = match replaces {
-                    Replaces::Anything => self.current(&to).map(|(record, _)| record.version),
-                    Replaces::Nothing => None,
-                    Replaces::Version(version) => Some(version),
+                    RenameOverwrite::Anything => self.current_version(&to).map(|(record, _)| record.version),
+                    RenameOverwrite::Nothing => None,
+                    RenameOverwrite::Version(version) => Some(version),
                 };
-                if expected != self.current(&to).map(|(record, _)| record.version) {
+                if expected != self.current_version(&to).map(|(record, _)| record.version) {
                     return Err(Rejection::SourceChanged);
                 }
                 self.versions.entry(from).or_default().clear();
-                let record = VersionRecord { version: place, ..record };
-                Ok(Outcome::Version(Box::new(self.write(to, record, content))))
+                let record = VersionRecord { version: log_position, ..record };
+                Ok(CommandOutcome::Version(Box::new(self.push_version(to, record, content))))
             }
             Command::SetLabel { bucket, key, version, label, expected, value } => {
-                self.live(bucket)?;
-                if label == Label::Lock {
+                self.require_live_bucket(bucket)?;
+                if label == VersionLabel::Lock {
                     return Err(Rejection::Invalid);
                 }
                 let at = (bucket, key);
-                let gone = if self.current(&at).is_some() { Rejection::SourceChanged } else { Rejection::NoSuchKey };
+                let rejection =
+                    if self.current_version(&at).is_some() { Rejection::SourceChanged } else { Rejection::NoSuchKey };
                 let versions = self.versions.entry(at).or_default().iter_mut();
-                let mut seen = versions.filter(|(record, _)| record.version == version && !record.is_delete_marker());
-                let (record, _) = seen.next().ok_or(gone)?;
+                let mut matching =
+                    versions.filter(|(record, _)| record.version == version && !record.is_delete_marker());
+                let (record, _) = matching.next().ok_or(rejection)?;
                 if record.attributes.label(label) != expected.as_ref() {
                     return Err(Rejection::SourceChanged);
                 }
-                let lock = Lock::decode(record.attributes.label(Label::Lock));
-                if label == Label::Encryption && !lock.lets_delete(self.time_ms, false) {
+                let lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
+                if label == VersionLabel::Encryption && !lock.allows_delete(self.time_ms, false) {
                     return Err(Rejection::Locked);
                 }
                 record.attributes.set_label(label, value);
-                Ok(Outcome::Done)
+                Ok(CommandOutcome::Done)
             }
             Command::DeleteVersions { bucket, owner, targets, bypass } => {
-                self.live(bucket)?;
-                let deletions = targets.into_iter().map(|target| self.delete(place, (bucket, owner, bypass), target));
-                Ok(Outcome::Deletions(deletions.collect()))
+                self.require_live_bucket(bucket)?;
+                let deletions = targets
+                    .into_iter()
+                    .map(|target| self.delete_version(log_position, (bucket, owner, bypass), target));
+                Ok(CommandOutcome::Deletions(deletions.collect()))
             }
             Command::SetLock { bucket, key, version, change, bypass } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 let now = self.time_ms;
                 let settings = self.settings.get(&bucket).map(|settings| &settings.values);
-                if !settings.is_some_and(|values| values.contains_key(&Setting::ObjectLock)) {
+                if !settings.is_some_and(|values| values.contains_key(&BucketSetting::ObjectLock)) {
                     return Err(Rejection::Invalid);
                 }
                 let mut versions = self.versions.entry((bucket, key)).or_default().iter_mut();
-                let seen = versions.find(|(record, _)| record.version == version && !record.is_delete_marker());
-                let (record, _) = seen.ok_or(Rejection::SourceChanged)?;
-                let mut lock = Lock::decode(record.attributes.label(Label::Lock));
+                let matching = versions.find(|(record, _)| record.version == version && !record.is_delete_marker());
+                let (record, _) = matching.ok_or(Rejection::SourceChanged)?;
+                let mut lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
                 match change {
                     LockChange::LegalHold(hold) => lock.legal_hold = Some(hold),
                     LockChange::Retention(new) => match lock.retention {
-                        Some(old) if !old.lets_change(new, now, bypass) => return Err(Rejection::Locked),
+                        Some(old) if !old.allows_change_to(new, now, bypass) => return Err(Rejection::Locked),
                         _ => lock.retention = new,
                     },
                 }
-                record.attributes.set_label(Label::Lock, lock.encode());
-                Ok(Outcome::Done)
+                record.attributes.set_label(VersionLabel::Lock, lock.encode());
+                Ok(CommandOutcome::Done)
             }
             Command::CreateUploadBy { bucket, key, upload, most, .. } => {
-                self.live(bucket)?;
-                let open = self.uploads.keys().filter(|(of, ..)| *of == bucket).count();
+                self.require_live_bucket(bucket)?;
+                let open = self.uploads.keys().filter(|(upload_bucket, ..)| *upload_bucket == bucket).count();
                 if most > 0 && open >= most as usize {
                     return Err(Rejection::LimitExceeded);
                 }
-                self.uploads.insert((bucket, key, upload), Upload { parts: BTreeMap::new() });
-                Ok(Outcome::Done)
+                self.uploads.insert((bucket, key, upload), ModelUpload { parts: BTreeMap::new() });
+                Ok(CommandOutcome::Done)
             }
             Command::PutPart { bucket, key, upload, number, id, size, md5, checksum, body } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 let upload = self.uploads.get_mut(&(bucket, key, upload)).ok_or(Rejection::NoSuchUpload)?;
-                let (body, content) = content_of(&body);
+                let (body, content) = model_body(&body);
                 let record = PartRecord { number, id, modified_ms: self.time_ms, size, md5, checksum, body };
                 upload.parts.insert(number, (record.clone(), content));
-                Ok(Outcome::Part(Box::new(record)))
+                Ok(CommandOutcome::Part(Box::new(record)))
             }
             Command::CompleteUpload {
                 bucket, key, upload, condition, parts, manifest, size, etag, checksum, ..
             } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 let at = (bucket, key.clone(), upload);
                 let open = self.uploads.get(&at).ok_or(Rejection::NoSuchUpload)?;
-                let mut content = Content::default();
+                let mut content = ModelContent::default();
                 for part in parts {
-                    let found = open.parts.get(&part.number).filter(|(record, _)| record.id == part.id);
-                    content.chunks.extend(found.ok_or(Rejection::UploadChanged)?.1.chunks.iter().copied());
+                    let existing = open.parts.get(&part.number).filter(|(record, _)| record.id == part.id);
+                    content.chunks.extend(existing.ok_or(Rejection::UploadChanged)?.1.chunks.iter().copied());
                 }
                 self.check_condition(bucket, &key, &condition)?;
                 self.uploads.remove(&at);
-                self.of_parts.push(Body::Manifest(manifest));
+                self.multipart_bodies.push(StoredBody::Manifest(manifest));
                 let record = VersionRecord {
-                    version: place,
+                    version: log_position,
                     modified_ms: self.time_ms,
                     size,
                     etag,
                     checksum,
                     owner: cairn_storage_base::types::UserId([9; 16]),
                     attributes: Default::default(),
-                    body: Body::Manifest(manifest),
+                    body: StoredBody::Manifest(manifest),
                     null: false,
                 };
-                Ok(Outcome::Version(Box::new(self.write((bucket, key), record, content))))
+                Ok(CommandOutcome::Version(Box::new(self.push_version((bucket, key), record, content))))
             }
             Command::AppendObject { bucket, key, condition, version, moved, size, body, manifest, etag, .. } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 if self.versioning(bucket) != Versioning::Unversioned {
                     return Err(Rejection::Invalid);
                 }
                 self.check_condition(bucket, &key, &condition)?;
                 let at = (bucket, key);
-                let seen = self.current(&at).filter(|(record, _)| record.version == version).cloned();
-                let (old, mut content) = seen.ok_or(Rejection::SourceChanged)?;
+                let matching = self.current_version(&at).filter(|(record, _)| record.version == version).cloned();
+                let (old, mut content) = matching.ok_or(Rejection::SourceChanged)?;
                 if let Some(moved) = &moved {
-                    content = content_of(moved).1;
+                    content = model_body(moved).1;
                 }
-                content.chunks.extend(content_of(&body).1.chunks);
+                content.chunks.extend(model_body(&body).1.chunks);
                 let holders = self.versions.values().flatten().filter(|(record, _)| record.body == old.body).count();
-                let body = if holders == 1 && self.of_parts.contains(&old.body) {
+                let body = if holders == 1 && self.multipart_bodies.contains(&old.body) {
                     old.body.clone()
                 } else {
-                    Body::Manifest(manifest)
+                    StoredBody::Manifest(manifest)
                 };
-                self.of_parts.push(body.clone());
+                self.multipart_bodies.push(body.clone());
                 let (size, modified_ms) = (old.size + size, self.time_ms);
-                let record = VersionRecord { version: place, modified_ms, size, etag, checksum: None, body, ..old };
-                Ok(Outcome::Version(Box::new(self.write(at, record, content))))
+                let record =
+                    VersionRecord { version: log_position, modified_ms, size, etag, checksum: None, body, ..old };
+                Ok(CommandOutcome::Version(Box::new(self.push_version(at, record, content))))
             }
             Command::SetQuota { bucket, quota } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 match quota {
                     Some(quota) => self.quotas.insert(bucket, quota),
                     None => self.quotas.remove(&bucket),
                 };
-                Ok(Outcome::Done)
+                Ok(CommandOutcome::Done)
             }
             Command::AbortUpload { bucket, key, upload } => {
-                self.live(bucket)?;
+                self.require_live_bucket(bucket)?;
                 self.uploads.remove(&(bucket, key, upload)).ok_or(Rejection::NoSuchUpload)?;
-                Ok(Outcome::Done)
+                Ok(CommandOutcome::Done)
             }
             Command::SetBucketSetting { bucket, setting, value } => {
-                self.live(bucket)?;
-                if setting == Setting::Versioning && value.as_ref().and_then(|value| Versioning::named(value)).is_none()
+                self.require_live_bucket(bucket)?;
+                if setting == BucketSetting::Versioning
+                    && value.as_ref().and_then(|value| Versioning::from_setting(value)).is_none()
                 {
                     return Err(Rejection::Invalid);
                 }
                 let enabled = value.as_deref() == Some(b"Enabled");
                 let has_lock =
-                    self.settings.get(&bucket).is_some_and(|all| all.values.contains_key(&Setting::ObjectLock));
+                    self.settings.get(&bucket).is_some_and(|all| all.values.contains_key(&BucketSetting::ObjectLock));
                 match setting {
-                    Setting::Versioning if has_lock && !enabled => return Err(Rejection::Invalid),
-                    Setting::ObjectLock if value.is_none() || self.versioning(bucket) != Versioning::Enabled => {
+                    BucketSetting::Versioning if has_lock && !enabled => return Err(Rejection::Invalid),
+                    BucketSetting::ObjectLock if value.is_none() || self.versioning(bucket) != Versioning::Enabled => {
                         return Err(Rejection::Invalid);
                     }
                     _ => {}
@@ -415,15 +437,15 @@ impl Model {
                     None => settings.values.remove(&setting),
                 };
                 settings.epoch += u64::from(settings.values != before);
-                Ok(Outcome::Settings(settings.epoch))
+                Ok(CommandOutcome::Settings(settings.epoch))
             }
             Command::SetLevel { level } => {
                 self.level = self.level.max(Some(level));
-                Ok(Outcome::Done)
+                Ok(CommandOutcome::Done)
             }
-            Command::CopyChunks(command) => self.copy_chunks(place, *command),
-            Command::StorePart(command) => self.store_part(place, *command),
-            Command::History(command) => self.history_command(place, *command),
+            Command::CopyChunks(command) => self.copy_chunks(log_position, *command),
+            Command::StorePart(command) => self.store_part(log_position, *command),
+            Command::History(command) => self.apply_history_command(log_position, *command),
             other => panic!("{other:?}"),
         }
     }
@@ -439,13 +461,15 @@ fn check_condition(current: Option<ETag>, condition: &WriteCondition) -> Result<
     }
 }
 
-fn content_of(body: &NewBody) -> (Body, Content) {
+fn model_body(body: &NewBody) -> (StoredBody, ModelContent) {
     match body {
-        NewBody::Empty => (Body::Empty, Content::default()),
-        NewBody::Inline { id, bytes } => (Body::Inline(*id), Content { inline: bytes.clone(), chunks: Vec::new() }),
+        NewBody::Empty => (StoredBody::Empty, ModelContent::default()),
+        NewBody::Inline { id, bytes } => {
+            (StoredBody::Inline(*id), ModelContent { inline: bytes.clone(), chunks: Vec::new() })
+        }
         NewBody::Chunks { id, chunks, .. } => {
             let chunks = chunks.iter().map(|chunk| (chunk.hash, chunk.len)).collect();
-            (Body::Manifest(*id), Content { inline: Bytes::new(), chunks })
+            (StoredBody::Manifest(*id), ModelContent { inline: Bytes::new(), chunks })
         }
     }
 }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 /// A recipe for a command: small numbers that select among the existing state.
 #[derive(Debug, Clone)]
-pub(super) enum Step {
+pub(super) enum CommandRecipe {
     Put { place: u8, body: u8, condition: u8 },
     Append { place: u8, chunks: u8, stale: bool, condition: u8 },
     Copy { from: u8, to: u8, stale: bool, condition: u8 },
@@ -24,38 +24,38 @@ pub(super) enum Step {
     History { bucket: u8, what: u8, point: u8, pick: u8 },
 }
 
-pub(super) fn step() -> impl Strategy<Value = Step> {
+pub(super) fn any_step() -> impl Strategy<Value = CommandRecipe> {
     let byte = any::<u8>;
     prop_oneof![
-        6 => (byte(), byte(), byte()).prop_map(|(place, body, condition)| Step::Put { place, body, condition }),
+        6 => (byte(), byte(), byte()).prop_map(|(place, body, condition)| CommandRecipe::Put { place, body, condition }),
         4 => (byte(), 0..3u8, prop::bool::weighted(0.1), byte())
-            .prop_map(|(place, chunks, stale, condition)| Step::Append { place, chunks, stale, condition }),
+            .prop_map(|(place, chunks, stale, condition)| CommandRecipe::Append { place, chunks, stale, condition }),
         3 => (byte(), byte(), prop::bool::weighted(0.1), byte())
-            .prop_map(|(from, to, stale, condition)| Step::Copy { from, to, stale, condition }),
+            .prop_map(|(from, to, stale, condition)| CommandRecipe::Copy { from, to, stale, condition }),
         2 => (byte(), byte(), prop::bool::weighted(0.1), byte())
-            .prop_map(|(from, to, stale, replaces)| Step::Rename { from, to, stale, replaces }),
+            .prop_map(|(from, to, stale, replaces)| CommandRecipe::Rename { from, to, stale, replaces }),
         5 => (prop::collection::vec(byte(), 1..4), byte(), byte())
-            .prop_map(|(places, condition, which)| Step::Delete { places, condition, which }),
-        2 => byte().prop_map(|place| Step::CreateUpload { place }),
+            .prop_map(|(places, condition, which)| CommandRecipe::Delete { places, condition, which }),
+        2 => byte().prop_map(|place| CommandRecipe::CreateUpload { place }),
         6 => (byte(), 1..5u8, 0..4u8)
-            .prop_map(|(upload, number, chunks)| Step::PutPart { upload, number, chunks }),
+            .prop_map(|(upload, number, chunks)| CommandRecipe::PutPart { upload, number, chunks }),
         3 => (byte(), byte(), prop::bool::weighted(0.1), byte())
-            .prop_map(|(upload, pick, stale, condition)| Step::Complete { upload, pick, stale, condition }),
-        1 => byte().prop_map(|upload| Step::Abort { upload }),
-        2 => (1..8u32, 0..3000u64).prop_map(|(limit, grace_ms)| Step::Collect { limit, grace_ms }),
-        1 => (byte(), byte()).prop_map(|(bucket, what)| Step::Bucket { bucket, what }),
+            .prop_map(|(upload, pick, stale, condition)| CommandRecipe::Complete { upload, pick, stale, condition }),
+        1 => byte().prop_map(|upload| CommandRecipe::Abort { upload }),
+        2 => (1..8u32, 0..3000u64).prop_map(|(limit, grace_ms)| CommandRecipe::Collect { limit, grace_ms }),
+        1 => (byte(), byte()).prop_map(|(bucket, what)| CommandRecipe::Bucket { bucket, what }),
         2 => (byte(), byte(), byte())
-            .prop_map(|(bucket, setting, value)| Step::Setting { bucket, setting, value }),
-        1 => (byte(), byte(), byte()).prop_map(|(bucket, objects, bytes)| Step::Quota { bucket, objects, bytes }),
+            .prop_map(|(bucket, setting, value)| CommandRecipe::Setting { bucket, setting, value }),
+        1 => (byte(), byte(), byte()).prop_map(|(bucket, objects, bytes)| CommandRecipe::Quota { bucket, objects, bytes }),
         2 => (byte(), byte(), prop::bool::weighted(0.1))
-            .prop_map(|(place, value, stale)| Step::Label { place, value, stale }),
-        2 => (byte(), byte(), any::<bool>()).prop_map(|(place, value, bypass)| Step::Lock { place, value, bypass }),
-        1 => byte().prop_map(|back| Step::Repeat { back }),
+            .prop_map(|(place, value, stale)| CommandRecipe::Label { place, value, stale }),
+        2 => (byte(), byte(), any::<bool>()).prop_map(|(place, value, bypass)| CommandRecipe::Lock { place, value, bypass }),
+        1 => byte().prop_map(|back| CommandRecipe::Repeat { back }),
     ]
 }
 
 /// A log entry: how far the clock advances first (sometimes until stored results expire), and its commands.
-pub(super) fn entry() -> impl Strategy<Value = (u64, Vec<Step>)> {
+pub(super) fn any_entry() -> impl Strategy<Value = (u64, Vec<CommandRecipe>)> {
     let tick = prop_oneof![20 => 0..2000u64, 1 => 300_000..700_000u64];
-    (tick, prop::collection::vec(step(), 1..5))
+    (tick, prop::collection::vec(any_step(), 1..5))
 }

@@ -3,23 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use cairn_storage_api::meta::command::{Command, Outcome, Rejection};
-use cairn_storage_api::meta::history::{HistoryCommand, Point, Snapshot, SnapshotKind};
-use cairn_storage_api::meta::record::{BucketRecord, Label, Setting};
-use cairn_storage_api::meta::undelete::SNAPSHOT;
-use cairn_storage_base::types::{BucketId, Level, UnixMillis, UserId, VersionId};
+use cairn_storage_api::meta::command::{Command, CommandOutcome, Rejection};
+use cairn_storage_api::meta::history::{BucketSnapshot, HistoryCommand, HistoryPoint, SnapshotKind};
+use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, VersionLabel};
+use cairn_storage_api::meta::undelete::BEFORE_DELETE_SNAPSHOT;
+use cairn_storage_base::types::{BucketId, ClusterLevel, UnixMillis, UserId, VersionId};
 
-use super::{Answer, Model};
+use super::{ModelResult, ReferenceModel};
 
 #[derive(Debug, Default)]
-pub(crate) struct Deletions {
+pub(crate) struct ModelDeletions {
     /// When each retained bucket expires.
     pub retained: BTreeMap<BucketId, UnixMillis>,
     /// The times of the deletes in each bucket's latest run, and the number of writes among them.
     runs: BTreeMap<BucketId, (Vec<UnixMillis>, usize)>,
 }
 
-impl Model {
+impl ReferenceModel {
     /// Notes a command that has succeeded.
     pub(super) fn track_deletions(&mut self, command: &Command) {
         let (bucket, deletes) = match command {
@@ -29,7 +29,7 @@ impl Model {
             | Command::CopyObject { bucket, .. }
             | Command::CompleteUpload { bucket, .. }
             | Command::AppendObject { bucket, .. }
-            | Command::SetLabel { bucket, label: Label::Tags | Label::Acl, .. }
+            | Command::SetLabel { bucket, label: VersionLabel::Tags | VersionLabel::Acl, .. }
             | Command::RenameObject { bucket, .. } => (*bucket, vec![false]),
             Command::CopyChunks(copy) => (copy.put.bucket, vec![false]),
             Command::History(command) => {
@@ -40,7 +40,10 @@ impl Model {
                 let mut due: Vec<_> = self.deletions.retained.iter().map(|(bucket, at)| (*at, *bucket)).collect();
                 due.retain(|(expires_ms, _)| *expires_ms < self.time_ms);
                 due.sort();
-                return due.into_iter().take(*limit.max(&1) as usize).for_each(|(_, bucket)| self.discard(bucket));
+                return due
+                    .into_iter()
+                    .take(*limit.max(&1) as usize)
+                    .for_each(|(_, bucket)| self.discard_bucket(bucket));
             }
             _ => return,
         };
@@ -48,25 +51,35 @@ impl Model {
         for is_delete in deletes {
             if is_delete { times.push(self.time_ms) } else { writes += 1 }
         }
-        if self.level >= Some(Level::V5) && self.window_ms(bucket) > 0 && times.len() > 10 * writes {
+        if self.level >= Some(ClusterLevel::V5) && self.window_ms(bucket) > 0 && times.len() > 10 * writes {
             self.deletions.runs.insert(bucket, (times, writes));
         }
     }
 
     /// Retains or discards a bucket that is being sealed.
-    pub(super) fn retain(&mut self, place: VersionId, bucket: BucketId) {
+    pub(super) fn retain_or_discard(&mut self, log_position: VersionId, bucket: BucketId) {
         let (times, _) = self.deletions.runs.remove(&bucket).unwrap_or_default();
-        let Some(oldest_s) = self.oldest_s(bucket).filter(|_| self.level >= Some(Level::V5)) else {
-            return self.discard(bucket);
+        let Some(oldest_s) = self.oldest_s(bucket).filter(|_| self.level >= Some(ClusterLevel::V5)) else {
+            return self.discard_bucket(bucket);
         };
         self.deletions.retained.insert(bucket, self.time_ms + self.window_ms(bucket));
-        self.settings.entry(bucket).or_default().values.remove(&Setting::Listened);
+        self.settings.entry(bucket).or_default().values.remove(&BucketSetting::Listened);
         if times.iter().any(|time_ms| time_ms / 1000 >= oldest_s) {
             let at_ms = oldest_s.max(times[0] / 1000) * 1000;
-            let objects = self.objects_at(bucket, &Point::Time(at_ms)).unwrap();
-            let snapshot =
-                Snapshot { name: SNAPSHOT.into(), at_ms, id: place, kind: SnapshotKind::Undo, expires_ms: None };
-            self.history.buckets.entry(bucket).or_default().snapshots.insert(SNAPSHOT.into(), (snapshot, objects));
+            let objects = self.objects_at(bucket, &HistoryPoint::Time(at_ms)).unwrap();
+            let snapshot = BucketSnapshot {
+                name: BEFORE_DELETE_SNAPSHOT.into(),
+                at_ms,
+                id: log_position,
+                kind: SnapshotKind::Undo,
+                expires_ms: None,
+            };
+            self.history
+                .buckets
+                .entry(bucket)
+                .or_default()
+                .snapshots
+                .insert(BEFORE_DELETE_SNAPSHOT.into(), (snapshot, objects));
         }
     }
 
@@ -76,26 +89,28 @@ impl Model {
     }
 
     pub fn incarnation(&self, bucket: BucketId) -> u32 {
-        (self.epoch(bucket) >> 32) as u32
+        (self.settings_epoch(bucket) >> 32) as u32
     }
 
-    pub(super) fn undelete(&mut self, bucket: BucketId, incarnation: u32, name: String, owner: UserId) -> Answer {
+    pub(super) fn undelete(&mut self, bucket: BucketId, incarnation: u32, name: String, owner: UserId) -> ModelResult {
         let old = self.buckets.get(&bucket).ok_or(Rejection::UnknownBucket)?;
         let new = BucketRecord { name, owner, sealed: false, ..old.clone() };
         if *old == new && self.incarnation(bucket) == incarnation + 1 {
-            return Ok(Outcome::Done);
+            return Ok(CommandOutcome::Done);
         }
         self.check_retained(bucket, incarnation)?;
         self.deletions.retained.remove(&bucket);
         self.buckets.insert(bucket, new);
         self.settings.entry(bucket).or_default().epoch = u64::from(incarnation + 1) << 32;
-        if let Some((snapshot, _)) = self.history.buckets.entry(bucket).or_default().snapshots.get_mut(SNAPSHOT) {
+        if let Some((snapshot, _)) =
+            self.history.buckets.entry(bucket).or_default().snapshots.get_mut(BEFORE_DELETE_SNAPSHOT)
+        {
             snapshot.expires_ms = Some(self.time_ms + 86_400_000);
         }
-        Ok(Outcome::Done)
+        Ok(CommandOutcome::Done)
     }
 
-    pub(super) fn discard(&mut self, bucket: BucketId) {
+    pub(super) fn discard_bucket(&mut self, bucket: BucketId) {
         self.deletions.retained.remove(&bucket);
         self.quotas.remove(&bucket);
     }

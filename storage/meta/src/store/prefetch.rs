@@ -2,17 +2,17 @@
 
 use std::sync::atomic::AtomicBool;
 
-use cairn_storage_api::meta::{Batch, Command, Envelope};
+use cairn_storage_api::meta::{Command, CommandBatch, CommandEnvelope};
 
 use super::GroupStore;
-use crate::apply::Applier;
+use crate::apply::CommandApplier;
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::stored::backup::Loading;
-use crate::view::View;
+use crate::overlay::StateReader;
+use crate::stored::backup::LoadProgress;
+use crate::view::StateView;
 
 /// The log index of a prefetch. Like that of a new entry, it follows those of all stored versions.
-const PREFETCH_INDEX: u64 = 1 << 56;
+const PREFETCH_LOG_INDEX: u64 = 1 << 56;
 /// A sample has one of this many targets. If uncached targets are scattered at random, apply meets fewer than five of
 /// them on average. It is prime, so that it rarely matches a period in the keys.
 const SAMPLE_STRIDE: usize = 13;
@@ -22,21 +22,22 @@ impl GroupStore {
     /// delay applies. Blocks on the database, until `cancelled` is set or a read fails.
     ///
     /// That takes as much CPU time as the apply, so a bulk delete skips it if a sample of its targets is cached.
-    pub fn prefetch(&self, batch: &Batch, cancelled: &AtomicBool) {
-        let view = || self.view().until(cancelled);
+    pub fn prefetch(&self, batch: &CommandBatch, cancelled: &AtomicBool) {
+        let view = || self.view().with_cancellation(cancelled);
         // The sample must load nothing, or an interrupted prefetch would seem finished when it is repeated.
-        if sample(batch).is_none_or(|sample| self.dry_run(&view().in_memory(), &sample).is_err()) {
+        if sample_bulk_delete(batch).is_none_or(|sample| self.dry_run(&view().memory_only(), &sample).is_err()) {
             // The apply meets the same failure, and handles it.
             let _ = self.dry_run(&view(), batch);
         }
     }
 
-    fn dry_run(&self, view: &View<'_>, batch: &Batch) -> Result<(), MetaError> {
+    fn dry_run(&self, view: &StateView<'_>, batch: &CommandBatch) -> Result<(), MetaError> {
         // A partly loaded backup is inconsistent, and rejects commands anyway.
-        if let None | Some(Loading { is_finished: true, .. }) = view.load(&view.keys.loading())?
-            && let Some(state) = view.load(&view.keys.state())?
+        if let None | Some(LoadProgress { is_finished: true, .. }) = view.load(&view.keys.load_progress())?
+            && let Some(state) = view.load(&view.keys.group_state())?
         {
-            Applier::new(view.overlay(), view.keys, self.group, state).entry(PREFETCH_INDEX, batch)?;
+            CommandApplier::new(view.scratch_overlay(), view.keys, self.group, state)
+                .apply_entry(PREFETCH_LOG_INDEX, batch)?;
         }
         Ok(())
     }
@@ -45,11 +46,11 @@ impl GroupStore {
 /// Reduces a bulk delete to evenly spaced targets. They include the last one, which a prefetch loads last.
 ///
 /// Lifecycle deletes are not sampled: no client waits for them.
-fn sample(batch: &Batch) -> Option<Batch> {
-    let [Envelope { operation, command, judged, author }] = batch.envelopes.as_slice() else { return None };
+fn sample_bulk_delete(batch: &CommandBatch) -> Option<CommandBatch> {
+    let [CommandEnvelope { operation, command, judged, author }] = batch.envelopes.as_slice() else { return None };
     let &Command::DeleteVersions { bucket, owner, ref targets, bypass } = command else { return None };
     let targets = targets.chunks(SAMPLE_STRIDE).filter_map(<[_]>::last).cloned().collect();
     let command = Command::DeleteVersions { bucket, owner, targets, bypass };
-    let envelope = Envelope { operation: *operation, command, judged: judged.clone(), author: author.clone() };
-    Some(Batch { stamped_ms: batch.stamped_ms, envelopes: vec![envelope] })
+    let envelope = CommandEnvelope { operation: *operation, command, judged: judged.clone(), author: author.clone() };
+    Some(CommandBatch { stamped_ms: batch.stamped_ms, envelopes: vec![envelope] })
 }

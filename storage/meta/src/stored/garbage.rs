@@ -1,6 +1,6 @@
 //! The stored records of early garbage collection.
 
-use cairn_storage_api::meta::garbage::Rounds;
+use cairn_storage_api::meta::garbage::GarbageRounds;
 use cairn_storage_base::types::UnixMillis;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use super::stored;
 pub(crate) struct ReadHold(pub UnixMillis);
 
 stored! {
-    Rounds, "rounds of garbage collection";
+    GarbageRounds, "rounds of garbage collection";
     ReadHold, "hold on a manifest";
 }
 
@@ -23,7 +23,8 @@ mod tests {
     #[test]
     fn the_formats_of_rounds_and_holds_are_pinned() {
         let began_ms = [6, 7, 8, 9, 10];
-        let rounds = Rounds { current: 2, log_index: 3, wanted: 4, swept_by: 5, began_ms, requested_ms: Some(11) };
+        let rounds =
+            GarbageRounds { current: 2, log_index: 3, wanted: 4, swept_by: 5, began_ms, requested_ms: Some(11) };
         assert_eq!(encode(&rounds).unwrap(), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 1, 11]);
         assert_eq!(encode(&ReadHold(300)).unwrap(), [1, 0xac, 2]);
     }

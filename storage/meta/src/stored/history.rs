@@ -1,27 +1,27 @@
 //! The stored records of bucket history. The `history` module describes how they fit together.
 
-use cairn_storage_api::meta::history::{Schedule, Snapshot};
+use cairn_storage_api::meta::history::{BucketSnapshot, SnapshotSchedule};
 use cairn_storage_base::types::{BucketId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
-use super::{Stored, decode, stored};
-use crate::schema::history::Mark;
+use super::{StoredValue, decode, stored};
+use crate::schema::history::HistoryMark;
 
 stored! {
-    History, "bucket history";
+    BucketHistory, "bucket history";
     DefaultWindow, "default history window";
     StoredSnapshot, "snapshot";
-    Schedules, "snapshot schedules";
+    StoredSchedules, "snapshot schedules";
     LastTags, "last tags";
-    Count, "count of holders";
-    Pass, "history collection pass";
-    Gap, "history gap";
-    Changes, "history activity";
+    HolderCount, "count of holders";
+    HistorySweepPass, "history collection pass";
+    HistoryGap, "history gap";
+    ActivityCounts, "history activity";
 }
 
 /// The history state of one bucket. Absent for a bucket without history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct History {
+pub(crate) struct BucketHistory {
     /// The bucket's own window; `None` if it follows the default.
     pub window_ms: Option<u64>,
     /// No earlier Unix second can be read: the window was off, or its rows were collected.
@@ -34,13 +34,13 @@ pub(crate) struct History {
     /// One entry for each time that the group's clock went back, oldest first: from this Unix second on, ticks are
     /// this many seconds ahead.
     pub shifts: Vec<(u64, u64)>,
-    /// The last [`Mark::serial`] that was used.
+    /// The last [`HistoryMark::serial`] that was used.
     pub serial: u64,
-    pub newest_snapshot: Option<Mark>,
+    pub newest_snapshot: Option<HistoryMark>,
     /// No row has a greater mark.
-    pub top: Mark,
+    pub top: HistoryMark,
     /// The position in the row index before which every row has the mark of a snapshot; `None` if all rows do.
-    pub sweep: Option<(Mark, String)>,
+    pub sweep: Option<(HistoryMark, String)>,
     pub snapshots: u32,
     /// How many more snapshots the schedules take before they begin to replace their oldest.
     pub reserved: u32,
@@ -64,13 +64,13 @@ pub(crate) struct DefaultWindow {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredSnapshot {
-    pub mark: Mark,
-    pub snapshot: Snapshot,
+    pub mark: HistoryMark,
+    pub snapshot: BucketSnapshot,
 }
 
 /// A bucket's schedules, sorted by name, each with the time at which it last took a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Schedules(pub Vec<(Schedule, Option<UnixMillis>)>);
+pub(crate) struct StoredSchedules(pub Vec<(SnapshotSchedule, Option<UnixMillis>)>);
 
 /// The distinct `Label::Tags` that a key's objects had when they were deleted or replaced, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,34 +78,34 @@ pub(crate) struct LastTags(pub Vec<Option<bytes::Bytes>>);
 
 /// The number of holders of a shared inline body or annotation set, or the number of those that a group has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Count(pub u64);
+pub(crate) struct HolderCount(pub u64);
 
 /// Ranges of object keys that end with an anchor, shortest first. For each pair, no key after the string, up to and
 /// including the anchor, existed at the mark or before it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Gap(pub Vec<(String, Mark)>);
+pub(crate) struct HistoryGap(pub Vec<(String, HistoryMark)>);
 
 /// The writes and deletes in one second of a history window.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Changes {
+pub(crate) struct ActivityCounts {
     pub writes: u64,
     pub deletes: u64,
 }
 
 /// An unfinished pass of garbage collection over the buckets that have history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Pass {
+pub(crate) struct HistorySweepPass {
     pub next: BucketId,
     /// Whether a bucket that was already visited has work left.
     pub is_behind: bool,
 }
 
 /// The state that an object key had at a mark: its current version, decoded as `T`, or `None` if it had none. The
-/// version is stored as in `Cf::Current`, with its own format version.
+/// version is stored as in `MetaCf::Current`, with its own format version.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Row<T>(pub Option<T>);
+pub(crate) struct HistoryRow<T>(pub Option<T>);
 
-impl<T: Stored> Stored for Row<T> {
+impl<T: StoredValue> StoredValue for HistoryRow<T> {
     const TYPE_NAME: &'static str = "history row";
 
     /// Always fails, because rows are written as [`EncodedRow`].
@@ -122,11 +122,11 @@ impl<T: Stored> Stored for Row<T> {
     }
 }
 
-/// A [`Row`] whose version is not decoded. Empty if the key had no current version.
+/// A [`HistoryRow`] whose version is not decoded. Empty if the key had no current version.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedRow(pub Vec<u8>);
 
-impl Stored for EncodedRow {
+impl StoredValue for EncodedRow {
     const TYPE_NAME: &'static str = "history row";
 
     fn write(&self, mut out: Vec<u8>) -> postcard::Result<Vec<u8>> {
@@ -139,9 +139,9 @@ impl Stored for EncodedRow {
     }
 }
 
-impl History {
+impl BucketHistory {
     /// Makes garbage collection examine the rows from `mark` on.
-    pub(crate) fn sweep_from(&mut self, mark: Mark) {
+    pub(crate) fn schedule_sweep_from(&mut self, mark: HistoryMark) {
         if self.sweep.as_ref().is_none_or(|(from, _)| mark <= *from) {
             self.sweep = Some((mark, String::new()));
         }

@@ -15,24 +15,25 @@ pub(crate) mod pending;
 pub(crate) mod replication;
 pub(crate) mod undelete;
 mod version;
-use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_api::meta::lifecycle::Bookmark;
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
+use cairn_storage_api::meta::lifecycle::LifecycleBookmark;
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::record::{
-    AccessKey, AttributesV1, Body, BucketRecord, Checksum, ChecksumAlgorithm, ChecksumKind, ChunkEntry,
-    CompletedUpload, DirectoryEntry, Event, EventQueue, Feed, NamedDetails, NamedPolicy, OidcProvider, PartDigests,
-    PartRecord, Role, Share, UploadRecord, Usage, UserRecord, UserRights, Versioning,
+    AccessKey, BucketEvent, BucketRecord, BucketUsage, Checksum, ChecksumAlgorithm, ChecksumKind, ChunkEntry,
+    CompletedUpload, DirectoryEntry, EventFeed, EventQueue, IamRole, NamedEntityDetails, NamedPolicy,
+    ObjectAttributesV1, OidcProvider, PartDigests, PartRecord, QuotaShare, StoredBody, UploadRecord, UserRecord,
+    UserRights, Versioning,
 };
 use cairn_storage_base::types::{
-    ClusterMap, ClusterMapV1, DiskId, Level, ManifestId, Pressure, UnixMillis, UploadId, UserId, VersionId,
+    ClusterLevel, ClusterMap, ClusterMapV1, DiskId, ManifestId, SpacePressure, UnixMillis, UploadId, UserId, VersionId,
 };
 
-pub(crate) use self::version::{Listed, VersionHead};
+pub(crate) use self::version::{TrimmedVersion, VersionHead};
 use crate::error::MetaError;
-use crate::schema::PagePlace;
+use crate::schema::PagePosition;
 
 /// A value that has an encoded form.
-pub(crate) trait Stored: Sized {
+pub(crate) trait StoredValue: Sized {
     /// The type's name in corruption errors.
     const TYPE_NAME: &'static str;
     /// The format version that this release writes.
@@ -51,12 +52,12 @@ pub(crate) trait Stored: Sized {
 }
 
 /// Encodes a value for the database: its format version, then its bytes.
-pub(crate) fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, MetaError> {
-    encode_reusing(value, Vec::with_capacity(128))
+pub(crate) fn encode<T: StoredValue>(value: &T) -> Result<Vec<u8>, MetaError> {
+    encode_into(value, Vec::with_capacity(128))
 }
 
 /// Encodes a value for the database, as [`encode`] does, reusing the allocation of `out` and discarding its contents.
-pub(crate) fn encode_reusing<T: Stored>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, MetaError> {
+pub(crate) fn encode_into<T: StoredValue>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, MetaError> {
     out.clear();
     out.push(value.format_version());
     // Fails only for types that postcard cannot encode, and no stored type is one of them.
@@ -64,22 +65,22 @@ pub(crate) fn encode_reusing<T: Stored>(value: &T, mut out: Vec<u8>) -> Result<V
 }
 
 /// The inverse of [`encode`]; `key` is for the error only.
-pub(crate) fn decode<T: Stored>(bytes: &[u8], key: &[u8]) -> Result<T, MetaError> {
+pub(crate) fn decode<T: StoredValue>(bytes: &[u8], key: &[u8]) -> Result<T, MetaError> {
     bytes
         .split_first()
         .and_then(|(version, rest)| T::read(*version, rest))
         .ok_or_else(|| MetaError::corrupt(T::TYPE_NAME, key))
 }
 
-pub(crate) fn exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(crate) fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
     rest.is_empty().then_some(value)
 }
 
-/// Implements `Stored` for types whose only version is their derived serde encoding.
+/// Implements `StoredValue` for types whose only version is their derived serde encoding.
 macro_rules! stored {
     ($($type:ty, $what:literal;)*) => {$(
-        impl $crate::stored::Stored for $type {
+        impl $crate::stored::StoredValue for $type {
             const TYPE_NAME: &'static str = $what;
 
             fn write(&self, out: Vec<u8>) -> postcard::Result<Vec<u8>> {
@@ -87,7 +88,7 @@ macro_rules! stored {
             }
 
             fn read(version: u8, bytes: &[u8]) -> Option<Self> {
-                (version == 1).then(|| $crate::stored::exact(bytes)).flatten()
+                (version == 1).then(|| $crate::stored::decode_exact(bytes)).flatten()
             }
         }
     )*};
@@ -96,20 +97,20 @@ macro_rules! stored {
 pub(crate) use stored;
 
 stored! {
-    Pointer, "generation pointer";
-    Marker, "applied marker";
+    GenerationPointer, "generation pointer";
+    AppliedMarker, "applied marker";
     ChunkPage, "page of chunks";
     PartPage, "page of parts";
-    Kept, "operation result";
+    StoredResult, "operation result";
     UploadHandle, "upload handle";
     UploadCount, "upload count";
     PartRecord, "part";
     CompletedUpload, "completed upload";
     KeySuffix, "key";
-    Flag, "flag";
+    PresenceFlag, "flag";
     StoredRepair, "repair";
-    Pressure, "pressure";
-    Level, "level";
+    SpacePressure, "pressure";
+    ClusterLevel, "level";
     UserRecord, "user";
     UserId, "user id";
     DirectoryEntry, "directory entry";
@@ -117,22 +118,22 @@ stored! {
     UserRights, "rights";
     AccessKey, "access key";
     NamedPolicy, "policy";
-    Attachment, "attachment";
+    PolicyAttachment, "attachment";
     IdentityTotals, "identity totals";
     VersionId, "null version";
-    Role, "role";
-    NamedDetails, "details";
+    IamRole, "role";
+    NamedEntityDetails, "details";
     OidcProvider, "identity provider";
-    Usage, "usage";
+    BucketUsage, "usage";
     LedgerEntry, "quota ledger entry";
-    Bookmark, "bookmark";
-    Share, "quota share";
-    Event, "event";
+    LifecycleBookmark, "bookmark";
+    QuotaShare, "quota share";
+    BucketEvent, "event";
     EventQueue, "event queue";
-    Feed, "feed";
+    EventFeed, "feed";
 }
 
-impl Stored for ClusterMap {
+impl StoredValue for ClusterMap {
     const TYPE_NAME: &'static str = "cluster map";
     const VERSION: u8 = 2;
 
@@ -142,8 +143,8 @@ impl Stored for ClusterMap {
 
     fn read(version: u8, bytes: &[u8]) -> Option<Self> {
         match version {
-            1 => exact::<ClusterMapV1>(bytes).map(Self::from),
-            2 => exact(bytes),
+            1 => decode_exact::<ClusterMapV1>(bytes).map(Self::from),
+            2 => decode_exact(bytes),
             _ => None,
         }
     }
@@ -151,7 +152,7 @@ impl Stored for ClusterMap {
 
 /// Names a Raft group's active generation of keys, and the schema version of its keys and values.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Pointer {
+pub(crate) struct GenerationPointer {
     pub schema: u32,
     pub generation: u32,
 }
@@ -163,7 +164,7 @@ pub(crate) struct GroupState {
     pub time_ms: UnixMillis,
     /// The maximum of `time_ms` since the last clock reset.
     pub high_ms: UnixMillis,
-    /// The most recently set grace period for collecting chunks. The effective one is [`GroupState::grace_now`].
+    /// The most recently set grace period for collecting chunks. The effective one is [`GroupState::effective_grace_ms`].
     pub grace_ms: u64,
     /// The lesser of `grace_ms` and the grace period that was in effect when `grace_ms` was set, at `grace_set_ms`.
     pub grace_before_ms: u64,
@@ -205,7 +206,7 @@ impl GroupState {
     /// Returns the effective grace period; a write whose chunks were last touched over half of it ago is rejected. A
     /// decrease applies immediately. An increase takes effect gradually, because disks may have deleted chunks touched
     /// earlier under the shorter period.
-    pub(crate) fn grace_now(&self) -> u64 {
+    pub(crate) fn effective_grace_ms(&self) -> u64 {
         self.grace_before_ms.max(self.grace_ms.min(self.time_ms.saturating_sub(self.grace_set_ms)))
     }
 }
@@ -308,7 +309,7 @@ impl From<GroupStateV2> for GroupState {
 /// Format version 3 of [`GroupState`], from before the steady time.
 type GroupStateV3 = (GroupStateV2, UnixMillis);
 
-impl Stored for GroupState {
+impl StoredValue for GroupState {
     const TYPE_NAME: &'static str = "group state";
     const VERSION: u8 = 4;
 
@@ -318,10 +319,10 @@ impl Stored for GroupState {
 
     fn read(version: u8, bytes: &[u8]) -> Option<Self> {
         match version {
-            1 => exact::<GroupStateV1>(bytes).map(Self::from),
-            2 => exact::<GroupStateV2>(bytes).map(Self::from),
-            3 => exact::<GroupStateV3>(bytes).map(|(old, brought_ms)| Self { brought_ms, ..old.into() }),
-            4 => exact(bytes),
+            1 => decode_exact::<GroupStateV1>(bytes).map(Self::from),
+            2 => decode_exact::<GroupStateV2>(bytes).map(Self::from),
+            3 => decode_exact::<GroupStateV3>(bytes).map(|(old, brought_ms)| Self { brought_ms, ..old.into() }),
+            4 => decode_exact(bytes),
             _ => None,
         }
     }
@@ -329,7 +330,7 @@ impl Stored for GroupState {
 
 /// The marker with which the caller of an apply or install records its log position. Opaque to this crate.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Marker(pub bytes::Bytes);
+pub(crate) struct AppliedMarker(pub bytes::Bytes);
 
 /// A bucket or its permanent tombstone. Ids are never reused, and a delayed create must not revive the bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -358,7 +359,7 @@ enum StoredBucketV1 {
     Purged,
 }
 
-impl Stored for StoredBucket {
+impl StoredValue for StoredBucket {
     const TYPE_NAME: &'static str = "bucket";
     const VERSION: u8 = 3;
 
@@ -368,17 +369,17 @@ impl Stored for StoredBucket {
 
     fn read(version: u8, bytes: &[u8]) -> Option<Self> {
         match version {
-            1 => exact(bytes).map(|old| match old {
+            1 => decode_exact(bytes).map(|old| match old {
                 StoredBucketV1::Kept(record) => Self::Kept { record, epoch: 0, versioning: Versioning::default() },
                 StoredBucketV1::Purged => Self::Purged,
             }),
-            2 => exact(bytes).map(|old| match old {
+            2 => decode_exact(bytes).map(|old| match old {
                 StoredBucketV2::Kept { record, epoch } => {
                     Self::Kept { record, epoch, versioning: Versioning::default() }
                 }
                 StoredBucketV2::Purged => Self::Purged,
             }),
-            3 => exact(bytes),
+            3 => decode_exact(bytes),
             _ => None,
         }
     }
@@ -386,7 +387,7 @@ impl Stored for StoredBucket {
 
 /// The empty value of a key whose presence is the only information.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Flag;
+pub(crate) struct PresenceFlag;
 
 /// A value that refers to another database key of the same generation, without the group and generation prefix.
 #[derive(Debug, Serialize, Deserialize)]
@@ -430,7 +431,7 @@ impl ManifestHeader {
     }
 }
 
-impl Stored for ManifestHeader {
+impl StoredValue for ManifestHeader {
     const TYPE_NAME: &'static str = "manifest";
 
     fn format_version(&self) -> u8 {
@@ -446,8 +447,8 @@ impl Stored for ManifestHeader {
 
     fn read(version: u8, bytes: &[u8]) -> Option<Self> {
         match version {
-            1 => exact(bytes),
-            2 => exact(bytes).map(|(header, digests): (Self, _)| Self { digests: Some(digests), ..header }),
+            1 => decode_exact(bytes),
+            2 => decode_exact(bytes).map(|(header, digests): (Self, _)| Self { digests: Some(digests), ..header }),
             _ => None,
         }
     }
@@ -458,7 +459,7 @@ pub(crate) enum ManifestKind {
     /// The manifest lists chunks, in [`ChunkPage`]s.
     Chunks,
     /// The manifest lists parts, in [`PartPage`]s. `index` has the number of the first part of each page.
-    Parts { count: u16, index: Vec<(u16, PagePlace)> },
+    Parts { count: u16, index: Vec<(u16, PagePosition)> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -472,13 +473,13 @@ pub(crate) struct PartPage(pub Vec<PartEntry>);
 pub(crate) struct PartEntry {
     pub number: u16,
     pub size: u64,
-    pub body: Body,
+    pub body: StoredBody,
     pub checksum: Option<Checksum>,
 }
 
 /// The stored result of an operation, returned again on a retry.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Kept(pub Result<Outcome, Rejection>);
+pub(crate) struct StoredResult(pub Result<CommandOutcome, Rejection>);
 
 /// A chunk in the repair queue.
 #[derive(Debug, Serialize, Deserialize)]
@@ -491,7 +492,7 @@ pub(crate) struct StoredRepair {
 #[derive(Debug)]
 pub(crate) struct InlineBody(pub bytes::Bytes);
 
-impl Stored for InlineBody {
+impl StoredValue for InlineBody {
     const TYPE_NAME: &'static str = "inline body";
 
     fn write(&self, mut out: Vec<u8>) -> postcard::Result<Vec<u8>> {
@@ -508,7 +509,7 @@ impl Stored for InlineBody {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct StoredSetting(pub bytes::Bytes);
 
-impl Stored for StoredSetting {
+impl StoredValue for StoredSetting {
     const TYPE_NAME: &'static str = "setting";
 
     fn write(&self, mut out: Vec<u8>) -> postcard::Result<Vec<u8>> {
@@ -527,7 +528,7 @@ pub(crate) struct UserEpoch(pub u64);
 
 /// Records that a policy is attached to a user, IAM group or role.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Attachment {
+pub(crate) struct PolicyAttachment {
     /// The policy is built into the gateway, and not stored.
     pub builtin: bool,
 }
@@ -545,9 +546,10 @@ pub(crate) struct IdentityTotals {
 }
 
 /// Format version 1 of [`UploadRecord`], from before labels: the same fields in order.
-type UploadRecordV1 = (UploadId, String, UserId, UnixMillis, AttributesV1, Option<(ChecksumAlgorithm, ChecksumKind)>);
+type UploadRecordV1 =
+    (UploadId, String, UserId, UnixMillis, ObjectAttributesV1, Option<(ChecksumAlgorithm, ChecksumKind)>);
 
-impl Stored for UploadRecord {
+impl StoredValue for UploadRecord {
     const TYPE_NAME: &'static str = "upload";
     const VERSION: u8 = 2;
 
@@ -557,7 +559,7 @@ impl Stored for UploadRecord {
 
     fn read(version: u8, bytes: &[u8]) -> Option<Self> {
         match version {
-            1 => exact(bytes).map(|(id, key, owner, initiated_ms, attributes, checksum): UploadRecordV1| Self {
+            1 => decode_exact(bytes).map(|(id, key, owner, initiated_ms, attributes, checksum): UploadRecordV1| Self {
                 id,
                 key,
                 owner,
@@ -565,7 +567,7 @@ impl Stored for UploadRecord {
                 attributes: attributes.into(),
                 checksum,
             }),
-            2 => exact(bytes),
+            2 => decode_exact(bytes),
             _ => None,
         }
     }

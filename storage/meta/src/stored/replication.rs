@@ -1,29 +1,29 @@
 //! The stored records of replication. `schema/replication` has their keys.
 
 use cairn_storage_api::meta::lineage::SiteId;
-use cairn_storage_api::meta::replication::{Change, Destination, Verification};
+use cairn_storage_api::meta::replication::{ReplicationChange, ReplicationDestination, ReplicationVerification};
 use cairn_storage_base::types::{UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::stored;
-use crate::schema::replication::{Age, QueueId};
-use crate::schema::{Key, KeyRange, Keys};
+use crate::schema::replication::{QueueEntryAge, ReplicationQueueId};
+use crate::schema::{DbKey, KeyBuilder, KeyRange};
 
 stored! {
-    Replicated, "replicated bucket";
+    BucketReplication, "replicated bucket";
     QueuedEntry, "replication entry";
     SentVersion, "replicated version";
     QueueAudit, "replication audit";
-    Omission, "replication omission";
+    OmissionReason, "replication omission";
 }
 
 /// The replication state of a bucket. It exists while the bucket has rules, or entries of removed destinations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Replicated {
+pub(crate) struct BucketReplication {
     /// One queue for each destination of the rules.
-    pub queues: Vec<Queue>,
+    pub queues: Vec<DestinationQueue>,
     /// The queues of removed destinations, until their entries are gone.
-    pub retired: Vec<Queue>,
+    pub retired: Vec<DestinationQueue>,
     /// The process that holds the lease, and when the lease ends.
     pub server: u64,
     pub until_ms: UnixMillis,
@@ -31,16 +31,16 @@ pub(crate) struct Replicated {
 
 /// The counters and bounds of one queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Queue {
-    pub id: QueueId,
-    pub destination: Destination,
+pub(crate) struct DestinationQueue {
+    pub id: ReplicationQueueId,
+    pub destination: ReplicationDestination,
     pub entries: u64,
     pub bytes: u64,
     pub failed: u64,
     /// The object key and version of the first entry. Scans start here, after the tombstones of earlier entries.
     pub first: Option<(String, VersionId)>,
     /// The age of the oldest entry.
-    pub oldest: Option<Age>,
+    pub oldest: Option<QueueEntryAge>,
     /// The number for the age of the next entry.
     pub next_number: u64,
     /// Part of each entry's database key. A new generation leaves the tombstones of the previous one behind.
@@ -48,11 +48,11 @@ pub(crate) struct Queue {
     /// How many entries were removed in this generation.
     pub removed: u64,
     /// Where the scan of existing versions continues, while it runs.
-    pub scan: Option<ScanCursor>,
+    pub scan: Option<ReplicationScanCursor>,
 }
 
-impl Queue {
-    pub(crate) fn new(id: QueueId, destination: Destination) -> Self {
+impl DestinationQueue {
+    pub(crate) fn new(id: ReplicationQueueId, destination: ReplicationDestination) -> Self {
         Self {
             id,
             destination,
@@ -69,28 +69,28 @@ impl Queue {
     }
 
     /// Returns the database key of a version's entry.
-    pub(crate) fn entry(&self, keys: &Keys, key: &str, version: VersionId) -> Key {
+    pub(crate) fn entry_key(&self, keys: &KeyBuilder, key: &str, version: VersionId) -> DbKey {
         keys.queue_entry(self.id, self.generation, key, version)
     }
 
     /// Returns the key range from the first entry on; `None` if the queue is empty.
-    pub(crate) fn range(&self, keys: &Keys) -> Option<KeyRange> {
+    pub(crate) fn entries_range(&self, keys: &KeyBuilder) -> Option<KeyRange> {
         let (key, version) = self.first.as_ref()?;
-        Some(keys.queue_entries(self.id, self.generation).starting_at(self.entry(keys, key, *version).bytes))
+        Some(keys.queue_entries(self.id, self.generation).starting_at(self.entry_key(keys, key, *version).bytes))
     }
 }
 
 /// The scan has examined all keys before `key`, and the versions of `key` from `examined` on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ScanCursor {
+pub(crate) struct ReplicationScanCursor {
     pub key: String,
     pub examined: Option<VersionId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct QueuedEntry {
-    pub change: Change,
-    pub age: Age,
+    pub change: ReplicationChange,
+    pub age: QueueEntryAge,
     /// The bytes to send.
     pub size: u64,
     /// Reports for revisions before this one are ignored.
@@ -107,7 +107,7 @@ pub(crate) struct SentVersion(pub Option<String>);
 
 /// Why a destination lacks a change that is not queued. Encoded by position: add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Omission {
+pub(crate) enum OmissionReason {
     Skipped,
     Refused,
 }
@@ -123,14 +123,14 @@ pub(crate) struct QueueAudit {
     pub target_site: Option<SiteId>,
     pub target_replaced: bool,
     /// With the log position at which it was recorded.
-    pub verified: Option<(VersionId, Verification)>,
+    pub verified: Option<(VersionId, ReplicationVerification)>,
 }
 
 impl QueueAudit {
-    pub(crate) fn count_of(&mut self, omission: Omission) -> &mut u64 {
+    pub(crate) fn counter_mut(&mut self, omission: OmissionReason) -> &mut u64 {
         match omission {
-            Omission::Skipped => &mut self.skipped,
-            Omission::Refused => &mut self.refused,
+            OmissionReason::Skipped => &mut self.skipped,
+            OmissionReason::Refused => &mut self.refused,
         }
     }
 }
@@ -140,15 +140,15 @@ mod tests {
     use cairn_storage_base::types::{BucketId, GroupId};
 
     use super::*;
-    use crate::schema::replication::{age_in, entry_in};
+    use crate::schema::replication::{parse_queue_age, parse_queue_entry_key};
     use crate::stored::encode;
 
     const VERSION: VersionId = VersionId { log_index: 300, position: 2 };
-    const ID: QueueId = QueueId { bucket: BucketId(7), created: VERSION, number: 1 };
+    const ID: ReplicationQueueId = ReplicationQueueId { bucket: BucketId(7), created: VERSION, number: 1 };
 
     #[test]
     fn the_stored_values_keep_their_bytes() {
-        let queue = Queue {
+        let queue = DestinationQueue {
             entries: 3,
             bytes: 4,
             failed: 5,
@@ -157,16 +157,16 @@ mod tests {
             next_number: 8,
             generation: 9,
             removed: 10,
-            scan: Some(ScanCursor { key: "s".into(), examined: Some(VERSION) }),
-            ..Queue::new(ID, Destination { target: "t".into(), bucket: "b".into() })
+            scan: Some(ReplicationScanCursor { key: "s".into(), examined: Some(VERSION) }),
+            ..DestinationQueue::new(ID, ReplicationDestination { target: "t".into(), bucket: "b".into() })
         };
-        let replicated = Replicated { queues: vec![queue], retired: Vec::new(), server: 11, until_ms: 12 };
+        let replicated = BucketReplication { queues: vec![queue], retired: Vec::new(), server: 11, until_ms: 12 };
         assert_eq!(
             hex::encode(encode(&replicated).unwrap()),
             "010107ac0202010174016203040501016bac020201060708090a01017301ac0202000b0c"
         );
         let entry = QueuedEntry {
-            change: Change::Metadata,
+            change: ReplicationChange::Metadata,
             age: (3, 4),
             size: 5,
             first_revision: VersionId::default(),
@@ -180,14 +180,17 @@ mod tests {
 
     #[test]
     fn the_database_keys_keep_their_bytes_and_decode() {
-        let keys = Keys::new(GroupId(1), 2);
+        let keys = KeyBuilder::new(GroupId(1), 2);
         let (group, bucket, version) = ("0000000100000002", "0000000000000007", "000000000000012c00000002");
         let queue = format!("{group}91{bucket}{version}01");
         let (entry, age) = (keys.queue_entry(ID, 3, "k\0", VERSION).bytes, keys.queue_age(ID, (4, 5)).bytes);
-        assert_eq!(hex::encode(keys.replicated(ID.bucket).bytes), format!("{group}90{bucket}"));
+        assert_eq!(hex::encode(keys.replication_state(ID.bucket).bytes), format!("{group}90{bucket}"));
         assert_eq!(hex::encode(&entry), format!("{queue}0100000000000000036b00ff0001{version}"));
         assert_eq!(hex::encode(&age), format!("{queue}0200000000000000040000000000000005"));
         assert_eq!(hex::encode(keys.sent_version(ID, "k", VERSION).bytes), format!("{queue}036b0001{version}"));
-        assert_eq!((entry_in(&entry), age_in(&age)), (Some(("k\0".to_owned(), VERSION)), Some((4, 5))));
+        assert_eq!(
+            (parse_queue_entry_key(&entry), parse_queue_age(&age)),
+            (Some(("k\0".to_owned(), VERSION)), Some((4, 5)))
+        );
     }
 }

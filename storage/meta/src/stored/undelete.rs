@@ -3,23 +3,23 @@
 use cairn_storage_base::types::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use super::history::Schedules;
+use super::history::StoredSchedules;
 use super::stored;
 
 stored! {
-    Retained, "retained bucket";
+    RetainedBucket, "retained bucket";
     DeleteRun, "run of deletes";
 }
 
 /// Marks a sealed bucket that is not purged yet. `DeletedBucket` documents the fields that it shares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Retained {
+pub(crate) struct RetainedBucket {
     pub deleted_ms: UnixMillis,
     pub expires_ms: UnixMillis,
     pub emptied_ms: Option<UnixMillis>,
     pub later_writes: u64,
     /// The schedules, which are suspended.
-    pub schedules: Schedules,
+    pub schedules: StoredSchedules,
     /// The group's version base, which a restore from a backup changes.
     pub version_base: u64,
 }

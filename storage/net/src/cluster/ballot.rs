@@ -16,12 +16,12 @@ use super::identity;
 
 /// Name of the ballot file, which is kept in one data directory of a node that waits for a cluster to form. A directory
 /// with only this file counts as empty.
-pub const FILE: &str = "cairn.json.ballot";
-const FORMAT: u32 = 1;
+pub const BALLOT_FILE: &str = "cairn.json.ballot";
+const BALLOT_FORMAT_VERSION: u32 = 1;
 
 /// A node that may form the cluster. Its `round` increases each time it withdraws its candidacy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Candidate {
+pub struct FounderCandidate {
     pub node: u64,
     pub round: u64,
 }
@@ -29,108 +29,112 @@ pub struct Candidate {
 /// The state that a waiting node publishes: its own candidacy, and the candidate to which it has granted the right to
 /// form the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ballot {
-    pub own: Candidate,
-    pub granted: Option<Candidate>,
+pub struct FormationBallot {
+    pub own: FounderCandidate,
+    pub granted: Option<FounderCandidate>,
 }
 
 /// A node's next action after reading the others' ballots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum BallotAction {
     Wait,
     /// Adopt this ballot. It must be persisted before it is published, so that a restart cannot undo what other nodes
     /// have seen.
-    Change(Ballot),
+    Change(FormationBallot),
     Form,
 }
 
 #[derive(Serialize, Deserialize)]
-struct File {
+struct BallotFile {
     format: u32,
-    ballot: Ballot,
+    ballot: FormationBallot,
 }
 
-impl Ballot {
+impl FormationBallot {
     /// Creates a node's initial ballot, its vote on which node forms the cluster.
     pub fn new(node: u64) -> Self {
-        Self { own: Candidate { node, round: 0 }, granted: None }
+        Self { own: FounderCandidate { node, round: 0 }, granted: None }
     }
 
     /// Returns the data directory that holds the ballot file, or the first directory if none does.
-    pub fn place(directories: &[PathBuf]) -> Option<&Path> {
-        let has_one = directories.iter().find(|directory| directory.join(FILE).exists());
-        has_one.or(directories.first()).map(PathBuf::as_path)
+    pub fn choose_directory(directories: &[PathBuf]) -> Option<&Path> {
+        let with_ballot = directories.iter().find(|directory| directory.join(BALLOT_FILE).exists());
+        with_ballot.or(directories.first()).map(PathBuf::as_path)
     }
 
     /// Loads the saved ballot, or creates and saves a new one. Blocks on the file system.
     ///
     /// # Errors
     /// An I/O error, or a file that is not a supported ballot.
-    pub fn load_or_make(directory: &Path) -> std::io::Result<Self> {
-        let text = match text_file::read(&directory.join(FILE)) {
+    pub fn load_or_create(directory: &Path) -> std::io::Result<Self> {
+        let text = match text_file::read(&directory.join(BALLOT_FILE)) {
             Err(error) if error.is_not_found() => {
                 durable::create_dir(directory)?;
                 let ballot = Self::new(rand::random());
-                return ballot.store(directory).map(|()| ballot);
+                return ballot.save(directory).map(|()| ballot);
             }
             read => read.map_err(std::io::Error::other)?,
         };
-        let file: File = serde_json::from_str(&text)?;
-        let known = file.format == FORMAT;
-        known.then_some(file.ballot).ok_or_else(|| std::io::Error::other(format!("{FILE} has a newer format")))
+        let file: BallotFile = serde_json::from_str(&text)?;
+        let is_supported = file.format == BALLOT_FORMAT_VERSION;
+        is_supported
+            .then_some(file.ballot)
+            .ok_or_else(|| std::io::Error::other(format!("{BALLOT_FILE} has a newer format")))
     }
 
     /// Writes the ballot file durably. Blocks on the file system.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn store(&self, directory: &Path) -> std::io::Result<()> {
-        let bytes = serde_json::to_vec(&File { format: FORMAT, ballot: *self })?;
-        durable::write_atomic(&directory.join(FILE), &bytes, durable::PRIVATE)
+    pub fn save(&self, directory: &Path) -> std::io::Result<()> {
+        let bytes = serde_json::to_vec(&BallotFile { format: BALLOT_FORMAT_VERSION, ballot: *self })?;
+        durable::write_atomic(&directory.join(BALLOT_FILE), &bytes, durable::PRIVATE_MODE)
     }
 
-    /// Deletes the ballot file. Called once the node belongs to a cluster, which [`identity::FILE`] records.
+    /// Deletes the ballot file. Called once the node belongs to a cluster, which [`identity::IDENTITY_FILE`] records.
     ///
     /// # Errors
     /// The file cannot be removed.
-    pub fn forget(directory: &Path) -> std::io::Result<()> {
-        debug_assert!(FILE.starts_with(identity::FILE));
-        durable::remove_if_there(&directory.join(FILE))
+    pub fn remove_file(directory: &Path) -> std::io::Result<()> {
+        debug_assert!(BALLOT_FILE.starts_with(identity::IDENTITY_FILE));
+        durable::remove_if_exists(&directory.join(BALLOT_FILE))
     }
 
-    /// Returns this node's next action. `heard` has the ballots of the waiting nodes, which may include this one, and
+    /// Returns this node's next action. `received` has the ballots of the waiting nodes, which may include this one, and
     /// `expected` is the number of grants needed to form the cluster.
-    pub fn next(&self, heard: &[Self], expected: usize) -> Next {
+    pub fn next_action(&self, received: &[Self], expected: usize) -> BallotAction {
         let mut others: BTreeMap<u64, Self> = BTreeMap::new();
-        for other in heard.iter().filter(|other| other.own.node != self.own.node) {
+        for other in received.iter().filter(|other| other.own.node != self.own.node) {
             let newest = others.entry(other.own.node).or_insert(*other);
             if other.own.round >= newest.own.round {
                 *newest = *other;
             }
         }
-        let is_alive =
-            |candidate: Candidate| others.get(&candidate.node).is_some_and(|other| other.own.round == candidate.round);
-        let gave_up =
-            |candidate: Candidate| others.get(&candidate.node).is_some_and(|other| other.own.round > candidate.round);
+        let is_alive = |candidate: FounderCandidate| {
+            others.get(&candidate.node).is_some_and(|other| other.own.round == candidate.round)
+        };
+        let has_withdrawn = |candidate: FounderCandidate| {
+            others.get(&candidate.node).is_some_and(|other| other.own.round > candidate.round)
+        };
         let all = || std::iter::once(self).chain(others.values());
         let grants = || all().filter_map(|ballot| ballot.granted);
 
         if self.granted == Some(self.own) && grants().filter(|granted| *granted == self.own).count() >= expected {
-            return Next::Form;
+            return BallotAction::Form;
         }
-        if self.granted.is_some_and(gave_up) {
-            return Next::Change(Self { granted: None, ..*self });
+        if self.granted.is_some_and(has_withdrawn) {
+            return BallotAction::Change(Self { granted: None, ..*self });
         }
         // Of two candidates with grants, the one with the higher id withdraws.
         let granted_to_lower = grants().any(|granted| granted.node < self.own.node && is_alive(granted));
         if granted_to_lower && grants().any(|granted| granted == self.own) {
-            let own = Candidate { round: self.own.round + 1, ..self.own };
-            return Next::Change(Self { own, granted: self.granted.filter(|granted| *granted != self.own) });
+            let own = FounderCandidate { round: self.own.round + 1, ..self.own };
+            return BallotAction::Change(Self { own, granted: self.granted.filter(|granted| *granted != self.own) });
         }
         if self.granted.is_none() && all().count() >= expected {
-            return Next::Change(Self { granted: all().map(|ballot| ballot.own).min(), ..*self });
+            return BallotAction::Change(Self { granted: all().map(|ballot| ballot.own).min(), ..*self });
         }
-        Next::Wait
+        BallotAction::Wait
     }
 }
 
@@ -143,34 +147,35 @@ mod tests {
     use super::*;
 
     /// Simulated waiting nodes, the ballots that each received since its last step, and those that formed a cluster.
-    struct World {
-        ballots: Vec<Ballot>,
-        heard: Vec<Vec<Ballot>>,
+    struct ElectionSimulation {
+        ballots: Vec<FormationBallot>,
+        received: Vec<Vec<FormationBallot>>,
         formed: Vec<usize>,
         expected: usize,
     }
 
-    impl World {
+    impl ElectionSimulation {
         fn new(nodes: usize, expected: usize) -> Self {
-            let ballots = (0..nodes).map(|node| Ballot::new(node as u64)).collect();
-            Self { ballots, heard: vec![Vec::new(); nodes], formed: Vec::new(), expected }
+            let ballots = (0..nodes).map(|node| FormationBallot::new(node as u64)).collect();
+            Self { ballots, received: vec![Vec::new(); nodes], formed: Vec::new(), expected }
         }
 
         fn step(&mut self, node: usize, is_cut_off: bool) {
-            match self.ballots[node].next(&std::mem::take(&mut self.heard[node]), self.expected) {
-                Next::Wait => {}
-                Next::Change(ballot) => self.ballots[node] = ballot,
+            match self.ballots[node].next_action(&std::mem::take(&mut self.received[node]), self.expected) {
+                BallotAction::Wait => {}
+                BallotAction::Change(ballot) => self.ballots[node] = ballot,
                 // It was killed before it could begin.
-                Next::Form if is_cut_off => {}
-                Next::Form => self.formed.push(node),
+                BallotAction::Form if is_cut_off => {}
+                BallotAction::Form => self.formed.push(node),
             }
         }
 
         /// Every waiting node reads all current ballots and takes a step.
-        fn round(&mut self) {
+        fn run_round(&mut self) {
             for node in (0..self.ballots.len()).filter(|node| !self.formed.contains(node)).collect::<Vec<_>>() {
-                let waits = |other: &usize| !self.formed.contains(other);
-                self.heard[node] = (0..self.ballots.len()).filter(waits).map(|other| self.ballots[other]).collect();
+                let is_waiting = |other: &usize| !self.formed.contains(other);
+                self.received[node] =
+                    (0..self.ballots.len()).filter(is_waiting).map(|other| self.ballots[other]).collect();
                 self.step(node, false);
             }
         }
@@ -178,47 +183,50 @@ mod tests {
 
     #[test]
     fn exactly_one_node_forms_the_cluster_despite_delays_and_crashes() {
-        for seed in 0..cairn_storage_testing::scaled(1_000, 4_000) {
+        for seed in 0..cairn_storage_testing::default_or_full(1_000, 4_000) {
             let random = &mut StdRng::seed_from_u64(seed);
             let nodes = random.random_range(2..=6);
-            let mut world = World::new(nodes, random.random_range(nodes / 2 + 1..=nodes));
+            let mut world = ElectionSimulation::new(nodes, random.random_range(nodes / 2 + 1..=nodes));
             for _ in 0..random.random_range(0..80) {
-                let waits: Vec<usize> = (0..nodes).filter(|node| !world.formed.contains(node)).collect();
-                let (node, other) = (*waits.choose(random).unwrap(), *waits.choose(random).unwrap());
+                let waiting: Vec<usize> = (0..nodes).filter(|node| !world.formed.contains(node)).collect();
+                let (node, other) = (*waiting.choose(random).unwrap(), *waiting.choose(random).unwrap());
                 match random.random_range(0..10) {
                     // The received ballots may be stale by the time the node acts.
-                    0..6 => world.heard[node].push(world.ballots[other]),
+                    0..6 => world.received[node].push(world.ballots[other]),
                     6..9 => world.step(node, random.random_bool(0.5)),
-                    _ => world.heard[node].clear(),
+                    _ => world.received[node].clear(),
                 }
-                if waits.len() == 1 {
+                if waiting.len() == 1 {
                     break;
                 }
             }
             for _ in 0..20 * nodes {
-                world.round();
+                world.run_round();
             }
             assert_eq!(world.formed.len(), 1, "seed {seed}: {:?}", world.ballots);
         }
     }
 
     #[test]
-    fn a_grant_outlives_the_process_and_is_for_one() {
+    fn a_grant_survives_a_restart_and_goes_to_one_candidate() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("disk");
-        let mut ballot = Ballot::load_or_make(&directory).unwrap();
-        assert_eq!(Ballot::load_or_make(&directory).unwrap(), ballot);
-        let (low, lower) = (Ballot::new(1), Ballot::new(0));
+        let mut ballot = FormationBallot::load_or_create(&directory).unwrap();
+        assert_eq!(FormationBallot::load_or_create(&directory).unwrap(), ballot);
+        let (low, lower) = (FormationBallot::new(1), FormationBallot::new(0));
         ballot.own.node = 2;
-        let Next::Change(granting) = ballot.next(&[low], 2) else { panic!("it grants nobody") };
+        let BallotAction::Change(granting) = ballot.next_action(&[low], 2) else { panic!("it grants nobody") };
         assert_eq!(granting.granted, Some(low.own));
-        granting.store(&directory).unwrap();
-        let after = Ballot::load_or_make(&directory).unwrap();
-        assert_eq!((after, after.next(&[low, lower], 2)), (granting, Next::Wait));
-        let gave_up = Ballot { own: Candidate { node: 1, round: 1 }, granted: None };
-        assert_eq!(after.next(&[gave_up, lower], 2), Next::Change(Ballot { granted: None, ..granting }));
-        assert!(matches!(identity::inspect(&directory).unwrap(), identity::Found::Empty));
-        Ballot::forget(&directory).unwrap();
-        assert_ne!(Ballot::load_or_make(&directory).unwrap(), granting);
+        granting.save(&directory).unwrap();
+        let after = FormationBallot::load_or_create(&directory).unwrap();
+        assert_eq!((after, after.next_action(&[low, lower], 2)), (granting, BallotAction::Wait));
+        let withdrawn = FormationBallot { own: FounderCandidate { node: 1, round: 1 }, granted: None };
+        assert_eq!(
+            after.next_action(&[withdrawn, lower], 2),
+            BallotAction::Change(FormationBallot { granted: None, ..granting })
+        );
+        assert!(matches!(identity::inspect_directory(&directory).unwrap(), identity::DirectoryContents::Empty));
+        FormationBallot::remove_file(&directory).unwrap();
+        assert_ne!(FormationBallot::load_or_create(&directory).unwrap(), granting);
     }
 }

@@ -5,40 +5,41 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use cairn_storage_api::cluster::StartError;
-use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
-use cairn_storage_api::cluster::report::OLD_COPY;
+use cairn_storage_api::cluster::failure::{DiskFailure, DiskFailureKind};
+use cairn_storage_api::cluster::report::STALE_COPY_MESSAGE;
 use cairn_storage_base::types::{
-    ClusterId, ClusterMap, DiskId, DiskState, GroupId, Incarnation, Level, Levels, NodeId, ROOT_GROUP, ReplicaId,
+    ClusterId, ClusterLevel, ClusterMap, DiskId, DiskState, GroupId, Incarnation, NodeId, ROOT_GROUP, ReplicaId,
+    UpgradeLevels,
 };
 use cairn_storage_base::{ballast, durable, runtime};
 use rustix::fs::FlockOperation;
 
-use super::ballot::Ballot;
-use super::identity::{self, Found, Founder, Identity, Sibling};
-use super::peers::SavedState;
-use super::recovery::Recovery;
+use super::ballot::FormationBallot;
+use super::identity::{self, DirectoryContents, DiskIdentity, FoundingVoter, SiblingDisk};
+use super::peers::SavedClusterState;
+use super::recovery::RecoveryRecord;
 
 /// The lock file that gives one process exclusive use of a directory.
 pub const LOCK_FILE: &str = "lock";
-const NO_DIRECTORY: &str = "the directory does not exist";
-const EMPTY: &str = "it is empty; is it mounted?";
+const NO_DIRECTORY_REASON: &str = "the directory does not exist";
+const EMPTY_DIRECTORY_REASON: &str = "it is empty; is it mounted?";
 
 /// A data directory, locked by this process until this value is dropped.
 #[derive(Debug)]
-pub struct Directory {
+pub struct LockedDirectory {
     pub path: PathBuf,
-    pub identity: Identity,
+    pub identity: DiskIdentity,
     /// Held only for its lock.
     _lock: File,
 }
 
-impl Directory {
+impl LockedDirectory {
     /// Removes all but the current incarnation from the disk's identity. What other nodes remember of the earlier
     /// incarnations does not apply to the disk's new metadata.
     ///
     /// # Errors
     /// The identity cannot be written.
-    pub fn begin_anew(&mut self) -> std::io::Result<()> {
+    pub fn forget_earlier_incarnations(&mut self) -> std::io::Result<()> {
         let lives = self.identity.lives.split_off(self.identity.lives.len().saturating_sub(1));
         self.identity.lives = lives;
         self.identity.write(&self.path)
@@ -47,17 +48,17 @@ impl Directory {
 
 /// A configured data directory that cannot be used, with the reason.
 #[derive(Debug)]
-pub struct Absent {
+pub struct AbsentDirectory {
     pub path: PathBuf,
     pub reason: String,
-    pub kind: FailureKind,
+    pub kind: DiskFailureKind,
 }
 
 /// The data directories of a node: the usable ones, which are locked, and the unusable ones.
 #[derive(Debug)]
-pub struct Claim {
-    pub present: Vec<Directory>,
-    pub absent: Vec<Absent>,
+pub struct ClaimedDirectories {
+    pub present: Vec<LockedDirectory>,
+    pub absent: Vec<AbsentDirectory>,
     /// Whether this node has yet to form the cluster, or to finish an interrupted formation. All directories are then
     /// present.
     pub forming: bool,
@@ -65,7 +66,7 @@ pub struct Claim {
 
 /// What a node does at startup if all its data directories are new.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Founding {
+pub enum FirstStartMode {
     /// Form a cluster with this many metadata groups besides the root group.
     Cluster { groups: u32 },
     /// Join this cluster as a new node.
@@ -77,9 +78,9 @@ pub enum Founding {
 ///
 /// # Errors
 /// One of the directories must not be used; see [`StartError`].
-pub fn survey(paths: &[PathBuf]) -> Result<Option<ClusterId>, StartError> {
-    let seen = Inspection::of_paths(paths)?;
-    Ok(seen.disks().next().map(|identity| identity.cluster))
+pub fn find_cluster_id(paths: &[PathBuf]) -> Result<Option<ClusterId>, StartError> {
+    let inspection = DirectoryInspection::inspect(paths)?;
+    Ok(inspection.disk_identities().next().map(|identity| identity.cluster))
 }
 
 /// Inspects and locks the directories, and assigns identities to new ones: at a first start, when a directory is added,
@@ -87,67 +88,75 @@ pub fn survey(paths: &[PathBuf]) -> Result<Option<ClusterId>, StartError> {
 ///
 /// # Errors
 /// See [`StartError`]. If a directory is rejected, nothing but lock files has been written.
-pub fn claim(paths: &[PathBuf], founding: Founding) -> Result<Claim, StartError> {
-    claim_for_failures(paths, founding, 1)
+pub fn claim_directories(paths: &[PathBuf], mode: FirstStartMode) -> Result<ClaimedDirectories, StartError> {
+    claim_with_failure_tolerance(paths, mode, 1)
 }
 
-/// Like [`claim`]. If a cluster is formed, its Raft groups get the voters to survive `failures` lost disks, or one on
+/// Like [`claim_directories`]. If a cluster is formed, its Raft groups get the voters to survive `failures` lost disks, or one on
 /// each disk if there are too few.
 ///
 /// # Errors
-/// See [`claim`].
-pub fn claim_for_failures(paths: &[PathBuf], founding: Founding, failures: u8) -> Result<Claim, StartError> {
+/// See [`claim_directories`].
+pub fn claim_with_failure_tolerance(
+    paths: &[PathBuf],
+    mode: FirstStartMode,
+    failures: u8,
+) -> Result<ClaimedDirectories, StartError> {
     if paths.is_empty() {
         return Err(StartError::NoDirectory);
     }
-    refuse_same_path(paths)?;
+    reject_duplicate_paths(paths)?;
     // Inspect first without locks, so that rejected directories stay untouched, and again later under the locks.
-    let seen = Inspection::of_paths(paths)?;
-    if seen.is_formed() { open(paths, &seen) } else { form(paths, &seen, founding, failures) }
+    let inspection = DirectoryInspection::inspect(paths)?;
+    if inspection.is_formed() {
+        claim_existing(paths, &inspection)
+    } else {
+        claim_for_first_start(paths, &inspection, mode, failures)
+    }
 }
 
 /// Returns the size in bytes of the file system that holds the directory, or would hold it once created.
-pub fn capacity(path: &Path) -> Option<u64> {
-    resolved(path).ancestors().find_map(|path| Some(runtime::file_system(path).ok()?.capacity_bytes))
+pub fn file_system_capacity(path: &Path) -> Option<u64> {
+    resolve_path(path).ancestors().find_map(|path| Some(runtime::file_system_space(path).ok()?.capacity_bytes))
 }
 
-fn refuse_same_path(paths: &[PathBuf]) -> Result<(), StartError> {
-    let mut real: Vec<PathBuf> = Vec::new();
+fn reject_duplicate_paths(paths: &[PathBuf]) -> Result<(), StartError> {
+    let mut resolved_paths: Vec<PathBuf> = Vec::new();
     for path in paths {
-        let resolved = resolved(path);
-        if real.contains(&resolved) {
+        let resolved = resolve_path(path);
+        if resolved_paths.contains(&resolved) {
             return Err(StartError::GivenTwice(path.clone()));
         }
-        real.push(resolved);
+        resolved_paths.push(resolved);
     }
     Ok(())
 }
 
 /// Returns the path with symbolic links resolved. A path that does not exist is only made absolute.
-pub fn resolved(path: &Path) -> PathBuf {
+pub fn resolve_path(path: &Path) -> PathBuf {
     path.canonicalize().or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned())
 }
 
 /// Whether a file system is mounted at the path, that is, whether the path is on another device than its parent.
-fn is_mounted(path: &Path) -> bool {
-    let device = |path: &Path| runtime::device(path).ok();
-    let path = resolved(path);
+fn is_mount_point(path: &Path) -> bool {
+    let device = |path: &Path| runtime::device_number(path).ok();
+    let path = resolve_path(path);
     path.parent().is_some_and(|parent| device(&path).is_some() && device(&path) != device(parent))
 }
 
-fn sibling(disk: DiskId, path: &Path) -> Sibling {
-    Sibling { disk, path: resolved(path), mounted: is_mounted(path) }
+fn sibling_at(disk: DiskId, path: &Path) -> SiblingDisk {
+    SiblingDisk { disk, path: resolve_path(path), mounted: is_mount_point(path) }
 }
 
 /// What was found at each data directory's path. All identities in it belong to one cluster, and no disk appears twice.
-struct Inspection(Vec<Found>);
+struct DirectoryInspection(Vec<DirectoryContents>);
 
-impl Inspection {
-    fn of_paths(paths: &[PathBuf]) -> Result<Self, StartError> {
-        let found = paths.iter().map(|path| identity::inspect(path)).collect::<Result<Vec<_>, _>>()?;
-        let seen = Self(found);
-        let mut known: Vec<(&Path, &Identity)> = Vec::new();
-        for (path, identity) in seen.identities(paths) {
+impl DirectoryInspection {
+    fn inspect(paths: &[PathBuf]) -> Result<Self, StartError> {
+        let found = paths.iter().map(|path| identity::inspect_directory(path)).collect::<Result<Vec<_>, _>>()?;
+        let inspection = Self(found);
+        let mut known: Vec<(&Path, &DiskIdentity)> = Vec::new();
+        for (path, identity) in inspection.identities_with_paths(paths) {
             if let Some((other, first)) = known.first()
                 && first.cluster != identity.cluster
             {
@@ -161,133 +170,154 @@ impl Inspection {
             }
             known.push((path, identity));
         }
-        if let Some(newest) = seen.newest() {
+        if let Some(newest) = inspection.newest_identity() {
             // Accept a disk moved from another node. Also accept one that the node's other disks no longer list while
             // the cluster map still does: only the root group or a recovery removes a disk.
-            let map = SavedState::load(paths).map(|kept| kept.map).unwrap_or_default();
-            let lost = Recovery::load(paths).map(|recovery| recovery.lost).unwrap_or_default();
+            let map = SavedClusterState::load(paths).map(|saved| saved.map).unwrap_or_default();
+            let lost = RecoveryRecord::load(paths).map(|recovery| recovery.lost).unwrap_or_default();
             let is_in_use = |disk| map.disk(disk).is_some() && !is_removed(&map, disk);
-            let left_out = |Identity { node, disk, .. }: &Identity| {
+            let is_left_out = |DiskIdentity { node, disk, .. }: &DiskIdentity| {
                 *node == newest.node && (lost.contains(disk) || !newest.has_sibling(*disk) && !is_in_use(*disk))
             };
-            if let Some((path, _)) = known.iter().find(|(_, identity)| left_out(identity)) {
+            if let Some((path, _)) = known.iter().find(|(_, identity)| is_left_out(identity)) {
                 return Err(StartError::LeftOut(path.to_path_buf()));
             }
         }
-        Ok(seen)
+        Ok(inspection)
     }
 
     /// Returns the most recently written identity of the node that owns most of the disks.
-    fn newest(&self) -> Option<&Identity> {
-        let of_node = |node: NodeId| self.disks().filter(|identity| identity.node == node).count();
-        self.disks().max_by_key(|identity| (of_node(identity.node), identity.node, identity.life().incarnation))
+    fn newest_identity(&self) -> Option<&DiskIdentity> {
+        let count_disks_of = |node: NodeId| self.disk_identities().filter(|identity| identity.node == node).count();
+        self.disk_identities().max_by_key(|identity| {
+            (count_disks_of(identity.node), identity.node, identity.current_incarnation().incarnation)
+        })
     }
 
-    fn identities<'a>(&'a self, paths: &'a [PathBuf]) -> impl Iterator<Item = (&'a Path, &'a Identity)> {
-        paths.iter().zip(&self.0).filter_map(|(path, found)| match found {
-            Found::Disk(identity) => Some((path.as_path(), &**identity)),
+    fn identities_with_paths<'a>(&'a self, paths: &'a [PathBuf]) -> impl Iterator<Item = (&'a Path, &'a DiskIdentity)> {
+        paths.iter().zip(&self.0).filter_map(|(path, contents)| match contents {
+            DirectoryContents::Disk(identity) => Some((path.as_path(), &**identity)),
             _ => None,
         })
     }
 
-    fn disks(&self) -> impl Iterator<Item = &Identity> {
-        self.0.iter().filter_map(|found| match found {
-            Found::Disk(identity) => Some(&**identity),
+    fn disk_identities(&self) -> impl Iterator<Item = &DiskIdentity> {
+        self.0.iter().filter_map(|contents| match contents {
+            DirectoryContents::Disk(identity) => Some(&**identity),
             _ => None,
         })
     }
 
     fn is_formed(&self) -> bool {
-        self.disks().any(|identity| identity.formed)
+        self.disk_identities().any(|identity| identity.formed)
     }
 }
 
 /// What startup does with one data directory.
-enum Plan {
+enum DirectoryPlan {
     Absent(DiskFailure),
     Open,
     /// Create a new disk with this id.
-    Make(DiskId),
+    Create(DiskId),
 }
 
 /// Locks and takes over the directories of an existing cluster: opens the usable disks and creates new ones.
-fn open(paths: &[PathBuf], seen: &Inspection) -> Result<Claim, StartError> {
-    let Some(mut newest) = seen.newest().cloned() else { return Err(StartError::NoDirectory) };
-    follow_shifted_disks(&mut newest.siblings, paths, seen)?;
+fn claim_existing(paths: &[PathBuf], inspection: &DirectoryInspection) -> Result<ClaimedDirectories, StartError> {
+    let Some(mut newest) = inspection.newest_identity().cloned() else { return Err(StartError::NoDirectory) };
+    remap_shifted_disks(&mut newest.siblings, paths, inspection)?;
     let mut siblings = newest.siblings.clone();
-    let (map, remembered) = SavedState::load(paths).map(|kept| (kept.map, kept.places)).unwrap_or_default();
+    let (map, saved_places) = SavedClusterState::load(paths).map(|saved| (saved.map, saved.places)).unwrap_or_default();
     // The disks that were last seen at a path and are in none of the directories now, the most recent last.
-    let missing_at = |path: &Path| -> Vec<&Sibling> {
-        let path = resolved(path);
-        let is_missing = |sibling: &&Sibling| seen.disks().all(|identity| identity.disk != sibling.disk);
+    let missing_at = |path: &Path| -> Vec<&SiblingDisk> {
+        let path = resolve_path(path);
+        let is_missing =
+            |sibling: &&SiblingDisk| inspection.disk_identities().all(|identity| identity.disk != sibling.disk);
         newest.siblings.iter().filter(|sibling| sibling.path == path).filter(is_missing).collect()
     };
-    let vacant = paths.iter().zip(&seen.0).filter(|(_, found)| matches!(found, Found::Empty | Found::Missing));
+    let vacant = paths
+        .iter()
+        .zip(&inspection.0)
+        .filter(|(_, contents)| matches!(contents, DirectoryContents::Empty | DirectoryContents::Missing));
     let vacant: Vec<DiskId> = vacant.flat_map(|(path, _)| missing_at(path)).map(|sibling| sibling.disk).collect();
     let may_replace = has_majorities_without(&vacant, &map, &newest.founders);
-    let is_old = |identity: &Identity| {
-        remembered.iter().any(|place| place.disk == identity.disk && !place.life.was_lived(&identity.lives))
+    let is_stale_copy = |identity: &DiskIdentity| {
+        saved_places.iter().any(|place| place.disk == identity.disk && !place.life.is_in_history(&identity.lives))
     };
     let mut plans = Vec::with_capacity(paths.len());
-    for (path, found) in paths.iter().zip(&seen.0) {
-        let plan = match found {
-            Found::Disk(identity) => match &identity.superseded {
-                Some(why) => Plan::Absent(FailureKind::StaleCopy.because(why)),
-                None if is_old(identity) => Plan::Absent(FailureKind::StaleCopy.because(OLD_COPY)),
-                None => Plan::Open,
-            },
-            Found::Unreadable(reason) => Plan::Absent(DiskFailure::of_system(reason)),
-            Found::Missing | Found::Empty => match missing_at(path).last() {
-                Some(_) if matches!(found, Found::Missing) => Plan::Absent(FailureKind::Missing.because(NO_DIRECTORY)),
-                Some(last) if last.mounted && !is_mounted(path) => {
-                    Plan::Absent(FailureKind::Missing.because("its file system is no longer mounted"))
+    for (path, contents) in paths.iter().zip(&inspection.0) {
+        let plan = match contents {
+            DirectoryContents::Disk(identity) => match &identity.superseded {
+                Some(why) => DirectoryPlan::Absent(DiskFailureKind::StaleCopy.with_reason(why)),
+                None if is_stale_copy(identity) => {
+                    DirectoryPlan::Absent(DiskFailureKind::StaleCopy.with_reason(STALE_COPY_MESSAGE))
                 }
-                Some(_) if !may_replace => Plan::Absent(FailureKind::Missing.because(EMPTY)),
+                None => DirectoryPlan::Open,
+            },
+            DirectoryContents::Unreadable(reason) => DirectoryPlan::Absent(DiskFailure::from_system_error(reason)),
+            DirectoryContents::Missing | DirectoryContents::Empty => match missing_at(path).last() {
+                Some(_) if matches!(contents, DirectoryContents::Missing) => {
+                    DirectoryPlan::Absent(DiskFailureKind::Missing.with_reason(NO_DIRECTORY_REASON))
+                }
+                Some(last) if last.mounted && !is_mount_point(path) => {
+                    DirectoryPlan::Absent(DiskFailureKind::Missing.with_reason("its file system is no longer mounted"))
+                }
+                Some(_) if !may_replace => {
+                    DirectoryPlan::Absent(DiskFailureKind::Missing.with_reason(EMPTY_DIRECTORY_REASON))
+                }
                 // The old disk stays in the node's list of disks, because its volume may only be mounted late. See
                 // `node::replace` in the storage crate.
                 Some(last) => {
                     tracing::warn!(path = %path.display(), old = %last.disk, "an empty directory becomes a new disk");
-                    Plan::Make(DiskId::random())
+                    DirectoryPlan::Create(DiskId::random())
                 }
-                None => Plan::Make(DiskId::random()),
+                None => DirectoryPlan::Create(DiskId::random()),
             },
         };
         plans.push(plan);
     }
 
     // Update the list of the node's disks.
-    for ((path, found), plan) in paths.iter().zip(&seen.0).zip(&plans) {
-        let disk = match (found, plan) {
-            (Found::Disk(identity), _) => identity.disk,
-            (_, Plan::Make(disk)) => *disk,
+    for ((path, contents), plan) in paths.iter().zip(&inspection.0).zip(&plans) {
+        let disk = match (contents, plan) {
+            (DirectoryContents::Disk(identity), _) => identity.disk,
+            (_, DirectoryPlan::Create(disk)) => *disk,
             _ => continue,
         };
         siblings.retain(|sibling| sibling.disk != disk);
-        siblings.push(sibling(disk, path));
+        siblings.push(sibling_at(disk, path));
     }
-    let incarnation = seen.disks().map(|identity| identity.life().incarnation).max().unwrap_or(0).saturating_add(1);
-    let levels = seen.disks().map(|identity| identity.levels).fold(newest.levels, Levels::merge);
-    let identity = Identity { lives: Vec::new(), superseded: None, formed: true, siblings, levels, ..newest };
+    let incarnation = inspection
+        .disk_identities()
+        .map(|identity| identity.current_incarnation().incarnation)
+        .max()
+        .unwrap_or(0)
+        .saturating_add(1);
+    let levels = inspection.disk_identities().map(|identity| identity.levels).fold(newest.levels, UpgradeLevels::merge);
+    let identity = DiskIdentity { lives: Vec::new(), superseded: None, formed: true, siblings, levels, ..newest };
 
-    let mut claim = Claim { present: Vec::new(), absent: Vec::new(), forming: false };
-    for ((path, found), plan) in paths.iter().zip(&seen.0).zip(plans) {
-        let opened = match (plan, found) {
-            (Plan::Absent(reason), _) => Err(reason),
-            (Plan::Make(disk), _) => {
-                let lives = Incarnation::begin(&[], incarnation);
-                create_disk(path, &Identity { disk, lives, ..identity.clone() })
+    let mut claim = ClaimedDirectories { present: Vec::new(), absent: Vec::new(), forming: false };
+    for ((path, contents), plan) in paths.iter().zip(&inspection.0).zip(plans) {
+        let opened = match (plan, contents) {
+            (DirectoryPlan::Absent(reason), _) => Err(reason),
+            (DirectoryPlan::Create(disk), _) => {
+                let lives = Incarnation::extend_history(&[], incarnation);
+                create_disk(path, &DiskIdentity { disk, lives, ..identity.clone() })
             }
-            (Plan::Open, Found::Disk(before)) => {
-                let lives = Incarnation::begin(&before.lives, incarnation);
-                let (disk, founders) = (before.disk, before.founders.clone());
-                let now = Identity { disk, founders, lives, ..identity.clone() };
-                open_disk(path, before, now)?
+            (DirectoryPlan::Open, DirectoryContents::Disk(previous)) => {
+                let lives = Incarnation::extend_history(&previous.lives, incarnation);
+                let (disk, founders) = (previous.disk, previous.founders.clone());
+                let updated = DiskIdentity { disk, founders, lives, ..identity.clone() };
+                open_disk(path, previous, updated)?
             }
-            (Plan::Open, _) => Err(FailureKind::Unknown.because("the directory changed while it was being opened")),
+            (DirectoryPlan::Open, _) => {
+                Err(DiskFailureKind::Unknown.with_reason("the directory changed while it was being opened"))
+            }
         };
         match opened {
             Ok(directory) => claim.present.push(directory),
-            Err(DiskFailure { kind, why }) => claim.absent.push(Absent { path: path.clone(), reason: why, kind }),
+            Err(DiskFailure { kind, why }) => {
+                claim.absent.push(AbsentDirectory { path: path.clone(), reason: why, kind })
+            }
         }
     }
     if claim.present.is_empty() {
@@ -300,25 +330,31 @@ fn open(paths: &[PathBuf], seen: &Inspection) -> Result<Claim, StartError> {
 /// Handles disks that have moved into the places of missing ones, as when device names shift after a disk dies. Each
 /// missing disk is from now on expected at a path that was vacated, so that a bare mount point is not taken for a new
 /// directory, at this start or a later one.
-fn follow_shifted_disks(siblings: &mut Vec<Sibling>, paths: &[PathBuf], seen: &Inspection) -> Result<(), StartError> {
+fn remap_shifted_disks(
+    siblings: &mut Vec<SiblingDisk>,
+    paths: &[PathBuf],
+    inspection: &DirectoryInspection,
+) -> Result<(), StartError> {
     let (mut displaced, mut vacated) = (Vec::new(), Vec::new());
-    for (path, found) in paths.iter().zip(&seen.0) {
-        let place = resolved(path);
+    for (path, contents) in paths.iter().zip(&inspection.0) {
+        let place = resolve_path(path);
         let Some(last) = siblings.iter().rfind(|sibling| sibling.path == place) else { continue };
-        match (found, seen.identities(paths).find(|(_, identity)| identity.disk == last.disk)) {
-            (Found::Disk(_), None) => displaced.push(last.disk),
-            (Found::Empty | Found::Missing, Some((now_at, _))) => vacated.push((last.clone(), now_at)),
+        match (contents, inspection.identities_with_paths(paths).find(|(_, identity)| identity.disk == last.disk)) {
+            (DirectoryContents::Disk(_), None) => displaced.push(last.disk),
+            (DirectoryContents::Empty | DirectoryContents::Missing, Some((current_path, _))) => {
+                vacated.push((last.clone(), current_path))
+            }
             _ => {}
         }
     }
-    for (place, now_at) in vacated {
+    for (place, current_path) in vacated {
         if let Some(disk) = displaced.pop() {
             siblings.retain(|sibling| sibling.disk != disk);
-            siblings.push(Sibling { disk, ..place });
-        } else if place.mounted && !is_mounted(&place.path) {
+            siblings.push(SiblingDisk { disk, ..place });
+        } else if place.mounted && !is_mount_point(&place.path) {
             let message = format!(
                 "its disk is now at {}, and nothing is mounted here; mount a file system, or start without this directory",
-                now_at.display()
+                current_path.display()
             );
             return Err(StartError::Directory { path: place.path, message });
         }
@@ -333,7 +369,7 @@ fn is_removed(map: &ClusterMap, disk: DiskId) -> bool {
 /// Whether every Raft group has a majority of voters without `disks`, according to the last known cluster map, or else
 /// to the initial voters in `founders`. If not, the cluster cannot agree to replace these disks, so their directories
 /// are left untouched until the volumes return.
-fn has_majorities_without(disks: &[DiskId], map: &ClusterMap, founders: &[Founder]) -> bool {
+fn has_majorities_without(disks: &[DiskId], map: &ClusterMap, founders: &[FoundingVoter]) -> bool {
     let mut voters: Vec<(GroupId, DiskId)> =
         map.groups.iter().flat_map(|group| group.replicas.iter().map(|(_, disk)| (group.id, *disk))).collect();
     if voters.is_empty() {
@@ -346,145 +382,173 @@ fn has_majorities_without(disks: &[DiskId], map: &ClusterMap, founders: &[Founde
 }
 
 /// Turns an empty directory into a disk: locks it and writes `identity` to it.
-fn create_disk(path: &Path, identity: &Identity) -> Result<Directory, DiskFailure> {
-    let made = durable::create_dir(path).map_err(|error| StartError::io(path, &error)).and_then(|()| {
-        let lock = lock(path)?;
-        match identity::inspect(path)? {
-            Found::Empty => {}
+fn create_disk(path: &Path, identity: &DiskIdentity) -> Result<LockedDirectory, DiskFailure> {
+    let created = durable::create_dir(path).map_err(|error| StartError::from_io(path, &error)).and_then(|()| {
+        let lock = lock_directory(path)?;
+        match identity::inspect_directory(path)? {
+            DirectoryContents::Empty => {}
             _ => return Err(StartError::Locked(path.to_owned())),
         }
-        identity.write(path).map_err(|error| StartError::io(path, &error))?;
-        Ok(Directory { path: path.to_owned(), identity: identity.clone(), _lock: lock })
+        identity.write(path).map_err(|error| StartError::from_io(path, &error))?;
+        Ok(LockedDirectory { path: path.to_owned(), identity: identity.clone(), _lock: lock })
     });
-    made.map_err(DiskFailure::of_system)
+    created.map_err(DiskFailure::from_system_error)
 }
 
 /// Locks and takes over a directory that was absent at startup or disappeared since, if it holds one of this node's
-/// disks. `taken` lists the disks in use. Blocks on the file system.
+/// disks. `disks_in_use` lists the disks in use. Blocks on the file system.
 ///
 /// # Errors
 /// Why the directory cannot be used. Nothing was changed, unless writing the new incarnation failed.
-pub fn reclaim(path: &Path, cluster: ClusterId, node: NodeId, taken: &[DiskId]) -> Result<Directory, DiskFailure> {
-    let identity = match identity::inspect(path).map_err(DiskFailure::of_system)? {
-        Found::Disk(identity) => identity,
-        Found::Missing => return Err(FailureKind::Missing.because(NO_DIRECTORY)),
-        Found::Empty => return Err(FailureKind::Missing.because(EMPTY)),
-        Found::Unreadable(reason) => return Err(DiskFailure::of_system(reason)),
+pub fn reclaim_directory(
+    path: &Path,
+    cluster: ClusterId,
+    node: NodeId,
+    disks_in_use: &[DiskId],
+) -> Result<LockedDirectory, DiskFailure> {
+    let identity = match identity::inspect_directory(path).map_err(DiskFailure::from_system_error)? {
+        DirectoryContents::Disk(identity) => identity,
+        DirectoryContents::Missing => return Err(DiskFailureKind::Missing.with_reason(NO_DIRECTORY_REASON)),
+        DirectoryContents::Empty => return Err(DiskFailureKind::Missing.with_reason(EMPTY_DIRECTORY_REASON)),
+        DirectoryContents::Unreadable(reason) => return Err(DiskFailure::from_system_error(reason)),
     };
     if identity.cluster != cluster || identity.node != node {
-        return Err(FailureKind::Missing.because("the directory belongs to another cluster or node"));
+        return Err(DiskFailureKind::Missing.with_reason("the directory belongs to another cluster or node"));
     }
     if let Some(why) = &identity.superseded {
-        return Err(FailureKind::StaleCopy.because(why));
+        return Err(DiskFailureKind::StaleCopy.with_reason(why));
     }
-    if taken.contains(&identity.disk) {
-        return Err(FailureKind::Missing.because(format!("disk {} is in use already", identity.disk)));
+    if disks_in_use.contains(&identity.disk) {
+        return Err(DiskFailureKind::Missing.with_reason(format!("disk {} is in use already", identity.disk)));
     }
-    let lives = Incarnation::begin(&identity.lives, 0);
-    let now = Identity { lives, formed: true, ..(*identity).clone() };
-    open_disk(path, &identity, now).map_err(DiskFailure::of_system)?
+    let lives = Incarnation::extend_history(&identity.lives, 0);
+    let updated = DiskIdentity { lives, formed: true, ..(*identity).clone() };
+    open_disk(path, &identity, updated).map_err(DiskFailure::from_system_error)?
 }
 
-/// Like [`reclaim`].
+/// Like [`reclaim_directory`].
 ///
 /// # Errors
 /// Only the text of the failure.
-pub fn rejoin(path: &Path, cluster: ClusterId, node: NodeId, taken: &[DiskId]) -> Result<Directory, String> {
-    reclaim(path, cluster, node, taken).map_err(|failure| failure.why)
+pub fn rejoin_directory(
+    path: &Path,
+    cluster: ClusterId,
+    node: NodeId,
+    disks_in_use: &[DiskId],
+) -> Result<LockedDirectory, String> {
+    reclaim_directory(path, cluster, node, disks_in_use).map_err(|failure| failure.why)
 }
 
 /// Free space needed to write an identity file, including file system overhead, in bytes.
-const IDENTITY_SPACE: u64 = 1 << 20;
+const IDENTITY_SPACE_BYTES: u64 = 1 << 20;
 
-/// Locks a disk's directory, checks that its identity is still `seen`, and replaces that with `now`. The inner error
+/// Locks a disk's directory, checks that its identity is still `expected`, and replaces that with `updated`. The inner error
 /// means that only this disk is unusable; the outer error aborts the node's start.
-fn open_disk(path: &Path, seen: &Identity, now: Identity) -> Result<Result<Directory, DiskFailure>, StartError> {
-    let lock = match lock(path) {
+fn open_disk(
+    path: &Path,
+    expected: &DiskIdentity,
+    updated: DiskIdentity,
+) -> Result<Result<LockedDirectory, DiskFailure>, StartError> {
+    let lock = match lock_directory(path) {
         Ok(lock) => lock,
-        Err(StartError::Directory { message, .. }) => return Ok(Err(DiskFailure::of_system(message))),
-        Err(refused) => return Err(refused),
+        Err(StartError::Directory { message, .. }) => return Ok(Err(DiskFailure::from_system_error(message))),
+        Err(fatal) => return Err(fatal),
     };
-    match identity::inspect(path)? {
-        Found::Disk(identity) if *identity == *seen => {}
+    match identity::inspect_directory(path)? {
+        DirectoryContents::Disk(identity) if *identity == *expected => {}
         _ => return Err(StartError::Locked(path.to_owned())),
     }
     // If this fails, the write reports the cause.
-    let _ = ballast::release_if_short(path, 2 * IDENTITY_SPACE);
-    Ok(match now.write(path) {
-        Ok(()) => Ok(Directory { path: path.to_owned(), identity: now, _lock: lock }),
-        Err(error) => Err(DiskFailure::of_system(error)),
+    let _ = ballast::release_if_short(path, 2 * IDENTITY_SPACE_BYTES);
+    Ok(match updated.write(path) {
+        Ok(()) => Ok(LockedDirectory { path: path.to_owned(), identity: updated, _lock: lock }),
+        Err(error) => Err(DiskFailure::from_system_error(error)),
     })
 }
 
 /// Locks and takes over the directories for a node's first start, or resumes an interrupted first start.
-fn form(paths: &[PathBuf], seen: &Inspection, founding: Founding, failures: u8) -> Result<Claim, StartError> {
-    for (path, found) in paths.iter().zip(&seen.0) {
-        if let Found::Unreadable(reason) = found {
+fn claim_for_first_start(
+    paths: &[PathBuf],
+    inspection: &DirectoryInspection,
+    mode: FirstStartMode,
+    failures: u8,
+) -> Result<ClaimedDirectories, StartError> {
+    for (path, contents) in paths.iter().zip(&inspection.0) {
+        if let DirectoryContents::Unreadable(reason) = contents {
             return Err(StartError::Directory { path: path.clone(), message: reason.clone() });
         }
     }
-    let begun = seen.disks().next();
-    if let Some(begun) = begun.filter(|begun| begun.siblings.len() != paths.len()) {
-        return Err(StartError::FormationCutOff { expected: begun.siblings.len(), given: paths.len() });
+    let partial_identity = inspection.disk_identities().next();
+    if let Some(partial_identity) =
+        partial_identity.filter(|partial_identity| partial_identity.siblings.len() != paths.len())
+    {
+        return Err(StartError::FormationCutOff { expected: partial_identity.siblings.len(), given: paths.len() });
     }
     let mut locks = Vec::with_capacity(paths.len());
     for path in paths {
-        durable::create_dir(path).map_err(|error| StartError::io(path, &error))?;
-        locks.push(lock(path)?);
+        durable::create_dir(path).map_err(|error| StartError::from_io(path, &error))?;
+        locks.push(lock_directory(path)?);
     }
-    let template = begun.cloned().unwrap_or_else(|| found(paths, founding, 2 * usize::from(failures) + 1));
+    let template =
+        partial_identity.cloned().unwrap_or_else(|| new_node_identity(paths, mode, 2 * usize::from(failures) + 1));
     let unused = template.siblings.iter().map(|sibling| sibling.disk);
-    let unused: Vec<DiskId> = unused.filter(|id| seen.disks().all(|disk| disk.disk != *id)).collect();
+    let unused: Vec<DiskId> = unused.filter(|id| inspection.disk_identities().all(|disk| disk.disk != *id)).collect();
     let mut unused = unused.into_iter();
     let mut present = Vec::with_capacity(paths.len());
-    for ((path, found), lock) in paths.iter().zip(&seen.0).zip(locks) {
-        let identity = match (identity::inspect(path)?, found) {
-            (Found::Disk(identity), Found::Disk(before)) if identity == *before => *identity,
-            (Found::Empty, Found::Empty | Found::Missing) => {
+    for ((path, contents), lock) in paths.iter().zip(&inspection.0).zip(locks) {
+        let identity = match (identity::inspect_directory(path)?, contents) {
+            (DirectoryContents::Disk(identity), DirectoryContents::Disk(previous)) if identity == *previous => {
+                *identity
+            }
+            (DirectoryContents::Empty, DirectoryContents::Empty | DirectoryContents::Missing) => {
                 let Some(disk) = unused.next() else { return Err(StartError::Locked(path.clone())) };
-                let identity = Identity { disk, ..template.clone() };
-                identity.write(path).map_err(|error| StartError::io(path, &error))?;
+                let identity = DiskIdentity { disk, ..template.clone() };
+                identity.write(path).map_err(|error| StartError::from_io(path, &error))?;
                 identity
             }
             // Another process got there first.
             _ => return Err(StartError::Locked(path.clone())),
         };
-        present.push(Directory { path: path.clone(), identity, _lock: lock });
+        present.push(LockedDirectory { path: path.clone(), identity, _lock: lock });
     }
     // The node has a cluster, so its ballot is obsolete.
     for path in paths {
-        Ballot::forget(path).map_err(|error| StartError::io(path, &error))?;
+        FormationBallot::remove_file(path).map_err(|error| StartError::from_io(path, &error))?;
     }
     // A joining node is complete at this point: it registers with the cluster once it runs.
-    Ok(Claim { forming: present.iter().any(|directory| !directory.identity.formed), present, absent: Vec::new() })
+    Ok(ClaimedDirectories {
+        forming: present.iter().any(|directory| !directory.identity.formed),
+        present,
+        absent: Vec::new(),
+    })
 }
 
 /// Creates the identity of a new node, including the initial voters if it forms a cluster.
-fn found(paths: &[PathBuf], founding: Founding, max_voters: usize) -> Identity {
-    let siblings: Vec<Sibling> = paths.iter().map(|path| sibling(DiskId::random(), path)).collect();
+fn new_node_identity(paths: &[PathBuf], mode: FirstStartMode, max_voters: usize) -> DiskIdentity {
+    let siblings: Vec<SiblingDisk> = paths.iter().map(|path| sibling_at(DiskId::random(), path)).collect();
     let voters = |groups: u32| {
         (ROOT_GROUP.0..=groups)
             .flat_map(|group| siblings.iter().take(max_voters).map(move |sibling| (GroupId(group), sibling.disk)))
             .zip(1..)
-            .map(|((group, disk), replica)| Founder { group, replica: ReplicaId(replica), disk })
+            .map(|((group, disk), replica)| FoundingVoter { group, replica: ReplicaId(replica), disk })
             .collect()
     };
-    let (cluster, formed, founders, level) = match founding {
-        Founding::Cluster { groups } => (ClusterId::random(), false, voters(groups), Level::NEWEST),
+    let (cluster, formed, founders, level) = match mode {
+        FirstStartMode::Cluster { groups } => (ClusterId::random(), false, voters(groups), ClusterLevel::NEWEST),
         // The node adopts its cluster's level before it starts a replica.
-        Founding::Node(cluster) => (cluster, true, Vec::new(), Level::V1),
+        FirstStartMode::Node(cluster) => (cluster, true, Vec::new(), ClusterLevel::V1),
     };
-    Identity {
+    DiskIdentity {
         cluster,
         disk: siblings.first().map(|sibling| sibling.disk).unwrap_or_default(),
         // Small enough for a JSON number, large enough to be unique without coordination.
         node: NodeId(rand::random::<u64>() >> 12),
-        lives: Incarnation::begin(&[], 1),
+        lives: Incarnation::extend_history(&[], 1),
         superseded: None,
         formed,
         siblings,
         founders,
-        levels: Levels::at(level),
+        levels: UpgradeLevels::settled_at(level),
     }
 }
 
@@ -492,7 +556,7 @@ fn found(paths: &[PathBuf], founding: Founding, max_voters: usize) -> Identity {
 ///
 /// # Errors
 /// [`StartError::Locked`], or the lock file cannot be opened.
-pub fn lock(directory: &Path) -> Result<File, StartError> {
+pub fn lock_directory(directory: &Path) -> Result<File, StartError> {
     let path = directory.join(LOCK_FILE);
     let file = OpenOptions::new()
         .read(true)
@@ -501,10 +565,10 @@ pub fn lock(directory: &Path) -> Result<File, StartError> {
         .truncate(false)
         .mode(0o600)
         .open(&path)
-        .map_err(|error| StartError::io(&path, &error))?;
+        .map_err(|error| StartError::from_io(&path, &error))?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(StartError::Locked(directory.to_owned())),
-        Err(error) => Err(StartError::io(&path, &error.into())),
+        Err(error) => Err(StartError::from_io(&path, &error.into())),
     }
 }

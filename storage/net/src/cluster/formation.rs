@@ -11,16 +11,16 @@ use cairn_storage_base::types::{ClusterId, DiskId, NodeId, ROOT_GROUP, UnixMilli
 use cairn_storage_base::{durable, text_file};
 use serde::{Deserialize, Serialize};
 
-use crate::wire::View;
+use crate::wire::RoutingView;
 
-/// The file that holds the [`Record`]. Earlier releases ignore names that start like the identity file's.
-const FILE: &str = "cairn.json.formation";
-const FORMAT: u32 = 1;
+/// The file that holds the [`FormationRecord`]. Earlier releases ignore names that start like the identity file's.
+const FORMATION_FILE: &str = "cairn.json.formation";
+const FORMATION_FORMAT_VERSION: u32 = 1;
 
 /// A node's own assessment of its cluster. It travels as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Formation {
+pub enum FormationStatus {
     Established,
     /// Established by `cairn restore`, possibly in place of a cluster that still runs.
     Restored,
@@ -31,37 +31,38 @@ pub enum Formation {
     Unknown,
 }
 
-impl Formation {
+impl FormationStatus {
     pub fn is_established(&self) -> bool {
         matches!(self, Self::Established | Self::Restored)
     }
 }
 
-/// The stored part of a [`Formation`]. A greater record supersedes a lesser one.
+/// The stored part of a [`FormationStatus`]. A greater record supersedes a lesser one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Record {
+pub enum FormationRecord {
     ProvisionalUntil(UnixMillis),
     Established,
     Restored,
 }
 
 #[derive(Serialize, Deserialize)]
-struct File {
+struct FormationFile {
     format: u32,
     cluster: String,
-    record: Record,
+    record: FormationRecord,
 }
 
-impl Record {
+impl FormationRecord {
     /// Stands for a missing or unreadable record, as in the directories of an earlier release.
     pub const MISSING: Self = Self::ProvisionalUntil(0);
 
     /// Returns the newest record of `cluster`. Blocks on the file system.
     pub fn load(directories: &[PathBuf], cluster: ClusterId) -> Self {
         let read = |directory: &PathBuf| {
-            let file: File = serde_json::from_str(&text_file::read(&directory.join(FILE)).ok()?).ok()?;
-            (file.format == FORMAT && file.cluster == cluster.to_string()).then_some(file.record)
+            let file: FormationFile =
+                serde_json::from_str(&text_file::read(&directory.join(FORMATION_FILE)).ok()?).ok()?;
+            (file.format == FORMATION_FORMAT_VERSION && file.cluster == cluster.to_string()).then_some(file.record)
         };
         directories.iter().filter_map(read).max().unwrap_or(Self::MISSING)
     }
@@ -70,9 +71,13 @@ impl Record {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn store(self, directory: &Path, cluster: ClusterId) -> std::io::Result<()> {
-        let bytes = serde_json::to_vec(&File { format: FORMAT, cluster: cluster.to_string(), record: self })?;
-        durable::write_atomic(&directory.join(FILE), &bytes, durable::PRIVATE)
+    pub fn save(self, directory: &Path, cluster: ClusterId) -> std::io::Result<()> {
+        let bytes = serde_json::to_vec(&FormationFile {
+            format: FORMATION_FORMAT_VERSION,
+            cluster: cluster.to_string(),
+            record: self,
+        })?;
+        durable::write_atomic(&directory.join(FORMATION_FILE), &bytes, durable::PRIVATE_MODE)
     }
 }
 
@@ -86,20 +91,21 @@ pub struct AddressClaim {
 
 impl AddressClaim {
     /// Returns the claim that `view`, received from `caller`, makes on the node of `cluster` at `address`.
-    pub fn find(cluster: ClusterId, address: &str, caller: &str, view: &View) -> Option<Self> {
+    pub fn from_view(cluster: ClusterId, address: &str, caller: &str, view: &RoutingView) -> Option<Self> {
         let map = &view.map;
         if map.cluster == cluster || map.nodes.len() < 2 {
             return None;
         }
         let expected = map.nodes.iter().find(|node| node.address == address)?.id;
         let conflict = AddressConflict { cluster: map.cluster, caller: caller.to_owned(), expected };
-        Some(Self { conflict, has_majority: has_majority(view, Some(expected)) })
+        Some(Self { conflict, has_majority: has_root_majority(view, Some(expected)) })
     }
 }
 
-/// Whether most voters of the root group are up, not counting those on the node `without`.
-pub fn has_majority(view: &View, without: Option<NodeId>) -> bool {
-    let is_up = |id: DiskId| view.up.contains(&id) && view.map.disk(id).is_some_and(|disk| Some(disk.node) != without);
+/// Whether most voters of the root group are up, not counting those on the node `excluded_node`.
+pub fn has_root_majority(view: &RoutingView, excluded_node: Option<NodeId>) -> bool {
+    let is_up =
+        |id: DiskId| view.up.contains(&id) && view.map.disk(id).is_some_and(|disk| Some(disk.node) != excluded_node);
     let Some(root) = view.map.group(ROOT_GROUP) else { return false };
     2 * root.replicas.iter().filter(|(_, disk)| is_up(*disk)).count() > root.replicas.len()
 }
@@ -113,13 +119,13 @@ mod tests {
         let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let paths = directories.each_ref().map(|directory| directory.path().to_owned());
         let own = ClusterId([1; 16]);
-        Record::ProvisionalUntil(7).store(&paths[0], own).unwrap();
-        Record::Established.store(&paths[1], own).unwrap();
-        assert_eq!(Record::load(&paths, own), Record::Established);
-        assert_eq!(Record::load(&paths, ClusterId([2; 16])), Record::MISSING);
+        FormationRecord::ProvisionalUntil(7).save(&paths[0], own).unwrap();
+        FormationRecord::Established.save(&paths[1], own).unwrap();
+        assert_eq!(FormationRecord::load(&paths, own), FormationRecord::Established);
+        assert_eq!(FormationRecord::load(&paths, ClusterId([2; 16])), FormationRecord::MISSING);
 
         let newer = format!(r#"{{"format":2,"cluster":"{own}","record":"established"}}"#);
-        durable::write_atomic(&paths[1].join(FILE), newer.as_bytes(), durable::PRIVATE).unwrap();
-        assert_eq!(Record::load(&paths, own), Record::ProvisionalUntil(7));
+        durable::write_atomic(&paths[1].join(FORMATION_FILE), newer.as_bytes(), durable::PRIVATE_MODE).unwrap();
+        assert_eq!(FormationRecord::load(&paths, own), FormationRecord::ProvisionalUntil(7));
     }
 }

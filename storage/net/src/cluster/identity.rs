@@ -5,19 +5,21 @@ use std::str::FromStr;
 
 use cairn_storage_api::cluster::StartError;
 use cairn_storage_base::durable;
-use cairn_storage_base::text_file::{self, Problem, TextFile};
-use cairn_storage_base::types::{ClusterId, DiskId, GroupId, Incarnation, Level, Levels, NodeId, ReplicaId};
+use cairn_storage_base::text_file::{self, TextFile, TextProblem};
+use cairn_storage_base::types::{
+    ClusterId, ClusterLevel, DiskId, GroupId, Incarnation, NodeId, ReplicaId, UpgradeLevels,
+};
 use serde::{Deserialize, Serialize};
 
 /// The name of the identity file in a data directory.
-pub const FILE: &str = "cairn.json";
+pub const IDENTITY_FILE: &str = "cairn.json";
 /// The newest format of the identity file that this release reads. It is written from cluster level 2 on, so that older
 /// releases refuse the disk.
-pub const FORMAT: u32 = 3;
+pub const IDENTITY_FORMAT_VERSION: u32 = 3;
 /// The format that is written at cluster level 1.
 const LEVEL_1_FORMAT: u32 = 2;
 /// Maximum size of an identity file, in bytes.
-const MAX_LEN: u64 = 1 << 20;
+const MAX_IDENTITY_FILE_LEN: u64 = 1 << 20;
 const DESCRIPTION: &str =
     "a disk of a Cairn cluster: chunks/ holds object data, meta/ metadata; do not edit, do not copy";
 /// Entries that version control, file managers and file systems leave in an otherwise empty directory.
@@ -57,7 +59,7 @@ See docs/guide/migration.md";
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
+pub struct DiskIdentity {
     pub cluster: ClusterId,
     pub disk: DiskId,
     pub node: NodeId,
@@ -69,16 +71,16 @@ pub struct Identity {
     pub formed: bool,
     /// All disks of the node, including this one, in command-line order. If the identities of the node's disks disagree
     /// on this list, the identity with the highest incarnation wins.
-    pub siblings: Vec<Sibling>,
+    pub siblings: Vec<SiblingDisk>,
     /// The initial voters of all Raft groups, if this node formed the cluster.
-    pub founders: Vec<Founder>,
+    pub founders: Vec<FoundingVoter>,
     /// The required and active format versions (cluster levels), as last stored on this disk.
-    pub levels: Levels,
+    pub levels: UpgradeLevels,
 }
 
 /// One of the node's disks, and the path at which it was last seen.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sibling {
+pub struct SiblingDisk {
     pub disk: DiskId,
     pub path: PathBuf,
     /// Whether a file system was mounted at the path. If so, an empty mount point is not treated as a new disk.
@@ -87,7 +89,7 @@ pub struct Sibling {
 
 /// A voter that a Raft group got when the cluster was formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Founder {
+pub struct FoundingVoter {
     pub group: GroupId,
     pub replica: ReplicaId,
     pub disk: DiskId,
@@ -96,11 +98,11 @@ pub struct Founder {
 /// The JSON layout of the identity file, in formats 1 to 3. Format 1, of release 0.1.0, had only the current
 /// incarnation.
 #[derive(Serialize, Deserialize)]
-struct File {
+struct IdentityFile {
     format: u32,
     /// The cluster levels. Present from format 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    levels: Option<Levels>,
+    levels: Option<UpgradeLevels>,
     what: String,
     cluster: String,
     disk: String,
@@ -133,20 +135,20 @@ struct FounderV1 {
 
 /// The fields that can be read from an identity file before its format is known.
 #[derive(Deserialize)]
-struct AnyFormat {
+struct IdentityFileHeader {
     format: u32,
-    levels: Option<Levels>,
+    levels: Option<UpgradeLevels>,
 }
 
 /// What was found where a data directory was expected.
 #[derive(Debug)]
-pub enum Found {
+pub enum DirectoryContents {
     /// There is nothing at this path.
     Missing,
     /// An empty directory, or one with only placeholders such as `.gitkeep` and the leftovers of a first start that was
     /// interrupted early.
     Empty,
-    Disk(Box<Identity>),
+    Disk(Box<DiskIdentity>),
     /// The directory cannot be read, or its identity file is damaged. Holds the reason.
     Unreadable(String),
 }
@@ -156,89 +158,93 @@ pub enum Found {
 /// # Errors
 /// [`StartError::Foreign`], [`StartError::NewerFormat`], [`StartError::NewerLevel`], or [`StartError::Directory`] for
 /// MinIO's data. Such a directory must not be modified.
-pub fn inspect(path: &Path) -> Result<Found, StartError> {
+pub fn inspect_directory(path: &Path) -> Result<DirectoryContents, StartError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Found::Missing),
-        Err(error) => return Ok(Found::Unreadable(error.to_string())),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(DirectoryContents::Missing),
+        Err(error) => return Ok(DirectoryContents::Unreadable(error.to_string())),
     };
-    let (mut others, mut is_minio) = (false, false);
+    let (mut has_other_entries, mut is_minio) = (false, false);
     for entry in entries {
         let name = match entry {
             Ok(entry) => entry.file_name(),
-            Err(error) => return Ok(Found::Unreadable(error.to_string())),
+            Err(error) => return Ok(DirectoryContents::Unreadable(error.to_string())),
         };
-        if name == FILE {
+        if name == IDENTITY_FILE {
             return read(path);
         }
         let name = name.to_string_lossy();
-        others |= !is_harmless(&name);
+        has_other_entries |= !is_ignorable_entry(&name);
         is_minio |= name == MINIO_METADATA;
     }
     if is_minio {
         return Err(StartError::Directory { path: path.to_owned(), message: MINIO_REFUSAL.to_owned() });
     }
-    if others { Err(StartError::Foreign(path.to_owned())) } else { Ok(Found::Empty) }
+    if has_other_entries { Err(StartError::Foreign(path.to_owned())) } else { Ok(DirectoryContents::Empty) }
 }
 
 /// Whether a directory with this entry still counts as empty: `IGNORED_ENTRIES`, and files written before
 /// `cairn.json`.
-pub fn is_harmless(name: &str) -> bool {
-    let is_own = name == super::directory::LOCK_FILE || name.starts_with(FILE) || name.starts_with(".cairn");
+pub fn is_ignorable_entry(name: &str) -> bool {
+    let is_own = name == super::directory::LOCK_FILE || name.starts_with(IDENTITY_FILE) || name.starts_with(".cairn");
     is_own || IGNORED_ENTRIES.iter().any(|ignored| ignored.eq_ignore_ascii_case(name))
 }
 
 /// Reads and parses a directory's `cairn.json`. A missing file counts as unreadable.
-pub fn read(directory: &Path) -> Result<Found, StartError> {
+pub fn read(directory: &Path) -> Result<DirectoryContents, StartError> {
     match read_bytes(directory) {
         Ok(bytes) => parse(directory, &bytes),
-        Err(error) => Ok(Found::Unreadable(format!("{FILE}: {error}"))),
+        Err(error) => Ok(DirectoryContents::Unreadable(format!("{IDENTITY_FILE}: {error}"))),
     }
 }
 
 /// Returns the bytes of a directory's `cairn.json`. Fails if the file is too long to be an identity.
 pub fn read_bytes(directory: &Path) -> std::io::Result<Vec<u8>> {
-    match TextFile::open(&directory.join(FILE), MAX_LEN).map_err(|error| error.problem) {
+    match TextFile::open(&directory.join(IDENTITY_FILE), MAX_IDENTITY_FILE_LEN).map_err(|error| error.problem) {
         Ok(file) => Ok(file.bytes().to_vec()),
-        Err(Problem::Io(error)) => Err(error),
+        Err(TextProblem::Io(error)) => Err(error),
         Err(problem) => Err(std::io::Error::other(problem)),
     }
 }
 
 /// Parses the bytes of an identity file, as returned by [`read_bytes`]. `directory` is used only in errors.
-pub fn parse(directory: &Path, bytes: &[u8]) -> Result<Found, StartError> {
+pub fn parse(directory: &Path, bytes: &[u8]) -> Result<DirectoryContents, StartError> {
     let text = match text_file::decode(bytes) {
         Ok(text) => text,
-        Err(problem) => return Ok(Found::Unreadable(format!("{FILE}: {problem}"))),
+        Err(problem) => return Ok(DirectoryContents::Unreadable(format!("{IDENTITY_FILE}: {problem}"))),
     };
     let bytes = text.as_bytes();
-    match serde_json::from_slice::<AnyFormat>(bytes) {
-        Ok(AnyFormat { format: FORMAT, levels: Some(levels) }) if levels.required > Level::NEWEST => {
+    match serde_json::from_slice::<IdentityFileHeader>(bytes) {
+        Ok(IdentityFileHeader { format: IDENTITY_FORMAT_VERSION, levels: Some(levels) })
+            if levels.required > ClusterLevel::NEWEST =>
+        {
             return Err(StartError::NewerLevel { path: directory.to_owned(), level: levels.required });
         }
-        Ok(AnyFormat { format: 1..=FORMAT, .. }) => {}
-        Ok(AnyFormat { format, .. }) if format > FORMAT => {
-            return Err(StartError::NewerFormat { path: directory.to_owned(), format, known: FORMAT });
+        Ok(IdentityFileHeader { format: 1..=IDENTITY_FORMAT_VERSION, .. }) => {}
+        Ok(IdentityFileHeader { format, .. }) if format > IDENTITY_FORMAT_VERSION => {
+            return Err(StartError::NewerFormat { path: directory.to_owned(), format, known: IDENTITY_FORMAT_VERSION });
         }
-        Ok(AnyFormat { format, .. }) => return Ok(Found::Unreadable(format!("{FILE}: unknown format {format}"))),
-        Err(error) => return Ok(Found::Unreadable(format!("{FILE}: {error}"))),
+        Ok(IdentityFileHeader { format, .. }) => {
+            return Ok(DirectoryContents::Unreadable(format!("{IDENTITY_FILE}: unknown format {format}")));
+        }
+        Err(error) => return Ok(DirectoryContents::Unreadable(format!("{IDENTITY_FILE}: {error}"))),
     }
-    let parsed = serde_json::from_slice::<File>(bytes).map_err(|error| error.to_string());
-    Ok(match parsed.and_then(Identity::from_file) {
-        Ok(identity) => Found::Disk(Box::new(identity)),
-        Err(error) => Found::Unreadable(format!("{FILE}: {error}")),
+    let parsed = serde_json::from_slice::<IdentityFile>(bytes).map_err(|error| error.to_string());
+    Ok(match parsed.and_then(DiskIdentity::from_file) {
+        Ok(identity) => DirectoryContents::Disk(Box::new(identity)),
+        Err(error) => DirectoryContents::Unreadable(format!("{IDENTITY_FILE}: {error}")),
     })
 }
 
-impl Identity {
+impl DiskIdentity {
     /// Writes `cairn.json`, durably; only the owner can read it.
     ///
     /// # Errors
     /// The file cannot be written. It then has either the old or the new content.
     pub fn write(&self, directory: &Path) -> std::io::Result<()> {
-        let levels = Some(self.levels).filter(|levels| levels.required > Level::V1);
-        let file = File {
-            format: if levels.is_some() { FORMAT } else { LEVEL_1_FORMAT },
+        let levels = Some(self.levels).filter(|levels| levels.required > ClusterLevel::V1);
+        let file = IdentityFile {
+            format: if levels.is_some() { IDENTITY_FORMAT_VERSION } else { LEVEL_1_FORMAT },
             levels,
             what: DESCRIPTION.to_owned(),
             cluster: self.cluster.to_string(),
@@ -251,7 +257,7 @@ impl Identity {
             siblings: self
                 .siblings
                 .iter()
-                .map(|Sibling { disk, path, mounted }| SiblingV1 {
+                .map(|SiblingDisk { disk, path, mounted }| SiblingV1 {
                     disk: disk.to_string(),
                     path: path.clone(),
                     mounted: *mounted,
@@ -269,11 +275,11 @@ impl Identity {
         };
         let mut bytes = serde_json::to_vec_pretty(&file)?;
         bytes.push(b'\n');
-        durable::write_atomic(&directory.join(FILE), &bytes, 0o600)
+        durable::write_atomic(&directory.join(IDENTITY_FILE), &bytes, 0o600)
     }
 
     /// Returns the Raft group and replica id of each voter that was placed on this disk when the cluster was formed.
-    pub fn replicas(&self) -> impl Iterator<Item = (GroupId, ReplicaId)> + '_ {
+    pub fn founding_replicas(&self) -> impl Iterator<Item = (GroupId, ReplicaId)> + '_ {
         self.founders.iter().filter(|founder| founder.disk == self.disk).map(|founder| (founder.group, founder.replica))
     }
 
@@ -284,17 +290,17 @@ impl Identity {
     }
 
     /// Returns the current incarnation.
-    pub fn life(&self) -> Incarnation {
+    pub fn current_incarnation(&self) -> Incarnation {
         self.lives.last().copied().unwrap_or_default()
     }
 
-    fn from_file(file: File) -> Result<Self, String> {
-        fn id<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
+    fn from_file(file: IdentityFile) -> Result<Self, String> {
+        fn parse_id<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
             text.parse().map_err(|error: T::Err| error.to_string())
         }
         let identity = Self {
-            cluster: id(&file.cluster)?,
-            disk: id(&file.disk)?,
+            cluster: parse_id(&file.cluster)?,
+            disk: parse_id(&file.disk)?,
             node: NodeId(file.node),
             lives: match file.format {
                 1 => vec![Incarnation { incarnation: file.incarnation, instance: 0 }],
@@ -303,23 +309,29 @@ impl Identity {
             superseded: file.superseded,
             formed: file.formed,
             levels: match (file.format, file.levels) {
-                (FORMAT, Some(levels)) if (Level::V1..=levels.required).contains(&levels.active) => levels,
-                (FORMAT, _) => return Err("its cluster levels are missing or invalid".into()),
-                _ => Levels::at(Level::V1),
+                (IDENTITY_FORMAT_VERSION, Some(levels))
+                    if (ClusterLevel::V1..=levels.required).contains(&levels.active) =>
+                {
+                    levels
+                }
+                (IDENTITY_FORMAT_VERSION, _) => return Err("its cluster levels are missing or invalid".into()),
+                _ => UpgradeLevels::settled_at(ClusterLevel::V1),
             },
             siblings: file
                 .siblings
                 .into_iter()
-                .map(|SiblingV1 { disk, path, mounted }| Ok::<_, String>(Sibling { disk: id(&disk)?, path, mounted }))
+                .map(|SiblingV1 { disk, path, mounted }| {
+                    Ok::<_, String>(SiblingDisk { disk: parse_id(&disk)?, path, mounted })
+                })
                 .collect::<Result<_, _>>()?,
             founders: file
                 .founders
                 .iter()
                 .map(|founder| {
-                    Ok::<_, String>(Founder {
+                    Ok::<_, String>(FoundingVoter {
                         group: GroupId(founder.group),
                         replica: ReplicaId(founder.replica),
-                        disk: id(&founder.disk)?,
+                        disk: parse_id(&founder.disk)?,
                     })
                 })
                 .collect::<Result<_, _>>()?,

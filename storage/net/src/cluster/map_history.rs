@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use cairn_storage_base::types::{ClusterMap, Epoch};
 
-use crate::wire::map_delta::{Digest, MapDelta, MapUpdate, digest};
+use crate::wire::map_delta::{MapDelta, MapUpdate, MessageDigest, digest_and_len};
 
 /// Limits of the history: the number of changes, and their total encoded size in bytes.
 const MAX_CHANGES: usize = 64;
-const MAX_BYTES: usize = 1 << 20;
+const MAX_HISTORY_BYTES: usize = 1 << 20;
 
 /// A cluster map with the changes that led to it.
 #[derive(Debug)]
 pub struct MapHistory {
     map: Arc<ClusterMap>,
     /// The digest and encoded length of `map`, once a caller has needed them.
-    digest: Option<(Digest, usize)>,
+    digest: Option<(MessageDigest, usize)>,
     /// Oldest first: the epoch before the change, the change, and its encoded length.
     changes: VecDeque<(Epoch, Arc<MapDelta>, usize)>,
 }
@@ -30,28 +30,31 @@ impl MapHistory {
     pub fn push(&mut self, map: Arc<ClusterMap>) {
         if map.generation == self.map.generation && self.map.epoch > Epoch(0) {
             let delta = MapDelta::between(&self.map, &map);
-            let len = digest(&delta).1;
+            let len = digest_and_len(&delta).1;
             self.changes.push_back((self.map.epoch, Arc::new(delta), len));
         } else {
             self.changes.clear();
         }
-        while self.changes.len() > MAX_CHANGES || self.changes.iter().map(|change| change.2).sum::<usize>() > MAX_BYTES
+        while self.changes.len() > MAX_CHANGES
+            || self.changes.iter().map(|change| change.2).sum::<usize>() > MAX_HISTORY_BYTES
         {
             self.changes.pop_front();
         }
         (self.map, self.digest) = (map, None);
     }
 
-    /// Returns the shortest update for a caller whose map has the epoch `known`.
-    pub fn since(&mut self, known: Option<Epoch>) -> MapUpdate {
-        if known.is_some_and(|known| known >= self.map.epoch) {
+    /// Returns the shortest update for a caller whose map has the epoch `known_epoch`.
+    pub fn update_since(&mut self, known_epoch: Option<Epoch>) -> MapUpdate {
+        if known_epoch.is_some_and(|known_epoch| known_epoch >= self.map.epoch) {
             return MapUpdate::Unchanged;
         }
-        let Some(known) = known.filter(|known| self.changes.front().is_some_and(|oldest| oldest.0 <= *known)) else {
+        let Some(known_epoch) =
+            known_epoch.filter(|known_epoch| self.changes.front().is_some_and(|oldest| oldest.0 <= *known_epoch))
+        else {
             return MapUpdate::Whole(self.map.clone());
         };
-        let (digest, whole_len) = *self.digest.get_or_insert_with(|| digest(&*self.map));
-        let missed = self.changes.iter().filter(|(_, delta, _)| delta.epoch() > known);
+        let (digest, whole_len) = *self.digest.get_or_insert_with(|| digest_and_len(&*self.map));
+        let missed = self.changes.iter().filter(|(_, delta, _)| delta.epoch() > known_epoch);
         if missed.clone().map(|change| change.2).sum::<usize>() >= whole_len {
             return MapUpdate::Whole(self.map.clone());
         }

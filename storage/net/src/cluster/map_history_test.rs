@@ -1,5 +1,6 @@
 use cairn_storage_base::types::{
-    DataLayout, DiskEntry, DiskId, DiskState, Leaver, NodeEntry, NodeId, Row, Scheme, ShardTable, Slot, Table,
+    DataLayout, DiskEntry, DiskId, DiskState, ErasureScheme, Leaver, NodeEntry, NodeId, PlacementRow, PlacementTable,
+    ShardTable, Slot,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -12,9 +13,14 @@ fn disk(number: usize) -> DiskId {
     DiskId((number as u128).to_be_bytes())
 }
 
-fn table(disks: usize, rows: usize) -> Arc<Table> {
+fn table(disks: usize, rows: usize) -> Arc<PlacementTable> {
     let slots = |row: usize| (0..3).map(|slot| Slot { disk: disk((row + slot) % disks), filling: false }).collect();
-    Arc::new(Table::new((0..rows).map(|row| Row { slots: slots(row), ..Row::default() }).collect()).unwrap())
+    Arc::new(
+        PlacementTable::new(
+            (0..rows).map(|row| PlacementRow { slots: slots(row), ..PlacementRow::default() }).collect(),
+        )
+        .unwrap(),
+    )
 }
 
 fn map(disks: usize, rows: usize) -> Arc<ClusterMap> {
@@ -29,18 +35,18 @@ fn map(disks: usize, rows: usize) -> Arc<ClusterMap> {
     })
 }
 
-fn next(map: &ClusterMap, change: impl FnOnce(&mut ClusterMap)) -> Arc<ClusterMap> {
+fn next_map(map: &ClusterMap, change: impl FnOnce(&mut ClusterMap)) -> Arc<ClusterMap> {
     let mut map = ClusterMap { epoch: Epoch(map.epoch.0 + 1), ..map.clone() };
     change(&mut map);
     Arc::new(map)
 }
 
-fn row(map: &mut ClusterMap, number: usize) -> &mut Row {
+fn row_mut(map: &mut ClusterMap, number: usize) -> &mut PlacementRow {
     let rows = Arc::make_mut(map.layout.copies.as_mut().unwrap()).rows_mut();
     &mut rows[number % rows.len()]
 }
 
-fn sent(update: &MapUpdate) -> MapUpdate {
+fn wire_round_trip(update: &MapUpdate) -> MapUpdate {
     decode(&encode(update).unwrap()).unwrap()
 }
 
@@ -51,57 +57,58 @@ fn every_earlier_map_is_brought_up_to_date_after_any_changes() {
     let (mut history, mut deltas) = (MapHistory::new(maps[0].clone()), 0);
     for _ in 0..80 {
         let number = random.random_range(0..1000);
-        let newest = next(maps.last().unwrap(), |map| match random.random_range(0..12) {
+        let newest = next_map(maps.last().unwrap(), |map| match random.random_range(0..12) {
             0 => map.disks.push(DiskEntry { id: disk(number), ..map.disks[0].clone() }),
             1 => drop(map.nodes.remove(number % map.nodes.len())),
             2 => map.layout.copies = Some(table(20, 128 << (number % 3))),
             3 => {
                 map.layout.retiring = map.layout.shards.take().into_iter().collect();
                 let is_used = |scheme| map.layout.retiring.iter().any(|old| old.scheme == scheme);
-                let scheme = [2, 4].map(|data| Scheme::new(data, 2).unwrap()).into_iter().find(|it| !is_used(*it));
+                let scheme =
+                    [2, 4].map(|data| ErasureScheme::new(data, 2).unwrap()).into_iter().find(|it| !is_used(*it));
                 map.layout.shards = Some(ShardTable { scheme: scheme.unwrap(), table: table(20, 4) });
             }
             4 => map.settings.out_after_ms = Some(number as u64),
-            5 => row(map, number).leaving.push(Leaver { disk: disk(number), position: 1 }),
-            _ => row(map, number).slots[0] = Slot { disk: disk(number), filling: true },
+            5 => row_mut(map, number).leaving.push(Leaver { disk: disk(number), position: 1 }),
+            _ => row_mut(map, number).slots[0] = Slot { disk: disk(number), filling: true },
         });
         history.push(newest.clone());
         for known in maps.iter().rev().step_by(7) {
-            let update = sent(&history.since(Some(known.epoch)));
+            let update = wire_round_trip(&history.update_since(Some(known.epoch)));
             deltas += usize::from(matches!(update, MapUpdate::Changes(..)));
             assert_eq!(update.apply(known).as_ref(), Some(&newest));
         }
-        assert_eq!(history.since(Some(newest.epoch)), MapUpdate::Unchanged);
+        assert_eq!(history.update_since(Some(newest.epoch)), MapUpdate::Unchanged);
         maps.push(newest);
     }
     assert!(deltas > 80, "{deltas}");
-    assert!(matches!(history.since(Some(Epoch(1))), MapUpdate::Whole(_)), "the history is bounded");
-    assert!(matches!(history.since(None), MapUpdate::Whole(_)));
+    assert!(matches!(history.update_since(Some(Epoch(1))), MapUpdate::Whole(_)), "the history is bounded");
+    assert!(matches!(history.update_since(None), MapUpdate::Whole(_)));
 }
 
 #[test]
 fn a_changed_row_of_a_large_map_takes_few_bytes() {
     let old = map(1000, 32_768);
-    let new = next(&old, |map| row(map, 5).slots[1].filling = true);
+    let new = next_map(&old, |map| row_mut(map, 5).slots[1].filling = true);
     let mut history = MapHistory::new(old.clone());
     history.push(new.clone());
-    let (whole, changes) = (digest(&*new).1, digest(&history.since(Some(old.epoch))).1);
+    let (whole, changes) = (digest_and_len(&*new).1, digest_and_len(&history.update_since(Some(old.epoch))).1);
     eprintln!("whole map: {whole} bytes; one changed row: {changes} bytes");
     assert!(whole > 300_000 && changes < 200);
     assert!(differ_only_in_rows(&old, &new));
-    assert!(!differ_only_in_rows(&old, &next(&new, |map| map.disks[3].state = DiskState::Out)));
-    assert!(!differ_only_in_rows(&old, &next(&new, |map| map.layout.copies = None)));
+    assert!(!differ_only_in_rows(&old, &next_map(&new, |map| map.disks[3].state = DiskState::Out)));
+    assert!(!differ_only_in_rows(&old, &next_map(&new, |map| map.layout.copies = None)));
 }
 
 #[test]
 fn a_version_that_the_sender_skipped_is_updated_correctly_or_not_at_all() {
     let first = map(20, 256);
-    let skipped = next(&first, |map| row(map, 1).slots[0].filling = true);
-    let continued = next(&skipped, |map| row(map, 2).slots[0].filling = true);
-    let reverted = next(&continued, |map| row(map, 1).slots[0].filling = false);
+    let skipped = next_map(&first, |map| row_mut(map, 1).slots[0].filling = true);
+    let continued = next_map(&skipped, |map| row_mut(map, 2).slots[0].filling = true);
+    let reverted = next_map(&continued, |map| row_mut(map, 1).slots[0].filling = false);
     for (newest, applies) in [(continued, true), (reverted, false)] {
         let mut history = MapHistory::new(first.clone());
         history.push(newest.clone());
-        assert_eq!(history.since(Some(skipped.epoch)).apply(&skipped), applies.then_some(newest));
+        assert_eq!(history.update_since(Some(skipped.epoch)).apply(&skipped), applies.then_some(newest));
     }
 }

@@ -14,10 +14,10 @@ pub mod recovery;
 pub mod relay;
 mod single_flight;
 
-pub use ballot::Ballot;
-pub use credentials::{CertificateFiles, Credentials};
-pub use directory::{Claim, Directory, Founding, claim, survey};
-pub use identity::{Founder, Identity, Sibling};
+pub use ballot::FormationBallot;
+pub use credentials::{CertificateFiles, ClusterCredentials};
+pub use directory::{ClaimedDirectories, FirstStartMode, LockedDirectory, claim_directories, find_cluster_id};
+pub use identity::{DiskIdentity, FoundingVoter, SiblingDisk};
 pub use map_history::MapHistory;
 pub use single_flight::SingleFlight;
 

@@ -5,18 +5,18 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use cairn_storage_api::cluster::controller::{Observed, Standing, plan};
-use cairn_storage_base::placement::homes;
+use cairn_storage_api::cluster::controller::{ObservedHealth, ReplicaHealth, plan_next_map};
+use cairn_storage_base::placement::assigned_disks;
 use cairn_storage_base::types::{
     ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, NodeId, ROOT_GROUP,
     ReplicaId,
 };
 
-use super::recovery::{Recovery, SoleVoter};
-use crate::wire::Context;
+use super::recovery::{RecoveryRecord, SoleVoter};
+use crate::wire::RpcContext;
 
 /// Maximum number of successive map changes.
-const CHANGES: u8 = 3;
+const MAX_MAP_CHANGES: u8 = 3;
 const MAX_DISKS: usize = 5;
 
 fn disk(number: usize) -> DiskId {
@@ -54,10 +54,10 @@ enum Step {
 
 /// A set of disks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Set(u8);
+struct DiskSet(u8);
 
-impl Set {
-    fn has(self, number: usize) -> bool {
+impl DiskSet {
+    fn contains(self, number: usize) -> bool {
         self.0 >> number & 1 == 1
     }
 
@@ -70,14 +70,14 @@ impl Set {
     }
 }
 
-/// Maps are numbers here; see [`Model::maps`].
+/// Maps are numbers here; see [`PlacementModel::maps`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct State {
+struct ModelState {
     root: u16,
-    known: [u16; MAX_DISKS],
-    copies: Set,
+    known_maps: [u16; MAX_DISKS],
+    copies: DiskSet,
     /// For each disk, who has promised to hold the chunk under the map that it knows.
-    promised: [Set; MAX_DISKS],
+    promised: [DiskSet; MAX_DISKS],
     changes: u8,
     recoveries: u8,
     /// The replicas that were allotted.
@@ -85,9 +85,9 @@ struct State {
 }
 
 /// All disks are up.
-struct All;
+struct AllDisksUp;
 
-impl Observed for All {
+impl ObservedHealth for AllDisksUp {
     fn is_up(&self, _: DiskId) -> bool {
         true
     }
@@ -96,55 +96,55 @@ impl Observed for All {
         false
     }
 
-    fn standing(&self, _: GroupId, _: ReplicaId) -> Standing {
-        Standing::Runs
+    fn standing(&self, _: GroupId, _: ReplicaId) -> ReplicaHealth {
+        ReplicaHealth::Runs
     }
 }
 
-struct Model {
+struct PlacementModel {
     disks: usize,
     /// Whether a recovery skips epochs and starts a generation, against which requests are checked.
-    generations: bool,
+    uses_generations: bool,
     violation: Violation,
     chunk: ChunkId,
     maps: Vec<ClusterMap>,
     /// The chunk's assigned disks under each map.
-    homes: Vec<Set>,
+    assigned_disks: Vec<DiskSet>,
     numbers: HashMap<Vec<u8>, u16>,
     /// The result of recovering from each map, which many states share.
     recovered: HashMap<u16, Option<u16>>,
 }
 
-impl Model {
-    fn new(disks: usize, generations: bool, violation: Violation) -> Self {
+impl PlacementModel {
+    fn new(disks: usize, uses_generations: bool, violation: Violation) -> Self {
         let chunk = ChunkId { group: GroupId(1), hash: [3; 32] };
         Self {
             disks,
-            generations,
+            uses_generations,
             violation,
             chunk,
             maps: Vec::new(),
-            homes: Vec::new(),
+            assigned_disks: Vec::new(),
             numbers: HashMap::new(),
             recovered: HashMap::new(),
         }
     }
 
-    fn number(&mut self, map: ClusterMap) -> u16 {
+    fn intern_map(&mut self, map: ClusterMap) -> u16 {
         let key = postcard::to_stdvec(&map).unwrap();
         let next = u16::try_from(self.maps.len()).unwrap();
         let number = *self.numbers.entry(key).or_insert(next);
         if number == next {
-            let homes = homes(&self.chunk, &map);
-            let all = (0..self.disks).filter(|number| homes.contains(&disk(*number)));
-            self.homes.push(all.fold(Set::default(), Set::with));
+            let assigned = assigned_disks(&self.chunk, &map);
+            let all = (0..self.disks).filter(|number| assigned.contains(&disk(*number)));
+            self.assigned_disks.push(all.fold(DiskSet::default(), DiskSet::with));
             self.maps.push(map);
         }
         number
     }
 
     /// The first two disks have the chunk, and others would take it.
-    fn first(&mut self) -> State {
+    fn initial_state(&mut self) -> ModelState {
         let entry = |number: usize| DiskEntry {
             id: disk(number),
             node: NodeId(number as u64),
@@ -160,12 +160,12 @@ impl Model {
             groups: vec![GroupEntry::new(ROOT_GROUP, vec![(ReplicaId(1), disk(0))])],
             ..ClusterMap::default()
         };
-        let root = self.number(map);
-        State {
+        let root = self.intern_map(map);
+        ModelState {
             root,
-            known: [root; MAX_DISKS],
-            copies: Set::default().with(0).with(1),
-            promised: [Set::default(); MAX_DISKS],
+            known_maps: [root; MAX_DISKS],
+            copies: DiskSet::default().with(0).with(1),
+            promised: [DiskSet::default(); MAX_DISKS],
             changes: 0,
             recoveries: 0,
             allotted: Vec::new(),
@@ -177,7 +177,7 @@ impl Model {
     }
 
     fn is_assigned(&self, map: u16, number: usize) -> bool {
-        self.homes[usize::from(map)].has(number)
+        self.assigned_disks[usize::from(map)].contains(number)
     }
 
     fn steps(&self) -> Vec<Step> {
@@ -198,19 +198,21 @@ impl Model {
     }
 
     /// The cheap preconditions of a step. They rule out most steps before a state or a map is cloned.
-    fn may_take(&self, state: &State, step: Step) -> bool {
+    fn is_step_enabled(&self, state: &ModelState, step: Step) -> bool {
         match step {
-            Step::Drain(_) | Step::Touch | Step::Plan => state.changes < CHANGES,
-            Step::Learn(number) => state.known[number] != state.root,
-            Step::Copy { from, to } => state.copies.has(from) && !state.copies.has(to),
-            Step::Ask { by, .. } | Step::Release(by) => state.copies.has(by) && !self.is_assigned(state.known[by], by),
+            Step::Drain(_) | Step::Touch | Step::Plan => state.changes < MAX_MAP_CHANGES,
+            Step::Learn(number) => state.known_maps[number] != state.root,
+            Step::Copy { from, to } => state.copies.contains(from) && !state.copies.contains(to),
+            Step::Ask { by, .. } | Step::Release(by) => {
+                state.copies.contains(by) && !self.is_assigned(state.known_maps[by], by)
+            }
             Step::Recover(_) => state.recoveries == 0,
         }
     }
 
     /// Returns the state after a step, or `None` if the step is impossible or changes nothing.
-    fn after(&mut self, state: &State, step: Step) -> Option<State> {
-        if !self.may_take(state, step) {
+    fn apply_step(&mut self, state: &ModelState, step: Step) -> Option<ModelState> {
+        if !self.is_step_enabled(state, step) {
             return None;
         }
         let mut next = state.clone();
@@ -226,47 +228,51 @@ impl Model {
                         };
                     }
                     Step::Touch => map.nodes[0].address.push('.'),
-                    _ => map = plan(&map, &All)?,
+                    _ => map = plan_next_map(&map, &AllDisksUp)?,
                 }
-                let map = self.map(state.root).succeeded_by(map)?;
+                let map = self.map(state.root).to_successor(map)?;
                 if step == Step::Plan {
                     let before = &self.map(state.root).groups[0].joining;
                     let new = map.groups[0].joining.iter().filter(|joining| !before.contains(joining));
                     next.allotted.extend(new.map(|joining| joining.replica));
                 }
                 next.changes = state.changes + 1;
-                next.root = self.number(map);
+                next.root = self.intern_map(map);
             }
             Step::Learn(number) => {
-                let (new, old) = (self.map(state.root), self.map(state.known[number]));
-                let takes = if self.generations { new.supersedes(old) } else { new.epoch > old.epoch };
-                takes.then_some(())?;
-                next.known[number] = state.root;
+                let (new, old) = (self.map(state.root), self.map(state.known_maps[number]));
+                let adopts = if self.uses_generations { new.supersedes(old) } else { new.epoch > old.epoch };
+                adopts.then_some(())?;
+                next.known_maps[number] = state.root;
                 // Confirmations obtained under the previous map are void.
-                next.promised[number] = Set::default();
+                next.promised[number] = DiskSet::default();
             }
             Step::Copy { from, to } => {
-                (self.is_assigned(state.known[from], to) && self.is_admitted(state, from, to)).then_some(())?;
+                (self.is_assigned(state.known_maps[from], to) && self.is_request_accepted(state, from, to))
+                    .then_some(())?;
                 next.copies = state.copies.with(to);
             }
-            Step::Ask { by, home } => {
-                let (own, other) = (self.map(state.known[by]), self.map(state.known[home]));
-                let holds = own.epoch == other.epoch && state.copies.has(home) && self.is_admitted(state, by, home);
-                (holds && self.is_assigned(state.known[by], home)).then_some(())?;
-                next.promised[by] = state.promised[by].with(home);
+            Step::Ask { by, home: assigned_disk } => {
+                let (own, other) = (self.map(state.known_maps[by]), self.map(state.known_maps[assigned_disk]));
+                let holds = own.epoch == other.epoch
+                    && state.copies.contains(assigned_disk)
+                    && self.is_request_accepted(state, by, assigned_disk);
+                (holds && self.is_assigned(state.known_maps[by], assigned_disk)).then_some(())?;
+                next.promised[by] = state.promised[by].with(assigned_disk);
             }
             Step::Release(number) => {
-                let map = state.known[number];
-                let all_hold =
-                    (0..self.disks).all(|home| !self.is_assigned(map, home) || state.promised[number].has(home));
-                let has_homes = self.homes[usize::from(map)] != Set::default();
-                (has_homes && all_hold).then_some(())?;
+                let map = state.known_maps[number];
+                let all_hold = (0..self.disks).all(|assigned_disk| {
+                    !self.is_assigned(map, assigned_disk) || state.promised[number].contains(assigned_disk)
+                });
+                let has_assigned_disks = self.assigned_disks[usize::from(map)] != DiskSet::default();
+                (has_assigned_disks && all_hold).then_some(())?;
                 next.copies = state.copies.without(number);
-                next.promised[number] = Set::default();
+                next.promised[number] = DiskSet::default();
             }
             Step::Recover(survivor) => {
                 next.recoveries = 1;
-                next.root = self.recover(state.known[survivor])?;
+                next.root = self.recover(state.known_maps[survivor])?;
             }
         }
         (next != *state).then_some(next)
@@ -279,29 +285,29 @@ impl Model {
         let old = self.map(from).clone();
         let (replica, on) = old.groups[0].replicas[0];
         let alone = vec![SoleVoter { group: ROOT_GROUP, replica, disk: on, voters: 3 }];
-        let generation = self.generations.then_some(7);
-        let recovery = Recovery { alone, lost: Vec::new(), generation };
-        let number = old.succeeded_by(recovery.apply(&old, &old)).map(|map| self.number(map));
+        let generation = self.uses_generations.then_some(7);
+        let recovery = RecoveryRecord { alone, lost: Vec::new(), generation };
+        let number = old.to_successor(recovery.apply_to_map(&old, &old)).map(|map| self.intern_map(map));
         self.recovered.insert(from, number);
         number
     }
 
-    fn is_admitted(&self, state: &State, from: usize, to: usize) -> bool {
-        let (own, other) = (self.map(state.known[from]), self.map(state.known[to]));
-        let says = Context { cluster: Some((own.cluster, own.generation.stamp())), ..Context::default() };
-        says.check(other.cluster, &other.generation).is_ok()
+    fn is_request_accepted(&self, state: &ModelState, from: usize, to: usize) -> bool {
+        let (own, other) = (self.map(state.known_maps[from]), self.map(state.known_maps[to]));
+        let context = RpcContext { cluster: Some((own.cluster, own.generation.stamp())), ..RpcContext::default() };
+        context.check_cluster(other.cluster, &other.generation).is_ok()
     }
 
-    fn is_violated(&self, state: &State) -> bool {
+    fn is_violated(&self, state: &ModelState) -> bool {
         match self.violation {
-            Violation::Chunk => state.copies == Set::default(),
+            Violation::Chunk => state.copies == DiskSet::default(),
             Violation::Replica => state.allotted.iter().collect::<HashSet<_>>().len() < state.allotted.len(),
         }
     }
 
     /// Searches up to `depth` steps. Returns the number of states, or as an error the shortest trace to a violation.
     fn search(&mut self, depth: usize) -> Result<usize, Vec<Step>> {
-        let first = self.first();
+        let first = self.initial_state();
         let steps = self.steps();
         let mut states = vec![(first.clone(), None::<(usize, Step)>, 0)];
         let mut seen = HashSet::from([first]);
@@ -312,7 +318,7 @@ impl Model {
                 continue;
             }
             for step in &steps {
-                let Some(next) = self.after(&state, *step).filter(|next| !seen.contains(next)) else { continue };
+                let Some(next) = self.apply_step(&state, *step).filter(|next| !seen.contains(next)) else { continue };
                 let is_violated = self.is_violated(&next);
                 seen.insert(next.clone());
                 states.push((next, Some((at, *step)), level + 1));
@@ -338,8 +344,9 @@ fn no_chunk_is_lost_and_no_replica_allotted_twice_in_any_order() {
     for (disks, violation, depth) in
         [(3, Violation::Chunk, 10), (4, Violation::Chunk, 7), (3, Violation::Replica, 10), (5, Violation::Replica, 7)]
     {
-        let found = Model::new(disks, true, violation).search(cairn_storage_testing::scaled(depth - 2, depth));
-        let states = found.unwrap_or_else(|trace| panic!("{violation:?} of {disks} disks: {trace:#?}"));
+        let outcome = PlacementModel::new(disks, true, violation)
+            .search(cairn_storage_testing::default_or_full(depth - 2, depth));
+        let states = outcome.unwrap_or_else(|trace| panic!("{violation:?} of {disks} disks: {trace:#?}"));
         println!("{violation:?} of {disks} disks: {states} states");
         assert!(states > 500, "{states}");
     }
@@ -348,7 +355,7 @@ fn no_chunk_is_lost_and_no_replica_allotted_twice_in_any_order() {
 #[test]
 fn the_model_finds_violations_if_a_recovery_reuses_epochs() {
     for violation in [Violation::Chunk, Violation::Replica] {
-        let trace = Model::new(3, false, violation).search(10).expect_err("epochs are used twice");
+        let trace = PlacementModel::new(3, false, violation).search(10).expect_err("epochs are used twice");
         println!("{violation:?}: {trace:?}");
         assert!(trace.iter().any(|step| matches!(step, Step::Recover(_))), "{trace:?}");
     }

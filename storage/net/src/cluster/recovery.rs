@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 
 use cairn_storage_api::cluster::controller;
 use cairn_storage_base::durable;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupId, ROOT_GROUP, Recovered, ReplicaId};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupId, ROOT_GROUP, RecoveryEvent, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 use crate::wire;
 
 /// The name of the file in a data directory that records a `cairn recover` run. Its content is encoded with
-/// [`wire::encode`].
-const FILE: &str = "recovery";
+/// [`wire::encode_request`].
+const RECOVERY_FILE: &str = "recovery";
 /// Maximum size of the file that records a `cairn recover` run, in bytes.
-const MAX_LEN: u64 = 64 << 20;
+const MAX_RECOVERY_FILE_LEN: u64 = 64 << 20;
 /// How many cluster map epochs a recovery skips: more than the lost voters can have committed without this node.
 const EPOCH_GAP: u64 = 1 << 20;
 
@@ -30,7 +30,7 @@ pub struct SoleVoter {
 
 /// The decisions of a `cairn recover` run: the surviving voters and the lost disks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recovery {
+pub struct RecoveryRecord {
     /// The Raft groups that continue with one voter.
     pub alone: Vec<SoleVoter>,
     /// The disks that are gone for good, and are to be removed from the cluster.
@@ -40,19 +40,19 @@ pub struct Recovery {
     pub generation: Option<u64>,
 }
 
-/// [`Recovery`] as release 0.1.0 encoded it. Must not change.
+/// [`RecoveryRecord`] as release 0.1.0 encoded it. Must not change.
 #[derive(Deserialize)]
-struct RecoveryV1 {
+struct RecoveryRecordV1 {
     alone: Vec<SoleVoter>,
     lost: Vec<DiskId>,
 }
 
-impl Recovery {
+impl RecoveryRecord {
     /// Loads the decisions of a pending `cairn recover` from the directories, if there is one. Blocks the thread.
     pub fn load(directories: &[PathBuf]) -> Option<Self> {
         directories.iter().find_map(|directory| {
-            let path = directory.join(FILE);
-            if std::fs::metadata(&path).ok()?.len() > MAX_LEN {
+            let path = directory.join(RECOVERY_FILE);
+            if std::fs::metadata(&path).ok()?.len() > MAX_RECOVERY_FILE_LEN {
                 return None;
             }
             Self::decode(&std::fs::read(&path).ok()?)
@@ -61,19 +61,19 @@ impl Recovery {
 
     /// Returns the path of a file that records a `cairn recover` run, if one exists but no directory has a readable
     /// copy. Blocks the thread.
-    pub fn unreadable(directories: &[PathBuf]) -> Option<PathBuf> {
-        let found = directories.iter().map(|directory| directory.join(FILE)).find(|path| path.exists())?;
-        Self::load(directories).is_none().then_some(found)
+    pub fn find_unreadable_file(directories: &[PathBuf]) -> Option<PathBuf> {
+        let existing = directories.iter().map(|directory| directory.join(RECOVERY_FILE)).find(|path| path.exists())?;
+        Self::load(directories).is_none().then_some(existing)
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let old = |RecoveryV1 { alone, lost }| {
+        let from_v1 = |RecoveryRecordV1 { alone, lost }| {
             // Derive the id from the content, so that every read yields the same one.
             let (id, _) = blake3::hash(bytes).as_bytes().split_first_chunk().map(|(id, rest)| (*id, rest.len()))?;
-            let root = alone.iter().any(|alone| alone.group == ROOT_GROUP);
-            Some(Self { alone, lost, generation: root.then_some(u64::from_le_bytes(id)) })
+            let includes_root = alone.iter().any(|alone| alone.group == ROOT_GROUP);
+            Some(Self { alone, lost, generation: includes_root.then_some(u64::from_le_bytes(id)) })
         };
-        wire::decode(bytes).ok().or_else(|| wire::decode_version(1, bytes).ok().and_then(old))
+        wire::decode(bytes).ok().or_else(|| wire::decode_with_version(1, bytes).ok().and_then(from_v1))
     }
 
     /// Saves the recovery's decisions to a file in a data directory. Blocks the thread.
@@ -82,14 +82,14 @@ impl Recovery {
     /// The record cannot be encoded, or the file cannot be written.
     pub fn save(&self, directory: &Path) -> std::io::Result<()> {
         let bytes = wire::encode(self).map_err(std::io::Error::other)?;
-        durable::write_atomic(&directory.join(FILE), &bytes, durable::PRIVATE)
+        durable::write_atomic(&directory.join(RECOVERY_FILE), &bytes, durable::PRIVATE_MODE)
     }
 
     /// Deletes the recovery's file from all data directories. Called once the cluster map reflects the recovery. Blocks
     /// the thread.
-    pub fn forget(directories: &[PathBuf]) {
+    pub fn remove_files(directories: &[PathBuf]) {
         for directory in directories {
-            match std::fs::remove_file(directory.join(FILE)) {
+            match std::fs::remove_file(directory.join(RECOVERY_FILE)) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     tracing::warn!(path = %directory.display(), %error, "failed to remove the recovery record");
                 }
@@ -98,37 +98,37 @@ impl Recovery {
         }
     }
 
-    /// Returns the cluster map with this recovery applied. `roots` is the map stored in the root group, and `known` the
-    /// newest map that this node has seen. The root group may have lost its latest maps, so a newer `known` is the
+    /// Returns the cluster map with this recovery applied. `root_map` is the map stored in the root group, and `newest_map` the
+    /// newest map that this node has seen. The root group may have lost its latest maps, so a newer `newest_map` is the
     /// starting point, unless it stems from another recovery. A Raft group is reduced to its surviving voter only if
     /// the map still lists that voter, or one of the lost maps added it.
-    pub fn apply(&self, roots: &ClusterMap, known: &ClusterMap) -> ClusterMap {
-        let mut map = roots.clone();
+    pub fn apply_to_map(&self, root_map: &ClusterMap, newest_map: &ClusterMap) -> ClusterMap {
+        let mut map = root_map.clone();
         if let Some(id) = self.generation
-            && roots.generation.last().is_none_or(|last| last.id != id)
+            && root_map.generation.last_recovery().is_none_or(|last| last.id != id)
         {
-            if known.generation == roots.generation && known.supersedes(roots) {
-                map.clone_from(known);
+            if newest_map.generation == root_map.generation && newest_map.supersedes(root_map) {
+                map.clone_from(newest_map);
             }
             let (last, first) = (map.epoch, Epoch(map.epoch.0.saturating_add(EPOCH_GAP)));
-            map.generation = map.generation.next(Recovered { id, last, first });
+            map.generation = map.generation.with_recovery(RecoveryEvent { id, last, first });
             map.epoch = first;
             // A lost map may have moved pieces, so no confirmation of a placement from before the recovery may hold.
             if map.layout.uses_ranges() {
                 map.layout.epoch = first;
             }
         }
-        self.name_survivors(&mut map);
-        self.leave_out(&mut map);
+        self.keep_sole_voters(&mut map);
+        self.remove_lost_disks(&mut map);
         map
     }
 
-    fn name_survivors(&self, map: &mut ClusterMap) {
-        for alone in &self.alone {
-            let voter = (alone.replica, alone.disk);
-            let was_lost = map.generation.has_lost(controller::allotted_by(alone.replica));
-            if let Some(entry) = map.groups.iter_mut().find(|entry| entry.id == alone.group)
-                && (was_lost || entry.all().any(|member| member == voter))
+    fn keep_sole_voters(&self, map: &mut ClusterMap) {
+        for survivor in &self.alone {
+            let voter = (survivor.replica, survivor.disk);
+            let was_lost = map.generation.has_lost_epoch(controller::allocation_epoch(survivor.replica));
+            if let Some(entry) = map.groups.iter_mut().find(|entry| entry.id == survivor.group)
+                && (was_lost || entry.all_replicas().any(|member| member == voter))
             {
                 entry.replicas = vec![voter];
                 entry.joining.clear();
@@ -138,7 +138,7 @@ impl Recovery {
     }
 
     /// Marks the lost disks as removed, and drops nodes that have no disk left.
-    pub fn leave_out(&self, map: &mut ClusterMap) {
+    pub fn remove_lost_disks(&self, map: &mut ClusterMap) {
         for disk in map.disks.iter_mut().filter(|disk| self.lost.contains(&disk.id)) {
             disk.state = DiskState::Removed;
         }
@@ -154,19 +154,20 @@ mod tests {
     use std::sync::Arc;
 
     use cairn_storage_base::types::{
-        ChunkId, ClusterId, DiskEntry, GroupEntry, Joining, NodeEntry, NodeId, Row, Scheme, ShardTable, Table,
+        ChunkId, ClusterId, DiskEntry, ErasureScheme, GroupEntry, JoiningReplica, NodeEntry, NodeId, PlacementRow,
+        PlacementTable, ShardTable,
     };
 
     use super::*;
 
-    fn alone(group: GroupId, replica: ReplicaId) -> SoleVoter {
+    fn sole_voter(group: GroupId, replica: ReplicaId) -> SoleVoter {
         SoleVoter { group, replica, disk: disk(1), voters: 3 }
     }
 
     fn map() -> ClusterMap {
         let voters = |first: u64| (1..=3).map(|number| (ReplicaId(first + u64::from(number)), disk(number))).collect();
         let mut groups = vec![GroupEntry::new(ROOT_GROUP, voters(0)), GroupEntry::new(GroupId(1), voters(10))];
-        groups[1].joining.push(Joining { replica: ReplicaId(20), disk: disk(4), replaces: None });
+        groups[1].joining.push(JoiningReplica { replica: ReplicaId(20), disk: disk(4), replaces: None });
         let entry = |number: u8| DiskEntry {
             id: disk(number),
             node: NodeId(u64::from(number)),
@@ -189,73 +190,85 @@ mod tests {
     fn the_recovered_map_keeps_the_survivors_and_removes_the_lost_disks() {
         let directory = tempfile::tempdir().unwrap();
         let paths = [directory.path().join("none"), directory.path().to_owned()];
-        assert_eq!(Recovery::load(&paths), None);
-        let alone = vec![alone(ROOT_GROUP, ReplicaId(1)), alone(GroupId(1), ReplicaId(11))];
-        let recovery = Recovery { alone, lost: vec![disk(2), disk(3)], generation: Some(7) };
+        assert_eq!(RecoveryRecord::load(&paths), None);
+        let alone = vec![sole_voter(ROOT_GROUP, ReplicaId(1)), sole_voter(GroupId(1), ReplicaId(11))];
+        let recovery = RecoveryRecord { alone, lost: vec![disk(2), disk(3)], generation: Some(7) };
         recovery.save(&paths[1]).unwrap();
-        assert_eq!(Recovery::load(&paths), Some(recovery.clone()));
-        let changed = recovery.apply(&map(), &map());
-        assert_eq!(changed.generation.last().map(|last| (last.id, last.last)), Some((7, Epoch(3))));
+        assert_eq!(RecoveryRecord::load(&paths), Some(recovery.clone()));
+        let changed = recovery.apply_to_map(&map(), &map());
+        assert_eq!(changed.generation.last_recovery().map(|last| (last.id, last.last)), Some((7, Epoch(3))));
         assert_eq!(changed.epoch, Epoch(3 + EPOCH_GAP));
-        assert_eq!(recovery.apply(&changed, &map()), changed, "once only");
+        assert_eq!(recovery.apply_to_map(&changed, &map()), changed, "once only");
         assert!(
-            changed.groups.iter().all(|group| group.all().count() == 1 && group.all().all(|(_, on)| on == disk(1)))
+            changed
+                .groups
+                .iter()
+                .all(|group| group.all_replicas().count() == 1 && group.all_replicas().all(|(_, on)| on == disk(1)))
         );
         assert_eq!(changed.nodes.iter().map(|node| node.id.0).collect::<Vec<_>>(), [1, 4]);
         assert_eq!(changed.disks[1].state, DiskState::Removed);
         assert_eq!(changed.disks[3].state, DiskState::Active);
-        Recovery::forget(&paths);
-        assert_eq!(Recovery::load(&paths), None);
+        RecoveryRecord::remove_files(&paths);
+        assert_eq!(RecoveryRecord::load(&paths), None);
     }
 
     #[test]
     fn a_voter_that_has_left_since_does_not_come_back() {
-        let alone = vec![alone(GroupId(1), ReplicaId(9))];
-        let recovery = Recovery { alone, lost: Vec::new(), generation: None };
+        let alone = vec![sole_voter(GroupId(1), ReplicaId(9))];
+        let recovery = RecoveryRecord { alone, lost: Vec::new(), generation: None };
         let map = map();
-        assert_eq!(recovery.apply(&map, &map), map);
+        assert_eq!(recovery.apply_to_map(&map, &map), map);
     }
 
     #[test]
     fn recovery_builds_on_the_newest_map_that_the_node_knows() {
-        let mut known = ClusterMap { epoch: Epoch(9), ..map() };
-        known.groups[0].replicas[0].0 = ReplicaId(9 << 16);
-        let goes_on = alone(ROOT_GROUP, ReplicaId(9 << 16));
-        let recovery = Recovery { alone: vec![goes_on], lost: Vec::new(), generation: Some(1) };
-        let changed = recovery.apply(&map(), &known);
+        let mut newest_map = ClusterMap { epoch: Epoch(9), ..map() };
+        newest_map.groups[0].replicas[0].0 = ReplicaId(9 << 16);
+        let survivor = sole_voter(ROOT_GROUP, ReplicaId(9 << 16));
+        let recovery = RecoveryRecord { alone: vec![survivor], lost: Vec::new(), generation: Some(1) };
+        let changed = recovery.apply_to_map(&map(), &newest_map);
         assert_eq!(changed.epoch, Epoch(9 + EPOCH_GAP));
         assert_eq!(changed.groups[0].replicas, [(ReplicaId(9 << 16), disk(1))]);
         // A map from another recovery is not used as the base: that is a different cluster.
-        let other = Recovery { alone: Vec::new(), lost: Vec::new(), generation: Some(2) }.apply(&known, &known);
-        assert_eq!(recovery.apply(&map(), &other).epoch, Epoch(3 + EPOCH_GAP));
+        let other = RecoveryRecord { alone: Vec::new(), lost: Vec::new(), generation: Some(2) }
+            .apply_to_map(&newest_map, &newest_map);
+        assert_eq!(recovery.apply_to_map(&map(), &other).epoch, Epoch(3 + EPOCH_GAP));
         // The voter was allotted by a lost map, so no surviving map lists it.
-        let goes_on = alone(ROOT_GROUP, ReplicaId(12 << 16));
-        let recovery = Recovery { alone: vec![goes_on], lost: Vec::new(), generation: Some(1) };
-        assert_eq!(recovery.apply(&map(), &known).groups[0].replicas, [(ReplicaId(12 << 16), disk(1))]);
-        assert!(!controller::is_known_by(ReplicaId(12 << 16), &changed), "it must not be taken for one that left");
+        let survivor = sole_voter(ROOT_GROUP, ReplicaId(12 << 16));
+        let recovery = RecoveryRecord { alone: vec![survivor], lost: Vec::new(), generation: Some(1) };
+        assert_eq!(recovery.apply_to_map(&map(), &newest_map).groups[0].replicas, [(ReplicaId(12 << 16), disk(1))]);
+        assert!(
+            !controller::is_replica_known_by(ReplicaId(12 << 16), &changed),
+            "it must not be taken for one that left"
+        );
     }
 
     #[test]
     fn recovery_keeps_the_newest_layout_under_an_unused_epoch() {
-        let table = Arc::new(Table::new(vec![Row { epoch: Epoch(8), ..Row::default() }]).unwrap());
-        let mut known = ClusterMap { epoch: Epoch(9), ..map() };
-        known.layout.copies = Some(table.clone());
-        known.layout.shards = Some(ShardTable { scheme: Scheme::new(2, 2).unwrap(), table });
-        let recovery = Recovery { alone: Vec::new(), lost: vec![disk(2)], generation: Some(1) };
-        let roots = ClusterMap { cluster: known.cluster, ..map() };
-        let recovered = roots.succeeded_by(recovery.apply(&roots, &known)).unwrap();
-        assert_eq!(recovered.layout.shards, known.layout.shards);
+        let table =
+            Arc::new(PlacementTable::new(vec![PlacementRow { epoch: Epoch(8), ..PlacementRow::default() }]).unwrap());
+        let mut newest_map = ClusterMap { epoch: Epoch(9), ..map() };
+        newest_map.layout.copies = Some(table.clone());
+        newest_map.layout.shards = Some(ShardTable { scheme: ErasureScheme::new(2, 2).unwrap(), table });
+        let recovery = RecoveryRecord { alone: Vec::new(), lost: vec![disk(2)], generation: Some(1) };
+        let root_map = ClusterMap { cluster: newest_map.cluster, ..map() };
+        let recovered = root_map.to_successor(recovery.apply_to_map(&root_map, &newest_map)).unwrap();
+        assert_eq!(recovered.layout.shards, newest_map.layout.shards);
         let chunk = ChunkId { group: GroupId(1), hash: [0; 32] };
         assert_eq!([recovered.epoch, recovered.layout.assignment_epoch(&chunk)], [Epoch(9 + EPOCH_GAP); 2]);
-        assert_eq!(recovery.apply(&roots, &roots).layout, roots.layout, "older releases can still read the map");
+        assert_eq!(
+            recovery.apply_to_map(&root_map, &root_map).layout,
+            root_map.layout,
+            "older releases can still read the map"
+        );
     }
 
     #[test]
     fn a_recovery_record_of_release_0_1_0_is_read_with_a_stable_id() {
-        let v1 = postcard::to_extend(&(vec![alone(ROOT_GROUP, ReplicaId(1))], vec![disk(2)]), vec![1]).unwrap();
-        let read = Recovery::decode(&v1).unwrap();
+        let v1 = postcard::to_extend(&(vec![sole_voter(ROOT_GROUP, ReplicaId(1))], vec![disk(2)]), vec![1]).unwrap();
+        let read = RecoveryRecord::decode(&v1).unwrap();
         assert_eq!((read.alone.len(), read.lost.as_slice()), (1, &[disk(2)][..]));
         assert!(read.generation.is_some());
-        assert_eq!(Recovery::decode(&v1), Some(read));
+        assert_eq!(RecoveryRecord::decode(&v1), Some(read));
     }
 }

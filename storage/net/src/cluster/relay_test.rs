@@ -7,11 +7,11 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::*;
-use crate::wire::{Lead, Place, encode};
+use crate::wire::{DiskLocation, LeaderClaim, encode};
 
 const DISKS: usize = 4;
 
-fn id(node: usize) -> NodeId {
+fn node_id(node: usize) -> NodeId {
     NodeId(u64::MAX - node as u64)
 }
 
@@ -19,22 +19,22 @@ fn disk(node: usize, number: usize) -> DiskId {
     DiskId(((node * DISKS + number) as u128).to_be_bytes())
 }
 
-fn hello(node: usize) -> Hello {
-    let news = |number| DiskNews {
+fn heartbeat(node: usize) -> FullHeartbeat {
+    let report = |number| DiskHeartbeatState {
         lives: vec![Incarnation { incarnation: 1, instance: 1 << 50 }],
         began: 1,
         synced: 1 << 24,
         chunks: 1 << 20,
-        ..cairn_storage_testing::fixtures::disk_news(disk(node, number), 1 << 43, 1 << 42)
+        ..cairn_storage_testing::fixtures::disk_heartbeat_state(disk(node, number), 1 << 43, 1 << 42)
     };
-    Hello {
+    FullHeartbeat {
         cluster: ClusterId([1; 16]),
-        node: NodeEntry { id: id(node), address: format!("10.0.0.{node}:7100"), rack: String::new() },
-        session: id(node).0,
+        node: NodeEntry { id: node_id(node), address: format!("10.0.0.{node}:7100"), rack: String::new() },
+        session: node_id(node).0,
         version: "1".to_owned(),
         epoch: Epoch(1),
         generation: Default::default(),
-        disks: (0..DISKS).map(news).collect(),
+        disks: (0..DISKS).map(report).collect(),
         old_copies: Vec::new(),
         places: Vec::new(),
         settled_per_minute: 0,
@@ -42,11 +42,11 @@ fn hello(node: usize) -> Hello {
     }
 }
 
-fn places(hello: &Hello) -> Vec<Place> {
+fn disk_locations(hello: &FullHeartbeat) -> Vec<DiskLocation> {
     let (node, address) = (hello.node.id, &hello.node.address);
-    let place = |news: &DiskNews| {
-        let life = *news.lives.last().unwrap();
-        Place { disk: news.id, node, address: address.clone(), life, synced: news.synced }
+    let place = |report: &DiskHeartbeatState| {
+        let life = *report.lives.last().unwrap();
+        DiskLocation { disk: report.id, node, address: address.clone(), life, synced: report.synced }
     };
     hello.disks.iter().map(place).collect()
 }
@@ -55,10 +55,10 @@ fn group(id: GroupId, nodes: [usize; 3]) -> GroupEntry {
     GroupEntry::new(id, nodes.map(|node| (ReplicaId(node as u64), disk(node, 0))).into())
 }
 
-struct Cluster {
+struct RelayTestCluster {
     map: ClusterMap,
-    own: Vec<Hello>,
-    peers: Vec<Peers>,
+    heartbeats: Vec<FullHeartbeat>,
+    peers: Vec<PeerTable>,
     /// The disks that each node has published as up: updated by each heartbeat, and replaced in each round.
     up: Vec<HashSet<DiskId>>,
     dead: HashSet<usize>,
@@ -69,32 +69,34 @@ struct Cluster {
     random: StdRng,
 }
 
-impl Cluster {
+impl RelayTestCluster {
     /// Starts a cluster whose root group is on nodes 0 to 2, and group 1 on nodes 3 to 5.
     async fn start(nodes: usize) -> Self {
-        let own: Vec<Hello> = (0..nodes).map(hello).collect();
-        let entry = |place: Place| DiskEntry { id: place.disk, node: place.node, weight: 1, state: DiskState::Active };
+        let heartbeats: Vec<FullHeartbeat> = (0..nodes).map(heartbeat).collect();
+        let entry =
+            |place: DiskLocation| DiskEntry { id: place.disk, node: place.node, weight: 1, state: DiskState::Active };
         let map = ClusterMap {
-            nodes: own.iter().map(|hello| hello.node.clone()).collect(),
-            disks: own.iter().flat_map(places).map(entry).collect(),
+            nodes: heartbeats.iter().map(|hello| hello.node.clone()).collect(),
+            disks: heartbeats.iter().flat_map(disk_locations).map(entry).collect(),
             groups: vec![group(ROOT_GROUP, [0, 1, 2]), group(GroupId(1), [3, 4, 5])],
             ..ClusterMap::default()
         };
-        let peers = own.iter().map(|hello| Peers::new(hello.node.id, hello.session, Vec::new())).collect();
+        let peers = heartbeats.iter().map(|hello| PeerTable::new(hello.node.id, hello.session, Vec::new())).collect();
         let (up, bytes, random) = (vec![HashSet::new(); nodes], vec![0; nodes], StdRng::seed_from_u64(1));
-        let mut cluster = Self { map, own, peers, up, dead: HashSet::new(), firewalled: HashSet::new(), bytes, random };
-        cluster.run(6).await;
+        let mut cluster =
+            Self { map, heartbeats, peers, up, dead: HashSet::new(), firewalled: HashSet::new(), bytes, random };
+        cluster.run_for_seconds(6).await;
         cluster
     }
 
-    async fn run(&mut self, seconds: usize) {
+    async fn run_for_seconds(&mut self, seconds: usize) {
         for _ in 0..seconds {
-            for node in self.living() {
-                for news in &mut self.own[node].disks {
-                    (news.synced, news.free, news.chunks) =
-                        (news.synced + 100, news.free - (1 << 27), news.chunks + 16);
+            for node in self.live_nodes() {
+                for report in &mut self.heartbeats[node].disks {
+                    (report.synced, report.free, report.chunks) =
+                        (report.synced + 100, report.free - (1 << 27), report.chunks + 16);
                 }
-                self.round(node);
+                self.run_round(node);
             }
             tokio::time::advance(Duration::from_secs(1)).await;
         }
@@ -103,8 +105,8 @@ impl Cluster {
     /// Runs the cluster, and checks each second that every living node counts the disks of all others as up.
     async fn run_undisturbed(&mut self, seconds: usize) {
         for _ in 0..seconds {
-            self.run(1).await;
-            let living = self.living();
+            self.run_for_seconds(1).await;
+            let living = self.live_nodes();
             for &node in &living {
                 let missing = living.iter().find(|other| **other != node && !self.up[node].contains(&disk(**other, 0)));
                 assert_eq!(missing, None, "is down for node {node}");
@@ -112,40 +114,45 @@ impl Cluster {
         }
     }
 
-    fn living(&self) -> Vec<usize> {
-        (0..self.own.len()).filter(|node| !self.dead.contains(node)).collect()
+    fn live_nodes(&self) -> Vec<usize> {
+        (0..self.heartbeats.len()).filter(|node| !self.dead.contains(node)).collect()
     }
 
-    fn round(&mut self, from: usize) {
-        let Some(targets) = self.peers[from].begin_round(&self.map, Level::V3, &[], &mut self.random) else {
-            for to in self.living().into_iter().filter(|to| *to != from) {
-                let request = Hello { places: self.peers[from].places(), ..self.own[from].clone() };
-                self.peers[to].hear(&request, false).unwrap();
-                self.peers[from].hear(&self.own[to], true).unwrap();
+    fn run_round(&mut self, from: usize) {
+        let Some(targets) = self.peers[from].begin_heartbeat_round(&self.map, ClusterLevel::V3, &[], &mut self.random)
+        else {
+            for to in self.live_nodes().into_iter().filter(|to| *to != from) {
+                let request =
+                    FullHeartbeat { places: self.peers[from].disk_locations(), ..self.heartbeats[from].clone() };
+                self.peers[to].process_heartbeat(&request, false).unwrap();
+                self.peers[from].process_heartbeat(&self.heartbeats[to], true).unwrap();
             }
-            self.up[from] = self.peers[from].up();
+            self.up[from] = self.peers[from].remote_disks_up();
             return;
         };
-        self.up[from] = self.peers[from].up();
+        self.up[from] = self.peers[from].remote_disks_up();
         for target in targets {
             let to = (u64::MAX - target.node.unwrap().0) as usize;
-            if self.dead.contains(&to) || self.firewalled.contains(&to) || self.own[to].node.address != target.address {
-                self.peers[from].note_failure(id(to), &target.address);
+            if self.dead.contains(&to)
+                || self.firewalled.contains(&to)
+                || self.heartbeats[to].node.address != target.address
+            {
+                self.peers[from].record_call_failure(node_id(to), &target.address);
                 continue;
             }
-            let request = self.peers[from].request(&self.own[from], &target);
+            let request = self.peers[from].build_heartbeat_request(&self.heartbeats[from], &target);
             self.deliver(from, to, &request, false);
-            let response = self.peers[to].response(&self.own[to], &request);
+            let response = self.peers[to].build_heartbeat_response(&self.heartbeats[to], &request);
             self.deliver(to, from, &response, true);
         }
     }
 
-    fn deliver(&mut self, from: usize, to: usize, beat: &Beat, answers: bool) {
+    fn deliver(&mut self, from: usize, to: usize, beat: &DeltaHeartbeat, is_response: bool) {
         let len = encode(beat).unwrap().len();
         self.bytes[from] += len;
         self.bytes[to] += len;
-        for disk in self.peers[to].hear_beat(beat, answers).unwrap().disks {
-            if self.peers[to].is_up(disk) {
+        for disk in self.peers[to].process_delta_heartbeat(beat, is_response).unwrap().disks {
+            if self.peers[to].is_disk_up(disk) {
                 self.up[to].insert(disk)
             } else {
                 self.up[to].remove(&disk)
@@ -155,44 +162,44 @@ impl Cluster {
 
     /// Starts a new process of a node, whose disks have the histories in `own` plus a new incarnation.
     fn restart(&mut self, node: usize) {
-        let own = &mut self.own[node];
+        let own = &mut self.heartbeats[node];
         own.session = self.random.random();
-        self.peers[node] = Peers::new(id(node), own.session, Vec::new());
-        for news in &mut own.disks {
-            (news.lives, news.began) = (Incarnation::begin(&news.lives, 0), news.synced);
+        self.peers[node] = PeerTable::new(node_id(node), own.session, Vec::new());
+        for report in &mut own.disks {
+            (report.lives, report.began) = (Incarnation::extend_history(&report.lives, 0), report.synced);
         }
-        for (place, news) in places(own).into_iter().zip(&own.disks) {
-            self.peers[node].introduce(place, &news.lives, news.began);
+        for (place, report) in disk_locations(own).into_iter().zip(&own.disks) {
+            self.peers[node].register_local_disk(place, &report.lives, report.began);
         }
         self.dead.remove(&node);
     }
 
     /// Returns how many living nodes count a disk as up.
     fn count_up(&self, disk: DiskId) -> usize {
-        self.living().into_iter().filter(|node| self.up[*node].contains(&disk)).count()
+        self.live_nodes().into_iter().filter(|node| self.up[*node].contains(&disk)).count()
     }
 }
 
 /// Returns the bytes a second that an ordinary node sends and receives in the steady state, and those of a relay.
-async fn traffic(nodes: usize) -> (usize, usize) {
-    let mut cluster = Cluster::start(nodes).await;
+async fn measure_traffic(nodes: usize) -> (usize, usize) {
+    let mut cluster = RelayTestCluster::start(nodes).await;
     cluster.bytes.fill(0);
-    cluster.run(3).await;
+    cluster.run_for_seconds(3).await;
     let (ordinary, relay) = (cluster.bytes[3..].iter().sum::<usize>() / (nodes - 3) / 3, cluster.bytes[0] / 3);
     eprintln!("{nodes} nodes: {ordinary} B/s, relay {relay} B/s; full mesh: {} B/s", full_mesh_traffic(nodes));
     (ordinary, relay)
 }
 
 fn full_mesh_traffic(nodes: usize) -> usize {
-    let places = (0..nodes).flat_map(|node| places(&hello(node))).collect();
-    4 * (nodes - 1) * encode(&Hello { places, ..hello(0) }).unwrap().len()
+    let places = (0..nodes).flat_map(|node| disk_locations(&heartbeat(node))).collect();
+    4 * (nodes - 1) * encode(&FullHeartbeat { places, ..heartbeat(0) }).unwrap().len()
 }
 
 /// `CAIRN_HEARTBEAT_NODES` sets the size of the larger cluster.
 #[tokio::test(start_paused = true)]
 async fn in_full_the_traffic_of_a_node_does_not_grow_with_the_cluster() {
     let nodes = std::env::var("CAIRN_HEARTBEAT_NODES").map_or(100, |text| text.parse().unwrap());
-    let (small, large) = (traffic(17).await, traffic(nodes).await);
+    let (small, large) = (measure_traffic(17).await, measure_traffic(nodes).await);
     eprintln!("16 nodes: {} B/s", full_mesh_traffic(16));
     assert!(large.0 < small.0 * 3 / 2 && large.0 < full_mesh_traffic(16) / 10, "{small:?} {large:?}");
     assert!(large.1 / nodes <= small.1 / 17, "a relay's traffic is linear: {small:?} {large:?}");
@@ -200,29 +207,30 @@ async fn in_full_the_traffic_of_a_node_does_not_grow_with_the_cluster() {
 
 #[tokio::test(start_paused = true)]
 async fn all_nodes_learn_of_failures_moves_leaders_and_free_space() {
-    let mut cluster = Cluster::start(100).await;
+    let mut cluster = RelayTestCluster::start(100).await;
     cluster.run_undisturbed(1).await;
     cluster.dead.insert(50);
-    cluster.own[60].disks[1].up = false;
-    cluster.own[61].disks[1].free = 1 << 40;
-    cluster.own[4].leads = vec![Lead { group: GroupId(1), term: 2, replica: ReplicaId(4), disk: disk(4, 0) }];
-    cluster.run(6).await;
+    cluster.heartbeats[60].disks[1].up = false;
+    cluster.heartbeats[61].disks[1].free = 1 << 40;
+    cluster.heartbeats[4].leads =
+        vec![LeaderClaim { group: GroupId(1), term: 2, replica: ReplicaId(4), disk: disk(4, 0) }];
+    cluster.run_for_seconds(6).await;
     assert_eq!([disk(50, 0), disk(60, 1), disk(60, 0)].map(|disk| cluster.count_up(disk)), [0, 0, 98]);
     for peers in &cluster.peers[70..] {
-        assert_eq!(peers.leader(GroupId(1)), Some((ReplicaId(4), disk(4, 0))));
-        assert!(peers.free(disk(61, 1)).unwrap() <= 1 << 40);
+        assert_eq!(peers.reported_leader(GroupId(1)), Some((ReplicaId(4), disk(4, 0))));
+        assert!(peers.free_bytes(disk(61, 1)).unwrap() <= 1 << 40);
     }
-    assert!(cluster.peers[0].silent_for(disk(50, 0)) >= Duration::from_secs(1));
-    cluster.own[50].node.address = "elsewhere:7100".to_owned();
+    assert!(cluster.peers[0].time_since_last_up(disk(50, 0)) >= Duration::from_secs(1));
+    cluster.heartbeats[50].node.address = "elsewhere:7100".to_owned();
     cluster.restart(50);
-    cluster.run(2).await;
+    cluster.run_for_seconds(2).await;
     cluster.run_undisturbed(1).await;
-    assert!(cluster.peers[70..].iter().all(|peers| peers.addresses()[&disk(50, 0)] == "elsewhere:7100"));
+    assert!(cluster.peers[70..].iter().all(|peers| peers.remote_disk_addresses()[&disk(50, 0)] == "elsewhere:7100"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn nodes_stay_up_while_relays_fail_and_restart() {
-    let mut cluster = Cluster::start(40).await;
+    let mut cluster = RelayTestCluster::start(40).await;
     cluster.dead.extend([0, 1, 30]);
     cluster.run_undisturbed(7).await;
     assert_eq!([0, 1, 30].map(|node| cluster.count_up(disk(node, 0))), [0; 3], "one relay is enough");
@@ -231,26 +239,28 @@ async fn nodes_stay_up_while_relays_fail_and_restart() {
     assert_eq!([2, 30].map(|node| cluster.count_up(disk(node, 0))), [0; 2]);
     cluster.dead.insert(31);
     cluster.restart(0);
-    cluster.run(2).await;
+    cluster.run_for_seconds(2).await;
     cluster.run_undisturbed(6).await;
     assert_eq!(cluster.count_up(disk(31, 0)), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_relays_take_over_without_counting_anyone_as_silent() {
-    let mut cluster = Cluster::start(40).await;
+    let mut cluster = RelayTestCluster::start(40).await;
     cluster.map.groups[0] = group(ROOT_GROUP, [20, 21, 22]);
     for _ in 0..8 {
         cluster.run_undisturbed(1).await;
-        assert!((0..20).all(|node| cluster.peers[20].silent_for(disk(node, 0)) <= Duration::from_secs(1)));
+        assert!((0..20).all(|node| cluster.peers[20].time_since_last_up(disk(node, 0)) <= Duration::from_secs(1)));
     }
-    assert!(cluster.peers[20].news().iter().all(|node| node.up && node.disks[0].settled && node.epoch == Epoch(1)));
+    assert!(
+        cluster.peers[20].node_reports().iter().all(|node| node.up && node.disks[0].settled && node.epoch == Epoch(1))
+    );
     assert!(cluster.peers[0].depends_on_relays() && !cluster.peers[20].depends_on_relays());
 }
 
 #[tokio::test(start_paused = true)]
 async fn nobody_appears_down_when_the_cluster_crosses_16_nodes() {
-    let mut cluster = Cluster::start(17).await;
+    let mut cluster = RelayTestCluster::start(17).await;
     let last = cluster.map.nodes.pop().unwrap();
     cluster.dead.insert(16);
     cluster.run_undisturbed(6).await;
@@ -258,44 +268,50 @@ async fn nobody_appears_down_when_the_cluster_crosses_16_nodes() {
     cluster.map.nodes.push(last);
     cluster.run_undisturbed(6).await;
     cluster.restart(16);
-    cluster.run(2).await;
+    cluster.run_for_seconds(2).await;
     cluster.run_undisturbed(6).await;
     assert!(cluster.peers[9].depends_on_relays());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_accepts_no_connections_is_down() {
-    let mut cluster = Cluster::start(40).await;
+    let mut cluster = RelayTestCluster::start(40).await;
     cluster.firewalled.insert(30);
     cluster.restart(30);
-    cluster.run(9).await;
+    cluster.run_for_seconds(9).await;
     assert_eq!(cluster.count_up(disk(30, 0)), 0);
     cluster.firewalled.clear();
-    cluster.run(3).await;
+    cluster.run_for_seconds(3).await;
     assert_eq!(cluster.count_up(disk(30, 0)), 39);
 }
 
 #[tokio::test(start_paused = true)]
 async fn restored_disks_are_rejected_everywhere_and_learn_that_they_are_stale() {
-    let mut cluster = Cluster::start(40).await;
-    let of_earlier_incarnation = cluster.own[30].disks[0].clone();
+    let mut cluster = RelayTestCluster::start(40).await;
+    let of_earlier_incarnation = cluster.heartbeats[30].disks[0].clone();
     cluster.restart(30);
-    cluster.run(2).await;
-    let of_this_incarnation = cluster.own[30].disks[1].clone();
-    cluster.run(2).await;
-    cluster.own[30].disks[..2].clone_from_slice(&[of_earlier_incarnation, of_this_incarnation]);
+    cluster.run_for_seconds(2).await;
+    let of_this_incarnation = cluster.heartbeats[30].disks[1].clone();
+    cluster.run_for_seconds(2).await;
+    cluster.heartbeats[30].disks[..2].clone_from_slice(&[of_earlier_incarnation, of_this_incarnation]);
     cluster.restart(30);
-    cluster.run(4).await;
-    assert_eq!([0, 1, 2].map(|number| cluster.peers[30].superseded(disk(30, number)).is_some()), [true, true, false]);
+    cluster.run_for_seconds(4).await;
+    assert_eq!(
+        [0, 1, 2].map(|number| cluster.peers[30].stale_copy_reason(disk(30, number)).is_some()),
+        [true, true, false]
+    );
     assert_eq!([0, 1, 2].map(|number| cluster.count_up(disk(30, number))), [0, 0, 39]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_relay_rejects_a_second_process_of_a_node() {
-    let mut cluster = Cluster::start(20).await;
-    let mut clone = Hello { session: 7, ..hello(10) };
+    let mut cluster = RelayTestCluster::start(20).await;
+    let mut clone = FullHeartbeat { session: 7, ..heartbeat(10) };
     clone.node.address = "clone:7100".to_owned();
-    let target = Target { address: String::new(), node: Some(id(0)), is_relay: true };
-    let beat = Peers::new(id(10), 7, Vec::new()).request(&clone, &target);
-    assert_eq!(cluster.peers[0].hear_beat(&beat, false).err(), Some(Conflict::SameNode(id(10))));
+    let target = HeartbeatTarget { address: String::new(), node: Some(node_id(0)), is_relay: true };
+    let beat = PeerTable::new(node_id(10), 7, Vec::new()).build_heartbeat_request(&clone, &target);
+    assert_eq!(
+        cluster.peers[0].process_delta_heartbeat(&beat, false).err(),
+        Some(HeartbeatConflict::SameNode(node_id(10)))
+    );
 }

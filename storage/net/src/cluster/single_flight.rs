@@ -10,10 +10,10 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub struct SingleFlight {
     /// The minimum time from the start of one run to the start of the next.
-    interval: Duration,
+    min_interval: Duration,
     /// How many runs have begun.
-    begun: AtomicU64,
-    last: Mutex<LastRun>,
+    started_runs: AtomicU64,
+    last_run: Mutex<LastRun>,
 }
 
 #[derive(Debug, Default)]
@@ -24,22 +24,22 @@ struct LastRun {
 }
 
 impl SingleFlight {
-    pub fn new(interval: Duration) -> Self {
-        Self { interval, begun: AtomicU64::new(0), last: Mutex::default() }
+    pub fn new(min_interval: Duration) -> Self {
+        Self { min_interval, started_runs: AtomicU64::new(0), last_run: Mutex::default() }
     }
 
     /// Waits for a run that began after this call, and returns whether it succeeded within `timeout` of the call. Runs
     /// `operation` unless another caller's run qualifies. A cancelled run counts for nobody.
     pub async fn run(&self, timeout: Duration, operation: impl Future<Output = bool>) -> bool {
-        let earlier = self.begun.load(Ordering::SeqCst);
+        let earlier_runs = self.started_runs.load(Ordering::SeqCst);
         let shared = async {
-            let mut last = self.last.lock().await;
-            if last.finished.0 <= earlier {
-                if let Some(due) = last.began_at.map(|at| at + self.interval).filter(|due| *due > Instant::now()) {
+            let mut last = self.last_run.lock().await;
+            if last.finished.0 <= earlier_runs {
+                if let Some(due) = last.began_at.map(|at| at + self.min_interval).filter(|due| *due > Instant::now()) {
                     tokio::time::sleep_until(due).await;
                 }
                 last.began_at = Some(Instant::now());
-                let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+                let number = self.started_runs.fetch_add(1, Ordering::SeqCst) + 1;
                 last.finished = (number, operation.await);
             }
             last.finished.1

@@ -12,25 +12,25 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// Number of requests in flight (slots) below which a query is sent immediately instead of being batched. With only one
 /// slot, callers would wait an extra round trip.
-const SLOTS: usize = 2;
-/// How long a batch of queries waits for one of the [`SLOTS`] before it is sent without one. The wait is limited
+const MAX_IN_FLIGHT: usize = 2;
+/// How long a batch of queries waits for one of the [`MAX_IN_FLIGHT`] before it is sent without one. The wait is limited
 /// because the node may be far away, or a request may hang.
-const MAX_WAIT: Duration = Duration::from_millis(1);
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(1);
 
-type Waiter<Q, A> = (Q, oneshot::Sender<A>);
+type PendingQuery<Q, A> = (Q, oneshot::Sender<A>);
 
 /// Batches queries `Q` to one destination, with results `A`.
-pub(super) struct Batcher<Q, A> {
+pub(super) struct QueryBatcher<Q, A> {
     max_len: usize,
     slots: Arc<Semaphore>,
     /// The newest batch of queries, which takes more until it is full or closed.
-    newest: Mutex<Option<mpsc::Sender<Waiter<Q, A>>>>,
+    open_batch: Mutex<Option<mpsc::Sender<PendingQuery<Q, A>>>>,
 }
 
-impl<Q: Send + 'static, A: Send + 'static> Batcher<Q, A> {
+impl<Q: Send + 'static, A: Send + 'static> QueryBatcher<Q, A> {
     /// Creates a batcher for batches of at most `max_len` queries, which must not be 0.
     pub(super) fn new(max_len: usize) -> Self {
-        Self { max_len, slots: Arc::new(Semaphore::new(SLOTS)), newest: Mutex::new(None) }
+        Self { max_len, slots: Arc::new(Semaphore::new(MAX_IN_FLIGHT)), open_batch: Mutex::new(None) }
     }
 
     /// Submits a query and returns its result. A batch is sent with the `send` of its first query, which must return
@@ -44,31 +44,31 @@ impl<Q: Send + 'static, A: Send + 'static> Batcher<Q, A> {
         if let Ok(_slot) = self.slots.try_acquire() {
             return send(vec![query]).await.pop();
         }
-        let (reply, answer) = oneshot::channel();
-        if let Some(batch) = self.join((query, reply)) {
-            tokio::spawn(dispatch(self.slots.clone(), batch, send));
+        let (reply, response) = oneshot::channel();
+        if let Some(batch) = self.add_to_batch((query, reply)) {
+            tokio::spawn(send_batch(self.slots.clone(), batch, send));
         }
-        answer.await.ok()
+        response.await.ok()
     }
 
     /// Adds a query to the newest batch. If that batch is full or closed, starts a new one and returns it to be sent.
-    fn join(&self, mut waiter: Waiter<Q, A>) -> Option<mpsc::Receiver<Waiter<Q, A>>> {
-        let mut newest = self.newest.lock();
+    fn add_to_batch(&self, mut pending: PendingQuery<Q, A>) -> Option<mpsc::Receiver<PendingQuery<Q, A>>> {
+        let mut newest = self.open_batch.lock();
         if let Some(batch) = newest.as_ref() {
-            waiter = batch.try_send(waiter).err()?.into_inner();
+            pending = batch.try_send(pending).err()?.into_inner();
         }
         let (sender, batch) = mpsc::channel(self.max_len);
-        newest.insert(sender).try_send(waiter).ok()?;
+        newest.insert(sender).try_send(pending).ok()?;
         Some(batch)
     }
 }
 
-async fn dispatch<Q, A, F: Future<Output = Vec<A>>>(
+async fn send_batch<Q, A, F: Future<Output = Vec<A>>>(
     slots: Arc<Semaphore>,
-    mut batch: mpsc::Receiver<Waiter<Q, A>>,
+    mut batch: mpsc::Receiver<PendingQuery<Q, A>>,
     send: impl FnOnce(Vec<Q>) -> F,
 ) {
-    let slot = tokio::time::timeout(MAX_WAIT, slots.acquire_owned()).await;
+    let slot = tokio::time::timeout(MAX_BATCH_DELAY, slots.acquire_owned()).await;
     batch.close();
     let (mut queries, mut replies) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
     while let Some((query, reply)) = batch.recv().await {
@@ -77,19 +77,19 @@ async fn dispatch<Q, A, F: Future<Output = Vec<A>>>(
             replies.push(reply);
         }
     }
-    let answers = tokio::select! {
+    let responses = tokio::select! {
         biased;
-        () = abandoned(&mut replies) => return,
-        answers = send(queries) => answers,
+        () = wait_until_all_cancelled(&mut replies) => return,
+        responses = send(queries) => responses,
     };
     drop(slot);
-    for (reply, answer) in replies.into_iter().zip(answers) {
+    for (reply, response) in replies.into_iter().zip(responses) {
         // Its caller may have gone.
-        let _ = reply.send(answer);
+        let _ = reply.send(response);
     }
 }
 
-async fn abandoned<A>(replies: &mut [oneshot::Sender<A>]) {
+async fn wait_until_all_cancelled<A>(replies: &mut [oneshot::Sender<A>]) {
     for reply in replies {
         reply.closed().await;
     }
@@ -103,43 +103,43 @@ mod tests {
 
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(1);
+    const ROUND_TRIP: Duration = Duration::from_secs(1);
 
     /// Answers each query with itself.
-    struct Echo {
-        batcher: Batcher<u32, u32>,
+    struct EchoBatcher {
+        batcher: QueryBatcher<u32, u32>,
         sent: Arc<Mutex<Vec<Vec<u32>>>>,
     }
 
-    impl Echo {
+    impl EchoBatcher {
         fn new() -> Self {
-            Self { batcher: Batcher::new(3), sent: Arc::default() }
+            Self { batcher: QueryBatcher::new(3), sent: Arc::default() }
         }
 
         async fn submit(&self, query: u32) {
             let sent = self.sent.clone();
             let send = move |queries: Vec<u32>| async move {
                 sent.lock().push(queries.clone());
-                sleep(LONG).await;
+                sleep(ROUND_TRIP).await;
                 queries
             };
             assert_eq!(self.batcher.submit(query, send).await, Some(query));
         }
 
-        fn sent(&self) -> Vec<Vec<u32>> {
+        fn sent_batches(&self) -> Vec<Vec<u32>> {
             let mut sent = self.sent.lock().clone();
             sent.sort();
             sent
         }
 
-        fn hang(&self) {
-            self.batcher.slots.forget_permits(SLOTS);
+        fn block_all_slots(&self) {
+            self.batcher.slots.forget_permits(MAX_IN_FLIGHT);
         }
     }
 
     #[test]
     fn a_lone_query_needs_neither_timer_nor_task() {
-        let batcher = Batcher::<u32, u32>::new(3);
+        let batcher = QueryBatcher::<u32, u32>::new(3);
         for query in 0..5 {
             assert_eq!(batcher.submit(query, std::future::ready).now_or_never(), Some(Some(query)));
         }
@@ -147,38 +147,38 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_queries_form_bounded_batches_that_do_not_wait_out_a_long_round_trip() {
-        let (echo, begun) = (Echo::new(), Instant::now());
+        let (echo, started) = (EchoBatcher::new(), Instant::now());
         join_all((0..7).map(|query| echo.submit(query))).await;
-        assert_eq!(echo.sent(), [vec![0], vec![1], vec![2, 3, 4], vec![5, 6]]);
-        assert!(begun.elapsed() < LONG + 5 * MAX_WAIT);
+        assert_eq!(echo.sent_batches(), [vec![0], vec![1], vec![2, 3, 4], vec![5, 6]]);
+        assert!(started.elapsed() < ROUND_TRIP + 5 * MAX_BATCH_DELAY);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_goes_as_soon_as_a_slot_is_free() {
-        let (batcher, begun) = (Batcher::<u32, u32>::new(3), Instant::now());
+        let (batcher, started) = (QueryBatcher::<u32, u32>::new(3), Instant::now());
         let send = |queries: Vec<u32>| tokio::spawn(std::future::ready(queries)).map(Result::unwrap);
         assert_eq!(join_all((0..4).map(|query| batcher.submit(query, send))).await, [0, 1, 2, 3].map(Some));
-        assert_eq!(begun.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_query_never_joins_a_batch_that_was_sent() {
-        let echo = Echo::new();
-        echo.hang();
-        tokio::join!(echo.submit(7), echo.submit(7), sleep(LONG / 2).then(|()| echo.submit(7)));
-        assert_eq!(echo.sent(), [vec![7], vec![7, 7]]);
+        let echo = EchoBatcher::new();
+        echo.block_all_slots();
+        tokio::join!(echo.submit(7), echo.submit(7), sleep(ROUND_TRIP / 2).then(|()| echo.submit(7)));
+        assert_eq!(echo.sent_batches(), [vec![7], vec![7, 7]]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_request_lives_as_long_as_any_of_its_callers() {
-        let echo = Echo::new();
-        echo.hang();
+        let echo = EchoBatcher::new();
+        echo.block_all_slots();
         assert!(echo.submit(0).now_or_never().is_none());
-        let (cancelled, ()) = tokio::join!(timeout(LONG / 2, echo.submit(1)), echo.submit(1));
+        let (cancelled, ()) = tokio::join!(timeout(ROUND_TRIP / 2, echo.submit(1)), echo.submit(1));
         assert!(cancelled.is_err());
-        assert!(timeout(LONG / 2, echo.submit(2)).await.is_err());
-        sleep(MAX_WAIT).await;
-        assert_eq!(echo.sent(), [vec![1, 1], vec![2]]);
+        assert!(timeout(ROUND_TRIP / 2, echo.submit(2)).await.is_err());
+        sleep(MAX_BATCH_DELAY).await;
+        assert_eq!(echo.sent_batches(), [vec![1, 1], vec![2]]);
         assert_eq!(Arc::strong_count(&echo.sent), 1, "no request is left");
     }
 }

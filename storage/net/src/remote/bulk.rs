@@ -23,21 +23,21 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::call::MAX_TEXT_LEN;
-use super::connection::{CONNECT_TIMEOUT, Cause, Connection, Connector, describe};
-use crate::wire::auth::Challenge;
-use crate::wire::protocol::{Protocol, STREAM_WINDOW};
-use crate::wire::tls::MEMBER_NAME;
-use crate::wire::{Pieces, Signer, path};
+use super::call::MAX_ERROR_TEXT_LEN;
+use super::connection::{CONNECT_TIMEOUT, NodeConnection, NodeConnector, TransportError, format_error_chain};
+use crate::wire::auth::AuthChallenge;
+use crate::wire::protocol::{RpcProtocol, STREAM_WINDOW};
+use crate::wire::tls::MEMBER_DNS_NAME;
+use crate::wire::{MultiBufferBody, RpcSigner, path};
 
 /// Uploads of at least this many bytes, which exceed an HTTP/2 stream's window, use a dedicated connection if one is idle.
-pub(super) const MIN_LEN: usize = STREAM_WINDOW as usize + 1;
+pub(super) const MIN_DEDICATED_UPLOAD_LEN: usize = STREAM_WINDOW as usize + 1;
 /// Maximum number of dedicated connections that the uploads to one disk occupy, so that a slow disk leaves the rest.
-pub(super) const MAX_PER_DISK: usize = 16;
+pub(super) const MAX_CONNECTIONS_PER_DISK: usize = 16;
 /// Maximum number of dedicated connections to one node.
-pub(super) const MAX_PER_NODE: usize = 48;
+pub(super) const MAX_CONNECTIONS_PER_NODE: usize = 48;
 /// Maximum number of dedicated connections that one process opens, before scaling with its memory budget.
-pub(super) const MAX_PER_PROCESS: usize = 256;
+pub(super) const MAX_CONNECTIONS_PER_PROCESS: usize = 256;
 /// How long after a failed attempt no further connection to the disk is opened.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a connection may make no progress. Longer than a node lets an upload wait for memory.
@@ -45,7 +45,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The dedicated connections to one node.
-pub(super) struct NodeConnections {
+pub(super) struct NodeBulkConnections {
     /// Idle connections and when they became idle, the newest last.
     idle: Mutex<Vec<(BulkConnection, Instant)>>,
     node_slots: Arc<Semaphore>,
@@ -54,8 +54,8 @@ pub(super) struct NodeConnections {
 
 /// One disk's access to the dedicated connections of its node.
 pub(super) struct BulkPool {
-    connector: Arc<Connector>,
-    pub(super) node: Arc<NodeConnections>,
+    connector: Arc<NodeConnector>,
+    pub(super) node: Arc<NodeBulkConnections>,
     disk_slots: Arc<Semaphore>,
     /// Held while a connection is being opened.
     opening: Arc<Semaphore>,
@@ -63,24 +63,28 @@ pub(super) struct BulkPool {
 
 /// A connection that carries one request at a time. Dropping it closes it.
 pub(super) struct BulkConnection {
-    pub(super) transport: Transport,
-    pub(super) signer: Signer,
+    pub(super) transport: BulkTransport,
+    pub(super) signer: RpcSigner,
     peer: SocketAddr,
     /// The HTTP/2 connection beside which this one was opened. Both are discarded together, because whatever broke that
     /// one may have broken this one too.
-    origin: Weak<Connection>,
+    origin: Weak<NodeConnection>,
     _slots: [OwnedSemaphorePermit; 2],
 }
 
-pub(super) struct Transport {
-    sender: http1::SendRequest<Pieces>,
+pub(super) struct BulkTransport {
+    sender: http1::SendRequest<MultiBufferBody>,
     /// Does the connection's I/O, and is polled only during an exchange.
     driver: Fuse<BoxFuture<'static, hyper::Result<()>>>,
 }
 
-impl NodeConnections {
+impl NodeBulkConnections {
     pub(super) fn new(process_slots: Arc<Semaphore>) -> Arc<Self> {
-        Arc::new(Self { idle: Mutex::default(), node_slots: Arc::new(Semaphore::new(MAX_PER_NODE)), process_slots })
+        Arc::new(Self {
+            idle: Mutex::default(),
+            node_slots: Arc::new(Semaphore::new(MAX_CONNECTIONS_PER_NODE)),
+            process_slots,
+        })
     }
 
     /// Takes the newest idle connection to `peer`. A node's name may resolve to several addresses.
@@ -92,20 +96,23 @@ impl NodeConnections {
     }
 
     /// Closes the connections that have been idle for `max_idle` or longer.
-    pub(super) fn sweep(&self, max_idle: Duration) {
+    pub(super) fn close_idle(&self, max_idle: Duration) {
         self.idle.lock().retain(|(_, since)| since.elapsed() < max_idle);
     }
 }
 
 impl BulkPool {
-    pub(super) fn new(connector: Arc<Connector>, node: Arc<NodeConnections>) -> Arc<Self> {
-        let [disk_slots, opening] = [MAX_PER_DISK, 1].map(|permits| Arc::new(Semaphore::new(permits)));
+    pub(super) fn new(connector: Arc<NodeConnector>, node: Arc<NodeBulkConnections>) -> Arc<Self> {
+        let [disk_slots, opening] = [MAX_CONNECTIONS_PER_DISK, 1].map(|permits| Arc::new(Semaphore::new(permits)));
         Arc::new(Self { connector, node, disk_slots, opening })
     }
 
     /// Takes an idle connection to the peer of `origin`, with the disk's permit to occupy it. If there is none, starts
     /// opening one for a later request, limits permitting.
-    pub(super) fn take(self: &Arc<Self>, origin: &Arc<Connection>) -> Option<(BulkConnection, OwnedSemaphorePermit)> {
+    pub(super) fn take_connection(
+        self: &Arc<Self>,
+        origin: &Arc<NodeConnection>,
+    ) -> Option<(BulkConnection, OwnedSemaphorePermit)> {
         let acquire = |semaphore: &Arc<Semaphore>| semaphore.clone().try_acquire_owned().ok();
         let (peer, disk_slot) = (origin.http2_peer()?.address, acquire(&self.disk_slots)?);
         if let Some(connection) = self.node.take_idle(peer) {
@@ -116,10 +123,10 @@ impl BulkPool {
         let (pool, origin) = (self.clone(), Arc::downgrade(origin));
         tokio::spawn(async move {
             let opened = timeout(CONNECT_TIMEOUT, BulkConnection::open(&pool.connector, peer, origin, slots)).await;
-            match opened.unwrap_or_else(|late| Err(late.into())) {
-                Ok(connection) => pool.put_back(connection),
+            match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(connection) => pool.return_connection(connection),
                 Err(cause) => {
-                    tracing::debug!(%peer, error = describe(&*cause), "failed to open a dedicated connection for uploads");
+                    tracing::debug!(%peer, error = format_error_chain(&*cause), "failed to open a dedicated connection for uploads");
                     sleep(RETRY_DELAY).await;
                 }
             }
@@ -129,7 +136,7 @@ impl BulkPool {
     }
 
     /// Keeps a connection whose last exchange succeeded.
-    pub(super) fn put_back(&self, connection: BulkConnection) {
+    pub(super) fn return_connection(&self, connection: BulkConnection) {
         if !connection.transport.driver.is_terminated() {
             self.node.idle.lock().push((connection, Instant::now()));
         }
@@ -138,41 +145,44 @@ impl BulkPool {
 
 impl BulkConnection {
     async fn open(
-        connector: &Connector,
+        connector: &NodeConnector,
         peer: SocketAddr,
-        origin: Weak<Connection>,
+        origin: Weak<NodeConnection>,
         slots: [OwnedSemaphorePermit; 2],
-    ) -> Result<Self, Cause> {
-        let stream = connector.connect_tls(peer, Protocol::Http1).await?;
-        limit_silence(stream.get_ref().0.get_ref())?;
+    ) -> Result<Self, TransportError> {
+        let stream = connector.connect_tls(peer, RpcProtocol::Http1).await?;
+        set_silence_timeout(stream.get_ref().0.get_ref())?;
         let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
-        let mut transport = Transport { sender, driver: driver.boxed().fuse() };
-        let request = Request::get(path::CHALLENGE).body(Pieces::new(Vec::new()))?;
-        let response = transport.exchange(request).await?;
+        let mut transport = BulkTransport { sender, driver: driver.boxed().fuse() };
+        let request = Request::get(path::CHALLENGE).body(MultiBufferBody::new(Vec::new()))?;
+        let response = transport.send_request(request).await?;
         if response.status() != StatusCode::OK {
             return Err(format!("the node returned status {} instead of its challenge", response.status()).into());
         }
-        let signer = connector.signer(Challenge::try_from(&response.body()[..])?);
+        let signer = connector.new_signer(AuthChallenge::try_from(&response.body()[..])?);
         Ok(Self { transport, signer, peer, origin, _slots: slots })
     }
 }
 
 /// Makes the kernel fail a connection that is silent for [`SILENCE_TIMEOUT`], whether it is sending or waiting.
-fn limit_silence(stream: &TcpStream) -> io::Result<()> {
+fn set_silence_timeout(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL))
 }
 
-impl Transport {
-    /// Sends a request and reads the whole response, whose body may have up to [`MAX_TEXT_LEN`] bytes.
-    pub(super) async fn exchange(&mut self, mut request: Request<Pieces>) -> Result<Response<Bytes>, Cause> {
-        request.headers_mut().insert(header::HOST, HeaderValue::from_static(MEMBER_NAME));
+impl BulkTransport {
+    /// Sends a request and reads the whole response, whose body may have up to [`MAX_ERROR_TEXT_LEN`] bytes.
+    pub(super) async fn send_request(
+        &mut self,
+        mut request: Request<MultiBufferBody>,
+    ) -> Result<Response<Bytes>, TransportError> {
+        request.headers_mut().insert(header::HOST, HeaderValue::from_static(MEMBER_DNS_NAME));
         let Self { sender, driver } = self;
         let mut exchange = pin!(async {
             sender.ready().await?;
             let (head, body) = sender.send_request(request).await?.into_parts();
-            Ok(Response::from_parts(head, Limited::new(body, MAX_TEXT_LEN).collect().await?.to_bytes()))
+            Ok(Response::from_parts(head, Limited::new(body, MAX_ERROR_TEXT_LEN).collect().await?.to_bytes()))
         });
         std::future::poll_fn(|context| {
             // A driver that ends is dropped, which fails the exchange unless its response is complete.

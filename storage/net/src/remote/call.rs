@@ -13,24 +13,24 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
-use super::Remote;
-use super::connection::{Failure, describe};
-use super::pool::{Lane, Lease};
+use super::RpcClient;
+use super::connection::{SendFailure, format_error_chain};
+use super::pool::{ConnectionLane, ConnectionLease};
 use crate::wire::auth::SignedBody;
-use crate::wire::context::OLDER;
-use crate::wire::{self, Pieces, message, path, request_id};
+use crate::wire::context::OLDER_GENERATION_CODE;
+use crate::wire::{self, MultiBufferBody, message, path, request_id};
 
 /// Maximum length of an error text that is read, in bytes.
-pub(super) const MAX_TEXT_LEN: usize = 1024;
-/// Raft messages longer than this many bytes use [`Lane::RaftBulk`].
+pub(super) const MAX_ERROR_TEXT_LEN: usize = 1024;
+/// Raft messages longer than this many bytes use [`ConnectionLane::RaftBulk`].
 const RAFT_BULK_LEN: usize = 64 << 10;
 
 /// The source and destination disks of a request, if any.
-type DiskRoute = (Option<DiskId>, Option<DiskId>);
+pub(crate) type DiskRoute = (Option<DiskId>, Option<DiskId>);
 
 /// Why a request failed.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum CallError {
+pub enum RpcError {
     /// No connection was available, so the node did nothing.
     #[error("the node cannot be reached: {0}")]
     NotSent(String),
@@ -46,40 +46,40 @@ pub enum CallError {
     Refused(String),
 }
 
-impl CallError {
+impl RpcError {
     /// Whether the request failed because the node runs a release that lacks the requested route.
     pub fn is_unknown_route(&self) -> bool {
-        matches!(self, Self::Typed { code, text } if code == "refused" && text == message::UNKNOWN_ROUTE)
+        matches!(self, Self::Typed { code, text } if code == "refused" && text == message::UNKNOWN_ROUTE_TEXT)
     }
 }
 
-impl From<CallError> for DiskError {
-    fn from(error: CallError) -> Self {
+impl From<RpcError> for DiskError {
+    fn from(error: RpcError) -> Self {
         match error {
-            CallError::Typed { code, text } => message::to_disk_error(&code, text),
+            RpcError::Typed { code, text } => message::decode_disk_error(&code, text),
             other => Self::Unavailable(other.to_string()),
         }
     }
 }
 
-impl From<CallError> for ServiceError {
-    fn from(error: CallError) -> Self {
+impl From<RpcError> for ServiceError {
+    fn from(error: RpcError) -> Self {
         match error {
-            CallError::Typed { code, text } => message::to_service_error(&code, text),
-            CallError::NotSent(_) | CallError::Unreachable(_) => Self::Unavailable,
-            CallError::Unauthorized(_) | CallError::Refused(_) => Self::Refused(error.to_string()),
+            RpcError::Typed { code, text } => message::decode_service_error(&code, text),
+            RpcError::NotSent(_) | RpcError::Unreachable(_) => Self::Unavailable,
+            RpcError::Unauthorized(_) | RpcError::Refused(_) => Self::Refused(error.to_string()),
         }
     }
 }
 
-impl From<wire::message::MessageError> for CallError {
-    fn from(error: wire::message::MessageError) -> Self {
+impl From<wire::message::WireMessageError> for RpcError {
+    fn from(error: wire::message::WireMessageError) -> Self {
         Self::Refused(error.to_string())
     }
 }
 
 /// The body of a request to a node.
-pub enum Body {
+pub enum RpcBody {
     Empty,
     Small(Vec<u8>),
     /// A Raft message.
@@ -88,192 +88,201 @@ pub enum Body {
     Chunk(Vec<Bytes>),
 }
 
-impl Body {
-    pub fn message<T: Serialize>(message: &T) -> Result<Self, CallError> {
+impl RpcBody {
+    pub fn from_message<T: Serialize>(message: &T) -> Result<Self, RpcError> {
         Ok(Self::Small(wire::encode(message)?))
     }
 }
 
 /// A response whose body is still unread. The request's deadline also applies to the body.
-pub struct Answer {
+pub struct RpcResponse {
     response: Response<axum::body::Body>,
     deadline: Instant,
-    _lease: Lease,
+    _lease: ConnectionLease,
 }
 
-impl Remote {
+impl RpcClient {
     /// Sends a request to a node. `timeout` covers the whole exchange, including the response body.
     pub async fn call(
         &self,
         address: &str,
         method: Method,
         target: &str,
-        body: Body,
+        body: RpcBody,
         timeout: Duration,
-    ) -> Result<Answer, CallError> {
-        self.call_as((None, None), address, method, target, body, timeout).await
+    ) -> Result<RpcResponse, RpcError> {
+        self.call_between_disks((None, None), address, method, target, body, timeout).await
     }
 
     /// Sends a request to a node, as [`Self::call`] does, and names the request's source and destination disks.
-    pub async fn call_as(
+    pub async fn call_between_disks(
         &self,
-        between: DiskRoute,
+        disk_route: DiskRoute,
         address: &str,
         method: Method,
         target: &str,
-        body: Body,
+        body: RpcBody,
         timeout: Duration,
-    ) -> Result<Answer, CallError> {
-        let sent = self.send(between, address, method, target, body, Instant::now() + timeout).await;
-        self.check_status(address, sent).await
+    ) -> Result<RpcResponse, RpcError> {
+        let send_result = self.send_request(disk_route, address, method, target, body, Instant::now() + timeout).await;
+        self.check_status(address, send_result).await
     }
 
-    /// Converts an error response into a [`CallError`], and avoids a node that failed or rejected this process.
+    /// Converts an error response into a [`RpcError`], and avoids a node that failed or rejected this process.
     pub(super) async fn check_status(
         &self,
         address: &str,
-        sent: Result<Answer, CallError>,
-    ) -> Result<Answer, CallError> {
-        let answer = sent.inspect_err(|_| self.avoid(address))?;
-        let (status, headers) = (answer.response.status(), answer.response.headers());
+        send_result: Result<RpcResponse, RpcError>,
+    ) -> Result<RpcResponse, RpcError> {
+        let response = send_result.inspect_err(|_| self.avoid_node(address))?;
+        let (status, headers) = (response.response.status(), response.response.headers());
         if status == StatusCode::OK {
-            return Ok(answer);
+            return Ok(response);
         }
         if status == StatusCode::UNAUTHORIZED {
             // Further requests to this node would be rejected too.
-            self.avoid(address);
+            self.avoid_node(address);
         }
         let code = headers.get(message::ERROR_HEADER).and_then(|code| code.to_str().ok()).map(str::to_owned);
-        let text = answer.bytes(MAX_TEXT_LEN).await.unwrap_or_default();
+        let text = response.read_bytes(MAX_ERROR_TEXT_LEN).await.unwrap_or_default();
         let text = String::from_utf8_lossy(&text).into_owned();
-        if code.as_deref() == Some(OLDER) {
-            self.note_newer(address);
+        if code.as_deref() == Some(OLDER_GENERATION_CODE) {
+            self.record_recovered_node(address);
         }
         Err(match code {
-            _ if status == StatusCode::UNAUTHORIZED => CallError::Unauthorized(text),
-            Some(code) => CallError::Typed { code, text },
-            None => CallError::Refused(format!("status {status}")),
+            _ if status == StatusCode::UNAUTHORIZED => RpcError::Unauthorized(text),
+            Some(code) => RpcError::Typed { code, text },
+            None => RpcError::Refused(format!("status {status}")),
         })
     }
 
     #[inline(never)]
-    pub(super) fn lease<'a>(
+    pub(super) fn lease_connection<'a>(
         &'a self,
         address: &'a str,
-        lane: Lane,
+        lane: ConnectionLane,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<Lease, CallError>> {
-        Box::pin(self.lease_unboxed(address, lane, deadline))
+    ) -> BoxFuture<'a, Result<ConnectionLease, RpcError>> {
+        Box::pin(self.lease_connection_unboxed(address, lane, deadline))
     }
 
-    async fn lease_unboxed(&self, address: &str, lane: Lane, deadline: Instant) -> Result<Lease, CallError> {
+    async fn lease_connection_unboxed(
+        &self,
+        address: &str,
+        lane: ConnectionLane,
+        deadline: Instant,
+    ) -> Result<ConnectionLease, RpcError> {
         let lease = timeout_at(deadline, self.pool.lease(address, lane)).await;
-        lease.map_err(|_| CallError::NotSent(format!("{address}: no connection was free in time")))?
+        lease.map_err(|_| RpcError::NotSent(format!("{address}: no connection was free in time")))?
     }
 
     /// Sends the request, retrying once if the connection was already closed. Never resends one that may have arrived.
     #[inline(never)]
-    pub(super) fn send<'a>(
+    pub(super) fn send_request<'a>(
         &'a self,
-        between: DiskRoute,
+        disk_route: DiskRoute,
         address: &'a str,
         method: Method,
         target: &'a str,
-        body: Body,
+        body: RpcBody,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<Answer, CallError>> {
-        Box::pin(self.send_unboxed(between, address, method, target, body, deadline))
+    ) -> BoxFuture<'a, Result<RpcResponse, RpcError>> {
+        Box::pin(self.send_request_unboxed(disk_route, address, method, target, body, deadline))
     }
 
-    async fn send_unboxed(
+    async fn send_request_unboxed(
         &self,
         (from, to): DiskRoute,
         address: &str,
         method: Method,
         target: &str,
-        body: Body,
+        body: RpcBody,
         deadline: Instant,
-    ) -> Result<Answer, CallError> {
-        let (lane, context) = (lane(target, &body, to), self.context(from, to));
-        let (small, pieces) = match body {
-            Body::Empty => (Some(Bytes::new()), Vec::new()),
-            Body::Small(bytes) => (Some(bytes.into()), Vec::new()),
-            Body::Raft(bytes) => (Some(bytes), Vec::new()),
-            Body::Chunk(pieces) => (None, pieces),
+    ) -> Result<RpcResponse, RpcError> {
+        let (lane, context) = (choose_lane(target, &body, to), self.request_context(from, to));
+        let (small_body, buffers) = match body {
+            RpcBody::Empty => (Some(Bytes::new()), Vec::new()),
+            RpcBody::Small(bytes) => (Some(bytes.into()), Vec::new()),
+            RpcBody::Raft(bytes) => (Some(bytes), Vec::new()),
+            RpcBody::Chunk(buffers) => (None, buffers),
         };
-        let signed = small.as_deref().map_or(SignedBody::Chunk, SignedBody::Small);
-        let mut is_first = true;
+        let signed = small_body.as_deref().map_or(SignedBody::Chunk, SignedBody::Small);
+        let mut is_first_attempt = true;
         loop {
-            let lease = self.lease(address, lane, deadline).await?;
-            let body = Pieces::new(small.iter().chain(&pieces).cloned().collect());
+            let lease = self.lease_connection(address, lane, deadline).await?;
+            let body = MultiBufferBody::new(small_body.iter().chain(&buffers).cloned().collect());
             let request = Request::builder().method(&method).uri(target).body(body);
-            let mut request = request.map_err(|error| CallError::NotSent(error.to_string()))?;
+            let mut request = request.map_err(|error| RpcError::NotSent(error.to_string()))?;
             lease.connection.signer.sign(request.headers_mut(), &method, target, signed, &context, now_ms());
             request_id::insert_current(request.headers_mut());
-            let sent = timeout_at(deadline, lease.connection.send(request, deadline)).await;
-            match sent.map_err(|late| unreachable(&late))? {
-                Ok(response) => return Ok(Answer::new(response, deadline, lease)),
-                Err(Failure::NotSent(_)) if is_first => is_first = false,
-                Err(Failure::NotSent(cause)) => return Err(CallError::NotSent(describe(&*cause))),
-                Err(Failure::Unknown(cause)) => return Err(unreachable(&*cause)),
+            let send_result = timeout_at(deadline, lease.connection.send(request, deadline)).await;
+            match send_result.map_err(|elapsed| unreachable_error(&elapsed))? {
+                Ok(response) => return Ok(RpcResponse::new(response, deadline, lease)),
+                Err(SendFailure::NotSent(_)) if is_first_attempt => is_first_attempt = false,
+                Err(SendFailure::NotSent(cause)) => return Err(RpcError::NotSent(format_error_chain(&*cause))),
+                Err(SendFailure::OutcomeUnknown(cause)) => return Err(unreachable_error(&*cause)),
             }
         }
     }
 }
 
-fn lane(target: &str, body: &Body, to: Option<DiskId>) -> Lane {
+fn choose_lane(target: &str, body: &RpcBody, to: Option<DiskId>) -> ConnectionLane {
     match (body, to) {
-        (Body::Raft(message), _) if message.len() > RAFT_BULK_LEN => Lane::RaftBulk,
-        (Body::Raft(_), _) => Lane::Raft,
-        (_, Some(disk)) => Lane::Disk(disk),
+        (RpcBody::Raft(message), _) if message.len() > RAFT_BULK_LEN => ConnectionLane::RaftBulk,
+        (RpcBody::Raft(_), _) => ConnectionLane::Raft,
+        (_, Some(disk)) => ConnectionLane::Disk(disk),
         _ if matches!(target, path::HELLO | path::VIEW | path::OVERVIEW | path::WAITING | path::LEVEL) => {
-            Lane::Greetings
+            ConnectionLane::Heartbeats
         }
-        _ if matches!(target, report::PATH | report::ALL_PATH | path::FORMATION) => Lane::Greetings,
-        _ if matches!(target, path::BEAT | path::VIEW_CHANGES | path::SCARCE_MEMORY) => Lane::Greetings,
-        _ => Lane::Metadata,
+        _ if matches!(target, report::NODE_REPORT_PATH | report::ALL_REPORTS_PATH | path::FORMATION) => {
+            ConnectionLane::Heartbeats
+        }
+        _ if matches!(target, path::BEAT | path::VIEW_CHANGES | path::SCARCE_MEMORY) => ConnectionLane::Heartbeats,
+        _ => ConnectionLane::Metadata,
     }
 }
 
-impl Answer {
-    pub(super) fn new(response: Response<axum::body::Body>, deadline: Instant, lease: Lease) -> Self {
+impl RpcResponse {
+    pub(super) fn new(response: Response<axum::body::Body>, deadline: Instant, lease: ConnectionLease) -> Self {
         Self { response, deadline, _lease: lease }
     }
 
     /// Returns the disk of the Raft group's leader, if the response has that hint.
-    pub fn leader(&self) -> Option<DiskId> {
+    pub fn leader_hint(&self) -> Option<DiskId> {
         self.response.headers().get(message::LEADER_HEADER)?.to_str().ok()?.parse().ok()
     }
 
     /// Reads the body, of at most `max_len` bytes, and decodes it as a message.
-    pub async fn message<T: DeserializeOwned>(self, max_len: usize) -> Result<T, CallError> {
-        Ok(match self.pieces(max_len).await?.as_slice() {
+    pub async fn read_message<T: DeserializeOwned>(self, max_len: usize) -> Result<T, RpcError> {
+        Ok(match self.read_buffers(max_len).await?.as_slice() {
             [whole] => wire::decode(whole)?,
-            pieces => wire::decode(&pieces.concat())?,
+            buffers => wire::decode(&buffers.concat())?,
         })
     }
 
     /// Reads the body in the pieces in which it arrives. Fails if it is longer than `max_len`.
-    pub async fn pieces(mut self, max_len: usize) -> Result<Vec<Bytes>, CallError> {
-        let mut pieces = Vec::new();
+    pub async fn read_buffers(mut self, max_len: usize) -> Result<Vec<Bytes>, RpcError> {
+        let mut buffers = Vec::new();
         let mut len = 0;
         let body = self.response.body_mut();
-        while let Some(frame) = timeout_at(self.deadline, body.frame()).await.map_err(|late| unreachable(&late))? {
-            let Ok(piece) = frame.map_err(|error| unreachable(&error))?.into_data() else { continue };
-            len += piece.len();
+        while let Some(frame) =
+            timeout_at(self.deadline, body.frame()).await.map_err(|elapsed| unreachable_error(&elapsed))?
+        {
+            let Ok(buffer) = frame.map_err(|error| unreachable_error(&error))?.into_data() else { continue };
+            len += buffer.len();
             if len > max_len {
-                return Err(CallError::Refused(format!("the response is too long (limit {max_len} bytes)")));
+                return Err(RpcError::Refused(format!("the response is too long (limit {max_len} bytes)")));
             }
-            pieces.push(piece);
+            buffers.push(buffer);
         }
-        Ok(pieces)
+        Ok(buffers)
     }
 
-    pub async fn bytes(self, max_len: usize) -> Result<Vec<u8>, CallError> {
-        Ok(self.pieces(max_len).await?.concat())
+    pub async fn read_bytes(self, max_len: usize) -> Result<Vec<u8>, RpcError> {
+        Ok(self.read_buffers(max_len).await?.concat())
     }
 }
 
-pub(super) fn unreachable(error: &(dyn std::error::Error + 'static)) -> CallError {
-    CallError::Unreachable(describe(error))
+pub(super) fn unreachable_error(error: &(dyn std::error::Error + 'static)) -> RpcError {
+    RpcError::Unreachable(format_error_chain(error))
 }

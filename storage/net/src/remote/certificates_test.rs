@@ -1,24 +1,24 @@
 use std::fs;
 
-use cairn_storage_api::cluster::Secret;
+use cairn_storage_api::cluster::ClusterSecret;
 use cairn_storage_base::types::now_ms;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio_rustls::TlsAcceptor;
 
-use super::harness::until;
+use super::harness::wait_until;
 use super::*;
 use crate::cluster::CertificateFiles;
-use crate::cluster::ballot::Candidate;
-use crate::server::{Server, Sockets, waiting_router};
-use crate::wire::tls::MEMBER_NAME;
+use crate::cluster::ballot::FounderCandidate;
+use crate::server::{RpcServer, RpcSockets, waiting_router};
+use crate::wire::tls::MEMBER_DNS_NAME;
 
-const ENCRYPTED: [Protocol; 3] = [Protocol::Http1, Protocol::Http2, Protocol::Http3];
+const ENCRYPTED: [RpcProtocol; 3] = [RpcProtocol::Http1, RpcProtocol::Http2, RpcProtocol::Http3];
 const HOUR_MS: u64 = 3_600_000;
 
 type Ca = CertifiedIssuer<'static, KeyPair>;
 
-fn ca(name: &str) -> Ca {
+fn new_ca(name: &str) -> Ca {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -26,8 +26,9 @@ fn ca(name: &str) -> Ca {
 }
 
 /// Writes a certificate from the first of the authorities, all of which are trusted.
-fn issue(dir: &TempDir, authorities: &[&Ca], change: fn(&mut CertificateParams)) -> CertificateFiles {
-    let (mut params, key) = (CertificateParams::new([MEMBER_NAME.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+fn issue_certificate(dir: &TempDir, authorities: &[&Ca], change: fn(&mut CertificateParams)) -> CertificateFiles {
+    let (mut params, key) =
+        (CertificateParams::new([MEMBER_DNS_NAME.to_owned()]).unwrap(), KeyPair::generate().unwrap());
     change(&mut params);
     let write = |name: &str, pem: String| {
         fs::write(dir.path().join(name), pem).unwrap();
@@ -40,84 +41,102 @@ fn issue(dir: &TempDir, authorities: &[&Ca], change: fn(&mut CertificateParams))
     }
 }
 
-fn credentials_with_certificates(secret: &Secret, authorities: &[&Ca]) -> Arc<Credentials> {
-    Credentials::new(secret, Some(&issue(&TempDir::new().unwrap(), authorities, |_| {}))).unwrap()
+fn credentials_with_certificates(secret: &ClusterSecret, authorities: &[&Ca]) -> Arc<ClusterCredentials> {
+    ClusterCredentials::new(secret, Some(&issue_certificate(&TempDir::new().unwrap(), authorities, |_| {}))).unwrap()
 }
 
-async fn serve(credentials: Arc<Credentials>) -> Server {
-    let ballot = Arc::new(Mutex::new(Ballot { own: Candidate { node: 1, round: 0 }, granted: None }));
+async fn serve(credentials: Arc<ClusterCredentials>) -> RpcServer {
+    let ballot = Arc::new(Mutex::new(FormationBallot { own: FounderCandidate { node: 1, round: 0 }, granted: None }));
     let router = waiting_router(ballot, credentials.secret()).route(path::HEALTH, axum::routing::get("ready"));
-    Server::start(&Sockets::bind("127.0.0.1:0", Protocol::Http3).await.unwrap(), router, credentials).unwrap()
+    RpcServer::start(&RpcSockets::bind("127.0.0.1:0", RpcProtocol::Http3).await.unwrap(), router, credentials).unwrap()
 }
 
 async fn fetch_ballot(
-    server: &Server,
-    credentials: &Arc<Credentials>,
-    protocol: Protocol,
-) -> Result<Ballot, CallError> {
-    Remote::new(credentials.clone(), "test", protocol).waiting(&server.address.to_string()).await
+    server: &RpcServer,
+    credentials: &Arc<ClusterCredentials>,
+    protocol: RpcProtocol,
+) -> Result<FormationBallot, RpcError> {
+    RpcClient::new(credentials.clone(), "test", protocol).fetch_ballot(&server.address.to_string()).await
 }
 
 #[track_caller]
-fn assert_refused(answer: Result<Ballot, CallError>, why: &str) {
-    assert!(matches!(&answer, Err(CallError::Unauthorized(text)) if text.contains(why)), "{answer:?}");
+fn assert_refused(response: Result<FormationBallot, RpcError>, reason: &str) {
+    assert!(matches!(&response, Err(RpcError::Unauthorized(text)) if text.contains(reason)), "{response:?}");
 }
 
 #[tokio::test]
 async fn operator_certificates_require_both_a_certificate_and_the_secret() {
-    let (secret, ours, theirs) = (Secret::random(), ca("ours"), ca("theirs"));
-    let server = serve(credentials_with_certificates(&secret, &[&ours])).await;
-    let secret_alone = Credentials::new(&secret, None).unwrap();
+    let (secret, trusted_ca, foreign_ca) = (ClusterSecret::random(), new_ca("ours"), new_ca("theirs"));
+    let server = serve(credentials_with_certificates(&secret, &[&trusted_ca])).await;
+    let secret_alone = ClusterCredentials::new(&secret, None).unwrap();
     for protocol in ENCRYPTED {
-        fetch_ballot(&server, &credentials_with_certificates(&secret, &[&ours]), protocol).await.unwrap();
+        fetch_ballot(&server, &credentials_with_certificates(&secret, &[&trusted_ca]), protocol).await.unwrap();
         assert_refused(fetch_ballot(&server, &secret_alone, protocol).await, "CA");
         assert_refused(
-            fetch_ballot(&server, &credentials_with_certificates(&secret, &[&theirs, &ours]), protocol).await,
+            fetch_ballot(&server, &credentials_with_certificates(&secret, &[&foreign_ca, &trusted_ca]), protocol).await,
             "not trusted",
         );
         assert_refused(
-            fetch_ballot(&server, &credentials_with_certificates(&Secret::random(), &[&ours]), protocol).await,
+            fetch_ballot(&server, &credentials_with_certificates(&ClusterSecret::random(), &[&trusted_ca]), protocol)
+                .await,
             "signature",
         );
     }
-    assert_refused(fetch_ballot(&server, &secret_alone, Protocol::Plain).await, "TLS");
+    assert_refused(fetch_ballot(&server, &secret_alone, RpcProtocol::Plain).await, "TLS");
     for (path, expected) in [(path::HEALTH, "ready"), (path::WAITING, "the node requires TLS")] {
-        let answer = plain().build().unwrap().get(format!("http://{}{path}", server.address)).send().await.unwrap();
-        assert!(answer.text().await.unwrap().starts_with(expected));
+        let response = probe_client_builder()
+            .build()
+            .unwrap()
+            .get(format!("http://{}{path}", server.address))
+            .send()
+            .await
+            .unwrap();
+        assert!(response.text().await.unwrap().starts_with(expected));
     }
 }
 
 #[tokio::test]
 async fn new_certificate_files_are_loaded_without_closing_connections() {
-    let (secret, old, new, dir) = (Secret::random(), ca("old"), ca("new"), TempDir::new().unwrap());
-    let server = serve(Credentials::new(&secret, Some(&issue(&dir, &[&old], |_| {}))).unwrap()).await;
+    let (secret, old, new, dir) = (ClusterSecret::random(), new_ca("old"), new_ca("new"), TempDir::new().unwrap());
+    let server =
+        serve(ClusterCredentials::new(&secret, Some(&issue_certificate(&dir, &[&old], |_| {}))).unwrap()).await;
     // The files of these two are deleted immediately.
-    let (of_old, of_new) =
+    let (old_credentials, new_credentials) =
         (credentials_with_certificates(&secret, &[&old, &new]), credentials_with_certificates(&secret, &[&new]));
-    let connected = Remote::new(of_old.clone(), "test", Protocol::Http2);
-    connected.waiting(&server.address.to_string()).await.unwrap();
-    for (ca, welcome, refused) in [(&new, &of_new, &of_old), (&old, &of_old, &of_new)] {
-        issue(&dir, &[ca], |_| {});
+    let connected = RpcClient::new(old_credentials.clone(), "test", RpcProtocol::Http2);
+    connected.fetch_ballot(&server.address.to_string()).await.unwrap();
+    for (ca, welcome, refused) in
+        [(&new, &new_credentials, &old_credentials), (&old, &old_credentials, &new_credentials)]
+    {
+        issue_certificate(&dir, &[ca], |_| {});
         for protocol in ENCRYPTED {
-            until("the files are read", async || fetch_ballot(&server, welcome, protocol).await.is_ok()).await;
+            wait_until("the files are read", async || fetch_ballot(&server, welcome, protocol).await.is_ok()).await;
             assert_refused(fetch_ballot(&server, refused, protocol).await, "not trusted");
         }
-        connected.waiting(&server.address.to_string()).await.expect("no connection is ended");
+        connected.fetch_ballot(&server.address.to_string()).await.expect("no connection is ended");
     }
 }
 
 #[test]
-fn files_that_others_would_refuse_are_refused_by_name() {
-    let (ours, dir) = (ca("ours"), TempDir::new().unwrap());
+fn unusable_certificate_files_are_rejected_with_their_path() {
+    let (trusted_ca, dir) = (new_ca("ours"), TempDir::new().unwrap());
     let refusal = |files: CertificateFiles| files.load().err().unwrap().to_string();
-    assert!(refusal(issue(&dir, &[&ours], |own| own.subject_alt_names.clear())).contains(MEMBER_NAME));
-    assert!(refusal(issue(&dir, &[&ours], |own| own.not_after = rcgen::date_time_ymd(2001, 1, 1))).contains("expired"));
-    let for_servers = issue(&dir, &[&ours], |own| own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
+    assert!(
+        refusal(issue_certificate(&dir, &[&trusted_ca], |own| own.subject_alt_names.clear())).contains(MEMBER_DNS_NAME)
+    );
+    assert!(
+        refusal(issue_certificate(&dir, &[&trusted_ca], |own| own.not_after = rcgen::date_time_ymd(2001, 1, 1)))
+            .contains("expired")
+    );
+    let for_servers = issue_certificate(&dir, &[&trusted_ca], |own| {
+        own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
+    });
     assert!(refusal(for_servers).contains("client"));
     let other_key = KeyPair::generate().unwrap().serialize_pem();
-    for (name, text) in [("key", other_key), ("key", String::new()), ("ca", ca("theirs").pem()), ("ca", String::new())]
+    for (name, text) in
+        [("key", other_key), ("key", String::new()), ("ca", new_ca("theirs").pem()), ("ca", String::new())]
     {
-        let files = issue(&dir, &[&ours], |_| {});
+        let files = issue_certificate(&dir, &[&trusted_ca], |_| {});
         fs::write(dir.path().join(name), text).unwrap();
         assert!(refusal(files).contains(dir.path().to_str().unwrap()));
     }
@@ -125,21 +144,28 @@ fn files_that_others_would_refuse_are_refused_by_name() {
 
 #[tokio::test]
 async fn a_certificate_follows_its_clock_and_clock_skew_is_distinguished_from_a_wrong_secret() {
-    let secret = Secret::random();
-    let [node, member, stranger] = [&secret, &secret, &Secret::random()].map(|of| Credentials::new(of, None).unwrap());
+    let secret = ClusterSecret::random();
+    let [node, member, outsider] =
+        [&secret, &secret, &ClusterSecret::random()].map(|of| ClusterCredentials::new(of, None).unwrap());
     let (server, now) = (serve(node.clone()).await, now_ms());
-    assert!(Arc::ptr_eq(&node.tls(now), &node.tls(now + 60_000)));
-    assert!(!Arc::ptr_eq(&node.tls(now), &node.tls(now + HOUR_MS / 2)), "it is renewed long before it ends");
+    assert!(Arc::ptr_eq(&node.tls_config_at(now), &node.tls_config_at(now + 60_000)));
+    assert!(
+        !Arc::ptr_eq(&node.tls_config_at(now), &node.tls_config_at(now + HOUR_MS / 2)),
+        "it is renewed long before it ends"
+    );
     for wrong in [now + 25 * HOUR_MS, now - 25 * HOUR_MS] {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let tls = TlsAcceptor::from(node.tls(wrong).server(&[b"h2"]));
+        let tls = TlsAcceptor::from(node.tls_config_at(wrong).server_config(&[b"h2"]));
         tokio::spawn(async move { tls.accept(listener.accept().await.unwrap().0).await });
-        assert_refused(Remote::new(member.clone(), "test", Protocol::Http2).waiting(&address).await, "clocks");
+        assert_refused(
+            RpcClient::new(member.clone(), "test", RpcProtocol::Http2).fetch_ballot(&address).await,
+            "clocks",
+        );
         for protocol in ENCRYPTED {
-            node.tls(wrong);
+            node.tls_config_at(wrong);
             fetch_ballot(&server, &member, protocol).await.expect("the first handshake by the right time");
-            assert_refused(fetch_ballot(&server, &stranger, protocol).await, "another cluster secret");
+            assert_refused(fetch_ballot(&server, &outsider, protocol).await, "another cluster secret");
         }
     }
 }

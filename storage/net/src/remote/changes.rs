@@ -3,101 +3,108 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_base::types::{ClusterMap, DiskId, Level};
+use cairn_storage_base::types::{ClusterLevel, ClusterMap, DiskId};
 use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::call::Body;
-use super::{CallError, HELLO_TIMEOUT, Remote, VIEW_TIMEOUT};
-use crate::wire::beat::Beat;
-use crate::wire::map_delta::{Freshness, MapRequest, MapUpdate, ViewRequest, ViewUpdate, digest};
-use crate::wire::{Place, View, message, path};
+use super::call::RpcBody;
+use super::{HEARTBEAT_TIMEOUT, RpcClient, RpcError, VIEW_TIMEOUT};
+use crate::wire::beat::DeltaHeartbeat;
+use crate::wire::map_delta::{MapFreshness, MapRequest, MapUpdate, ViewRequest, ViewUpdate, digest_and_len};
+use crate::wire::{DiskLocation, RoutingView, message, path};
 
-fn mismatch() -> CallError {
-    CallError::Refused("the node sent changes that do not apply to the known cluster map".to_owned())
+fn delta_mismatch_error() -> RpcError {
+    RpcError::Refused("the node sent changes that do not apply to the known cluster map".to_owned())
 }
 
-impl Remote {
+impl RpcClient {
     /// Sends a large cluster's heartbeat to a node, and returns the node's own.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn beat(&self, address: &str, beat: &Beat) -> Result<Beat, CallError> {
-        self.exchange(address, path::BEAT, beat, HELLO_TIMEOUT).await
+    /// See [`RpcError`].
+    pub async fn send_delta_heartbeat(&self, address: &str, beat: &DeltaHeartbeat) -> Result<DeltaHeartbeat, RpcError> {
+        self.post_message(address, path::BEAT, beat, HEARTBEAT_TIMEOUT).await
     }
 
-    /// Updates one disk's address and incarnation; see [`Self::set_places`].
-    pub fn set_place(&self, place: &Place, is_remote: bool) {
-        let mut known = self.known.write();
-        known.lives.insert(place.disk, place.life);
+    /// Updates one disk's address and incarnation; see [`Self::set_disk_locations`].
+    pub fn set_disk_location(&self, location: &DiskLocation, is_remote: bool) {
+        let mut view = self.view.write();
+        view.incarnations.insert(location.disk, location.life);
         if is_remote {
-            known.addresses.insert(place.disk, place.address.clone());
+            view.addresses.insert(location.disk, location.address.clone());
         } else {
-            known.addresses.remove(&place.disk);
+            view.addresses.remove(&location.disk);
         }
     }
 
     /// Returns the address of the node that has a remote disk, unless that node is being avoided.
     pub fn responsive_address(&self, disk: DiskId) -> Option<String> {
-        self.address_of(disk).filter(|address| !self.is_avoided(address))
+        self.disk_address(disk).filter(|address| !self.is_avoided(address))
     }
 
-    /// Fetches a node's cluster map as its changes from `known`, or whole if those do not apply. Returns `known` if the
+    /// Fetches a node's cluster map as its changes from `known_map`, or whole if those do not apply. Returns `known_map` if the
     /// node has no newer map.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn newer_map(
+    /// See [`RpcError`].
+    pub async fn fetch_newer_map(
         &self,
         address: &str,
-        known: &Arc<ClusterMap>,
-        freshness: Freshness,
-    ) -> Result<Arc<ClusterMap>, CallError> {
-        let mut request = MapRequest { known: Some(known.epoch), freshness };
+        known_map: &Arc<ClusterMap>,
+        freshness: MapFreshness,
+    ) -> Result<Arc<ClusterMap>, RpcError> {
+        let mut request = MapRequest { known: Some(known_map.epoch), freshness };
         for _ in 0..2 {
-            let update: MapUpdate = self.exchange(address, path::MAP_CHANGES, &request, VIEW_TIMEOUT).await?;
-            if let Some(map) = update.apply(known) {
+            let update: MapUpdate = self.post_message(address, path::MAP_CHANGES, &request, VIEW_TIMEOUT).await?;
+            if let Some(map) = update.apply(known_map) {
                 return Ok(map);
             }
-            request = MapRequest { known: None, freshness: Freshness::Cached };
+            request = MapRequest { known: None, freshness: MapFreshness::Cached };
         }
-        Err(mismatch())
+        Err(delta_mismatch_error())
     }
 
     /// Fetches a node's view for a gateway, as its changes if the cluster level allows that.
-    pub(super) async fn current_view(&self, address: &str, freshness: Freshness) -> Result<View, CallError> {
-        if self.level() >= Level::V3 {
-            match self.changed_view(address, freshness).await {
+    pub(super) async fn fetch_current_view(
+        &self,
+        address: &str,
+        freshness: MapFreshness,
+    ) -> Result<RoutingView, RpcError> {
+        if self.active_level() >= ClusterLevel::V3 {
+            match self.fetch_view_changes(address, freshness).await {
                 // The whole view is available even after a recovery of the cluster.
-                Err(CallError::Typed { .. } | CallError::Refused(_)) => {}
+                Err(RpcError::Typed { .. } | RpcError::Refused(_)) => {}
                 result => return result,
             }
         }
-        self.view(address).await
+        self.fetch_view(address).await
     }
 
-    async fn changed_view(&self, address: &str, freshness: Freshness) -> Result<View, CallError> {
-        let (known, cached) = (self.known.read().map.clone(), self.routes.lock().clone());
-        let map = MapRequest { known: Some(known.epoch), freshness };
+    async fn fetch_view_changes(&self, address: &str, freshness: MapFreshness) -> Result<RoutingView, RpcError> {
+        let (known_map, cached) = (self.view.read().map.clone(), self.routes.lock().clone());
+        let map = MapRequest { known: Some(known_map.epoch), freshness };
         let request = ViewRequest { map, routes: cached.as_ref().map(|cached| cached.0) };
-        let update: ViewUpdate = self.exchange(address, path::VIEW_CHANGES, &request, VIEW_TIMEOUT).await?;
-        let map = update.map.apply(&known).ok_or_else(mismatch)?;
-        let current =
-            update.routes.map(|routes| Arc::new((digest(&routes).0, routes))).or(cached).ok_or_else(mismatch)?;
-        let view = View { map, up: current.1.up.clone(), places: current.1.places.clone() };
+        let update: ViewUpdate = self.post_message(address, path::VIEW_CHANGES, &request, VIEW_TIMEOUT).await?;
+        let map = update.map.apply(&known_map).ok_or_else(delta_mismatch_error)?;
+        let current = update
+            .routes
+            .map(|routes| Arc::new((digest_and_len(&routes).0, routes)))
+            .or(cached)
+            .ok_or_else(delta_mismatch_error)?;
+        let view = RoutingView { map, up: current.1.up.clone(), places: current.1.places.clone() };
         *self.routes.lock() = Some(current);
         Ok(view)
     }
 
-    async fn exchange<Q: Serialize, A: DeserializeOwned>(
+    async fn post_message<Q: Serialize, A: DeserializeOwned>(
         &self,
         address: &str,
         path: &str,
         request: &Q,
         timeout: Duration,
-    ) -> Result<A, CallError> {
-        let response = self.call(address, Method::POST, path, Body::message(request)?, timeout).await?;
-        response.message(message::MAX_ANSWER_LEN).await
+    ) -> Result<A, RpcError> {
+        let response = self.call(address, Method::POST, path, RpcBody::from_message(request)?, timeout).await?;
+        response.read_message(message::MAX_RESPONSE_LEN).await
     }
 }

@@ -3,44 +3,48 @@
 use std::net::SocketAddr;
 
 use axum::Router;
-use cairn_storage_api::cluster::Secret;
+use cairn_storage_api::cluster::ClusterSecret;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Notify;
 
 use super::*;
-use crate::server::{Server, Sockets};
+use crate::server::{RpcServer, RpcSockets};
 
 /// A timeout that no test should reach.
-pub(super) const LONG: Duration = Duration::from_secs(50);
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// A caller, and the observations of the server at `address`.
 #[derive(Clone)]
-pub(super) struct Caller<Seen> {
-    pub remote: Arc<Remote>,
+pub(super) struct TestCaller<Seen> {
+    pub remote: Arc<RpcClient>,
     pub address: SocketAddr,
     pub disk: DiskId,
-    pub seen: Seen,
+    pub observed: Seen,
 }
 
 /// Serves `router` on a loopback port.
-pub(super) async fn serve<Seen>(protocol: Protocol, router: Router, seen: Seen) -> (Server, Caller<Seen>) {
-    let credentials = Credentials::new(&Secret::random(), None).unwrap();
-    let sockets = Sockets::bind("127.0.0.1:0", protocol).await.unwrap();
-    let server = Server::start(&sockets, router, credentials.clone()).unwrap();
-    let remote = Arc::new(Remote::new(credentials, "test", protocol));
-    (server, Caller { remote, address: sockets.address, disk: DiskId::random(), seen })
+pub(super) async fn serve<Seen>(
+    protocol: RpcProtocol,
+    router: Router,
+    observed: Seen,
+) -> (RpcServer, TestCaller<Seen>) {
+    let credentials = ClusterCredentials::new(&ClusterSecret::random(), None).unwrap();
+    let sockets = RpcSockets::bind("127.0.0.1:0", protocol).await.unwrap();
+    let server = RpcServer::start(&sockets, router, credentials.clone()).unwrap();
+    let remote = Arc::new(RpcClient::new(credentials, "test", protocol));
+    (server, TestCaller { remote, address: sockets.address, disk: DiskId::random(), observed })
 }
 
-pub(super) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let begun = Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < Duration::from_secs(30), "never: {what}");
+pub(super) async fn wait_until(description: &str, condition: impl AsyncFn() -> bool) {
+    let started = Instant::now();
+    while !condition().await {
+        assert!(started.elapsed() < Duration::from_secs(30), "never: {description}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Starts a relay to `node`. A `cut` silences its existing TCP connections for good, and UDP until the next `cut`.
-pub(super) async fn relay(node: SocketAddr, cut: Arc<Notify>) -> SocketAddr {
+pub(super) async fn start_proxy(node: SocketAddr, cut: Arc<Notify>) -> SocketAddr {
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = tcp.local_addr().unwrap();
     let udp = UdpSocket::bind(address).await.unwrap();

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::{CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::query::ObjectQuery;
-use cairn_storage_api::meta::{Answer, Envelope, Query};
+use cairn_storage_api::meta::{CommandEnvelope, Query, QueryResponse};
 use cairn_storage_base::types::{DiskId, GroupId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Method;
 use serde::de::DeserializeOwned;
 
-use super::batch::Batcher;
-use super::call::Body;
-use super::{CallError, Cluster, Remote};
+use super::batch::QueryBatcher;
+use super::call::RpcBody;
+use super::{RemoteCluster, RpcClient, RpcError};
 use crate::wire::{self, message, path};
 
 /// How long after the start of a call new attempts may begin. A node reports within five seconds that it found no
@@ -25,29 +25,29 @@ const RETRY_WINDOW: Duration = Duration::from_millis(4500);
 /// leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 /// Pause before trying all nodes again after each has failed.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long to wait for the leader before trying other nodes, and how long to bypass the leader afterwards. Other nodes
 /// may reach the leader when this process cannot, and they learn of a new one. The timeout exceeds a node's longest
 /// long poll.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 const FAILED_LEADER_BACKOFF: Duration = Duration::from_secs(10);
 
-type Lookups = Batcher<ObjectQuery, message::LookedUp>;
+type LookupBatcher = QueryBatcher<ObjectQuery, message::ObjectLookupResult>;
 
 /// The leader of each Raft group, according to the group's last response.
 #[derive(Default)]
-pub(super) struct Leaders {
-    disks: HashMap<GroupId, DiskId>,
+pub(super) struct LeaderCache {
+    leader_disks: HashMap<GroupId, DiskId>,
     /// The disks of leaders whose last request failed, and when it failed.
-    failed: HashMap<DiskId, Instant>,
+    failed_at: HashMap<DiskId, Instant>,
     /// Each Raft group's batcher for object lookups, with the disk that the batcher sends to.
-    lookups: HashMap<GroupId, (DiskId, Arc<Lookups>)>,
+    batchers: HashMap<GroupId, (DiskId, Arc<LookupBatcher>)>,
 }
 
-impl Leaders {
-    fn lookups(&mut self, group: GroupId, disk: DiskId) -> Arc<Lookups> {
-        let new = || (disk, Arc::new(Lookups::new(message::MAX_LOOKUPS)));
-        let entry = self.lookups.entry(group).or_insert_with(new);
+impl LeaderCache {
+    fn lookup_batcher(&mut self, group: GroupId, disk: DiskId) -> Arc<LookupBatcher> {
+        let new = || (disk, Arc::new(LookupBatcher::new(message::MAX_LOOKUPS)));
+        let entry = self.batchers.entry(group).or_insert_with(new);
         if entry.0 != disk {
             *entry = new();
         }
@@ -55,69 +55,75 @@ impl Leaders {
     }
 }
 
-impl Remote {
-    fn leader(&self, group: GroupId) -> Option<(DiskId, String)> {
-        let disk = *self.leaders.lock().disks.get(&group)?;
-        Some((disk, self.trusted_address(disk)?))
+impl RpcClient {
+    fn cached_leader(&self, group: GroupId) -> Option<(DiskId, String)> {
+        let disk = *self.leaders.lock().leader_disks.get(&group)?;
+        Some((disk, self.usable_leader_address(disk)?))
     }
 
     /// Returns the address of the leader on `disk`, unless a request to that leader has failed recently.
-    fn trusted_address(&self, disk: DiskId) -> Option<String> {
-        match self.leaders.lock().failed.get_mut(&disk) {
+    fn usable_leader_address(&self, disk: DiskId) -> Option<String> {
+        match self.leaders.lock().failed_at.get_mut(&disk) {
             Some(at) if at.elapsed() <= FAILED_LEADER_BACKOFF => return None,
             // Restart the backoff, so that only this request probes whether the leader is back.
             Some(at) => *at = Instant::now(),
             None => {}
         }
-        self.address_of(disk).filter(|address| !self.is_avoided(address))
+        self.disk_address(disk).filter(|address| !self.is_avoided(address))
     }
 
-    async fn request_at<A: DeserializeOwned>(
+    async fn post_to_node<A: DeserializeOwned>(
         &self,
         address: &str,
         group: GroupId,
         target: &str,
         request_body: &[u8],
-    ) -> Result<A, CallError> {
-        let answer = self.call(address, Method::POST, target, Body::Small(request_body.to_vec()), CALL_TIMEOUT).await?;
-        self.leaders.lock().disks.extend(answer.leader().map(|disk| (group, disk)));
-        answer.message(message::MAX_ANSWER_LEN).await
+    ) -> Result<A, RpcError> {
+        let response =
+            self.call(address, Method::POST, target, RpcBody::Small(request_body.to_vec()), CALL_TIMEOUT).await?;
+        self.leaders.lock().leader_disks.extend(response.leader_hint().map(|disk| (group, disk)));
+        response.read_message(message::MAX_RESPONSE_LEN).await
     }
 
     /// Sends a request to the Raft group's leader, and on failure to each node in turn. Sends the same bytes each time,
     /// so a command keeps its operation id.
-    async fn submit<A: DeserializeOwned>(
+    async fn send_to_group<A: DeserializeOwned>(
         &self,
         group: GroupId,
         target: &str,
         request_body: Vec<u8>,
     ) -> Result<A, ServiceError> {
-        let begun = Instant::now();
-        let leader = self.leader(group);
+        let started = Instant::now();
+        let leader = self.cached_leader(group);
         if let Some((disk, address)) = &leader {
-            let asked =
-                tokio::time::timeout(LEADER_TIMEOUT, self.request_at(address, group, target, &request_body)).await;
-            if let Some(answer) = self.final_result(*disk, asked.ok().map(|answer| answer.map_err(ServiceError::from)))
+            let attempt =
+                tokio::time::timeout(LEADER_TIMEOUT, self.post_to_node(address, group, target, &request_body)).await;
+            if let Some(response) =
+                self.record_leader_result(*disk, attempt.ok().map(|response| response.map_err(ServiceError::from)))
             {
-                return answer;
+                return response;
             }
         }
-        Box::pin(self.try_all_nodes(group, target, request_body, begun, leader)).await
+        Box::pin(self.try_all_nodes(group, target, request_body, started, leader)).await
     }
 
     /// Sends a `Query::Object` to the Raft group's leader. These queries are sent in batches, but each times out and
     /// fails over on its own, as in `submit`.
-    async fn look_up(self: &Arc<Self>, group: GroupId, query: ObjectQuery) -> Result<Answer, ServiceError> {
-        let begun = Instant::now();
-        let leader = self.leader(group);
+    async fn look_up_object(
+        self: &Arc<Self>,
+        group: GroupId,
+        query: ObjectQuery,
+    ) -> Result<QueryResponse, ServiceError> {
+        let started = Instant::now();
+        let leader = self.cached_leader(group);
         if let Some((disk, address)) = leader.clone()
-            && let Some(answer) = self.look_up_in_batch((disk, address), group, &query).await
+            && let Some(response) = self.look_up_in_batch((disk, address), group, &query).await
         {
-            return answer;
+            return response;
         }
         let request_body =
             wire::encode(&Query::from(query)).map_err(|error| ServiceError::Refused(error.to_string()))?;
-        Box::pin(self.try_all_nodes(group, &path::query(group), request_body, begun, leader)).await
+        Box::pin(self.try_all_nodes(group, &path::query(group), request_body, started, leader)).await
     }
 
     /// Sends a batched object lookup only to the leader on `disk`, for a caller that tracks leaders itself. Returns
@@ -127,17 +133,17 @@ impl Remote {
         disk: DiskId,
         group: GroupId,
         query: &ObjectQuery,
-    ) -> Option<Result<Answer, ServiceError>> {
-        self.look_up_in_batch((disk, self.trusted_address(disk)?), group, query).await
+    ) -> Option<Result<QueryResponse, ServiceError>> {
+        self.look_up_in_batch((disk, self.usable_leader_address(disk)?), group, query).await
     }
 
     /// Returns the disk that got the Raft group's last batch of lookups, if it responded as the leader and has not
     /// failed since.
     #[doc(hidden)]
-    pub fn batched_to(&self, group: GroupId) -> Option<DiskId> {
+    pub fn last_batch_leader(&self, group: GroupId) -> Option<DiskId> {
         let leaders = self.leaders.lock();
-        let (disk, _) = leaders.lookups.get(&group)?;
-        (leaders.disks.get(&group) == Some(disk) && !leaders.failed.contains_key(disk)).then_some(*disk)
+        let (disk, _) = leaders.batchers.get(&group)?;
+        (leaders.leader_disks.get(&group) == Some(disk) && !leaders.failed_at.contains_key(disk)).then_some(*disk)
     }
 
     async fn look_up_in_batch(
@@ -145,46 +151,46 @@ impl Remote {
         (disk, address): (DiskId, String),
         group: GroupId,
         query: &ObjectQuery,
-    ) -> Option<Result<Answer, ServiceError>> {
-        let lookups = self.leaders.lock().lookups(group, disk);
+    ) -> Option<Result<QueryResponse, ServiceError>> {
+        let batcher = self.leaders.lock().lookup_batcher(group, disk);
         let remote = self.clone();
         let send = move |queries: Vec<ObjectQuery>| {
             Box::pin(async move {
-                let answers = remote.look_up_at(&address, group, &queries).await;
-                answers.unwrap_or_else(|error| vec![Err(ServiceError::from(error)); queries.len()])
+                let responses = remote.send_lookup_batch(&address, group, &queries).await;
+                responses.unwrap_or_else(|error| vec![Err(ServiceError::from(error)); queries.len()])
             })
         };
-        let asked = tokio::time::timeout(LEADER_TIMEOUT, lookups.submit(query.clone(), send)).await;
-        self.final_result(disk, asked.ok().flatten())
+        let attempt = tokio::time::timeout(LEADER_TIMEOUT, batcher.submit(query.clone(), send)).await;
+        self.record_leader_result(disk, attempt.ok().flatten())
     }
 
-    async fn look_up_at(
+    async fn send_lookup_batch(
         &self,
         address: &str,
         group: GroupId,
         queries: &[ObjectQuery],
-    ) -> Result<Vec<message::LookedUp>, CallError> {
+    ) -> Result<Vec<message::ObjectLookupResult>, RpcError> {
         let request_body = wire::encode(&queries)?;
-        let answers: Vec<message::LookedUp> =
-            self.request_at(address, group, &path::lookups(group), &request_body).await?;
-        if answers.len() != queries.len() {
-            return Err(CallError::Refused("the number of results differs from the number of queries".to_owned()));
+        let responses: Vec<message::ObjectLookupResult> =
+            self.post_to_node(address, group, &path::lookups(group), &request_body).await?;
+        if responses.len() != queries.len() {
+            return Err(RpcError::Refused("the number of results differs from the number of queries".to_owned()));
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// Returns a leader's result if it is final: a success, `Busy` or `Full`. Otherwise marks the leader as failed and
     /// returns `None`, so that other nodes are tried.
-    fn final_result<A>(
+    fn record_leader_result<A>(
         &self,
         disk: DiskId,
-        answer: Option<Result<A, ServiceError>>,
+        response: Option<Result<A, ServiceError>>,
     ) -> Option<Result<A, ServiceError>> {
-        if matches!(answer, Some(Ok(_) | Err(ServiceError::Busy | ServiceError::Full))) {
-            self.leaders.lock().failed.remove(&disk);
-            return answer;
+        if matches!(response, Some(Ok(_) | Err(ServiceError::Busy | ServiceError::Full))) {
+            self.leaders.lock().failed_at.remove(&disk);
+            return response;
         }
-        self.leaders.lock().failed.insert(disk, Instant::now());
+        self.leaders.lock().failed_at.insert(disk, Instant::now());
         None
     }
 
@@ -196,69 +202,69 @@ impl Remote {
         group: GroupId,
         target: &str,
         request_body: Vec<u8>,
-        begun: Instant,
+        started: Instant,
         leader: Option<(DiskId, String)>,
     ) -> Result<A, ServiceError> {
         // A node that rejected the authentication is not retried.
-        let mut refusals: Vec<(String, ServiceError)> = Vec::new();
+        let mut auth_failures: Vec<(String, ServiceError)> = Vec::new();
         loop {
-            let mut nodes = self.nodes();
+            let mut nodes = self.node_addresses();
             // The leader was already tried, so it goes last.
             nodes.sort_by_cached_key(|node| {
                 (self.is_avoided(node), leader.as_ref().is_some_and(|(_, tried)| tried == node))
             });
             for address in &nodes {
-                if refusals.iter().any(|(refused, _)| refused == address) {
+                if auth_failures.iter().any(|(refused, _)| refused == address) {
                     continue;
                 }
-                let failure = match self.request_at(address, group, target, &request_body).await {
-                    Ok(answer) => return Ok(answer),
+                let failure = match self.post_to_node(address, group, target, &request_body).await {
+                    Ok(response) => return Ok(response),
                     Err(error) => error,
                 };
-                if let CallError::Unauthorized(_) | CallError::Refused(_) = &failure {
+                if let RpcError::Unauthorized(_) | RpcError::Refused(_) = &failure {
                     tracing::warn!(%address, error = %failure, "a node rejected this process or sent an invalid response");
                 }
-                let is_refusal = matches!(failure, CallError::Unauthorized(_));
+                let is_auth_failure = matches!(failure, RpcError::Unauthorized(_));
                 match ServiceError::from(failure) {
-                    ServiceError::Unavailable => self.demote(address),
-                    error if is_refusal => refusals.push((address.clone(), error)),
+                    ServiceError::Unavailable => self.demote_node(address),
+                    error if is_auth_failure => auth_failures.push((address.clone(), error)),
                     error => return Err(error),
                 }
-                if begun.elapsed() >= RETRY_WINDOW {
+                if started.elapsed() >= RETRY_WINDOW {
                     return Err(ServiceError::Unavailable);
                 }
             }
-            let is_refused = |address: &String| refusals.iter().any(|(refused, _)| refused == address);
+            let is_refused = |address: &String| auth_failures.iter().any(|(refused, _)| refused == address);
             if nodes.iter().all(is_refused)
-                && let Some((_, refusal)) = refusals.pop()
+                && let Some((_, auth_failure)) = auth_failures.pop()
             {
-                return Err(refusal);
+                return Err(auth_failure);
             }
-            tokio::time::sleep(PAUSE).await;
-            if begun.elapsed() >= RETRY_WINDOW {
+            tokio::time::sleep(RETRY_DELAY).await;
+            if started.elapsed() >= RETRY_WINDOW {
                 return Err(ServiceError::Unavailable);
             }
         }
     }
 }
 
-impl MetaService for Cluster {
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
+impl MetaService for RemoteCluster {
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
         async move {
             let request_body = wire::encode(&envelope).map_err(|error| ServiceError::Refused(error.to_string()))?;
-            self.0.submit(group, &path::command(group), request_body).await
+            self.0.send_to_group(group, &path::command(group), request_body).await
         }
         .boxed()
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         match query {
             Query::Object { bucket, key, which, wanted, limit } if key.len() <= message::MAX_LOOKUP_KEY_LEN => {
-                self.0.look_up(group, ObjectQuery { bucket, key, which, wanted, limit }).boxed()
+                self.0.look_up_object(group, ObjectQuery { bucket, key, which, wanted, limit }).boxed()
             }
             query => async move {
                 let request_body = wire::encode(&query).map_err(|error| ServiceError::Refused(error.to_string()))?;
-                self.0.submit(group, &path::query(group), request_body).await
+                self.0.send_to_group(group, &path::query(group), request_body).await
             }
             .boxed(),
         }

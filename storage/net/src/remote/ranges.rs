@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, RangeService};
-use cairn_storage_api::status::{PieceInfo, RangeReport, Release};
+use cairn_storage_api::status::{PieceRelease, PieceStat, RangeReport};
 use cairn_storage_base::types::{ChunkId, Epoch};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -16,13 +16,13 @@ use crate::wire::path;
 
 impl RemoteDisk {
     /// Calls an operation that returns one result for each item.
-    async fn for_each<Q: Serialize, A: DeserializeOwned>(
+    async fn call_batch_operation<Q: Serialize, A: DeserializeOwned>(
         &self,
-        name: &str,
+        operation: &str,
         items: Vec<Q>,
     ) -> Result<Vec<A>, DiskError> {
         let count = items.len();
-        let results: Vec<A> = self.post_message(path::pieces(self.id, name), items).await?;
+        let results: Vec<A> = self.post_message(path::pieces(self.id, operation), items).await?;
         if results.len() != count {
             return Err(DiskError::Unavailable(format!(
                 "the disk returned {} results for {count} pieces",
@@ -38,24 +38,24 @@ impl RangeService for RemoteDisk {
         &self,
         spans: Vec<RangeInclusive<ChunkId>>,
         limit: u32,
-    ) -> BoxFuture<'_, Result<Vec<PieceInfo>, DiskError>> {
+    ) -> BoxFuture<'_, Result<Vec<PieceStat>, DiskError>> {
         self.post_message(path::pieces(self.id, "list"), (spans, limit)).boxed()
     }
 
-    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceInfo>>, DiskError>> {
-        self.for_each("lookup", ids).boxed()
+    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceStat>>, DiskError>> {
+        self.call_batch_operation("lookup", ids).boxed()
     }
 
     fn fetch(&self, pieces: Vec<(ChunkId, u32)>) -> BoxFuture<'_, Result<Vec<Option<Bytes>>, DiskError>> {
-        self.for_each("fetch", pieces).boxed()
+        self.call_batch_operation("fetch", pieces).boxed()
     }
 
     fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        self.for_each("confirm", pieces).boxed()
+        self.call_batch_operation("confirm", pieces).boxed()
     }
 
-    fn release(&self, pieces: Vec<Release>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        self.for_each("release", pieces).boxed()
+    fn release(&self, pieces: Vec<PieceRelease>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
+        self.call_batch_operation("release", pieces).boxed()
     }
 
     fn hint_garbage(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {

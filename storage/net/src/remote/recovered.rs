@@ -6,22 +6,22 @@
 use std::collections::BTreeSet;
 use std::sync::Weak;
 
-use cairn_storage_base::types::{DiskState, Relation};
+use cairn_storage_base::types::{DiskState, GenerationRelation};
 use http::Method;
 use tokio::time::{Instant, sleep};
 
-use super::call::Body;
-use super::{CallError, REFRESH_INTERVAL, Remote, VIEW_TIMEOUT};
-use crate::wire::{View, message, path};
+use super::call::RpcBody;
+use super::{REFRESH_INTERVAL, RpcClient, RpcError, VIEW_TIMEOUT};
+use crate::wire::{RoutingView, message, path};
 
 /// Queries the nodes that are reported as down, one at a time, until `remote` is dropped.
-pub(super) async fn watch(remote: Weak<Remote>) {
+pub(super) async fn poll_down_nodes(remote: Weak<RpcClient>) {
     let mut pending = BTreeSet::new();
     loop {
         sleep(REFRESH_INTERVAL).await;
         let Some(remote) = remote.upgrade() else { return };
         if pending.is_empty() {
-            pending = remote.down_nodes();
+            pending = remote.down_node_addresses();
         }
         if let Some(address) = pending.pop_first()
             && let Err(error) = remote.adopt_if_recovered(&address).await
@@ -31,28 +31,30 @@ pub(super) async fn watch(remote: Weak<Remote>) {
     }
 }
 
-impl Remote {
+impl RpcClient {
     /// Returns the addresses of the nodes that have no disk up.
-    fn down_nodes(&self) -> BTreeSet<String> {
-        let known = self.known.read();
-        let up: BTreeSet<&String> = known.up.iter().filter_map(|disk| known.addresses.get(disk)).collect();
-        let disks = known.map.disks.iter().filter(|disk| disk.state != DiskState::Removed);
+    fn down_node_addresses(&self) -> BTreeSet<String> {
+        let cached = self.view.read();
+        let up: BTreeSet<&String> = cached.up_disks.iter().filter_map(|disk| cached.addresses.get(disk)).collect();
+        let disks = cached.map.disks.iter().filter(|disk| disk.state != DiskState::Removed);
         disks
-            .filter_map(|disk| known.addresses.get(&disk.id))
+            .filter_map(|disk| cached.addresses.get(&disk.id))
             .filter(|address| !up.contains(address))
             .cloned()
             .collect()
     }
 
-    async fn adopt_if_recovered(&self, address: &str) -> Result<(), CallError> {
-        // Unlike `Self::view`, this does not avoid an unresponsive node, which would delay its return to service.
+    async fn adopt_if_recovered(&self, address: &str) -> Result<(), RpcError> {
+        // Unlike `Self::fetch_view`, this does not avoid an unresponsive node, which would delay its return to service.
         let deadline = Instant::now() + VIEW_TIMEOUT;
-        let response = self.send((None, None), address, Method::GET, path::VIEW, Body::Empty, deadline).await?;
-        let view: View = self.check_status(address, Ok(response)).await?.message(message::MAX_ANSWER_LEN).await?;
-        let relation = self.known.read().map.generation.of(&view.map.generation);
-        if relation == Relation::Newer {
-            self.take(address, view)?;
-            self.demoted.lock().remove(address);
+        let response =
+            self.send_request((None, None), address, Method::GET, path::VIEW, RpcBody::Empty, deadline).await?;
+        let view: RoutingView =
+            self.check_status(address, Ok(response)).await?.read_message(message::MAX_RESPONSE_LEN).await?;
+        let relation = self.view.read().map.generation.compare_peer(&view.map.generation);
+        if relation == GenerationRelation::Newer {
+            self.adopt_view(address, view)?;
+            self.demoted_at.lock().remove(address);
             tracing::warn!(address, "the cluster was recovered on this node; switching to the recovered map");
         }
         Ok(())

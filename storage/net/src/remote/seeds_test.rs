@@ -1,13 +1,13 @@
 use cairn_storage_api::cluster::report::AddressConflict;
 use cairn_storage_base::types::{
-    ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry, NodeId, ROOT_GROUP, Recovered,
+    ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry, NodeId, ROOT_GROUP, RecoveryEvent,
     ReplicaId,
 };
 
 use super::*;
 
 /// Builds a seed of `cluster`, whose `nodes` each have one voter and an address that depends only on their number.
-fn seed(cluster: u8, nodes: &[u8], up: &[u8], formation: Formation) -> Seed {
+fn seed(cluster: u8, nodes: &[u8], up: &[u8], formation: FormationStatus) -> SeedNode {
     let mut map = ClusterMap { cluster: ClusterId([cluster; 16]), epoch: Epoch(1), ..ClusterMap::default() };
     let mut voters = Vec::new();
     for &number in nodes {
@@ -18,12 +18,16 @@ fn seed(cluster: u8, nodes: &[u8], up: &[u8], formation: Formation) -> Seed {
     }
     map.groups.push(GroupEntry::new(ROOT_GROUP, voters));
     let up = up.iter().map(|number| DiskId([*number; 16])).collect();
-    Seed { address: format!("seed{cluster}"), view: View { map: Arc::new(map), up, places: Vec::new() }, formation }
+    SeedNode {
+        address: format!("seed{cluster}"),
+        view: RoutingView { map: Arc::new(map), up, places: Vec::new() },
+        formation,
+    }
 }
 
 #[test]
 fn a_single_node_yields_only_if_it_is_not_established_and_the_evidence_is_against_it() {
-    use Formation::{Established, Mistaken, Provisional, Restored, Unknown};
+    use FormationStatus::{Established, Mistaken, Provisional, Restored, Unknown};
     let other = |nodes: &[u8], up: &[u8]| seed(2, nodes, up, Established);
     for (case, formation, other, is_mistake, best) in [
         ("a lost volume", Provisional, other(&[1, 2, 3], &[2, 3]), true, "seed2"),
@@ -36,11 +40,11 @@ fn a_single_node_yields_only_if_it_is_not_established_and_the_evidence_is_agains
         ("one stale node", Established, other(&[1, 2, 3], &[2]), false, "seed1"),
         ("another single node", Provisional, seed(2, &[1], &[1], Provisional), false, "seed1"),
     ] {
-        let seeds = Seeds { members: vec![seed(1, &[1], &[1], formation), other], failures: Vec::new() };
-        assert_eq!(seeds.mistake(&seeds.members[0]).is_some(), is_mistake, "{case}");
-        assert!(seeds.mistake(&seeds.members[1]).is_none(), "{case}");
-        assert_eq!(seeds.best().unwrap().address, best, "{case}");
-        assert!(seeds.reason_to_avoid(seeds.best().unwrap(), &[]).is_none(), "{case}");
+        let seeds = SeedResponses { members: vec![seed(1, &[1], &[1], formation), other], failures: Vec::new() };
+        assert_eq!(seeds.formation_mistake(&seeds.members[0]).is_some(), is_mistake, "{case}");
+        assert!(seeds.formation_mistake(&seeds.members[1]).is_none(), "{case}");
+        assert_eq!(seeds.best_seed().unwrap().address, best, "{case}");
+        assert!(seeds.reason_to_avoid(seeds.best_seed().unwrap(), &[]).is_none(), "{case}");
         let gateway_leaves = best == "seed2" && !seeds.members[0].formation.is_established();
         assert_eq!(seeds.reason_to_avoid(&seeds.members[0], &[]).is_some(), gateway_leaves, "{case}");
     }
@@ -49,11 +53,11 @@ fn a_single_node_yields_only_if_it_is_not_established_and_the_evidence_is_agains
 #[test]
 fn a_recovered_node_is_preferred_to_the_old_majority_of_its_own_cluster() {
     for (cluster, nodes_of_best) in [(1, 1), (2, 3)] {
-        let mut recovered = seed(cluster, &[1], &[1], Formation::Established);
+        let mut recovered = seed(cluster, &[1], &[1], FormationStatus::Established);
         let map = Arc::make_mut(&mut recovered.view.map);
-        map.generation = map.generation.next(Recovered { id: 7, last: Epoch(1), first: Epoch(10) });
-        let majority = seed(1, &[1, 2, 3], &[2, 3], Formation::Established);
-        let seeds = Seeds { members: vec![majority, recovered], failures: Vec::new() };
-        assert_eq!(seeds.best().unwrap().view.map.nodes.len(), nodes_of_best);
+        map.generation = map.generation.with_recovery(RecoveryEvent { id: 7, last: Epoch(1), first: Epoch(10) });
+        let majority = seed(1, &[1, 2, 3], &[2, 3], FormationStatus::Established);
+        let seeds = SeedResponses { members: vec![majority, recovered], failures: Vec::new() };
+        assert_eq!(seeds.best_seed().unwrap().view.map.nodes.len(), nodes_of_best);
     }
 }

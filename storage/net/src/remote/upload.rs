@@ -7,32 +7,38 @@ use cairn_storage_base::types::{DiskId, now_ms};
 use http::{Method, Request, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
-use super::call::{Answer, Body, unreachable};
-use super::connection::describe;
-use super::pool::Lane;
-use super::{CallError, Remote, bulk};
+use super::call::{RpcBody, RpcResponse, unreachable_error};
+use super::connection::format_error_chain;
+use super::pool::ConnectionLane;
+use super::{RpcClient, RpcError, bulk};
 use crate::wire::auth::SignedBody;
-use crate::wire::{Pieces, Protocol, request_id};
+use crate::wire::{MultiBufferBody, RpcProtocol, request_id};
 
-impl Remote {
+impl RpcClient {
     /// Sends a chunk to `disk` at `address`. It may arrive twice, which is harmless because its name is its hash.
-    pub(super) async fn upload(
+    pub(super) async fn upload_chunk(
         &self,
         (disk, address): (DiskId, &str),
         target: &str,
-        pieces: Vec<Bytes>,
+        buffers: Vec<Bytes>,
         timeout: Duration,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<RpcResponse, RpcError> {
         let deadline = Instant::now() + timeout;
-        let mut sent = None;
-        if self.pool.protocol() == Protocol::Http2 && pieces.iter().map(Bytes::len).sum::<usize>() >= bulk::MIN_LEN {
-            sent = Box::pin(self.send_dedicated((disk, address), target, pieces.clone(), deadline)).await.transpose();
+        let mut send_result = None;
+        if self.pool.protocol() == RpcProtocol::Http2
+            && buffers.iter().map(Bytes::len).sum::<usize>() >= bulk::MIN_DEDICATED_UPLOAD_LEN
+        {
+            send_result =
+                Box::pin(self.send_dedicated((disk, address), target, buffers.clone(), deadline)).await.transpose();
         }
-        let sent = match sent {
-            Some(sent) => sent,
-            None => self.send((None, Some(disk)), address, Method::PUT, target, Body::Chunk(pieces), deadline).await,
+        let send_result = match send_result {
+            Some(send_result) => send_result,
+            None => {
+                self.send_request((None, Some(disk)), address, Method::PUT, target, RpcBody::Chunk(buffers), deadline)
+                    .await
+            }
         };
-        self.check_status(address, sent).await
+        self.check_status(address, send_result).await
     }
 
     /// Sends the chunk on a dedicated connection. Returns `None` if it should be sent over HTTP/2 instead, because no
@@ -42,30 +48,35 @@ impl Remote {
         &self,
         (disk, address): (DiskId, &str),
         target: &str,
-        pieces: Vec<Bytes>,
+        buffers: Vec<Bytes>,
         deadline: Instant,
-    ) -> Result<Option<Answer>, CallError> {
-        let lease = self.lease(address, Lane::Disk(disk), deadline).await?;
-        let Some((pool, peer)) = lease.bulk().zip(lease.connection.http2_peer()) else { return Ok(None) };
-        let Some((mut connection, _disk_slot)) = pool.take(&lease.connection) else { return Ok(None) };
-        let request = Request::put(target).body(Pieces::new(pieces));
-        let mut request = request.map_err(|error| CallError::NotSent(error.to_string()))?;
-        let context = self.context(None, Some(disk));
+    ) -> Result<Option<RpcResponse>, RpcError> {
+        let lease = self.lease_connection(address, ConnectionLane::Disk(disk), deadline).await?;
+        let Some((pool, peer)) = lease.bulk_pool().zip(lease.connection.http2_peer()) else { return Ok(None) };
+        let Some((mut connection, _disk_slot)) = pool.take_connection(&lease.connection) else { return Ok(None) };
+        let request = Request::put(target).body(MultiBufferBody::new(buffers));
+        let mut request = request.map_err(|error| RpcError::NotSent(error.to_string()))?;
+        let context = self.request_context(None, Some(disk));
         connection.signer.sign(request.headers_mut(), &Method::PUT, target, SignedBody::Chunk, &context, now_ms());
         request_id::insert_current(request.headers_mut());
-        let exchange = timeout_at(deadline, peer.lost.run_until_cancelled(connection.transport.exchange(request)));
-        let response = match exchange.await.map_err(|late| unreachable(&late))? {
+        let exchange =
+            timeout_at(deadline, peer.connection_lost.run_until_cancelled(connection.transport.send_request(request)));
+        let response = match exchange.await.map_err(|elapsed| unreachable_error(&elapsed))? {
             Some(Ok(response)) => response,
             Some(Err(cause)) => {
-                tracing::debug!(address, error = describe(&*cause), "a dedicated connection for uploads failed");
+                tracing::debug!(
+                    address,
+                    error = format_error_chain(&*cause),
+                    "a dedicated connection for uploads failed"
+                );
                 return Ok(None);
             }
-            None => return Err(CallError::Unreachable("the connection to the node was lost".to_owned())),
+            None => return Err(RpcError::Unreachable("the connection to the node was lost".to_owned())),
         };
         // After an error, part of the request may still be unsent.
         if response.status() == StatusCode::OK {
-            pool.put_back(connection);
+            pool.return_connection(connection);
         }
-        Ok(Some(Answer::new(response.map(axum::body::Body::from), deadline, lease)))
+        Ok(Some(RpcResponse::new(response.map(axum::body::Body::from), deadline, lease)))
     }
 }

@@ -9,14 +9,14 @@ use http::{StatusCode, Version};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::harness::{LONG, relay, serve, until};
+use super::harness::{LONG_TIMEOUT, serve, start_proxy, wait_until};
 use super::*;
-use crate::server::Server;
+use crate::server::RpcServer;
 
 static NOISE: LazyLock<Bytes> = LazyLock::new(|| noise(8 << 20));
 
 #[derive(Default)]
-struct Seen {
+struct UploadObservations {
     connections: AtomicUsize,
     /// The number of requests that arrived over HTTP/1.1.
     dedicated: AtomicUsize,
@@ -26,15 +26,15 @@ struct Seen {
     rejects_http1: AtomicBool,
 }
 
-type Caller = harness::Caller<Arc<Seen>>;
+type Caller = harness::TestCaller<Arc<UploadObservations>>;
 
 fn noise(len: usize) -> Bytes {
-    cairn_storage_testing::fixtures::noise(len, 0).into()
+    cairn_storage_testing::fixtures::pseudorandom_bytes(len, 0).into()
 }
 
-async fn start(protocol: Protocol) -> (Server, Caller) {
-    let seen = Arc::new(Seen::default());
-    let (opened, stalling, counting) = (seen.clone(), seen.clone(), seen.clone());
+async fn start_server(protocol: RpcProtocol) -> (RpcServer, Caller) {
+    let observed = Arc::new(UploadObservations::default());
+    let (opened, stalling, counting) = (observed.clone(), observed.clone(), observed.clone());
     let challenge = move |version: Version| async move {
         opened.connections.fetch_add(1, SeqCst);
         let is_rejected = version == Version::HTTP_11 && opened.rejects_http1.load(SeqCst);
@@ -61,173 +61,181 @@ async fn start(protocol: Protocol) -> (Server, Caller) {
         .route("/refuse", any((StatusCode::SERVICE_UNAVAILABLE, [(message::ERROR_HEADER, "busy")], "too much")))
         .layer(axum::middleware::map_request(count))
         .route(path::CHALLENGE, get(challenge));
-    serve(protocol, router, seen).await
+    serve(protocol, router, observed).await
 }
 
 impl Caller {
-    async fn upload(&self, target: &str, len: usize) -> Result<Vec<u8>, CallError> {
+    async fn upload(&self, target: &str, len: usize) -> Result<Vec<u8>, RpcError> {
         let pieces = vec![NOISE.slice(..1), NOISE.slice(1..len)];
-        self.remote.upload((self.disk, &self.address.to_string()), target, pieces, LONG).await?.bytes(100).await
+        self.remote
+            .upload_chunk((self.disk, &self.address.to_string()), target, pieces, LONG_TIMEOUT)
+            .await?
+            .read_bytes(100)
+            .await
     }
 
     async fn upload_intact(&self, len: usize) {
         assert_eq!(self.upload("/hash", len).await.unwrap(), blake3::hash(&NOISE[..len]).as_bytes());
     }
 
-    fn dedicated(&self) -> usize {
-        self.seen.dedicated.load(SeqCst)
+    fn dedicated_request_count(&self) -> usize {
+        self.observed.dedicated.load(SeqCst)
     }
 
     /// Returns once a dedicated connection is idle.
     async fn warm_up(&self) {
-        let before = self.dedicated();
-        until("a dedicated connection is used", async || {
-            self.upload_intact(bulk::MIN_LEN).await;
-            self.dedicated() > before
+        let before = self.dedicated_request_count();
+        wait_until("a dedicated connection is used", async || {
+            self.upload_intact(bulk::MIN_DEDICATED_UPLOAD_LEN).await;
+            self.dedicated_request_count() > before
         })
         .await;
     }
 
     /// Starts an upload that stalls, and waits until the server has it.
-    async fn stall(&self, tasks: &mut JoinSet<Result<Vec<u8>, CallError>>) {
-        let (own, before) = (self.clone(), Arc::strong_count(&self.seen.stalled));
-        tasks.spawn(async move { own.upload("/stall", bulk::MIN_LEN).await });
-        until("the request stalls", async || Arc::strong_count(&self.seen.stalled) > before).await;
+    async fn start_stalled_upload(&self, tasks: &mut JoinSet<Result<Vec<u8>, RpcError>>) {
+        let (own, before) = (self.clone(), Arc::strong_count(&self.observed.stalled));
+        tasks.spawn(async move { own.upload("/stall", bulk::MIN_DEDICATED_UPLOAD_LEN).await });
+        wait_until("the request stalls", async || Arc::strong_count(&self.observed.stalled) > before).await;
     }
 }
 
 #[tokio::test]
 async fn long_uploads_reuse_a_dedicated_connection_and_short_ones_use_http2() {
-    let (_server, caller) = start(Protocol::Http2).await;
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
     caller.warm_up().await;
-    let before = (caller.dedicated(), caller.seen.connections.load(SeqCst));
-    for len in [1, bulk::MIN_LEN - 1, bulk::MIN_LEN, 8 << 20] {
+    let before = (caller.dedicated_request_count(), caller.observed.connections.load(SeqCst));
+    for len in [1, bulk::MIN_DEDICATED_UPLOAD_LEN - 1, bulk::MIN_DEDICATED_UPLOAD_LEN, 8 << 20] {
         caller.upload_intact(len).await;
     }
-    assert_eq!((caller.dedicated(), caller.seen.connections.load(SeqCst)), (before.0 + 2, before.1));
+    assert_eq!((caller.dedicated_request_count(), caller.observed.connections.load(SeqCst)), (before.0 + 2, before.1));
 }
 
 #[tokio::test]
 async fn the_uploads_to_72_disks_of_a_node_share_a_dedicated_connection() {
-    let (_server, caller) = start(Protocol::Http2).await;
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
     caller.warm_up().await;
-    let before = (caller.dedicated(), caller.seen.connections.load(SeqCst));
+    let before = (caller.dedicated_request_count(), caller.observed.connections.load(SeqCst));
     for _ in 0..72 {
-        Caller { disk: DiskId::random(), ..caller.clone() }.upload_intact(bulk::MIN_LEN).await;
+        Caller { disk: DiskId::random(), ..caller.clone() }.upload_intact(bulk::MIN_DEDICATED_UPLOAD_LEN).await;
     }
-    assert_eq!(caller.dedicated(), before.0 + 72);
-    assert_eq!(caller.seen.connections.load(SeqCst), before.1 + 72, "only each disk's HTTP/2 connection is new");
+    assert_eq!(caller.dedicated_request_count(), before.0 + 72);
+    assert_eq!(caller.observed.connections.load(SeqCst), before.1 + 72, "only each disk's HTTP/2 connection is new");
 }
 
 #[tokio::test]
 async fn http3_opens_no_dedicated_connection() {
-    let (_server, caller) = start(Protocol::Http3).await;
+    let (_server, caller) = start_server(RpcProtocol::Http3).await;
     for _ in 0..10 {
-        caller.upload_intact(bulk::MIN_LEN).await;
+        caller.upload_intact(bulk::MIN_DEDICATED_UPLOAD_LEN).await;
     }
-    assert_eq!(caller.seen.connections.load(SeqCst), 1);
+    assert_eq!(caller.observed.connections.load(SeqCst), 1);
 }
 
 #[tokio::test]
 async fn uploads_beyond_the_limits_of_dedicated_connections_use_http2() {
-    let (_server, caller) = start(Protocol::Http2).await;
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
     let mut stalled = JoinSet::new();
-    for disks in 1..=bulk::MAX_PER_NODE / bulk::MAX_PER_DISK + 1 {
+    for disks in 1..=bulk::MAX_CONNECTIONS_PER_NODE / bulk::MAX_CONNECTIONS_PER_DISK + 1 {
         let caller = Caller { disk: DiskId::random(), ..caller.clone() };
-        let limit = (disks * bulk::MAX_PER_DISK).min(bulk::MAX_PER_NODE);
+        let limit = (disks * bulk::MAX_CONNECTIONS_PER_DISK).min(bulk::MAX_CONNECTIONS_PER_NODE);
         let stall_several = async |stalled: &mut JoinSet<_>| {
-            let before = Arc::strong_count(&caller.seen.stalled);
+            let before = Arc::strong_count(&caller.observed.stalled);
             for own in std::iter::repeat_n(caller.clone(), 3) {
-                stalled.spawn(async move { own.upload("/stall", bulk::MIN_LEN).await });
+                stalled.spawn(async move { own.upload("/stall", bulk::MIN_DEDICATED_UPLOAD_LEN).await });
             }
-            until("they stall", async || Arc::strong_count(&caller.seen.stalled) == before + 3).await;
+            wait_until("they stall", async || Arc::strong_count(&caller.observed.stalled) == before + 3).await;
         };
-        while caller.dedicated() < limit {
+        while caller.dedicated_request_count() < limit {
             stall_several(&mut stalled).await;
         }
         for _ in 0..3 {
             stall_several(&mut stalled).await;
         }
-        assert_eq!((caller.dedicated(), caller.seen.connections.load(SeqCst)), (limit, limit + disks));
+        assert_eq!(
+            (caller.dedicated_request_count(), caller.observed.connections.load(SeqCst)),
+            (limit, limit + disks)
+        );
     }
-    caller.seen.resume.notify_waiters();
+    caller.observed.resume.notify_waiters();
     assert!(stalled.join_all().await.iter().all(Result::is_ok));
 }
 
 #[tokio::test]
 async fn a_rejected_upload_reports_the_nodes_reason_and_the_node_is_not_avoided() {
-    let (_server, caller) = start(Protocol::Http2).await;
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
     for _ in 0..10 {
         caller.warm_up().await;
         let refused = caller.upload("/refuse", 8 << 20).await;
-        assert!(matches!(&refused, Err(CallError::Typed { code, .. }) if code == "busy"), "{refused:?}");
+        assert!(matches!(&refused, Err(RpcError::Typed { code, .. }) if code == "busy"), "{refused:?}");
         assert!(!caller.remote.is_avoided(&caller.address.to_string()));
     }
 }
 
 #[tokio::test]
 async fn an_upload_whose_dedicated_connection_fails_is_repeated_over_http2() {
-    let (_server, caller) = start(Protocol::Http2).await;
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
     caller.warm_up().await;
-    let before = caller.dedicated();
-    assert_eq!(caller.upload("/too-long", bulk::MIN_LEN).await.unwrap(), noise(1));
-    assert_eq!(caller.dedicated(), before + 1);
+    let before = caller.dedicated_request_count();
+    assert_eq!(caller.upload("/too-long", bulk::MIN_DEDICATED_UPLOAD_LEN).await.unwrap(), noise(1));
+    assert_eq!(caller.dedicated_request_count(), before + 1);
 }
 
 #[tokio::test]
-async fn a_sweep_closes_idle_dedicated_connections() {
-    let (_server, caller) = start(Protocol::Http2).await;
+async fn idle_dedicated_connections_are_closed() {
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
     caller.warm_up().await;
-    let lease = caller.remote.pool.lease(&caller.address.to_string(), pool::Lane::Disk(caller.disk)).await.unwrap();
-    for (max_idle, used) in [(LONG, 1), (Duration::ZERO, 0)] {
-        let before = caller.dedicated();
-        lease.bulk().unwrap().node.sweep(max_idle);
-        caller.upload_intact(bulk::MIN_LEN).await;
-        assert_eq!(caller.dedicated(), before + used);
+    let lease =
+        caller.remote.pool.lease(&caller.address.to_string(), pool::ConnectionLane::Disk(caller.disk)).await.unwrap();
+    for (max_idle, used) in [(LONG_TIMEOUT, 1), (Duration::ZERO, 0)] {
+        let before = caller.dedicated_request_count();
+        lease.bulk_pool().unwrap().node.close_idle(max_idle);
+        caller.upload_intact(bulk::MIN_DEDICATED_UPLOAD_LEN).await;
+        assert_eq!(caller.dedicated_request_count(), before + used);
     }
 }
 
 #[tokio::test]
 async fn uploads_succeed_while_no_dedicated_connection_can_be_opened() {
-    let (_server, caller) = start(Protocol::Http2).await;
-    caller.seen.rejects_http1.store(true, SeqCst);
-    until("a connection is rejected", async || {
-        join_all((0..4).map(|_| caller.upload_intact(bulk::MIN_LEN))).await;
-        caller.seen.connections.load(SeqCst) > 1
+    let (_server, caller) = start_server(RpcProtocol::Http2).await;
+    caller.observed.rejects_http1.store(true, SeqCst);
+    wait_until("a connection is rejected", async || {
+        join_all((0..4).map(|_| caller.upload_intact(bulk::MIN_DEDICATED_UPLOAD_LEN))).await;
+        caller.observed.connections.load(SeqCst) > 1
     })
     .await;
-    caller.upload_intact(bulk::MIN_LEN).await;
-    assert_eq!(caller.dedicated(), 0);
+    caller.upload_intact(bulk::MIN_DEDICATED_UPLOAD_LEN).await;
+    assert_eq!(caller.dedicated_request_count(), 0);
 }
 
 #[tokio::test]
 async fn a_silent_node_fails_a_dedicated_upload_early_and_its_idle_connections_are_discarded() {
-    let (_server, mut caller) = start(Protocol::Http2).await;
+    let (_server, mut caller) = start_server(RpcProtocol::Http2).await;
     let cut = Arc::new(Notify::new());
-    caller.address = relay(caller.address, cut.clone()).await;
+    caller.address = start_proxy(caller.address, cut.clone()).await;
     let mut stalled = JoinSet::new();
     caller.warm_up().await;
-    let before = caller.dedicated();
-    caller.stall(&mut stalled).await;
-    assert_eq!(caller.dedicated(), before + 1);
+    let before = caller.dedicated_request_count();
+    caller.start_stalled_upload(&mut stalled).await;
+    assert_eq!(caller.dedicated_request_count(), before + 1);
     caller.warm_up().await;
     cut.notify_waiters();
     let lost = stalled.join_next().await.unwrap().unwrap();
-    assert!(matches!(&lost, Err(CallError::Unreachable(why)) if why.contains("was lost")), "{lost:?}");
+    assert!(matches!(&lost, Err(RpcError::Unreachable(why)) if why.contains("was lost")), "{lost:?}");
     cut.notify_waiters();
     caller.warm_up().await;
 }
 
 #[tokio::test]
 async fn a_stopping_node_completes_a_dedicated_upload() {
-    let (server, caller) = start(Protocol::Http2).await;
+    let (server, caller) = start_server(RpcProtocol::Http2).await;
     let mut stalled = JoinSet::new();
     caller.warm_up().await;
-    caller.stall(&mut stalled).await;
-    let stopping = tokio::spawn(server.stop(LONG));
+    caller.start_stalled_upload(&mut stalled).await;
+    let stopping = tokio::spawn(server.stop(LONG_TIMEOUT));
     let short = async || caller.upload("/hash", 1).await;
-    until("nothing is sent", async || matches!(short().await, Err(CallError::NotSent(_)))).await;
-    caller.seen.resume.notify_waiters();
+    wait_until("nothing is sent", async || matches!(short().await, Err(RpcError::NotSent(_)))).await;
+    caller.observed.resume.notify_waiters();
     stalled.join_next().await.unwrap().unwrap().unwrap();
     tokio::time::timeout(Duration::from_secs(10), stopping).await.unwrap().unwrap();
 }

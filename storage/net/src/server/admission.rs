@@ -11,18 +11,18 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use cairn_storage_base::disk_share::Priority;
+use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::request_context::RequestContext;
 use cairn_storage_base::types::now_ms;
 use futures::future::Either;
 use http::{StatusCode, header};
 
-use super::lane::Lane;
+use super::lane::RpcLaneBudget;
 use super::listen::ConnectionPeer;
-use super::reply::Refusal;
+use super::reply::RpcRejection;
 use crate::wire::auth::{SignedBody, SignedClaims};
 use crate::wire::level::caller_level;
-use crate::wire::{AuthError, Stale, Verifier, message, path, request_id};
+use crate::wire::{RpcAuthError, RpcVerifier, StaleContextError, message, path, request_id};
 
 /// Timeout for receiving the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,42 +30,62 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// sender must not block other heartbeats.
 const HEARTBEAT_BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Reply = Result<Response, Refusal>;
+type RpcResult = Result<Response, RpcRejection>;
 
 /// Admits heartbeats and other requests for cluster state.
-pub(super) async fn admit_heartbeat(State(state): State<Arc<super::State>>, request: Request, next: Next) -> Reply {
-    let bounds = (message::MAX_REQUEST_LEN, HEARTBEAT_BODY_TIMEOUT);
-    whole_body(&state, &state.heartbeats, bounds, request, next).await
+pub(super) async fn admit_heartbeat(
+    State(state): State<Arc<super::RpcServerState>>,
+    request: Request,
+    next: Next,
+) -> RpcResult {
+    let limits = (message::MAX_REQUEST_LEN, HEARTBEAT_BODY_TIMEOUT);
+    admit_with_buffered_body(&state, &state.heartbeat_lane, limits, request, next).await
 }
 
 /// Admits commands and queries.
-pub(super) async fn small(State(state): State<Arc<super::State>>, request: Request, next: Next) -> Reply {
-    let bounds = (message::MAX_REQUEST_LEN, BODY_TIMEOUT);
-    whole_body(&state, &state.small_requests, bounds, request, next).await
+pub(super) async fn admit_group_request(
+    State(state): State<Arc<super::RpcServerState>>,
+    request: Request,
+    next: Next,
+) -> RpcResult {
+    let limits = (message::MAX_REQUEST_LEN, BODY_TIMEOUT);
+    admit_with_buffered_body(&state, &state.group_lane, limits, request, next).await
 }
 
 /// Admits disk requests with a small or empty body.
-pub(super) async fn disk(State(state): State<Arc<super::State>>, request: Request, next: Next) -> Reply {
-    let bounds = (message::MAX_REQUEST_LEN, BODY_TIMEOUT);
-    whole_body(&state, &state.disk_requests, bounds, request, next).await
+pub(super) async fn admit_disk_request(
+    State(state): State<Arc<super::RpcServerState>>,
+    request: Request,
+    next: Next,
+) -> RpcResult {
+    let limits = (message::MAX_REQUEST_LEN, BODY_TIMEOUT);
+    admit_with_buffered_body(&state, &state.disk_lane, limits, request, next).await
 }
 
 /// Admits Raft messages.
-pub(super) async fn raft(State(state): State<Arc<super::State>>, request: Request, next: Next) -> Reply {
-    let bounds = (message::MAX_RAFT_LEN, BODY_TIMEOUT);
-    whole_body(&state, &state.raft_messages, bounds, request, next).await
+pub(super) async fn admit_raft_message(
+    State(state): State<Arc<super::RpcServerState>>,
+    request: Request,
+    next: Next,
+) -> RpcResult {
+    let limits = (message::MAX_RAFT_MESSAGE_LEN, BODY_TIMEOUT);
+    admit_with_buffered_body(&state, &state.raft_lane, limits, request, next).await
 }
 
 /// Admits chunk uploads. The body's hash is in the path, and the handler checks it.
-pub(super) async fn chunk(State(state): State<Arc<super::State>>, request: Request, next: Next) -> Reply {
-    let claims = prove(&state, &request).map_err(auth_refusal)?;
-    claims.check(SignedBody::Chunk).map_err(auth_refusal)?;
-    admit(&state, &claims, &request)?;
-    let _slot = match state.chunks.try_take(peer_address(&request), 1) {
+pub(super) async fn admit_chunk_upload(
+    State(state): State<Arc<super::RpcServerState>>,
+    request: Request,
+    next: Next,
+) -> RpcResult {
+    let claims = authenticate(&state, &request).map_err(auth_error_response)?;
+    claims.check_body(SignedBody::Chunk).map_err(auth_error_response)?;
+    check_caller(&state, &claims, &request)?;
+    let _slot = match state.upload_slots.try_reserve(peer_address(&request), 1) {
         Some(slot) => Either::Left(slot),
-        None => Either::Right(state.spare_slots.try_take(request.uri().path()).ok_or_else(Refusal::busy)?),
+        None => Either::Right(state.spare_slots.try_take(request.uri().path()).ok_or_else(RpcRejection::busy)?),
     };
-    Ok(run(request, next).await)
+    Ok(run_handler(request, next).await)
 }
 
 /// Returns the address from which a request arrived, if known.
@@ -74,39 +94,43 @@ pub(super) fn peer_address(request: &Request) -> Option<IpAddr> {
 }
 
 /// Restricts connections without TLS to the health check. Used when the operator provides certificates.
-pub(super) async fn health_only(request: Request, next: Next) -> Reply {
+pub(super) async fn allow_only_health_check(request: Request, next: Next) -> RpcResult {
     if request.uri().path() == path::HEALTH {
         return Ok(next.run(request).await);
     }
     metrics::counter!("cairn_rpc_refused_total", "reason" => "no_certificate").increment(1);
-    Err(Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", "the node requires TLS with a certificate from its CA"))
+    Err(RpcRejection::new(
+        StatusCode::UNAUTHORIZED,
+        "unauthorized",
+        "the node requires TLS with a certificate from its CA",
+    ))
 }
 
-async fn whole_body(
-    state: &super::State,
-    lane: &Lane,
-    (max_len, time): (usize, Duration),
+async fn admit_with_buffered_body(
+    state: &super::RpcServerState,
+    lane: &RpcLaneBudget,
+    (max_len, read_timeout): (usize, Duration),
     request: Request,
     next: Next,
-) -> Reply {
+) -> RpcResult {
     // Authenticate first, so that unauthenticated requests use neither slots nor memory.
-    let claims = prove(state, &request).map_err(auth_refusal)?;
-    admit(state, &claims, &request)?;
+    let claims = authenticate(state, &request).map_err(auth_error_response)?;
+    check_caller(state, &claims, &request)?;
     let declared_len = request.headers().get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
     let has_body = !axum::body::HttpBody::is_end_stream(request.body());
     let len = declared_len.unwrap_or(if has_body { max_len } else { 0 }).min(max_len);
     let (parts, body) = request.into_parts();
     let spare = || state.spare_slots.try_take(parts.uri.path());
-    let received = tokio::time::timeout(time, lane.receive_or_else(body, len, spare)).await;
-    let (body, _permit) = received.map_err(|_| Refusal::late("timed out reading the request body"))??;
-    claims.check(SignedBody::Small(&body)).map_err(auth_refusal)?;
-    Ok(run(Request::from_parts(parts, Body::from(body)), next).await)
+    let received = tokio::time::timeout(read_timeout, lane.receive_body(body, len, spare)).await;
+    let (body, _permit) = received.map_err(|_| RpcRejection::timed_out("timed out reading the request body"))??;
+    claims.check_body(SignedBody::Small(&body)).map_err(auth_error_response)?;
+    Ok(run_handler(Request::from_parts(parts, Body::from(body)), next).await)
 }
 
 /// Runs the handler of an admitted request. If it forwards the request to a leader, the client's request id goes along.
-async fn run(request: Request, next: Next) -> Response {
-    let id = request_id::read(request.headers());
-    let handler = Priority::scope_if(request_id::read_priority(request.headers()), next.run(request));
+async fn run_handler(request: Request, next: Next) -> Response {
+    let id = request_id::from_headers(request.headers());
+    let handler = IoPriority::scope_optional(request_id::priority_from_headers(request.headers()), next.run(request));
     match id {
         Some(id) => RequestContext::new(id).scope(handler).await,
         None => handler.await,
@@ -116,8 +140,8 @@ async fn run(request: Request, next: Next) -> Response {
 /// Rejects callers whose release is too old, and callers of another cluster or generation (history of recoveries). The
 /// cluster map, heartbeat, level and formation routes are exempt from the latter check, because callers choose their
 /// cluster and learn of a recovery through them.
-fn admit(state: &super::State, claims: &SignedClaims, request: &Request) -> Result<(), Refusal> {
-    admit_release(state, request)?;
+fn check_caller(state: &super::RpcServerState, claims: &SignedClaims, request: &Request) -> Result<(), RpcRejection> {
+    check_caller_release(state, request)?;
     if matches!(request.uri().path(), path::VIEW | path::HELLO | path::BEAT | path::LEVEL | path::FORMATION) {
         return Ok(());
     }
@@ -125,7 +149,7 @@ fn admit(state: &super::State, claims: &SignedClaims, request: &Request) -> Resu
 }
 
 /// Refuses a caller whose release does not support the cluster's level.
-fn admit_release(state: &super::State, request: &Request) -> Result<(), Refusal> {
+fn check_caller_release(state: &super::RpcServerState, request: &Request) -> Result<(), RpcRejection> {
     let supported = caller_level(request.headers());
     // Gateways are not in the cluster map. Recognize them by these routes, which they poll every second and running
     // nodes do not.
@@ -136,40 +160,40 @@ fn admit_release(state: &super::State, request: &Request) -> Result<(), Refusal>
         // With this status and the word "release", release f172897 stops immediately and reports the cause.
         let text =
             format!("the cluster is at level {required} and this release supports level {supported}: upgrade it");
-        Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
+        RpcRejection::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
     })
 }
 
-impl From<Stale> for Refusal {
-    fn from(stale: Stale) -> Self {
+impl From<StaleContextError> for RpcRejection {
+    fn from(stale: StaleContextError) -> Self {
         metrics::counter!("cairn_rpc_refused_total", "reason" => stale.code()).increment(1);
         Self::new(StatusCode::CONFLICT, stale.code(), stale.to_string())
     }
 }
 
-fn prove(state: &super::State, request: &Request) -> Result<SignedClaims, AuthError> {
+fn authenticate(state: &super::RpcServerState, request: &Request) -> Result<SignedClaims, RpcAuthError> {
     authenticate_with(&state.verifier, request)
 }
 
-pub(super) fn authenticate_with(verifier: &Verifier, request: &Request) -> Result<SignedClaims, AuthError> {
+pub(super) fn authenticate_with(verifier: &RpcVerifier, request: &Request) -> Result<SignedClaims, RpcAuthError> {
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
     let claims = verifier.verify(request.headers(), request.method(), target, now_ms())?;
-    if let Some(guest) = request.extensions().get::<ConnectionPeer>() {
-        guest.prove();
+    if let Some(peer) = request.extensions().get::<ConnectionPeer>() {
+        peer.mark_authenticated();
     }
     Ok(claims)
 }
 
-pub(super) fn auth_refusal(error: AuthError) -> Refusal {
+pub(super) fn auth_error_response(error: RpcAuthError) -> RpcRejection {
     metrics::counter!("cairn_rpc_refused_total", "reason" => match error {
-        AuthError::Missing => "missing",
-        AuthError::Release => "release",
-        AuthError::Skewed => "skewed",
-        AuthError::Wrong => "wrong",
-        AuthError::Replayed => "replayed",
-        AuthError::OtherRun => "other_run",
+        RpcAuthError::Missing => "missing",
+        RpcAuthError::Release => "release",
+        RpcAuthError::Skewed => "skewed",
+        RpcAuthError::Wrong => "wrong",
+        RpcAuthError::Replayed => "replayed",
+        RpcAuthError::OtherRun => "other_run",
     })
     .increment(1);
     tracing::warn!(%error, "rejected an internal request that failed authentication");
-    Refusal::new(StatusCode::UNAUTHORIZED, "unauthorized", error.to_string())
+    RpcRejection::new(StatusCode::UNAUTHORIZED, "unauthorized", error.to_string())
 }

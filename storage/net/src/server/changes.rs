@@ -7,28 +7,28 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 
-use super::reply::{Refusal, decode, encode_response};
-use crate::wire::Place;
-use crate::wire::map_delta::{Routes, ViewRequest, ViewUpdate, digest};
+use super::reply::{RpcRejection, decode_request, encode_response};
+use crate::wire::DiskLocation;
+use crate::wire::map_delta::{DiskRoutes, ViewRequest, ViewUpdate, digest_and_len};
 
-type Shared = State<Arc<super::State>>;
-type Reply = Result<Response, Refusal>;
+type StateExtractor = State<Arc<super::RpcServerState>>;
+type RpcResult = Result<Response, RpcRejection>;
 
-pub(super) async fn beat(State(state): Shared, body: Bytes) -> Reply {
-    let response = state.backend.beat(decode(&body)?).await;
-    encode_response(&response.map_err(|(code, why)| Refusal::new(StatusCode::CONFLICT, code, why))?)
+pub(super) async fn handle_delta_heartbeat(State(state): StateExtractor, body: Bytes) -> RpcResult {
+    let response = state.backend.beat(decode_request(&body)?).await;
+    encode_response(&response.map_err(|(code, reason)| RpcRejection::new(StatusCode::CONFLICT, code, reason))?)
 }
 
-pub(super) async fn map(State(state): Shared, body: Bytes) -> Reply {
-    encode_response(&state.backend.map_update(decode(&body)?).await?)
+pub(super) async fn get_map_changes(State(state): StateExtractor, body: Bytes) -> RpcResult {
+    encode_response(&state.backend.map_update(decode_request(&body)?).await?)
 }
 
-pub(super) async fn view(State(state): Shared, body: Bytes) -> Reply {
-    let request: ViewRequest = decode(&body)?;
+pub(super) async fn get_view_changes(State(state): StateExtractor, body: Bytes) -> RpcResult {
+    let request: ViewRequest = decode_request(&body)?;
     let map = state.backend.map_update(request.map).await?;
     let disks = state.backend.disks();
     let up = disks.map().disks.iter().map(|disk| disk.id).filter(|disk| disks.is_up(*disk)).collect();
-    let places = state.backend.places().into_iter().map(|place| Place { synced: 0, ..place }).collect();
-    let routes = Some(Routes { up, places }).filter(|routes| request.routes != Some(digest(routes).0));
+    let places = state.backend.places().into_iter().map(|location| DiskLocation { synced: 0, ..location }).collect();
+    let routes = Some(DiskRoutes { up, places }).filter(|routes| request.routes != Some(digest_and_len(routes).0));
     encode_response(&ViewUpdate { map, routes })
 }

@@ -19,18 +19,18 @@ use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::chunk_memory::{ChunkMemory, Reservation};
+use super::chunk_memory::{PeerChunkBudget, PeerChunkReservation};
 use super::chunks::with_disk_timeout;
-use super::reply::Refusal;
-use crate::wire::Pieces;
+use super::reply::RpcRejection;
+use crate::wire::MultiBufferBody;
 use crate::wire::protocol::STREAM_WINDOW;
 
-type ReadResult = Result<(Pieces, Reservation), Refusal>;
+type ReadResult = Result<(MultiBufferBody, PeerChunkReservation), RpcRejection>;
 
 /// A chunk on one of this node's disks.
 #[derive(Clone)]
 pub(super) struct StoredChunk {
-    pub memory: Arc<ChunkMemory>,
+    pub budget: Arc<PeerChunkBudget>,
     pub disk: Arc<dyn DiskService>,
     pub disk_id: DiskId,
     pub id: ChunkId,
@@ -38,71 +38,73 @@ pub(super) struct StoredChunk {
 
 impl StoredChunk {
     /// Reads `range`, and returns it as a response body.
-    pub async fn download(self, range: Range<u32>) -> Result<Body, Refusal> {
-        let (pieces, reservation) = self.clone().read(range.clone()).await?;
+    pub async fn download(self, range: Range<u32>) -> Result<Body, RpcRejection> {
+        let (buffers, reservation) = self.clone().reserve_and_read(range.clone()).await?;
         // One window counts as the connection's buffer, which the connection and stream limits bound.
         if range.len() <= STREAM_WINDOW as usize {
-            return Ok(Body::new(pieces));
+            return Ok(Body::new(buffers));
         }
-        let unsent = Arc::new(Mutex::new(Unsent { range, pieces: pieces.into_iter(), reservation }));
+        let unsent = Arc::new(Mutex::new(UnsentRange { range, buffers: buffers.into_iter(), reservation }));
         // A task, because the body is not polled while its receiver is stalled.
-        let monitor = AbortOnDropHandle::new(tokio::spawn(discard_when_slow(self.memory.clone(), unsent.clone())));
-        Ok(Body::new(LongRange { chunk: self, unsent, reading: None, _monitor: monitor }))
+        let monitor = AbortOnDropHandle::new(tokio::spawn(discard_when_slow(self.budget.clone(), unsent.clone())));
+        Ok(Body::new(LongRangeBody { chunk: self, unsent, reading: None, _monitor: monitor }))
     }
 
-    async fn read(self, range: Range<u32>) -> ReadResult {
-        let reservation = self.memory.reserve(self.disk_id, range.len()).await.ok_or_else(Refusal::busy)?;
-        Ok((Pieces::new(with_disk_timeout(self.disk.get(self.id, range)).await?), reservation))
+    async fn reserve_and_read(self, range: Range<u32>) -> ReadResult {
+        let reservation = self.budget.reserve(self.disk_id, range.len()).await.ok_or_else(RpcRejection::busy)?;
+        Ok((MultiBufferBody::new(with_disk_timeout(self.disk.get(self.id, range)).await?), reservation))
     }
 }
 
-struct Unsent {
+struct UnsentRange {
     range: Range<u32>,
     /// The start of `range`, as far as it is in memory.
-    pieces: std::vec::IntoIter<Bytes>,
-    reservation: Reservation,
+    buffers: std::vec::IntoIter<Bytes>,
+    reservation: PeerChunkReservation,
 }
 
-impl Unsent {
-    fn pop(&mut self) -> Option<Bytes> {
-        let piece = self.pieces.next()?;
-        self.range.start += piece.len() as u32;
+impl UnsentRange {
+    fn pop_buffer(&mut self) -> Option<Bytes> {
+        let buffer = self.buffers.next()?;
+        self.range.start += buffer.len() as u32;
         self.reservation.shrink_to(self.range.len());
-        Some(piece)
+        Some(buffer)
     }
 }
 
-async fn discard_when_slow(memory: Arc<ChunkMemory>, unsent: Arc<Mutex<Unsent>>) {
-    memory.until_delaying_others(|| unsent.lock().range.start as usize).await;
+async fn discard_when_slow(budget: Arc<PeerChunkBudget>, unsent: Arc<Mutex<UnsentRange>>) {
+    budget.wait_until_slow_and_contended(|| unsent.lock().range.start as usize).await;
     let mut unsent = unsent.lock();
-    unsent.pieces = Vec::new().into_iter();
+    unsent.buffers = Vec::new().into_iter();
     unsent.reservation.shrink_to(0);
 }
 
 /// The response body for a range that is longer than one window.
-struct LongRange {
+struct LongRangeBody {
     chunk: StoredChunk,
-    unsent: Arc<Mutex<Unsent>>,
+    unsent: Arc<Mutex<UnsentRange>>,
     reading: Option<BoxFuture<'static, ReadResult>>,
     _monitor: AbortOnDropHandle<()>,
 }
 
-impl HttpBody for LongRange {
+impl HttpBody for LongRangeBody {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let Self { chunk, unsent, reading, .. } = self.get_mut();
         let mut unsent = unsent.lock();
-        if unsent.pieces.as_slice().is_empty() && !unsent.range.is_empty() {
+        if unsent.buffers.as_slice().is_empty() && !unsent.range.is_empty() {
             let Range { start, end } = unsent.range;
             let window = start..end.min(start.saturating_add(STREAM_WINDOW));
-            let read = ready!(reading.get_or_insert_with(|| chunk.clone().read(window).boxed()).poll_unpin(context));
+            let read = ready!(
+                reading.get_or_insert_with(|| chunk.clone().reserve_and_read(window).boxed()).poll_unpin(context)
+            );
             *reading = None;
-            let (pieces, _) = read.map_err(|_| io::Error::other("failed to read the rest of the chunk"))?;
-            unsent.pieces = pieces.into_iter();
+            let (buffers, _) = read.map_err(|_| io::Error::other("failed to read the rest of the chunk"))?;
+            unsent.buffers = buffers.into_iter();
         }
-        Poll::Ready(unsent.pop().map(|piece| Ok(Frame::data(piece))))
+        Poll::Ready(unsent.pop_buffer().map(|buffer| Ok(Frame::data(buffer))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -13,16 +13,16 @@ use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::trace::TraceLayer;
 use tracing::Span;
 
-use super::reply::Refusal;
+use super::reply::RpcRejection;
 use crate::wire::{message, request_id};
 
 /// The time to a response from which a node warns about its work for a client's request.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_secs(1);
 /// The shortest time between two such warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn apply<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
-    let trace = TraceLayer::new_for_http().make_span_with(span).on_response(log_response);
+pub(super) fn with_common_layers<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
+    let trace = TraceLayer::new_for_http().make_span_with(request_span).on_response(log_response);
     routes.layer(
         ServiceBuilder::new()
             .layer(trace.on_request(()).on_body_chunk(()).on_eos(()).on_failure(()))
@@ -33,8 +33,8 @@ pub(super) fn apply<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Rout
 }
 
 /// Returns the span of a request that serves a client. Heartbeats, Raft messages and repairs have none.
-fn span(request: &Request) -> Span {
-    request_id::read(request.headers())
+fn request_span(request: &Request) -> Span {
+    request_id::from_headers(request.headers())
         .map_or_else(Span::none, |id| tracing::error_span!("request", request_id = %id, path = request.uri().path()))
 }
 
@@ -44,14 +44,14 @@ fn log_response<B>(response: &Response<B>, latency: Duration, span: &Span) {
     }
     let (status, duration_us) = (response.status().as_u16(), u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
     let error = || response.headers().get(message::ERROR_HEADER)?.to_str().ok();
-    if (latency >= SLOW || response.status().is_server_error()) && may_warn() {
+    if (latency >= SLOW_REQUEST_THRESHOLD || response.status().is_server_error()) && try_claim_warning() {
         tracing::warn!(status, error = error(), duration_us, "an internal request was slow or failed");
     } else {
         tracing::debug!(status, error = error(), duration_us, "internal request");
     }
 }
 
-fn may_warn() -> bool {
+fn try_claim_warning() -> bool {
     static LAST_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
     let mut last = LAST_WARNING.lock();
     last.take_if(|at| at.elapsed() >= WARNING_INTERVAL);
@@ -63,7 +63,7 @@ fn may_warn() -> bool {
 /// Reports a panic like a lost connection, so that the caller tries another node.
 fn panic_response(_: Box<dyn Any + Send>) -> Response {
     tracing::error!("an internal request panicked");
-    Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "unavailable", "the request panicked").into_response()
+    RpcRejection::new(StatusCode::INTERNAL_SERVER_ERROR, "unavailable", "the request panicked").into_response()
 }
 
 #[cfg(test)]
@@ -80,10 +80,10 @@ mod tests {
         async fn panics() {
             panic!("on purpose");
         }
-        let router = apply(Router::new().route("/", get(panics)));
+        let router = with_common_layers(Router::new().route("/", get(panics)));
         let response = router.oneshot(Request::new(Body::empty())).await.unwrap();
         let code = response.headers()[message::ERROR_HEADER].to_str().unwrap();
-        assert!(matches!(message::to_service_error(code, String::new()), ServiceError::Unavailable));
-        assert!(matches!(message::to_disk_error(code, String::new()), DiskError::Unavailable(_)));
+        assert!(matches!(message::decode_service_error(code, String::new()), ServiceError::Unavailable));
+        assert!(matches!(message::decode_disk_error(code, String::new()), DiskError::Unavailable(_)));
     }
 }

@@ -35,10 +35,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::Layer;
 
 use super::{admission, http3};
-use crate::cluster::Credentials;
-use crate::simulated::{NETWORK, Network};
-use crate::wire::protocol::{self, Protocol};
-use crate::wire::tls::{FIRST_BYTE, READ_LEN, WRITE_LEN};
+use crate::cluster::ClusterCredentials;
+use crate::simulated::{SIMULATED_NETWORK, SimulatedNetwork};
+use crate::wire::protocol::{self, RpcProtocol};
+use crate::wire::tls::{TLS_FIRST_BYTE, TLS_READ_BUFFER_LEN, TLS_WRITE_BUFFER_LEN};
 
 /// Maximum number of unauthenticated connections, which also never get more than half of all. A further one evicts the
 /// oldest one from the address that has the most, so that unauthenticated clients cannot lock cluster members out.
@@ -47,46 +47,47 @@ const MAX_UNAUTHENTICATED_CONNECTIONS: usize = 1024;
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Size of a connection's read buffer, which also limits the headers, in bytes.
-const BUFFER_LEN: usize = 256 << 10;
+const READ_BUFFER_LEN: usize = 256 << 10;
 /// An HTTP/2 caller is pinged after this much silence, and disconnected if the ping goes unanswered for the same time.
-const PING_AFTER: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of HTTP/2 streams that callers have reset before the node accepted them. A node that paused briefly
 /// finds many such streams, and the HTTP/2 library's default treats twenty as an attack.
 const MAX_RESET_STREAMS: usize = 4 * protocol::MAX_STREAMS as usize;
 
 /// The running server of a node.
-pub struct Server {
+pub struct RpcServer {
     pub address: SocketAddr,
     stop: DropGuard,
     task: JoinHandle<()>,
 }
 
 /// A node's listening sockets: a TCP port and, for HTTP/3, the same UDP port.
-pub struct Sockets {
+pub struct RpcSockets {
     pub address: SocketAddr,
-    bound: Bound,
+    bound: BoundSockets,
 }
 
-enum Bound {
+enum BoundSockets {
     System(std::net::TcpListener, Option<UdpSocket>),
-    Simulated(&'static dyn Network),
+    Simulated(&'static dyn SimulatedNetwork),
 }
 
-impl Sockets {
+impl RpcSockets {
     /// Binds the address. This is separate from serving, so that startup fails before doing anything else if the
     /// address is in use.
     ///
     /// # Errors
     /// [`StartError::Listen`].
-    pub async fn bind(address: &str, protocol: Protocol) -> Result<Self, StartError> {
-        let failed = |source| StartError::Listen { address: address.to_owned(), source };
-        if let Some((network, address)) = NETWORK.get().zip(address.parse().ok()) {
-            return Ok(Self { address, bound: Bound::Simulated(*network) });
+    pub async fn bind(address: &str, protocol: RpcProtocol) -> Result<Self, StartError> {
+        let listen_error = |source| StartError::Listen { address: address.to_owned(), source };
+        if let Some((network, address)) = SIMULATED_NETWORK.get().zip(address.parse().ok()) {
+            return Ok(Self { address, bound: BoundSockets::Simulated(*network) });
         }
-        let tcp = TcpListener::bind(address).await.and_then(TcpListener::into_std).map_err(failed)?;
-        let address = tcp.local_addr().map_err(failed)?;
-        let udp = (protocol == Protocol::Http3).then(|| UdpSocket::bind(address)).transpose().map_err(failed)?;
-        Ok(Self { address, bound: Bound::System(tcp, udp) })
+        let tcp = TcpListener::bind(address).await.and_then(TcpListener::into_std).map_err(listen_error)?;
+        let address = tcp.local_addr().map_err(listen_error)?;
+        let udp =
+            (protocol == RpcProtocol::Http3).then(|| UdpSocket::bind(address)).transpose().map_err(listen_error)?;
+        Ok(Self { address, bound: BoundSockets::System(tcp, udp) })
     }
 }
 
@@ -94,50 +95,56 @@ impl Sockets {
 #[derive(Clone)]
 pub(super) struct AcceptState {
     pub router: Router,
-    pub credentials: Arc<Credentials>,
+    pub credentials: Arc<ClusterCredentials>,
     pub stop: CancellationToken,
     /// Maximum number of connections, and of unauthenticated ones among them.
-    pub bounds: (usize, usize),
+    pub limits: (usize, usize),
 }
 
-impl Server {
-    /// Starts serving on `sockets` until [`Server::stop`]. The port is released only once `sockets` has been dropped as
+impl RpcServer {
+    /// Starts serving on `sockets` until [`RpcServer::stop`]. The port is released only once `sockets` has been dropped as
     /// well.
     ///
     /// # Errors
     /// [`StartError::Listen`].
-    pub fn start(sockets: &Sockets, router: Router, credentials: Arc<Credentials>) -> Result<Self, StartError> {
-        let connections = descriptors::budget().internal_connections;
+    pub fn start(
+        sockets: &RpcSockets,
+        router: Router,
+        credentials: Arc<ClusterCredentials>,
+    ) -> Result<Self, StartError> {
+        let connections = descriptors::installed_limits().internal_connections;
         let unauthenticated = MAX_UNAUTHENTICATED_CONNECTIONS.min(connections / 2);
-        Self::start_within(sockets, router, credentials, (connections, unauthenticated))
+        Self::start_with_limits(sockets, router, credentials, (connections, unauthenticated))
     }
 
-    /// Starts serving, as [`Server::start`] does, with the given connection limits.
-    pub(super) fn start_within(
-        sockets: &Sockets,
+    /// Starts serving, as [`RpcServer::start`] does, with the given connection limits.
+    pub(super) fn start_with_limits(
+        sockets: &RpcSockets,
         router: Router,
-        credentials: Arc<Credentials>,
-        bounds: (usize, usize),
+        credentials: Arc<ClusterCredentials>,
+        limits: (usize, usize),
     ) -> Result<Self, StartError> {
-        let failed = |source| StartError::Listen { address: sockets.address.to_string(), source };
+        let listen_error = |source| StartError::Listen { address: sockets.address.to_string(), source };
         let (tcp, udp) = match &sockets.bound {
-            Bound::System(tcp, udp) => (tcp, udp),
-            Bound::Simulated(network) => return Ok(Self::start_simulated(*network, sockets.address, router)),
+            BoundSockets::System(tcp, udp) => (tcp, udp),
+            BoundSockets::Simulated(network) => return Ok(Self::start_simulated(*network, sockets.address, router)),
         };
-        let listener = tcp.try_clone().and_then(TcpListener::from_std).map_err(failed)?;
-        let endpoint = udp.as_ref().map(|udp| http3::endpoint(udp, &credentials)).transpose().map_err(failed)?;
+        let listener = tcp.try_clone().and_then(TcpListener::from_std).map_err(listen_error)?;
+        let endpoint =
+            udp.as_ref().map(|udp| http3::server_endpoint(udp, &credentials)).transpose().map_err(listen_error)?;
         let stop = CancellationToken::new();
-        let serving = AcceptState { router, credentials, stop: stop.clone(), bounds };
-        let quic =
-            futures::future::OptionFuture::from(endpoint.map(|endpoint| http3::accept(endpoint, serving.clone())));
+        let state = AcceptState { router, credentials, stop: stop.clone(), limits };
+        let quic = futures::future::OptionFuture::from(
+            endpoint.map(|endpoint| http3::accept_connections(endpoint, state.clone())),
+        );
         let task = tasks::INTERNAL_LISTENER.spawn(Box::pin(async move {
-            tokio::join!(accept(listener, serving), quic);
+            tokio::join!(accept_connections(listener, state), quic);
         }));
         Ok(Self { address: sockets.address, stop: stop.drop_guard(), task })
     }
 
-    fn start_simulated(network: &dyn Network, address: SocketAddr, router: Router) -> Self {
-        let serving = network.listen(address, router, |request, peer| drop(request.insert(ConnectionPeer::at(peer))));
+    fn start_simulated(network: &dyn SimulatedNetwork, address: SocketAddr, router: Router) -> Self {
+        let serving = network.listen(address, router, |request, peer| drop(request.insert(ConnectionPeer::new(peer))));
         let stop = CancellationToken::new();
         let task = tasks::INTERNAL_LISTENER.spawn(stop.clone().run_until_cancelled_owned(serving).map(drop).boxed());
         Self { address, stop: stop.drop_guard(), task }
@@ -153,29 +160,35 @@ impl Server {
     }
 }
 
-async fn accept(listener: TcpListener, serving: AcceptState) {
-    let (connections, most_guests) = serving.bounds;
-    let plain = match serving.credentials.are_given() {
-        true => serving.router.clone().layer(axum::middleware::from_fn(admission::health_only)),
-        false => serving.router.clone(),
+async fn accept_connections(listener: TcpListener, state: AcceptState) {
+    let (connections, max_unauthenticated) = state.limits;
+    let plaintext_router = match state.credentials.uses_operator_certificates() {
+        true => state.router.clone().layer(axum::middleware::from_fn(admission::allow_only_health_check)),
+        false => state.router.clone(),
     };
-    let places = Arc::new(Semaphore::new(connections));
-    let mut guests = VecDeque::new();
+    let slots = Arc::new(Semaphore::new(connections));
+    let mut unauthenticated = VecDeque::new();
     let graceful = GracefulShutdown::new();
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else { break };
-        let Some(accepted) = serving.stop.run_until_cancelled(listener.accept()).await else { break };
+        let Ok(slot) = slots.clone().acquire_owned().await else { break };
+        let Some(accepted) = state.stop.run_until_cancelled(listener.accept()).await else { break };
         match accepted {
             Ok((stream, peer)) => {
-                let guest = ConnectionPeer::at(peer.ip());
-                let served = serve(stream, serving.clone(), plain.clone(), guest.clone(), graceful.watcher());
+                let connection_peer = ConnectionPeer::new(peer.ip());
+                let served = serve_connection(
+                    stream,
+                    state.clone(),
+                    plaintext_router.clone(),
+                    connection_peer.clone(),
+                    graceful.watcher(),
+                );
                 let task = tokio::spawn(async move {
                     // A peer that disconnects is not worth logging.
-                    let _ = timeout(protocol::MAX_AGE, served).await;
-                    drop(place);
+                    let _ = timeout(protocol::MAX_CONNECTION_AGE, served).await;
+                    drop(slot);
                 });
-                evict_unauthenticated(&mut guests, most_guests);
-                guests.push_back((peer.ip(), guest, task.abort_handle()));
+                evict_unauthenticated(&mut unauthenticated, max_unauthenticated);
+                unauthenticated.push_back((peer.ip(), connection_peer, task.abort_handle()));
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to accept an internal connection");
@@ -192,7 +205,7 @@ async fn accept(listener: TcpListener, serving: AcceptState) {
 pub(super) struct ConnectionPeer(Arc<AtomicBool>, Option<IpAddr>);
 
 impl ConnectionPeer {
-    pub(super) fn at(address: IpAddr) -> Self {
+    pub(super) fn new(address: IpAddr) -> Self {
         Self(Arc::default(), Some(address))
     }
 
@@ -201,65 +214,72 @@ impl ConnectionPeer {
     }
 
     /// Marks the peer as authenticated.
-    pub(super) fn prove(&self) {
+    pub(super) fn mark_authenticated(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// If the limit of `most` unauthenticated connections is reached, closes the oldest of them from the address that has
+/// If the limit of `limit` unauthenticated connections is reached, closes the oldest of them from the address that has
 /// the most.
-pub(super) fn evict_unauthenticated(guests: &mut VecDeque<(IpAddr, ConnectionPeer, AbortHandle)>, most: usize) {
-    if guests.len() >= most {
-        guests.retain(|(_, guest, task)| !guest.0.load(Ordering::Relaxed) && !task.is_finished());
+pub(super) fn evict_unauthenticated(
+    unauthenticated: &mut VecDeque<(IpAddr, ConnectionPeer, AbortHandle)>,
+    limit: usize,
+) {
+    if unauthenticated.len() >= limit {
+        unauthenticated
+            .retain(|(_, connection_peer, task)| !connection_peer.0.load(Ordering::Relaxed) && !task.is_finished());
     }
-    if guests.len() < most {
+    if unauthenticated.len() < limit {
         return;
     }
     let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-    guests.iter().for_each(|(address, ..)| *counts.entry(*address).or_default() += 1);
+    unauthenticated.iter().for_each(|(address, ..)| *counts.entry(*address).or_default() += 1);
     let busiest = counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address);
-    let oldest = guests.iter().position(|(address, ..)| Some(*address) == busiest);
-    if let Some((.., oldest)) = oldest.and_then(|at| guests.remove(at)) {
+    let oldest = unauthenticated.iter().position(|(address, ..)| Some(*address) == busiest);
+    if let Some((.., oldest)) = oldest.and_then(|at| unauthenticated.remove(at)) {
         oldest.abort();
     }
 }
 
-type Stream = Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>;
+type MaybeTlsStream = Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>;
 
 /// Detects from the first byte whether the caller uses TLS, and if so performs the handshake.
-async fn begin(stream: TcpStream, credentials: &Credentials) -> io::Result<Stream> {
+async fn detect_and_accept_tls(stream: TcpStream, credentials: &ClusterCredentials) -> io::Result<MaybeTlsStream> {
     let _ = stream.set_nodelay(true);
     let mut first = [0];
     stream.peek(&mut first).await?;
     match first {
-        [FIRST_BYTE] => {
-            let tls = credentials.tls(now_ms()).server(&[Protocol::Http2.alpn(), Protocol::Http1.alpn()]);
-            let mut stream = TlsAcceptor::from(tls).accept(BufReader::with_capacity(READ_LEN, stream)).await?;
-            stream.get_mut().1.set_buffer_limit(Some(WRITE_LEN));
+        [TLS_FIRST_BYTE] => {
+            let tls = credentials
+                .tls_config_at(now_ms())
+                .server_config(&[RpcProtocol::Http2.alpn(), RpcProtocol::Http1.alpn()]);
+            let mut stream =
+                TlsAcceptor::from(tls).accept(BufReader::with_capacity(TLS_READ_BUFFER_LEN, stream)).await?;
+            stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BUFFER_LEN));
             Ok(Either::Right(Box::new(stream)))
         }
         _ => Ok(Either::Left(stream)),
     }
 }
 
-/// Serves one connection. `plain` has the routes for callers without TLS. HTTP/2 requires a client certificate.
-async fn serve(
+/// Serves one connection. `plaintext_router` has the routes for callers without TLS. HTTP/2 requires a client certificate.
+async fn serve_connection(
     stream: TcpStream,
-    serving: AcceptState,
-    plain: Router,
-    guest: ConnectionPeer,
+    state: AcceptState,
+    plaintext_router: Router,
+    connection_peer: ConnectionPeer,
     watcher: Watcher,
 ) -> hyper::Result<()> {
-    let beginning = Box::pin(timeout(HANDSHAKE_TIMEOUT, begin(stream, &serving.credentials)));
-    let Some(Ok(Ok(stream))) = serving.stop.run_until_cancelled(beginning).await else { return Ok(()) };
+    let handshake = Box::pin(timeout(HANDSHAKE_TIMEOUT, detect_and_accept_tls(stream, &state.credentials)));
+    let Some(Ok(Ok(stream))) = state.stop.run_until_cancelled(handshake).await else { return Ok(()) };
     let (router, is_http2) = match &stream {
-        Either::Left(_) => (plain, false),
-        Either::Right(tls) => (serving.router, tls.get_ref().1.alpn_protocol() == Some(Protocol::Http2.alpn())),
+        Either::Left(_) => (plaintext_router, false),
+        Either::Right(tls) => (state.router, tls.get_ref().1.alpn_protocol() == Some(RpcProtocol::Http2.alpn())),
     };
-    let (stream, service) = (TokioIo::new(stream), TowerToHyperService::new(Extension(guest).layer(router)));
+    let (stream, service) = (TokioIo::new(stream), TowerToHyperService::new(Extension(connection_peer).layer(router)));
     if is_http2 {
         // A request that waits for memory buffers this much of its body.
-        let stream_window = memory::scaled(protocol::STREAM_WINDOW as usize, protocol::FRAME_LEN as usize);
+        let stream_window = memory::scale_to_budget(protocol::STREAM_WINDOW as usize, protocol::FRAME_LEN as usize);
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(protocol::MAX_STREAMS)
@@ -268,15 +288,15 @@ async fn serve(
             .max_frame_size(protocol::FRAME_LEN)
             .max_header_list_size(protocol::MAX_HEADERS_LEN)
             .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
-            .keep_alive_interval(PING_AFTER)
-            .keep_alive_timeout(PING_AFTER)
+            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_INTERVAL)
             .serve_connection(stream, service);
         return watcher.watch(connection).await;
     }
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
-        .max_buf_size(BUFFER_LEN)
+        .max_buf_size(READ_BUFFER_LEN)
         .serve_connection(stream, service);
     watcher.watch(connection).await
 }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::wire::{self, message};
 
 /// An error response.
-pub struct Refusal {
+pub struct RpcRejection {
     status: StatusCode,
     /// The machine-readable error code.
     code: &'static str,
@@ -18,7 +18,7 @@ pub struct Refusal {
     text: String,
 }
 
-impl Refusal {
+impl RpcRejection {
     pub fn new(status: StatusCode, code: &'static str, text: impl Into<String>) -> Self {
         Self { status, code, text: text.into() }
     }
@@ -31,26 +31,26 @@ impl Refusal {
         Self::new(StatusCode::BAD_REQUEST, "refused", text)
     }
 
-    pub fn late(text: impl Into<String>) -> Self {
+    pub fn timed_out(text: impl Into<String>) -> Self {
         Self::new(StatusCode::REQUEST_TIMEOUT, "unavailable", text)
     }
 }
 
-impl From<DiskError> for Refusal {
+impl From<DiskError> for RpcRejection {
     fn from(error: DiskError) -> Self {
-        let (status, code, text) = message::disk_error(&error);
+        let (status, code, text) = message::encode_disk_error(&error);
         Self { status, code, text }
     }
 }
 
-impl From<ServiceError> for Refusal {
+impl From<ServiceError> for RpcRejection {
     fn from(error: ServiceError) -> Self {
-        let (status, code, text) = message::service_error(&error);
+        let (status, code, text) = message::encode_service_error(&error);
         Self { status, code, text }
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for RpcRejection {
     fn into_response(self) -> Response {
         let mut response = (self.status, self.text).into_response();
         response.headers_mut().insert(message::ERROR_HEADER, HeaderValue::from_static(self.code));
@@ -59,14 +59,14 @@ impl IntoResponse for Refusal {
 }
 
 /// Decodes a request body.
-pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    wire::decode(body).map_err(|error| Refusal::malformed(error.to_string()))
+pub fn decode_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, RpcRejection> {
+    wire::decode(body).map_err(|error| RpcRejection::malformed(error.to_string()))
 }
 
 /// Encodes a message as a response.
-pub fn encode_response<T: Serialize>(message: &T) -> Result<Response, Refusal> {
+pub fn encode_response<T: Serialize>(message: &T) -> Result<Response, RpcRejection> {
     match wire::encode(message) {
         Ok(bytes) => Ok(Response::new(Body::from(bytes))),
-        Err(error) => Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string())),
+        Err(error) => Err(RpcRejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string())),
     }
 }

@@ -8,32 +8,32 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::*;
-use crate::cluster::Credentials;
-use crate::cluster::ballot::Candidate;
-use crate::remote::{Remote, plain};
-use crate::wire::auth::{Challenge, SignedBody, WINDOW_MS};
-use crate::wire::{Protocol, Signer};
+use crate::cluster::ClusterCredentials;
+use crate::cluster::ballot::FounderCandidate;
+use crate::remote::{RpcClient, probe_client_builder};
+use crate::wire::auth::{AuthChallenge, MAX_CLOCK_SKEW_MS, SignedBody};
+use crate::wire::{RpcProtocol, RpcSigner};
 
 /// A backend that no request may reach.
 struct UnreachableBackend;
 
-impl Backend for UnreachableBackend {
+impl RpcBackend for UnreachableBackend {
     fn meta(&self) -> Arc<dyn MetaService> {
         panic!("a stranger got to the groups");
     }
-    fn disks(&self) -> Arc<dyn Disks> {
+    fn disks(&self) -> Arc<dyn ClusterDisks> {
         panic!("a stranger got to the map");
     }
     fn local_disk(&self, _: DiskId) -> Option<Arc<dyn RepairService>> {
         panic!("a stranger got to a disk");
     }
-    fn places(&self) -> Vec<Place> {
+    fn places(&self) -> Vec<DiskLocation> {
         panic!("a stranger got to the places");
     }
-    fn admit(&self, _: &Context) -> Result<(), Stale> {
+    fn admit(&self, _: &RpcContext) -> Result<(), StaleContextError> {
         panic!("a stranger was taken for a node");
     }
-    fn hello(&self, _: Hello) -> Result<Hello, (&'static str, String)> {
+    fn hello(&self, _: FullHeartbeat) -> Result<FullHeartbeat, (&'static str, String)> {
         panic!("a stranger was greeted");
     }
     fn raft(&self, _: Bytes) -> BoxFuture<'_, Bytes> {
@@ -45,8 +45,8 @@ impl Backend for UnreachableBackend {
 }
 
 /// All routes, as they stand in the source: method and path.
-fn routes() -> Vec<(Method, String)> {
-    let (disk, chunk) = (DiskId::random(), ChunkId::of(GroupId(1), b"x").to_string());
+fn routes_from_source() -> Vec<(Method, String)> {
+    let (disk, chunk) = (DiskId::random(), ChunkId::from_content(GroupId(1), b"x").to_string());
     let source = include_str!("mod.rs");
     let routes = source.lines().filter_map(|line| line.trim().strip_prefix(".route("));
     let read = |route: &str| {
@@ -55,8 +55,8 @@ fn routes() -> Vec<(Method, String)> {
             "path::VIEW" => path::VIEW,
             "path::LEVEL" => path::LEVEL,
             "path::RAISE_LEVEL" => path::RAISE_LEVEL,
-            "report::PATH" => report::PATH,
-            "report::ALL_PATH" => report::ALL_PATH,
+            "report::PATH" => report::NODE_REPORT_PATH,
+            "report::ALL_PATH" => report::ALL_REPORTS_PATH,
             "path::FORMATION" => path::FORMATION,
             "path::SCARCE_MEMORY" => path::SCARCE_MEMORY,
             "path::HELLO" => path::HELLO,
@@ -80,39 +80,49 @@ fn routes() -> Vec<(Method, String)> {
     routes.map(read).collect()
 }
 
-async fn serve(router: Router, secret: &Secret) -> (Server, SocketAddr) {
-    let sockets = Sockets::bind("127.0.0.1:0", Protocol::Http3).await.unwrap();
-    let server = Server::start_within(&sockets, router, Credentials::new(secret, None).unwrap(), (8, 4)).unwrap();
+async fn serve(router: Router, secret: &ClusterSecret) -> (RpcServer, SocketAddr) {
+    let sockets = RpcSockets::bind("127.0.0.1:0", RpcProtocol::Http3).await.unwrap();
+    let server =
+        RpcServer::start_with_limits(&sockets, router, ClusterCredentials::new(secret, None).unwrap(), (8, 4)).unwrap();
     let address = server.address;
     (server, address)
 }
 
-async fn challenge(address: SocketAddr) -> Challenge {
-    let answer = plain().build().unwrap().get(format!("http://{address}{}", path::CHALLENGE)).send().await.unwrap();
-    answer.bytes().await.unwrap()[..].try_into().unwrap()
+async fn fetch_challenge(address: SocketAddr) -> AuthChallenge {
+    let response = probe_client_builder()
+        .build()
+        .unwrap()
+        .get(format!("http://{address}{}", path::CHALLENGE))
+        .send()
+        .await
+        .unwrap();
+    response.bytes().await.unwrap()[..].try_into().unwrap()
 }
 
-fn waiting(secret: &Secret) -> Router {
-    waiting_router(Arc::new(Mutex::new(Ballot { own: Candidate { node: 1, round: 0 }, granted: None })), secret)
+fn test_waiting_router(secret: &ClusterSecret) -> Router {
+    waiting_router(
+        Arc::new(Mutex::new(FormationBallot { own: FounderCandidate { node: 1, round: 0 }, granted: None })),
+        secret,
+    )
 }
 
 /// Returns the statuses of four requests: unsigned, signed with another secret, signed for another path, and expired.
-async fn unauthorized_statuses(address: SocketAddr, secret: &Secret, method: &Method, path: &str) -> Vec<u16> {
+async fn unauthorized_statuses(address: SocketAddr, secret: &ClusterSecret, method: &Method, path: &str) -> Vec<u16> {
     let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
-    let other = Secret::new("the secret of another cluster").unwrap();
-    let (now, context) = (now_ms(), Context { cluster: None, from: None, to: None });
+    let other = ClusterSecret::new("the secret of another cluster").unwrap();
+    let (now, context) = (now_ms(), RpcContext { cluster: None, from: None, to: None });
     let proofs = [
         None,
         Some((&other, path, now)),
         Some((secret, "/v1/other", now)),
-        Some((secret, path, now - WINDOW_MS - 60_000)),
+        Some((secret, path, now - MAX_CLOCK_SKEW_MS - 60_000)),
     ];
-    let challenge = challenge(address).await;
+    let challenge = fetch_challenge(address).await;
     let mut statuses = Vec::new();
     for proof in proofs {
         let mut headers = HeaderMap::new();
         if let Some((secret, path, time)) = proof {
-            Signer::new(secret, challenge).sign(&mut headers, method, path, SignedBody::Small(b"x"), &context, time);
+            RpcSigner::new(secret, challenge).sign(&mut headers, method, path, SignedBody::Small(b"x"), &context, time);
         }
         let request = http.request(method.clone(), format!("http://{address}{path}")).headers(headers).body("x");
         statuses.push(request.send().await.unwrap().status().as_u16());
@@ -122,9 +132,9 @@ async fn unauthorized_statuses(address: SocketAddr, secret: &Secret, method: &Me
 
 #[tokio::test]
 async fn only_health_and_the_challenge_are_served_without_authentication() {
-    let secret = Secret::new("the secret of this cluster").unwrap();
-    let (_server, address) = serve(router(Arc::new(UnreachableBackend), &secret), &secret).await;
-    let routes = routes();
+    let secret = ClusterSecret::new("the secret of this cluster").unwrap();
+    let (_server, address) = serve(rpc_router(Arc::new(UnreachableBackend), &secret), &secret).await;
+    let routes = routes_from_source();
     assert!(routes.len() > 12, "{routes:?}");
     assert!(routes.iter().any(|(_, path)| path.ends_with("/pieces/release")), "{routes:?}");
     for (method, path) in &routes {
@@ -135,52 +145,61 @@ async fn only_health_and_the_challenge_are_served_without_authentication() {
 
 #[tokio::test]
 async fn a_waiting_node_reveals_nothing_without_authentication() {
-    let secret = Secret::new("the secret of this cluster").unwrap();
-    let (_server, address) = serve(waiting(&secret), &secret).await;
+    let secret = ClusterSecret::new("the secret of this cluster").unwrap();
+    let (_server, address) = serve(test_waiting_router(&secret), &secret).await;
     assert_eq!(unauthorized_statuses(address, &secret, &Method::GET, path::WAITING).await, [401; 4]);
-    for (method, path) in routes().into_iter().filter(|(_, path)| path != path::CHALLENGE) {
+    for (method, path) in routes_from_source().into_iter().filter(|(_, path)| path != path::CHALLENGE) {
         assert_eq!(unauthorized_statuses(address, &secret, &method, &path).await, [503; 4], "{method} {path}");
     }
 }
 
 /// Returns a signed request as text.
-fn signed(secret: &Secret, challenge: Challenge, path: &str) -> String {
+fn signed_request_text(secret: &ClusterSecret, challenge: AuthChallenge, path: &str) -> String {
     let mut headers = HeaderMap::new();
-    let context = Context { cluster: None, from: None, to: None };
-    Signer::new(secret, challenge).sign(&mut headers, &Method::GET, path, SignedBody::Small(b""), &context, now_ms());
+    let context = RpcContext { cluster: None, from: None, to: None };
+    RpcSigner::new(secret, challenge).sign(
+        &mut headers,
+        &Method::GET,
+        path,
+        SignedBody::Small(b""),
+        &context,
+        now_ms(),
+    );
     let headers = headers.iter().map(|(name, value)| format!("{name}: {}\r\n", value.to_str().unwrap()));
     format!("GET {path} HTTP/1.1\r\nhost: node\r\n{}\r\n", headers.collect::<String>())
 }
 
-async fn exchange(stream: &mut TcpStream, request: &str) -> std::io::Result<String> {
+async fn send_raw_request(stream: &mut TcpStream, request: &str) -> std::io::Result<String> {
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = vec![0; 4096];
-    let len = timeout(Duration::from_secs(5), stream.read(&mut answer)).await??;
-    Ok(String::from_utf8_lossy(&answer[..len]).into_owned())
+    let mut response = vec![0; 4096];
+    let len = timeout(Duration::from_secs(5), stream.read(&mut response)).await??;
+    Ok(String::from_utf8_lossy(&response[..len]).into_owned())
 }
 
 #[tokio::test]
 async fn idle_unauthenticated_connections_do_not_lock_out_or_evict_members() {
-    let secret = Secret::new("the secret of this cluster").unwrap();
-    let (server, address) = serve(waiting(&secret), &secret).await;
-    let challenge = challenge(address).await;
-    let request = || signed(&secret, challenge, path::WAITING);
+    let secret = ClusterSecret::new("the secret of this cluster").unwrap();
+    let (server, address) = serve(test_waiting_router(&secret), &secret).await;
+    let challenge = fetch_challenge(address).await;
+    let request = || signed_request_text(&secret, challenge, path::WAITING);
     let mut before = TcpStream::connect(server.address).await.unwrap();
-    assert!(exchange(&mut before, &request()).await.unwrap().starts_with("HTTP/1.1 200"));
-    let mut strangers = Vec::new();
+    assert!(send_raw_request(&mut before, &request()).await.unwrap().starts_with("HTTP/1.1 200"));
+    let mut anonymous = Vec::new();
     for _ in 0..20 {
-        strangers.push(TcpStream::connect(server.address).await.unwrap());
+        anonymous.push(TcpStream::connect(server.address).await.unwrap());
     }
     let mut after = TcpStream::connect(server.address).await.unwrap();
-    assert!(exchange(&mut after, &request()).await.unwrap().starts_with("HTTP/1.1 200"));
-    assert!(exchange(&mut before, &request()).await.unwrap().starts_with("HTTP/1.1 200"));
+    assert!(send_raw_request(&mut after, &request()).await.unwrap().starts_with("HTTP/1.1 200"));
+    assert!(send_raw_request(&mut before, &request()).await.unwrap().starts_with("HTTP/1.1 200"));
 }
 
 /// Starts a QUIC handshake from a validated address, and never finishes it.
-async fn begin_quic(node: SocketAddr, credentials: &Credentials) {
+async fn begin_quic_handshake(node: SocketAddr, credentials: &ClusterCredentials) {
     let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let endpoint = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
-    let tls = quinn::crypto::rustls::QuicClientConfig::try_from(credentials.tls(now_ms()).client(b"h3")).unwrap();
+    let tls =
+        quinn::crypto::rustls::QuicClientConfig::try_from(credentials.tls_config_at(now_ms()).client_config(b"h3"))
+            .unwrap();
     let config = quinn::ClientConfig::new(Arc::new(tls));
     let _connecting = endpoint.connect_with(config, relay.local_addr().unwrap(), "stranger").unwrap();
     let (mut packet, mut was_tested) = ([0; 2048], false);
@@ -197,31 +216,31 @@ async fn begin_quic(node: SocketAddr, credentials: &Credentials) {
 
 #[tokio::test]
 async fn unfinished_quic_handshakes_do_not_lock_out_members() {
-    let secret = Secret::random();
-    let (_server, address) = serve(waiting(&secret), &secret).await;
-    let stranger = Credentials::new(&Secret::random(), None).unwrap();
-    let member = Remote::new(Credentials::new(&secret, None).unwrap(), "test", Protocol::Http3);
+    let secret = ClusterSecret::random();
+    let (_server, address) = serve(test_waiting_router(&secret), &secret).await;
+    let outsider = ClusterCredentials::new(&ClusterSecret::random(), None).unwrap();
+    let member = RpcClient::new(ClusterCredentials::new(&secret, None).unwrap(), "test", RpcProtocol::Http3);
     for _ in 0..20 {
-        timeout(Duration::from_secs(10), begin_quic(address, &stranger)).await.unwrap();
+        timeout(Duration::from_secs(10), begin_quic_handshake(address, &outsider)).await.unwrap();
     }
-    member.waiting(&address.to_string()).await.unwrap();
+    member.fetch_ballot(&address.to_string()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_replayed_request_is_rejected_even_after_a_restart() {
-    let secret = Secret::random();
-    let credentials = Credentials::new(&secret, None).unwrap();
-    let sockets = Sockets::bind("127.0.0.1:0", Protocol::Plain).await.unwrap();
-    let start = || Server::start(&sockets, waiting(&secret), credentials.clone()).unwrap();
+    let secret = ClusterSecret::random();
+    let credentials = ClusterCredentials::new(&secret, None).unwrap();
+    let sockets = RpcSockets::bind("127.0.0.1:0", RpcProtocol::Plain).await.unwrap();
+    let start = || RpcServer::start(&sockets, test_waiting_router(&secret), credentials.clone()).unwrap();
     let (server, address) = (start(), sockets.address);
-    let member = Remote::new(credentials.clone(), "test", Protocol::Plain);
-    member.waiting(&address.to_string()).await.unwrap();
-    let overheard = signed(&secret, challenge(address).await, path::WAITING);
-    let send = async || exchange(&mut TcpStream::connect(address).await.unwrap(), &overheard).await.unwrap();
+    let member = RpcClient::new(credentials.clone(), "test", RpcProtocol::Plain);
+    member.fetch_ballot(&address.to_string()).await.unwrap();
+    let recorded = signed_request_text(&secret, fetch_challenge(address).await, path::WAITING);
+    let send = async || send_raw_request(&mut TcpStream::connect(address).await.unwrap(), &recorded).await.unwrap();
     assert!(send().await.starts_with("HTTP/1.1 200"));
     assert!(send().await.starts_with("HTTP/1.1 401"));
     server.stop(Duration::from_secs(5)).await;
     let _server = start();
     assert!(send().await.starts_with("HTTP/1.1 401"));
-    member.waiting(&address.to_string()).await.expect("a member notices nothing");
+    member.fetch_ballot(&address.to_string()).await.expect("a member notices nothing");
 }

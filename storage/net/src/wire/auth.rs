@@ -13,8 +13,8 @@
 
 use std::collections::HashSet;
 
-use cairn_storage_api::cluster::Secret;
-use cairn_storage_base::types::{Level, UnixMillis};
+use cairn_storage_api::cluster::ClusterSecret;
+use cairn_storage_base::types::{ClusterLevel, UnixMillis};
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use parking_lot::Mutex;
@@ -22,31 +22,31 @@ use rand::Rng;
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
-use super::context::Context;
+use super::context::RpcContext;
 use super::level::LEVEL_HEADER;
 
 /// Maximum clock skew between sender and receiver, including transit time, in milliseconds.
-pub const WINDOW_MS: u64 = 5 * 60 * 1000;
-/// Capacity of each of the two sets (`young` and `old`) in which [`Replays`] remembers requests. An entry takes about
+pub const MAX_CLOCK_SKEW_MS: u64 = 5 * 60 * 1000;
+/// Capacity of each of the two sets (`young` and `old`) in which [`ReplayCache`] remembers requests. An entry takes about
 /// 16 bytes.
-const GENERATION: usize = 512 << 10;
+const REPLAY_SET_CAPACITY: usize = 512 << 10;
 /// Domain separator: distinguishes this use of the secret, and this signature format, from any other.
-const CONTEXT: &[u8] = b"cairn internal http 3\n";
+const DOMAIN_SEPARATOR: &[u8] = b"cairn internal http 3\n";
 
-const TIME: HeaderName = HeaderName::from_static("x-cairn-time");
-const NONCE: HeaderName = HeaderName::from_static("x-cairn-nonce");
-const BODY: HeaderName = HeaderName::from_static("x-cairn-body");
+const TIME_HEADER: HeaderName = HeaderName::from_static("x-cairn-time");
+const NONCE_HEADER: HeaderName = HeaderName::from_static("x-cairn-nonce");
+const BODY_HASH_HEADER: HeaderName = HeaderName::from_static("x-cairn-body");
 const CONTEXT_HEADER: HeaderName = HeaderName::from_static("x-cairn-context");
-const CHALLENGE: HeaderName = HeaderName::from_static("x-cairn-challenge");
-const SIGNATURE: HeaderName = HeaderName::from_static("x-cairn-signature");
+const CHALLENGE_HEADER: HeaderName = HeaderName::from_static("x-cairn-challenge");
+const SIGNATURE_HEADER: HeaderName = HeaderName::from_static("x-cairn-signature");
 
-/// A public random value of each [`Verifier`]. It binds a signature to the one verifier that can detect its replay, so
+/// A public random value of each [`RpcVerifier`]. It binds a signature to the one verifier that can detect its replay, so
 /// the signature is invalid on another node and after a restart, regardless of clocks.
-pub type Challenge = [u8; 16];
+pub type AuthChallenge = [u8; 16];
 
 /// Why the authentication of an internal request failed. The sender learns no more than this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum AuthError {
+pub enum RpcAuthError {
     #[error("the request is not signed")]
     Missing,
     #[error("the request comes from an incompatible release of Cairn")]
@@ -72,7 +72,7 @@ pub enum SignedBody<'a> {
 
 impl SignedBody<'_> {
     /// Returns the value of the `x-cairn-body` header, which the signature covers.
-    fn text(self) -> String {
+    fn header_value(self) -> String {
         match self {
             Self::Small(bytes) => blake3::hash(bytes).to_hex().as_str().to_owned(),
             Self::Chunk => "chunk".to_owned(),
@@ -82,14 +82,14 @@ impl SignedBody<'_> {
 
 /// Signs requests to one node, until that node restarts.
 #[derive(Clone)]
-pub struct Signer {
+pub struct RpcSigner {
     key: Hmac<Sha256>,
     /// The receiving node's challenge, in hexadecimal.
     challenge: String,
 }
 
-impl Signer {
-    pub fn new(secret: &Secret, challenge: Challenge) -> Self {
+impl RpcSigner {
+    pub fn new(secret: &ClusterSecret, challenge: AuthChallenge) -> Self {
         // HMAC takes a key of any length; the error cannot come up.
         let key = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap_or_else(|_| Hmac::new(&Default::default()));
         Self { key, challenge: hex::encode(challenge) }
@@ -102,19 +102,25 @@ impl Signer {
         method: &Method,
         target: &str,
         body: SignedBody<'_>,
-        context: &Context,
+        context: &RpcContext,
         now: UnixMillis,
     ) {
-        let (time, nonce, body) = (now.to_string(), hex::encode(rand::rng().random::<[u8; 12]>()), body.text());
-        let context = context.text();
-        let signature = hex::encode(self.signature(method, target, [&time, &nonce, &body, &context]));
-        let all = [(TIME, time), (NONCE, nonce), (BODY, body), (CONTEXT_HEADER, context), (SIGNATURE, signature)];
+        let (time, nonce, body) = (now.to_string(), hex::encode(rand::rng().random::<[u8; 12]>()), body.header_value());
+        let context = context.to_header_value();
+        let signature = hex::encode(self.compute_signature(method, target, [&time, &nonce, &body, &context]));
+        let all = [
+            (TIME_HEADER, time),
+            (NONCE_HEADER, nonce),
+            (BODY_HASH_HEADER, body),
+            (CONTEXT_HEADER, context),
+            (SIGNATURE_HEADER, signature),
+        ];
         // Five more headers follow: the challenge, the level, the request id, and the length and host that HTTP adds.
         headers.reserve(all.len() + 5);
         // The level header is not signed, because a node that supports only level 1 could not verify the signature
         // otherwise.
-        headers.insert(LEVEL_HEADER, Level::NEWEST.0.into());
-        for (name, text) in all.into_iter().chain([(CHALLENGE, self.challenge.clone())]) {
+        headers.insert(LEVEL_HEADER, ClusterLevel::NEWEST.0.into());
+        for (name, text) in all.into_iter().chain([(CHALLENGE_HEADER, self.challenge.clone())]) {
             // Digits and letters are always a valid value.
             if let Ok(value) = HeaderValue::try_from(text) {
                 headers.insert(name, value);
@@ -122,9 +128,9 @@ impl Signer {
         }
     }
 
-    fn signature(&self, method: &Method, target: &str, headers: [&str; 4]) -> [u8; 32] {
+    fn compute_signature(&self, method: &Method, target: &str, headers: [&str; 4]) -> [u8; 32] {
         let mut mac = self.key.clone();
-        mac.update(CONTEXT);
+        mac.update(DOMAIN_SEPARATOR);
         // None of these can hold a line feed.
         for part in [method.as_str(), target, &self.challenge].into_iter().chain(headers) {
             mac.update(part.as_bytes());
@@ -135,77 +141,86 @@ impl Signer {
 }
 
 /// Verifies request signatures and rejects replays.
-pub struct Verifier {
-    challenge: Challenge,
-    signer: Signer,
-    replays: Mutex<Replays>,
+pub struct RpcVerifier {
+    challenge: AuthChallenge,
+    signer: RpcSigner,
+    replays: Mutex<ReplayCache>,
 }
 
 /// The signed claims of an authenticated request: its body hash and its context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedClaims {
-    body: String,
-    pub context: Context,
+    body_hash: String,
+    pub context: RpcContext,
 }
 
 impl SignedClaims {
     /// Checks a request's body against the signed hash.
     ///
     /// # Errors
-    /// [`AuthError::Wrong`] if the body is not the signed one.
-    pub fn check(&self, body: SignedBody<'_>) -> Result<(), AuthError> {
-        if self.body == body.text() { Ok(()) } else { Err(AuthError::Wrong) }
+    /// [`RpcAuthError::Wrong`] if the body is not the signed one.
+    pub fn check_body(&self, body: SignedBody<'_>) -> Result<(), RpcAuthError> {
+        if self.body_hash == body.header_value() { Ok(()) } else { Err(RpcAuthError::Wrong) }
     }
 }
 
-impl Verifier {
-    pub fn new(secret: &Secret) -> Self {
+impl RpcVerifier {
+    pub fn new(secret: &ClusterSecret) -> Self {
         Self::with_challenge(secret, rand::random())
     }
 
-    pub(crate) fn with_challenge(secret: &Secret, challenge: Challenge) -> Self {
-        Self { challenge, signer: Signer::new(secret, challenge), replays: Mutex::new(Replays::new(GENERATION)) }
+    pub(crate) fn with_challenge(secret: &ClusterSecret, challenge: AuthChallenge) -> Self {
+        Self {
+            challenge,
+            signer: RpcSigner::new(secret, challenge),
+            replays: Mutex::new(ReplayCache::new(REPLAY_SET_CAPACITY)),
+        }
     }
 
     /// Returns the challenge that senders must include in their signatures.
-    pub fn challenge(&self) -> Challenge {
+    pub fn challenge(&self) -> AuthChallenge {
         self.challenge
     }
 
     /// Verifies the signature headers before the body is read. The caller must then check the body with
-    /// [`SignedClaims::check`].
+    /// [`SignedClaims::check_body`].
     ///
     /// # Errors
-    /// See [`AuthError`].
+    /// See [`RpcAuthError`].
     pub fn verify(
         &self,
         headers: &HeaderMap,
         method: &Method,
         target: &str,
         now: UnixMillis,
-    ) -> Result<SignedClaims, AuthError> {
-        let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).ok_or(AuthError::Missing);
-        let (time, nonce, body) = (text(TIME)?, text(NONCE)?, text(BODY)?);
-        let context = headers.get(CONTEXT_HEADER).and_then(|value| value.to_str().ok()).ok_or(AuthError::Release)?;
-        if text(CHALLENGE).map_err(|_| AuthError::Release)? != self.signer.challenge {
-            return Err(AuthError::OtherRun);
+    ) -> Result<SignedClaims, RpcAuthError> {
+        let header_text = |signature_prefix: HeaderName| {
+            headers.get(signature_prefix).and_then(|value| value.to_str().ok()).ok_or(RpcAuthError::Missing)
+        };
+        let (time, nonce, body) =
+            (header_text(TIME_HEADER)?, header_text(NONCE_HEADER)?, header_text(BODY_HASH_HEADER)?);
+        let context = headers.get(CONTEXT_HEADER).and_then(|value| value.to_str().ok()).ok_or(RpcAuthError::Release)?;
+        if header_text(CHALLENGE_HEADER).map_err(|_| RpcAuthError::Release)? != self.signer.challenge {
+            return Err(RpcAuthError::OtherRun);
         }
         let mut signature = [0; 32];
-        hex::decode_to_slice(text(SIGNATURE)?, &mut signature).map_err(|_| AuthError::Missing)?;
-        let expected = self.signer.signature(method, target, [time, nonce, body, context]);
-        let time: UnixMillis = time.parse().map_err(|_| AuthError::Missing)?;
-        if now.abs_diff(time) > WINDOW_MS {
-            return Err(AuthError::Skewed);
+        hex::decode_to_slice(header_text(SIGNATURE_HEADER)?, &mut signature).map_err(|_| RpcAuthError::Missing)?;
+        let expected = self.signer.compute_signature(method, target, [time, nonce, body, context]);
+        let time: UnixMillis = time.parse().map_err(|_| RpcAuthError::Missing)?;
+        if now.abs_diff(time) > MAX_CLOCK_SKEW_MS {
+            return Err(RpcAuthError::Skewed);
         }
         if !bool::from(expected.ct_eq(&signature)) {
-            return Err(AuthError::Wrong);
+            return Err(RpcAuthError::Wrong);
         }
-        let claims =
-            SignedClaims { body: body.to_owned(), context: Context::parse(context).map_err(|_| AuthError::Release)? };
-        let mut name = [0; 8];
-        name.copy_from_slice(&expected[..8]);
-        if !self.replays.lock().is_new(u64::from_le_bytes(name), time, now) {
-            return Err(AuthError::Replayed);
+        let claims = SignedClaims {
+            body_hash: body.to_owned(),
+            context: RpcContext::from_header_value(context).map_err(|_| RpcAuthError::Release)?,
+        };
+        let mut signature_prefix = [0; 8];
+        signature_prefix.copy_from_slice(&expected[..8]);
+        if !self.replays.lock().insert_if_new(u64::from_le_bytes(signature_prefix), time, now) {
+            return Err(RpcAuthError::Replayed);
         }
         Ok(claims)
     }
@@ -213,41 +228,41 @@ impl Verifier {
 
 /// Remembers recent requests, by a prefix of their signature, to detect replays. Its size is bounded. If it must evict
 /// entries early, it rejects all requests that are no newer than the evicted ones.
-struct Replays {
-    generation: usize,
+struct ReplayCache {
+    set_capacity: usize,
     young: HashSet<u64>,
     old: HashSet<u64>,
     /// The time of the newest request in `young` and in `old`.
     young_newest: UnixMillis,
     old_newest: UnixMillis,
     /// When `young` was last emptied.
-    begun: UnixMillis,
+    rotated_at: UnixMillis,
     /// Requests signed up to this time may have been evicted, so they are rejected as possible replays.
-    forgotten: UnixMillis,
+    evicted_until: UnixMillis,
 }
 
-impl Replays {
-    fn new(generation: usize) -> Self {
+impl ReplayCache {
+    fn new(set_capacity: usize) -> Self {
         Self {
-            generation,
+            set_capacity,
             young: HashSet::new(),
             old: HashSet::new(),
             young_newest: 0,
             old_newest: 0,
-            begun: 0,
-            forgotten: 0,
+            rotated_at: 0,
+            evicted_until: 0,
         }
     }
 
-    fn is_new(&mut self, name: u64, time: UnixMillis, now: UnixMillis) -> bool {
-        if self.young.len() >= self.generation || now.saturating_sub(self.begun) > 2 * WINDOW_MS {
+    fn insert_if_new(&mut self, signature_prefix: u64, time: UnixMillis, now: UnixMillis) -> bool {
+        if self.young.len() >= self.set_capacity || now.saturating_sub(self.rotated_at) > 2 * MAX_CLOCK_SKEW_MS {
             // Requests older than the window are rejected anyway.
-            self.forgotten = self.forgotten.max(self.old_newest.min(now));
+            self.evicted_until = self.evicted_until.max(self.old_newest.min(now));
             self.old = std::mem::take(&mut self.young);
             self.old_newest = std::mem::take(&mut self.young_newest);
-            self.begun = now;
+            self.rotated_at = now;
         }
-        if time <= self.forgotten || self.old.contains(&name) || !self.young.insert(name) {
+        if time <= self.evicted_until || self.old.contains(&signature_prefix) || !self.young.insert(signature_prefix) {
             return false;
         }
         self.young_newest = self.young_newest.max(time);
@@ -261,76 +276,82 @@ mod tests {
 
     const NOW: UnixMillis = 1_700_000_000_000;
 
-    fn verifier() -> Verifier {
-        Verifier::with_challenge(&Secret::new("a secret of the cluster").unwrap(), [7; 16])
+    fn verifier() -> RpcVerifier {
+        RpcVerifier::with_challenge(&ClusterSecret::new("a secret of the cluster").unwrap(), [7; 16])
     }
 
-    fn check(verifier: &Verifier, headers: &HeaderMap, target: &str, body: &[u8], now: u64) -> Result<(), AuthError> {
-        verifier.verify(headers, &Method::POST, target, now)?.check(SignedBody::Small(body))
+    fn check(
+        verifier: &RpcVerifier,
+        headers: &HeaderMap,
+        target: &str,
+        body: &[u8],
+        now: u64,
+    ) -> Result<(), RpcAuthError> {
+        verifier.verify(headers, &Method::POST, target, now)?.check_body(SignedBody::Small(body))
     }
 
-    fn signed(secret: &str, body: &[u8]) -> HeaderMap {
+    fn signed_headers(secret: &str, body: &[u8]) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        let signer = Signer::new(&Secret::new(secret).unwrap(), [7; 16]);
-        signer.sign(&mut headers, &Method::POST, "/v1/raft?x=1", SignedBody::Small(body), &Context::default(), NOW);
+        let signer = RpcSigner::new(&ClusterSecret::new(secret).unwrap(), [7; 16]);
+        signer.sign(&mut headers, &Method::POST, "/v1/raft?x=1", SignedBody::Small(body), &RpcContext::default(), NOW);
         headers
     }
 
     #[test]
-    fn a_signed_request_is_taken_once() {
+    fn a_signed_request_is_accepted_once() {
         let verifier = verifier();
-        let headers = signed("a secret of the cluster", b"body");
+        let headers = signed_headers("a secret of the cluster", b"body");
         assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", NOW + 1000), Ok(()));
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", NOW + 1000), Err(AuthError::Replayed));
+        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", NOW + 1000), Err(RpcAuthError::Replayed));
     }
 
     #[test]
     fn another_secret_target_body_or_time_is_refused() {
         let verifier = verifier();
-        let headers = signed("a secret of the cluster", b"body");
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=2", b"body", NOW), Err(AuthError::Wrong));
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"bodY", NOW), Err(AuthError::Wrong));
-        let claims = Verifier::with_challenge(&Secret::new("a secret of the cluster").unwrap(), [7; 16]);
+        let headers = signed_headers("a secret of the cluster", b"body");
+        assert_eq!(check(&verifier, &headers, "/v1/raft?x=2", b"body", NOW), Err(RpcAuthError::Wrong));
+        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"bodY", NOW), Err(RpcAuthError::Wrong));
+        let claims = RpcVerifier::with_challenge(&ClusterSecret::new("a secret of the cluster").unwrap(), [7; 16]);
         let claims = claims.verify(&headers, &Method::POST, "/v1/raft?x=1", NOW).unwrap();
-        assert_eq!(claims.check(SignedBody::Chunk), Err(AuthError::Wrong));
-        let later = NOW + WINDOW_MS + 1;
-        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", later), Err(AuthError::Skewed));
-        let other = signed("a secret of another one", b"body");
-        assert_eq!(check(&verifier, &other, "/v1/raft?x=1", b"body", NOW), Err(AuthError::Wrong));
-        assert_eq!(check(&verifier, &HeaderMap::new(), "/v1/raft?x=1", b"body", NOW), Err(AuthError::Missing));
+        assert_eq!(claims.check_body(SignedBody::Chunk), Err(RpcAuthError::Wrong));
+        let later = NOW + MAX_CLOCK_SKEW_MS + 1;
+        assert_eq!(check(&verifier, &headers, "/v1/raft?x=1", b"body", later), Err(RpcAuthError::Skewed));
+        let other = signed_headers("a secret of another one", b"body");
+        assert_eq!(check(&verifier, &other, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
+        assert_eq!(check(&verifier, &HeaderMap::new(), "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Missing));
     }
 
     #[test]
     fn the_challenge_is_signed() {
-        let mut headers = signed("a secret of the cluster", b"body");
-        let next = Verifier::new(&Secret::new("a secret of the cluster").unwrap());
-        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(AuthError::OtherRun));
-        headers.insert(CHALLENGE, hex::encode(next.challenge()).try_into().unwrap());
-        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(AuthError::Wrong));
-        headers.remove(CHALLENGE);
-        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(AuthError::Release));
+        let mut headers = signed_headers("a secret of the cluster", b"body");
+        let next = RpcVerifier::new(&ClusterSecret::new("a secret of the cluster").unwrap());
+        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::OtherRun));
+        headers.insert(CHALLENGE_HEADER, hex::encode(next.challenge()).try_into().unwrap());
+        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
+        headers.remove(CHALLENGE_HEADER);
+        assert_eq!(check(&next, &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Release));
     }
 
     #[test]
     fn the_request_context_is_signed() {
-        let mut headers = signed("a secret of the cluster", b"body");
-        let other = Context { cluster: Some(Default::default()), ..Context::default() };
-        headers.insert(CONTEXT_HEADER, HeaderValue::try_from(other.text()).unwrap());
-        assert_eq!(check(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW), Err(AuthError::Wrong));
+        let mut headers = signed_headers("a secret of the cluster", b"body");
+        let other = RpcContext { cluster: Some(Default::default()), ..RpcContext::default() };
+        headers.insert(CONTEXT_HEADER, HeaderValue::try_from(other.to_header_value()).unwrap());
+        assert_eq!(check(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Wrong));
         headers.remove(CONTEXT_HEADER);
-        assert_eq!(check(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW), Err(AuthError::Release));
+        assert_eq!(check(&verifier(), &headers, "/v1/raft?x=1", b"body", NOW), Err(RpcAuthError::Release));
     }
 
     #[test]
     fn evicted_requests_cannot_be_replayed() {
-        let mut replays = Replays::new(4);
+        let mut replays = ReplayCache::new(4);
         for name in 0..20 {
-            assert!(replays.is_new(name, NOW + name, NOW + name));
+            assert!(replays.insert_if_new(name, NOW + name, NOW + name));
         }
         for name in 0..20 {
-            assert!(!replays.is_new(name, NOW + name, NOW + 30), "{name}");
+            assert!(!replays.insert_if_new(name, NOW + name, NOW + 30), "{name}");
         }
         assert!(replays.young.len() + replays.old.len() <= 8);
-        assert!(replays.is_new(100, NOW + 31, NOW + 31));
+        assert!(replays.insert_if_new(100, NOW + 31, NOW + 31));
     }
 }

@@ -2,47 +2,51 @@
 //! knows of), and the incarnations of the sending and receiving disks. A disk gets a new incarnation each time it is
 //! opened. A sender whose context is out of date is rejected, and told why.
 
-use cairn_storage_base::types::{ClusterId, DiskId, Generation, Incarnation, Relation, Stamp};
+use cairn_storage_base::types::{
+    ClusterGeneration, ClusterId, DiskId, GenerationRelation, GenerationStamp, Incarnation,
+};
 use serde::{Deserialize, Serialize};
 
-use super::message::{MessageError, decode, encode};
+use super::message::{WireMessageError, decode, encode};
 
 /// The sender's cluster and generation (history of recoveries), and the disks that a request involves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Context {
+pub struct RpcContext {
     /// The sender's cluster and generation, or `None` for a process that is still looking for a cluster.
-    pub cluster: Option<(ClusterId, Stamp)>,
+    pub cluster: Option<(ClusterId, GenerationStamp)>,
     /// The sending disk, if any.
     pub from: Option<(DiskId, Incarnation)>,
     /// The destination disk, with its latest incarnation known to the sender.
     pub to: Option<(DiskId, Incarnation)>,
 }
 
-impl Context {
+impl RpcContext {
     /// Encodes the context for a header.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_header_value(&self) -> String {
         encode(self).map(hex::encode).unwrap_or_default()
     }
 
-    pub(super) fn parse(text: &str) -> Result<Self, MessageError> {
-        decode(&hex::decode(text).map_err(|_| MessageError::Malformed)?)
+    pub(super) fn from_header_value(text: &str) -> Result<Self, WireMessageError> {
+        decode(&hex::decode(text).map_err(|_| WireMessageError::Malformed)?)
     }
 
     /// Checks that the sender belongs to this process's cluster, and knows of the same `cairn recover` runs.
     ///
     /// # Errors
-    /// See [`Stale`].
-    pub fn check(&self, cluster: ClusterId, generation: &Generation) -> Result<(), Stale> {
+    /// See [`StaleContextError`].
+    pub fn check_cluster(&self, cluster: ClusterId, generation: &ClusterGeneration) -> Result<(), StaleContextError> {
         match self.cluster {
-            Some((other, stamp)) if other == cluster => Stale::judge(generation.of_stamp(stamp)),
-            _ => Err(Stale::OtherCluster),
+            Some((other, stamp)) if other == cluster => {
+                StaleContextError::require_same_generation(generation.compare_stamp(stamp))
+            }
+            _ => Err(StaleContextError::OtherCluster),
         }
     }
 }
 
 /// Why a request is rejected because of its context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Stale {
+pub enum StaleContextError {
     #[error("the sender belongs to another cluster, or has not joined one yet")]
     OtherCluster,
     #[error("the sender has not yet learned that the cluster was recovered without it")]
@@ -62,17 +66,17 @@ pub enum Stale {
     UnknownLife(DiskId),
 }
 
-impl Stale {
+impl StaleContextError {
     /// Checks that the sender's generation is the same as the receiver's, given the `relation` between them.
     ///
     /// # Errors
-    /// The relation is not [`Relation::Same`].
-    pub fn judge(relation: Relation) -> Result<(), Self> {
+    /// The relation is not [`GenerationRelation::Same`].
+    pub fn require_same_generation(relation: GenerationRelation) -> Result<(), Self> {
         match relation {
-            Relation::Same => Ok(()),
-            Relation::Older => Err(Self::Older),
-            Relation::Newer => Err(Self::Newer),
-            Relation::Foreign => Err(Self::Foreign),
+            GenerationRelation::Same => Ok(()),
+            GenerationRelation::Older => Err(Self::Older),
+            GenerationRelation::Newer => Err(Self::Newer),
+            GenerationRelation::Foreign => Err(Self::Foreign),
         }
     }
 
@@ -80,7 +84,7 @@ impl Stale {
     pub fn code(self) -> &'static str {
         match self {
             Self::OtherCluster => "other-cluster",
-            Self::Older => OLDER,
+            Self::Older => OLDER_GENERATION_CODE,
             Self::Newer => "newer-generation",
             Self::Foreign => "foreign-generation",
             Self::OldDisk(_) => "old-disk",
@@ -92,28 +96,33 @@ impl Stale {
 
 /// The error code that tells the sender that it has missed a cluster recovery, so the responding node has a newer
 /// cluster map.
-pub const OLDER: &str = "older-generation";
+pub const OLDER_GENERATION_CODE: &str = "older-generation";
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage_base::types::{Epoch, Recovered};
+    use cairn_storage_base::types::{Epoch, RecoveryEvent};
 
     use super::*;
 
     #[test]
     fn a_sender_that_missed_a_recovery_is_rejected() {
-        let first = Generation::default();
-        let second = first.next(Recovered { id: 5, last: Epoch(1), first: Epoch(9) });
+        let first = ClusterGeneration::default();
+        let second = first.with_recovery(RecoveryEvent { id: 5, last: Epoch(1), first: Epoch(9) });
         let cluster = ClusterId([1; 16]);
-        let from =
-            |generation: &Generation| Context { cluster: Some((cluster, generation.stamp())), ..Context::default() };
-        assert_eq!(Context::parse(&from(&second).text()), Ok(from(&second)));
-        assert_eq!(from(&second).check(cluster, &second), Ok(()));
-        assert_eq!(from(&first).check(cluster, &second), Err(Stale::Older));
-        assert_eq!(from(&second).check(cluster, &first), Err(Stale::Newer));
-        let apart = first.next(Recovered { id: 6, last: Epoch(1), first: Epoch(9) });
-        assert_eq!(from(&apart).check(cluster, &second), Err(Stale::Foreign));
-        assert_eq!(from(&second).check(ClusterId([2; 16]), &second), Err(Stale::OtherCluster));
-        assert_eq!(Context::default().check(cluster, &second), Err(Stale::OtherCluster));
+        let context_of = |generation: &ClusterGeneration| RpcContext {
+            cluster: Some((cluster, generation.stamp())),
+            ..RpcContext::default()
+        };
+        assert_eq!(RpcContext::from_header_value(&context_of(&second).to_header_value()), Ok(context_of(&second)));
+        assert_eq!(context_of(&second).check_cluster(cluster, &second), Ok(()));
+        assert_eq!(context_of(&first).check_cluster(cluster, &second), Err(StaleContextError::Older));
+        assert_eq!(context_of(&second).check_cluster(cluster, &first), Err(StaleContextError::Newer));
+        let diverged = first.with_recovery(RecoveryEvent { id: 6, last: Epoch(1), first: Epoch(9) });
+        assert_eq!(context_of(&diverged).check_cluster(cluster, &second), Err(StaleContextError::Foreign));
+        assert_eq!(
+            context_of(&second).check_cluster(ClusterId([2; 16]), &second),
+            Err(StaleContextError::OtherCluster)
+        );
+        assert_eq!(RpcContext::default().check_cluster(cluster, &second), Err(StaleContextError::OtherCluster));
     }
 }

@@ -1,6 +1,6 @@
 //! The request header that carries the highest cluster level that the caller supports.
 
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 use http::{HeaderMap, HeaderName};
 
 /// Every request has this header, with the highest cluster level that the caller supports. Release f172897 does not
@@ -8,6 +8,6 @@ use http::{HeaderMap, HeaderName};
 pub(crate) const LEVEL_HEADER: HeaderName = HeaderName::from_static("x-cairn-level");
 
 /// Returns the highest cluster level that the sender of a request supports, or level 1 if the header is missing.
-pub(crate) fn caller_level(headers: &HeaderMap) -> Level {
-    headers.get(LEVEL_HEADER).and_then(|value| value.to_str().ok()?.parse().ok()).map_or(Level::V1, Level)
+pub(crate) fn caller_level(headers: &HeaderMap) -> ClusterLevel {
+    headers.get(LEVEL_HEADER).and_then(|value| value.to_str().ok()?.parse().ok()).map_or(ClusterLevel::V1, ClusterLevel)
 }

@@ -6,24 +6,25 @@
 use std::sync::Arc;
 
 use cairn_storage_base::types::{
-    ClusterMap, DataLayout, DiskEntry, DiskId, Epoch, Form, GroupEntry, Leaver, NodeEntry, Row, ShardTable, Slot, Table,
+    ClusterMap, DataLayout, DiskEntry, DiskId, Epoch, GroupEntry, Leaver, NodeEntry, PlacementRow, PlacementTable,
+    ShardTable, Slot, StorageForm,
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Place, encode};
+use super::{DiskLocation, encode};
 
 /// The BLAKE3 hash of an encoded value.
-pub type Digest = [u8; 32];
+pub type MessageDigest = [u8; 32];
 
 /// Returns the digest of a value, and the length of its encoding in bytes.
-pub fn digest<T: Serialize>(value: &T) -> (Digest, usize) {
+pub fn digest_and_len<T: Serialize>(value: &T) -> (MessageDigest, usize) {
     let bytes = encode(value).unwrap_or_default();
     (blake3::hash(&bytes).into(), bytes.len())
 }
 
 /// What a node does before it responds with its cluster map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Freshness {
+pub enum MapFreshness {
     /// Nothing.
     Cached,
     /// It tries to fetch the newest map, through another node if that is cheaper.
@@ -37,7 +38,7 @@ pub enum Freshness {
 pub struct MapRequest {
     /// The epoch of the caller's map; `None` requests the whole map.
     pub known: Option<Epoch>,
-    pub freshness: Freshness,
+    pub freshness: MapFreshness,
 }
 
 /// The response to a [`MapRequest`].
@@ -46,7 +47,7 @@ pub enum MapUpdate {
     /// The node's map is not newer than the caller's.
     Unchanged,
     /// The changes to apply in order, and the digest of the result.
-    Changes(Vec<Arc<MapDelta>>, Digest),
+    Changes(Vec<Arc<MapDelta>>, MessageDigest),
     Whole(Arc<ClusterMap>),
 }
 
@@ -54,8 +55,8 @@ pub enum MapUpdate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewRequest {
     pub map: MapRequest,
-    /// The digest of the caller's [`Routes`].
-    pub routes: Option<Digest>,
+    /// The digest of the caller's [`DiskRoutes`].
+    pub routes: Option<MessageDigest>,
 }
 
 /// The response to a [`ViewRequest`].
@@ -63,14 +64,14 @@ pub struct ViewRequest {
 pub struct ViewUpdate {
     pub map: MapUpdate,
     /// `None` if the caller's are current.
-    pub routes: Option<Routes>,
+    pub routes: Option<DiskRoutes>,
 }
 
 /// Which disks are up, and where all disks are. Sync positions are zero.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Routes {
+pub struct DiskRoutes {
     pub up: Vec<DiskId>,
-    pub places: Vec<Place>,
+    pub places: Vec<DiskLocation>,
 }
 
 /// The difference between two cluster maps. It assigns final values, so it usually also applies to a version between
@@ -115,24 +116,28 @@ impl<T> ListDelta<T> {
     }
 }
 
-fn encode_row(row: &Row) -> EncodedRow {
+fn encode_row(row: &PlacementRow) -> EncodedRow {
     let slots = row.slots.iter().map(|slot| (slot.disk, slot.filling));
     (row.epoch, slots.collect(), row.leaving.iter().map(|leaver| (leaver.disk, leaver.position)).collect())
 }
 
-fn decode_row((epoch, slots, leaving): &EncodedRow) -> Row {
+fn decode_row((epoch, slots, leaving): &EncodedRow) -> PlacementRow {
     let slots = slots.iter().map(|&(disk, filling)| Slot { disk, filling }).collect();
-    Row { epoch: *epoch, slots, leaving: leaving.iter().map(|&(disk, position)| Leaver { disk, position }).collect() }
+    PlacementRow {
+        epoch: *epoch,
+        slots,
+        leaving: leaving.iter().map(|&(disk, position)| Leaver { disk, position }).collect(),
+    }
 }
 
-fn tables_mut(layout: &mut DataLayout) -> impl Iterator<Item = (Form, &mut Arc<Table>)> {
+fn tables_mut(layout: &mut DataLayout) -> impl Iterator<Item = (StorageForm, &mut Arc<PlacementTable>)> {
     let shards = layout.shards.iter_mut().chain(&mut layout.retiring);
-    let shards = shards.map(|ShardTable { scheme, table }| (Form::Shards(*scheme), table));
-    layout.copies.iter_mut().map(|table| (Form::Copies, table)).chain(shards)
+    let shards = shards.map(|ShardTable { scheme, table }| (StorageForm::Shards(*scheme), table));
+    layout.copies.iter_mut().map(|table| (StorageForm::Copies, table)).chain(shards)
 }
 
-fn rows_of(map: &ClusterMap, form: Form) -> &[Row] {
-    map.layout.table(form).map_or(&[], Table::rows)
+fn rows_of(map: &ClusterMap, form: StorageForm) -> &[PlacementRow] {
+    map.layout.table(form).map_or(&[], PlacementTable::rows)
 }
 
 /// Whether two maps are equal apart from their epochs and the rows of their placement tables.
@@ -150,7 +155,7 @@ impl MapDelta {
         let mut tables = Vec::new();
         for (form, table) in tables_mut(&mut outline.layout) {
             tables.push(ListDelta::between(rows_of(old, form), table.rows(), encode_row));
-            if let Some(empty) = Table::new(vec![Row::default()]) {
+            if let Some(empty) = PlacementTable::new(vec![PlacementRow::default()]) {
                 *table = Arc::new(empty);
             }
         }
@@ -183,21 +188,21 @@ impl MapDelta {
                 return None;
             }
             forms.push(form);
-            *table = Arc::new(Table::new(changes.next()?.apply(rows_of(old, form), decode_row)?)?);
+            *table = Arc::new(PlacementTable::new(changes.next()?.apply(rows_of(old, form), decode_row)?)?);
         }
         Some(new)
     }
 }
 
 impl MapUpdate {
-    /// Returns the updated map, or `None` if the changes do not lead from `known` to the sender's map.
-    pub fn apply(self, known: &Arc<ClusterMap>) -> Option<Arc<ClusterMap>> {
+    /// Returns the updated map, or `None` if the changes do not lead from `known_map` to the sender's map.
+    pub fn apply(self, known_map: &Arc<ClusterMap>) -> Option<Arc<ClusterMap>> {
         match self {
-            Self::Unchanged => Some(known.clone()),
+            Self::Unchanged => Some(known_map.clone()),
             Self::Whole(map) => Some(map),
             Self::Changes(deltas, expected) => {
-                let map = deltas.iter().try_fold(known.clone(), |map, delta| delta.apply(&map).map(Arc::new))?;
-                (digest(&*map).0 == expected).then_some(map)
+                let map = deltas.iter().try_fold(known_map.clone(), |map, delta| delta.apply(&map).map(Arc::new))?;
+                (digest_and_len(&*map).0 == expected).then_some(map)
             }
         }
     }

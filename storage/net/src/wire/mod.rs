@@ -16,8 +16,8 @@ pub mod quic;
 pub mod request_id;
 pub mod tls;
 
-pub use auth::{AuthError, Signer, Verifier};
-pub use context::{Context, Stale};
-pub use message::{Hello, Lead, Place, View, decode, decode_version, encode};
-pub use pieces::Pieces;
-pub use protocol::Protocol;
+pub use auth::{RpcAuthError, RpcSigner, RpcVerifier};
+pub use context::{RpcContext, StaleContextError};
+pub use message::{DiskLocation, FullHeartbeat, LeaderClaim, RoutingView, decode, decode_with_version, encode};
+pub use pieces::MultiBufferBody;
+pub use protocol::RpcProtocol;

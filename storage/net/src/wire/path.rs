@@ -6,11 +6,11 @@ use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
 
 /// GET, unauthenticated: whether the node is ready, and nothing more.
 pub const HEALTH: &str = "/v1/health";
-/// GET, unauthenticated: the node's current [`super::auth::Challenge`], as raw bytes.
+/// GET, unauthenticated: the node's current [`super::auth::AuthChallenge`], as raw bytes.
 pub const CHALLENGE: &str = "/v1/challenge";
 /// GET: returns the node's [`super::View`] of the cluster.
 pub const VIEW: &str = "/v1/map";
-/// POST: takes the sender's heartbeat, a [`super::Hello`], and returns the receiver's.
+/// POST: takes the sender's heartbeat, a [`super::FullHeartbeat`], and returns the receiver's.
 pub const HELLO: &str = "/v1/hello";
 /// GET: returns the node's [`cairn_storage_api::status::Overview`] of the cluster.
 pub const OVERVIEW: &str = "/v1/overview";
@@ -18,14 +18,14 @@ pub const OVERVIEW: &str = "/v1/overview";
 pub const OWN_OVERVIEW: &str = "/v1/overview/own";
 /// GET: the diagnostic reports of all nodes. The node does not pass the request on to a relay. Cluster level 3.
 pub const OWN_REPORTS: &str = "/v1/reports/own";
-/// POST: takes the sender's [`super::beat::Beat`], and returns the receiver's. Cluster level 3.
+/// POST: takes the sender's [`super::beat::DeltaHeartbeat`], and returns the receiver's. Cluster level 3.
 pub const BEAT: &str = "/v1/beat";
 /// POST: takes a [`super::map_delta::MapRequest`], and returns a [`super::map_delta::MapUpdate`]. Cluster level 3.
 pub const MAP_CHANGES: &str = "/v1/map/changes";
 /// POST: takes a gateway's [`super::map_delta::ViewRequest`], and returns a [`super::map_delta::ViewUpdate`]. Cluster
 /// level 3.
 pub const VIEW_CHANGES: &str = "/v1/view/changes";
-/// GET: returns the [`crate::cluster::Ballot`] of a node that waits for a cluster to be formed.
+/// GET: returns the [`crate::cluster::FormationBallot`] of a node that waits for a cluster to be formed.
 pub const WAITING: &str = "/v1/waiting";
 /// GET: whether the node's cluster may have been formed by mistake, as JSON.
 pub const FORMATION: &str = "/v1/formation";
@@ -34,7 +34,7 @@ pub const SCARCE_MEMORY: &str = "/v1/scarce-memory";
 /// GET: returns the node's [`cairn_storage_api::status::LevelReport`]. A release that supports only cluster level 1 has
 /// no such route.
 pub const LEVEL: &str = "/v1/level";
-/// POST: takes the [`cairn_storage_base::types::Levels`] to raise the node to, and returns the node's
+/// POST: takes the [`cairn_storage_base::types::UpgradeLevels`] to raise the node to, and returns the node's
 /// [`cairn_storage_api::status::LevelReport`] after the change.
 pub const RAISE_LEVEL: &str = "/v1/level/raise";
 /// POST: takes a Raft message and returns the reply. Both are opaque here.
@@ -93,12 +93,12 @@ pub fn scrub(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/scrub")
 }
 
-/// POST: takes whether to request a scan of the disk's chunks, and returns a [`cairn_storage_api::status::WalkStatus`].
-pub fn walk(disk: DiskId) -> String {
+/// POST: takes whether to request a scan of the disk's chunks, and returns a [`cairn_storage_api::status::ScanStatus`].
+pub fn scan(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/walk")
 }
 
-/// POST: takes whether to request an early sweep, and returns a [`cairn_storage_api::status::Requested`]. Cluster
+/// POST: takes whether to request an early sweep, and returns a [`cairn_storage_api::status::ScanRequestState`]. Cluster
 /// level 6.
 pub fn early_sweep(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/early-sweep")

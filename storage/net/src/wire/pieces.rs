@@ -9,46 +9,46 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
 /// An HTTP body that yields its buffers in order.
-pub struct Pieces {
-    pieces: std::vec::IntoIter<Bytes>,
-    left: u64,
+pub struct MultiBufferBody {
+    buffers: std::vec::IntoIter<Bytes>,
+    remaining: u64,
 }
 
-impl Pieces {
-    pub fn new(mut pieces: Vec<Bytes>) -> Self {
+impl MultiBufferBody {
+    pub fn new(mut buffers: Vec<Bytes>) -> Self {
         // The HTTP/3 library treats an empty frame as the end, and the HTTP/2 library treats many as an attack.
-        pieces.retain(|piece| !piece.is_empty());
-        let left = pieces.iter().map(|piece| piece.len() as u64).sum();
-        Self { pieces: pieces.into_iter(), left }
+        buffers.retain(|buffer| !buffer.is_empty());
+        let remaining = buffers.iter().map(|buffer| buffer.len() as u64).sum();
+        Self { buffers: buffers.into_iter(), remaining }
     }
 }
 
-impl IntoIterator for Pieces {
+impl IntoIterator for MultiBufferBody {
     type Item = Bytes;
     type IntoIter = std::vec::IntoIter<Bytes>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.pieces
+        self.buffers
     }
 }
 
-impl Body for Pieces {
+impl Body for MultiBufferBody {
     type Data = Bytes;
     type Error = Infallible;
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let piece = self.pieces.next();
-        if let Some(piece) = &piece {
-            self.left -= piece.len() as u64;
+        let buffer = self.buffers.next();
+        if let Some(buffer) = &buffer {
+            self.remaining -= buffer.len() as u64;
         }
-        Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
+        Poll::Ready(buffer.map(|buffer| Ok(Frame::data(buffer))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.pieces.as_slice().is_empty()
+        self.buffers.as_slice().is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left)
+        SizeHint::with_exact(self.remaining)
     }
 }

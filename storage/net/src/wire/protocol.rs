@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The protocol of a process's outgoing requests. A node accepts all of these, except that it accepts HTTP/3 only if it
 /// uses HTTP/3 itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Protocol {
+pub enum RpcProtocol {
     /// HTTP/1.1 without TLS.
     Plain,
     Http1,
@@ -22,7 +22,7 @@ pub enum Protocol {
     Http3,
 }
 
-impl Protocol {
+impl RpcProtocol {
     /// Returns the protocol's ALPN identifier (RFC 7301).
     pub fn alpn(self) -> &'static [u8] {
         match self {
@@ -49,12 +49,12 @@ pub const FRAME_LEN: u32 = 256 << 10;
 pub const MAX_HEADERS_LEN: u32 = 16 << 10;
 
 /// A caller sends a ping after this much silence.
-pub const PING_AFTER: Duration = Duration::from_millis(500);
+pub const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A connection counts as dead if a ping goes unanswered for this long. That is soon enough for a command to fail over
 /// to another node.
 pub const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A caller begins no request on a connection older than this.
-pub const RETIRE_AFTER: Duration = Duration::from_secs(10 * 60);
+pub const MAX_CONNECTION_REUSE_AGE: Duration = Duration::from_secs(10 * 60);
 /// A node closes connections older than this, because certificates are checked only in handshakes.
-pub const MAX_AGE: Duration = Duration::from_secs(15 * 60);
+pub const MAX_CONNECTION_AGE: Duration = Duration::from_secs(15 * 60);

@@ -4,9 +4,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_storage_api::cluster::RootCredentials;
-use cairn_storage_base::scrape::Collector;
+use cairn_storage_base::scrape::GaugeCollector;
 use cairn_storage_base::supervisor::tasks;
-use cairn_storage_repair::{self as repair, World};
+use cairn_storage_repair::{self as repair, MaintenanceNode};
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -14,84 +14,87 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::disk::LocalDisk;
-use super::inner::View;
-use super::stage::{StageObserver, StartStage};
+use super::stage::{StartStage, StartStageObserver};
+use super::state::NodeContext;
 use super::{
     control, form, formation, gauges, heartbeat, level, reachability, replace, report, rollback, root_leader, space,
     status, supervise,
 };
 
 /// How long startup waits for the metadata groups before it continues without them.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a starting node checks whether its metadata groups have leaders.
-const STAGE_INTERVAL: Duration = Duration::from_millis(100);
+const STAGE_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long shutdown waits for the tasks, which stop at their next await.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The background tasks, which hold references to disks. Dropping this cancels them.
 #[derive(Default)]
-pub struct Background {
+pub struct BackgroundTasks {
     stop: CancellationToken,
     tracker: TaskTracker,
-    gauges: OnceLock<Collector>,
+    gauges: OnceLock<GaugeCollector>,
 }
 
-impl Background {
-    /// Starts the tasks. Returns when the node has registered with the cluster, or after [`SETTLE_TIMEOUT`].
+impl BackgroundTasks {
+    /// Starts the tasks. Returns when the node has registered with the cluster, or after [`REGISTRATION_TIMEOUT`].
     pub async fn start(
         &self,
-        view: &Arc<View>,
+        context: &Arc<NodeContext>,
         disks: &[Arc<LocalDisk>],
-        root: Option<RootCredentials>,
+        root_credentials: Option<RootCredentials>,
         forming: bool,
-        observer: &StageObserver,
+        observer: &StartStageObserver,
     ) {
-        let inner = &view.inner;
-        self.gauges.get_or_init(|| gauges::register(inner));
+        let state = &context.state;
+        self.gauges.get_or_init(|| gauges::register_collector(state));
         if !forming {
             self.spawn(
                 tasks::FIRST_ELECTIONS
-                    .run(inner.clone(), |inner| async move { inner.replicas.elect_local_groups().await }),
+                    .run(state.clone(), |state| async move { state.replicas.elect_local_groups().await }),
             );
         }
-        for path in inner.options.directories.clone() {
+        for path in state.options.directories.clone() {
             let disk = disks.iter().find(|disk| disk.path() == path).cloned();
-            self.spawn(Box::pin(supervise::supervise(view.clone(), path, disk)));
+            self.spawn(Box::pin(supervise::supervise_disk(context.clone(), path, disk)));
         }
         let seeds = watch::Sender::default();
-        self.spawn(tasks::SEED_LOOKUP.run((inner.clone(), seeds.clone()), heartbeat::resolve_seeds));
-        self.spawn(tasks::HEARTBEATS.run((inner.clone(), seeds.subscribe()), heartbeat::run));
-        self.spawn(tasks::REACHABILITY.run(inner.clone(), reachability::watch));
-        self.spawn(tasks::MAP_REFRESH.run(view.clone(), heartbeat::follow_map));
-        self.spawn(tasks::MAP_SAVE.run(inner.clone(), heartbeat::keep));
-        self.spawn(tasks::LEVEL.run(view.clone(), level::follow));
-        self.spawn(tasks::REPORTS.run(inner.clone(), report::follow));
-        self.spawn(tasks::FORMATION.run(view.clone(), formation::follow));
-        self.spawn(tasks::SPACE_MONITOR.run(inner.clone(), space::watch));
-        self.spawn(tasks::REPLICA_PLACEMENT.run(view.clone(), control::follow));
-        let settle = self.spawn(tasks::REGISTRATION.run(view.clone(), move |view| form::settle(view, root.clone())));
+        self.spawn(tasks::SEED_LOOKUP.run((state.clone(), seeds.clone()), heartbeat::run_seed_lookup));
+        self.spawn(tasks::HEARTBEATS.run((state.clone(), seeds.subscribe()), heartbeat::run_heartbeats));
+        self.spawn(tasks::REACHABILITY.run(state.clone(), reachability::run_reachability_checks));
+        self.spawn(tasks::MAP_REFRESH.run(context.clone(), heartbeat::run_map_refresh));
+        self.spawn(tasks::MAP_SAVE.run(state.clone(), heartbeat::run_map_saver));
+        self.spawn(tasks::LEVEL.run(context.clone(), level::run_level_polling));
+        self.spawn(tasks::REPORTS.run(state.clone(), report::run_report_caching));
+        self.spawn(tasks::FORMATION.run(context.clone(), formation::run_conflict_checks));
+        self.spawn(tasks::SPACE_MONITOR.run(state.clone(), space::run_space_monitor));
+        self.spawn(tasks::REPLICA_PLACEMENT.run(context.clone(), control::run_replica_placement));
+        let registration = self.spawn(
+            tasks::REGISTRATION
+                .run(context.clone(), move |context| form::register_node(context, root_credentials.clone())),
+        );
         let report_stage = async {
             loop {
-                tokio::time::sleep(STAGE_INTERVAL).await;
-                observer(if inner.is_ready() { StartStage::Opening } else { StartStage::NoMajority });
+                tokio::time::sleep(STAGE_REPORT_INTERVAL).await;
+                observer(if state.is_ready() { StartStage::Opening } else { StartStage::NoMajority });
             }
         };
         tokio::select! {
             biased;
-            _ = settle => {}
-            _ = tokio::time::timeout(SETTLE_TIMEOUT, report_stage) => {
+            _ = registration => {}
+            _ = tokio::time::timeout(REGISTRATION_TIMEOUT, report_stage) => {
                 tracing::warn!("the metadata groups have no leader yet; continuing startup without them");
             }
         }
-        status::export_absent_disks(inner);
-        self.spawn(tasks::MEMBERSHIP.run(view.clone(), control::lead));
-        self.spawn(tasks::CONTROLLER.run(view.clone(), root_leader::run));
-        self.spawn(tasks::LEADER_BALANCE.run(view.clone(), control::spread_leaders));
-        self.spawn(tasks::DISK_REPLACEMENT.run(view.clone(), replace::follow));
-        self.spawn(tasks::ROLLBACK_AUDIT.run(view.clone(), rollback::audit_if_due));
-        if !inner.options.is_restoring {
-            let world: Arc<dyn World> = view.clone();
-            repair::start(&world, &inner.options.repair, &self.stop);
+        status::export_absent_disks(state);
+        self.spawn(tasks::MEMBERSHIP.run(context.clone(), control::run_membership_changes));
+        self.spawn(tasks::CONTROLLER.run(context.clone(), root_leader::run));
+        self.spawn(tasks::LEADER_BALANCE.run(context.clone(), control::run_leader_balancing));
+        self.spawn(tasks::DISK_REPLACEMENT.run(context.clone(), replace::run_disk_replacement));
+        self.spawn(tasks::ROLLBACK_AUDIT.run(context.clone(), rollback::audit_if_due));
+        if !state.options.is_restoring {
+            let node: Arc<dyn MaintenanceNode> = context.clone();
+            repair::start_maintenance(&node, &state.options.repair, &self.stop);
         }
     }
 
@@ -108,7 +111,7 @@ impl Background {
     }
 }
 
-impl Drop for Background {
+impl Drop for BackgroundTasks {
     fn drop(&mut self) {
         self.stop.cancel();
     }

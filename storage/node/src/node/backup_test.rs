@@ -4,44 +4,52 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_storage_api::client::Client;
-use cairn_storage_api::client::backup::{self, BackupError, Session};
+use cairn_storage_api::client::backup::{self, BackupError, BackupSession};
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::BucketRecord;
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, Query, QueryResponse};
 use cairn_storage_base::types::{BucketId, GroupId, UserId};
-use cairn_storage_meta::archive::Archive;
-use cairn_storage_net::cluster::Credentials;
+use cairn_storage_meta::archive::MetadataArchive;
+use cairn_storage_net::cluster::ClusterCredentials;
 use cairn_storage_net::remote;
-use cairn_storage_net::wire::Protocol;
+use cairn_storage_net::wire::RpcProtocol;
 use tempfile::TempDir;
 
-use crate::node::tests::{eventually, options, start};
+use crate::node::tests::{start_node, test_options, wait_until};
 use crate::node::voters_tests::wait_until_voters_settle;
 use crate::node::{Node, NodeOptions};
 
 const BUCKET: BucketId = BucketId(1);
 
 async fn connect_gateway(node: &Node) -> Client {
-    let (credentials, addresses) = (Credentials::new(node.secret(), None).unwrap(), [node.rpc_address().to_string()]);
-    remote::connect(&addresses, credentials, Protocol::Http2, Duration::from_secs(20)).await.unwrap()
+    let (credentials, addresses) =
+        (ClusterCredentials::new(node.secret(), None).unwrap(), [node.rpc_address().to_string()]);
+    remote::connect_to_cluster(&addresses, credentials, RpcProtocol::Http2, Duration::from_secs(20)).await.unwrap()
 }
 
 async fn put(client: &Client, group: GroupId, number: u64) {
-    let command = cairn_storage_testing::fixtures::put(BUCKET, number.to_string(), 0, NewBody::Empty);
+    let command = cairn_storage_testing::fixtures::put_command(BUCKET, number.to_string(), 0, NewBody::Empty);
     client.command(group, command).await.unwrap().unwrap();
 }
 
 /// Reads every group's export, and returns the number of objects in each of `groups`.
-async fn exported_objects(client: &Client, session: &Session, archive: &Archive, groups: &[GroupId]) -> Vec<u64> {
+async fn count_exported_objects(
+    client: &Client,
+    session: &BackupSession,
+    archive: &MetadataArchive,
+    groups: &[GroupId],
+) -> Vec<u64> {
     for source in &session.groups {
         let mut frames = Vec::new();
-        while let Some(frame) = backup::frame(client, session.id, *source, frames.len() as u64).await.unwrap() {
+        while let Some(frame) =
+            backup::read_export_frame(client, session.id, *source, frames.len() as u64).await.unwrap()
+        {
             frames.push(Ok(frame.to_vec()));
         }
-        archive.install(source.0, frames).unwrap();
+        archive.install_group(source.0, frames).unwrap();
     }
     let count = |group: &GroupId| match archive.query(*group, &Query::Statistics).unwrap() {
-        Answer::Statistics(statistics) => statistics.objects,
+        QueryResponse::Statistics(statistics) => statistics.objects,
         other => panic!("{other:?}"),
     };
     groups.iter().map(count).collect()
@@ -50,9 +58,10 @@ async fn exported_objects(client: &Client, session: &Session, archive: &Archive,
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_is_never_exported_without_an_earlier_one_in_another_group() {
     let dir = TempDir::new().unwrap();
-    let first = start(&dir.path().join("first"), 3).await;
+    let first = start_node(&dir.path().join("first"), 3).await;
     let (join, secret) = (vec![first.rpc_address().to_string()], Some(first.secret().clone()));
-    let second = Node::start(NodeOptions { join, secret, ..options(&dir.path().join("second"), 1) }).await.unwrap();
+    let second =
+        Node::start(NodeOptions { join, secret, ..test_options(&dir.path().join("second"), 1) }).await.unwrap();
     // An export ends when its replica leaves the group, which fails the backup.
     wait_until_voters_settle(&[&first, &second]).await;
     let clients = [first.client(), second.client(), connect_gateway(&second).await];
@@ -72,22 +81,22 @@ async fn a_write_is_never_exported_without_an_earlier_one_in_another_group() {
         }
     };
     let back_up = async {
-        let archive = Archive::open(dir.path().join("archive")).unwrap();
+        let archive = MetadataArchive::open(dir.path().join("archive")).unwrap();
         let mut total = 0;
-        for round in 0..cairn_storage_testing::scaled(3, 12) {
+        for round in 0..cairn_storage_testing::default_or_full(3, 12) {
             while written.load(Ordering::Relaxed) <= total {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             let before = written.load(Ordering::Relaxed);
-            let session = backup::begin(&clients[round % 3]).await.unwrap();
+            let session = backup::begin_backup(&clients[round % 3]).await.unwrap();
             let after = written.load(Ordering::Relaxed);
-            let counts = exported_objects(&clients[(round + 1) % 3], &session, &archive, &groups).await;
+            let counts = count_exported_objects(&clients[(round + 1) % 3], &session, &archive, &groups).await;
             total = counts.iter().sum();
             let width = groups.len() as u64;
-            let prefix: Vec<u64> = (0..width).map(|place| (total + width - 1 - place) / width).collect();
+            let prefix: Vec<u64> = (0..width).map(|position| (total + width - 1 - position) / width).collect();
             assert_eq!(counts, prefix, "the export is not a prefix of the writes");
             assert!((before..=after + 1).contains(&total), "{total} writes, of {before} to {after}");
-            backup::end(&clients[(round + 2) % 3], session.id, None).await.unwrap();
+            backup::end_backup(&clients[(round + 2) % 3], session.id, None).await.unwrap();
         }
         is_done.store(true, Ordering::Relaxed);
     };
@@ -99,30 +108,31 @@ async fn a_write_is_never_exported_without_an_earlier_one_in_another_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_lasts_until_it_ends_and_its_completion_survives_a_restart() {
     let dir = TempDir::new().unwrap();
-    let node = start(dir.path(), 1).await;
+    let node = start_node(dir.path(), 1).await;
     let client = node.client();
-    let (session, abandoned) = (backup::begin(&client).await.unwrap(), backup::begin(&client).await.unwrap());
+    let (session, abandoned) =
+        (backup::begin_backup(&client).await.unwrap(), backup::begin_backup(&client).await.unwrap());
     let source = session.groups[1];
     assert_eq!(source.1.to_string().parse(), Ok(source.1));
-    backup::renew(&client, session.id).await.unwrap();
-    assert_eq!(backup::status(&client).await.unwrap().holds.len(), 2);
-    assert!(backup::frame(&client, session.id, source, 0).await.unwrap().is_some());
+    backup::renew_backup(&client, session.id).await.unwrap();
+    assert_eq!(backup::fetch_backup_status(&client).await.unwrap().holds.len(), 2);
+    assert!(backup::read_export_frame(&client, session.id, source, 0).await.unwrap().is_some());
 
-    backup::end(&client, session.id, Some("nightly")).await.unwrap();
-    assert!(matches!(backup::renew(&client, session.id).await, Err(BackupError::Lapsed(_))));
-    assert!(matches!(backup::end(&client, 7, Some("unknown")).await, Err(BackupError::Lapsed(_))));
-    eventually("the export is dropped", || async {
-        matches!(backup::frame(&client, session.id, source, 0).await, Err(BackupError::Failed { .. }))
+    backup::end_backup(&client, session.id, Some("nightly")).await.unwrap();
+    assert!(matches!(backup::renew_backup(&client, session.id).await, Err(BackupError::Lapsed(_))));
+    assert!(matches!(backup::end_backup(&client, 7, Some("unknown")).await, Err(BackupError::Lapsed(_))));
+    wait_until("the export is dropped", || async {
+        matches!(backup::read_export_frame(&client, session.id, source, 0).await, Err(BackupError::Failed { .. }))
     })
     .await;
-    assert!(backup::frame(&client, abandoned.id, abandoned.groups[1], 0).await.unwrap().is_some());
+    assert!(backup::read_export_frame(&client, abandoned.id, abandoned.groups[1], 0).await.unwrap().is_some());
     drop(client);
     node.shutdown().await;
 
-    let node = start(dir.path(), 1).await;
+    let node = start_node(dir.path(), 1).await;
     let client = node.client();
-    let lost = backup::frame(&client, abandoned.id, abandoned.groups[1], 1).await;
+    let lost = backup::read_export_frame(&client, abandoned.id, abandoned.groups[1], 1).await;
     assert!(matches!(lost, Err(BackupError::Failed { .. })), "{lost:?}");
-    assert_eq!(backup::status(&client).await.unwrap().last_completed.unwrap().name, "nightly");
+    assert_eq!(backup::fetch_backup_status(&client).await.unwrap().last_completed.unwrap().name, "nightly");
     node.shutdown().await;
 }

@@ -5,23 +5,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_storage_api::client::{CommandResult, Disks, MetaService, ServiceError};
-use cairn_storage_api::cluster::diagnosis::address_conflict;
+use cairn_storage_api::client::{ClusterDisks, CommandResult, MetaService, ServiceError};
+use cairn_storage_api::cluster::diagnosis::address_conflict_problem;
 use cairn_storage_api::cluster::report::AddressConflict;
-use cairn_storage_api::meta::{Command, Envelope, RootCommand, queries};
+use cairn_storage_api::meta::{Command, CommandEnvelope, RootCommand, queries};
 use cairn_storage_base::types::{ClusterId, GroupId, now_ms};
 use cairn_storage_base::{runtime, timer};
-use cairn_storage_net::cluster::formation::{AddressClaim, Formation, Record};
+use cairn_storage_net::cluster::formation::{AddressClaim, FormationRecord, FormationStatus};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::inner::{Inner, View};
+use super::state::{NodeContext, NodeState};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a cluster stays provisional after its formation, and after a conflict.
-const PROVISIONAL_MS: u64 = 24 * 3_600_000;
+const PROVISIONAL_PERIOD_MS: u64 = 24 * 3_600_000;
 /// How often a lasting conflict extends the stored provisional time.
 const EXTENSION_INTERVAL_MS: u64 = 3_600_000;
 /// How long a node runs before time alone establishes its cluster. It cannot hear a claim while it is stopped.
@@ -31,26 +31,31 @@ const CONFLICT_LIFETIME: Duration = Duration::from_secs(30);
 /// How long the disks may take to store the record.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The evidence from which this node derives its [`Formation`].
-pub struct FormationState {
-    record: Mutex<Record>,
+/// The evidence from which this node derives its [`FormationStatus`].
+pub struct FormationTracker {
+    record: Mutex<FormationRecord>,
     /// The address of a node of another cluster that sent a heartbeat since the last check.
     foreign_caller: Mutex<Option<String>>,
-    called: Notify,
+    foreign_caller_available: Notify,
     conflict: Mutex<Option<(Instant, AddressConflict)>>,
 }
 
-impl FormationState {
+impl FormationTracker {
     /// Reads the stored record. Blocks on the file system.
     pub fn load(directories: &[PathBuf], cluster: ClusterId) -> Self {
-        let record = Mutex::new(Record::load(directories, cluster));
-        Self { record, foreign_caller: Mutex::default(), called: Notify::new(), conflict: Mutex::default() }
+        let record = Mutex::new(FormationRecord::load(directories, cluster));
+        Self {
+            record,
+            foreign_caller: Mutex::default(),
+            foreign_caller_available: Notify::new(),
+            conflict: Mutex::default(),
+        }
     }
 
     /// Records a heartbeat from a node of another cluster.
-    pub fn note_foreign_caller(&self, address: &str) {
+    pub fn record_foreign_caller(&self, address: &str) {
         *self.foreign_caller.lock() = Some(address.to_owned());
-        self.called.notify_one();
+        self.foreign_caller_available.notify_one();
     }
 
     pub fn conflict(&self) -> Option<AddressConflict> {
@@ -58,67 +63,71 @@ impl FormationState {
         conflict.as_ref().filter(|(at, _)| at.elapsed() < CONFLICT_LIFETIME).map(|(_, conflict)| conflict.clone())
     }
 
-    pub fn current(&self) -> Formation {
+    pub fn status(&self) -> FormationStatus {
         match self.record() {
-            Record::Established => Formation::Established,
-            Record::Restored => Formation::Restored,
-            Record::MISSING => Formation::Unknown,
-            Record::ProvisionalUntil(_) => self.conflict().map_or(Formation::Provisional, Formation::Mistaken),
+            FormationRecord::Established => FormationStatus::Established,
+            FormationRecord::Restored => FormationStatus::Restored,
+            FormationRecord::MISSING => FormationStatus::Unknown,
+            FormationRecord::ProvisionalUntil(_) => {
+                self.conflict().map_or(FormationStatus::Provisional, FormationStatus::Mistaken)
+            }
         }
     }
 
-    fn record(&self) -> Record {
+    fn record(&self) -> FormationRecord {
         *self.record.lock()
     }
 }
 
 /// Records how this node is forming its cluster. A restore and an election by `--bootstrap-expect` are deliberate.
-pub async fn begin(inner: &Inner) {
-    let record = match inner.options.bootstrap_expect {
-        _ if inner.options.is_restoring => Record::Restored,
-        Some(2..) => Record::Established,
-        _ => provisional_for(PROVISIONAL_MS),
+pub async fn record_formation(state: &NodeState) {
+    let record = match state.options.bootstrap_expect {
+        _ if state.options.is_restoring => FormationRecord::Restored,
+        Some(2..) => FormationRecord::Established,
+        _ => provisional_for(PROVISIONAL_PERIOD_MS),
     };
-    save(inner, record).await;
+    save_record(state, record).await;
 }
 
 /// Checks heartbeats from other clusters for an address conflict, until this node's cluster is established.
-pub async fn follow(view: Arc<View>) {
-    let (inner, state) = (&*view.inner, &view.inner.formation);
+pub async fn run_conflict_checks(context: Arc<NodeContext>) {
+    let (state, tracker) = (&*context.state, &context.state.formation);
     let started_at = Instant::now();
     let mut logged_at: Option<Instant> = None;
-    while let Record::ProvisionalUntil(until_ms) = state.record() {
-        if inner.map().nodes.len() > 1 {
-            *state.conflict.lock() = None;
-            save(inner, Record::Established).await;
-        } else if let Some(conflict) = check_foreign_caller(&view).await {
+    while let FormationRecord::ProvisionalUntil(until_ms) = tracker.record() {
+        if state.map().nodes.len() > 1 {
+            *tracker.conflict.lock() = None;
+            save_record(state, FormationRecord::Established).await;
+        } else if let Some(conflict) = check_foreign_caller(&context).await {
             if logged_at.is_none_or(|at| at.elapsed() >= CONFLICT_LIFETIME) {
                 logged_at = Some(Instant::now());
-                let problem = address_conflict(&inner.entry.address, &conflict);
+                let problem = address_conflict_problem(&state.node_entry.address, &conflict);
                 tracing::error!(cause = problem.cause, action = problem.action, "this node is in the wrong cluster");
             }
-            *state.conflict.lock() = Some((Instant::now(), conflict));
-            if state.record() < provisional_for(PROVISIONAL_MS - EXTENSION_INTERVAL_MS) {
-                save(inner, provisional_for(PROVISIONAL_MS)).await;
+            *tracker.conflict.lock() = Some((Instant::now(), conflict));
+            if tracker.record() < provisional_for(PROVISIONAL_PERIOD_MS - EXTENSION_INTERVAL_MS) {
+                save_record(state, provisional_for(PROVISIONAL_PERIOD_MS)).await;
             }
-        } else if now_ms() >= until_ms && started_at.elapsed() >= MIN_UPTIME && state.conflict().is_none() {
-            save(inner, Record::Established).await;
+        } else if now_ms() >= until_ms && started_at.elapsed() >= MIN_UPTIME && tracker.conflict().is_none() {
+            save_record(state, FormationRecord::Established).await;
         }
-        let _ = tokio::time::timeout(timer::until_next(POLL_INTERVAL), state.called.notified()).await;
+        let _ =
+            tokio::time::timeout(timer::until_next_tick(POLL_INTERVAL), tracker.foreign_caller_available.notified())
+                .await;
     }
 }
 
-fn provisional_for(duration_ms: u64) -> Record {
-    Record::ProvisionalUntil(now_ms().saturating_add(duration_ms))
+fn provisional_for(duration_ms: u64) -> FormationRecord {
+    FormationRecord::ProvisionalUntil(now_ms().saturating_add(duration_ms))
 }
 
-async fn save(inner: &Inner, record: Record) {
-    *inner.formation.record.lock() = record;
+async fn save_record(state: &NodeState, record: FormationRecord) {
+    *state.formation.record.lock() = record;
     let mut saves = Vec::new();
-    for disk in inner.local_disks().iter().filter(|disk| disk.is_up()) {
-        let (path, cluster) = (disk.path().to_owned(), inner.cluster);
+    for disk in state.local_disks().iter().filter(|disk| disk.is_up()) {
+        let (path, cluster) = (disk.path().to_owned(), state.cluster);
         saves.push(runtime::spawn_blocking(move || {
-            if let Err(error) = record.store(&path, cluster) {
+            if let Err(error) = record.save(&path, cluster) {
                 tracing::warn!(path = %path.display(), %error, "failed to save the record of the cluster's formation");
             }
         }));
@@ -130,18 +139,18 @@ async fn save(inner: &Inner, record: Record) {
 /// Returns a conflict if another cluster that sent a heartbeat lists this node's address in its cluster map. The
 /// heartbeat alone is no proof, because nodes also contact former members, whose addresses may be reused. A cluster
 /// without a record may be old or restored, so it is in conflict only if it holds no objects.
-async fn check_foreign_caller(view: &View) -> Option<AddressConflict> {
-    let inner = &view.inner;
-    let caller = inner.formation.foreign_caller.lock().take()?;
-    let claimant = inner.remote.view(&caller).await.ok()?;
-    let claim = AddressClaim::find(inner.cluster, &inner.entry.address, &caller, &claimant)?;
-    (inner.formation.record() != Record::MISSING || is_empty(view).await).then_some(claim.conflict)
+async fn check_foreign_caller(context: &NodeContext) -> Option<AddressConflict> {
+    let state = &context.state;
+    let caller = state.formation.foreign_caller.lock().take()?;
+    let claimant = state.rpc.fetch_view(&caller).await.ok()?;
+    let claim = AddressClaim::from_view(state.cluster, &state.node_entry.address, &caller, &claimant)?;
+    (state.formation.record() != FormationRecord::MISSING || has_no_objects(context).await).then_some(claim.conflict)
 }
 
-async fn is_empty(view: &View) -> bool {
-    let groups: Vec<GroupId> = view.inner.map().metadata_groups().collect();
+async fn has_no_objects(context: &NodeContext) -> bool {
+    let groups: Vec<GroupId> = context.state.map().metadata_groups().collect();
     for group in groups {
-        if !view.client.read(group, queries::Statistics {}).await.is_ok_and(|statistics| statistics.objects == 0) {
+        if !context.client.read(group, queries::Statistics {}).await.is_ok_and(|statistics| statistics.objects == 0) {
             return false;
         }
     }
@@ -149,14 +158,18 @@ async fn is_empty(view: &View) -> bool {
 }
 
 /// Sends a command to its group, unless it is a write to a cluster that was formed by mistake.
-pub fn submit(inner: &Inner, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-    match inner.formation.conflict() {
+pub fn submit_unless_mistaken(
+    state: &NodeState,
+    group: GroupId,
+    envelope: CommandEnvelope,
+) -> BoxFuture<'_, CommandResult> {
+    match state.formation.conflict() {
         Some(conflict) if !is_maintenance(&envelope.command) => {
-            let problem = address_conflict(&inner.entry.address, &conflict);
+            let problem = address_conflict_problem(&state.node_entry.address, &conflict);
             let error = ServiceError::WrongCluster(format!("{} {}", problem.cause, problem.action));
             std::future::ready(Err(error)).boxed()
         }
-        _ => inner.replicas.command(group, envelope),
+        _ => state.replicas.command(group, envelope),
     }
 }
 

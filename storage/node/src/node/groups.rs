@@ -3,48 +3,48 @@
 
 use std::sync::Arc;
 
-use cairn_storage_api::client::{CommandResult, Disks, MetaService, ServiceError};
+use cairn_storage_api::client::{ClusterDisks, CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::query::ObjectQuery;
-use cairn_storage_api::meta::{Answer, Envelope, Query};
+use cairn_storage_api::meta::{CommandEnvelope, Query, QueryResponse};
 use cairn_storage_base::types::{DiskId, GroupId};
 use cairn_storage_net::wire::message::MAX_LOOKUP_KEY_LEN;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::formation;
-use super::inner::Inner;
+use super::state::NodeState;
 
 /// The metadata service for this node's own requests. It must not serve requests from other processes, because two
 /// nodes that each considered the other the leader would forward them in a loop.
-pub struct Groups(pub Arc<Inner>);
+pub struct OwnMetaService(pub Arc<NodeState>);
 
-impl Groups {
+impl OwnMetaService {
     /// Looks up an object on the node that has the disk `leader`. If that gives no response or `Busy`, falls back to
     /// the Raft layer, which finds a new leader or waits for a busy one.
-    pub(super) async fn look_up(
+    pub(super) async fn look_up_object(
         &self,
         leader: DiskId,
         group: GroupId,
         query: ObjectQuery,
-    ) -> Result<Answer, ServiceError> {
-        match self.0.remote.look_up_at_leader(leader, group, &query).await {
+    ) -> Result<QueryResponse, ServiceError> {
+        match self.0.rpc.look_up_at_leader(leader, group, &query).await {
             None | Some(Err(ServiceError::Busy)) => self.0.replicas.query(group, query.into()).await,
-            Some(answer) => answer,
+            Some(response) => response,
         }
     }
 }
 
-impl MetaService for Groups {
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        formation::submit(&self.0, group, envelope)
+impl MetaService for OwnMetaService {
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        formation::submit_unless_mistaken(&self.0, group, envelope)
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         match (query, self.leader(group)) {
             (Query::Object { bucket, key, which, wanted, limit }, Some(leader))
                 if !self.0.is_local(leader) && key.len() <= MAX_LOOKUP_KEY_LEN =>
             {
-                self.look_up(leader, group, ObjectQuery { bucket, key, which, wanted, limit }).boxed()
+                self.look_up_object(leader, group, ObjectQuery { bucket, key, which, wanted, limit }).boxed()
             }
             (query, _) => self.0.replicas.query(group, query),
         }
@@ -56,14 +56,14 @@ impl MetaService for Groups {
 }
 
 /// The metadata service for the requests of other processes.
-pub struct PeerGroups(pub Arc<Inner>);
+pub struct PeerMetaService(pub Arc<NodeState>);
 
-impl MetaService for PeerGroups {
-    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        formation::submit(&self.0, group, envelope)
+impl MetaService for PeerMetaService {
+    fn command(&self, group: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        formation::submit_unless_mistaken(&self.0, group, envelope)
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         self.0.replicas.query(group, query)
     }
 

@@ -3,36 +3,36 @@
 use std::io;
 use std::path::PathBuf;
 
-use cairn_storage_base::types::{DiskId, Incarnation, Levels};
-use cairn_storage_net::cluster::identity::{self, Found};
-use cairn_storage_net::cluster::{Directory, Identity};
+use cairn_storage_base::types::{DiskId, Incarnation, UpgradeLevels};
+use cairn_storage_net::cluster::identity::{self, DirectoryContents};
+use cairn_storage_net::cluster::{DiskIdentity, LockedDirectory};
 use parking_lot::Mutex;
 
 /// A handle to a disk's identity file. It serializes updates, so that none undoes another.
-pub struct IdentityFile {
+pub struct IdentityFileHandle {
     directory: PathBuf,
     disk: DiskId,
-    life: Incarnation,
+    incarnation: Incarnation,
     /// Held while the file is read, changed and written back.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
     /// The required and active format versions (cluster levels) that the file currently records.
-    levels: Mutex<Levels>,
+    levels: Mutex<UpgradeLevels>,
 }
 
-impl IdentityFile {
-    pub fn new(directory: &Directory) -> Self {
+impl IdentityFileHandle {
+    pub fn new(directory: &LockedDirectory) -> Self {
         let identity = &directory.identity;
         Self {
             directory: directory.path.clone(),
             disk: identity.disk,
-            life: identity.life(),
-            writing: Mutex::default(),
+            incarnation: identity.current_incarnation(),
+            write_lock: Mutex::default(),
             levels: Mutex::new(identity.levels),
         }
     }
 
     /// Returns the required and active format versions (cluster levels) that are durably recorded on this disk.
-    pub fn levels(&self) -> Levels {
+    pub fn levels(&self) -> UpgradeLevels {
         *self.levels.lock()
     }
 
@@ -40,11 +40,15 @@ impl IdentityFile {
     ///
     /// # Errors
     /// Fails on an I/O error, or if the directory was replaced or reopened by another process.
-    pub fn update(&self, change: impl FnOnce(&mut Identity)) -> io::Result<()> {
-        let _writing = self.writing.lock();
+    pub fn update(&self, change: impl FnOnce(&mut DiskIdentity)) -> io::Result<()> {
+        let _writing = self.write_lock.lock();
         let mut identity = match identity::read(&self.directory).map_err(io::Error::other)? {
-            Found::Disk(found) if found.disk == self.disk && found.life() == self.life => found,
-            Found::Unreadable(reason) => return Err(io::Error::other(reason)),
+            DirectoryContents::Disk(stored)
+                if stored.disk == self.disk && stored.current_incarnation() == self.incarnation =>
+            {
+                stored
+            }
+            DirectoryContents::Unreadable(reason) => return Err(io::Error::other(reason)),
             _ => return Err(io::Error::other("the directory was replaced, or opened by another process")),
         };
         change(&mut identity);

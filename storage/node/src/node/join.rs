@@ -7,64 +7,66 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::cluster::{StartError, secret};
-use cairn_storage_base::types::{ClusterId, Epoch, Level};
-use cairn_storage_net::cluster::ballot::Next;
-use cairn_storage_net::cluster::formation::{Formation, Record};
-use cairn_storage_net::cluster::peers::SavedState;
-use cairn_storage_net::cluster::{Ballot, Credentials, Founding, survey};
+use cairn_storage_base::types::{ClusterId, ClusterLevel, Epoch};
+use cairn_storage_net::cluster::ballot::BallotAction;
+use cairn_storage_net::cluster::formation::{FormationRecord, FormationStatus};
+use cairn_storage_net::cluster::peers::SavedClusterState;
+use cairn_storage_net::cluster::{ClusterCredentials, FirstStartMode, FormationBallot, find_cluster_id};
 use cairn_storage_net::mdns;
-use cairn_storage_net::remote::seeds::{Seed, Seeds};
-use cairn_storage_net::remote::{CallError, Remote, resolve};
-use cairn_storage_net::server::{self, Server, Sockets};
-use cairn_storage_net::wire::View;
+use cairn_storage_net::remote::seeds::{SeedNode, SeedResponses};
+use cairn_storage_net::remote::{RpcClient, RpcError, resolve_addresses};
+use cairn_storage_net::server::{self, RpcServer, RpcSockets};
+use cairn_storage_net::wire::RoutingView;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
 use super::level::NodeLevels;
 use super::options::NodeOptions;
-use super::stage::{StageObserver, StartStage};
-use super::{blocking, metadata_dir};
+use super::stage::{StartStage, StartStageObserver};
+use super::{metadata_dir, run_blocking};
 
 /// Pause between rounds of polling the `--join` addresses.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How often the node logs that it is still waiting for a cluster.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-const SERVER_GRACE: Duration = Duration::from_secs(1);
+const SERVER_SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Decides whether a node with new directories forms or joins a cluster. For existing directories, checks that they
 /// belong to the same cluster as the `--join` nodes.
-pub async fn introduce(
+pub async fn decide_first_start_mode(
     options: &NodeOptions,
-    sockets: &Sockets,
+    sockets: &RpcSockets,
     own_address: &str,
-    observer: &StageObserver,
-) -> Result<(Founding, Option<View>), StartError> {
-    let alone = Founding::Cluster { groups: options.metadata_groups };
+    observer: &StartStageObserver,
+) -> Result<(FirstStartMode, Option<RoutingView>), StartError> {
+    let form_alone = FirstStartMode::Cluster { groups: options.metadata_groups };
     if options.join.is_empty() {
-        return Ok((alone, None));
+        return Ok((form_alone, None));
     }
     let paths = options.directories.clone();
-    let known = blocking(move || survey(&paths)).await??;
+    let existing_cluster = run_blocking(move || find_cluster_id(&paths)).await??;
     let secret = match &options.secret {
         Some(secret) => secret.clone(),
         None => {
             let paths = options.directories.clone();
-            let kept = blocking(move || secret::kept_cluster_secret(&paths)).await?;
+            let saved = run_blocking(move || secret::load_cluster_secret(&paths)).await?;
             let missing = || StartError::Join("the cluster secret is required; set CAIRN_CLUSTER_SECRET".to_owned());
-            kept.ok_or_else(missing)?
+            saved.ok_or_else(missing)?
         }
     };
-    let credentials = Credentials::new(&secret, options.certificates.as_ref())?;
-    match known {
-        Some(cluster) => check_cluster(options, &credentials, cluster, own_address).await.map(|()| (alone, None)),
+    let credentials = ClusterCredentials::new(&secret, options.certificates.as_ref())?;
+    match existing_cluster {
+        Some(cluster) => {
+            check_same_cluster(options, &credentials, cluster, own_address).await.map(|()| (form_alone, None))
+        }
         None => {
             observer(if options.bootstrap_expect.is_some() { StartStage::Forming } else { StartStage::Joining });
-            let (founding, view) = found(options, &credentials, sockets).await?;
+            let (mode, view) = join_or_form_cluster(options, &credentials, sockets).await?;
             if let Some(view) = view.as_ref().filter(|_| !options.metadata_directories.is_empty()) {
-                let remote = Remote::new(credentials, "joining", options.protocol);
-                metadata_dir::check_cluster_level(&remote, &view.map).await?;
+                let rpc = RpcClient::new(credentials, "joining", options.protocol);
+                metadata_dir::check_cluster_level(&rpc, &view.map).await?;
             }
-            Ok((founding, view))
+            Ok((mode, view))
         }
     }
 }
@@ -74,111 +76,112 @@ pub async fn introduce(
 ///
 /// # Errors
 /// [`StartError::Join`] if a node responds and rejects this one.
-pub async fn found(
+pub async fn join_or_form_cluster(
     options: &NodeOptions,
-    credentials: &Arc<Credentials>,
-    sockets: &Sockets,
-) -> Result<(Founding, Option<View>), StartError> {
-    let cluster = Founding::Cluster { groups: options.metadata_groups };
+    credentials: &Arc<ClusterCredentials>,
+    sockets: &RpcSockets,
+) -> Result<(FirstStartMode, Option<RoutingView>), StartError> {
+    let cluster = FirstStartMode::Cluster { groups: options.metadata_groups };
     if options.join.is_empty() {
         return Ok((cluster, None));
     }
-    let remote = Remote::new(credentials.clone(), "joining", options.protocol);
-    let waiting = match options.bootstrap_expect {
-        Some(expected) => Some(Waiting::begin(expected, &options.directories, credentials, sockets).await?),
+    let rpc = RpcClient::new(credentials.clone(), "joining", options.protocol);
+    let ballot_server = match options.bootstrap_expect {
+        Some(expected) => Some(BallotServer::start(expected, &options.directories, credentials, sockets).await?),
         None => None,
     };
     let mut logged_at: Option<Instant> = None;
-    let found = loop {
-        let mut others = Vec::new();
+    let decision = loop {
+        let mut ballots = Vec::new();
         let mut failures = Vec::new();
-        let seeds = remote.seeds(&resolve(&options.join).await).await;
-        if let Some(seed) = seeds.best() {
+        let seeds = rpc.poll_seeds(&resolve_addresses(&options.join).await).await;
+        if let Some(seed) = seeds.best_seed() {
             let Some(why) = reason_to_wait(&seeds, seed) else {
-                seeds.log_outsiders(seed);
-                break (Founding::Node(seed.view.map.cluster), Some(seed.view.clone()));
+                seeds.log_foreign_seeds(seed);
+                break (FirstStartMode::Node(seed.view.map.cluster), Some(seed.view.clone()));
             };
             failures.push(format!("{}: {why}", seed.address));
         }
-        let polls = seeds.failures.iter().map(|(address, error)| poll_ballot(&remote, address, error));
+        let polls = seeds.failures.iter().map(|(address, error)| poll_ballot(&rpc, address, error));
         for ((address, error), ballot) in seeds.failures.iter().zip(join_all(polls).await) {
             match (ballot, error) {
-                (Some(ballot), _) => others.push(ballot),
+                (Some(ballot), _) => ballots.push(ballot),
                 // A node discovered on the LAN may belong to any cluster.
-                (None, CallError::Unauthorized(text)) if !mdns::is_among(&options.join) => {
-                    return Err(refused(address, text));
+                (None, RpcError::Unauthorized(text)) if !mdns::is_requested(&options.join) => {
+                    return Err(auth_failure_error(address, text));
                 }
                 (None, error) => failures.push(format!("{address}: {error}")),
             }
         }
-        if let Some(waiting) = &waiting
+        if let Some(ballot_server) = &ballot_server
             && seeds.members.is_empty()
-            && waiting.forms(&others).await?
+            && ballot_server.advance_ballot(&ballots).await?
         {
             break (cluster, None);
         }
         if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             logged_at = Some(Instant::now());
             let failure = failures.join("; ");
-            let ballot = waiting.as_ref().map(|waiting| describe_ballot(&waiting.ballot.lock()));
-            let heard = others.iter().map(describe_ballot).collect::<Vec<_>>().join("; ");
+            let ballot = ballot_server.as_ref().map(|ballot_server| describe_ballot(&ballot_server.ballot.lock()));
+            let heard = ballots.iter().map(describe_ballot).collect::<Vec<_>>().join("; ");
             tracing::info!(%failure, ballot = ballot.as_deref(), %heard, "no cluster member has responded yet; still trying");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    if let Some(waiting) = waiting {
-        waiting.server.stop(SERVER_GRACE).await;
+    if let Some(ballot_server) = ballot_server {
+        ballot_server.server.stop(SERVER_SHUTDOWN_GRACE).await;
     }
-    Ok(found)
+    Ok(decision)
 }
 
 /// Formats a ballot (a node's vote on which node forms the cluster) for the log.
-fn describe_ballot(ballot: &Ballot) -> String {
+fn describe_ballot(ballot: &FormationBallot) -> String {
     let granted = ballot.granted.map_or_else(|| "no node".to_owned(), |candidate| format!("{:x}", candidate.node));
     format!("candidate {:x} in round {} votes for {granted}", ballot.own.node, ballot.own.round)
 }
 
 /// A node that waits for a cluster to form. It serves its ballot (its vote on which node forms the cluster) to the
 /// other waiting nodes.
-struct Waiting {
+struct BallotServer {
     expected: usize,
     directory: PathBuf,
     /// The in-memory copy of the ballot that is stored in `directory`.
-    ballot: Arc<Mutex<Ballot>>,
-    server: Server,
+    ballot: Arc<Mutex<FormationBallot>>,
+    server: RpcServer,
 }
 
-impl Waiting {
-    async fn begin(
+impl BallotServer {
+    async fn start(
         expected: usize,
         directories: &[PathBuf],
-        credentials: &Arc<Credentials>,
-        sockets: &Sockets,
+        credentials: &Arc<ClusterCredentials>,
+        sockets: &RpcSockets,
     ) -> Result<Self, StartError> {
         let directories = directories.to_vec();
         let begin = move || {
-            let directory = Ballot::place(&directories).ok_or(StartError::NoDirectory)?.to_owned();
-            match Ballot::load_or_make(&directory) {
+            let directory = FormationBallot::choose_directory(&directories).ok_or(StartError::NoDirectory)?.to_owned();
+            match FormationBallot::load_or_create(&directory) {
                 Ok(ballot) => Ok((directory, Arc::new(Mutex::new(ballot)))),
-                Err(error) => Err(StartError::io(directory, &error)),
+                Err(error) => Err(StartError::from_io(directory, &error)),
             }
         };
-        let (directory, ballot) = blocking(begin).await??;
+        let (directory, ballot) = run_blocking(begin).await??;
         let router = server::waiting_router(ballot.clone(), credentials.secret());
-        let server = Server::start(sockets, router, credentials.clone())?;
+        let server = RpcServer::start(sockets, router, credentials.clone())?;
         Ok(Self { expected, directory, ballot, server })
     }
 
     /// Updates this node's ballot from the other waiting nodes' ballots. Returns whether this node must form the
     /// cluster.
-    async fn forms(&self, others: &[Ballot]) -> Result<bool, StartError> {
+    async fn advance_ballot(&self, ballots: &[FormationBallot]) -> Result<bool, StartError> {
         let ballot = *self.ballot.lock();
-        match ballot.next(others, self.expected) {
-            Next::Form => return Ok(true),
-            Next::Wait => {}
-            Next::Change(ballot) => {
-                let place = self.directory.clone();
-                blocking(move || ballot.store(&place).map_err(|error| StartError::io(place, &error))).await??;
+        match ballot.next_action(ballots, self.expected) {
+            BallotAction::Form => return Ok(true),
+            BallotAction::Wait => {}
+            BallotAction::Change(ballot) => {
+                let directory = self.directory.clone();
+                run_blocking(move || ballot.save(&directory).map_err(|error| StartError::from_io(directory, &error)))
+                    .await??;
                 *self.ballot.lock() = ballot;
             }
         }
@@ -188,14 +191,14 @@ impl Waiting {
 
 /// Returns why a new node must not join through `seed` yet. Joining establishes a cluster for good, so any claim to the
 /// seed's address is reason enough.
-fn reason_to_wait(seeds: &Seeds, seed: &Seed) -> Option<String> {
+fn reason_to_wait(seeds: &SeedResponses, seed: &SeedNode) -> Option<String> {
     if seed.view.map.epoch == Epoch(0) {
         return Some("the node is still forming its cluster".to_owned());
     }
-    if let Some(problem) = seeds.mistake(seed) {
+    if let Some(problem) = seeds.formation_mistake(seed) {
         return Some(problem.to_string());
     }
-    let conflict = seeds.claims(seed).pop()?.conflict;
+    let conflict = seeds.address_claims(seed).pop()?.conflict;
     Some(format!(
         "the node at {} expects a member of its own cluster {} there; remove the wrong one of the two from --join",
         conflict.caller, conflict.cluster
@@ -203,9 +206,9 @@ fn reason_to_wait(seeds: &Seeds, seed: &Seed) -> Option<String> {
 }
 
 /// Returns the ballot of a node that refused its view with `error`, if it is also waiting for a cluster to form.
-async fn poll_ballot(remote: &Remote, address: &str, error: &CallError) -> Option<Ballot> {
+async fn poll_ballot(rpc: &RpcClient, address: &str, error: &RpcError) -> Option<FormationBallot> {
     match error {
-        CallError::Typed { .. } => remote.waiting(address).await.ok(),
+        RpcError::Typed { .. } => rpc.fetch_ballot(address).await.ok(),
         _ => None,
     }
 }
@@ -216,32 +219,33 @@ async fn poll_ballot(remote: &Remote, address: &str, error: &CallError) -> Optio
 ///
 /// # Errors
 /// [`StartError::Join`] if no node accepts this one, and one rejects it or belongs to an unrelated cluster.
-pub async fn check_cluster(
+pub async fn check_same_cluster(
     options: &NodeOptions,
-    credentials: &Arc<Credentials>,
+    credentials: &Arc<ClusterCredentials>,
     cluster: ClusterId,
     own_address: &str,
 ) -> Result<(), StartError> {
-    if mdns::is_among(&options.join) {
+    if mdns::is_requested(&options.join) {
         return Ok(());
     }
-    let remote = Remote::new(credentials.clone(), "joining", options.protocol);
+    let rpc = RpcClient::new(credentials.clone(), "joining", options.protocol);
     // This node's own port is bound, but does not respond yet.
     let names: Vec<String> = options.join.iter().filter(|name| *name != own_address).cloned().collect();
-    let seeds = remote.seeds(&resolve(&names).await).await;
-    if let Some(own) = seeds.members.iter().find(|seed| seed.view.map.cluster == cluster) {
-        seeds.log_outsiders(own);
+    let seeds = rpc.poll_seeds(&resolve_addresses(&names).await).await;
+    if let Some(own_seed) = seeds.members.iter().find(|seed| seed.view.map.cluster == cluster) {
+        seeds.log_foreign_seeds(own_seed);
         return Ok(());
     }
     let paths = options.directories.clone();
-    let (record, saved) = blocking(move || (Record::load(&paths, cluster), SavedState::load(&paths))).await?;
+    let (record, saved) =
+        run_blocking(move || (FormationRecord::load(&paths, cluster), SavedClusterState::load(&paths))).await?;
     let members = saved.map(|saved| saved.map.nodes).unwrap_or_default();
     let is_own = |address: &str| address == own_address || members.iter().any(|node| node.address == address);
-    for Seed { address, view, formation } in &seeds.members {
+    for SeedNode { address, view, formation } in &seeds.members {
         let shares_address = view.map.nodes.iter().any(|node| is_own(&node.address));
         let is_harmless = match members.len() {
-            2.. => shares_address || matches!(formation, Formation::Provisional | Formation::Mistaken(_)),
-            _ => shares_address && record >= Record::Established,
+            2.. => shares_address || matches!(formation, FormationStatus::Provisional | FormationStatus::Mistaken(_)),
+            _ => shares_address && record >= FormationRecord::Established,
         };
         if !is_harmless {
             return Err(StartError::Join(format!(
@@ -253,12 +257,12 @@ pub async fn check_cluster(
         }
     }
     seeds.failures.iter().try_for_each(|(address, error)| match error {
-        CallError::Unauthorized(text) => Err(refused(address, text)),
+        RpcError::Unauthorized(text) => Err(auth_failure_error(address, text)),
         _ => Ok(()),
     })
 }
 
-fn refused(address: &str, text: &str) -> StartError {
+fn auth_failure_error(address: &str, text: &str) -> StartError {
     StartError::Join(if text.contains("certificate") {
         format!("the node at {address} and this node failed to authenticate each other: {text}")
     } else if text.contains("clocks") {
@@ -274,11 +278,11 @@ fn refused(address: &str, text: &str) -> StartError {
 }
 
 /// Carries Raft's messages to other nodes. Only a running node has levels.
-pub struct Transport(pub Arc<Remote>, pub Option<Arc<NodeLevels>>);
+pub struct RaftRpcTransport(pub Arc<RpcClient>, pub Option<Arc<NodeLevels>>);
 
-impl cairn_storage_raft::RemoteTransport for Transport {
-    fn level(&self) -> Level {
-        self.1.as_ref().map_or(Level::V1, |levels| levels.get().active)
+impl cairn_storage_raft::RaftTransport for RaftRpcTransport {
+    fn level(&self) -> ClusterLevel {
+        self.1.as_ref().map_or(ClusterLevel::V1, |levels| levels.current().active)
     }
 
     fn send(
@@ -287,10 +291,10 @@ impl cairn_storage_raft::RemoteTransport for Transport {
         disk: cairn_storage_base::types::DiskId,
         message: bytes::Bytes,
         timeout: Duration,
-    ) -> futures::future::BoxFuture<'_, Result<bytes::Bytes, cairn_storage_raft::TransportError>> {
+    ) -> futures::future::BoxFuture<'_, Result<bytes::Bytes, cairn_storage_raft::RaftTransportError>> {
         Box::pin(async move {
-            let sent = self.0.raft(from, disk, message, timeout).await;
-            sent.map_err(|error| cairn_storage_raft::TransportError(error.to_string()))
+            let sent = self.0.send_raft_message(from, disk, message, timeout).await;
+            sent.map_err(|error| cairn_storage_raft::RaftTransportError(error.to_string()))
         })
     }
 }

@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::upgrade::{OLD_GATEWAY_WINDOW, commit_level};
-use cairn_storage_api::client::{Disks, ServiceError};
+use cairn_storage_api::client::{ClusterDisks, ServiceError};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::status::LevelReport;
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{Level, Levels, ROOT_GROUP};
+use cairn_storage_base::types::{ClusterLevel, ROOT_GROUP, UpgradeLevels};
 use futures::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use rand::seq::IteratorRandom;
 
 use super::disk::LocalDisk;
-use super::inner::{Inner, View};
+use super::state::{NodeContext, NodeState};
 
 /// How often a node below the newest cluster level checks whether the cluster's level was raised.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,34 +35,34 @@ const MAX_OLD_GATEWAYS: usize = 64;
 /// A running node's required and active format versions (cluster levels), and the gateways of older releases that have
 /// called the node.
 pub struct NodeLevels {
-    levels: Arc<RwLock<Levels>>,
+    levels: Arc<RwLock<UpgradeLevels>>,
     /// For each gateway whose newest supported cluster level is below this binary's: that level, and when it last
     /// called.
-    old_gateways: Mutex<HashMap<IpAddr, (Level, Instant)>>,
+    old_gateways: Mutex<HashMap<IpAddr, (ClusterLevel, Instant)>>,
 }
 
 impl NodeLevels {
-    pub fn new(levels: Levels) -> Self {
+    pub fn new(levels: UpgradeLevels) -> Self {
         Self { levels: Arc::new(RwLock::new(levels)), old_gateways: Mutex::default() }
     }
 
-    pub fn get(&self) -> Levels {
+    pub fn current(&self) -> UpgradeLevels {
         *self.levels.read()
     }
 
     /// Checks that a caller supports the required cluster level, and otherwise returns that level as the error.
-    /// Remembers gateways of older releases. See [`cairn_storage_net::server::Backend::admit_release`].
-    pub fn admit(&self, supported: Level, gateway: Option<IpAddr>) -> Result<(), Level> {
-        if supported >= Level::NEWEST {
+    /// Remembers gateways of older releases. See [`cairn_storage_net::server::RpcBackend::admit_release`].
+    pub fn check_caller_level(&self, supported: ClusterLevel, gateway: Option<IpAddr>) -> Result<(), ClusterLevel> {
+        if supported >= ClusterLevel::NEWEST {
             return Ok(());
         }
-        let required = self.get().required;
+        let required = self.current().required;
         if supported < required {
             return Err(required);
         }
         if let Some(address) = gateway {
             let mut gateways = self.old_gateways.lock();
-            gateways.retain(|_, (_, called)| called.elapsed() < OLD_GATEWAY_WINDOW);
+            gateways.retain(|_, (_, called_at)| called_at.elapsed() < OLD_GATEWAY_WINDOW);
             if gateways.len() < MAX_OLD_GATEWAYS || gateways.contains_key(&address) {
                 gateways.insert(address, (supported, Instant::now()));
             }
@@ -70,9 +70,9 @@ impl NodeLevels {
         Ok(())
     }
 
-    fn old_gateways(&self) -> Vec<(IpAddr, Level)> {
+    fn old_gateways(&self) -> Vec<(IpAddr, ClusterLevel)> {
         let gateways = self.old_gateways.lock();
-        let recent = gateways.iter().filter(|(_, (_, called))| called.elapsed() < OLD_GATEWAY_WINDOW);
+        let recent = gateways.iter().filter(|(_, (_, called_at))| called_at.elapsed() < OLD_GATEWAY_WINDOW);
         recent.map(|(address, (level, _))| (*address, *level)).collect()
     }
 }
@@ -82,32 +82,39 @@ impl NodeLevels {
 ///
 /// # Errors
 /// `Refused` for a level that this binary does not support, or if a disk could not store it.
-pub async fn report(inner: &Inner, raise_to: Option<Levels>) -> Result<LevelReport, ServiceError> {
-    let disks = inner.local_disks();
+pub async fn report_or_raise_levels(
+    state: &NodeState,
+    raise_to: Option<UpgradeLevels>,
+) -> Result<LevelReport, ServiceError> {
+    let disks = state.local_disks();
     if let Some(levels) = raise_to {
-        raise(inner, &disks, levels).await.map_err(ServiceError::Refused)?;
+        raise_levels(state, &disks, levels).await.map_err(ServiceError::Refused)?;
     }
     Ok(LevelReport {
-        cluster: inner.cluster,
-        node: inner.node,
-        supported: Level::NEWEST,
-        levels: inner.levels.get(),
+        cluster: state.cluster,
+        node: state.node_id,
+        supported: ClusterLevel::NEWEST,
+        levels: state.levels.current(),
         disks: disks.iter().map(|disk| (disk.id(), disk.identity_file.levels().required)).collect(),
-        old_gateways: inner.levels.old_gateways(),
+        old_gateways: state.levels.old_gateways(),
     })
 }
 
 /// Raises the cluster levels on `disks`, then in memory. If a disk fails, the levels in memory are still raised, and
 /// the error is returned.
-async fn raise(inner: &Inner, disks: &[Arc<LocalDisk>], levels: Levels) -> Result<(), String> {
-    let levels = inner.levels.get().merge(levels);
-    if levels.required > Level::NEWEST {
-        return Err(format!("this node supports cluster levels up to {}, not {}", Level::NEWEST, levels.required));
+async fn raise_levels(state: &NodeState, disks: &[Arc<LocalDisk>], levels: UpgradeLevels) -> Result<(), String> {
+    let levels = state.levels.current().merge(levels);
+    if levels.required > ClusterLevel::NEWEST {
+        return Err(format!(
+            "this node supports cluster levels up to {}, not {}",
+            ClusterLevel::NEWEST,
+            levels.required
+        ));
     }
     let writes = disks.iter().filter(|disk| disk.identity_file.levels() != levels).map(async |disk| {
         let file = disk.identity_file.clone();
         let write = move || file.update(|identity| identity.levels = identity.levels.merge(levels));
-        let cause = match tokio::time::timeout(WRITE_TIMEOUT, disk.state_writes.run(write)).await {
+        let cause = match tokio::time::timeout(WRITE_TIMEOUT, disk.state_writes.run_blocking(write)).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(error))) => error.to_string(),
             Ok(Err(error)) => error.to_string(),
@@ -116,7 +123,7 @@ async fn raise(inner: &Inner, disks: &[Arc<LocalDisk>], levels: Levels) -> Resul
         Err(format!("failed to store cluster level {} in {}: {cause}", levels.required, disk.path().display()))
     });
     let written = join_all(writes).await;
-    let mut current = inner.levels.levels.write();
+    let mut current = state.levels.levels.write();
     if levels.active > current.active {
         tracing::info!(cluster_level = %levels.active, "enabled newer data formats (raised the cluster level)");
     }
@@ -126,23 +133,24 @@ async fn raise(inner: &Inner, disks: &[Arc<LocalDisk>], levels: Levels) -> Resul
 
 /// Adopts the cluster level that other nodes have reached, which is how a joining node learns it. Also makes the
 /// keyring of master keys follow this node's active level from now on.
-pub async fn adopt_from_peers(inner: &Inner, disks: &[Arc<LocalDisk>]) {
-    poll_peers(inner, disks).await;
-    let levels = inner.levels.levels.clone();
-    inner.options.master_keys.follow_level(move || levels.read().active);
+pub async fn adopt_from_peers(state: &NodeState, disks: &[Arc<LocalDisk>]) {
+    poll_peer_levels(state, disks).await;
+    let levels = state.levels.levels.clone();
+    state.options.master_keys.set_level_source(move || levels.read().active);
 }
 
-async fn poll_peers(inner: &Inner, disks: &[Arc<LocalDisk>]) {
-    let active = inner.levels.get().active;
-    if active >= Level::NEWEST {
+async fn poll_peer_levels(state: &NodeState, disks: &[Arc<LocalDisk>]) {
+    let active = state.levels.current().active;
+    if active >= ClusterLevel::NEWEST {
         return;
     }
-    let map = inner.map();
-    let peers = map.nodes.iter().filter(|node| node.id != inner.node).choose_multiple(&mut rand::rng(), POLLED_PEERS);
-    let polls = peers.iter().map(|peer| tokio::time::timeout(POLL_TIMEOUT, inner.level_report(peer.id, None)));
+    let map = state.map();
+    let peers =
+        map.nodes.iter().filter(|node| node.id != state.node_id).choose_multiple(&mut rand::rng(), POLLED_PEERS);
+    let polls = peers.iter().map(|peer| tokio::time::timeout(POLL_TIMEOUT, state.level_report(peer.id, None)));
     let reports = join_all(polls).await.into_iter().filter_map(|report| report.ok()?.ok()?);
     if let Some(level) = reports.map(|report| report.levels.active).max().filter(|level| *level > active)
-        && let Err(error) = raise(inner, disks, Levels::at(level)).await
+        && let Err(error) = raise_levels(state, disks, UpgradeLevels::settled_at(level)).await
     {
         tracing::warn!(%error, "failed to enable the newer data formats (cluster level) that other nodes use");
     }
@@ -150,14 +158,14 @@ async fn poll_peers(inner: &Inner, disks: &[Arc<LocalDisk>]) {
 
 /// Polls other nodes for a higher cluster level and completes interrupted upgrades, until the active level is the
 /// newest that this binary supports.
-pub async fn follow(view: Arc<View>) {
-    let inner = &view.inner;
-    while inner.levels.get().active < Level::NEWEST {
-        tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
-        poll_peers(inner, &inner.local_disks()).await;
-        let Levels { required, active } = inner.levels.get();
+pub async fn run_level_polling(context: Arc<NodeContext>) {
+    let state = &context.state;
+    while state.levels.current().active < ClusterLevel::NEWEST {
+        tokio::time::sleep(timer::until_next_tick(POLL_INTERVAL)).await;
+        poll_peer_levels(state, &state.local_disks()).await;
+        let UpgradeLevels { required, active } = state.levels.current();
         if required > active
-            && let Err(error) = complete_upgrade(&view, required).await
+            && let Err(error) = complete_upgrade(&context, required).await
         {
             tracing::debug!(%error, "failed to complete the upgrade");
         }
@@ -166,13 +174,13 @@ pub async fn follow(view: Arc<View>) {
 
 /// Commits `level` in all Raft groups and on this node, if the root group has committed it. That commit decides the
 /// upgrade.
-async fn complete_upgrade(view: &View, level: Level) -> Result<(), String> {
-    let committed = view.client.read(ROOT_GROUP, queries::Level {}).await.map_err(|error| error.to_string())?;
+async fn complete_upgrade(context: &NodeContext, level: ClusterLevel) -> Result<(), String> {
+    let committed = context.client.read(ROOT_GROUP, queries::Level {}).await.map_err(|error| error.to_string())?;
     if committed < level {
         return Ok(());
     }
-    commit_level(&view.client, &view.inner.map(), level).await.map_err(|error| error.to_string())?;
-    raise(&view.inner, &view.inner.local_disks(), Levels::at(level)).await
+    commit_level(&context.client, &context.state.map(), level).await.map_err(|error| error.to_string())?;
+    raise_levels(&context.state, &context.state.local_disks(), UpgradeLevels::settled_at(level)).await
 }
 
 #[cfg(test)]

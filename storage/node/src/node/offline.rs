@@ -4,10 +4,10 @@ use std::path::Path;
 
 use cairn_storage_api::cluster::StartError;
 use cairn_storage_chunk as chunk;
-use cairn_storage_chunk::{ChunkError, Report};
-use cairn_storage_net::cluster::identity::{self, Found};
+use cairn_storage_chunk::{ChunkError, ReplayReport};
+use cairn_storage_net::cluster::identity::{self, DirectoryContents};
 
-use super::metadata_dir::{MetadataDir, failure_of, with_advice};
+use super::metadata_dir::{MetadataDir, describe_with_advice, to_disk_failure};
 
 /// Why an offline operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -24,16 +24,16 @@ pub enum OfflineError {
 ///
 /// # Errors
 /// The directory is in use, is not a Cairn disk (it is then left untouched), or cannot be read or written.
-pub fn rebuild_index(directory: &Path) -> Result<Report, OfflineError> {
-    match identity::inspect(directory)? {
-        Found::Disk(_) => {
+pub fn rebuild_index(directory: &Path) -> Result<ReplayReport, OfflineError> {
+    match identity::inspect_directory(directory)? {
+        DirectoryContents::Disk(_) => {
             let metadata = MetadataDir::locate(directory).map_err(|error| StartError::Directory {
                 path: directory.to_owned(),
-                message: with_advice(&failure_of(error)),
+                message: describe_with_advice(&to_disk_failure(error)),
             })?;
-            Ok(chunk::rebuild_index_at(directory, &metadata.index(), chunk::Options::default())?)
+            Ok(chunk::rebuild_index_at(directory, &metadata.index_path(), chunk::ChunkStoreOptions::default())?)
         }
-        Found::Missing | Found::Empty | Found::Unreadable(_) => {
+        DirectoryContents::Missing | DirectoryContents::Empty | DirectoryContents::Unreadable(_) => {
             Err(OfflineError::NotADisk(directory.display().to_string()))
         }
     }

@@ -11,7 +11,7 @@ pub const RESTORING_FILE: &str = ".cairn-restoring";
 
 /// Refuses directories with an unfinished restore, unless the node is the one that restores them. Blocks on the file
 /// system.
-pub(super) fn refuse_unfinished(options: &NodeOptions) -> Result<(), StartError> {
+pub(super) fn reject_unfinished_restore(options: &NodeOptions) -> Result<(), StartError> {
     let is_marked = |path: &&PathBuf| !options.is_restoring && path.join(RESTORING_FILE).exists();
     let Some(path) = options.directories.iter().find(is_marked) else { return Ok(()) };
     let message = format!(

@@ -11,40 +11,41 @@ use std::time::Duration;
 use cairn_storage_api::cluster::StartError;
 use cairn_storage_base::{durable, runtime};
 
-use super::inner::View;
+use super::state::NodeContext;
 
-const MARKER_FILE: &str = "audit-due";
+const AUDIT_MARKER_FILE: &str = "audit-due";
 /// A status reads the repair queues and the nodes' reports concurrently. This outlasts the difference, so that it cannot
 /// combine the queues from before the audit with a report from after it.
-const STATUS_OVERLAP: Duration = Duration::from_secs(3);
+const STATUS_OVERLAP_DELAY: Duration = Duration::from_secs(3);
 
 /// Records that an audit is due. Call it before the metadata changes. Blocks the thread.
-pub fn require_audit(directory: &Path) -> Result<(), StartError> {
-    let marker = directory.join(MARKER_FILE);
-    durable::write_atomic(&marker, &[], durable::PRIVATE).map_err(|error| StartError::io(marker, &error))
+pub fn mark_audit_due(directory: &Path) -> Result<(), StartError> {
+    let marker = directory.join(AUDIT_MARKER_FILE);
+    durable::write_atomic(&marker, &[], durable::PRIVATE_MODE).map_err(|error| StartError::from_io(marker, &error))
 }
 
 /// Blocks the thread.
 pub fn is_audit_due(directories: &[PathBuf]) -> bool {
-    directories.iter().any(|directory| directory.join(MARKER_FILE).exists())
+    directories.iter().any(|directory| directory.join(AUDIT_MARKER_FILE).exists())
 }
 
 /// Runs the audit if one is due. After a restart, it begins again.
-pub async fn audit_if_due(view: Arc<View>) {
-    if !view.inner.is_audit_due.load(Ordering::Acquire) {
+pub async fn audit_if_due(context: Arc<NodeContext>) {
+    if !context.state.is_audit_due.load(Ordering::Acquire) {
         return;
     }
     tracing::info!("checking that the chunks of the recovered metadata exist");
-    let chunks = cairn_storage_repair::audit_all_references(&view.client).await;
+    let chunks = cairn_storage_repair::audit_all_references(&context.client).await;
     if chunks == 0 {
         tracing::info!("all chunks of the recovered metadata exist");
     } else {
         tracing::warn!(chunks, "queued chunks of the recovered metadata for repair; `cairn status` reports any loss");
-        tokio::time::sleep(STATUS_OVERLAP).await;
+        tokio::time::sleep(STATUS_OVERLAP_DELAY).await;
     }
-    view.inner.is_audit_due.store(false, Ordering::Release);
-    let directories = view.inner.options.directories.clone();
+    context.state.is_audit_due.store(false, Ordering::Release);
+    let directories = context.state.options.directories.clone();
     // A marker that stays only causes another audit.
-    let remove = move || directories.iter().for_each(|path| drop(durable::remove_if_there(&path.join(MARKER_FILE))));
+    let remove =
+        move || directories.iter().for_each(|path| drop(durable::remove_if_exists(&path.join(AUDIT_MARKER_FILE))));
     let _ = runtime::spawn_blocking(remove).await;
 }

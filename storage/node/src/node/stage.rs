@@ -19,11 +19,11 @@ pub enum StartStage {
 }
 
 /// Is called when a stage begins, and possibly again while it lasts.
-pub type StageObserver = Arc<dyn Fn(StartStage) + Send + Sync>;
+pub type StartStageObserver = Arc<dyn Fn(StartStage) + Send + Sync>;
 
 impl StartStage {
     /// Whether the stage depends on other processes or on the operator, and so may never end.
-    pub fn is_wait(self) -> bool {
+    pub fn may_wait_forever(self) -> bool {
         self != Self::Opening
     }
 

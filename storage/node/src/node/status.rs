@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use cairn_storage_api::client::Disks;
+use cairn_storage_api::client::ClusterDisks;
 use cairn_storage_base::types::{ClusterId, DiskId, Epoch, GroupId, NodeId};
-use cairn_storage_chunk::Usage;
+use cairn_storage_chunk::ChunkStoreUsage;
 use cairn_storage_raft::ReplicaStatus;
 
-use super::inner::Inner;
+use super::state::NodeState;
 
 /// The current status of a node's disks, Raft groups and replicas.
 #[derive(Debug, Clone)]
@@ -31,15 +31,15 @@ pub struct DiskStatus {
     pub path: PathBuf,
     /// Whether the disk serves reads and writes of chunks.
     pub up: bool,
-    pub usage: Usage,
+    pub usage: ChunkStoreUsage,
 }
 
-pub fn status(inner: &Inner) -> NodeStatus {
-    let disks = inner.local_disks();
+pub fn node_status(state: &NodeState) -> NodeStatus {
+    let disks = state.local_disks();
     NodeStatus {
-        cluster: inner.cluster,
-        node: inner.node,
-        epoch: inner.map().epoch,
+        cluster: state.cluster,
+        node: state.node_id,
+        epoch: state.map().epoch,
         disks: disks
             .iter()
             .map(|disk| DiskStatus {
@@ -49,18 +49,18 @@ pub fn status(inner: &Inner) -> NodeStatus {
                 usage: disk.store.usage(),
             })
             .collect(),
-        absent: inner.absent().into_iter().map(|(path, failure)| (path, failure.why)).collect(),
-        groups: inner.ready(),
-        replicas: inner.replicas.local_replicas(),
+        absent: state.absent_disks().into_iter().map(|(path, failure)| (path, failure.why)).collect(),
+        groups: state.group_readiness(),
+        replicas: state.replicas.replica_statuses(),
     }
 }
 
 /// Exports `cairn_disk_up 0` for the disks of this node that were not opened, if the cluster map still assigns them to
 /// this node.
-pub fn export_absent_disks(inner: &Inner) {
-    let map = inner.map();
-    for disk in &inner.siblings {
-        if !inner.is_removed(*disk) && map.disk(*disk).is_some_and(|entry| entry.node == inner.node) {
+pub fn export_absent_disks(state: &NodeState) {
+    let map = state.map();
+    for disk in &state.own_disk_ids {
+        if !state.is_disk_removed(*disk) && map.disk(*disk).is_some_and(|entry| entry.node == state.node_id) {
             // Adding zero preserves the 1 of a disk that is open or is just returning.
             metrics::gauge!("cairn_disk_up", "disk" => disk.to_string()).increment(0.0);
         }

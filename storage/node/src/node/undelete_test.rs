@@ -8,24 +8,24 @@ use cairn_storage_base::types::{BucketId, ROOT_GROUP};
 use cairn_storage_repair::buckets::{finish_creations, finish_deletions};
 use tempfile::TempDir;
 
-use super::tests::{GROUP, create_test_bucket, start};
+use super::tests::{GROUP, create_test_bucket, start_node};
 
 /// Creates a bucket with a window, and takes the first step of its deletion.
-async fn seal(client: &Client, name: &str) -> BucketId {
+async fn create_and_begin_deletion(client: &Client, name: &str) -> BucketId {
     let bucket = create_test_bucket(client, name).await;
     client.submit(GROUP, HistoryCommand::SetWindow { bucket, window_ms: Some(3_600_000) }).await.unwrap().unwrap();
     client.submit(GROUP, Command::SealBucket { bucket }).await.unwrap().unwrap();
     bucket
 }
 
-async fn delete(client: &Client, name: &str) -> BucketId {
-    let bucket = seal(client, name).await;
+async fn create_and_delete(client: &Client, name: &str) -> BucketId {
+    let bucket = create_and_begin_deletion(client, name).await;
     client.submit(ROOT_GROUP, RootCommand::FreeBucket { name: name.to_owned(), bucket }).await.unwrap().unwrap();
     bucket
 }
 
 /// Takes the first step of an undelete.
-async fn reserve(client: &Client, bucket: BucketId, name: &str) -> DirectoryEntry {
+async fn begin_undelete(client: &Client, bucket: BucketId, name: &str) -> DirectoryEntry {
     let (deleted, _) = client.read(GROUP, queries::DeletedBucket { bucket }).await.unwrap().unwrap();
     let bucket = BucketRecord { name: name.to_owned(), ..deleted.record };
     client.submit(ROOT_GROUP, commands::ReclaimBucket { bucket, group: GROUP, incarnation: 0 }).await.unwrap().unwrap()
@@ -34,30 +34,30 @@ async fn reserve(client: &Client, bucket: BucketId, name: &str) -> DirectoryEntr
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_undelete_leaves_the_bucket_with_exactly_one_name_unless_it_was_purged() {
     let dir = TempDir::new().unwrap();
-    let node = start(dir.path(), 1).await;
+    let node = start_node(dir.path(), 1).await;
     let client = node.client();
-    let reserved = delete(&client, "reserved").await;
-    reserve(&client, reserved, "reserved").await;
+    let reserved = create_and_delete(&client, "reserved").await;
+    begin_undelete(&client, reserved, "reserved").await;
 
-    let reopened = delete(&client, "reopened").await;
-    reserve(&client, reopened, "loser").await;
-    let DirectoryEntry { name, owner, .. } = reserve(&client, reopened, "reopened").await;
+    let reopened = create_and_delete(&client, "reopened").await;
+    begin_undelete(&client, reopened, "loser").await;
+    let DirectoryEntry { name, owner, .. } = begin_undelete(&client, reopened, "reopened").await;
     let reopen = HistoryCommand::Undelete { bucket: reopened, incarnation: 0, name, owner };
     client.submit(GROUP, reopen).await.unwrap().unwrap();
 
-    let purged = delete(&client, "purged").await;
-    reserve(&client, purged, "purged").await;
+    let purged = create_and_delete(&client, "purged").await;
+    begin_undelete(&client, purged, "purged").await;
     client.submit(GROUP, HistoryCommand::DiscardDeleted { bucket: purged, incarnation: 0 }).await.unwrap().unwrap();
 
-    let renamed = seal(&client, "former").await;
-    reserve(&client, renamed, "renamed").await;
+    let renamed = create_and_begin_deletion(&client, "former").await;
+    begin_undelete(&client, renamed, "renamed").await;
     drop(client);
     node.shutdown().await;
 
-    let node = start(dir.path(), 1).await;
+    let node = start_node(dir.path(), 1).await;
     let client = node.client();
-    finish_creations(&*node.view, 0).await.unwrap();
-    finish_deletions(&*node.view).await.unwrap();
+    finish_creations(&*node.context, 0).await.unwrap();
+    finish_deletions(&*node.context).await.unwrap();
     let entry = |name: &str| client.read(ROOT_GROUP, queries::Directory { name: name.to_owned() });
     for (name, bucket) in [("reserved", reserved), ("reopened", reopened), ("renamed", renamed)] {
         let entry = entry(name).await.unwrap().unwrap();

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cairn_storage_api::meta::{Batch, Command, Envelope};
+use cairn_storage_api::meta::{Command, CommandBatch, CommandEnvelope};
 use cairn_storage_base::types::{BucketId, ClusterId, DiskId, GroupId, OperationId, ReplicaId};
 use openraft::vote::RaftLeaderId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, LeaderId, LogId, Membership, Payload, Proposal, StoredMembership, Vote};
+use super::{Entry, LeaderId, LogId, Membership, Payload, ProposedBatch, StoredMembership, Vote};
 
 /// Bytes that are malformed or in a format that this release does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -253,7 +253,7 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<Entry, FormatError> {
     let payload = match kind {
         PayloadKindV1::Blank if tail.is_empty() => Payload::Blank,
         PayloadKindV1::Blank => return Err(FormatError::new(TYPE_NAME, "unexpected trailing bytes")),
-        PayloadKindV1::Commands => Payload::Normal(Proposal::decode(bytes.slice_ref(tail))?),
+        PayloadKindV1::Commands => Payload::Normal(ProposedBatch::decode(bytes.slice_ref(tail))?),
         PayloadKindV1::Membership => Payload::Membership(exact::<MembershipV1>(TYPE_NAME, tail)?.try_into()?),
     };
     Ok(Entry { log_id: id.into(), payload })
@@ -261,13 +261,13 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<Entry, FormatError> {
 
 /// Encodes one envelope (a command with its operation id and authorization details). It needs no version byte, because
 /// the enclosing batch or message has one.
-pub(crate) fn encode_envelope(envelope: &Envelope) -> Result<Bytes, FormatError> {
+pub(crate) fn encode_envelope(envelope: &CommandEnvelope) -> Result<Bytes, FormatError> {
     postcard::to_stdvec(envelope).map(Bytes::from).map_err(|error| FormatError::new("a command", error))
 }
 
 /// Decodes one envelope and rejects trailing bytes. The bytes are copied verbatim into a batch, where trailing bytes
 /// would make the whole log entry unreadable.
-pub(crate) fn decode_envelope(bytes: &[u8]) -> Result<Envelope, FormatError> {
+pub(crate) fn decode_envelope(bytes: &[u8]) -> Result<CommandEnvelope, FormatError> {
     exact("a command", bytes)
 }
 
@@ -290,7 +290,7 @@ type BatchV1 = (u64, Vec<(OperationId, Command)>);
 /// Batch format 2: adds the bucket settings epochs, but lacks the command's author.
 type BatchV2 = (u64, Vec<(OperationId, Command, Vec<(BucketId, u64)>)>);
 
-pub(crate) fn decode_batch(bytes: &[u8]) -> Result<Batch, FormatError> {
+pub(crate) fn decode_batch(bytes: &[u8]) -> Result<CommandBatch, FormatError> {
     const TYPE_NAME: &str = "a batch";
     let (stamped_ms, envelopes) = match bytes.split_first() {
         Some((&BATCH_VERSION, body)) => return exact(TYPE_NAME, body),
@@ -300,8 +300,8 @@ pub(crate) fn decode_batch(bytes: &[u8]) -> Result<Batch, FormatError> {
             (stamped_ms, envelopes.into_iter().map(|(operation, command)| (operation, command, Vec::new())).collect())
         }
     };
-    let envelope = |(operation, command, judged)| Envelope { operation, command, judged, author: None };
-    Ok(Batch { stamped_ms, envelopes: envelopes.into_iter().map(envelope).collect() })
+    let envelope = |(operation, command, judged)| CommandEnvelope { operation, command, judged, author: None };
+    Ok(CommandBatch { stamped_ms, envelopes: envelopes.into_iter().map(envelope).collect() })
 }
 
 #[cfg(test)]
@@ -310,8 +310,8 @@ mod tests {
 
     use super::*;
 
-    fn envelope(random: u64) -> Envelope {
-        Envelope {
+    fn envelope(random: u64) -> CommandEnvelope {
+        CommandEnvelope {
             operation: OperationId { issued_ms: 1 << 40, random },
             command: Command::SealBucket { bucket: BucketId(random) },
             judged: if random > 0 { vec![(BucketId(random), 300)] } else { Vec::new() },
@@ -326,9 +326,9 @@ mod tests {
     #[test]
     fn a_joined_batch_is_what_postcard_writes() {
         for count in [0, 1, 2, 300] {
-            let envelopes: Vec<Envelope> = (0..count).map(|i| envelope(i << 20)).collect();
+            let envelopes: Vec<CommandEnvelope> = (0..count).map(|i| envelope(i << 20)).collect();
             let parts: Vec<Bytes> = envelopes.iter().map(|e| encode_envelope(e).unwrap()).collect();
-            let batch = Batch { stamped_ms: 1_700_000_000_000, envelopes };
+            let batch = CommandBatch { stamped_ms: 1_700_000_000_000, envelopes };
             let joined = join_batch(batch.stamped_ms, &parts).unwrap();
             assert_eq!(joined[0], BATCH_VERSION);
             assert_eq!(&joined[1..], postcard::to_stdvec(&batch).unwrap());
@@ -338,19 +338,19 @@ mod tests {
 
     #[test]
     fn a_batch_of_version_1_is_read() {
-        let Envelope { operation, command, .. } = envelope(9);
+        let CommandEnvelope { operation, command, .. } = envelope(9);
         let bytes = encode("a batch", &(7_u64, vec![(operation, command.clone())])).unwrap();
-        let envelopes = vec![Envelope { operation, command, judged: Vec::new(), author: None }];
-        assert_eq!(decode_batch(&bytes).unwrap(), Batch { stamped_ms: 7, envelopes });
+        let envelopes = vec![CommandEnvelope { operation, command, judged: Vec::new(), author: None }];
+        assert_eq!(decode_batch(&bytes).unwrap(), CommandBatch { stamped_ms: 7, envelopes });
     }
 
     #[test]
     fn a_batch_of_version_2_is_read() {
-        let Envelope { operation, command, judged, .. } = envelope(9);
+        let CommandEnvelope { operation, command, judged, .. } = envelope(9);
         let bytes = postcard::to_extend(&(7_u64, vec![(operation, command.clone(), judged.clone())]), vec![2]).unwrap();
         assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "b2a4b6e0735fc52f", "the version 2 encoding must not change");
-        let envelopes = vec![Envelope { operation, command, judged, author: None }];
-        assert_eq!(decode_batch(&bytes).unwrap(), Batch { stamped_ms: 7, envelopes });
+        let envelopes = vec![CommandEnvelope { operation, command, judged, author: None }];
+        assert_eq!(decode_batch(&bytes).unwrap(), CommandBatch { stamped_ms: 7, envelopes });
     }
 
     #[test]
@@ -358,8 +358,8 @@ mod tests {
         let members = BTreeMap::from([(ReplicaId(1), DiskId([1; 16])), (ReplicaId(9), DiskId([9; 16]))]);
         let membership = Membership::new(vec![BTreeSet::from([ReplicaId(1)])], members).unwrap();
         let part = encode_envelope(&envelope(7)).unwrap();
-        let batch = Batch { stamped_ms: 5, envelopes: vec![envelope(7)] };
-        let proposal = Proposal::new(batch, join_batch(5, &[part]).unwrap());
+        let batch = CommandBatch { stamped_ms: 5, envelopes: vec![envelope(7)] };
+        let proposal = ProposedBatch::new(batch, join_batch(5, &[part]).unwrap());
         for payload in [Payload::Blank, Payload::Membership(membership), Payload::Normal(proposal)] {
             let entry = Entry { log_id: log_id(3, 2, 1 << 33), payload };
             let bytes = Bytes::from(encode_entry(&entry).unwrap());

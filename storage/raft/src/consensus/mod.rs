@@ -6,21 +6,21 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_storage_api::meta::{Batch, Outcome, Rejection};
+use cairn_storage_api::meta::{CommandBatch, CommandOutcome, Rejection};
 use cairn_storage_base::types::{DiskId, ReplicaId};
 use openraft::impls::{BoxedErrorSource, InlineBatch, ProgressResponder};
 use openraft::{OptionalSend, RaftTypeConfig, SnapshotPolicy};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::settings::Settings;
+use crate::settings::RaftSettings;
 
 /// The result of each command in one log entry, in order. Empty for an entry without commands.
-pub type Applied = Vec<Result<Outcome, Rejection>>;
+pub type AppliedResults = Vec<Result<CommandOutcome, Rejection>>;
 
 pub(crate) type LeaderId = openraft::vote::leader_id_adv::LeaderId<u64, ReplicaId>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type Payload = openraft::EntryPayload<Proposal, ReplicaId, DiskId>;
+pub(crate) type Payload = openraft::EntryPayload<ProposedBatch, ReplicaId, DiskId>;
 pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<ReplicaId, DiskId>;
 pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, ReplicaId, DiskId>;
@@ -30,11 +30,11 @@ pub(crate) type Snapshot<D> = openraft::Snapshot<LeaderId, ReplicaId, DiskId, D>
 /// openraft's type parameters for all groups. A member's "node" is the disk that stores it; network addresses never
 /// come from the Raft membership.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Consensus;
+pub struct RaftTypes;
 
-impl RaftTypeConfig for Consensus {
-    type D = Proposal;
-    type R = Applied;
+impl RaftTypeConfig for RaftTypes {
+    type D = ProposedBatch;
+    type R = AppliedResults;
     type NodeId = ReplicaId;
     type Node = DiskId;
     type Term = u64;
@@ -61,23 +61,23 @@ impl RaftTypeConfig for Consensus {
 /// The commands of one log entry, in decoded and encoded form. They are encoded once by the proposer, however many
 /// replicas in this process write them. Cheap to clone.
 #[derive(Clone)]
-pub struct Proposal {
-    batch: Arc<Batch>,
+pub struct ProposedBatch {
+    batch: Arc<CommandBatch>,
     encoded: Bytes,
 }
 
-impl Proposal {
+impl ProposedBatch {
     /// Pairs a batch of commands with its encoding, which the caller made with [`codec::join_batch`].
-    pub(crate) fn new(batch: Batch, encoded: Bytes) -> Self {
+    pub(crate) fn new(batch: CommandBatch, encoded: Bytes) -> Self {
         Self { batch: Arc::new(batch), encoded }
     }
 
-    /// Decodes the output of [`Proposal::encoded`], from this node or another.
+    /// Decodes the output of [`ProposedBatch::encoded`], from this node or another.
     pub(crate) fn decode(encoded: Bytes) -> Result<Self, codec::FormatError> {
         Ok(Self { batch: Arc::new(codec::decode_batch(&encoded)?), encoded })
     }
 
-    pub(crate) fn batch(&self) -> &Arc<Batch> {
+    pub(crate) fn batch(&self) -> &Arc<CommandBatch> {
         &self.batch
     }
 
@@ -86,31 +86,31 @@ impl Proposal {
     }
 }
 
-impl PartialEq for Proposal {
+impl PartialEq for ProposedBatch {
     fn eq(&self, other: &Self) -> bool {
         self.encoded == other.encoded
     }
 }
 
-impl fmt::Debug for Proposal {
+impl fmt::Debug for ProposedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl fmt::Display for Proposal {
+impl fmt::Display for ProposedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} commands, {} bytes", self.batch.envelopes.len(), self.encoded.len())
     }
 }
 
-impl Serialize for Proposal {
+impl Serialize for ProposedBatch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.encoded.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Proposal {
+impl<'de> Deserialize<'de> for ProposedBatch {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::decode(Bytes::deserialize(deserializer)?).map_err(serde::de::Error::custom)
     }
@@ -121,7 +121,7 @@ impl<'de> Deserialize<'de> for Proposal {
 /// openraft starts an election when the leader has been silent for its lease (the upper election bound) plus a random
 /// time between the bounds. With bounds of 600 and 900 ms, that is 1.5 to 1.8 seconds. The lower bound is also how long
 /// a candidate waits for a vote, which takes an fsync, so slower disks need a longer `--election-timeout`.
-pub(crate) fn config(settings: &Settings) -> Result<openraft::Config, openraft::ConfigError> {
+pub(crate) fn openraft_config(settings: &RaftSettings) -> Result<openraft::Config, openraft::ConfigError> {
     openraft::Config {
         cluster_name: "cairn".to_owned(),
         heartbeat_interval: settings.heartbeat_ms,

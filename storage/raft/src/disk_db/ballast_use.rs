@@ -4,17 +4,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The use of an exhausted disk's ballast for deletes.
 #[derive(Default)]
-pub(crate) struct BallastUse {
+pub(crate) struct BallastDemand {
     /// Whether a delete was rejected since the last measurement.
-    pub(crate) is_wanted: AtomicBool,
+    pub(crate) is_requested: AtomicBool,
     /// Whether the rest of the ballast would end the exhaustion.
     pub(crate) is_enough: AtomicBool,
 }
 
-impl BallastUse {
+impl BallastDemand {
     /// Requests space for a delete, and returns whether it is expected to come.
-    pub(crate) fn request(&self) -> bool {
-        self.is_wanted.store(true, Ordering::Relaxed);
+    pub(crate) fn request_space(&self) -> bool {
+        self.is_requested.store(true, Ordering::Relaxed);
         self.is_enough.load(Ordering::Relaxed)
     }
 }

@@ -2,7 +2,7 @@
 //! their state machines. This module opens, checks and closes the database and owns its writer, but does not interpret
 //! records.
 //!
-//! **Durability.** Votes and log entries go through the disk's [`Writer`] and are fsynced before they are acknowledged.
+//! **Durability.** Votes and log entries go through the disk's [`RaftLogWriter`] and are fsynced before they are acknowledged.
 //! State machine writes are not fsynced, because they can be replayed from the log entries, which precede them in the
 //! same write-ahead log. A crash truncates the write-ahead log at a single point, so a purge of log entries never
 //! survives without the earlier state writes that made it safe.
@@ -18,12 +18,12 @@ mod catch_up_pace;
 pub(crate) mod damage;
 pub(crate) mod keys;
 mod log_format;
-mod promise;
 mod recovery_floor;
 pub(crate) mod salvage;
 pub(crate) mod snapshot_space;
 mod tombstones;
 mod tuning;
+mod watermark;
 pub(crate) mod writer;
 
 use std::collections::HashSet;
@@ -34,7 +34,7 @@ use std::time::Instant;
 use std::{fs, io};
 
 use cairn_storage_base::database_error::DatabaseErrorKind;
-use cairn_storage_base::disk_share::DiskShare;
+use cairn_storage_base::disk_share::DiskScheduler;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use cairn_storage_base::{ballast, descriptors, durable};
 use cairn_storage_base::{memory, runtime};
@@ -42,26 +42,26 @@ use parking_lot::Mutex;
 use rocksdb::{BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, Options, WriteBufferManager};
 use tokio::sync::{Semaphore, watch};
 
-use self::ballast_use::BallastUse;
-use self::catch_up_pace::CatchUpPace;
-use self::damage::Damage;
-use self::promise::RecentPromise;
+use self::ballast_use::BallastDemand;
+use self::catch_up_pace::CatchUpPacer;
+use self::damage::DamageTracker;
 use self::recovery_floor::RecoveryFloors;
 use self::snapshot_space::SnapshotReservations;
-use self::tombstones::Tombstones;
-pub(crate) use self::tuning::largest_compaction;
-use self::writer::{Writer, WriterStatistics};
+use self::tombstones::TombstoneCounters;
+pub(crate) use self::tuning::largest_compaction_bytes;
+use self::watermark::RecentWatermarkFile;
+use self::writer::{RaftLogWriter, WriterStatistics};
 use crate::consensus::codec::{self, FormatError, ReplicaRecord};
 
 /// The contents of the `format` file. Any other contents mean a newer or unknown format.
-const FORMAT: &[u8] = b"cairn metadata 1\n";
+const FORMAT_FILE_CONTENTS: &[u8] = b"cairn metadata 1\n";
 
-pub(crate) const LOG: &str = "raft_log";
-pub(crate) const STATE: &str = "raft_state";
+pub(crate) const LOG_FAMILY: &str = "raft_log";
+pub(crate) const STATE_FAMILY: &str = "raft_state";
 
 /// Why a disk's metadata cannot be used. The database is left as it is.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum DiskDbOpenError {
     #[error("the metadata at {0} is of a newer or an unknown format")]
     Format(PathBuf),
     /// Acknowledged writes from before the last shutdown or crash are missing. The disk's replicas are lost and must be
@@ -79,9 +79,9 @@ pub enum OpenError {
     Io { path: PathBuf, source: io::Error },
 }
 
-impl OpenError {
+impl DiskDbOpenError {
     /// Whether data is missing or corrupt, so that retrying cannot help.
-    pub fn is_loss(&self) -> bool {
+    pub fn is_data_loss(&self) -> bool {
         match self {
             Self::LostWrites { .. } | Self::BadRecord { .. } => true,
             Self::Database { source, .. } => DatabaseErrorKind::from_status(source).is_loss_at_open(),
@@ -105,109 +105,110 @@ pub struct DiskDb {
     disk: DiskId,
     pub(crate) path: PathBuf,
     db: Arc<DB>,
-    writer: Arc<Writer>,
+    writer: Arc<RaftLogWriter>,
     /// The fsynced sequence number last saved in the promise file, by which the next start detects lost writes.
-    noted: AtomicU64,
-    noting: Mutex<()>,
+    saved_watermark: AtomicU64,
+    watermark_lock: Mutex<()>,
     /// Limits the number of concurrent queries that read the disk.
     readers: Arc<Semaphore>,
     /// The names of the column families.
-    pub(crate) names: Vec<&'static str>,
+    pub(crate) family_names: Vec<&'static str>,
     /// The bytes to keep free on the disk; see [`DiskDbOptions::reserve`].
-    pub(crate) reserve: u64,
+    pub(crate) reserve_bytes: u64,
     compacting: AtomicBool,
     /// Held while a column family's compactions are turned on or off.
-    switching: Mutex<()>,
-    began: u64,
+    compaction_switch_lock: Mutex<()>,
+    sequence_at_open: u64,
     /// A time by which this instance had acquired RocksDB's file lock.
-    opened: Instant,
+    opened_at: Instant,
     /// The groups of which a replica was started on this instance.
     started_groups: Mutex<HashSet<GroupId>>,
-    pub(crate) damage: Damage,
-    pub(crate) ballast: BallastUse,
-    pub(crate) catch_up_pace: CatchUpPace,
+    pub(crate) damage: DamageTracker,
+    pub(crate) ballast_demand: BallastDemand,
+    pub(crate) catch_up_pacer: CatchUpPacer,
     pub(crate) snapshot_reservations: SnapshotReservations,
     /// Whether a group's whole state was deleted, and no compaction has returned its space yet.
     pub(crate) has_dropped_state: AtomicBool,
     recovery_floors: RecoveryFloors,
-    tombstones: Tombstones,
+    tombstones: TombstoneCounters,
 }
 
 /// The maximum number of concurrent queries per disk.
-const READERS: usize = 32;
+const MAX_CONCURRENT_READERS: usize = 32;
 
 /// Memtables of at least this many bytes are flushed on close. Less is replayed quickly from the write-ahead log at the
 /// next start; for more, replay takes several times as long as a flush.
-const FLUSH_AT_CLOSE: u64 = 4 << 20;
+const MIN_FLUSH_AT_CLOSE_BYTES: u64 = 4 << 20;
 
 impl DiskDb {
     /// Opens the database at `path` (`DIR/meta`), or creates it. Blocks the thread.
-    pub fn open(disk: DiskId, path: &Path, options: DiskDbOptions<'_>) -> Result<Arc<Self>, OpenError> {
-        let io = |source| OpenError::Io { path: path.to_owned(), source };
-        durable::create_dir(path).map_err(io)?;
-        damage::undo_interrupted_swap(path).map_err(io)?;
+    pub fn open(disk: DiskId, path: &Path, options: DiskDbOptions<'_>) -> Result<Arc<Self>, DiskDbOpenError> {
+        let io_error = |source| DiskDbOpenError::Io { path: path.to_owned(), source };
+        durable::create_dir(path).map_err(io_error)?;
+        damage::undo_interrupted_swap(path).map_err(io_error)?;
         check_format(path)?;
-        let promised = promise::read(path)?;
+        let promised = watermark::read(path)?;
 
         let DiskDbOptions { cache, write_buffers, column_families, reserve } = options;
-        let mut families = tuning::families(cache, column_families, reserve, tuning::file_factor());
+        let mut families = tuning::all_family_options(cache, column_families, reserve, tuning::level0_file_factor());
         let names: Vec<_> = families.iter().map(|(name, _)| *name).collect();
         // Existing data is not compacted until there is known to be space. A new database has none, and enabling its
         // compactions later would rewrite RocksDB's options file once for each family, which is half the cost of a start.
-        let is_new = !path.join("db").try_exists().map_err(io)?;
+        let is_new = !path.join("db").try_exists().map_err(io_error)?;
         for (_, options) in &mut families {
             options.set_disable_auto_compactions(!is_new);
         }
         let descriptors = || families.iter().map(|(name, options)| ColumnFamilyDescriptor::new(*name, options.clone()));
-        let failed = |source| OpenError::Database { path: path.to_owned(), source };
+        let db_error = |source| DiskDbOpenError::Database { path: path.to_owned(), source };
         let mut options = tuning::database_options(write_buffers, reserve);
         if !is_new && has_torn_tail(path)? && promised > 0 {
             // Opening for writing deletes the logs, with the records after the bad one that a salvage could restore.
             let probe = DB::open_cf_descriptors_read_only(&options, path.join("db"), descriptors(), false);
             if let Some(found) = probe.ok().map(|db| db.latest_sequence_number()).filter(|found| *found < promised) {
-                return Err(OpenError::LostWrites { path: path.to_owned(), promised, found });
+                return Err(DiskDbOpenError::LostWrites { path: path.to_owned(), promised, found });
             }
         }
-        if ballast::free(path).is_ok_and(|free| free < reserve / 2) {
-            options = options.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS).map_err(failed)?;
+        if ballast::free_bytes(path).is_ok_and(|free| free < reserve / 2) {
+            options = options.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS).map_err(db_error)?;
         }
-        let db = DB::open_cf_descriptors(&options, path.join("db"), descriptors()).map_err(failed)?;
-        let (opened, found) = (Instant::now(), db.latest_sequence_number());
+        let db = DB::open_cf_descriptors(&options, path.join("db"), descriptors()).map_err(db_error)?;
+        let (opened_at, found) = (Instant::now(), db.latest_sequence_number());
         if found < promised {
-            return Err(OpenError::LostWrites { path: path.to_owned(), promised, found });
+            return Err(DiskDbOpenError::LostWrites { path: path.to_owned(), promised, found });
         }
         // RocksDB syncs the entries inside its directory, but not the entry of the directory itself.
-        durable::sync_dir(path).map_err(io)?;
+        durable::sync_dir(path).map_err(io_error)?;
 
         let db = Arc::new(db);
-        let writer = Writer::start(disk, db.clone(), RecentPromise::open(path)).map_err(io)?;
-        remove_leftovers(&path.join("incoming")).map_err(io)?;
-        let damage = Damage::load(path, &names);
-        let (path, noted) = (path.to_owned(), AtomicU64::new(promised));
-        let (noting, readers) = (Mutex::default(), Arc::new(Semaphore::new(memory::scaled(READERS, 8))));
+        let writer = RaftLogWriter::start(disk, db.clone(), RecentWatermarkFile::open(path)).map_err(io_error)?;
+        recreate_empty_dir(&path.join("incoming")).map_err(io_error)?;
+        let damage = DamageTracker::load(path, &names);
+        let (path, saved_watermark) = (path.to_owned(), AtomicU64::new(promised));
+        let (watermark_lock, readers) =
+            (Mutex::default(), Arc::new(Semaphore::new(memory::scale_to_budget(MAX_CONCURRENT_READERS, 8))));
         let compacting = AtomicBool::new(is_new);
         Ok(Arc::new(Self {
             disk,
             path,
             db,
             writer,
-            noted,
-            noting,
+            saved_watermark,
+            watermark_lock,
             readers,
-            names,
-            reserve,
+            family_names: names,
+            reserve_bytes: reserve,
             compacting,
-            switching: Mutex::default(),
-            began: found,
-            opened,
+            compaction_switch_lock: Mutex::default(),
+            sequence_at_open: found,
+            opened_at,
             started_groups: Mutex::default(),
             damage,
-            ballast: BallastUse::default(),
-            catch_up_pace: CatchUpPace::default(),
+            ballast_demand: BallastDemand::default(),
+            catch_up_pacer: CatchUpPacer::default(),
             snapshot_reservations: SnapshotReservations::default(),
             has_dropped_state: AtomicBool::new(false),
             recovery_floors: RecoveryFloors::default(),
-            tombstones: Tombstones::default(),
+            tombstones: TombstoneCounters::default(),
         }))
     }
 
@@ -220,77 +221,77 @@ impl DiskDb {
         &self.db
     }
 
-    pub(crate) fn writer(&self) -> &Arc<Writer> {
+    pub(crate) fn writer(&self) -> &Arc<RaftLogWriter> {
         &self.writer
     }
 
-    pub(crate) fn readers(&self) -> &Arc<Semaphore> {
+    pub(crate) fn reader_permits(&self) -> &Arc<Semaphore> {
         &self.readers
     }
 
     /// Counts the log's fsyncs as client load in `share`, so that repair on the same device makes way for them.
-    pub fn share_disk(&self, share: &Arc<DiskShare>) {
-        self.writer.share.get_or_init(|| share.clone());
+    pub fn attach_disk_scheduler(&self, share: &Arc<DiskScheduler>) {
+        self.writer.scheduler.get_or_init(|| share.clone());
     }
 
     /// Returns the writer's counters since the database was opened.
-    pub fn statistics(&self) -> &WriterStatistics {
+    pub fn writer_statistics(&self) -> &WriterStatistics {
         self.writer.statistics()
     }
 
     /// Returns the sequence number of the last write at the time of opening; 0 for a new database.
-    pub fn began(&self) -> u64 {
-        self.began
+    pub fn sequence_at_open(&self) -> u64 {
+        self.sequence_at_open
     }
 
     /// Records that a replica of `group` is starting, and returns a time since which none has run on this disk. For the
     /// first start that is when the database was opened, because a running replica keeps its database locked.
-    pub(crate) fn note_replica_start(&self, group: GroupId) -> Instant {
-        if self.started_groups.lock().insert(group) { self.opened } else { Instant::now() }
+    pub(crate) fn record_replica_start(&self, group: GroupId) -> Instant {
+        if self.started_groups.lock().insert(group) { self.opened_at } else { Instant::now() }
     }
 
     /// Returns the sequence number of the last fsynced write; 0 before the first one.
-    pub fn synced(&self) -> u64 {
+    pub fn synced_sequence(&self) -> u64 {
         self.writer.synced_sequence()
     }
 
     /// Returns a channel that receives the cause when the disk fails. A failure is permanent.
-    pub fn failure(&self) -> watch::Receiver<Option<Arc<str>>> {
-        self.writer.failure()
+    pub fn watch_failure(&self) -> watch::Receiver<Option<Arc<str>>> {
+        self.writer.watch_failure()
     }
 
     /// Permanently marks the disk's metadata as failed, which stops every replica on it.
-    pub fn fail(&self, why: &str) {
-        self.writer.fail(why);
+    pub fn mark_failed(&self, reason: &str) {
+        self.writer.mark_failed(reason);
     }
 
-    /// Like [`DiskDb::fail`], for a failure that a RocksDB error of this `kind` caused.
-    pub fn fail_with_kind(&self, kind: DatabaseErrorKind, why: &str) {
-        self.writer.fail_with_kind(kind, why);
+    /// Like [`DiskDb::mark_failed`], for a failure that a RocksDB error of this `kind` caused.
+    pub fn fail_with_kind(&self, kind: DatabaseErrorKind, reason: &str) {
+        self.writer.fail_with_kind(kind, reason);
     }
 
-    /// Returns the kind of the RocksDB error behind [`DiskDb::failure`]. It is set before the failure is visible.
+    /// Returns the kind of the RocksDB error behind [`DiskDb::watch_failure`]. It is set before the failure is visible.
     pub fn failure_kind(&self) -> DatabaseErrorKind {
         self.writer.failure_kind()
     }
 
     /// Whether automatic compactions are enabled. Only a new database starts with them on.
-    pub fn is_compacting(&self) -> bool {
+    pub fn is_compaction_enabled(&self) -> bool {
         self.compacting.load(Ordering::Relaxed)
     }
 
     /// Enables or disables automatic compactions, which need free space for their output. Blocks the thread.
-    pub fn set_compacting(&self, compacting: bool) {
-        self.compacting.store(compacting, Ordering::Relaxed);
-        self.names.iter().for_each(|name| self.set_family_compacting(name));
+    pub fn set_compaction_enabled(&self, enabled: bool) {
+        self.compacting.store(enabled, Ordering::Relaxed);
+        self.family_names.iter().for_each(|name| self.apply_compaction_setting(name));
     }
 
-    /// Applies [`DiskDb::is_compacting`] to one column family, unless it is damaged. Blocks the thread.
-    pub(crate) fn set_family_compacting(&self, name: &str) {
-        let Ok(family) = self.family(name) else { return };
+    /// Applies [`DiskDb::is_compaction_enabled`] to one column family, unless it is damaged. Blocks the thread.
+    pub(crate) fn apply_compaction_setting(&self, name: &str) {
+        let Ok(family) = self.column_family(name) else { return };
         // Read the setting under the lock, so that the last caller applies the latest value.
-        let _switching = self.switching.lock();
-        let disabled = if self.is_compacting() && !self.is_family_damaged(name) { "false" } else { "true" };
+        let _switching = self.compaction_switch_lock.lock();
+        let disabled = if self.is_compaction_enabled() && !self.is_family_damaged(name) { "false" } else { "true" };
         if let Err(error) = self.db.set_options_cf(&family, &[("disable_auto_compactions", disabled)]) {
             tracing::warn!(disk = %self.disk, name, %error, "failed to enable or disable metadata compactions");
         }
@@ -308,7 +309,7 @@ impl DiskDb {
     pub fn stored_bytes(&self) -> u64 {
         // The files depend on the timing of RocksDB's threads, which a seed cannot reproduce.
         if runtime::is_simulated() {
-            let bytes = self.names.iter().filter_map(|name| self.live_bytes(name, u64::MAX)).sum();
+            let bytes = self.family_names.iter().filter_map(|name| self.live_bytes(name, u64::MAX)).sum();
             runtime::simulate_database_size(&self.path, bytes);
             return bytes;
         }
@@ -317,13 +318,14 @@ impl DiskDb {
     }
 
     fn memtable_bytes(&self) -> u64 {
-        self.names.iter().map(|name| self.size(name, "rocksdb.cur-size-all-mem-tables")).sum()
+        self.family_names.iter().map(|name| self.int_property(name, "rocksdb.cur-size-all-mem-tables")).sum()
     }
 
     /// Flushes all memtables, and returns whether every flush succeeded. Blocks the thread.
-    pub(crate) fn flush(&self) -> bool {
-        self.names.iter().all(|name| {
-            let flushed = self.family(name).and_then(|family| self.db.flush_cf(&family).map_err(io::Error::other));
+    pub(crate) fn flush_memtables(&self) -> bool {
+        self.family_names.iter().all(|name| {
+            let flushed =
+                self.column_family(name).and_then(|family| self.db.flush_cf(&family).map_err(io::Error::other));
             let warn = |error: &io::Error| {
                 tracing::warn!(disk = %self.disk, name, %error, "failed to flush metadata memtables");
             };
@@ -332,46 +334,46 @@ impl DiskDb {
     }
 
     /// Returns an integer property of a column family, or 0 if it is unavailable.
-    pub(crate) fn size(&self, name: &str, property: &str) -> u64 {
+    pub(crate) fn int_property(&self, name: &str, property: &str) -> u64 {
         let size = |family| self.db.property_int_value_cf(&family, property).ok()?;
-        self.family(name).ok().and_then(size).unwrap_or(0)
+        self.column_family(name).ok().and_then(size).unwrap_or(0)
     }
 
     /// Returns the directory for incoming snapshots. It is emptied at every start.
-    pub(crate) fn incoming(&self) -> PathBuf {
+    pub(crate) fn incoming_dir(&self) -> PathBuf {
         self.path.join("incoming")
     }
 
     /// Whether a column family holds logs and votes, which differ between replicas, rather than replicated state.
     pub(crate) fn is_raft_family(name: &str) -> bool {
-        ["default", LOG, STATE].contains(&name)
+        ["default", LOG_FAMILY, STATE_FAMILY].contains(&name)
     }
 
     pub(crate) fn log_family(&self) -> io::Result<Arc<BoundColumnFamily<'_>>> {
-        self.family(LOG)
+        self.column_family(LOG_FAMILY)
     }
 
     pub(crate) fn state_family(&self) -> io::Result<Arc<BoundColumnFamily<'_>>> {
-        self.family(STATE)
+        self.column_family(STATE_FAMILY)
     }
 
-    pub(crate) fn family(&self, name: &str) -> io::Result<Arc<BoundColumnFamily<'_>>> {
-        family(&self.db, name)
+    pub(crate) fn column_family(&self, name: &str) -> io::Result<Arc<BoundColumnFamily<'_>>> {
+        column_family(&self.db, name)
     }
 
     /// Reads a value from the state column family, such as a replica's vote. Blocks the thread.
-    pub(crate) fn state(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn read_state_record(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         self.db.get_cf(&self.state_family()?, key).map_err(io::Error::other)
     }
 
     /// Lists every replica ever created on this disk, including deleted (retired) ones, ordered by group and id. Blocks
     /// the thread.
-    pub fn replicas(&self) -> Result<Vec<ReplicaRecord>, io::Error> {
+    pub fn list_replica_records(&self) -> Result<Vec<ReplicaRecord>, io::Error> {
         let family = self.state_family()?;
         let mut records = Vec::new();
         for item in self.db.full_iterator_cf(&family, rocksdb::IteratorMode::Start) {
             let (key, value) = item.map_err(io::Error::other)?;
-            if keys::is_record(&key) {
+            if keys::is_replica_record(&key) {
                 records.push(codec::decode_replica(&value)?);
             }
         }
@@ -380,7 +382,7 @@ impl DiskDb {
 
     /// Fails if any replica on the disk belongs to another cluster. Blocks the thread.
     pub(crate) fn check_cluster(&self, cluster: ClusterId) -> Result<(), io::Error> {
-        match self.replicas()?.iter().find(|record| record.cluster != cluster) {
+        match self.list_replica_records()?.iter().find(|record| record.cluster != cluster) {
             Some(record) => Err(FormatError::new(
                 "the metadata",
                 format_args!("it belongs to another cluster ({})", record.cluster),
@@ -390,24 +392,26 @@ impl DiskDb {
         }
     }
 
-    pub(crate) fn has_promise_to_note(&self) -> bool {
-        self.synced() > self.noted.load(Ordering::Relaxed) && !self.writer.has_failed() && !self.is_exhausted()
+    pub(crate) fn has_unsaved_watermark(&self) -> bool {
+        self.synced_sequence() > self.saved_watermark.load(Ordering::Relaxed)
+            && !self.writer.has_failed()
+            && !self.is_exhausted()
     }
 
     /// Saves the fsynced sequence number in the promise file if it has grown, so that the next start can detect lost
     /// writes. Called every few seconds. Blocks the thread.
-    pub(crate) fn note_promise(&self) {
+    pub(crate) fn save_watermark(&self) {
         // Do not queue behind an earlier call that hangs.
-        let Some(_noting) = self.noting.try_lock() else { return };
-        if !self.has_promise_to_note() {
+        let Some(_noting) = self.watermark_lock.try_lock() else { return };
+        if !self.has_unsaved_watermark() {
             return;
         }
-        let synced = self.synced();
-        match promise::write(&self.path, synced) {
-            Ok(()) => self.noted.store(synced, Ordering::Relaxed),
+        let synced = self.synced_sequence();
+        match watermark::write(&self.path, synced) {
+            Ok(()) => self.saved_watermark.store(synced, Ordering::Relaxed),
             // The next call tries again.
-            Err(error) if descriptors::is_exhaustion(&error) => {}
-            Err(error) => self.writer.fail(&format!("failed to record the last synced write: {error}")),
+            Err(error) if descriptors::is_fd_exhaustion(&error) => {}
+            Err(error) => self.writer.mark_failed(&format!("failed to record the last synced write: {error}")),
         }
     }
 
@@ -415,7 +419,7 @@ impl DiskDb {
     /// Blocks the thread.
     pub fn close(&self) {
         self.writer.stop();
-        self.note_promise();
+        self.save_watermark();
         if !self.writer.has_failed() {
             self.db.cancel_all_background_work(true);
         }
@@ -426,11 +430,14 @@ impl DiskDb {
     pub(crate) fn flush_and_close(&self) {
         // Do these first: if the flush times out, everything after it is abandoned too.
         self.writer.stop();
-        self.note_promise();
-        if self.memtable_bytes() >= FLUSH_AT_CLOSE && self.is_compacting() && !self.writer.has_failed() {
+        self.save_watermark();
+        if self.memtable_bytes() >= MIN_FLUSH_AT_CLOSE_BYTES
+            && self.is_compaction_enabled()
+            && !self.writer.has_failed()
+        {
             // Otherwise a flush may wait for compactions.
-            self.set_compacting(false);
-            self.flush();
+            self.set_compaction_enabled(false);
+            self.flush_memtables();
         }
         self.close();
     }
@@ -442,39 +449,39 @@ impl Drop for DiskDb {
     }
 }
 
-pub(crate) fn family<'a>(db: &'a DB, name: &str) -> io::Result<Arc<BoundColumnFamily<'a>>> {
+pub(crate) fn column_family<'a>(db: &'a DB, name: &str) -> io::Result<Arc<BoundColumnFamily<'a>>> {
     db.cf_handle(name).ok_or_else(|| io::Error::other(format!("column family {name} is missing")))
 }
 
 pub(crate) fn writer_families(db: &DB) -> io::Result<(Arc<BoundColumnFamily<'_>>, Arc<BoundColumnFamily<'_>>)> {
-    Ok((family(db, LOG)?, family(db, STATE)?))
+    Ok((column_family(db, LOG_FAMILY)?, column_family(db, STATE_FAMILY)?))
 }
 
-fn check_format(path: &Path) -> Result<(), OpenError> {
-    let io = |source| OpenError::Io { path: path.to_owned(), source };
+fn check_format(path: &Path) -> Result<(), DiskDbOpenError> {
+    let io_error = |source| DiskDbOpenError::Io { path: path.to_owned(), source };
     let file = path.join("format");
     match fs::read(&file) {
-        Ok(found) if found == FORMAT => Ok(()),
-        Ok(_) => Err(OpenError::Format(path.to_owned())),
+        Ok(contents) if contents == FORMAT_FILE_CONTENTS => Ok(()),
+        Ok(_) => Err(DiskDbOpenError::Format(path.to_owned())),
         // A database without a `format` file was not created by Cairn.
         Err(error) if error.kind() == io::ErrorKind::NotFound && path.join("db").exists() => {
-            Err(OpenError::Format(path.to_owned()))
+            Err(DiskDbOpenError::Format(path.to_owned()))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            durable::write_atomic(&file, FORMAT, durable::PRIVATE).map_err(io)
+            durable::write_atomic(&file, FORMAT_FILE_CONTENTS, durable::PRIVATE_MODE).map_err(io_error)
         }
-        Err(error) => Err(io(error)),
+        Err(error) => Err(io_error(error)),
     }
 }
 
 /// Whether a log file of the database ends in a bad record, as it may after a crash. Fails if one is provably damaged.
-fn has_torn_tail(path: &Path) -> Result<bool, OpenError> {
-    let io = |source| OpenError::Io { path: path.to_owned(), source };
+fn has_torn_tail(path: &Path) -> Result<bool, DiskDbOpenError> {
+    let io_error = |source| DiskDbOpenError::Io { path: path.to_owned(), source };
     let mut is_torn = false;
-    for file in log_format::files(&path.join("db")).map_err(io)? {
-        match log_format::first_bad_record(&file).map_err(io)? {
-            Some(bad) if bad.is_followed => {
-                return Err(OpenError::BadRecord { path: path.to_owned(), file, offset: bad.offset });
+    for file in log_format::list_log_files(&path.join("db")).map_err(io_error)? {
+        match log_format::first_bad_record(&file).map_err(io_error)? {
+            Some(bad) if bad.has_valid_successor => {
+                return Err(DiskDbOpenError::BadRecord { path: path.to_owned(), file, offset: bad.offset });
             }
             bad => is_torn |= bad.is_some(),
         }
@@ -482,7 +489,7 @@ fn has_torn_tail(path: &Path) -> Result<bool, OpenError> {
     Ok(is_torn)
 }
 
-fn remove_leftovers(path: &Path) -> io::Result<()> {
+fn recreate_empty_dir(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => fs::create_dir(path),

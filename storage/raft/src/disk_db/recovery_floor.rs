@@ -8,7 +8,7 @@ use cairn_storage_base::runtime;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 use parking_lot::Mutex;
 
-use super::writer::Change;
+use super::writer::RaftDbChange;
 use super::{DiskDb, keys};
 use crate::consensus::{LogId, codec};
 
@@ -22,7 +22,7 @@ impl DiskDb {
         if let Some(floor) = self.recovery_floors.0.lock().get(&(group, replica)) {
             return Ok(*floor);
         }
-        let record = self.state(&keys::state(group, replica, keys::RECOVERY_FLOOR))?;
+        let record = self.read_state_record(&keys::state_key(group, replica, keys::RECOVERY_FLOOR))?;
         let stored = record.map(|bytes| codec::decode_log_id(&bytes)).transpose()?.flatten();
         Ok(*self.recovery_floors.0.lock().entry((group, replica)).or_insert(stored))
     }
@@ -34,8 +34,9 @@ impl DiskDb {
             let mut floors = self.recovery_floors.0.lock();
             let highest = floors.entry((group, replica)).or_insert(stored);
             *highest = Some(floor).max(*highest);
-            let key = keys::state(group, replica, keys::RECOVERY_FLOOR);
-            self.writer().write(vec![Change::PutState { key, value: codec::encode_log_id(highest.as_ref())? }], true)
+            let key = keys::state_key(group, replica, keys::RECOVERY_FLOOR);
+            self.writer()
+                .write(vec![RaftDbChange::PutState { key, value: codec::encode_log_id(highest.as_ref())? }], true)
         };
         runtime::block_on(written)
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use cairn_storage_base::durable;
 use rocksdb::WriteBatch;
 
-use super::{DiskDb, OpenError, log_format, promise};
+use super::{DiskDb, DiskDbOpenError, log_format, watermark};
 
 /// The most bytes that are corrected in one file.
 const MAX_CORRECTIONS: usize = 64;
@@ -23,7 +23,7 @@ const RECORDS_PER_BATCH: u64 = 1 << 16;
 
 /// A salvaged copy of a metadata directory, which is deleted unless it is adopted.
 #[derive(Debug)]
-pub struct Salvaged {
+pub struct SalvagedDatabase {
     original: PathBuf,
     copy: PathBuf,
     /// The file and offset of each byte that was corrected.
@@ -32,26 +32,26 @@ pub struct Salvaged {
     pub lost_records: u64,
 }
 
-impl Salvaged {
+impl SalvagedDatabase {
     /// Copies the metadata directory `path`, and makes the copy open. Table files are linked, not copied. Blocks the
     /// thread.
     ///
     /// # Errors
     /// The copy cannot be written, or does not open either.
-    pub fn prepare(path: &Path, open: impl Fn(&Path) -> Result<Arc<DiskDb>, OpenError>) -> io::Result<Self> {
-        let promised = promise::read(path).map_err(io::Error::other)?;
+    pub fn prepare(path: &Path, open: impl Fn(&Path) -> Result<Arc<DiskDb>, DiskDbOpenError>) -> io::Result<Self> {
+        let watermark = watermark::read(path).map_err(io::Error::other)?;
         let copy = path.with_extension("salvage");
         let mut salvaged = Self { original: path.to_owned(), copy, corrected: Vec::new(), lost_records: 0 };
         salvaged.copy_files()?;
-        restore_current(&salvaged.copy.join("db"))?;
-        for file in log_format::files(&salvaged.copy.join("db"))? {
-            salvaged.correct(&file)?;
+        restore_current_file(&salvaged.copy.join("db"))?;
+        for file in log_format::list_log_files(&salvaged.copy.join("db"))? {
+            salvaged.correct_log_file(&file)?;
         }
         let db = open(&salvaged.copy).map_err(io::Error::other)?;
-        if db.began() == 0 {
+        if db.sequence_at_open() == 0 {
             return Err(io::Error::other("no record is readable"));
         }
-        salvaged.lost_records = promised.saturating_sub(db.began());
+        salvaged.lost_records = watermark.saturating_sub(db.sequence_at_open());
         let skipped = skip_sequence_numbers(&db, salvaged.lost_records);
         db.close();
         skipped.map(|()| salvaged)
@@ -81,7 +81,7 @@ impl Salvaged {
         durable::sync_dir(&db)
     }
 
-    fn correct(&mut self, file: &Path) -> io::Result<()> {
+    fn correct_log_file(&mut self, file: &Path) -> io::Result<()> {
         for _ in 0..MAX_CORRECTIONS {
             let Some((offset, byte)) = log_format::first_bad_record(file)?.and_then(|bad| bad.correction) else {
                 break;
@@ -98,30 +98,31 @@ impl Salvaged {
     ///
     /// # Errors
     /// A directory cannot be renamed.
-    pub fn adopt(self) -> io::Result<PathBuf> {
+    pub fn replace_original(self) -> io::Result<PathBuf> {
         let names = (1..1000).map(|number| self.original.with_extension(format!("damaged.{number}")));
         let mut unused = names.filter(|name| !name.exists());
-        let kept = unused.next().ok_or_else(|| io::Error::other("too many damaged databases are kept already"))?;
+        let backup_dir =
+            unused.next().ok_or_else(|| io::Error::other("too many damaged databases are kept already"))?;
         // Only `db` is replaced. If this is interrupted, the promise files keep the disk from starting as an empty one.
-        durable::create_dir(&kept)?;
-        durable::rename(&self.original.join("db"), &kept.join("db"))?;
+        durable::create_dir(&backup_dir)?;
+        durable::rename(&self.original.join("db"), &backup_dir.join("db"))?;
         durable::rename(&self.copy.join("db"), &self.original.join("db"))?;
-        Ok(kept)
+        Ok(backup_dir)
     }
 }
 
-impl Drop for Salvaged {
+impl Drop for SalvagedDatabase {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.copy);
     }
 }
 
 /// Points the file `CURRENT`, which has no checksum, at the database's MANIFEST, if there is only one.
-fn restore_current(db: &Path) -> io::Result<()> {
-    let files = log_format::files(db)?;
+fn restore_current_file(db: &Path) -> io::Result<()> {
+    let files = log_format::list_log_files(db)?;
     let names = files.iter().filter_map(|file| file.file_name()?.to_str());
     let [manifest] = names.filter(|name| name.starts_with("MANIFEST-")).collect::<Vec<_>>()[..] else { return Ok(()) };
-    durable::write_atomic(&db.join("CURRENT"), format!("{manifest}\n").as_bytes(), durable::PRIVATE)
+    durable::write_atomic(&db.join("CURRENT"), format!("{manifest}\n").as_bytes(), durable::PRIVATE_MODE)
 }
 
 fn copy_durably(from: &Path, to: &Path) -> io::Result<()> {

@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A reservation ends this long after the last message of its transfer. A sender polls an installation more often.
-const RESERVATION_TIME: Duration = Duration::from_secs(30);
+const RESERVATION_TTL: Duration = Duration::from_secs(30);
 
 /// For each group that is receiving a snapshot, the bytes that have yet to arrive and when it was last heard of.
 #[derive(Default)]
 pub(crate) struct SnapshotReservations(Mutex<HashMap<GroupId, (u64, Instant)>>);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Reservation {
+pub(crate) enum SnapshotSpaceOutcome {
     Granted,
     /// The snapshot does not fit now, but the space will change when another group has installed its own.
     Contended,
@@ -23,17 +23,17 @@ pub(crate) enum Reservation {
 }
 
 impl SnapshotReservations {
-    /// Reserves `bytes` of the `usable` space for a group, in place of its earlier reservation.
-    pub(crate) fn reserve(&self, group: GroupId, bytes: u64, usable: u64) -> Reservation {
+    /// Reserves `bytes` of the `usable_bytes` space for a group, in place of its earlier reservation.
+    pub(crate) fn reserve(&self, group: GroupId, bytes: u64, usable_bytes: u64) -> SnapshotSpaceOutcome {
         let mut reserved = self.0.lock();
-        reserved.retain(|other, (_, renewed)| *other != group && renewed.elapsed() < RESERVATION_TIME);
-        if reserved.values().fold(bytes, |sum, (others, _)| sum.saturating_add(*others)) <= usable {
+        reserved.retain(|other, (_, renewed)| *other != group && renewed.elapsed() < RESERVATION_TTL);
+        if reserved.values().fold(bytes, |sum, (others, _)| sum.saturating_add(*others)) <= usable_bytes {
             reserved.insert(group, (bytes, Instant::now()));
-            Reservation::Granted
+            SnapshotSpaceOutcome::Granted
         } else if reserved.is_empty() {
-            Reservation::TooLarge
+            SnapshotSpaceOutcome::TooLarge
         } else {
-            Reservation::Contended
+            SnapshotSpaceOutcome::Contended
         }
     }
 
@@ -41,10 +41,10 @@ impl SnapshotReservations {
         self.0.lock().remove(&group);
     }
 
-    /// Renews a group's reservation, of which `arrived` more bytes are now on the disk.
-    pub(crate) fn renew(&self, group: GroupId, arrived: u64) {
+    /// Renews a group's reservation, of which `arrived_bytes` more bytes are now on the disk.
+    pub(crate) fn renew(&self, group: GroupId, arrived_bytes: u64) {
         if let Some((bytes, renewed)) = self.0.lock().get_mut(&group) {
-            *bytes = bytes.saturating_sub(arrived);
+            *bytes = bytes.saturating_sub(arrived_bytes);
             *renewed = Instant::now();
         }
     }
@@ -52,7 +52,7 @@ impl SnapshotReservations {
 
 #[cfg(test)]
 mod tests {
-    use super::Reservation::*;
+    use super::SnapshotSpaceOutcome::*;
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(reservations.reserve(GroupId(2), 40, 100), Contended);
         reservations.renew(GroupId(1), 70);
         assert_eq!(reservations.reserve(GroupId(2), 40, 30), Contended);
-        tokio::time::advance(RESERVATION_TIME).await;
+        tokio::time::advance(RESERVATION_TTL).await;
         assert_eq!(reservations.reserve(GroupId(2), 40, 30), TooLarge);
         assert_eq!(reservations.reserve(GroupId(2), 40, 90), Granted);
     }

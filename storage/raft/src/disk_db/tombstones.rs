@@ -4,7 +4,7 @@
 //! steps, and the count triggers two remedies once they cost less than the steps did:
 //!
 //! - A flush, after which RocksDB compacts a table file that is dense with tombstones, if its column family asks for it.
-//! - A compaction of the whole column family by `DiskDb::reclaim`, which also removes the sparse tombstones.
+//! - A compaction of the whole column family by `DiskDb::reclaim_space`, which also removes the sparse tombstones.
 //!
 //! The cost of a scan therefore depends on the live data and the current load, but not on the database's age.
 
@@ -27,28 +27,28 @@ const SKIPS_PER_COMPACTION: u64 = 500_000;
 const BYTES_PER_SKIP: u64 = 4;
 
 #[derive(Default)]
-pub(super) struct Tombstones {
+pub(super) struct TombstoneCounters {
     /// How many tombstones were skipped since the last flush, by calls that skipped at least [`MIN_TOMBSTONES`].
-    skipped: AtomicU64,
+    skipped_since_flush: AtomicU64,
     /// How many tombstones were skipped since the database was opened.
-    total: AtomicU64,
-    /// For each column family, the part of `total` that has already paid for compactions.
-    spent: Mutex<BTreeMap<String, u64>>,
-    flushing: Mutex<()>,
+    skipped_total: AtomicU64,
+    /// For each column family, the part of `skipped_total` that has already paid for compactions.
+    spent_credit: Mutex<BTreeMap<String, u64>>,
+    flush_lock: Mutex<()>,
 }
 
 impl DiskDb {
     /// Runs a query or an apply on this thread, and counts the tombstones that it skips.
-    pub(crate) fn count_tombstones<T>(&self, read: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_tombstone_count<T>(&self, read: impl FnOnce() -> T) -> T {
         let counters = PerfContext::default();
         let before = counters.metric(PerfMetric::InternalDeleteSkippedCount);
         let result = read();
         let skipped = counters.metric(PerfMetric::InternalDeleteSkippedCount).saturating_sub(before);
         if skipped > 0 {
-            self.tombstones.total.fetch_add(skipped, Ordering::Relaxed);
+            self.tombstones.skipped_total.fetch_add(skipped, Ordering::Relaxed);
         }
         if skipped >= MIN_TOMBSTONES {
-            self.tombstones.skipped.fetch_add(skipped, Ordering::Relaxed);
+            self.tombstones.skipped_since_flush.fetch_add(skipped, Ordering::Relaxed);
         }
         result
     }
@@ -56,8 +56,8 @@ impl DiskDb {
     /// Returns whether enough tombstones were skipped to pay for compacting a column family with `table_bytes` of table
     /// files. If so, its count starts again.
     pub(crate) fn take_compaction_credit(&self, name: &str, table_bytes: u64) -> bool {
-        let total = self.tombstones.total.load(Ordering::Relaxed);
-        let mut spent = self.tombstones.spent.lock();
+        let total = self.tombstones.skipped_total.load(Ordering::Relaxed);
+        let mut spent = self.tombstones.spent_credit.lock();
         let credit = total.saturating_sub(spent.get(name).copied().unwrap_or(0));
         let is_enough = credit >= SKIPS_PER_COMPACTION + table_bytes / BYTES_PER_SKIP;
         if is_enough {
@@ -67,19 +67,20 @@ impl DiskDb {
     }
 
     pub(crate) fn has_tombstones_to_flush(&self) -> bool {
-        self.tombstones.skipped.load(Ordering::Relaxed) >= SKIPS_PER_FLUSH
-            && self.is_compacting()
+        self.tombstones.skipped_since_flush.load(Ordering::Relaxed) >= SKIPS_PER_FLUSH
+            && self.is_compaction_enabled()
             && !self.writer.has_failed()
     }
 
     /// Flushes the state machines' memtables that hold many tombstones. The disk must have free space. Blocks the thread.
     pub(crate) fn flush_tombstones(&self) {
         // Do not queue behind an earlier call that hangs.
-        let Some(_flushing) = self.tombstones.flushing.try_lock() else { return };
-        self.tombstones.skipped.store(0, Ordering::Relaxed);
-        for name in self.names.iter().filter(|name| !Self::is_raft_family(name) && !self.is_family_damaged(name)) {
-            if self.size(name, "rocksdb.num-deletes-active-mem-table") >= MIN_TOMBSTONES
-                && let Ok(family) = self.family(name)
+        let Some(_flushing) = self.tombstones.flush_lock.try_lock() else { return };
+        self.tombstones.skipped_since_flush.store(0, Ordering::Relaxed);
+        for name in self.family_names.iter().filter(|name| !Self::is_raft_family(name) && !self.is_family_damaged(name))
+        {
+            if self.int_property(name, "rocksdb.num-deletes-active-mem-table") >= MIN_TOMBSTONES
+                && let Ok(family) = self.column_family(name)
                 && let Err(error) = self.db.flush_cf(&family)
             {
                 tracing::warn!(disk = %self.disk, name, %error, "failed to flush deleted metadata");
@@ -99,8 +100,8 @@ mod tests {
     use rocksdb::{Cache, IteratorMode, WriteBufferManager};
 
     use super::*;
-    use crate::testing::{GROUP, Process, TOY, disk, settings};
-    use crate::{DiskDbOptions, Urgency};
+    use crate::testing::{GROUP, RaftTestProcess, TOY_FAMILY, disk, test_settings};
+    use crate::{DiskDbOptions, ReclaimUrgency};
 
     fn open(path: &Path) -> Arc<DiskDb> {
         let cache = Cache::new_lru_cache(4 << 20);
@@ -114,8 +115,8 @@ mod tests {
     fn a_queue_in_any_column_family_costs_the_same_after_little_and_much_churn() {
         let dir = tempfile::tempdir().unwrap();
         let db = open(dir.path());
-        let names = db.names.iter().filter(|name| !DiskDb::is_raft_family(name));
-        let families: Vec<_> = names.map(|name| db.family(name).unwrap()).collect();
+        let names = db.family_names.iter().filter(|name| !DiskDb::is_raft_family(name));
+        let families: Vec<_> = names.map(|name| db.column_family(name).unwrap()).collect();
         let skipped_during = |items: std::ops::Range<u64>| {
             let mut counters = PerfContext::default();
             counters.reset();
@@ -123,11 +124,11 @@ mod tests {
                 let key = item.reverse_bits().to_be_bytes();
                 for family in &families {
                     db.db.put_cf(family, key, b"").unwrap();
-                    assert_eq!(db.count_tombstones(|| db.db.iterator_cf(family, IteratorMode::Start).count()), 1);
+                    assert_eq!(db.with_tombstone_count(|| db.db.iterator_cf(family, IteratorMode::Start).count()), 1);
                     db.db.delete_cf(family, key).unwrap();
                 }
                 if item % 100 == 99 {
-                    db.reclaim(Urgency::Busy);
+                    db.reclaim_space(ReclaimUrgency::Busy);
                 }
             }
             counters.metric(PerfMetric::InternalDeleteSkippedCount)
@@ -138,12 +139,12 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn queries_other_than_listings_count_their_tombstones() {
-        let process = Process::formed(&[1], settings()).await;
+        let process = RaftTestProcess::with_group(&[1], test_settings()).await;
         let db = &process.dbs[&1];
         // The toy's scan has no upper bound, so it reaches these keys.
-        (0..10).for_each(|key| db.db.delete_cf(&db.family(TOY).unwrap(), [0xff, key]).unwrap());
+        (0..10).for_each(|key| db.db.delete_cf(&db.column_family(TOY_FAMILY).unwrap(), [0xff, key]).unwrap());
         MetaService::query(&process.replicas, GROUP, Query::Statistics).await.unwrap();
-        assert_eq!(db.tombstones.total.load(Ordering::Relaxed), 10);
+        assert_eq!(db.tombstones.skipped_total.load(Ordering::Relaxed), 10);
     }
 
     #[test]
@@ -151,9 +152,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let db = open(dir.path());
         let take = || [("small", 0), ("large", 1 << 30)].map(|(name, bytes)| db.take_compaction_credit(name, bytes));
-        db.tombstones.total.fetch_add(SKIPS_PER_COMPACTION, Ordering::Relaxed);
+        db.tombstones.skipped_total.fetch_add(SKIPS_PER_COMPACTION, Ordering::Relaxed);
         assert_eq!([take(), take()], [[true, false], [false, false]]);
-        db.tombstones.total.fetch_add((1 << 30) / BYTES_PER_SKIP, Ordering::Relaxed);
+        db.tombstones.skipped_total.fetch_add((1 << 30) / BYTES_PER_SKIP, Ordering::Relaxed);
         assert_eq!([take(), take()], [[true, true], [false, false]]);
     }
 
@@ -162,16 +163,16 @@ mod tests {
         const DELETED: u64 = 5000;
         let dir = tempfile::tempdir().unwrap();
         let db = open(dir.path());
-        let family = db.family("meta_current").unwrap();
+        let family = db.column_family("meta_current").unwrap();
         (0..=DELETED).for_each(|key| db.db.put_cf(&family, key.to_be_bytes(), b"").unwrap());
         (0..DELETED).for_each(|key| db.db.delete_cf(&family, key.to_be_bytes()).unwrap());
         // Every apply ends with its marker, and every query reads a snapshot. RocksDB needs both: it moves a file that
         // overlaps no other to the last level, and compacts it there when a newer snapshot is released.
-        db.db.put_cf(&db.family("meta_general").unwrap(), b"marker", b"").unwrap();
+        db.db.put_cf(&db.column_family("meta_general").unwrap(), b"marker", b"").unwrap();
         let list = || {
             PerfContext::default().reset();
             let snapshot = db.db.snapshot();
-            assert_eq!(db.count_tombstones(|| snapshot.iterator_cf(&family, IteratorMode::Start).count()), 1);
+            assert_eq!(db.with_tombstone_count(|| snapshot.iterator_cf(&family, IteratorMode::Start).count()), 1);
             PerfContext::default().metric(PerfMetric::InternalDeleteSkippedCount)
         };
         for _ in 0..SKIPS_PER_FLUSH / DELETED {

@@ -5,18 +5,18 @@ use std::ops::RangeInclusive;
 use cairn_storage_base::{descriptors, memory};
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, WriteBufferManager};
 
-use super::{LOG, STATE};
+use super::{LOG_FAMILY, STATE_FAMILY};
 
 /// RocksDB's default numbers of level 0 files at which it slows writes down, and stops them.
-const SLOWDOWN_FILES: i32 = 20;
-const STOP_FILES: i32 = 36;
+const LEVEL0_SLOWDOWN_FILES: i32 = 20;
+const LEVEL0_STOP_FILES: i32 = 36;
 /// A read may search every level 0 file, and they must all fit the limit on open files.
 const MAX_FILE_FACTOR: usize = 4;
 
 /// Returns the factor by which the memory budget shrinks memtables, and so multiplies the level 0 files.
-pub(super) fn file_factor() -> i32 {
+pub(super) fn level0_file_factor() -> i32 {
     const FULL_BYTES: usize = 16 << 20;
-    (FULL_BYTES / memory::write_buffer(FULL_BYTES)).min(MAX_FILE_FACTOR) as i32
+    (FULL_BYTES / memory::scale_memtable_size(FULL_BYTES)).min(MAX_FILE_FACTOR) as i32
 }
 
 /// Returns the options of all column families: Raft's own, and then those of `state_machines`.
@@ -24,7 +24,7 @@ pub(super) fn file_factor() -> i32 {
 /// A database runs one compaction at a time, and the other families' level 0 files pile up meanwhile. RocksDB's limits
 /// count those files whatever their size, so they grow by `file_factor`. Otherwise, under a small budget, one long
 /// compaction would stop all writes until commands time out.
-pub(super) fn families(
+pub(super) fn all_family_options(
     cache: &Cache,
     state_machines: Vec<(&'static str, Options)>,
     reserve: u64,
@@ -32,14 +32,14 @@ pub(super) fn families(
 ) -> Vec<(&'static str, Options)> {
     let mut families = vec![
         ("default", family_options(cache, 1 << 20)),
-        (LOG, log_options(cache, reserve, file_factor)),
-        (STATE, family_options(cache, 2 << 20)),
+        (LOG_FAMILY, log_options(cache, reserve, file_factor)),
+        (STATE_FAMILY, family_options(cache, 2 << 20)),
     ];
     families.extend(state_machines);
     for (_, options) in &mut families {
         bound_compactions(options, reserve);
-        options.set_level_zero_slowdown_writes_trigger(SLOWDOWN_FILES * file_factor);
-        options.set_level_zero_stop_writes_trigger(STOP_FILES * file_factor);
+        options.set_level_zero_slowdown_writes_trigger(LEVEL0_SLOWDOWN_FILES * file_factor);
+        options.set_level_zero_stop_writes_trigger(LEVEL0_STOP_FILES * file_factor);
     }
     families
 }
@@ -53,12 +53,12 @@ pub(super) fn database_options(write_buffers: &WriteBufferManager, reserve: u64)
     // After a crash the write-ahead log is good up to some point, which is at or after the last fsync.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
-    options.set_max_total_wal_size(part_of(reserve, 4, 8 << 20..=256 << 20));
+    options.set_max_total_wal_size(clamped_fraction(reserve, 4, 8 << 20..=256 << 20));
     // Write table and blob files to the disk as they grow, not in one burst that the log's fsyncs would queue behind.
     // This only starts writeback: each file is still fsynced at its end.
     options.set_bytes_per_sync(1 << 20);
     options.set_max_background_jobs(2);
-    let (open_files, shard_bits) = descriptors::budget().table_cache();
+    let (open_files, shard_bits) = descriptors::installed_limits().table_cache_options();
     options.set_max_open_files(open_files);
     options.set_table_cache_num_shard_bits(shard_bits);
     options.set_keep_log_file_num(4);
@@ -74,7 +74,7 @@ fn family_options(cache: &Cache, write_buffer: usize) -> Options {
     table.set_format_version(5);
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
-    options.set_write_buffer_size(memory::write_buffer(write_buffer));
+    options.set_write_buffer_size(memory::scale_memtable_size(write_buffer));
     // Log entries are purged too soon for compression to pay off.
     options.set_compression_type(DBCompressionType::None);
     options
@@ -84,37 +84,37 @@ fn family_options(cache: &Cache, write_buffer: usize) -> Options {
 /// writes. It only exhausts the process's write buffer budget, after which RocksDB flushes column families oldest
 /// first, however small, at several fsyncs each.
 fn log_options(cache: &Cache, reserve: u64, file_factor: i32) -> Options {
-    let mut options = family_options(cache, part_of(reserve, 16, 4 << 20..=8 << 20) as usize);
+    let mut options = family_options(cache, clamped_fraction(reserve, 16, 4 << 20..=8 << 20) as usize);
     options.set_max_write_buffer_number(3);
     // Each compaction rewrites the whole log, so let more files accumulate first if the reserve allows it.
-    options.set_level_zero_file_num_compaction_trigger(part_of(reserve, 32 << 20, 4..=8) as i32 * file_factor);
+    options.set_level_zero_file_num_compaction_trigger(clamped_fraction(reserve, 32 << 20, 4..=8) as i32 * file_factor);
     options
 }
 
 /// Limits a compaction's temporary output to half of the reserve, so that it cannot take the last free space from
 /// writers.
 fn bound_compactions(options: &mut Options, reserve: u64) {
-    options.set_target_file_size_base(part_of(reserve, 32, 2 << 20..=64 << 20));
-    options.set_blob_file_size(part_of(reserve, 8, 2 << 20..=64 << 20));
+    options.set_target_file_size_base(clamped_fraction(reserve, 32, 2 << 20..=64 << 20));
+    options.set_blob_file_size(clamped_fraction(reserve, 8, 2 << 20..=64 << 20));
     options.set_max_bytes_for_level_base(base_level_bytes(reserve));
     options.set_max_compaction_bytes(max_compaction_bytes(reserve));
 }
 
 fn base_level_bytes(reserve: u64) -> u64 {
-    part_of(reserve, 8, 16 << 20..=256 << 20)
+    clamped_fraction(reserve, 8, 16 << 20..=256 << 20)
 }
 
 fn max_compaction_bytes(reserve: u64) -> u64 {
-    part_of(reserve, 4, 32 << 20..=1600 << 20)
+    clamped_fraction(reserve, 4, 32 << 20..=1600 << 20)
 }
 
 /// Returns the maximum bytes of table files that one compaction reads, not counting level 0.
-pub(crate) fn largest_compaction(reserve: u64) -> u64 {
+pub(crate) fn largest_compaction_bytes(reserve: u64) -> u64 {
     base_level_bytes(reserve) + max_compaction_bytes(reserve)
 }
 
-fn part_of(reserve: u64, part: u64, bounds: RangeInclusive<u64>) -> u64 {
-    (reserve / part).clamp(*bounds.start(), *bounds.end())
+fn clamped_fraction(reserve: u64, divisor: u64, bounds: RangeInclusive<u64>) -> u64 {
+    (reserve / divisor).clamp(*bounds.start(), *bounds.end())
 }
 
 #[cfg(test)]
@@ -142,10 +142,10 @@ mod tests {
         });
         let mut options = database_options(&WriteBufferManager::new_write_buffer_manager(64 << 20, false), 1 << 30);
         options.set_env(&rocksdb::Env::mem_env().unwrap());
-        let mut families = families(&cache, vec![("slow", slow)], 1 << 30, file_factor);
+        let mut families = all_family_options(&cache, vec![("slow", slow)], 1 << 30, file_factor);
         families.iter_mut().for_each(|(_, options)| options.set_write_buffer_size(MEMTABLE_BYTES));
         let db = DB::open_cf_with_opts(&options, dir.path(), families).unwrap();
-        let (slow, log) = (db.cf_handle("slow").unwrap(), db.cf_handle(LOG).unwrap());
+        let (slow, log) = (db.cf_handle("slow").unwrap(), db.cf_handle(LOG_FAMILY).unwrap());
         db.put_cf(&slow, b"key", b"value").unwrap();
         let property = |name: &str| db.property_int_value_cf(&log, name).unwrap().unwrap();
         std::thread::scope(|scope| {

@@ -10,21 +10,21 @@ use std::{io, mem};
 
 use bytes::Bytes;
 use cairn_storage_base::database_error::DatabaseErrorKind;
-use cairn_storage_base::disk_share::{DiskShare, Io};
+use cairn_storage_base::disk_share::{DiskIo, DiskScheduler};
 use cairn_storage_base::memory;
-use cairn_storage_base::runtime::{self, Condvar, Thread};
-use cairn_storage_base::supervisor::{self, Panicked, tasks};
+use cairn_storage_base::runtime::{self, Condvar, ThreadHandle};
+use cairn_storage_base::supervisor::{self, TaskPanic, tasks};
 use cairn_storage_base::types::DiskId;
 use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch};
 use tokio::sync::{Notify, watch};
 
 use super::damage::classify_io_error;
-use super::promise::RecentPromise;
+use super::watermark::RecentWatermarkFile;
 use super::writer_families;
 
 /// One write to a replica's Raft log, or to its records in the state column family.
-pub(crate) enum Change {
+pub(crate) enum RaftDbChange {
     /// Stores a log entry, whose value is `head` followed by `commands`.
     PutEntry {
         key: [u8; 20],
@@ -46,39 +46,40 @@ pub(crate) enum Change {
 }
 
 /// Completion callback, called once on the writer's thread. Must not block.
-type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-struct Request {
-    changes: Vec<Change>,
+struct RaftWriteRequest {
+    changes: Vec<RaftDbChange>,
     sync: bool,
     bytes: usize,
-    done: Done,
+    on_done: WriteCallback,
 }
 
 /// Replicas wait while this many bytes are queued or being written, so that a hung disk cannot exhaust memory.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// A batch of queued changes is written as soon as it reaches this many bytes.
-const BATCH_BYTES: usize = 16 << 20;
+const MAX_BATCH_BYTES: usize = 16 << 20;
 
 /// The largest capacity at which the buffer for joining an entry's parts is reused. Fresh memory costs more than the
 /// copy.
-const SCRATCH_BYTES: usize = 256 << 10;
+const MAX_SCRATCH_BYTES: usize = 256 << 10;
 
 #[derive(Default)]
-struct Queue {
-    requests: Vec<Request>,
+struct RaftWriteQueue {
+    requests: Vec<RaftWriteRequest>,
     /// The bytes of the requests that are queued or being written.
     bytes: usize,
     stopping: bool,
 }
 
 /// Closes the queue however its thread ends. Abandoned requests would keep the database open.
-struct CloseOnDrop<'a>(&'a Mutex<Queue>);
+struct CloseOnDrop<'a>(&'a Mutex<RaftWriteQueue>);
 
 impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
-        let _abandoned = mem::replace(&mut *self.0.lock(), Queue { stopping: true, ..Queue::default() });
+        let _abandoned =
+            mem::replace(&mut *self.0.lock(), RaftWriteQueue { stopping: true, ..RaftWriteQueue::default() });
     }
 }
 
@@ -91,49 +92,49 @@ pub struct WriterStatistics {
     pub syncs: AtomicU64,
 }
 
-pub(crate) struct Writer {
+pub(crate) struct RaftLogWriter {
     disk: DiskId,
-    queue: Mutex<Queue>,
-    arrived: Condvar,
-    written: Notify,
-    thread: Mutex<Option<Thread>>,
+    queue: Mutex<RaftWriteQueue>,
+    request_available: Condvar,
+    batch_written: Notify,
+    thread: Mutex<Option<ThreadHandle>>,
     failure: watch::Sender<Option<Arc<str>>>,
     failure_kind: OnceLock<DatabaseErrorKind>,
     synced_sequence: AtomicU64,
-    promise: RecentPromise,
+    watermark: RecentWatermarkFile,
     statistics: WriterStatistics,
     /// The scheduler of the disk's time, if chunks are on the same device.
-    pub(crate) share: OnceLock<Arc<DiskShare>>,
+    pub(crate) scheduler: OnceLock<Arc<DiskScheduler>>,
     /// Whether the disk is so full that all optional writes are rejected or postponed; see `group::space`.
     pub(crate) is_exhausted: AtomicBool,
     #[cfg(test)]
-    break_next: AtomicBool,
+    fail_next_write: AtomicBool,
     #[cfg(test)]
-    hang: AtomicBool,
+    is_hung: AtomicBool,
 }
 
-impl Writer {
-    pub(crate) fn start(disk: DiskId, db: Arc<DB>, promise: RecentPromise) -> io::Result<Arc<Self>> {
+impl RaftLogWriter {
+    pub(crate) fn start(disk: DiskId, db: Arc<DB>, watermark: RecentWatermarkFile) -> io::Result<Arc<Self>> {
         let writer = Arc::new(Self {
             disk,
             queue: Mutex::default(),
-            arrived: Condvar::default(),
-            written: Notify::new(),
+            request_available: Condvar::default(),
+            batch_written: Notify::new(),
             thread: Mutex::default(),
             failure: watch::Sender::new(None),
             failure_kind: OnceLock::new(),
             synced_sequence: AtomicU64::new(0),
-            promise,
+            watermark,
             statistics: WriterStatistics::default(),
-            share: OnceLock::new(),
+            scheduler: OnceLock::new(),
             is_exhausted: AtomicBool::new(false),
             #[cfg(test)]
-            break_next: Default::default(),
+            fail_next_write: Default::default(),
             #[cfg(test)]
-            hang: Default::default(),
+            is_hung: Default::default(),
         });
         let (runner, owner) = (writer.clone(), writer.clone());
-        let stop_disk = move |panicked: Panicked| owner.fail(&panicked.to_string());
+        let stop_disk = move |panicked: TaskPanic| owner.mark_failed(&panicked.to_string());
         let thread = tasks::META_WRITER.start_thread(disk.to_string(), move || runner.run(&db), stop_disk)?;
         *writer.thread.lock() = Some(thread);
         Ok(writer)
@@ -142,40 +143,45 @@ impl Writer {
     /// Waits until the queue has capacity. Call it before submitting large writes.
     pub(crate) async fn wait_for_capacity(&self) {
         loop {
-            let written = self.written.notified();
-            if self.queue.lock().bytes < memory::scaled(MAX_QUEUED_BYTES, 4 << 20) {
+            let written = self.batch_written.notified();
+            if self.queue.lock().bytes < memory::scale_to_budget(MAX_QUEUED_BYTES, 4 << 20) {
                 return;
             }
             written.await;
         }
     }
 
-    /// Queues changes, in order with all that were queued before. With `sync` they are fsynced before `done` is called.
-    pub(crate) fn submit(&self, changes: Vec<Change>, sync: bool, done: impl FnOnce(io::Result<()>) + Send + 'static) {
+    /// Queues changes, in order with all that were queued before. With `sync` they are fsynced before `on_done` is called.
+    pub(crate) fn submit(
+        &self,
+        changes: Vec<RaftDbChange>,
+        sync: bool,
+        on_done: impl FnOnce(io::Result<()>) + Send + 'static,
+    ) {
         let bytes = changes
             .iter()
             .map(|change| match change {
-                Change::PutEntry { head, commands, .. } => head.len() + commands.len() + 32,
+                RaftDbChange::PutEntry { head, commands, .. } => head.len() + commands.len() + 32,
                 _ => 64,
             })
             .sum();
         let mut queue = self.queue.lock();
         if queue.stopping {
             drop(queue);
-            done(Err(io::Error::other("the disk's metadata is closed")));
+            on_done(Err(io::Error::other("the disk's metadata is closed")));
             return;
         }
         queue.bytes += bytes;
-        queue.requests.push(Request { changes, sync, bytes, done: Box::new(done) });
+        queue.requests.push(RaftWriteRequest { changes, sync, bytes, on_done: Box::new(on_done) });
         if queue.requests.len() == 1 {
-            self.arrived.notify_one();
+            self.request_available.notify_one();
         }
     }
 
-    /// Submits immediately, like [`Writer::submit`], and returns a future for the result.
+    /// Submits immediately, like [`RaftLogWriter::submit`], and returns a future for the result.
     pub(crate) fn write(
         &self,
-        changes: Vec<Change>,
+        changes: Vec<RaftDbChange>,
         sync: bool,
     ) -> impl Future<Output = io::Result<()>> + Send + use<> {
         let (tx, rx) = tokio::sync::oneshot::channel();
@@ -186,7 +192,7 @@ impl Writer {
         async move { rx.await.unwrap_or_else(|_| Err(io::Error::other("the disk's metadata is closed"))) }
     }
 
-    pub(crate) fn failure(&self) -> watch::Receiver<Option<Arc<str>>> {
+    pub(crate) fn watch_failure(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.failure.subscribe()
     }
 
@@ -207,18 +213,18 @@ impl Writer {
         self.failure_kind.get().copied().unwrap_or(DatabaseErrorKind::Other)
     }
 
-    pub(crate) fn fail(&self, why: &str) {
+    pub(crate) fn mark_failed(&self, why: &str) {
         self.fail_with_kind(DatabaseErrorKind::Other, why);
     }
 
     pub(crate) fn fail_with_kind(&self, kind: DatabaseErrorKind, why: &str) {
-        let first = self.failure.send_if_modified(|failure| {
-            let first = failure.is_none();
+        let is_first = self.failure.send_if_modified(|failure| {
+            let is_first = failure.is_none();
             self.failure_kind.get_or_init(|| kind);
             failure.get_or_insert_with(|| why.into());
-            first
+            is_first
         });
-        if first {
+        if is_first {
             tracing::error!(disk = %self.disk, why, "the disk's metadata has failed");
             metrics::counter!("cairn_meta_disk_failures_total").increment(1);
         }
@@ -227,7 +233,7 @@ impl Writer {
     /// Writes the queued requests and stops the thread.
     pub(crate) fn stop(&self) {
         self.queue.lock().stopping = true;
-        self.arrived.notify_one();
+        self.request_available.notify_one();
         let thread = self.thread.lock().take();
         // The caller may be that thread, if a callback drops the last reference.
         if thread.is_some_and(|thread| thread.join().is_err()) {
@@ -237,14 +243,14 @@ impl Writer {
 
     /// Makes the next write fail as a broken disk would.
     #[cfg(test)]
-    pub(crate) fn break_next(&self) {
-        self.break_next.store(true, Ordering::SeqCst);
+    pub(crate) fn fail_next_write(&self) {
+        self.fail_next_write.store(true, Ordering::SeqCst);
     }
 
     /// Blocks writes, like a hung disk, until it is called with `false`.
     #[cfg(test)]
-    pub(crate) fn hang(&self, hang: bool) {
-        self.hang.store(hang, Ordering::SeqCst);
+    pub(crate) fn set_hung(&self, is_hung: bool) {
+        self.is_hung.store(is_hung, Ordering::SeqCst);
     }
 
     fn run(&self, db: &DB) {
@@ -254,30 +260,30 @@ impl Writer {
             let (requests, stopping) = {
                 let mut queue = self.queue.lock();
                 while queue.requests.is_empty() && !queue.stopping {
-                    self.arrived.wait(&mut queue);
+                    self.request_available.wait(&mut queue);
                 }
                 (mem::take(&mut queue.requests), queue.stopping)
             };
             if requests.is_empty() && stopping {
                 return;
             }
-            supervisor::working();
+            supervisor::mark_thread_busy();
             self.write_all(db, requests, &mut scratch);
-            supervisor::idle();
-            if scratch.capacity() > SCRATCH_BYTES {
+            supervisor::mark_thread_idle();
+            if scratch.capacity() > MAX_SCRATCH_BYTES {
                 scratch = Vec::new();
             }
         }
     }
 
-    /// Writes the requests in batches of about [`BATCH_BYTES`] at most.
-    fn write_all(&self, db: &DB, requests: Vec<Request>, scratch: &mut Vec<u8>) {
+    /// Writes the requests in batches of about [`MAX_BATCH_BYTES`] at most.
+    fn write_all(&self, db: &DB, requests: Vec<RaftWriteRequest>, scratch: &mut Vec<u8>) {
         let mut batch = Vec::with_capacity(requests.len());
         let mut bytes = 0;
         for request in requests {
             bytes += request.bytes;
             batch.push(request);
-            if bytes >= memory::scaled(BATCH_BYTES, 1 << 20) {
+            if bytes >= memory::scale_to_budget(MAX_BATCH_BYTES, 1 << 20) {
                 self.write_batch(db, mem::take(&mut batch), scratch);
                 bytes = 0;
             }
@@ -287,7 +293,7 @@ impl Writer {
         }
     }
 
-    fn write_batch(&self, db: &DB, requests: Vec<Request>, scratch: &mut Vec<u8>) {
+    fn write_batch(&self, db: &DB, requests: Vec<RaftWriteRequest>, scratch: &mut Vec<u8>) {
         let sync = requests.iter().any(|request| request.sync);
         let result = if self.has_failed() {
             Err(io::Error::other("the disk's metadata has failed"))
@@ -299,42 +305,42 @@ impl Writer {
         }
         self.statistics.requests.fetch_add(requests.len() as u64, Ordering::Relaxed);
         self.queue.lock().bytes -= requests.iter().map(|request| request.bytes).sum::<usize>();
-        self.written.notify_waiters();
+        self.batch_written.notify_waiters();
         for request in requests {
-            (request.done)(match &result {
+            (request.on_done)(match &result {
                 Ok(()) => Ok(()),
                 Err(error) => Err(io::Error::other(error.to_string())),
             });
         }
     }
 
-    fn try_write(&self, db: &DB, requests: &[Request], sync: bool, scratch: &mut Vec<u8>) -> io::Result<()> {
+    fn try_write(&self, db: &DB, requests: &[RaftWriteRequest], sync: bool, scratch: &mut Vec<u8>) -> io::Result<()> {
         let (log, state) = writer_families(db)?;
         let mut batch = WriteBatch::with_capacity_bytes(requests.iter().map(|request| request.bytes).sum());
         for change in requests.iter().flat_map(|request| &request.changes) {
             match change {
-                Change::PutEntry { key, head, commands } => {
+                RaftDbChange::PutEntry { key, head, commands } => {
                     scratch.clear();
                     scratch.reserve_exact(head.len() + commands.len());
                     scratch.extend_from_slice(head);
                     scratch.extend_from_slice(commands);
                     batch.put_cf(&log, key, scratch.as_slice());
                 }
-                Change::DeleteEntries { from, to } => batch.delete_range_cf(&log, from, to),
-                Change::PutState { key, value } => batch.put_cf(&state, key, value),
-                Change::DeleteState { key } => batch.delete_cf(&state, key),
+                RaftDbChange::DeleteEntries { from, to } => batch.delete_range_cf(&log, from, to),
+                RaftDbChange::PutState { key, value } => batch.put_cf(&state, key, value),
+                RaftDbChange::DeleteState { key } => batch.delete_cf(&state, key),
             }
         }
         #[cfg(test)]
-        while self.hang.load(Ordering::SeqCst) {
+        while self.is_hung.load(Ordering::SeqCst) {
             std::thread::park_timeout(std::time::Duration::from_millis(1));
         }
         #[cfg(test)]
-        if self.break_next.load(Ordering::SeqCst) {
+        if self.fail_next_write.load(Ordering::SeqCst) {
             return Err(io::Error::other("broken by a test"));
         }
-        let share = self.share.get().filter(|_| sync);
-        let _operation = share.map(|share| share.start_client(Io::Write(batch.size_in_bytes())));
+        let share = self.scheduler.get().filter(|_| sync);
+        let _operation = share.map(|share| share.start_client_io(DiskIo::Write(batch.size_in_bytes())));
         if sync {
             runtime::simulate_sync(db.path(), batch.size_in_bytes())?;
         }
@@ -346,7 +352,7 @@ impl Writer {
             let started = Instant::now();
             db.flush_wal(true).map_err(io::Error::other)?;
             self.synced_sequence.store(sequence, Ordering::Relaxed);
-            self.promise.note(sequence);
+            self.watermark.record(sequence);
             self.statistics.syncs.fetch_add(1, Ordering::Relaxed);
             metrics::histogram!("cairn_meta_sync_seconds").record(started.elapsed());
             metrics::histogram!("cairn_meta_sync_requests").record(requests.len() as f64);

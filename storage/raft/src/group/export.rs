@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::meta::backup::{ExportAnswer, ExportRequest, ExportStep, PausedAt};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::backup::{ExportRequest, ExportResponse, ExportStep, PausePosition};
+use cairn_storage_api::meta::{Query, QueryResponse};
 use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
@@ -20,13 +20,13 @@ use parking_lot::Mutex;
 
 use super::read::read_index;
 use super::replica::Replica;
-use crate::proposer::RequestFailure;
+use crate::proposer::GroupRequestError;
 use crate::store::SnapshotFrames;
 
 /// The longest pause that an export may request.
-const MAX_PAUSE: Duration = Duration::from_secs(3);
+const MAX_EXPORT_PAUSE: Duration = Duration::from_secs(3);
 /// How long a request waits for a frame before it is told to ask again. Below the timeouts of remote calls.
-const FRAME_WAIT: Duration = Duration::from_secs(1);
+const FRAME_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a replica with an open export checks whether the backup has ended.
 const HOLD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long past its end, by this node's clock, a hold still keeps its export open. Exceeds the allowed clock skew.
@@ -34,31 +34,31 @@ const HOLD_SLACK_MS: u64 = 6 * 60 * 1000;
 
 /// A replica's open exports.
 #[derive(Default)]
-pub(super) struct Exports(Mutex<Open>);
+pub(super) struct BackupExports(Mutex<OpenExports>);
 
 #[derive(Default)]
-struct Open {
-    by_backup: BTreeMap<u64, Export>,
+struct OpenExports {
+    by_backup: BTreeMap<u64, BackupExport>,
     /// Set when the replica stops, because an export keeps the database open.
     is_closed: bool,
 }
 
-struct Export {
+struct BackupExport {
     attempt: u32,
     frames: Arc<Mutex<Box<dyn SnapshotFrames>>>,
     /// The number of the last requested frame, and its read.
     current: Option<(u64, FrameRead)>,
 }
 
-type FrameRead = Shared<BoxFuture<'static, ExportAnswer>>;
+type FrameRead = Shared<BoxFuture<'static, ExportResponse>>;
 
-impl Exports {
+impl BackupExports {
     /// Drops all exports, and accepts no more.
     pub(super) fn close(&self) {
-        *self.0.lock() = Open { is_closed: true, ..Open::default() };
+        *self.0.lock() = OpenExports { is_closed: true, ..OpenExports::default() };
     }
 
-    fn attempt_of(&self, id: u64) -> Option<u32> {
+    fn open_attempt(&self, id: u64) -> Option<u32> {
         self.0.lock().by_backup.get(&id).map(|export| export.attempt)
     }
 
@@ -66,19 +66,19 @@ impl Exports {
     fn insert(&self, id: u64, attempt: u32, frames: Box<dyn SnapshotFrames>) -> bool {
         let mut open = self.0.lock();
         if !open.is_closed && open.by_backup.get(&id).is_none_or(|export| export.attempt < attempt) {
-            open.by_backup.insert(id, Export { attempt, frames: Arc::new(Mutex::new(frames)), current: None });
+            open.by_backup.insert(id, BackupExport { attempt, frames: Arc::new(Mutex::new(frames)), current: None });
         }
         open.by_backup.get(&id).is_some_and(|export| export.attempt == attempt)
     }
 
     /// Returns the read of frame `number`, after starting it if that is the next frame.
-    fn read(&self, id: u64, attempt: u32, number: u64) -> Result<FrameRead, &'static str> {
+    fn frame_read(&self, id: u64, attempt: u32, number: u64) -> Result<FrameRead, &'static str> {
         let mut open = self.0.lock();
         let export = open.by_backup.get_mut(&id).filter(|export| export.attempt == attempt);
         let export = export.ok_or("its export is no longer open")?;
         let is_next = match &export.current {
             Some((current, read)) if *current == number => return Ok(read.clone()),
-            Some((current, read)) => *current + 1 == number && matches!(read.peek(), Some(ExportAnswer::Frame(_))),
+            Some((current, read)) => *current + 1 == number && matches!(read.peek(), Some(ExportResponse::Frame(_))),
             None => number == 0,
         };
         if !is_next {
@@ -86,93 +86,101 @@ impl Exports {
         }
         let frames = export.frames.clone();
         let read = runtime::spawn_blocking(move || frames.lock().next_frame()).map(|read| match read {
-            Ok(Ok(Some(frame))) => ExportAnswer::Frame(Bytes::from(frame)),
-            Ok(Ok(None)) => ExportAnswer::End,
-            Ok(Err(error)) => ExportAnswer::Failed(error.to_string()),
-            Err(error) => ExportAnswer::Failed(error.to_string()),
+            Ok(Ok(Some(frame))) => ExportResponse::Frame(Bytes::from(frame)),
+            Ok(Ok(None)) => ExportResponse::End,
+            Ok(Err(error)) => ExportResponse::Failed(error.to_string()),
+            Err(error) => ExportResponse::Failed(error.to_string()),
         });
         Ok(export.current.insert((number, read.boxed().shared())).1.clone())
     }
 }
 
 /// Returns the replica that must serve `query`, if it requests a frame. The leader serves all other queries.
-pub(super) fn source_of(query: &Query) -> Option<(ReplicaId, DiskId)> {
+pub(super) fn frame_source(query: &Query) -> Option<(ReplicaId, DiskId)> {
     let Query::Export(request) = query else { return None };
     let ExportStep::Frame { replica, disk, .. } = request.step else { return None };
     Some((replica, disk))
 }
 
 /// Serves the steps of an export that go to the leader.
-pub(super) async fn serve(
+pub(super) async fn serve_export_step(
     leader: &Arc<Replica>,
     replicas: &[Arc<Replica>],
     ExportRequest { id, attempt, step }: ExportRequest,
-) -> Result<ExportAnswer, RequestFailure> {
+) -> Result<ExportResponse, GroupRequestError> {
     let holder = id.wrapping_add(attempt.into());
-    let answer = match step {
+    let response = match step {
         ExportStep::Pause { pause_ms } => {
-            return pause(leader, replicas, holder, MAX_PAUSE.min(Duration::from_millis(pause_ms.into()))).await;
+            return pause_for_export(
+                leader,
+                replicas,
+                holder,
+                MAX_EXPORT_PAUSE.min(Duration::from_millis(pause_ms.into())),
+            )
+            .await;
         }
-        ExportStep::Open(paused) => open_reader(leader, replicas, (id, attempt), paused).await,
-        ExportStep::Resume => Ok(ExportAnswer::Done),
-        ExportStep::Frame { .. } => return Err(RequestFailure::Refused("only its source serves a frame".to_owned())),
+        ExportStep::Open(paused) => open_export(leader, replicas, (id, attempt), paused).await,
+        ExportStep::Resume => Ok(ExportResponse::Done),
+        ExportStep::Frame { .. } => {
+            return Err(GroupRequestError::Refused("only its source serves a frame".to_owned()));
+        }
     };
-    leader.gate.resume_after_export(holder);
-    answer
+    leader.apply_gate.resume_after_export(holder);
+    response
 }
 
-async fn pause(
+async fn pause_for_export(
     leader: &Replica,
     replicas: &[Arc<Replica>],
     holder: u64,
     timeout: Duration,
-) -> Result<ExportAnswer, RequestFailure> {
-    let term = leader.leads().ok_or(RequestFailure::NotLeader(None))?;
+) -> Result<ExportResponse, GroupRequestError> {
+    let term = leader.leader_term().ok_or(GroupRequestError::NotLeader(None))?;
     let barrier = read_index(leader, replicas).await?;
-    let Some(index) = leader.gate.pause_for_export(holder, barrier, timeout) else {
-        return Ok(ExportAnswer::Interrupted);
+    let Some(index) = leader.apply_gate.pause_for_export(holder, barrier, timeout) else {
+        return Ok(ExportResponse::Interrupted);
     };
-    leader.applied(index).await?;
-    Ok(ExportAnswer::Paused(PausedAt { replica: leader.id, disk: leader.disk.disk(), term, index }))
+    leader.wait_until_applied(index).await?;
+    Ok(ExportResponse::Paused(PausePosition { replica: leader.id, disk: leader.db.disk(), term, index }))
 }
 
-async fn open_reader(
+async fn open_export(
     leader: &Arc<Replica>,
     replicas: &[Arc<Replica>],
     (id, attempt): (u64, u32),
-    paused: PausedAt,
-) -> Result<ExportAnswer, RequestFailure> {
+    paused: PausePosition,
+) -> Result<ExportResponse, GroupRequestError> {
     if leader.id != paused.replica {
-        return Ok(ExportAnswer::Interrupted);
+        return Ok(ExportResponse::Interrupted);
     }
-    if leader.exports.attempt_of(id) == Some(attempt) {
-        return Ok(ExportAnswer::Done);
+    if leader.exports.open_attempt(id) == Some(attempt) {
+        return Ok(ExportResponse::Done);
     }
     read_index(leader, replicas).await?;
     if !leader.drop_unheld_exports().await?.contains(&id) {
-        return Ok(ExportAnswer::Failed("the backup does not hold it".to_owned()));
+        return Ok(ExportResponse::Failed("the backup does not hold it".to_owned()));
     }
     let store = leader.store.clone();
     let frames = match runtime::spawn_blocking(move || store.export()).await {
         Ok(Ok(frames)) => frames,
-        Ok(Err(error)) => return Ok(ExportAnswer::Failed(error.to_string())),
-        Err(_) => return Err(RequestFailure::Unavailable),
+        Ok(Err(error)) => return Ok(ExportResponse::Failed(error.to_string())),
+        Err(_) => return Err(GroupRequestError::Unavailable),
     };
     // Checked last, so that it covers the view and the confirmation above. A pause that has expired does no harm as
     // long as no entry has passed it.
-    let is_intact = leader.leads() == Some(paused.term) && !leader.gate.has_passed(paused.index);
+    let is_intact = leader.leader_term() == Some(paused.term) && !leader.apply_gate.has_passed(paused.index);
     if !is_intact || !leader.exports.insert(id, attempt, frames) {
-        return Ok(ExportAnswer::Interrupted);
+        return Ok(ExportResponse::Interrupted);
     }
-    tasks::BACKUP_HOLD.spawn(Arc::downgrade(leader), move |leader| watch_hold(leader, id, attempt));
-    Ok(ExportAnswer::Done)
+    tasks::BACKUP_HOLD.spawn(Arc::downgrade(leader), move |leader| watch_backup_hold(leader, id, attempt));
+    Ok(ExportResponse::Done)
 }
 
 /// Drops an export once its backup has ended or was abandoned.
-async fn watch_hold(replica: Weak<Replica>, id: u64, attempt: u32) {
+async fn watch_backup_hold(replica: Weak<Replica>, id: u64, attempt: u32) {
     loop {
         tokio::time::sleep(HOLD_CHECK_INTERVAL).await;
-        let replica = replica.upgrade().filter(|replica| replica.exports.attempt_of(id) == Some(attempt));
+        let replica = replica.upgrade().filter(|replica| replica.exports.open_attempt(id) == Some(attempt));
         let Some(replica) = replica else { return };
         if replica.drop_unheld_exports().await.is_err() {
             replica.exports.0.lock().by_backup.remove(&id);
@@ -182,35 +190,35 @@ async fn watch_hold(replica: Weak<Replica>, id: u64, attempt: u32) {
 
 impl Replica {
     /// Drops the exports of backups that no longer hold the group. Returns the ids of those that do.
-    async fn drop_unheld_exports(&self) -> Result<Vec<u64>, RequestFailure> {
+    async fn drop_unheld_exports(&self) -> Result<Vec<u64>, GroupRequestError> {
         // An export that opens during the query may have a newer hold.
-        let before: Vec<u64> = self.exports.0.lock().by_backup.keys().copied().collect();
-        let Answer::Backup(status) = self.query(Query::Backup).await? else {
-            return Err(RequestFailure::Refused("the state machine does not support backups".to_owned()));
+        let open_before: Vec<u64> = self.exports.0.lock().by_backup.keys().copied().collect();
+        let QueryResponse::Backup(status) = self.query(Query::Backup).await? else {
+            return Err(GroupRequestError::Refused("the state machine does not support backups".to_owned()));
         };
         // A replica that is cut off from its group never learns that a hold has ended, so the clock counts too.
         let active = status.holds.iter().filter(|hold| hold.until_ms.saturating_add(HOLD_SLACK_MS) > now_ms());
-        let held: Vec<u64> = active.map(|hold| hold.id).collect();
-        self.exports.0.lock().by_backup.retain(|id, _| held.contains(id) || !before.contains(id));
-        Ok(held)
+        let held_ids: Vec<u64> = active.map(|hold| hold.id).collect();
+        self.exports.0.lock().by_backup.retain(|id, _| held_ids.contains(id) || !open_before.contains(id));
+        Ok(held_ids)
     }
 
-    /// Serves a query for which [`source_of`] names this replica.
-    pub(super) async fn export_frame(&self, query: &Query) -> Answer {
-        let Query::Export(request) = query else { return Answer::Invalid };
-        let ExportStep::Frame { number, .. } = request.step else { return Answer::Invalid };
-        let answer = match self.exports.read(request.id, request.attempt, number) {
-            Ok(read) => tokio::time::timeout(FRAME_WAIT, read).await.unwrap_or(ExportAnswer::Pending),
-            Err(cause) => ExportAnswer::Failed(cause.to_owned()),
+    /// Serves a query for which [`frame_source`] names this replica.
+    pub(super) async fn serve_export_frame(&self, query: &Query) -> QueryResponse {
+        let Query::Export(request) = query else { return QueryResponse::Invalid };
+        let ExportStep::Frame { number, .. } = request.step else { return QueryResponse::Invalid };
+        let response = match self.exports.frame_read(request.id, request.attempt, number) {
+            Ok(read) => tokio::time::timeout(FRAME_POLL_TIMEOUT, read).await.unwrap_or(ExportResponse::Pending),
+            Err(cause) => ExportResponse::Failed(cause.to_owned()),
         };
         // An export reads records that no client may read for days. Start their repair, and let the next backup use
         // another replica.
-        if let ExportAnswer::Failed(cause) = &answer
-            && self.disk.record_if_damage(DatabaseErrorKind::from_wrapped_status(cause), cause)
+        if let ExportResponse::Failed(cause) = &response
+            && self.db.record_if_damage(DatabaseErrorKind::from_wrapped_status(cause), cause)
         {
-            self.hand_over(|_| true).await;
+            self.transfer_leadership(|_| true).await;
         }
-        Answer::Export(answer)
+        QueryResponse::Export(response)
     }
 }
 

@@ -18,151 +18,157 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
 use super::replica::Replica;
-use super::replicas::{Inner, Replicas};
+use super::replicas::{LocalReplicas, ReplicaRegistry};
 use crate::consensus::Vote;
 use crate::replica_tasks::ReplicaTasks;
-use crate::settings::Settings;
+use crate::settings::RaftSettings;
 use crate::state_machine::Raft;
 
 /// The number of heartbeat intervals for which a follower's election ticks stay off after it hears from its leader.
 /// They resume at the next interval, before an election is due.
-const TICKLESS_BEATS: u8 = 2;
+const TICKLESS_INTERVALS: u8 = 2;
 /// The number of heartbeat intervals for which election ticks stay off in a follower of a quiescent group, in place of
-/// [`TICKLESS_BEATS`]. Its election is overdue as soon as ticks resume, so this value approximates one election
+/// [`TICKLESS_INTERVALS`]. Its election is overdue as soon as ticks resume, so this value approximates one election
 /// timeout.
-const TICKLESS_BEATS_QUIESCENT: u8 = 7;
+const TICKLESS_INTERVALS_QUIESCENT: u8 = 7;
 /// The number of idle intervals after which a Raft group becomes quiescent and stops its heartbeats. It exceeds the
 /// election timeout, because a leader that hangs on a request changes no log and must still be detected.
-const QUIET: u8 = 25;
+const IDLE_INTERVALS_TO_QUIESCE: u8 = 25;
 
 /// How long a follower may take to apply the committed entries and still count as caught up. Under load it is always a
 /// little behind.
-const MAX_LAG: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One replica's heartbeat state. Dropping it ends the task that sends the replica's heartbeats.
 pub(crate) struct HeartbeatState {
     /// Triggers heartbeats in a separate task, so that a hung replica does not delay the others.
-    beats: mpsc::Sender<()>,
+    trigger: mpsc::Sender<()>,
     /// The number of heartbeat intervals for which this follower's election ticks still stay off.
-    trust: AtomicU8,
-    /// Consecutive intervals, up to [`QUIET`], in which this replica led an idle group.
-    quiet: AtomicU8,
+    tickless_intervals: AtomicU8,
+    /// Consecutive intervals, up to [`IDLE_INTERVALS_TO_QUIESCE`], in which this replica led an idle group.
+    idle_intervals: AtomicU8,
 }
 
 impl HeartbeatState {
     pub(crate) fn start(raft: Raft, owner: &ReplicaTasks) -> Self {
-        let (beats, mut due) = mpsc::channel(1);
+        let (trigger, mut due) = mpsc::channel(1);
         let send = async move { while due.recv().await.is_some() && raft.trigger().heartbeat().await.is_ok() {} };
         owner.spawn(tasks::RAFT_HEARTBEATS, Box::pin(send));
-        Self { beats, trust: 0.into(), quiet: 0.into() }
+        Self { trigger, tickless_intervals: 0.into(), idle_intervals: 0.into() }
     }
 
     /// Records that the replica accepted an append from its leader.
-    pub(crate) fn hear(&self) {
-        self.trust.store(TICKLESS_BEATS, Relaxed);
+    pub(crate) fn record_leader_contact(&self) {
+        self.tickless_intervals.store(TICKLESS_INTERVALS, Relaxed);
     }
 
     /// Resets this leader's idle count after a request. Returns whether the group was quiescent (sending no
     /// heartbeats).
     pub(crate) fn record_activity(&self) -> bool {
-        self.quiet.swap(0, Relaxed) == QUIET
+        self.idle_intervals.swap(0, Relaxed) == IDLE_INTERVALS_TO_QUIESCE
     }
 
     /// Counts an idle heartbeat interval. Returns whether the group is now quiescent (sends no heartbeats).
-    fn rest(&self) -> bool {
-        self.quiet.fetch_update(Relaxed, Relaxed, |beats| (beats < QUIET).then(|| beats + 1)).is_err()
+    fn count_idle_interval(&self) -> bool {
+        self.idle_intervals
+            .fetch_update(Relaxed, Relaxed, |count| (count < IDLE_INTERVALS_TO_QUIESCE).then(|| count + 1))
+            .is_err()
     }
 }
 
 impl Replica {
     /// Confirms leadership with a majority if the group was quiescent. Call it before a proposal, because openraft
     /// rejects entries unless a majority has responded recently.
-    pub(crate) async fn wake(&self) {
-        if self.pulse.record_activity() {
+    pub(crate) async fn wake_from_quiescence(&self) {
+        if self.heartbeat.record_activity() {
             // If the round fails, the proposal fails too and reports the cause.
-            let _ = self.rounds.read_index().await;
+            let _ = self.read_rounds.read_index().await;
         }
     }
 }
 
-impl Replicas {
+impl LocalReplicas {
     /// Tells the local replicas that `leader` has won `term`, as its first heartbeat would if it could reach them. A
     /// leader that is transferring its leadership sends nothing, so it has no other way to learn of its successor.
     pub async fn relay_election(&self, group: GroupId, term: u64, leader: ReplicaId) {
-        for replica in self.inner.replicas(group).iter() {
-            if replica.id != leader && replica.metrics(|now| now.current_term) < term {
+        for replica in self.registry.group_replicas(group).iter() {
+            if replica.id != leader && replica.with_metrics(|metrics| metrics.current_term) < term {
                 let vote = Vote::new_committed(term, leader);
                 let heartbeat =
                     AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
                 // This fails only if the replica has stopped, which `upkeep` reports.
-                let _ = replica.append(heartbeat).await;
+                let _ = replica.handle_append(heartbeat).await;
             }
         }
     }
 
     /// Whether a replica runs here and has applied everything that its leader's heartbeats report as committed.
     pub async fn is_caught_up(&self, group: GroupId, replica: ReplicaId) -> bool {
-        let Some(replica) = self.inner.find(group, replica) else { return false };
+        let Some(replica) = self.registry.find_replica(group, replica) else { return false };
         // After a restart there is no `cluster_committed` until a leader reports it. A new leader knows the true commit
         // index only once it has committed an entry of its own term.
-        let target = replica.metrics(|now| {
-            let committed = now.cluster_committed.as_ref()?;
-            (committed.committed_leader_id().term == now.current_term).then(|| committed.index())
+        let target = replica.with_metrics(|metrics| {
+            let committed = metrics.cluster_committed.as_ref()?;
+            (committed.committed_leader_id().term == metrics.current_term).then(|| committed.index())
         });
         let Some(target) = target else { return false };
-        matches!(tokio::time::timeout(MAX_LAG, replica.applied(target)).await, Ok(Ok(())))
+        matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, replica.wait_until_applied(target)).await, Ok(Ok(())))
     }
 }
 
 /// Drives the heartbeats of all groups until the replica set is dropped. Never waits for a replica. While all groups
 /// are quiescent, it runs only when `upkeep` wakes the process anyway.
-pub(crate) async fn run(inner: Weak<Inner>) {
-    while let Some(inner) = inner.upgrade() {
-        let replicas = inner.all();
-        let resting: usize = replicas.iter().map(|replica| beat(replica, &inner)).sum();
-        let all_rest = resting > 0 && resting == replicas.len();
-        let Settings { heartbeat_ms, election_min_ms, upkeep_every, .. } = inner.settings;
+pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {
+    while let Some(registry) = registry.upgrade() {
+        let replicas = registry.all_replicas();
+        let quiescent_count: usize = replicas.iter().map(|replica| tick_replica(replica, &registry)).sum();
+        let all_quiescent = quiescent_count > 0 && quiescent_count == replicas.len();
+        let RaftSettings { heartbeat_ms, election_min_ms, upkeep_every, .. } = registry.settings;
         // Even the slow interval is short enough to keep a leader confirmed if it wakes between two runs.
-        let slowly = upkeep_every.min(Duration::from_millis(election_min_ms));
-        let every = Duration::from_millis(heartbeat_ms).max(if all_rest { slowly } else { Duration::ZERO });
-        drop((inner, replicas));
-        tokio::time::sleep(timer::until_next(every)).await;
+        let slow_interval = upkeep_every.min(Duration::from_millis(election_min_ms));
+        let interval =
+            Duration::from_millis(heartbeat_ms).max(if all_quiescent { slow_interval } else { Duration::ZERO });
+        drop((registry, replicas));
+        tokio::time::sleep(timer::until_next_tick(interval)).await;
     }
 }
 
 /// Does one heartbeat interval's work for a replica: sends a leader's heartbeat, and turns election ticks on or off.
 /// Returns the number of members if the replica leads a quiescent group, otherwise 0.
-fn beat(replica: &Replica, inner: &Inner) -> usize {
-    // Unlike `Replica::leads`, also true of a leader that is still committing its own removal.
-    let (leads, leader) = replica.metrics(|now| (now.state == ServerState::Leader, now.current_leader));
-    let pulse = &replica.pulse;
-    let trusts = pulse.trust.fetch_update(Relaxed, Relaxed, |beats| beats.checked_sub(1)).is_ok();
-    let follows = trusts && leader.is_some_and(|leader| leader != replica.id);
-    replica.raft.runtime_config().tick(!leads && !follows);
-    match leads.then(|| settled_members(replica, &inner.replicas(replica.group))).flatten() {
-        Some(members) if pulse.rest() => {
-            members.iter().for_each(|member| member.pulse.trust.store(TICKLESS_BEATS_QUIESCENT, Relaxed));
+fn tick_replica(replica: &Replica, registry: &ReplicaRegistry) -> usize {
+    // Unlike `Replica::leader_term`, also true of a leader that is still committing its own removal.
+    let (is_leader, leader) =
+        replica.with_metrics(|metrics| (metrics.state == ServerState::Leader, metrics.current_leader));
+    let heartbeat = &replica.heartbeat;
+    let is_tickless = heartbeat.tickless_intervals.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok();
+    let is_following = is_tickless && leader.is_some_and(|leader| leader != replica.id);
+    replica.raft.runtime_config().tick(!is_leader && !is_following);
+    match is_leader.then(|| idle_local_members(replica, &registry.group_replicas(replica.group))).flatten() {
+        Some(members) if heartbeat.count_idle_interval() => {
+            members
+                .iter()
+                .for_each(|member| member.heartbeat.tickless_intervals.store(TICKLESS_INTERVALS_QUIESCENT, Relaxed));
             return members.len();
         }
         Some(_) => {}
-        None => pulse.quiet.store(0, Relaxed),
+        None => heartbeat.idle_intervals.store(0, Relaxed),
     }
-    if leads {
+    if is_leader {
         // If the channel is full, a heartbeat is already pending.
-        let _ = pulse.beats.try_send(());
+        let _ = heartbeat.trigger.try_send(());
     }
     0
 }
 
 /// Returns the members of the leader's group, if each runs in this process, has the leader's vote and has applied the
-/// leader's whole log. `here` lists the group's local replicas.
-fn settled_members(leader: &Replica, here: &[Arc<Replica>]) -> Option<Vec<Arc<Replica>>> {
-    let vote = leader.log.standing().elected_vote(leader.id)?;
-    let next = leader.metrics(|now| now.last_log_index)? + 1;
-    let is_settled = |member: &&Arc<Replica>| {
-        !member.is_stopped() && member.log.vote() == Some(vote) && *member.next.borrow() == next
+/// leader's whole log. `local_replicas` lists the group's local replicas.
+fn idle_local_members(leader: &Replica, local_replicas: &[Arc<Replica>]) -> Option<Vec<Arc<Replica>>> {
+    let vote = leader.log.read_state().elected_vote(leader.id)?;
+    let next = leader.with_metrics(|metrics| metrics.last_log_index)? + 1;
+    let is_up_to_date = |member: &&Arc<Replica>| {
+        !member.is_stopped() && member.log.vote() == Some(vote) && *member.next_apply_index.borrow() == next
     };
-    let member = |id| here.iter().find(|replica| replica.id == id).filter(is_settled).cloned();
+    let member = |id| local_replicas.iter().find(|replica| replica.id == id).filter(is_up_to_date).cloned();
     leader.membership().nodes().map(|(id, _)| member(*id)).collect()
 }
 

@@ -8,35 +8,37 @@ use cairn_storage_api::cluster::report::LaggingVoter;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 
 use super::replica::Replica;
-use super::replicas::Replicas;
-use super::service::leader_of;
+use super::replicas::LocalReplicas;
+use super::service::local_leader;
 
 /// A voter lags once it has lacked an entry for this long after the entry was committed.
 const LAG_THRESHOLD: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-pub(crate) struct Lags(HashMap<(GroupId, ReplicaId), Lag>);
+pub(crate) struct LagTracker(HashMap<(GroupId, ReplicaId), VoterLag>);
 
 #[derive(Clone, Copy)]
-struct Lag {
+struct VoterLag {
     /// The committed index that the voter has yet to reach, and when it was noted.
     target: (u64, Instant),
     /// Since when the voter has missed every target.
     late_since: Option<Instant>,
-    entries: u64,
+    missing_entries: u64,
 }
 
-impl Lags {
+impl LagTracker {
     /// Samples the followers of those `replicas` that lead their groups.
     pub(crate) fn sample<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) {
         let (now, mut sampled) = (Instant::now(), HashMap::new());
         for replica in replicas {
-            replica.metrics(|metrics| {
+            replica.with_metrics(|metrics| {
                 let committed = metrics.local_committed.as_ref().map_or(0, |id| id.index());
                 for (voter, matched) in metrics.replication.iter().flatten() {
                     if metrics.membership_config.voter_ids().any(|id| id == *voter) {
                         let (key, matched) = ((replica.group, *voter), matched.as_ref().map_or(0, |id| id.index()));
-                        sampled.extend(next(self.0.get(&key).copied(), matched, committed, now).map(|lag| (key, lag)));
+                        sampled.extend(
+                            update_lag(self.0.get(&key).copied(), matched, committed, now).map(|lag| (key, lag)),
+                        );
                     }
                 }
             });
@@ -45,17 +47,22 @@ impl Lags {
     }
 }
 
-impl Replicas {
+impl LocalReplicas {
     /// Whether a replica is catching up by a snapshot of `group` from this process. Another leader would start over.
     pub fn is_sending_snapshot(&self, group: GroupId) -> bool {
-        leader_of(&self.inner.replicas(group)).is_some_and(|leader| leader.log.holds().has_receiver())
+        local_leader(&self.registry.group_replicas(group)).is_some_and(|leader| leader.log.holds().has_receiver())
     }
 
     /// Returns the voters that lag in the groups which this process leads.
     pub fn lagging_voters(&self) -> Vec<LaggingVoter> {
-        let lags = self.inner.lags.lock();
+        let lags = self.registry.lags.lock();
         let late = lags.0.iter().filter_map(|(&(group, replica), lag)| {
-            Some(LaggingVoter { group, replica, entries: lag.entries, seconds: lag.late_since?.elapsed().as_secs() })
+            Some(LaggingVoter {
+                group,
+                replica,
+                entries: lag.missing_entries,
+                seconds: lag.late_since?.elapsed().as_secs(),
+            })
         });
         let mut late: Vec<_> = late.collect();
         late.sort_unstable_by_key(|voter| (voter.group, voter.replica));
@@ -64,15 +71,15 @@ impl Replicas {
 }
 
 /// Returns a voter's lag after a sample, or `None` if the voter has all committed entries.
-fn next(last: Option<Lag>, matched: u64, committed: u64, now: Instant) -> Option<Lag> {
-    let entries = committed.checked_sub(matched).filter(|entries| *entries > 0)?;
-    let Some(last @ Lag { target: (index, noted), .. }) = last else {
-        return Some(Lag { target: (committed, now), late_since: None, entries });
+fn update_lag(last: Option<VoterLag>, matched: u64, committed: u64, now: Instant) -> Option<VoterLag> {
+    let missing_entries = committed.checked_sub(matched).filter(|missing_entries| *missing_entries > 0)?;
+    let Some(last @ VoterLag { target: (index, recorded_at), .. }) = last else {
+        return Some(VoterLag { target: (committed, now), late_since: None, missing_entries });
     };
-    let is_late = now - noted >= LAG_THRESHOLD;
+    let is_late = now - recorded_at >= LAG_THRESHOLD;
     let late_since =
-        if is_late { last.late_since.or(Some(noted)) } else { last.late_since.filter(|_| matched < index) };
-    Some(Lag { target: if matched < index { last.target } else { (committed, now) }, late_since, entries })
+        if is_late { last.late_since.or(Some(recorded_at)) } else { last.late_since.filter(|_| matched < index) };
+    Some(VoterLag { target: if matched < index { last.target } else { (committed, now) }, late_since, missing_entries })
 }
 
 #[cfg(test)]
@@ -80,10 +87,10 @@ mod tests {
     use super::*;
 
     /// Returns, for each second, whether a voter with these matched indexes lags. The leader commits ten entries a second.
-    fn lags(matched: &[u64]) -> Vec<bool> {
+    fn lagging_by_second(matched: &[u64]) -> Vec<bool> {
         let (start, mut lag) = (Instant::now(), None);
         let sample = |(matched, second): (&u64, u64)| {
-            lag = next(lag, *matched, 10 * (second + 1), start + Duration::from_secs(second));
+            lag = update_lag(lag, *matched, 10 * (second + 1), start + Duration::from_secs(second));
             lag.is_some_and(|lag| lag.late_since.is_some())
         };
         matched.iter().zip(0..).map(sample).collect()
@@ -91,7 +98,10 @@ mod tests {
 
     #[test]
     fn a_voter_lags_from_missing_an_entry_for_seconds_until_it_keeps_up() {
-        assert_eq!(lags(&[5, 15, 25, 35, 45]), [false; 5], "it is always a moment behind");
-        assert_eq!(lags(&[1, 2, 3, 4, 12, 13, 65, 80]), [false, false, false, true, true, true, false, false]);
+        assert_eq!(lagging_by_second(&[5, 15, 25, 35, 45]), [false; 5], "it is always a moment behind");
+        assert_eq!(
+            lagging_by_second(&[1, 2, 3, 4, 12, 13, 65, 80]),
+            [false, false, false, true, true, true, false, false]
+        );
     }
 }

@@ -2,35 +2,35 @@
 //! receiver rejects messages addressed to anyone else. The first byte is the format version.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{CommandOutcome, Query, QueryResponse, Rejection};
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::repair::{RepairReply, RepairRequest};
+use super::repair::{MetadataRepairReply, MetadataRepairRequest};
 use crate::consensus::codec::{self, FormatError, LogIdV1, StoredMembershipV1, VoteV1};
-use crate::consensus::{Consensus, LogId, SnapshotMeta, Vote};
-use crate::transfer::{Progress, Sent};
+use crate::consensus::{LogId, RaftTypes, SnapshotMeta, Vote};
+use crate::transfer::{SnapshotTotals, SpoolProgress};
 
-const VERSION: u8 = 2;
+const MESSAGE_VERSION: u8 = 2;
 
 /// The recipient of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Address {
+pub(crate) struct ReplicaAddress {
     pub(crate) cluster: ClusterId,
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Message {
-    pub(crate) to: Address,
-    pub(crate) body: Body,
+pub(crate) struct RaftMessage {
+    pub(crate) to: ReplicaAddress,
+    pub(crate) body: RaftMessageBody,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Body {
+pub(crate) enum RaftMessageBody {
     Append(AppendV1),
     Vote(VoteRequestV1),
     PreVote(VoteRequestV1),
@@ -63,7 +63,7 @@ pub(crate) enum Body {
     },
     SetVoters(Vec<(ReplicaId, DiskId)>),
     /// A request from a replica that is repairing damaged metadata. Sent only at cluster level 2 or higher.
-    Repair(RepairRequest),
+    Repair(MetadataRepairRequest),
     /// One frame of a snapshot, from cluster level 6. Once the frame at offset 0 is acknowledged, the others may be sent
     /// in any order and repeatedly.
     SnapshotFrameAt {
@@ -103,15 +103,15 @@ pub(crate) enum SpaceReply {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Reply {
+pub(crate) enum RaftReply {
     Append(AppendReplyV1),
     Vote(VoteReplyV1),
     /// Whether the leadership transfer was accepted.
     TransferLeader(bool),
     SnapshotFrame,
     SnapshotEnd(VoteV1),
-    Command(Result<Outcome, Rejection>),
-    Query(Box<Answer>),
+    Command(Result<CommandOutcome, Rejection>),
+    Query(Box<QueryResponse>),
     MembershipChanged,
     /// The replica is not the leader. Holds the leader to retry with, if the replica knows one.
     NotLeader(Option<(ReplicaId, DiskId)>),
@@ -124,8 +124,8 @@ pub(crate) enum Reply {
     Full,
     /// The snapshot has arrived and is being installed; the sender should poll again.
     Installing,
-    Repair(RepairReply),
-    SnapshotProgress(Progress),
+    Repair(MetadataRepairReply),
+    SnapshotProgress(SpoolProgress),
     Space(SpaceReply),
 }
 
@@ -160,16 +160,16 @@ pub(crate) struct VoteReplyV1 {
     last: Option<LogIdV1>,
 }
 
-fn log_id(id: Option<&LogId>) -> Option<LogIdV1> {
+fn to_wire_log_id(id: Option<&LogId>) -> Option<LogIdV1> {
     id.map(LogIdV1::from)
 }
 
 impl AppendV1 {
-    pub(crate) fn new(request: &AppendEntriesRequest<Consensus>) -> Result<Self, FormatError> {
+    pub(crate) fn new(request: &AppendEntriesRequest<RaftTypes>) -> Result<Self, FormatError> {
         Ok(Self {
             vote: (&request.vote).into(),
-            previous: log_id(request.prev_log_id.as_ref()),
-            commit: log_id(request.leader_commit.as_ref()),
+            previous: to_wire_log_id(request.prev_log_id.as_ref()),
+            commit: to_wire_log_id(request.leader_commit.as_ref()),
             entries: request
                 .entries
                 .iter()
@@ -178,16 +178,16 @@ impl AppendV1 {
         })
     }
 
-    pub(crate) fn previous(&self) -> Option<LogId> {
+    pub(crate) fn prev_log_id(&self) -> Option<LogId> {
         self.previous.map(LogId::from)
     }
 
     /// Returns the size of the encoded entries.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn entries_len(&self) -> usize {
         self.entries.iter().map(|entry| entry.len()).sum()
     }
 
-    pub(crate) fn into_request(self) -> Result<AppendEntriesRequest<Consensus>, FormatError> {
+    pub(crate) fn into_request(self) -> Result<AppendEntriesRequest<RaftTypes>, FormatError> {
         Ok(AppendEntriesRequest {
             vote: self.vote.into(),
             prev_log_id: self.previous.map(LogId::from),
@@ -201,18 +201,18 @@ impl AppendV1 {
     }
 }
 
-impl From<AppendEntriesResponse<Consensus>> for AppendReplyV1 {
-    fn from(response: AppendEntriesResponse<Consensus>) -> Self {
+impl From<AppendEntriesResponse<RaftTypes>> for AppendReplyV1 {
+    fn from(response: AppendEntriesResponse<RaftTypes>) -> Self {
         match response {
             AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(log_id(last.as_ref())),
+            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(to_wire_log_id(last.as_ref())),
             AppendEntriesResponse::Conflict => Self::Conflict,
             AppendEntriesResponse::HigherVote(vote) => Self::HigherVote((&vote).into()),
         }
     }
 }
 
-impl From<AppendReplyV1> for AppendEntriesResponse<Consensus> {
+impl From<AppendReplyV1> for AppendEntriesResponse<RaftTypes> {
     fn from(reply: AppendReplyV1) -> Self {
         match reply {
             AppendReplyV1::Success => Self::Success,
@@ -223,17 +223,17 @@ impl From<AppendReplyV1> for AppendEntriesResponse<Consensus> {
     }
 }
 
-impl From<&VoteRequest<Consensus>> for VoteRequestV1 {
-    fn from(request: &VoteRequest<Consensus>) -> Self {
+impl From<&VoteRequest<RaftTypes>> for VoteRequestV1 {
+    fn from(request: &VoteRequest<RaftTypes>) -> Self {
         Self {
             vote: (&request.vote).into(),
-            last: log_id(request.last_log_id.as_ref()),
+            last: to_wire_log_id(request.last_log_id.as_ref()),
             leadership_transfer: request.leadership_transfer,
         }
     }
 }
 
-impl From<VoteRequestV1> for VoteRequest<Consensus> {
+impl From<VoteRequestV1> for VoteRequest<RaftTypes> {
     fn from(request: VoteRequestV1) -> Self {
         let mut vote = Self::new(request.vote.into(), request.last.map(LogId::from));
         vote.leadership_transfer = request.leadership_transfer;
@@ -241,55 +241,57 @@ impl From<VoteRequestV1> for VoteRequest<Consensus> {
     }
 }
 
-impl From<VoteResponse<Consensus>> for VoteReplyV1 {
-    fn from(response: VoteResponse<Consensus>) -> Self {
+impl From<VoteResponse<RaftTypes>> for VoteReplyV1 {
+    fn from(response: VoteResponse<RaftTypes>) -> Self {
         Self {
             vote: (&response.vote).into(),
             granted: response.vote_granted,
-            last: log_id(response.last_log_id.as_ref()),
+            last: to_wire_log_id(response.last_log_id.as_ref()),
         }
     }
 }
 
-impl From<VoteReplyV1> for VoteResponse<Consensus> {
+impl From<VoteReplyV1> for VoteResponse<RaftTypes> {
     fn from(reply: VoteReplyV1) -> Self {
         Self::new(Vote::from(reply.vote), reply.last.map(LogId::from), reply.granted)
     }
 }
 
-impl Body {
-    pub(crate) fn transfer_leader(request: &TransferLeaderRequest<Consensus>) -> Self {
+impl RaftMessageBody {
+    pub(crate) fn transfer_leader(request: &TransferLeaderRequest<RaftTypes>) -> Self {
         Self::TransferLeader {
             from: request.from_leader().into(),
             to: *request.to_node_id(),
-            last: log_id(request.last_log_id()),
+            last: to_wire_log_id(request.last_log_id()),
         }
     }
 
-    pub(crate) fn snapshot_end(transfer: u64, sent: Sent, vote: &Vote, meta: &SnapshotMeta) -> Self {
+    pub(crate) fn snapshot_end(transfer: u64, totals: SnapshotTotals, vote: &Vote, meta: &SnapshotMeta) -> Self {
         Self::SnapshotEnd {
             transfer,
-            frames: sent.frames,
-            digest: sent.digest,
+            frames: totals.frames,
+            digest: totals.digest,
             vote: vote.into(),
-            last: log_id(meta.last_log_id.as_ref()),
+            last: to_wire_log_id(meta.last_log_id.as_ref()),
             membership: (&meta.last_membership).into(),
         }
     }
 }
 
 fn encode<T: Serialize>(value: &T) -> Result<Bytes, FormatError> {
-    postcard::to_extend(value, vec![VERSION]).map(Bytes::from).map_err(|error| FormatError::new("a message", error))
+    postcard::to_extend(value, vec![MESSAGE_VERSION])
+        .map(Bytes::from)
+        .map_err(|error| FormatError::new("a message", error))
 }
 
 fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, FormatError> {
     match bytes.split_first() {
-        Some((&VERSION, body)) => codec::exact("a message", body),
+        Some((&MESSAGE_VERSION, body)) => codec::exact("a message", body),
         _ => Err(FormatError::new("a message", "unsupported format version")),
     }
 }
 
-impl Message {
+impl RaftMessage {
     pub(crate) fn encode(&self) -> Result<Bytes, FormatError> {
         encode(self)
     }
@@ -299,7 +301,7 @@ impl Message {
     }
 }
 
-impl Reply {
+impl RaftReply {
     /// Encodes the reply. If that fails, encodes a `Refused` reply with the error instead.
     pub(crate) fn encode(&self) -> Bytes {
         encode(self).or_else(|error| encode(&Self::Refused(error.to_string()))).unwrap_or_default()
@@ -325,24 +327,29 @@ mod tests {
             (SpaceRequest::CheckSnapshot { bytes: 7 }, &[14, 3, 7]),
         ];
         for (request, bytes) in requests {
-            assert_eq!(encode(&Body::Space(request)).unwrap()[1..], *bytes, "{request:?}");
+            assert_eq!(encode(&RaftMessageBody::Space(request)).unwrap()[1..], *bytes, "{request:?}");
         }
-        assert_eq!(Reply::Space(SpaceReply::FitsWithoutState).encode()[1..], [16, 2]);
+        assert_eq!(RaftReply::Space(SpaceReply::FitsWithoutState).encode()[1..], [16, 2]);
     }
 
     #[test]
     fn the_messages_of_level_6_keep_their_encoding() {
         let vote = VoteV1::from(&Vote::new_committed(3, ReplicaId(4)));
         let append = AppendV1 { vote, previous: None, commit: None, entries: vec![ByteBuf::from([9])] };
-        let bodies: [(Body, &[u8]); 3] = [
-            (Body::SnapshotFrameAt { transfer: 1, offset: 300, frame: vec![9].into() }, &[11, 1, 0xac, 2, 1, 9]),
-            (Body::SnapshotProgress { transfer: 1 }, &[12, 1]),
-            (Body::PipelinedAppend(append), &[13, 3, 4, 1, 0, 0, 1, 1, 9]),
+        let bodies: [(RaftMessageBody, &[u8]); 3] = [
+            (
+                RaftMessageBody::SnapshotFrameAt { transfer: 1, offset: 300, frame: vec![9].into() },
+                &[11, 1, 0xac, 2, 1, 9],
+            ),
+            (RaftMessageBody::SnapshotProgress { transfer: 1 }, &[12, 1]),
+            (RaftMessageBody::PipelinedAppend(append), &[13, 3, 4, 1, 0, 0, 1, 1, 9]),
         ];
         for (body, bytes) in bodies {
             assert_eq!(encode(&body).unwrap()[1..], *bytes, "{body:?}");
         }
-        let Ok(Reply::SnapshotProgress(progress)) = Reply::decode(&[2, 15, 5, 1, 7]) else { panic!("another reply") };
+        let Ok(RaftReply::SnapshotProgress(progress)) = RaftReply::decode(&[2, 15, 5, 1, 7]) else {
+            panic!("another reply")
+        };
         assert_eq!([4, 5, 6, 7].map(|offset| progress.contains(offset)), [true, false, false, true]);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_base::types::{DiskId, GroupId, Level, ReplicaId};
+use cairn_storage_base::types::{ClusterLevel, DiskId, GroupId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
@@ -20,25 +20,25 @@ use openraft::{OptionalSend, StorageError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::append_size::AppendSize;
-use super::message::{Address, AppendV1, Body, Message, Reply};
-use super::pipeline::flow::{Budget, wait_for_log};
-use super::pipeline::send::{Link, Request, Response, replicate};
+use super::append_size::AppendSizer;
+use super::message::{AppendV1, RaftMessage, RaftMessageBody, RaftReply, ReplicaAddress};
+use super::pipeline::flow::{PipelinedAppendBudget, wait_for_log};
+use super::pipeline::send::{AppendRequest, AppendResult, FollowerLink, replicate};
 use super::replica::Replica;
-use super::replicas::Inner;
-use super::snapshot::send::{Peer, SendError, Statistics, Transfer};
-use crate::consensus::{Consensus, LogId, Snapshot, Vote};
-use crate::lease::Leases;
-use crate::round_trips::RoundTrips;
+use super::replicas::ReplicaRegistry;
+use super::snapshot::send::{SnapshotPeer, SnapshotSendError, SnapshotSender, TransferStatistics};
+use crate::consensus::{LogId, RaftTypes, Snapshot, Vote};
+use crate::lease::ReadLeases;
+use crate::round_trips::RoundTripEstimator;
 use crate::state_machine::SnapshotData;
 
 /// A message did not arrive, or its reply did not come back.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
-pub struct TransportError(pub String);
+pub struct RaftTransportError(pub String);
 
-/// Transport to replicas in other processes. The receiving side passes each message to `Replicas::handle`.
-pub trait RemoteTransport: Send + Sync + 'static {
+/// Transport to replicas in other processes. The receiving side passes each message to `LocalReplicas::handle_message`.
+pub trait RaftTransport: Send + Sync + 'static {
     /// Sends a message of at most a few mebibytes to the process that owns `disk`, and returns the reply. `from` is the
     /// sender's disk, if the sender is a replica.
     fn send(
@@ -47,149 +47,158 @@ pub trait RemoteTransport: Send + Sync + 'static {
         disk: DiskId,
         message: Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Bytes, TransportError>>;
+    ) -> BoxFuture<'_, Result<Bytes, RaftTransportError>>;
 
     /// Returns the cluster's active level, which decides the messages that a snapshot is sent with.
-    fn level(&self) -> Level {
-        Level::V1
+    fn level(&self) -> ClusterLevel {
+        ClusterLevel::V1
     }
 }
 
-type Failure = RPCError<Consensus>;
+type RaftRpcError = RPCError<RaftTypes>;
 
 /// The timeout for one snapshot message. A transfer has no overall timeout: the final message is repeated until the
 /// snapshot is installed.
-const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
+const SNAPSHOT_FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The response time of an append with more bytes than this measures the link's rate rather than its delay.
 const MAX_SAMPLE_BYTES: usize = 32 << 10;
 
-fn unreachable(why: impl ToString) -> Unreachable<Consensus> {
-    Unreachable::from_string(why)
+fn unreachable_error(reason: impl ToString) -> Unreachable<RaftTypes> {
+    Unreachable::from_string(reason)
 }
 
 /// Creates one replica's connections to the other members of its group.
-pub(crate) struct Connections {
-    pub(crate) registry: Weak<Inner>,
+pub(crate) struct ReplicaConnectionFactory {
+    pub(crate) registry: Weak<ReplicaRegistry>,
     pub(crate) group: GroupId,
     /// The disk of the sending replica.
     pub(crate) disk: DiskId,
-    pub(crate) leases: Arc<Leases>,
-    pub(crate) round_trips: Arc<RoundTrips>,
-    pub(crate) budget: Budget,
+    pub(crate) leases: Arc<ReadLeases>,
+    pub(crate) round_trips: Arc<RoundTripEstimator>,
+    pub(crate) budget: PipelinedAppendBudget,
 }
 
-impl Connections {
-    fn to(&self, target: ReplicaId, disk: DiskId, pipelined: bool) -> Connection {
-        Connection {
+impl ReplicaConnectionFactory {
+    fn connect(&self, target: ReplicaId, disk: DiskId, is_append_stream: bool) -> ReplicaConnection {
+        ReplicaConnection {
             registry: self.registry.clone(),
             leases: self.leases.clone(),
             group: self.group,
-            from: self.disk,
+            from_disk: self.disk,
             target,
-            disk,
-            pipelined,
-            append_size: Mutex::new(AppendSize::new()),
+            target_disk: disk,
+            is_append_stream,
+            append_sizer: Mutex::new(AppendSizer::new()),
             round_trips: self.round_trips.clone(),
             budget: self.budget.clone(),
         }
     }
 }
 
-impl RaftNetworkFactory<Consensus> for Connections {
-    type Network = Connection;
+impl RaftNetworkFactory<RaftTypes> for ReplicaConnectionFactory {
+    type Network = ReplicaConnection;
 
-    async fn new_client(&mut self, target: ReplicaId, disk: &DiskId) -> Connection {
-        self.to(target, *disk, true)
+    async fn new_client(&mut self, target: ReplicaId, disk: &DiskId) -> ReplicaConnection {
+        self.connect(target, *disk, true)
     }
 
-    async fn new_heartbeat_client(&mut self, target: ReplicaId, disk: &DiskId) -> Connection {
-        self.to(target, *disk, false)
+    async fn new_heartbeat_client(&mut self, target: ReplicaId, disk: &DiskId) -> ReplicaConnection {
+        self.connect(target, *disk, false)
     }
 }
 
 /// A connection to one replica.
-pub struct Connection {
-    registry: Weak<Inner>,
+pub struct ReplicaConnection {
+    registry: Weak<ReplicaRegistry>,
     group: GroupId,
-    from: DiskId,
+    from_disk: DiskId,
     /// The read leases of the sending replica.
-    leases: Arc<Leases>,
+    leases: Arc<ReadLeases>,
     target: ReplicaId,
-    disk: DiskId,
+    target_disk: DiskId,
     /// Whether the connection carries a stream of appends, rather than single heartbeats.
-    pipelined: bool,
-    append_size: Mutex<AppendSize>,
-    round_trips: Arc<RoundTrips>,
-    budget: Budget,
+    is_append_stream: bool,
+    append_sizer: Mutex<AppendSizer>,
+    round_trips: Arc<RoundTripEstimator>,
+    budget: PipelinedAppendBudget,
 }
 
-enum Route {
+enum ReplicaRoute {
     Local(Arc<Replica>),
-    Remote(Arc<dyn RemoteTransport>, Address),
+    Remote(Arc<dyn RaftTransport>, ReplicaAddress),
 }
 
-impl Connection {
-    fn route(&self) -> Result<Route, Unreachable<Consensus>> {
-        let registry = self.registry.upgrade().ok_or_else(|| unreachable("this process is shutting down"))?;
-        if let Some(replica) = registry.find(self.group, self.target) {
-            return Ok(Route::Local(replica));
+impl ReplicaConnection {
+    fn route(&self) -> Result<ReplicaRoute, Unreachable<RaftTypes>> {
+        let registry = self.registry.upgrade().ok_or_else(|| unreachable_error("this process is shutting down"))?;
+        if let Some(replica) = registry.find_replica(self.group, self.target) {
+            return Ok(ReplicaRoute::Local(replica));
         }
         match &registry.transport {
             Some(transport) => {
-                let to = Address { cluster: registry.cluster, group: self.group, replica: self.target };
-                Ok(Route::Remote(transport.clone(), to))
+                let to = ReplicaAddress { cluster: registry.cluster, group: self.group, replica: self.target };
+                Ok(ReplicaRoute::Remote(transport.clone(), to))
             }
-            None => Err(unreachable("the replica does not run in this process")),
+            None => Err(unreachable_error("the replica does not run in this process")),
         }
     }
 
     /// Returns the sending replica, if it is running.
-    fn sender(&self) -> Option<Arc<Replica>> {
-        self.registry.upgrade()?.replicas(self.group).iter().find(|sender| sender.disk.disk() == self.from).cloned()
+    fn sending_replica(&self) -> Option<Arc<Replica>> {
+        self.registry
+            .upgrade()?
+            .group_replicas(self.group)
+            .iter()
+            .find(|sender| sender.db.disk() == self.from_disk)
+            .cloned()
     }
 
-    async fn is_snapshot_accepted(&self) -> bool {
-        let Some((registry, sender)) = self.registry.upgrade().zip(self.sender()) else { return false };
-        registry.offer_snapshot(&sender, (self.target, self.disk)).await
+    async fn offer_snapshot(&self) -> bool {
+        let Some((registry, sender)) = self.registry.upgrade().zip(self.sending_replica()) else { return false };
+        registry.offer_snapshot(&sender, (self.target, self.target_disk)).await
     }
 
-    async fn send(
+    async fn send_remote(
         &self,
-        transport: &dyn RemoteTransport,
-        to: Address,
-        body: Body,
+        transport: &dyn RaftTransport,
+        to: ReplicaAddress,
+        body: RaftMessageBody,
         timeout: Duration,
-    ) -> Result<Reply, Unreachable<Consensus>> {
-        let message = Message { to, body }.encode().map_err(unreachable)?;
-        let reply = transport.send(Some(self.from), self.disk, message, timeout).await.map_err(unreachable)?;
-        match Reply::decode(&reply).map_err(unreachable)? {
-            Reply::Refused(why) | Reply::Unavailable(why) => Err(unreachable(why)),
+    ) -> Result<RaftReply, Unreachable<RaftTypes>> {
+        let message = RaftMessage { to, body }.encode().map_err(unreachable_error)?;
+        let reply = transport
+            .send(Some(self.from_disk), self.target_disk, message, timeout)
+            .await
+            .map_err(unreachable_error)?;
+        match RaftReply::decode(&reply).map_err(unreachable_error)? {
+            RaftReply::Refused(reason) | RaftReply::Unavailable(reason) => Err(unreachable_error(reason)),
             reply => Ok(reply),
         }
     }
 }
 
-impl Link for Connection {
-    fn append(&self, request: Request, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, Response> {
+impl FollowerLink for ReplicaConnection {
+    fn append(&self, request: AppendRequest, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, AppendResult> {
         Box::pin(async move {
             let (transport, to) = match self.route()? {
-                Route::Remote(transport, to) => (transport, to),
-                Route::Local(replica) => {
-                    let response = replica.append(request).await.map_err(unreachable)?;
+                ReplicaRoute::Remote(transport, to) => (transport, to),
+                ReplicaRoute::Local(replica) => {
+                    let response = replica.handle_append(request).await.map_err(unreachable_error)?;
                     self.round_trips.record(self.target, Duration::ZERO, Instant::now());
                     return Ok(response);
                 }
             };
-            let append = AppendV1::new(&request).map_err(unreachable)?;
+            let append = AppendV1::new(&request).map_err(unreachable_error)?;
             // The budget covers only the encoded message.
             drop(request);
             // Nothing is pipelined without samples, so an older release gets only messages that it knows.
-            let is_sample = append.bytes() <= MAX_SAMPLE_BYTES && transport.level() >= Level::V6;
-            let body = if is_pipelined { Body::PipelinedAppend(append) } else { Body::Append(append) };
+            let is_sample = append.entries_len() <= MAX_SAMPLE_BYTES && transport.level() >= ClusterLevel::V6;
+            let body =
+                if is_pipelined { RaftMessageBody::PipelinedAppend(append) } else { RaftMessageBody::Append(append) };
             let started = Instant::now();
-            let Reply::Append(reply) = self.send(&*transport, to, body, timeout).await? else {
-                return Err(unreachable("unexpected reply type").into());
+            let RaftReply::Append(reply) = self.send_remote(&*transport, to, body, timeout).await? else {
+                return Err(unreachable_error("unexpected reply type").into());
             };
             if is_sample {
                 let now = Instant::now();
@@ -200,7 +209,7 @@ impl Link for Connection {
     }
 
     fn is_local(&self) -> bool {
-        matches!(self.route(), Ok(Route::Local(_)))
+        matches!(self.route(), Ok(ReplicaRoute::Local(_)))
     }
 
     fn round_trip(&self) -> Option<Duration> {
@@ -208,38 +217,39 @@ impl Link for Connection {
     }
 
     fn wait_for_entry_after(&self, sent: Option<LogId>) -> BoxFuture<'_, ()> {
-        match self.sender() {
+        match self.sending_replica() {
             Some(sender) => Box::pin(wait_for_log(sender.raft.data_metrics(), move |last| last > sent)),
             None => Box::pin(std::future::pending()),
         }
     }
 }
 
-impl Peer for Connection {
-    fn call(&self, body: Body) -> BoxFuture<'_, Result<Reply, SendError>> {
-        fn aborted(why: impl ToString) -> SendError {
-            SendError::Aborted(why.to_string())
+impl SnapshotPeer for ReplicaConnection {
+    fn call(&self, body: RaftMessageBody) -> BoxFuture<'_, Result<RaftReply, SnapshotSendError>> {
+        fn aborted(reason: impl ToString) -> SnapshotSendError {
+            SnapshotSendError::Aborted(reason.to_string())
         }
         Box::pin(async move {
             match self.route().map_err(aborted)? {
-                Route::Local(replica) => {
-                    let reply = tokio::time::timeout(FRAME_TIMEOUT, replica.receive_snapshot(body)).await;
-                    reply.map_err(|late| SendError::Interrupted(late.to_string()))?.map_err(aborted)
+                ReplicaRoute::Local(replica) => {
+                    let reply = tokio::time::timeout(SNAPSHOT_FRAME_TIMEOUT, replica.receive_snapshot(body)).await;
+                    reply.map_err(|elapsed| SnapshotSendError::Interrupted(elapsed.to_string()))?.map_err(aborted)
                 }
-                Route::Remote(transport, to) => {
-                    let message = Message { to, body }.encode().map_err(aborted)?;
-                    let reply = transport.send(Some(self.from), self.disk, message, FRAME_TIMEOUT).await;
-                    Reply::decode(&reply.map_err(|lost| SendError::Interrupted(lost.0))?).map_err(aborted)
+                ReplicaRoute::Remote(transport, to) => {
+                    let message = RaftMessage { to, body }.encode().map_err(aborted)?;
+                    let reply =
+                        transport.send(Some(self.from_disk), self.target_disk, message, SNAPSHOT_FRAME_TIMEOUT).await;
+                    RaftReply::decode(&reply.map_err(|error| SnapshotSendError::Interrupted(error.0))?).map_err(aborted)
                 }
             }
         })
     }
 }
 
-impl RaftNetworkV2<Consensus> for Connection {
+impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(&mut self, request: Request, option: RPCOption) -> Response {
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendResult {
         self.append(request, false, option.soft_ttl()).await
     }
 
@@ -247,28 +257,31 @@ impl RaftNetworkV2<Consensus> for Connection {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Consensus>, Failure>>, Failure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<RaftTypes>, RaftRpcError>>, RaftRpcError>>
     where
-        S: Stream<Item = AppendEntriesRequest<Consensus>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<RaftTypes>> + OptionalSend + Unpin + 'static,
     {
-        if !self.pipelined {
+        if !self.is_append_stream {
             return stream_append_sequential(self, input, option);
         }
-        let output = replicate(&*self, &self.append_size, &self.budget, option.soft_ttl(), input.boxed());
+        let output = replicate(&*self, &self.append_sizer, &self.budget, option.soft_ttl(), input.boxed());
         Box::pin(async move { Ok(output) })
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<Consensus>,
+        request: VoteRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Consensus>, Failure> {
+    ) -> Result<VoteResponse<RaftTypes>, RaftRpcError> {
         match self.route()? {
-            Route::Local(replica) => Ok(replica.raft.vote(request).await.map_err(unreachable)?),
-            Route::Remote(transport, to) => {
-                match self.send(&*transport, to, Body::Vote((&request).into()), option.soft_ttl()).await? {
-                    Reply::Vote(reply) => Ok(reply.into()),
-                    _ => Err(unreachable("unexpected reply type").into()),
+            ReplicaRoute::Local(replica) => Ok(replica.raft.vote(request).await.map_err(unreachable_error)?),
+            ReplicaRoute::Remote(transport, to) => {
+                match self
+                    .send_remote(&*transport, to, RaftMessageBody::Vote((&request).into()), option.soft_ttl())
+                    .await?
+                {
+                    RaftReply::Vote(reply) => Ok(reply.into()),
+                    _ => Err(unreachable_error("unexpected reply type").into()),
                 }
             }
         }
@@ -276,15 +289,18 @@ impl RaftNetworkV2<Consensus> for Connection {
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<Consensus>,
+        request: VoteRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Consensus>, Failure> {
+    ) -> Result<VoteResponse<RaftTypes>, RaftRpcError> {
         match self.route()? {
-            Route::Local(replica) => Ok(replica.raft.pre_vote(request).await.map_err(unreachable)?),
-            Route::Remote(transport, to) => {
-                match self.send(&*transport, to, Body::PreVote((&request).into()), option.soft_ttl()).await? {
-                    Reply::Vote(reply) => Ok(reply.into()),
-                    _ => Err(unreachable("unexpected reply type").into()),
+            ReplicaRoute::Local(replica) => Ok(replica.raft.pre_vote(request).await.map_err(unreachable_error)?),
+            ReplicaRoute::Remote(transport, to) => {
+                match self
+                    .send_remote(&*transport, to, RaftMessageBody::PreVote((&request).into()), option.soft_ttl())
+                    .await?
+                {
+                    RaftReply::Vote(reply) => Ok(reply.into()),
+                    _ => Err(unreachable_error("unexpected reply type").into()),
                 }
             }
         }
@@ -292,17 +308,22 @@ impl RaftNetworkV2<Consensus> for Connection {
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<Consensus>,
+        request: TransferLeaderRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Consensus>, Failure> {
+    ) -> Result<TransferLeaderResponse<RaftTypes>, RaftRpcError> {
         // Give up the leases here, because openraft also starts transfers on its own.
         self.leases.relinquish().await;
         match self.route()? {
-            Route::Local(replica) => Ok(replica.raft.handle_transfer_leader(request).await.map_err(unreachable)?),
-            Route::Remote(transport, to) => {
-                match self.send(&*transport, to, Body::transfer_leader(&request), option.soft_ttl()).await? {
-                    Reply::TransferLeader(true) => Ok(Ok(())),
-                    _ => Err(unreachable("the leadership transfer was not accepted").into()),
+            ReplicaRoute::Local(replica) => {
+                Ok(replica.raft.handle_transfer_leader(request).await.map_err(unreachable_error)?)
+            }
+            ReplicaRoute::Remote(transport, to) => {
+                match self
+                    .send_remote(&*transport, to, RaftMessageBody::transfer_leader(&request), option.soft_ttl())
+                    .await?
+                {
+                    RaftReply::TransferLeader(true) => Ok(Ok(())),
+                    _ => Err(unreachable_error("the leadership transfer was not accepted").into()),
                 }
             }
         }
@@ -314,28 +335,29 @@ impl RaftNetworkV2<Consensus> for Connection {
         snapshot: Snapshot<SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<Consensus>, StreamingError<Consensus>> {
+    ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
         let Snapshot { meta, snapshot: frames } = snapshot;
         let (group, replica) = (self.group, self.target);
-        let found = self.registry.upgrade().and_then(|registry| {
-            let sender = self.sender()?;
-            let hold = sender.log.holds().begin(replica, meta.last_log_id.as_ref().map_or(0, LogId::index));
-            let level = registry.level();
-            Some((Arc::downgrade(&sender.disk), hold, level, registry.snapshot_frames.clone()))
+        let sender_state = self.registry.upgrade().and_then(|registry| {
+            let sender = self.sending_replica()?;
+            let hold = sender.log.holds().add_hold(replica, meta.last_log_id.as_ref().map_or(0, LogId::index));
+            let level = registry.cluster_level();
+            Some((Arc::downgrade(&sender.db), hold, level, registry.snapshot_budget.clone()))
         });
-        let (disk, hold, level, budget) = found.ok_or_else(|| unreachable("the sending replica is not running"))?;
-        let mut transfer = Transfer::new(&*self, level >= Level::V6, &budget, hold);
+        let (disk, hold, level, budget) =
+            sender_state.ok_or_else(|| unreachable_error("the sending replica is not running"))?;
+        let mut transfer = SnapshotSender::new(&*self, level >= ClusterLevel::V6, &budget, hold);
         let sent = async {
-            if level >= Level::V7 && !self.is_snapshot_accepted().await {
-                return Err(SendError::Aborted("the receiver has not accepted the snapshot".to_owned()));
+            if level >= ClusterLevel::V7 && !self.offer_snapshot().await {
+                return Err(SnapshotSendError::Aborted("the receiver has not accepted the snapshot".to_owned()));
             }
-            transfer.run(frames, vote, &meta).await
+            transfer.send_and_install(frames, vote, &meta).await
         };
         let result = tokio::select! {
             closed = cancel => return Err(closed.into()),
             result = Box::pin(sent) => result,
         };
-        let Statistics { frames, bytes, sent_bytes, round_trips, resumptions } = transfer.statistics;
+        let TransferStatistics { frames, bytes, sent_bytes, round_trips, resumptions } = transfer.statistics;
         match result {
             Ok(vote) => {
                 tracing::info!(%group, %replica, bytes, sent_bytes, frames, round_trips, resumptions, "sent a Raft snapshot");
@@ -344,7 +366,7 @@ impl RaftNetworkV2<Consensus> for Connection {
             }
             // A storage error stops this replica. Damage is reported as a network error instead, so that the transfer
             // is retried after the repair.
-            Err(SendError::Read(error))
+            Err(SnapshotSendError::Read(error))
                 if !disk
                     .upgrade()
                     .is_some_and(|disk| disk.record_if_damage(error.database_error_kind(), &error.to_string())) =>
@@ -355,7 +377,7 @@ impl RaftNetworkV2<Consensus> for Connection {
                 if transfer.has_begun() {
                     tracing::warn!(%group, %replica, sent_bytes, %error, "failed to send a Raft snapshot; will start over");
                 }
-                Err(unreachable(error).into())
+                Err(unreachable_error(error).into())
             }
         }
     }

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection, StoreError};
-use cairn_storage_base::types::{DiskId, GroupId, Level, ReplicaId};
+use cairn_storage_api::meta::{CommandEnvelope, CommandOutcome, Query, QueryResponse, Rejection, StoreError};
+use cairn_storage_base::types::{ClusterLevel, DiskId, GroupId, ReplicaId};
 use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::WaitError;
@@ -16,19 +16,19 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 
-use super::export::Exports;
+use super::export::BackupExports;
 use super::heartbeat::HeartbeatState;
-use super::read::ReadRounds;
+use super::read::ReadIndexRounds;
 use super::snapshot::receive::SnapshotReceiver;
-use super::space::{PeerFloors, Shortage, SpaceLevels, StateSize};
+use super::space::{DiskSpaceLevels, PeerRecoveryFloors, ShortageTracker, StateSizeCache};
 use crate::apply_gate::ApplyGate;
-use crate::consensus::{Consensus, LogId, StoredMembership};
+use crate::consensus::{LogId, RaftTypes, StoredMembership};
 use crate::disk_db::DiskDb;
-use crate::log_store::Log;
-use crate::proposer::{Proposer, RequestFailure};
-use crate::reader::Reader;
+use crate::log_store::RaftLogStore;
+use crate::proposer::{GroupRequestError, Proposer};
+use crate::reader::StoreReader;
 use crate::replica_tasks::ReplicaTasks;
-use crate::state_machine::{Broken, Raft};
+use crate::state_machine::{Raft, StateErrorCell};
 use crate::store::StateMachineStore;
 
 /// How long to wait for a replica to stop.
@@ -37,39 +37,40 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
     pub(crate) id: ReplicaId,
-    pub(crate) disk: Arc<DiskDb>,
+    pub(crate) db: Arc<DiskDb>,
     pub(crate) raft: Raft,
-    pub(crate) log: Log,
+    pub(crate) log: RaftLogStore,
     pub(crate) store: Arc<dyn StateMachineStore>,
     pub(crate) proposer: Proposer,
-    pub(crate) reader: Arc<Reader>,
-    pub(crate) rounds: ReadRounds,
+    pub(crate) reader: Arc<StoreReader>,
+    pub(crate) read_rounds: ReadIndexRounds,
     /// The index after the last applied entry.
-    pub(crate) next: watch::Receiver<u64>,
-    pub(crate) installed: Arc<AtomicU64>,
-    pub(crate) broken: Broken,
-    pub(crate) gate: Arc<ApplyGate>,
+    pub(crate) next_apply_index: watch::Receiver<u64>,
+    pub(crate) installed_snapshots: Arc<AtomicU64>,
+    pub(crate) state_error: StateErrorCell,
+    pub(crate) apply_gate: Arc<ApplyGate>,
     /// The last entry whose commands may have been rejected because of damage on this disk; see `StateMachine`.
-    pub(crate) unrepeatable: Arc<AtomicU64>,
-    pub(crate) receiver: SnapshotReceiver,
-    pub(super) shortage: Shortage,
-    pub(super) state_size: StateSize,
+    pub(crate) unrepeatable_index: Arc<AtomicU64>,
+    pub(crate) snapshot_receiver: SnapshotReceiver,
+    pub(super) shortage: ShortageTracker,
+    pub(super) state_size: StateSizeCache,
     /// Held while this leader checks whether its starved members should resign.
-    pub(super) checking_starved: Arc<tokio::sync::Mutex<()>>,
-    pub(super) peer_floors: PeerFloors,
-    pub(super) exports: Arc<Exports>,
+    pub(super) starved_check_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(super) peer_floors: PeerRecoveryFloors,
+    pub(super) exports: Arc<BackupExports>,
     pub(crate) stopped: AtomicBool,
     pub(crate) tasks: ReplicaTasks,
-    pub(crate) pulse: HeartbeatState,
-    pub(crate) rooms: Arc<SpaceLevels>,
+    pub(crate) heartbeat: HeartbeatState,
+    pub(crate) space_levels: Arc<DiskSpaceLevels>,
 }
 
 /// Offers leadership to each voter in turn until the term ends. openraft sends a transfer only once and serves nothing
 /// afterwards, while its heartbeats prevent elections. A lost message or dead target would stall the group.
-async fn repeat_transfer(raft: Raft, term: u64, voters: Vec<ReplicaId>) {
+async fn retry_leadership_transfer(raft: Raft, term: u64, voters: Vec<ReplicaId>) {
     for voter in voters.into_iter().cycle() {
-        let ended = raft.wait(Some(Duration::from_secs(1))).metrics(|now| now.current_term > term, "a new term").await;
-        if !matches!(ended, Err(WaitError::Timeout(..))) || raft.trigger().transfer_leader(voter).await.is_err() {
+        let wait_result =
+            raft.wait(Some(Duration::from_secs(1))).metrics(|metrics| metrics.current_term > term, "a new term").await;
+        if !matches!(wait_result, Err(WaitError::Timeout(..))) || raft.trigger().transfer_leader(voter).await.is_err() {
             return;
         }
     }
@@ -81,36 +82,36 @@ impl Replica {
     }
 
     /// Handles an append or a heartbeat.
-    pub(crate) async fn append(
+    pub(crate) async fn handle_append(
         &self,
-        request: AppendEntriesRequest<Consensus>,
-    ) -> io::Result<AppendEntriesResponse<Consensus>> {
-        self.check_space_for_append(&request).inspect_err(|_| self.shortage.note_full_disk())?;
+        request: AppendEntriesRequest<RaftTypes>,
+    ) -> io::Result<AppendEntriesResponse<RaftTypes>> {
+        self.check_space_for_append(&request).inspect_err(|_| self.shortage.record_full_disk())?;
         self.check_catch_up_pace(&request)?;
         let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         if reply.is_success() {
-            self.pulse.hear();
-            self.shortage.note_leader_contact();
+            self.heartbeat.record_leader_contact();
+            self.shortage.record_leader_contact();
         }
         Ok(reply)
     }
 
     /// Returns the term in which this replica leads, if it was elected since it was started and knows of no later
     /// leader. This is only a hint: certainty requires a majority.
-    pub(crate) fn leads(&self) -> Option<u64> {
-        let vote = self.log.standing().elected_vote(self.id).filter(|_| !self.is_stopped())?;
+    pub(crate) fn leader_term(&self) -> Option<u64> {
+        let vote = self.log.read_state().elected_vote(self.id).filter(|_| !self.is_stopped())?;
         // A leader that was removed from its group keeps its vote, but no longer leads.
         let is_voter = self.membership().get_joint_config().iter().any(|voters| voters.contains(&self.id));
         is_voter.then_some(vote.leader_id.term)
     }
 
-    /// Calls `look` with openraft's metrics, which may lag slightly.
-    pub(crate) fn metrics<T>(&self, look: impl FnOnce(&RaftMetrics<Consensus>) -> T) -> T {
-        look(&self.raft.metrics().borrow_watched())
+    /// Calls `read` with openraft's metrics, which may lag slightly.
+    pub(crate) fn with_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<RaftTypes>) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
     }
 
     /// Returns the cause if openraft has stopped on its own, or a task has panicked. A busy replica has not ended.
-    pub(crate) fn has_ended(&self) -> Option<Ended> {
+    pub(crate) fn detect_unexpected_stop(&self) -> Option<StoppedLocalReplica> {
         if self.is_stopped() {
             // It was stopped deliberately.
             return None;
@@ -128,12 +129,12 @@ impl Replica {
         let why = match stopped {
             Some(error) => error.to_string(),
             None if is_gone => "the Raft task panicked".to_owned(),
-            None => self.tasks.panicked()?.to_string(),
+            None => self.tasks.first_panic()?.to_string(),
         };
-        let broken = self.broken.get();
+        let broken = self.state_error.get();
         let why = broken.cloned().unwrap_or(why);
-        let (group, replica, disk) = (self.group, self.id, self.disk.disk());
-        Some(Ended { group, replica, disk, broken: broken.is_some(), is_lost: false, why })
+        let (group, replica, disk) = (self.group, self.id, self.db.disk());
+        Some(StoppedLocalReplica { group, replica, disk, broken: broken.is_some(), is_lost: false, why })
     }
 
     pub(crate) fn membership(&self) -> Arc<StoredMembership> {
@@ -142,7 +143,7 @@ impl Replica {
 
     /// Returns the term, id and disk of the leader, as far as this replica knows.
     pub(crate) fn known_leader(&self) -> Option<(u64, ReplicaId, DiskId)> {
-        self.metrics(|metrics| {
+        self.with_metrics(|metrics| {
             let leader = metrics.current_leader?;
             let disk = *metrics.membership_config.get_node(&leader)?;
             Some((metrics.current_term, leader, disk))
@@ -152,109 +153,112 @@ impl Replica {
     /// Commits and applies a command, if the disks have space for the data that it adds.
     pub(crate) async fn propose(
         &self,
-        envelope: Envelope,
+        envelope: CommandEnvelope,
         encoded: Bytes,
-        level: Level,
-    ) -> Result<Result<Outcome, Rejection>, RequestFailure> {
+        level: ClusterLevel,
+    ) -> Result<Result<CommandOutcome, Rejection>, GroupRequestError> {
         self.check_space_for_command(&envelope.command)?;
         if self.store.needs_prefetch(&envelope.command) {
             let prefetched = Box::pin(self.reader.prefetch(&envelope)).await;
             // Gateways from before level 6 do not repeat a command after `Busy`.
-            if level >= Level::V6 {
+            if level >= ClusterLevel::V6 {
                 prefetched?;
             }
         }
-        self.wake().await;
+        self.wake_from_quiescence().await;
         match self.proposer.propose(envelope, encoded).await {
             // Report this as a refusal, because a process at cluster level 1 could not decode the rejection.
-            Ok(Err(rejection @ Rejection::Damaged)) => Err(RequestFailure::Refused(rejection.to_string())),
+            Ok(Err(rejection @ Rejection::Damaged)) => Err(GroupRequestError::Refused(rejection.to_string())),
             result => result,
         }
     }
 
     /// Waits until everything up to `index` is applied.
-    pub(crate) async fn applied(&self, index: u64) -> Result<(), RequestFailure> {
-        if *self.next.borrow() > index {
+    pub(crate) async fn wait_until_applied(&self, index: u64) -> Result<(), GroupRequestError> {
+        if *self.next_apply_index.borrow() > index {
             return Ok(());
         }
-        let mut next = self.next.clone();
-        next.wait_for(|next| *next > index).await.map(drop).map_err(|_| RequestFailure::Unavailable)
+        let mut next = self.next_apply_index.clone();
+        next.wait_for(|next| *next > index).await.map(drop).map_err(|_| GroupRequestError::Unavailable)
     }
 
     /// Serves a query from the current state: inline if the data is in memory, otherwise on the blocking pool.
-    pub(crate) async fn query(&self, query: Query) -> Result<Answer, RequestFailure> {
+    pub(crate) async fn query(&self, query: Query) -> Result<QueryResponse, GroupRequestError> {
         let in_memory =
-            self.disk.count_tombstones(|| catch_unwind(AssertUnwindSafe(|| self.store.query_in_memory(&query))));
-        let answer = match in_memory {
-            Ok(Ok(Some(answer))) => Ok(answer),
-            Ok(Ok(None)) => Box::pin(self.reader.query(query)).await.transpose().ok_or(RequestFailure::Unavailable)?,
+            self.db.with_tombstone_count(|| catch_unwind(AssertUnwindSafe(|| self.store.query_in_memory(&query))));
+        let response = match in_memory {
+            Ok(Ok(Some(response))) => Ok(response),
+            Ok(Ok(None)) => {
+                Box::pin(self.reader.query(query)).await.transpose().ok_or(GroupRequestError::Unavailable)?
+            }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(StoreError::State("the query panicked".to_owned())),
         };
-        if let Err(error @ StoreError::Disk(why)) = &answer
-            && self.disk.record_if_damage(error.database_error_kind(), why)
+        if let Err(error @ StoreError::Disk(why)) = &response
+            && self.db.record_if_damage(error.database_error_kind(), why)
         {
             // The rest of the disk is fine. Another replica probably has this record.
             if self.membership().voter_ids().count() == 1 {
-                return Err(RequestFailure::Refused(format!("metadata is damaged, see `cairn status`: {why}")));
+                return Err(GroupRequestError::Refused(format!("metadata is damaged, see `cairn status`: {why}")));
             }
-            self.hand_over(|_| true).await;
-            return Err(RequestFailure::Unavailable);
+            self.transfer_leadership(|_| true).await;
+            return Err(GroupRequestError::Unavailable);
         }
-        answer.map_err(|error| match error {
+        response.map_err(|error| match error {
             // Fail this disk, so that a replica on another disk can take over and serve the query.
             StoreError::Disk(why) => {
-                self.disk.fail(&format!("a metadata query failed: {why}"));
-                RequestFailure::Unavailable
+                self.db.mark_failed(&format!("a metadata query failed: {why}"));
+                GroupRequestError::Unavailable
             }
             // Every replica has the same state, so no other replica could serve it either.
             StoreError::State(why) => {
                 let why = format!("the state of group {} cannot be read: {why}", self.group);
-                tracing::error!(disk = %self.disk.disk(), %why, "metadata query failed on invalid state");
+                tracing::error!(disk = %self.db.disk(), %why, "metadata query failed on invalid state");
                 metrics::counter!("cairn_raft_broken_total").increment(1);
-                let _ = self.broken.set(why.clone());
-                RequestFailure::Refused(why)
+                let _ = self.state_error.set(why.clone());
+                GroupRequestError::Refused(why)
             }
         })
     }
 
-    /// If this replica leads, transfers leadership to the most up-to-date voter that `may` accepts, which avoids an
+    /// If this replica leads, transfers leadership to the most up-to-date voter that `is_eligible` accepts, which avoids an
     /// election timeout. Waits at most about half a second for the transfer.
-    pub(crate) async fn hand_over(&self, may: impl Fn(ReplicaId) -> bool) {
-        let successor = self.metrics(|metrics| {
+    pub(crate) async fn transfer_leadership(&self, is_eligible: impl Fn(ReplicaId) -> bool) {
+        let successor = self.with_metrics(|metrics| {
             let matched = metrics.replication.as_ref()?;
-            let voters = metrics.membership_config.voter_ids().filter(|voter| *voter != self.id && may(*voter));
+            let voters = metrics.membership_config.voter_ids().filter(|voter| *voter != self.id && is_eligible(*voter));
             voters.max_by_key(|voter| matched.get(voter).copied().flatten())
         });
-        let Some((successor, term)) = successor.zip(self.leads()).filter(|_| !self.disk.writer().has_failed()) else {
+        let Some((successor, term)) = successor.zip(self.leader_term()).filter(|_| !self.db.writer().has_failed())
+        else {
             return;
         };
         // End quiescence, so that the followers notice if this replica hangs instead.
-        self.pulse.record_activity();
+        self.heartbeat.record_activity();
         if self.raft.trigger().transfer_leader(successor).await.is_ok() {
             let mut others: Vec<_> = self.membership().voter_ids().filter(|voter| *voter != self.id).collect();
             others.sort_by_key(|voter| *voter != successor);
-            tokio::spawn(repeat_transfer(self.raft.clone(), term, others));
-            let mut looks = 0;
-            while self.leads().is_some() && looks < 50 {
+            tokio::spawn(retry_leadership_transfer(self.raft.clone(), term, others));
+            let mut polls = 0;
+            while self.leader_term().is_some() && polls < 50 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
-                looks += 1;
+                polls += 1;
             }
         }
     }
 
-    /// Stops the replica and fails pending requests. A leader first transfers leadership to a voter that `stay`
+    /// Stops the replica and fails pending requests. A leader first transfers leadership to a voter that `is_staying`
     /// accepts.
-    pub(crate) async fn stop(&self, stay: impl Fn(ReplicaId) -> bool) {
-        self.gate.resume(None);
-        self.hand_over(stay).await;
+    pub(crate) async fn stop(&self, is_staying: impl Fn(ReplicaId) -> bool) {
+        self.apply_gate.resume(None);
+        self.transfer_leadership(is_staying).await;
         self.stopped.store(true, Ordering::Release);
         self.exports.close();
         // Spawned so that the shutdown is never cancelled halfway. openraft would lose its task's result, and panic in
         // any later caller, such as a leader that has sent it entries.
         let raft = self.raft.clone();
-        let ending = tokio::spawn(async move { raft.shutdown().await });
-        match tokio::time::timeout(STOP_TIMEOUT, ending).await {
+        let shutdown = tokio::spawn(async move { raft.shutdown().await });
+        match tokio::time::timeout(STOP_TIMEOUT, shutdown).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(error)) | Err(error)) => {
                 tracing::error!(group = %self.group, replica = %self.id, %error, "replica failed to shut down cleanly");
@@ -267,10 +271,10 @@ impl Replica {
     }
 
     pub(crate) fn status(&self) -> ReplicaStatus {
-        self.metrics(|metrics| ReplicaStatus {
+        self.with_metrics(|metrics| ReplicaStatus {
             group: self.group,
             replica: self.id,
-            disk: self.disk.disk(),
+            disk: self.db.disk(),
             leads: metrics.state == ServerState::Leader,
             term: metrics.current_term,
             leader: metrics.current_leader,
@@ -278,13 +282,13 @@ impl Replica {
             committed_index: metrics.local_committed.as_ref().map(LogId::index),
             applied_index: metrics.last_applied.as_ref().map(LogId::index),
             purged_index: metrics.purged.as_ref().map(LogId::index),
-            log_bytes: self.log.bytes(),
+            log_bytes: self.log.size_bytes(),
             proposed_entries: self.proposer.statistics().entries.load(Ordering::Relaxed),
             proposed_commands: self.proposer.statistics().commands.load(Ordering::Relaxed),
-            installed_snapshots: self.installed.load(Ordering::Relaxed),
+            installed_snapshots: self.installed_snapshots.load(Ordering::Relaxed),
             voters: metrics.membership_config.voter_ids().collect(),
             members: metrics.membership_config.nodes().map(|(replica, disk)| (*replica, *disk)).collect(),
-            broken: self.broken.get().cloned(),
+            broken: self.state_error.get().cloned(),
         })
     }
 }
@@ -323,7 +327,7 @@ pub struct ReplicaStatus {
 
 /// A replica that is not running although its disk is online.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ended {
+pub struct StoppedLocalReplica {
     pub group: GroupId,
     pub replica: ReplicaId,
     pub disk: DiskId,

@@ -8,29 +8,29 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use super::replica::Replica;
-use super::replicas::Replicas;
-use crate::lease::Leases;
+use super::replicas::LocalReplicas;
+use crate::lease::ReadLeases;
 
-impl Replicas {
+impl LocalReplicas {
     /// Starts an election in each group whose members have all just restarted in this process. Call it once the
     /// replicas of all disks are started. Other groups are left to their election timeouts, as is any group in which
     /// this election fails. Does not return while a replica hangs.
     pub async fn elect_local_groups(&self) {
-        let groups: BTreeSet<_> = self.inner.all().iter().map(|replica| replica.group).collect();
-        join_all(groups.into_iter().map(|group| elect(self.inner.replicas(group)))).await;
+        let groups: BTreeSet<_> = self.registry.all_replicas().iter().map(|replica| replica.group).collect();
+        join_all(groups.into_iter().map(|group| elect_if_restarted(self.registry.group_replicas(group)))).await;
     }
 }
 
-async fn elect(replicas: Arc<[Arc<Replica>]>) {
+async fn elect_if_restarted(replicas: Arc<[Arc<Replica>]>) {
     if !is_whole_restarted_group(&replicas).await {
         return;
     }
-    let leases: Vec<&Leases> = replicas.iter().map(|replica| &**replica.log.leases()).collect();
-    Leases::note_group_restart(&leases);
+    let leases: Vec<&ReadLeases> = replicas.iter().map(|replica| &**replica.log.leases()).collect();
+    ReadLeases::record_group_restart(&leases);
     // The replica with the newest log and term gets every vote. Among equals, prefer the previous leader.
     let candidate = replicas.iter().max_by_key(|replica| {
         let vote = replica.log.vote().map(|vote| (vote.leader_id.term, vote.leader_id.node_id == replica.id));
-        (replica.log.last(), vote)
+        (replica.log.last_log_id(), vote)
     });
     if let Some(candidate) = candidate {
         let with_pre_vote = true;

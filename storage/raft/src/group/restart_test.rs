@@ -2,30 +2,34 @@
 
 use std::time::Instant;
 
-use cairn_storage_base::lease::KEY_LEASE;
+use cairn_storage_base::lease::KEY_LEASE_DURATION;
 
 use super::*;
-use crate::lease::MAX_DRIFT;
+use crate::lease::MAX_CLOCK_DRIFT;
 use crate::testing::*;
-use crate::{Origin, Settings};
+use crate::{RaftSettings, ReplicaOrigin};
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 /// Forms a group of `voters`, stores an operation, and restarts the process with only the replicas `started`.
-async fn restarted(voters: &[u64], started: &[u64]) -> Process {
-    let process = Process::formed(voters, settings()).await;
-    process.put(1).await;
+async fn restarted_process(voters: &[u64], started: &[u64]) -> RaftTestProcess {
+    let process = RaftTestProcess::with_group(voters, test_settings()).await;
+    process.submit_operation(1).await;
     for voter in voters {
-        process.until_caught_up(*voter).await;
+        process.wait_until_caught_up(*voter).await;
     }
     process.replicas.shutdown().await;
-    let Process { cluster, dir, replicas, dbs } = process;
+    let RaftTestProcess { cluster, dir, replicas, dbs } = process;
     drop((replicas, dbs));
-    let slow =
-        Settings { heartbeat_ms: HOUR_MS, election_min_ms: 4 * HOUR_MS, election_max_ms: 5 * HOUR_MS, ..settings() };
-    let mut process = Process::of(cluster, dir, None, slow);
+    let slow = RaftSettings {
+        heartbeat_ms: HOUR_MS,
+        election_min_ms: 4 * HOUR_MS,
+        election_max_ms: 5 * HOUR_MS,
+        ..test_settings()
+    };
+    let mut process = RaftTestProcess::new(cluster, dir, None, slow);
     for number in started {
-        process.start(*number, Origin::Existing).await;
+        process.start_replica(*number, ReplicaOrigin::Existing).await;
     }
     process
 }
@@ -33,47 +37,50 @@ async fn restarted(voters: &[u64], started: &[u64]) -> Process {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_within_one_process_does_not_wait_for_an_election_timeout() {
     for voters in [&[1][..], &[1, 2], &[1, 2, 3]] {
-        let process = restarted(voters, voters).await;
+        let process = restarted_process(voters, voters).await;
         process.replicas.elect_local_groups().await;
-        process.put(2).await;
-        assert!(process.holds(1).await && process.holds(2).await);
-        assert!(!is_whole_restarted_group(&process.replicas.inner.replicas(GROUP)).await, "it has a leader now");
+        process.submit_operation(2).await;
+        assert!(process.has_operation(1).await && process.has_operation(2).await);
+        assert!(
+            !is_whole_restarted_group(&process.replicas.registry.group_replicas(GROUP)).await,
+            "it has a leader now"
+        );
         process.replicas.shutdown().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_without_the_remaining_voter_keeps_waiting() {
-    let process = restarted(&[1, 2, 3], &[1, 2]).await;
-    assert!(!is_whole_restarted_group(&process.replicas.inner.replicas(GROUP)).await);
+    let process = restarted_process(&[1, 2, 3], &[1, 2]).await;
+    assert!(!is_whole_restarted_group(&process.replicas.registry.group_replicas(GROUP)).await);
     process.replicas.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_that_restart_beside_a_running_leader_keep_waiting() {
-    let mut process = Process::formed(&[1, 2, 3], settings()).await;
-    process.put(1).await;
+    let mut process = RaftTestProcess::with_group(&[1, 2, 3], test_settings()).await;
+    process.submit_operation(1).await;
     let leader = process.leader().unwrap();
     for follower in (1..=3).filter(|number| *number != leader) {
-        process.until_caught_up(follower).await;
-        process.remove(follower).await;
-        process.start(follower, Origin::Existing).await;
+        process.wait_until_caught_up(follower).await;
+        process.remove_disk(follower).await;
+        process.start_replica(follower, ReplicaOrigin::Existing).await;
     }
-    assert!(!is_whole_restarted_group(&process.replicas.inner.replicas(GROUP)).await);
+    assert!(!is_whole_restarted_group(&process.replicas.registry.group_replicas(GROUP)).await);
     process.replicas.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_restarts_on_an_open_database_waits_for_its_key_leases() {
-    let process = Process::formed(&[1], settings()).await;
-    let id = process.replicas.inner.replicas(GROUP)[0].id;
+    let process = RaftTestProcess::with_group(&[1], test_settings()).await;
+    let id = process.replicas.registry.group_replicas(GROUP)[0].id;
     // Let a wait that is counted from the opening of the database expire.
-    tokio::time::sleep(KEY_LEASE * MAX_DRIFT).await;
+    tokio::time::sleep(KEY_LEASE_DURATION * MAX_CLOCK_DRIFT).await;
     process.replicas.stop_replica(GROUP, id).await;
     let stopped = Instant::now();
-    process.replicas.start_replica(process.dbs[&1].clone(), GROUP, id, Origin::Existing).await.unwrap();
+    process.replicas.start_replica(process.dbs[&1].clone(), GROUP, id, ReplicaOrigin::Existing).await.unwrap();
     process.replicas.elect_local_groups().await;
-    process.replicas.inner.replicas(GROUP)[0].log.leases().relinquish().await;
-    assert!(stopped.elapsed() >= KEY_LEASE * MAX_DRIFT);
+    process.replicas.registry.group_replicas(GROUP)[0].log.leases().relinquish().await;
+    assert!(stopped.elapsed() >= KEY_LEASE_DURATION * MAX_CLOCK_DRIFT);
     process.replicas.shutdown().await;
 }

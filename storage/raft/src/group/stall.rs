@@ -9,36 +9,43 @@ use cairn_storage_api::cluster::report::StalledLeader;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 
 use super::replica::Replica;
-use super::replicas::Replicas;
+use super::replicas::LocalReplicas;
 
 /// Longer than a hung disk takes to be closed, and than a request is retried.
 const STALL_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// For each leader with waiting commands, the next index to apply, and for how long that has not changed.
 #[derive(Default)]
-pub(crate) struct Stalls(BTreeMap<(GroupId, ReplicaId), (u64, Duration)>);
+pub(crate) struct StallTracker(BTreeMap<(GroupId, ReplicaId), (u64, Duration)>);
 
-impl Stalls {
+impl StallTracker {
     /// Samples those `replicas` that lead their groups. Adding up `interval` leaves out the pauses of this process.
     pub(crate) fn sample(&mut self, replicas: &[Arc<Replica>], interval: Duration) {
-        let before = std::mem::take(&mut self.0);
-        for replica in replicas.iter().filter(|replica| replica.leads().is_some()) {
-            let (key, next) = ((replica.group, replica.id), *replica.next.borrow());
-            if replica.proposer.has_queued() || replica.metrics(|metrics| metrics.last_log_index) >= Some(next) {
-                let unchanged = before.get(&key).filter(|(index, _)| *index == next);
-                self.0.insert(key, (next, unchanged.map_or(Duration::ZERO, |(_, time)| *time + interval)));
+        let previous = std::mem::take(&mut self.0);
+        for replica in replicas.iter().filter(|replica| replica.leader_term().is_some()) {
+            let (key, next) = ((replica.group, replica.id), *replica.next_apply_index.borrow());
+            if replica.proposer.has_queued_commands()
+                || replica.with_metrics(|metrics| metrics.last_log_index) >= Some(next)
+            {
+                let unchanged = previous.get(&key).filter(|(index, _)| *index == next);
+                self.0
+                    .insert(key, (next, unchanged.map_or(Duration::ZERO, |(_, stalled_for)| *stalled_for + interval)));
             }
         }
     }
 }
 
-impl Replicas {
+impl LocalReplicas {
     /// Returns the leaders in this process that cannot commit.
     pub fn stalled_leaders(&self) -> Vec<StalledLeader> {
-        let stalls = self.inner.stalls.lock();
-        let stalled = stalls.0.iter().filter(|(_, (_, time))| *time >= STALL_THRESHOLD);
+        let stalls = self.registry.stalls.lock();
+        let stalled = stalls.0.iter().filter(|(_, (_, stalled_for))| *stalled_for >= STALL_THRESHOLD);
         stalled
-            .map(|(&(group, replica), (_, time))| StalledLeader { group, replica, seconds: time.as_secs() })
+            .map(|(&(group, replica), (_, stalled_for))| StalledLeader {
+                group,
+                replica,
+                seconds: stalled_for.as_secs(),
+            })
             .collect()
     }
 }

@@ -8,21 +8,21 @@ use std::time::Duration;
 
 use cairn_storage_base::types::{DiskId, DiskState, MAX_CHUNK_LEN};
 
-pub(crate) use self::leader::lead;
-pub use self::sweeper::sweep_early;
-use crate::World;
+pub(crate) use self::leader::lead_early_collection;
+pub use self::sweeper::run_early_sweep;
+use crate::MaintenanceNode;
 
 /// How often an idle task looks for work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-fn is_nearly_full(world: &dyn World, disk: DiskId) -> bool {
-    !world.has_space_for_move(disk, MAX_CHUNK_LEN as u32)
+fn is_nearly_full(node: &dyn MaintenanceNode, disk: DiskId) -> bool {
+    !node.has_space_for_move(disk, MAX_CHUNK_LEN as u32)
 }
 
 /// Whether a disk that takes chunks is nearly full.
-pub(crate) fn needs_space(world: &dyn World) -> bool {
-    let (client, map) = (world.client(), world.client().map());
+pub(crate) fn is_any_disk_nearly_full(node: &dyn MaintenanceNode) -> bool {
+    let (client, map) = (node.client(), node.client().map());
     map.disks
         .iter()
-        .any(|disk| disk.state == DiskState::Active && client.is_up(disk.id) && is_nearly_full(world, disk.id))
+        .any(|disk| disk.state == DiskState::Active && client.is_up(disk.id) && is_nearly_full(node, disk.id))
 }

@@ -3,18 +3,18 @@
 
 use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError};
-use cairn_storage_base::types::{ChunkId, DiskId, Form, Scheme};
-use cairn_storage_erasure::locate::{Located, off_thread, read_piece};
+use cairn_storage_base::types::{ChunkId, DiskId, ErasureScheme, StorageForm};
+use cairn_storage_erasure::locate::{LocatedPieces, read_piece, run_blocking};
 use cairn_storage_erasure::stripe;
 
 /// The most sets of shards that are tried. This covers any three wrong shards of the widest scheme.
 const MAX_TRIALS: usize = 700;
 
 /// A shard that was read, with its disk and index.
-type Read = (DiskId, usize, Vec<Bytes>);
+type LoadedShard = (DiskId, usize, Vec<Bytes>);
 
 /// A chunk, and the right bytes of each of its shards that a disk has wrong.
-pub struct Checked {
+pub struct StripeCheck {
     pub data: Vec<Bytes>,
     pub corrections: Vec<(DiskId, ChunkId, Vec<Bytes>)>,
 }
@@ -26,42 +26,42 @@ pub struct Checked {
 pub async fn check_stripe(
     client: &Client,
     chunk: ChunkId,
-    scheme: Scheme,
-    located: &Located,
-) -> Result<Checked, DiskError> {
-    let mut read: Vec<Read> = Vec::new();
-    for (disk, piece) in located.of(Form::Shards(scheme)) {
+    scheme: ErasureScheme,
+    located: &LocatedPieces,
+) -> Result<StripeCheck, DiskError> {
+    let mut loaded: Vec<LoadedShard> = Vec::new();
+    for (disk, piece) in located.pieces_in_form(StorageForm::Shards(scheme)) {
         match (piece.id.shard(), read_piece(client, *disk, piece).await) {
-            (Some(shard), Ok(bytes)) => read.push((*disk, shard.index(), bytes)),
+            (Some(shard), Ok(bytes)) => loaded.push((*disk, shard.index(), bytes)),
             (_, Err(error @ (DiskError::Busy | DiskError::Unavailable(_)))) => return Err(error),
             _ => {}
         }
     }
-    off_thread(move || compare(chunk, scheme, &read)).await?.ok_or(DiskError::Corrupt)
+    run_blocking(move || find_wrong_shards(chunk, scheme, &loaded)).await?.ok_or(DiskError::Corrupt)
 }
 
-fn compare(chunk: ChunkId, scheme: Scheme, read: &[Read]) -> Option<Checked> {
-    let data = decode_any(chunk, scheme, read)?;
-    let right = stripe::encode(chunk, scheme, &data).ok()?;
+fn find_wrong_shards(chunk: ChunkId, scheme: ErasureScheme, loaded: &[LoadedShard]) -> Option<StripeCheck> {
+    let data = decode_from_any_subset(chunk, scheme, loaded)?;
+    let expected = stripe::encode_shards(chunk, scheme, &data).ok()?;
     let mut corrections = Vec::new();
-    for (disk, index, bytes) in read {
-        let right = right.get(*index)?;
-        if right.concat() != bytes.concat() {
-            corrections.push((*disk, chunk.piece(Form::Shards(scheme), *index)?, right.clone()));
+    for (disk, index, bytes) in loaded {
+        let expected = expected.get(*index)?;
+        if expected.concat() != bytes.concat() {
+            corrections.push((*disk, chunk.piece_id(StorageForm::Shards(scheme), *index)?, expected.clone()));
         }
     }
-    Some(Checked { data, corrections })
+    Some(StripeCheck { data, corrections })
 }
 
 /// Decodes the chunk without ever more of the shards, until the result has the chunk's hash.
-fn decode_any(chunk: ChunkId, scheme: Scheme, read: &[Read]) -> Option<Vec<Bytes>> {
-    let read = &read[..read.len().min(Scheme::MAX_WIDTH + 2)];
-    let spare = read.len().checked_sub(scheme.data())? as u32;
-    let with = |count: u32| (0..1u32 << read.len()).filter(move |omitted| omitted.count_ones() == count);
-    (0..=spare).flat_map(with).take(MAX_TRIALS).find_map(|omitted| {
-        let kept = read.iter().enumerate().filter(|(at, _)| omitted >> at & 1 == 0);
-        let mut shards: Vec<_> = kept.map(|(_, (_, index, bytes))| (*index, bytes.clone())).collect();
+fn decode_from_any_subset(chunk: ChunkId, scheme: ErasureScheme, loaded: &[LoadedShard]) -> Option<Vec<Bytes>> {
+    let loaded = &loaded[..loaded.len().min(ErasureScheme::MAX_WIDTH + 2)];
+    let spare = loaded.len().checked_sub(scheme.data_shards())? as u32;
+    let omission_masks = |count: u32| (0..1u32 << loaded.len()).filter(move |omitted| omitted.count_ones() == count);
+    (0..=spare).flat_map(omission_masks).take(MAX_TRIALS).find_map(|omitted| {
+        let subset = loaded.iter().enumerate().filter(|(position, _)| omitted >> position & 1 == 0);
+        let mut shards: Vec<_> = subset.map(|(_, (_, index, bytes))| (*index, bytes.clone())).collect();
         shards.dedup_by_key(|(index, _)| *index);
-        stripe::decode(chunk, scheme, &shards).ok()
+        stripe::decode_chunk(chunk, scheme, &shards).ok()
     })
 }

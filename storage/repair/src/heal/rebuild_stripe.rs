@@ -6,23 +6,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_storage_api::client::blocks::{BLOCK_LEN, read_by_block};
 use cairn_storage_api::client::{DiskError, RepairService};
-use cairn_storage_base::shard::{Trailer, trailer_offset};
-use cairn_storage_base::types::{ChunkId, Scheme};
-use cairn_storage_erasure::locate::off_thread;
+use cairn_storage_base::shard::{ShardTrailer, trailer_offset};
+use cairn_storage_base::types::{ChunkId, ErasureScheme};
+use cairn_storage_erasure::locate::run_blocking;
 use cairn_storage_erasure::stripe::restore_blocks;
 
-use crate::rebuild::checked;
+use crate::rebuild::verify_chunk_hash;
 
 /// A shard on a disk, with its mask of known bad blocks.
-struct Source {
+struct ShardSource {
     disk: Arc<dyn RepairService>,
     id: ChunkId,
     index: usize,
     bad_blocks: u128,
 }
 
-impl Source {
-    fn has_block(&self, block: u32) -> bool {
+impl ShardSource {
+    fn has_good_block(&self, block: u32) -> bool {
         self.bad_blocks.checked_shr(block).is_none_or(|mask| mask & 1 == 0)
     }
 }
@@ -32,79 +32,80 @@ impl Source {
 ///
 /// # Errors
 /// `NotFound` if no shard is known to be damaged, `Corrupt` if some block has fewer than k good shards, or a disk's error.
-pub async fn rebuild_stripe(
+pub async fn rebuild_from_damaged_shards(
     holders: Vec<(Arc<dyn RepairService>, usize)>,
     chunk: ChunkId,
-    scheme: Scheme,
+    scheme: ErasureScheme,
 ) -> Result<Vec<Bytes>, DiskError> {
     let (mut sources, mut shard_len) = (Vec::new(), None);
     for (disk, index) in holders {
         let Some(id) = scheme.shard(index).map(|shard| chunk.with_shard(shard)) else { continue };
         if let Ok([Some(damaged)]) = disk.damaged(vec![id]).await.as_deref() {
             shard_len = Some(damaged.len);
-            sources.push(Source { disk, id, index, bad_blocks: damaged.bad_blocks });
+            sources.push(ShardSource { disk, id, index, bad_blocks: damaged.bad_blocks });
         } else if let Ok([Some(_)]) = disk.stat(vec![id]).await.as_deref() {
-            sources.push(Source { disk, id, index, bad_blocks: 0 });
+            sources.push(ShardSource { disk, id, index, bad_blocks: 0 });
         }
     }
     let shard_len = shard_len.ok_or(DiskError::NotFound)?;
     let payload_len = trailer_offset(shard_len);
     let blocks = 0..payload_len.div_ceil(BLOCK_LEN);
     let good_shards = |block| {
-        let good = sources.iter().filter(|source| source.has_block(block));
+        let good = sources.iter().filter(|source| source.has_good_block(block));
         good.fold(0u32, |indexes, source| indexes | 1 << source.index).count_ones() as usize
     };
     // Check before reading: a chunk that cannot be rebuilt stays queued, and must not be read again in every round.
-    if blocks.clone().any(|block| good_shards(block) < scheme.data()) {
+    if blocks.clone().any(|block| good_shards(block) < scheme.data_shards()) {
         return Err(DiskError::Corrupt);
     }
-    let places: Vec<usize> = (0..sources.len()).collect();
-    let get = |place: usize, range| sources[place].disk.get(sources[place].id, range);
-    let trailer = read_by_block(payload_len..shard_len, places, get).await?.concat();
-    let trailer = Trailer::decode(scheme, &trailer).ok_or(DiskError::Corrupt)?;
-    let mut padded = vec![0; payload_len as usize * scheme.data()];
+    let source_indexes: Vec<usize> = (0..sources.len()).collect();
+    let get = |source_index: usize, range| sources[source_index].disk.get(sources[source_index].id, range);
+    let trailer = read_by_block(payload_len..shard_len, source_indexes, get).await?.concat();
+    let trailer = ShardTrailer::decode(scheme, &trailer).ok_or(DiskError::Corrupt)?;
+    let mut padded = vec![0; payload_len as usize * scheme.data_shards()];
     for block in blocks {
         let range = block * BLOCK_LEN..((block + 1) * BLOCK_LEN).min(payload_len);
-        let (mut read, mut failure) = (Vec::<(usize, Vec<Bytes>)>::new(), DiskError::Corrupt);
+        let (mut good_blocks, mut failure) = (Vec::<(usize, Vec<Bytes>)>::new(), DiskError::Corrupt);
         for source in &sources {
-            if read.len() < scheme.data()
-                && source.has_block(block)
-                && read.iter().all(|(index, _)| *index != source.index)
+            if good_blocks.len() < scheme.data_shards()
+                && source.has_good_block(block)
+                && good_blocks.iter().all(|(index, _)| *index != source.index)
             {
                 match source.disk.get(source.id, range.clone()).await {
-                    Ok(parts) => read.push((source.index, parts)),
+                    Ok(parts) => good_blocks.push((source.index, parts)),
                     Err(error) => failure = error,
                 }
             }
         }
-        if read.len() < scheme.data() {
+        if good_blocks.len() < scheme.data_shards() {
             return Err(failure);
         }
-        let (trailer, wanted) = (trailer.clone(), range.clone());
-        let slices =
-            off_thread(move || data_blocks(scheme, &trailer, &read, wanted)).await?.ok_or(DiskError::Corrupt)?;
+        let (trailer, block_range) = (trailer.clone(), range.clone());
+        let slices = run_blocking(move || restore_data_blocks(scheme, &trailer, &good_blocks, block_range))
+            .await?
+            .ok_or(DiskError::Corrupt)?;
         for (payload, slice) in padded.chunks_mut(payload_len as usize).zip(slices) {
             let target = payload.get_mut(range.start as usize..range.end as usize);
             target.filter(|target| target.len() == slice.len()).ok_or(DiskError::Corrupt)?.copy_from_slice(&slice);
         }
     }
     padded.truncate(trailer.chunk_len as usize);
-    let data = checked(chunk, vec![padded.into()]).await?;
+    let data = verify_chunk_hash(chunk, vec![padded.into()]).await?;
     metrics::counter!("cairn_chunks_rebuilt_total").increment(1);
     tracing::info!(%chunk, "a chunk was rebuilt from the good blocks of its damaged shards");
     Ok(data)
 }
 
 /// Returns the block `range` of each data shard, in index order, given that block of k distinct shards.
-fn data_blocks(
-    scheme: Scheme,
-    trailer: &Trailer,
-    read: &[(usize, Vec<Bytes>)],
+fn restore_data_blocks(
+    scheme: ErasureScheme,
+    trailer: &ShardTrailer,
+    good_blocks: &[(usize, Vec<Bytes>)],
     range: Range<u32>,
 ) -> Option<Vec<Bytes>> {
-    let block = |wanted| match read.iter().find(|(index, _)| *index == wanted) {
+    let block = |shard_index| match good_blocks.iter().find(|(index, _)| *index == shard_index) {
         Some((_, parts)) => Some(Bytes::from(parts.concat())),
-        None => restore_blocks(scheme, trailer, read, wanted, range.clone()).ok(),
+        None => restore_blocks(scheme, trailer, good_blocks, shard_index, range.clone()).ok(),
     };
-    (0..scheme.data()).map(block).collect()
+    (0..scheme.data_shards()).map(block).collect()
 }

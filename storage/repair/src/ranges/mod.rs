@@ -20,34 +20,34 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_storage_api::cluster::report::DiskWork;
 use cairn_storage_api::status::RangeReport;
-use cairn_storage_base::disk_share::Priority;
+use cairn_storage_base::disk_share::IoPriority;
 use cairn_storage_base::types::{ClusterMap, DiskId};
 use cairn_storage_chunk::ChunkStore;
 use tokio::sync::Notify;
 
 pub use self::fill::audit_all_references;
-use crate::{WalkProgress, World};
+use crate::{MaintenanceNode, ScanProgress};
 
 /// The progress of a disk's tasks, for heartbeats and for the root group's leader.
 #[derive(Default)]
 pub struct RangeProgress {
-    check: check::Progress,
-    fill: fill::Progress,
-    relocate: relocate::Progress,
+    check: check::CheckProgress,
+    fill: fill::FillProgress,
+    relocate: relocate::RelocationProgress,
     /// Notified after pieces were added to `Worklist::Placement`.
-    placement_work: Signal,
-    pub fence: fence::Fence,
+    placement_work: CountingNotify,
+    pub fence: fence::RestartFence,
 }
 
 /// A [`Notify`] that counts its notifications, so that the disk reports pending work even before the notified task
 /// wakes.
 #[derive(Default)]
-struct Signal {
+struct CountingNotify {
     notify: Notify,
     count: AtomicU64,
 }
 
-impl Signal {
+impl CountingNotify {
     fn notify_one(&self) {
         self.count.fetch_add(1, Ordering::AcqRel);
         self.notify.notify_one();
@@ -58,7 +58,7 @@ impl Signal {
     }
 }
 
-impl Deref for Signal {
+impl Deref for CountingNotify {
     type Target = Notify;
 
     fn deref(&self) -> &Notify {
@@ -67,29 +67,29 @@ impl Deref for Signal {
 }
 
 impl RangeProgress {
-    pub fn report(&self) -> RangeReport {
+    pub fn range_report(&self) -> RangeReport {
         RangeReport {
-            filled: self.fill.filled(),
-            released: self.relocate.released(),
-            retired: self.relocate.retired(),
+            filled: self.fill.filled_rows(),
+            released: self.relocate.released_rows(),
+            retired: self.relocate.retired_schemes(),
             is_refilling: self.fill.is_refilling(),
         }
     }
 
-    pub fn work(&self, map: &ClusterMap, disk: DiskId) -> DiskWork {
-        let (incomplete, incomplete_chunks) = self.relocate.incomplete();
+    pub fn pending_work(&self, map: &ClusterMap, disk: DiskId) -> DiskWork {
+        let (incomplete, incomplete_chunks) = self.relocate.incomplete_pieces();
         DiskWork {
-            converting: self.relocate.converting(),
+            converting: self.relocate.converting_pieces(),
             incomplete,
             incomplete_chunks,
             is_refilling: self.fill.lacks_pieces(map, disk),
-            stranded_rows: self.fill.stranded(),
+            stranded_rows: self.fill.stranded_row_count(),
         }
     }
 
     /// The number of pieces that the disk is known to have yet to fetch, hand over or convert.
-    pub fn misplaced(&self) -> u64 {
-        self.fill.remaining() + self.relocate.remaining()
+    pub fn misplaced_count(&self) -> u64 {
+        self.fill.remaining_pieces() + self.relocate.remaining_pieces()
     }
 
     /// Whether the disk has no work on placement left under `map`, and has checked that.
@@ -103,14 +103,18 @@ impl RangeProgress {
 
 /// The disk on which the tasks work.
 pub struct RangeDisk {
-    pub world: Arc<dyn World>,
+    pub node: Arc<dyn MaintenanceNode>,
     pub id: DiskId,
     pub store: Arc<ChunkStore>,
-    pub walk: Arc<WalkProgress>,
+    pub scan_progress: Arc<ScanProgress>,
     pub progress: Arc<RangeProgress>,
 }
 
 /// Runs the disk's tasks until cancelled. The cluster map must use ranges.
 pub async fn maintain_ranges(disk: RangeDisk) {
-    tokio::join!(check::run(&disk), fill::run(&disk), Priority::Low.scope(relocate::run(&disk)));
+    tokio::join!(
+        check::run_checks(&disk),
+        fill::run_fill(&disk),
+        IoPriority::Low.scope(relocate::run_relocation(&disk))
+    );
 }

@@ -3,50 +3,52 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{
-    BackupCommand, BackupStatus, CompletedBackup, ExportAnswer, ExportRequest, ExportStep, Hold, PausedAt,
+    BackupCommand, BackupHold, BackupStatus, CompletedBackup, ExportRequest, ExportResponse, ExportStep, PausePosition,
 };
-use cairn_storage_api::meta::command::Deletion;
+use cairn_storage_api::meta::command::DeleteOutcome;
 use cairn_storage_api::meta::history::{
-    Copied, CopyKey, Difference, HistoryAnswer, HistoryCommand, HistoryError, HistoryOutcome, HistoryQuery, Overview,
-    PastRead, Point, SavedState, Schedule, Snapshot, SnapshotKind,
+    BucketHistoryOverview, BucketSnapshot, CopyKey, HistoryCommand, HistoryError, HistoryOutcome, HistoryPoint,
+    HistoryQuery, HistoryResponse, KeyCopyOutcome, PastRead, SavedState, SnapshotKind, SnapshotSchedule,
+    VersionDifference,
 };
-use cairn_storage_api::meta::query::{ListFrom, ObjectQuery, Wanted};
-use cairn_storage_api::meta::record::{Label, Setting, VersionSelector};
+use cairn_storage_api::meta::query::{ByteSelection, ListFrom, ObjectQuery};
+use cairn_storage_api::meta::record::{BucketSetting, VersionLabel, VersionSelector};
 use cairn_storage_api::meta::replication::{
-    Backlog, Change, Configuration, Destination, DestinationForm, Entry, EntryId, FilterForm, ReplicaOf,
-    ReplicationAnswer, ReplicationCommand, ReplicationQuery, Report, Rule, RuleForm, Sent, Status,
+    DestinationSyntax, FilterSyntax, ReplicaProvenance, ReplicationBacklog, ReplicationChange, ReplicationCommand,
+    ReplicationConfig, ReplicationDestination, ReplicationEntry, ReplicationEntryId, ReplicationQuery,
+    ReplicationResponse, ReplicationRule, ReplicationStatus, RuleSyntax, SendOutcome, SendReport,
 };
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Command, CommandOutcome, Query, QueryResponse, Rejection};
 use cairn_storage_base::types::{BucketId, ReplicaId, VersionId};
 
 use super::{BUCKET, DISK, OWNER, version};
 
 pub(super) const VERSION: VersionId = VersionId { log_index: 300, position: 2 };
 const LATER: VersionId = VersionId { log_index: 301, position: 0 };
-const PAUSED: PausedAt = PausedAt { replica: ReplicaId(3), disk: DISK, term: 4, index: 5 };
+const PAUSED: PausePosition = PausePosition { replica: ReplicaId(3), disk: DISK, term: 4, index: 5 };
 
-pub(super) fn destination() -> Destination {
-    Destination { target: "t".into(), bucket: "b".into() }
+pub(super) fn destination() -> ReplicationDestination {
+    ReplicationDestination { target: "t".into(), bucket: "b".into() }
 }
 
-pub(super) fn entry_id() -> EntryId {
-    EntryId { destination: destination(), key: "k".into(), version: VERSION }
+pub(super) fn entry_id() -> ReplicationEntryId {
+    ReplicationEntryId { destination: destination(), key: "k".into(), version: VERSION }
 }
 
-pub(super) fn replica() -> ReplicaOf {
-    ReplicaOf { origin: format!("s/{VERSION}"), modified_ms: Some(9) }
+pub(super) fn replica() -> ReplicaProvenance {
+    ReplicaProvenance { origin: format!("s/{VERSION}"), modified_ms: Some(9) }
 }
 
-fn schedule() -> Schedule {
-    Schedule { name: "daily".into(), every_ms: 1_000, keep: 7 }
+fn schedule() -> SnapshotSchedule {
+    SnapshotSchedule { name: "daily".into(), every_ms: 1_000, keep: 7 }
 }
 
-fn snapshot(kind: SnapshotKind) -> Snapshot {
-    Snapshot { name: "s".into(), at_ms: 5, id: VERSION, kind, expires_ms: Some(6) }
+fn snapshot(kind: SnapshotKind) -> BucketSnapshot {
+    BucketSnapshot { name: "s".into(), at_ms: 5, id: VERSION, kind, expires_ms: Some(6) }
 }
 
-fn configuration() -> Configuration {
-    let rule = |(filter, named_by)| Rule {
+fn configuration() -> ReplicationConfig {
+    let rule = |(filter, named_by)| ReplicationRule {
         id: "r".into(),
         priority: 3,
         enabled: true,
@@ -58,23 +60,23 @@ fn configuration() -> Configuration {
         storage_class: Some("c".into()),
         paused: false,
         extras: Vec::new(),
-        form: RuleForm {
+        form: RuleSyntax {
             filter,
             destination: named_by,
             existing_objects: true,
             kms_objects: false,
-            replica_modifications: filter == FilterForm::Tag,
-            metrics: filter == FilterForm::Legacy,
+            replica_modifications: filter == FilterSyntax::Tag,
+            metrics: filter == FilterSyntax::Legacy,
         },
     };
     let forms = [
-        (FilterForm::And, DestinationForm::Account),
-        (FilterForm::Empty, DestinationForm::Implied),
-        (FilterForm::Prefix, DestinationForm::Arn),
-        (FilterForm::Tag, DestinationForm::Arn),
-        (FilterForm::Legacy, DestinationForm::Arn),
+        (FilterSyntax::And, DestinationSyntax::Account),
+        (FilterSyntax::Empty, DestinationSyntax::Implied),
+        (FilterSyntax::Prefix, DestinationSyntax::Arn),
+        (FilterSyntax::Tag, DestinationSyntax::Arn),
+        (FilterSyntax::Legacy, DestinationSyntax::Arn),
     ];
-    Configuration { role: "role".into(), rules: forms.map(rule).to_vec() }
+    ReplicationConfig { role: "role".into(), rules: forms.map(rule).to_vec() }
 }
 
 pub fn commands() -> Vec<Command> {
@@ -91,25 +93,31 @@ pub fn commands() -> Vec<Command> {
     let keys = vec![CopyKey { key: key(), source: Some(VERSION), replaces: Some(LATER) }];
     let kind = SnapshotKind::Manual;
     let history = [
-        HistoryCommand::CreateSnapshot { bucket, name: name(), at: Point::Time(5), kind, lifetime_ms: Some(6) },
+        HistoryCommand::CreateSnapshot { bucket, name: name(), at: HistoryPoint::Time(5), kind, lifetime_ms: Some(6) },
         HistoryCommand::DeleteSnapshot { bucket, name: name() },
         HistoryCommand::SetWindow { bucket, window_ms: Some(8) },
         HistoryCommand::SetDefaultWindow { window_ms: 8 },
         HistoryCommand::PutSchedule { bucket, schedule: schedule() },
         HistoryCommand::DeleteSchedule { bucket, name: name() },
-        HistoryCommand::Copy { source: BucketId(6), at: Point::Snapshot(name()), bucket, owner: OWNER, keys },
+        HistoryCommand::Copy { source: BucketId(6), at: HistoryPoint::Snapshot(name()), bucket, owner: OWNER, keys },
         HistoryCommand::Purge { bucket, key: key(), limit: 9 },
     ];
-    let sent = [Sent::Done { remote_version: Some("r".into()) }, Sent::Failed, Sent::Gone];
-    let reports = sent.map(|sent| Report { id: entry_id(), revision: LATER, sent }).to_vec();
+    let sent = [SendOutcome::Done { remote_version: Some("r".into()) }, SendOutcome::Failed, SendOutcome::Gone];
+    let reports = sent.map(|sent| SendReport { id: entry_id(), revision: LATER, sent }).to_vec();
     let replication = [
         ReplicationCommand::Serve { bucket, server: 1, reports },
         ReplicationCommand::Scan { bucket, limit: 9 },
         ReplicationCommand::Mark { bucket, key: key(), owner: OWNER, replica: replica() },
     ];
-    let settings = [(Setting::Replication, configuration().encode()), (Setting::Fork, Bytes::from_static(b"fork"))];
-    let statuses = [Status::Pending, Status::Completed, Status::Failed, Status::Replica { origin: replica().origin }];
-    let labels = statuses.iter().map(Status::encode).chain([replica().encode()]);
+    let settings =
+        [(BucketSetting::Replication, configuration().encode()), (BucketSetting::Fork, Bytes::from_static(b"fork"))];
+    let statuses = [
+        ReplicationStatus::Pending,
+        ReplicationStatus::Completed,
+        ReplicationStatus::Failed,
+        ReplicationStatus::Replica { origin: replica().origin },
+    ];
+    let labels = statuses.iter().map(ReplicationStatus::encode).chain([replica().encode()]);
 
     let mut commands = Vec::new();
     commands.extend(backup.map(Box::new).map(Command::Backup));
@@ -120,22 +128,23 @@ pub fn commands() -> Vec<Command> {
         bucket,
         key: key(),
         version: VERSION,
-        label: Label::Replication,
+        label: VersionLabel::Replication,
         expected: None,
         value: Some(value),
     }));
     commands
 }
 
-pub fn results() -> Vec<Result<Outcome, Rejection>> {
+pub fn results() -> Vec<Result<CommandOutcome, Rejection>> {
     let kinds = [SnapshotKind::Manual, SnapshotKind::Scheduled("daily".into()), SnapshotKind::Undo, SnapshotKind::Job];
     let copied = HistoryOutcome::Copied(vec![
-        Ok(Copied::Written { version: VERSION, null: true, size: 3 }),
-        Ok(Copied::Deleted(Deletion::Marked { version: VERSION, null: false })),
+        Ok(KeyCopyOutcome::Written { version: VERSION, null: true, size: 3 }),
+        Ok(KeyCopyOutcome::Deleted(DeleteOutcome::Marked { version: VERSION, null: false })),
         Err(Rejection::SourceChanged),
     ]);
     let history = kinds.map(snapshot).map(HistoryOutcome::Snapshot).into_iter().chain([copied]);
-    let outcomes = history.map(Box::new).map(Outcome::History).chain([Outcome::AlreadyReplicated(Some(VERSION))]);
+    let outcomes =
+        history.map(Box::new).map(CommandOutcome::History).chain([CommandOutcome::AlreadyReplicated(Some(VERSION))]);
     let errors = [
         HistoryError::NoSuchSnapshot,
         HistoryError::NoSuchSchedule,
@@ -149,14 +158,14 @@ pub fn queries() -> Vec<Query> {
     let (bucket, which, limit) = (BUCKET, VersionSelector::Id(VERSION), 9);
     let (key, prefix, after) = (|| "k".to_owned(), || "p".to_owned(), || "a".to_owned());
     let reads = [
-        PastRead::Object(ObjectQuery { bucket, key: key(), which, wanted: Wanted::All, limit }),
+        PastRead::Object(ObjectQuery { bucket, key: key(), which, wanted: ByteSelection::All, limit }),
         PastRead::ObjectParts { bucket, key: key(), which, after: 3, limit },
         PastRead::Annotations { bucket, key: key(), which, prefix: prefix(), after: after(), limit, with_bytes: true },
         PastRead::List { bucket, prefix: prefix(), delimiter: Some("/".into()), from: ListFrom::Start, limit },
         PastRead::Versions { bucket, prefix: prefix(), delimiter: None, from: ListFrom::AfterKey(after()), limit },
     ];
-    let (from, to) = (Some(Point::Time(5)), Point::Now);
-    let history = reads.map(|read| HistoryQuery::Read { point: Point::Time(5), read }).into_iter().chain([
+    let (from, to) = (Some(HistoryPoint::Time(5)), HistoryPoint::Now);
+    let history = reads.map(|read| HistoryQuery::Read { point: HistoryPoint::Time(5), read }).into_iter().chain([
         HistoryQuery::Overview { bucket },
         HistoryQuery::Diff { bucket, from, to, prefix: prefix(), after: Some(after()), limit },
         HistoryQuery::DefaultWindow,
@@ -180,9 +189,9 @@ pub fn queries() -> Vec<Query> {
     queries
 }
 
-pub fn answers() -> Vec<Answer> {
+pub fn responses() -> Vec<QueryResponse> {
     let settings = Some(3);
-    let overview = Overview {
+    let overview = BucketHistoryOverview {
         window_ms: Some(1),
         default_window_ms: 2,
         oldest_ms: Some(4),
@@ -191,17 +200,17 @@ pub fn answers() -> Vec<Answer> {
         objects: 5,
         bytes: 6,
     };
-    let difference = Difference { key: "k".into(), from: Some(Box::new(version())), to: None };
+    let difference = VersionDifference { key: "k".into(), from: Some(Box::new(version())), to: None };
     let saved = SavedState { key: "k".into(), position: 1 << 64 | 2, record: Some(Box::new(version())) };
     let history = [
-        HistoryAnswer::Overview { settings, overview },
-        HistoryAnswer::Diff { settings, entries: vec![difference], next: Some("n".into()) },
-        HistoryAnswer::DefaultWindow(8),
-        HistoryAnswer::Failed { settings, error: HistoryError::NoSuchSnapshot },
-        HistoryAnswer::Skipped { settings, after: "k".into() },
-        HistoryAnswer::Saved { settings, entries: vec![saved], more: true },
+        HistoryResponse::Overview { settings, overview },
+        HistoryResponse::Diff { settings, entries: vec![difference], next: Some("n".into()) },
+        HistoryResponse::DefaultWindow(8),
+        HistoryResponse::Failed { settings, error: HistoryError::NoSuchSnapshot },
+        HistoryResponse::Skipped { settings, after: "k".into() },
+        HistoryResponse::Saved { settings, entries: vec![saved], more: true },
     ];
-    let backlog = Backlog {
+    let backlog = ReplicationBacklog {
         bucket: BUCKET,
         bucket_name: "n".into(),
         destination: destination(),
@@ -211,34 +220,37 @@ pub fn answers() -> Vec<Answer> {
         oldest_ms: Some(4),
         scanning: true,
     };
-    let entries = [Change::Version, Change::DeleteMarker, Change::Metadata].map(|change| Entry {
-        id: entry_id(),
-        change,
-        queued_ms: 5,
-        revision: LATER,
-        failed: true,
-        remote_version: Some("r".into()),
-        storage_class: Some("c".into()),
-    });
+    let entries =
+        [ReplicationChange::Version, ReplicationChange::DeleteMarker, ReplicationChange::Metadata].map(|change| {
+            ReplicationEntry {
+                id: entry_id(),
+                change,
+                queued_ms: 5,
+                revision: LATER,
+                failed: true,
+                remote_version: Some("r".into()),
+                storage_class: Some("c".into()),
+            }
+        });
     let replication = [
-        ReplicationAnswer::Backlogs(vec![backlog]),
-        ReplicationAnswer::Entries { entries: entries.to_vec(), more: true },
+        ReplicationResponse::Backlogs(vec![backlog]),
+        ReplicationResponse::Entries { entries: entries.to_vec(), more: true },
     ];
     let last_completed = Some(CompletedBackup { id: 3, name: "n".into(), time_ms: 4 });
     let export = [
-        ExportAnswer::Paused(PAUSED),
-        ExportAnswer::Done,
-        ExportAnswer::Interrupted,
-        ExportAnswer::Frame(Bytes::from_static(b"frame")),
-        ExportAnswer::Pending,
-        ExportAnswer::End,
-        ExportAnswer::Failed("why".into()),
+        ExportResponse::Paused(PAUSED),
+        ExportResponse::Done,
+        ExportResponse::Interrupted,
+        ExportResponse::Frame(Bytes::from_static(b"frame")),
+        ExportResponse::Pending,
+        ExportResponse::End,
+        ExportResponse::Failed("why".into()),
     ];
 
-    let status = BackupStatus { holds: vec![Hold { id: 1, until_ms: 2 }], last_completed };
-    let mut answers = vec![Answer::Backup(Box::new(status))];
-    answers.extend(history.map(Box::new).map(Answer::History));
-    answers.extend(replication.map(Box::new).map(Answer::Replication));
-    answers.extend(export.map(Answer::Export));
-    answers
+    let status = BackupStatus { holds: vec![BackupHold { id: 1, until_ms: 2 }], last_completed };
+    let mut responses = vec![QueryResponse::Backup(Box::new(status))];
+    responses.extend(history.map(Box::new).map(QueryResponse::History));
+    responses.extend(replication.map(Box::new).map(QueryResponse::Replication));
+    responses.extend(export.map(QueryResponse::Export));
+    responses
 }

@@ -3,18 +3,18 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{self, BackupCommand};
-use cairn_storage_api::meta::changes::{Activity, Bin, DeletedKeys, PastState, Summary};
+use cairn_storage_api::meta::changes::{BucketActivity, ChangeCountBin, DeletedKeys, PastState, VersionSummary};
 use cairn_storage_api::meta::command::WriteCondition;
-use cairn_storage_api::meta::history::{HistoryAnswer, HistoryCommand, HistoryQuery, Point};
-use cairn_storage_api::meta::lineage::{Arrival, Lineage, Provenance, Revision, SiteId, Stamp};
+use cairn_storage_api::meta::history::{HistoryCommand, HistoryPoint, HistoryQuery, HistoryResponse};
+use cairn_storage_api::meta::lineage::{LabelRevision, Lineage, ReplicaArrival, SiteId, StampProvenance, VersionStamp};
 use cairn_storage_api::meta::query::ListFrom;
-use cairn_storage_api::meta::record::{DirectoryEntry, DirectoryState, Setting, VersionSelector};
+use cairn_storage_api::meta::record::{BucketSetting, DirectoryEntry, DirectoryState, VersionSelector};
 use cairn_storage_api::meta::replication::{
-    Audit, Change, Conflict, Metadata, ReplicationAnswer, ReplicationCommand, ReplicationQuery, Report, Sent,
-    Verification,
+    ReplicatedMetadata, ReplicationAudit, ReplicationChange, ReplicationCommand, ReplicationConflict, ReplicationQuery,
+    ReplicationResponse, ReplicationVerification, SendOutcome, SendReport,
 };
 use cairn_storage_api::meta::undelete::DeletedBucket;
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, CommandOutcome, Query, QueryResponse, Rejection, RootCommand};
 use cairn_storage_base::types::GroupId;
 
 use super::level4::{VERSION, destination, entry_id, replica};
@@ -24,9 +24,9 @@ const SITE: SiteId = SiteId(11);
 const OLD: Bytes = Bytes::from_static(b"old");
 const NEW: Bytes = Bytes::from_static(b"new");
 
-fn lineage(provenance: Provenance) -> Lineage {
-    let stamp = Stamp { time_ms: 3, version: VERSION, step: 4, digest: 5 };
-    let (tags, legal_hold) = (Revision::default(), Revision::default());
+fn lineage(provenance: StampProvenance) -> Lineage {
+    let stamp = VersionStamp { time_ms: 3, version: VERSION, step: 4, digest: 5 };
+    let (tags, legal_hold) = (LabelRevision::default(), LabelRevision::default());
     Lineage { stamp, site: Some(SITE), provenance, tags, legal_hold, retention_changed: true }
 }
 
@@ -36,21 +36,26 @@ fn reservation() -> DirectoryEntry {
 
 fn replication_commands() -> Vec<ReplicationCommand> {
     let (bucket, version, owner, key) = (BUCKET, VERSION, OWNER, || "k".to_owned());
-    let sent = Sent::Refused { remote_version: Some("r".into()), has_content: true };
-    let arrival = Arrival { modified_ms: 6, lineage: Some(lineage(Provenance::Expiration)) };
-    let conflicts = vec![Conflict { key: key(), version: Some(version), theirs: Some(lineage(Provenance::Estimated)) }];
-    let merge = |value| ReplicationCommand::Merge { bucket, key: key(), version, revision: Revision::default(), value };
-    let (condition, lineage) = (WriteCondition::Always, lineage(Provenance::Written));
-    let versions = vec![(key(), version, Change::Metadata)];
+    let sent = SendOutcome::Refused { remote_version: Some("r".into()), has_content: true };
+    let arrival = ReplicaArrival { modified_ms: 6, lineage: Some(lineage(StampProvenance::Expiration)) };
+    let conflicts = vec![ReplicationConflict {
+        key: key(),
+        version: Some(version),
+        theirs: Some(lineage(StampProvenance::Estimated)),
+    }];
+    let merge =
+        |value| ReplicationCommand::Merge { bucket, key: key(), version, revision: LabelRevision::default(), value };
+    let (condition, lineage) = (WriteCondition::Always, lineage(StampProvenance::Written));
+    let versions = vec![(key(), version, ReplicationChange::Metadata)];
     vec![
         ReplicationCommand::Serve {
             bucket,
             server: 1,
-            reports: vec![Report { id: entry_id(), revision: version, sent }],
+            reports: vec![SendReport { id: entry_id(), revision: version, sent }],
         },
         ReplicationCommand::ReceiveMarker { bucket, key: key(), owner, condition, replica: Some(replica()), arrival },
-        merge(Metadata::Tags { expected: Some(OLD), value: Some(NEW) }),
-        merge(Metadata::LegalHold(true)),
+        merge(ReplicatedMetadata::Tags { expected: Some(OLD), value: Some(NEW) }),
+        merge(ReplicatedMetadata::LegalHold(true)),
         ReplicationCommand::RestoreLineage { bucket, key: key(), version, modified_ms: 6, lineage },
         ReplicationCommand::Resend { bucket, destination: destination(), versions },
         ReplicationCommand::Supersede { bucket, destination: destination(), owner, conflicts },
@@ -78,8 +83,8 @@ pub fn commands() -> Vec<Command> {
     commands
 }
 
-pub fn results() -> Vec<Result<Outcome, Rejection>> {
-    vec![Ok(Outcome::Directory(reservation())), Err(Rejection::BucketTaken(Box::new(reservation())))]
+pub fn results() -> Vec<Result<CommandOutcome, Rejection>> {
+    vec![Ok(CommandOutcome::Directory(reservation())), Err(Rejection::BucketTaken(Box::new(reservation())))]
 }
 
 pub fn queries() -> Vec<Query> {
@@ -89,14 +94,14 @@ pub fn queries() -> Vec<Query> {
         HistoryQuery::Activity { bucket, from_s: 1, to_s: 2, bins: 3 },
         HistoryQuery::DeletedKeys { bucket, prefix: prefix(), delimiter: delimiter(), start: key(), limit },
         HistoryQuery::Previous { bucket, key: key() },
-        HistoryQuery::LastTags { bucket, key: key(), point: Point::Time(5) },
+        HistoryQuery::LastTags { bucket, key: key(), point: HistoryPoint::Time(5) },
         HistoryQuery::DeletedBuckets { after: bucket, limit: 9 },
         HistoryQuery::DeletedBucket { bucket },
     ];
     let replication = [
         ReplicationQuery::Audits,
         ReplicationQuery::LabeledVersions { bucket, prefix: prefix(), delimiter: delimiter(), from, after, limit },
-        ReplicationQuery::FindCopy { bucket, key: key(), lineage: lineage(Provenance::Written) },
+        ReplicationQuery::FindCopy { bucket, key: key(), lineage: lineage(StampProvenance::Written) },
     ];
 
     let mut queries = vec![Query::BackupDestinations];
@@ -105,11 +110,11 @@ pub fn queries() -> Vec<Query> {
     queries
 }
 
-pub fn answers() -> Vec<Answer> {
-    let (settings, object) = (Some(3), Some(Summary { size: 1, etag: ETAG, modified_ms: 2 }));
-    let bins = vec![Bin { writes: 5, deletes: 6, first_delete_s: Some(7) }];
-    let activity = Activity { from_s: 1, to_s: 2, step_s: 4, bins, counted_from_s: Some(8) };
-    let state = PastState { point: Point::Time(5), object, ended_s: Some(6) };
+pub fn responses() -> Vec<QueryResponse> {
+    let (settings, object) = (Some(3), Some(VersionSummary { size: 1, etag: ETAG, modified_ms: 2 }));
+    let bins = vec![ChangeCountBin { writes: 5, deletes: 6, first_delete_s: Some(7) }];
+    let activity = BucketActivity { from_s: 1, to_s: 2, step_s: 4, bins, counted_from_s: Some(8) };
+    let state = PastState { point: HistoryPoint::Time(5), object, ended_s: Some(6) };
     let page =
         DeletedKeys { keys: vec![("k".into(), state.clone())], prefixes: vec!["p".into()], next: Some("n".into()) };
     let deleted = DeletedBucket {
@@ -123,14 +128,14 @@ pub fn answers() -> Vec<Answer> {
         bytes: 7,
     };
     let history = [
-        HistoryAnswer::Activity { settings, activity },
-        HistoryAnswer::DeletedKeys { settings, page },
-        HistoryAnswer::Previous { settings, current: object, previous: Some(state) },
-        HistoryAnswer::LastTags { settings, labels: vec![Some(OLD), None] },
-        HistoryAnswer::DeletedBuckets(vec![deleted.clone()]),
-        HistoryAnswer::DeletedBucket(Some((deleted, vec![(Setting::Keys, OLD)]))),
+        HistoryResponse::Activity { settings, activity },
+        HistoryResponse::DeletedKeys { settings, page },
+        HistoryResponse::Previous { settings, current: object, previous: Some(state) },
+        HistoryResponse::LastTags { settings, labels: vec![Some(OLD), None] },
+        HistoryResponse::DeletedBuckets(vec![deleted.clone()]),
+        HistoryResponse::DeletedBucket(Some((deleted, vec![(BucketSetting::Keys, OLD)]))),
     ];
-    let audit = Audit {
+    let audit = ReplicationAudit {
         bucket: BUCKET,
         destination: destination(),
         skipped: 1,
@@ -142,12 +147,13 @@ pub fn answers() -> Vec<Answer> {
         has_sent: false,
         target_site: Some(SITE),
         target_replaced: true,
-        verified: Some(Verification { at_ms: 4, differences: 5 }),
+        verified: Some(ReplicationVerification { at_ms: 4, differences: 5 }),
     };
-    let repository = backup::Destination { location: [0xab; 32], name: "n".into(), time_ms: 3, lost_chunks: 4 };
+    let repository =
+        backup::BackupDestinationRecord { location: [0xab; 32], name: "n".into(), time_ms: 3, lost_chunks: 4 };
 
-    let mut answers = vec![Answer::BackupDestinations(vec![repository])];
-    answers.extend(history.map(Box::new).map(Answer::History));
-    answers.push(Answer::Replication(Box::new(ReplicationAnswer::Audits(vec![audit]))));
-    answers
+    let mut responses = vec![QueryResponse::BackupDestinations(vec![repository])];
+    responses.extend(history.map(Box::new).map(QueryResponse::History));
+    responses.push(QueryResponse::Replication(Box::new(ReplicationResponse::Audits(vec![audit]))));
+    responses
 }

@@ -5,11 +5,11 @@ use cairn_storage_api::meta::backup::{BackupCommand, UnfinishedRestore};
 use cairn_storage_api::meta::command::{
     CopyChunks, NewBody, NewContent, PutAnnotated, SharedChunks, StorePart, WriteCondition,
 };
-use cairn_storage_api::meta::garbage::{GarbageCommand, GarbageQuery, GarbageState, Rounds};
+use cairn_storage_api::meta::garbage::{GarbageCommand, GarbageQuery, GarbageRounds, GarbageState};
 use cairn_storage_api::meta::pending::PendingCommand;
-use cairn_storage_api::meta::record::{ChunkEntry, PartDigests, Shareable};
-use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::record::{ChunkEntry, PartDigests, ShareableChunks};
+use cairn_storage_api::meta::usage::{MeasuredBytes, SpaceUsage};
+use cairn_storage_api::meta::{Command, CommandOutcome, Query, QueryResponse, Rejection};
 use cairn_storage_base::types::ManifestId;
 
 use super::level4::VERSION;
@@ -17,7 +17,7 @@ use super::{BUCKET, DISK, ETAG, MANIFEST, MD5, OWNER, UPLOAD, attributes, checks
 
 const DIGESTS: PartDigests = PartDigests { md5: MD5, crc64: Some([6; 8]) };
 
-fn chunks(round: u64, is_pending: bool) -> NewBody {
+fn chunked_body(round: u64, is_pending: bool) -> NewBody {
     NewBody::Chunks {
         id: MANIFEST,
         chunks: vec![ChunkEntry::new([8; 32], 9)],
@@ -36,7 +36,7 @@ fn put(body: NewBody) -> PutAnnotated {
     PutAnnotated { bucket: BUCKET, key, condition, owner: OWNER, object, read: None, annotations: Vec::new() }
 }
 
-fn shared() -> SharedChunks {
+fn shared_chunks() -> SharedChunks {
     SharedChunks { bucket: BUCKET, key: "s".to_owned(), version: VERSION, manifest: ManifestId([9; 16]), range: 1..10 }
 }
 
@@ -48,8 +48,8 @@ pub fn commands() -> Vec<Command> {
         Command::Garbage(GarbageCommand::Collect { before_ms: 5, limit: 1000 }),
         Command::Garbage(GarbageCommand::Hold { manifests: vec![MANIFEST] }),
         Command::Garbage(GarbageCommand::ExpectSweep),
-        Command::PutAnnotated(Box::new(put(chunks(7, false)))),
-        Command::CopyChunks(Box::new(CopyChunks { source: shared(), id: MANIFEST, put: put(NewBody::Empty) })),
+        Command::PutAnnotated(Box::new(put(chunked_body(7, false)))),
+        Command::CopyChunks(Box::new(CopyChunks { source: shared_chunks(), id: MANIFEST, put: put(NewBody::Empty) })),
         Command::StorePart(Box::new(StorePart {
             bucket: BUCKET,
             key: "k".to_owned(),
@@ -59,20 +59,20 @@ pub fn commands() -> Vec<Command> {
             size: 27,
             digests: DIGESTS,
             checksum: Some(checksum()),
-            head: chunks(0, false),
-            shared: Some(shared()),
-            tail: chunks(1, false),
+            head: chunked_body(0, false),
+            shared: Some(shared_chunks()),
+            tail: chunked_body(1, false),
         })),
         Command::Backup(Box::new(BackupCommand::SetRestore(Some(UnfinishedRestore { backup: "n".to_owned() })))),
-        Command::PutAnnotated(Box::new(put(chunks(0, true)))),
+        Command::PutAnnotated(Box::new(put(chunked_body(0, true)))),
         Command::Pending(PendingCommand::Confirm { manifests: vec![MANIFEST] }),
         Command::Pending(PendingCommand::Fail { manifest: MANIFEST }),
         Command::Pending(PendingCommand::Expire),
     ]
 }
 
-pub fn results() -> Vec<Result<Outcome, Rejection>> {
-    vec![Ok(Outcome::Round(7))]
+pub fn results() -> Vec<Result<CommandOutcome, Rejection>> {
+    vec![Ok(CommandOutcome::Round(7))]
 }
 
 pub fn queries() -> Vec<Query> {
@@ -87,24 +87,30 @@ pub fn queries() -> Vec<Query> {
     ]
 }
 
-pub fn answers() -> Vec<Answer> {
-    let rounds =
-        Rounds { current: 7, log_index: 8, wanted: 9, swept_by: 10, began_ms: [1, 2, 3, 4, 5], requested_ms: Some(6) };
+pub fn responses() -> Vec<QueryResponse> {
+    let rounds = GarbageRounds {
+        current: 7,
+        log_index: 8,
+        wanted: 9,
+        swept_by: 10,
+        began_ms: [1, 2, 3, 4, 5],
+        requested_ms: Some(6),
+    };
     let garbage = GarbageState { rounds, deleted_manifests: 2, is_held_for_backup: true, deleted: vec![MANIFEST] };
     let usage = SpaceUsage {
-        all_versions: Measured::exact(5),
-        old_versions: Measured::exact(4),
-        history: Measured::exact(3),
-        deleted_buckets: Measured::exact(2),
-        uploads: Measured::exact(1),
-        garbage: Measured::UNKNOWN,
+        all_versions: MeasuredBytes::exact(5),
+        old_versions: MeasuredBytes::exact(4),
+        history: MeasuredBytes::exact(3),
+        deleted_buckets: MeasuredBytes::exact(2),
+        uploads: MeasuredBytes::exact(1),
+        garbage: MeasuredBytes::UNKNOWN,
     };
-    let shareable = Shareable { range: 1..10, chunks: 2, part: Some((DIGESTS, Some(checksum()))) };
+    let shareable = ShareableChunks { range: 1..10, chunks: 2, part: Some((DIGESTS, Some(checksum()))) };
     vec![
-        Answer::Garbage(Box::new(garbage)),
-        Answer::SpaceUsage(Box::new(usage)),
-        Answer::Shareable(Some(Box::new(shareable))),
-        Answer::UnfinishedRestore(Some(UnfinishedRestore { backup: "n".to_owned() })),
-        Answer::PendingWrites(3),
+        QueryResponse::Garbage(Box::new(garbage)),
+        QueryResponse::SpaceUsage(Box::new(usage)),
+        QueryResponse::Shareable(Some(Box::new(shareable))),
+        QueryResponse::UnfinishedRestore(Some(UnfinishedRestore { backup: "n".to_owned() })),
+        QueryResponse::PendingWrites(3),
     ]
 }

@@ -7,20 +7,22 @@ pub mod level6;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
-    DeleteTarget, Deletion, Holder, LockChange, NamedPart, NewBody, NewContent, NewEntity, PutAnnotated, Replaces,
-    ResealedSecret, SetAnnotation, WriteCondition,
+    CompletedPartRef, DeleteOutcome, DeleteTarget, LockChange, NewBody, NewContent, NewEntity, PolicyHolderName,
+    PutAnnotated, RenameOverwrite, ResealedSecret, SetAnnotation, WriteCondition,
 };
 use cairn_storage_api::meta::record::{
-    AccessKey, Attributes, AttributesV1, Author, Body, BucketRecord, Checksum, ChecksumAlgorithm, ChecksumKind,
-    ChunkEntry, CompletedUpload, Details, DirectoryEntry, DirectoryState, ETag, Entity, Event, EventKind, EventQueue,
-    Feed, Group, KeyChange, Label, LockMode, NamedDetails, NamedPolicy, OidcProvider, Origin, PartRecord,
-    PolicyVersion, Quota, Retention, Role, RoleChange, Setting, UploadRecord, Usage, UserRecord, UserRights,
-    VersionRecord, VersionRecordV1, VersionRecordV2, VersionSelector,
+    AccessKey, AccessKeyChange, BucketEvent, BucketRecord, BucketSetting, BucketUsage, Checksum, ChecksumAlgorithm,
+    ChecksumKind, ChunkEntry, CompletedUpload, DirectoryEntry, DirectoryState, ETag, EntityDetails, EventAuthor,
+    EventFeed, EventKind, EventOrigin, EventQueue, IamEntityKind, IamGroup, IamRole, LockMode, NamedEntityDetails,
+    NamedPolicy, ObjectAttributes, ObjectAttributesV1, OidcProvider, PartRecord, PolicyVersion, Quota, Retention,
+    RoleChange, StoredBody, UploadRecord, UserRecord, UserRights, VersionLabel, VersionRecord, VersionRecordV1,
+    VersionRecordV2, VersionSelector,
 };
-use cairn_storage_api::meta::{Command, Envelope, Outcome, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, CommandEnvelope, CommandOutcome, Rejection, RootCommand};
 use cairn_storage_base::types::{
-    BucketId, ClusterId, ClusterMap, ClusterSettings, DiskEntry, DiskId, DiskState, Epoch, Generation, GroupEntry,
-    GroupId, Joining, ManifestId, NodeEntry, NodeId, OperationId, Recovered, ReplicaId, UploadId, UserId, VersionId,
+    BucketId, ClusterGeneration, ClusterId, ClusterMap, ClusterSettings, DiskEntry, DiskId, DiskState, Epoch,
+    GroupEntry, GroupId, JoiningReplica, ManifestId, NodeEntry, NodeId, OperationId, RecoveryEvent, ReplicaId,
+    UploadId, UserId, VersionId,
 };
 
 pub const BUCKET: BucketId = BucketId(7);
@@ -36,8 +38,8 @@ pub fn checksum() -> Checksum {
     Checksum { algorithm: ChecksumAlgorithm::Crc32c, kind: ChecksumKind::Composite, value: Bytes::from_static(b"wxyz") }
 }
 
-pub fn attributes() -> Attributes {
-    Attributes {
+pub fn attributes() -> ObjectAttributes {
+    ObjectAttributes {
         content_type: Some("text/plain".to_owned()),
         cache_control: None,
         content_disposition: Some("d".to_owned()),
@@ -46,15 +48,15 @@ pub fn attributes() -> Attributes {
         expires: None,
         website_redirect: Some("/r".to_owned()),
         user: vec![("k".to_owned(), "v".to_owned())],
-        labels: vec![(Label::Acl, Bytes::from_static(b"acl"))],
+        labels: vec![(VersionLabel::Acl, Bytes::from_static(b"acl"))],
     }
 }
 
 /// Returns the sample attributes without the fields that release 0.1.0 lacked.
-pub fn attributes_v1() -> AttributesV1 {
-    let Attributes { content_type, cache_control, content_disposition, content_encoding, .. } = attributes();
-    let Attributes { content_language, expires, website_redirect, user, .. } = attributes();
-    AttributesV1 {
+pub fn attributes_v1() -> ObjectAttributesV1 {
+    let ObjectAttributes { content_type, cache_control, content_disposition, content_encoding, .. } = attributes();
+    let ObjectAttributes { content_language, expires, website_redirect, user, .. } = attributes();
+    ObjectAttributesV1 {
         content_type,
         cache_control,
         content_disposition,
@@ -80,7 +82,7 @@ pub fn version() -> VersionRecord {
         checksum: Some(checksum()),
         owner: OWNER,
         attributes: attributes(),
-        body: Body::Manifest(MANIFEST),
+        body: StoredBody::Manifest(MANIFEST),
         null: true,
     }
 }
@@ -127,7 +129,7 @@ pub fn part() -> PartRecord {
         size: 6,
         md5: [3; 16],
         checksum: Some(checksum()),
-        body: Body::Empty,
+        body: StoredBody::Empty,
     }
 }
 
@@ -142,7 +144,7 @@ pub fn upload() -> UploadRecord {
     }
 }
 
-pub fn completed() -> CompletedUpload {
+pub fn completed_upload() -> CompletedUpload {
     CompletedUpload {
         id: UPLOAD,
         key: "k".to_owned(),
@@ -162,7 +164,11 @@ pub fn map() -> ClusterMap {
         nodes: vec![NodeEntry { id: NodeId(3), address: "h:1".to_owned(), rack: "k".to_owned() }],
         disks: vec![DiskEntry { id: DISK, node: NodeId(3), weight: 100, state: DiskState::Draining }],
         groups: vec![GroupEntry::new(GroupId(0), vec![(ReplicaId(5), DISK)])],
-        generation: Generation::default().next(Recovered { id: 300, last: Epoch(1), first: Epoch(2) }),
+        generation: ClusterGeneration::default().with_recovery(RecoveryEvent {
+            id: 300,
+            last: Epoch(1),
+            first: Epoch(2),
+        }),
         settings: ClusterSettings { gc_grace_ms: Some(5), out_after_ms: Some(6) },
         ..ClusterMap::default()
     }
@@ -172,7 +178,7 @@ pub fn map() -> ClusterMap {
 pub fn changing_map() -> ClusterMap {
     let mut map = map();
     for group in &mut map.groups {
-        group.joining.push(Joining { replica: ReplicaId(300), disk: DISK, replaces: Some(ReplicaId(5)) });
+        group.joining.push(JoiningReplica { replica: ReplicaId(300), disk: DISK, replaces: Some(ReplicaId(5)) });
         group.leaving.push((ReplicaId(1), DISK));
     }
     map
@@ -247,13 +253,13 @@ pub fn commands() -> Vec<Command> {
         },
         Command::CreateBucketWith {
             bucket: self::bucket(),
-            settings: vec![(Setting::OwnershipControls, Bytes::from_static(b"o"))],
+            settings: vec![(BucketSetting::OwnershipControls, Bytes::from_static(b"o"))],
         },
         Command::SetLabel {
             bucket,
             key: key.clone(),
             version: VersionId { log_index: 300, position: 2 },
-            label: Label::Acl,
+            label: VersionLabel::Acl,
             expected: Some(Bytes::from_static(b"old")),
             value: Some(Bytes::from_static(b"acl")),
         },
@@ -286,7 +292,7 @@ pub fn commands() -> Vec<Command> {
             source_key: "source".to_owned(),
             source_version: VersionId { log_index: 300, position: 2 },
             key: key.clone(),
-            replaces: Replaces::Version(VersionId { log_index: 301, position: 0 }),
+            replaces: RenameOverwrite::Version(VersionId { log_index: 301, position: 0 }),
             remembered: Some((UPLOAD, [6; 32])),
         },
         Command::SetAnnotation(Box::new(SetAnnotation {
@@ -336,7 +342,7 @@ pub fn commands() -> Vec<Command> {
             key,
             upload: UPLOAD,
             condition: WriteCondition::Exists,
-            parts: vec![NamedPart { number: 1, id: MANIFEST }],
+            parts: vec![CompletedPartRef { number: 1, id: MANIFEST }],
             manifest: MANIFEST,
             size: 9,
             etag: ETAG,
@@ -346,20 +352,20 @@ pub fn commands() -> Vec<Command> {
         Command::FinishRepair { done: vec![([8; 32], 5)] },
         Command::SetGrace { grace_ms: 1 << 40 },
         Command::ServeEvents { target: "t".to_owned(), server: u64::MAX, delivered: 300 },
-        Command::SetBucketSetting { bucket, setting: Setting::Policy, value: Some(Bytes::from_static(b"{}")) },
+        Command::SetBucketSetting { bucket, setting: BucketSetting::Policy, value: Some(Bytes::from_static(b"{}")) },
         Command::Root(RootCommand::PutPolicy { name: "p".to_owned(), text: "{}".to_owned() }),
         Command::Root(RootCommand::RemovePolicy { name: "p".to_owned() }),
         Command::Root(RootCommand::PutGroup { name: "g".to_owned() }),
         Command::Root(RootCommand::RemoveGroup { name: "g".to_owned() }),
         Command::Root(RootCommand::SetMember { group: "g".to_owned(), user: "n".to_owned(), member: true }),
         Command::Root(RootCommand::Attach {
-            holder: Holder::Group("g".to_owned()),
+            holder: PolicyHolderName::Group("g".to_owned()),
             policy: "p".to_owned(),
             attached: true,
             builtin: true,
         }),
         Command::Root(RootCommand::SetInline {
-            holder: Holder::User("n".to_owned()),
+            holder: PolicyHolderName::User("n".to_owned()),
             name: "i".to_owned(),
             text: Some("{}".to_owned()),
         }),
@@ -394,20 +400,24 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-pub fn envelopes() -> Vec<Envelope> {
+pub fn envelopes() -> Vec<CommandEnvelope> {
     let operation = OperationId { issued_ms: 1_700_000_000_000, random: u64::MAX };
-    let envelope =
-        |command| Envelope { operation, command, judged: vec![(BucketId(1), 300)], author: Some(Box::new(author())) };
+    let envelope = |command| CommandEnvelope {
+        operation,
+        command,
+        judged: vec![(BucketId(1), 300)],
+        author: Some(Box::new(author())),
+    };
     let levels = [commands(), level4::commands(), level5::commands(), level6::commands()];
     levels.into_iter().flatten().map(envelope).collect()
 }
 
-pub fn author() -> Author {
-    Author { way: Origin::Form, user: "u".to_owned(), address: "::1".to_owned(), request: "r".to_owned() }
+pub fn author() -> EventAuthor {
+    EventAuthor { way: EventOrigin::Form, user: "u".to_owned(), address: "::1".to_owned(), request: "r".to_owned() }
 }
 
-pub fn event() -> Event {
-    Event {
+pub fn event() -> BucketEvent {
+    BucketEvent {
         kind: EventKind::PutAcl,
         at_ms: 1 << 40,
         place: VersionId { log_index: 300, position: 2 },
@@ -423,8 +433,8 @@ pub fn event() -> Event {
     }
 }
 
-pub fn feed() -> Feed {
-    Feed { bucket: BucketId(7), began: 1, first: 2, next: 3, until_ms: 4 }
+pub fn feed() -> EventFeed {
+    EventFeed { bucket: BucketId(7), began: 1, first: 2, next: 3, until_ms: 4 }
 }
 
 pub fn event_queue() -> EventQueue {
@@ -432,19 +442,19 @@ pub fn event_queue() -> EventQueue {
 }
 
 /// Returns sample command results of most kinds.
-pub fn results() -> Vec<Result<Outcome, Rejection>> {
+pub fn results() -> Vec<Result<CommandOutcome, Rejection>> {
     vec![
-        Ok(Outcome::Done),
-        Ok(Outcome::Version(Box::new(version()))),
-        Ok(Outcome::VersionV1(Box::new(version_v1()))),
-        Ok(Outcome::VersionV2(Box::new(version_v2()))),
-        Ok(Outcome::Deletions(vec![Ok(Deletion::Nothing), Err(Rejection::NoSuchKey)])),
-        Ok(Outcome::Deleted(vec![Ok(true), Err(Rejection::PreconditionFailed)])),
-        Ok(Outcome::Part(Box::new(part()))),
-        Ok(Outcome::Progress { taken: 300, more: true }),
-        Ok(Outcome::User(Box::new(user()))),
-        Ok(Outcome::Map(Box::new(changing_map()))),
-        Ok(Outcome::Settings(300)),
+        Ok(CommandOutcome::Done),
+        Ok(CommandOutcome::Version(Box::new(version()))),
+        Ok(CommandOutcome::VersionV1(Box::new(version_v1()))),
+        Ok(CommandOutcome::VersionV2(Box::new(version_v2()))),
+        Ok(CommandOutcome::Deletions(vec![Ok(DeleteOutcome::Nothing), Err(Rejection::NoSuchKey)])),
+        Ok(CommandOutcome::Deleted(vec![Ok(true), Err(Rejection::PreconditionFailed)])),
+        Ok(CommandOutcome::Part(Box::new(part()))),
+        Ok(CommandOutcome::Progress { taken: 300, more: true }),
+        Ok(CommandOutcome::User(Box::new(user()))),
+        Ok(CommandOutcome::Map(Box::new(changing_map()))),
+        Ok(CommandOutcome::Settings(300)),
         Err(Rejection::SettingsChanged),
         Err(Rejection::BucketTaken(Box::new(directory_entry()))),
         Err(Rejection::InUse),
@@ -462,9 +472,9 @@ pub fn rights() -> UserRights {
     UserRights { disabled: true, policies: vec!["p".to_owned()], inline }
 }
 
-pub fn usage() -> Usage {
+pub fn usage() -> BucketUsage {
     let quota = Quota { bytes: Some(300), objects: None };
-    Usage { quota, bytes: 5, objects: 2, counts_from: Some("k".to_owned()) }
+    BucketUsage { quota, bytes: 5, objects: 2, counts_from: Some("k".to_owned()) }
 }
 
 pub fn access_key() -> AccessKey {
@@ -480,19 +490,19 @@ pub fn access_key() -> AccessKey {
     }
 }
 
-pub fn key_change() -> KeyChange {
-    KeyChange { disabled: None, expires_ms: Some(None), policy: Some(Some("p".to_owned())), description: None }
+pub fn key_change() -> AccessKeyChange {
+    AccessKeyChange { disabled: None, expires_ms: Some(None), policy: Some(Some("p".to_owned())), description: None }
 }
 
-pub fn group() -> Group {
+pub fn group() -> IamGroup {
     let UserRights { policies, inline, .. } = rights();
     let members = vec![OWNER, UserId([2; 16])];
-    Group { name: "g".to_owned(), created_ms: 5, members, policies, inline, disabled: true }
+    IamGroup { name: "g".to_owned(), created_ms: 5, members, policies, inline, disabled: true }
 }
 
-pub fn role() -> Role {
+pub fn role() -> IamRole {
     let UserRights { policies, inline, .. } = rights();
-    Role {
+    IamRole {
         id: OWNER,
         name: "r".to_owned(),
         created_ms: 5,
@@ -517,8 +527,8 @@ pub fn provider() -> OidcProvider {
     OidcProvider { name: "n".to_owned(), client_ids, thumbprints, created_ms: 300 }
 }
 
-pub fn details() -> NamedDetails {
-    let details = Details {
+pub fn details() -> NamedEntityDetails {
+    let details = EntityDetails {
         path: "/p/".into(),
         description: "d".to_owned(),
         tags: vec![("k".to_owned(), "v".to_owned())],
@@ -527,5 +537,5 @@ pub fn details() -> NamedDetails {
         last_version: 300,
         other_versions: vec![PolicyVersion { number: 3, text: "t".to_owned(), created_ms: 5 }],
     };
-    (Entity::Policy, "n".to_owned(), details)
+    (IamEntityKind::Policy, "n".to_owned(), details)
 }

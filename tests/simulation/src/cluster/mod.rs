@@ -6,81 +6,82 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_gateway::data::{DataPath, DataSettings};
-use cairn_gateway::gateway::{Gateway, Settings};
-use cairn_gateway_server::middleware::Service;
+use cairn_gateway::gateway::{Gateway, GatewaySettings};
+use cairn_gateway_server::middleware::GatewayService;
 use cairn_storage::client::{Client, remote};
-use cairn_storage::cluster::{Credentials, RootCredentials, Secret};
-use cairn_storage::node::{Node, NodeOptions, Recovering};
+use cairn_storage::cluster::{ClusterCredentials, ClusterSecret, RootCredentials};
+use cairn_storage::node::{Node, NodeOptions, PlannedRecovery};
 use cairn_storage::seal::Keyring;
 use cairn_storage::types::ClusterSettings;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-pub use self::client::{Call, Response};
-use crate::machine::disk::{self, Disk};
+pub use self::client::{ClientRequest, ClientResponse};
+use crate::machine::disk::{self, HostDisk};
 use crate::machine::journal::note;
 use crate::machine::network;
-use crate::machine::scheduler::{self, HostId, Pid, Reply};
-use crate::plan::Plan;
+use crate::machine::scheduler::{self, HostId, ReplyOnDrop, SimPid};
+use crate::plan::SimulationPlan;
 
-pub const RESERVE: u64 = 8 << 20;
+pub const RESERVE_BYTES: u64 = 8 << 20;
 /// How long the service manager waits before it restarts a process that has failed to start.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub struct Member {
+pub struct SimMember {
     pub host: HostId,
     pub name: String,
     /// Empty for a separate gateway.
-    pub disks: Vec<&'static Disk>,
+    pub disks: Vec<&'static HostDisk>,
     pub has_gateway: bool,
 }
 
 /// A process that has finished starting.
-struct Running {
-    process: Pid,
+struct RunningProcess {
+    process: SimPid,
     node: Option<Node>,
-    gateway: Option<Service>,
+    gateway: Option<GatewayService>,
 }
 
-pub struct Cluster {
-    pub plan: Plan,
-    secret: Secret,
+pub struct SimCluster {
+    pub plan: SimulationPlan,
+    secret: ClusterSecret,
     root: RootCredentials,
-    members: Mutex<BTreeMap<HostId, Member>>,
-    running: Mutex<BTreeMap<HostId, Running>>,
+    members: Mutex<BTreeMap<HostId, SimMember>>,
+    running: Mutex<BTreeMap<HostId, RunningProcess>>,
 }
 
 /// Returns the ids of a disk and its node, once it has joined.
-pub fn identity(disk: &Disk) -> Option<(String, u64)> {
+pub fn read_disk_identity(disk: &HostDisk) -> Option<(String, u64)> {
     let identity: Value = serde_json::from_slice(&std::fs::read(disk.path.join("cairn.json")).ok()?).ok()?;
     Some((identity["disk"].as_str()?.to_owned(), identity["node"].as_u64()?))
 }
 
-impl Cluster {
-    pub fn start(plan: Plan) -> &'static Self {
-        network::SPEED.get_or_init(|| plan.link);
-        let (secret, root) = (Secret::random(), RootCredentials::random());
+impl SimCluster {
+    pub fn start(plan: SimulationPlan) -> &'static Self {
+        network::LINK_SPEED.get_or_init(|| plan.link_speed);
+        let (secret, root) = (ClusterSecret::random(), RootCredentials::random());
         let (members, running) = Default::default();
         let cluster = &*Box::leak(Box::new(Self { plan, secret, root, members, running }));
         let plan = &cluster.plan;
-        (0..plan.nodes).for_each(|number| cluster.add(plan.disks_per_node, number == 0 && plan.has_server));
-        (usize::from(plan.has_server)..2).for_each(|_| cluster.add(0, true));
+        (0..plan.nodes).for_each(|number| cluster.add_member(plan.disks_per_node, number == 0 && plan.has_server));
+        (usize::from(plan.has_server)..2).for_each(|_| cluster.add_member(0, true));
         cluster
     }
 
-    pub fn add(&'static self, disks: usize, has_gateway: bool) {
+    pub fn add_member(&'static self, disks: usize, has_gateway: bool) {
         let host = scheduler::add_host(String::new());
         let name = format!("{}{host}", if disks == 0 { "gateway" } else { "node" });
-        scheduler::host(host).name.clone_from(&name);
-        let disks = (0..disks).map(|number| disk::mount(host, format!("{name}-disk{number}").into(), self.plan.disk));
-        self.members.lock().insert(host, Member { host, disks: disks.collect(), name, has_gateway });
+        scheduler::lock_host(host).name.clone_from(&name);
+        let disks =
+            (0..disks).map(|number| disk::mount(host, format!("{name}-disk{number}").into(), self.plan.disk_speed));
+        self.members.lock().insert(host, SimMember { host, disks: disks.collect(), name, has_gateway });
         self.restart(host);
     }
 
     /// Switches a host off for good.
-    pub fn discard(&self, host: HostId) {
+    pub fn remove_member(&self, host: HostId) {
         self.members.lock().remove(&host);
         scheduler::kill(host);
     }
@@ -89,19 +90,19 @@ impl Cluster {
     pub fn replace_dead_disks(&self, host: HostId) {
         let mut members = self.members.lock();
         for disk in members.get_mut(&host).expect("a member").disks.iter_mut().filter(|disk| disk.is_dead()) {
-            *disk = disk::mount(host, disk.path.clone(), self.plan.disk);
+            *disk = disk::mount(host, disk.path.clone(), self.plan.disk_speed);
         }
     }
 
-    pub fn members(&self) -> Vec<Member> {
+    pub fn members(&self) -> Vec<SimMember> {
         self.members.lock().values().cloned().collect()
     }
 
-    pub fn nodes(&self) -> Vec<Member> {
+    pub fn nodes(&self) -> Vec<SimMember> {
         self.members().into_iter().filter(|member| !member.disks.is_empty()).collect()
     }
 
-    pub fn disks(&self) -> Vec<&'static Disk> {
+    pub fn disks(&self) -> Vec<&'static HostDisk> {
         self.members().into_iter().flat_map(|member| member.disks).collect()
     }
 
@@ -116,11 +117,11 @@ impl Cluster {
 
     pub fn restart(&'static self, host: HostId) {
         let Some(member) = self.members.lock().get(&host).cloned() else { return };
-        scheduler::start(host, async move {
+        scheduler::start_process(host, async move {
             match self.boot(member).await {
                 Ok(running) => {
                     self.running.lock().insert(host, running);
-                    let _exit = Reply::<()>::new(move |_| {
+                    let _exit = ReplyOnDrop::<()>::new(move |_| {
                         let _running = self.running.lock().remove(&host);
                     });
                     std::future::pending().await
@@ -135,49 +136,54 @@ impl Cluster {
     }
 
     /// Shuts a process down, as SIGTERM does.
-    pub async fn stop(&self, host: HostId) {
+    pub async fn shut_down(&self, host: HostId) {
         let running = self.running.lock().remove(&host);
-        if let Some(Running { process, node: Some(node), .. }) = running {
-            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, scheduler::call(process, node.shutdown())).await;
+        if let Some(RunningProcess { process, node: Some(node), .. }) = running {
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, scheduler::run_in_process(process, node.shutdown())).await;
         }
         scheduler::kill(host);
-        scheduler::delay(Duration::ZERO).await;
+        scheduler::sleep_exactly(Duration::ZERO).await;
     }
 
     /// Stops a node, runs `cairn recover` on its host, and starts it again. Returns the recovered groups.
-    pub async fn recover(&'static self, host: HostId) -> Result<Vec<usize>, String> {
-        self.stop(host).await;
+    pub async fn run_recover(&'static self, host: HostId) -> Result<Vec<usize>, String> {
+        self.shut_down(host).await;
         let directories = self.members.lock()[&host].disks.iter().map(|disk| disk.path.clone()).collect();
-        scheduler::start(host, std::future::pending());
-        scheduler::delay(Duration::ZERO).await;
+        scheduler::start_process(host, std::future::pending());
+        scheduler::sleep_exactly(Duration::ZERO).await;
         let command = async move {
-            let recovering = Recovering::plan_with_secret(directories, Some(self.secret.clone())).await?;
-            let groups = recovering.what().alone.iter().map(|voter| voter.group.0 as usize).collect();
-            recovering.go().await.map(|()| groups)
+            let recovering = PlannedRecovery::plan_with_secret(directories, Some(self.secret.clone())).await?;
+            let groups = recovering.changes().alone.iter().map(|voter| voter.group.0 as usize).collect();
+            recovering.execute().await.map(|()| groups)
         };
-        let result = scheduler::call(scheduler::process(host), command).await.expect("nothing kills the command");
+        let result =
+            scheduler::run_in_process(scheduler::process_on(host), command).await.expect("nothing kills the command");
         self.restart(host);
         result.map_err(|error| error.to_string())
     }
 
-    async fn boot(&self, member: Member) -> Result<Running, String> {
-        let process = scheduler::current();
-        let join: Vec<_> = self.nodes().iter().map(|node| network::address(node.host).to_string()).collect();
+    async fn boot(&self, member: SimMember) -> Result<RunningProcess, String> {
+        let process = scheduler::current_process();
+        let join: Vec<_> = self.nodes().iter().map(|node| network::host_address(node.host).to_string()).collect();
         if member.disks.is_empty() {
-            let credentials = Credentials::new(&self.secret, None).expect("credentials");
-            let client = remote::connect(&join, credentials, Default::default(), Duration::from_secs(30));
-            let gateway = self.gateway(client.await.map_err(|error| error.to_string())?);
-            return Ok(Running { process, node: None, gateway: Some(gateway) });
+            let credentials = ClusterCredentials::new(&self.secret, None).expect("credentials");
+            let client = remote::connect_to_cluster(&join, credentials, Default::default(), Duration::from_secs(30));
+            let gateway = self.build_gateway(client.await.map_err(|error| error.to_string())?);
+            return Ok(RunningProcess { process, node: None, gateway: Some(gateway) });
         }
         let node = Node::start(self.node_options(&member, join)).await.map_err(|error| error.to_string())?;
-        Ok(Running { process, gateway: member.has_gateway.then(|| self.gateway(node.client())), node: Some(node) })
+        Ok(RunningProcess {
+            process,
+            gateway: member.has_gateway.then(|| self.build_gateway(node.client())),
+            node: Some(node),
+        })
     }
 
-    fn node_options(&self, member: &Member, join: Vec<String>) -> NodeOptions {
+    fn node_options(&self, member: &SimMember, join: Vec<String>) -> NodeOptions {
         let (plan, ms) = (&self.plan, |time: Duration| Some(time.as_millis() as u64));
         let mut options = NodeOptions {
             directories: member.disks.iter().map(|disk| disk.path.clone()).collect(),
-            rpc: network::address(member.host).to_string(),
+            rpc: network::host_address(member.host).to_string(),
             join,
             bootstrap_expect: Some(plan.nodes),
             settings: ClusterSettings { gc_grace_ms: ms(plan.grace), out_after_ms: ms(plan.out_after) },
@@ -187,7 +193,7 @@ impl Cluster {
             root: Some(self.root.clone()),
             metadata_groups: plan.groups,
             segment_len: 16 << 20,
-            reserve_bytes: RESERVE,
+            reserve_bytes: RESERVE_BYTES,
             ..NodeOptions::default()
         };
         if plan.has_short_logs {
@@ -197,10 +203,13 @@ impl Cluster {
         options
     }
 
-    fn gateway(&self, client: Client) -> Service {
+    fn build_gateway(&self, client: Client) -> GatewayService {
         let client = client.with_cache(if self.plan.has_read_cache { 1 << 20 } else { 0 });
         let data = DataSettings { chunk_size: self.plan.chunk_len(), ..DataSettings::default() };
-        let settings = Settings { keyring: Keyring::of_cluster(&self.secret).expect("a key"), ..Settings::default() };
-        Service::new(Gateway::new(client.clone(), DataPath::new(client, data), settings), Default::default())
+        let settings = GatewaySettings {
+            keyring: Keyring::from_cluster_secret(&self.secret).expect("a key"),
+            ..GatewaySettings::default()
+        };
+        GatewayService::new(Gateway::new(client.clone(), DataPath::new(client, data), settings), Default::default())
     }
 }

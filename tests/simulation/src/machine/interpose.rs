@@ -11,14 +11,14 @@ use libc::{c_int, c_uint, c_void};
 
 /// The readings of a host's clocks.
 #[derive(Clone, Copy)]
-pub struct Clocks {
+pub struct HostClocks {
     pub monotonic: Duration,
     pub wall: Duration,
 }
 
 thread_local! {
     /// The clocks of the running host. `None` on other threads.
-    pub static CLOCKS: Cell<Option<Clocks>> = const { Cell::new(None) };
+    pub static CLOCKS: Cell<Option<HostClocks>> = const { Cell::new(None) };
     /// The seed, and the number of requests for entropy.
     static ENTROPY: Cell<Option<[u64; 2]>> = const { Cell::new(None) };
     /// Taken and woken when the running Tokio runtime would sleep.
@@ -28,9 +28,9 @@ thread_local! {
 }
 
 /// Puts the calling thread under simulation.
-pub fn begin(seed: u64) {
+pub fn enable_on_this_thread(seed: u64) {
     ENTROPY.set(Some([seed, 0]));
-    CLOCKS.set(Some(Clocks { monotonic: Duration::ZERO, wall: Duration::ZERO }));
+    CLOCKS.set(Some(HostClocks { monotonic: Duration::ZERO, wall: Duration::ZERO }));
 }
 
 /// Ends the process without running the destructors that RocksDB's threads depend on.

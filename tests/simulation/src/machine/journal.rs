@@ -14,14 +14,14 @@ use tracing::{Event, Level, Metadata, span};
 
 use super::{interpose, scheduler};
 
-/// The file, in the run's directory, that receives its [`Outcome`].
+/// The file, in the run's directory, that receives its [`RunOutcome`].
 pub const OUTCOME_FILE: &str = "outcome.json";
 
 static VERBOSITY: AtomicU8 = AtomicU8::new(0);
 static COUNTERS: Mutex<BTreeMap<String, Arc<AtomicU64>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Default, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct RunOutcome {
     pub violation: Option<String>,
     /// Covers the time and host of every step, and every request.
     pub digest: u64,
@@ -43,8 +43,8 @@ pub(crate) use {fail, note};
 
 pub fn install(verbosity: u8) {
     VERBOSITY.store(verbosity, Relaxed);
-    tracing::subscriber::set_global_default(Journal).expect("the first subscriber");
-    metrics::set_global_recorder(Journal).expect("the first recorder");
+    tracing::subscriber::set_global_default(JournalSubscriber).expect("the first subscriber");
+    metrics::set_global_recorder(JournalSubscriber).expect("the first recorder");
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default_hook(panic);
@@ -54,15 +54,15 @@ pub fn install(verbosity: u8) {
 
 pub fn print(verbosity: u8, text: Arguments<'_>) {
     if verbosity <= VERBOSITY.load(Relaxed) {
-        let host = scheduler::host(scheduler::current().host).name.clone();
+        let host = scheduler::lock_host(scheduler::current_process().host).name.clone();
         let line = format!("{:9.3} {host:9} {text}\n", scheduler::now().as_secs_f64());
-        if io::Write::write_all(&mut io::stdout(), without_directory(&line).as_bytes()).is_err() {
+        if io::Write::write_all(&mut io::stdout(), strip_run_directory(&line).as_bytes()).is_err() {
             interpose::exit(1);
         }
     }
 }
 
-fn without_directory(text: &str) -> String {
+fn strip_run_directory(text: &str) -> String {
     text.replace(&format!("{}/", std::env::current_dir().unwrap_or_default().display()), "")
 }
 
@@ -71,22 +71,26 @@ pub fn counter(name: &str) -> Arc<AtomicU64> {
     COUNTERS.lock().entry(name.to_owned()).or_default().clone()
 }
 
-pub fn count(name: &str) {
+pub fn increment_counter(name: &str) {
     counter(name).fetch_add(1, Relaxed);
 }
 
 pub fn finish(violation: Option<String>) -> ! {
-    let violation = violation.as_deref().map(without_directory);
+    let violation = violation.as_deref().map(strip_run_directory);
     let counters = COUNTERS.lock().iter().map(|(name, count)| (name.clone(), count.load(Relaxed))).collect();
-    let outcome =
-        Outcome { violation, digest: scheduler::record(()), virtual_seconds: scheduler::now().as_secs(), counters };
-    let written = std::fs::write(OUTCOME_FILE, serde_json::to_vec(&outcome).expect("JSON"));
-    interpose::exit(written.is_err().into())
+    let outcome = RunOutcome {
+        violation,
+        digest: scheduler::add_to_digest(()),
+        virtual_seconds: scheduler::now().as_secs(),
+        counters,
+    };
+    let result = std::fs::write(OUTCOME_FILE, serde_json::to_vec(&outcome).expect("JSON"));
+    interpose::exit(result.is_err().into())
 }
 
-struct Journal;
+struct JournalSubscriber;
 
-impl tracing::Subscriber for Journal {
+impl tracing::Subscriber for JournalSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let level = if VERBOSITY.load(Relaxed) > 1 { Level::DEBUG } else { Level::INFO };
         metadata.is_event() && metadata.target().starts_with("cairn") && *metadata.level() <= level
@@ -113,7 +117,7 @@ impl tracing::Subscriber for Journal {
     fn exit(&self, _: &span::Id) {}
 }
 
-impl metrics::Recorder for Journal {
+impl metrics::Recorder for JournalSubscriber {
     fn register_counter(&self, key: &Key, _: &metrics::Metadata<'_>) -> Counter {
         Counter::from_arc(counter(key.name()))
     }

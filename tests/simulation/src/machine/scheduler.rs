@@ -14,47 +14,48 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-use super::interpose::{CLOCKS, Clocks, NEXT_TIMER, ON_IDLE};
+use super::interpose::{CLOCKS, HostClocks, NEXT_TIMER, ON_IDLE};
 
 /// The wall time at which a simulation begins: 2030-01-01.
 const START_SECONDS: u64 = 1_893_456_000;
 
 pub type HostId = usize;
-type Job = Box<dyn FnOnce() + Send>;
+type ScheduledJob = Box<dyn FnOnce() + Send>;
 
 /// One run of a host's only process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pid {
+pub struct SimPid {
     pub host: HostId,
-    run: u32,
+    incarnation: u32,
 }
 
 #[derive(Default)]
-pub struct Host {
+pub struct SimHost {
     pub name: String,
     pub clock_error_ms: i64,
     /// A host without power sends no resets.
     pub is_off: bool,
     uptime_at_start: Duration,
-    run: u32,
+    incarnation: u32,
     /// Taken while the process runs.
     runtime: Option<Runtime>,
     next_timer: Option<Duration>,
     /// The events that wait for the end of a pause.
-    paused: Option<Vec<Job>>,
+    deferred_jobs: Option<Vec<ScheduledJob>>,
 }
 
-struct State {
-    hosts: Vec<Host>,
-    events: BTreeMap<(Duration, u64), (Option<Pid>, Job)>,
-    scheduled: u64,
+struct SchedulerState {
+    hosts: Vec<SimHost>,
+    events: BTreeMap<(Duration, u64), (Option<SimPid>, ScheduledJob)>,
+    scheduled_count: u64,
 }
 
-static STATE: Mutex<State> = Mutex::new(State { hosts: Vec::new(), events: BTreeMap::new(), scheduled: 0 });
+static STATE: Mutex<SchedulerState> =
+    Mutex::new(SchedulerState { hosts: Vec::new(), events: BTreeMap::new(), scheduled_count: 0 });
 
 thread_local! {
     static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    static CURRENT: Cell<Pid> = const { Cell::new(Pid { host: 0, run: 0 }) };
+    static CURRENT: Cell<SimPid> = const { Cell::new(SimPid { host: 0, incarnation: 0 }) };
     static DIGEST: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -63,19 +64,19 @@ pub fn now() -> Duration {
     NOW.get()
 }
 
-pub fn current() -> Pid {
+pub fn current_process() -> SimPid {
     CURRENT.get()
 }
 
 /// Returns the process that runs on a host.
-pub fn process(id: HostId) -> Pid {
-    Pid { host: id, run: host(id).run }
+pub fn process_on(id: HostId) -> SimPid {
+    SimPid { host: id, incarnation: lock_host(id).incarnation }
 }
 
 /// Adds an event to the digest of the run, and returns the digest.
-pub fn record(event: impl Hash) -> u64 {
+pub fn add_to_digest(event: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    (DIGEST.get(), now(), current().host, event).hash(&mut hasher);
+    (DIGEST.get(), now(), current_process().host, event).hash(&mut hasher);
     DIGEST.set(hasher.finish());
     DIGEST.get()
 }
@@ -83,54 +84,54 @@ pub fn record(event: impl Hash) -> u64 {
 pub fn add_host(name: String) -> HostId {
     let uptime_at_start = Duration::from_micros(rand::random_range(0..60_000_000));
     let hosts = &mut STATE.lock().hosts;
-    hosts.push(Host { name, uptime_at_start, ..Host::default() });
+    hosts.push(SimHost { name, uptime_at_start, ..SimHost::default() });
     hosts.len() - 1
 }
 
 /// Locks the scheduler, so use one host per statement.
-pub fn host(id: HostId) -> MappedMutexGuard<'static, Host> {
+pub fn lock_host(id: HostId) -> MappedMutexGuard<'static, SimHost> {
     MutexGuard::map(STATE.lock(), |state| &mut state.hosts[id])
 }
 
-impl Host {
+impl SimHost {
     /// Whether another host has a process that is not paused.
     pub fn is_running(&self) -> bool {
-        self.runtime.is_some() && self.paused.is_none()
+        self.runtime.is_some() && self.deferred_jobs.is_none()
     }
 }
 
-impl Pid {
+impl SimPid {
     pub fn is_alive(self) -> bool {
-        host(self.host).run == self.run
+        lock_host(self.host).incarnation == self.incarnation
     }
 
     pub fn is_paused(self) -> bool {
-        host(self.host).paused.is_some()
+        lock_host(self.host).deferred_jobs.is_some()
     }
 }
 
 /// Runs `job` after `delay`, in a process or outside all. The job of a dead process is dropped.
-pub fn schedule(delay: Duration, process: Option<Pid>, job: impl FnOnce() + Send + 'static) {
+pub fn schedule(delay: Duration, process: Option<SimPid>, job: impl FnOnce() + Send + 'static) {
     let state = &mut *STATE.lock();
-    state.scheduled += 1;
-    state.events.insert((now() + delay, state.scheduled), (process, Box::new(job)));
+    state.scheduled_count += 1;
+    state.events.insert((now() + delay, state.scheduled_count), (process, Box::new(job)));
 }
 
 /// Sleeps without Tokio's rounding to milliseconds.
-pub async fn delay(time: Duration) {
+pub async fn sleep_exactly(time: Duration) {
     let (sender, elapsed) = oneshot::channel::<()>();
-    schedule(time, Some(current()), || drop(sender));
+    schedule(time, Some(current_process()), || drop(sender));
     let _ = elapsed.await;
 }
 
 /// Starts a process in place of the host's current one.
-pub fn start(id: HostId, main: impl Future<Output = ()> + Send + 'static) {
+pub fn start_process(id: HostId, main: impl Future<Output = ()> + Send + 'static) {
     kill(id);
     schedule(Duration::ZERO, None, move || {
-        enter(id);
+        switch_to_host(id);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.spawn(main);
-        let mut host = host(id);
+        let mut host = lock_host(id);
         (host.runtime, host.next_timer, host.is_off) = (Some(runtime), Some(now()), false);
     });
 }
@@ -138,38 +139,38 @@ pub fn start(id: HostId, main: impl Future<Output = ()> + Send + 'static) {
 /// Kills the host's process as soon as the caller waits.
 pub fn kill(id: HostId) {
     schedule(Duration::ZERO, None, move || {
-        enter(id);
-        let mut host = host(id);
-        (host.run, host.next_timer) = (host.run + 1, None);
-        let (runtime, held) = (host.runtime.take(), host.paused.take());
+        switch_to_host(id);
+        let mut host = lock_host(id);
+        (host.incarnation, host.next_timer) = (host.incarnation + 1, None);
+        let (runtime, deferred) = (host.runtime.take(), host.deferred_jobs.take());
         drop(host);
         // Queued jobs hold the process's databases open.
-        let is_own = |_: &_, (pid, _): &mut (Option<Pid>, Job)| *pid == Some(current());
+        let is_own = |_: &_, (pid, _): &mut (Option<SimPid>, ScheduledJob)| *pid == Some(current_process());
         let queued = || STATE.lock().events.extract_if(.., is_own).collect::<Vec<_>>();
         let handle = runtime.as_ref().map(|runtime| runtime.handle().clone());
         drop(runtime);
         let _context = handle.as_ref().map(|handle| handle.enter());
-        drop((held, queued()));
+        drop((deferred, queued()));
     });
 }
 
 pub fn pause(id: HostId) {
-    host(id).paused.get_or_insert_default();
+    lock_host(id).deferred_jobs.get_or_insert_default();
 }
 
 /// Ends a pause. What arrived meanwhile is handled before the overdue timers, or after them.
 pub fn resume(id: HostId) {
-    let mut host = host(id);
-    let (held, pid) = (host.paused.take(), Pid { host: id, run: host.run });
+    let mut host = lock_host(id);
+    let (deferred, pid) = (host.deferred_jobs.take(), SimPid { host: id, incarnation: host.incarnation });
     drop(host);
     let delay = Duration::from_micros(rand::random_range(0..2));
-    schedule(delay, Some(pid), || held.into_iter().flatten().for_each(|job| job()));
+    schedule(delay, Some(pid), || deferred.into_iter().flatten().for_each(|job| job()));
 }
 
 /// Passes a result to its callback, or `None` if it is dropped first.
-pub struct Reply<T>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
+pub struct ReplyOnDrop<T>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
 
-impl<T> Reply<T> {
+impl<T> ReplyOnDrop<T> {
     pub fn new(deliver: impl FnOnce(Option<T>) + Send + 'static) -> Self {
         Self(Some(Box::new(deliver)))
     }
@@ -179,24 +180,27 @@ impl<T> Reply<T> {
     }
 }
 
-impl<T> Drop for Reply<T> {
+impl<T> Drop for ReplyOnDrop<T> {
     fn drop(&mut self) {
         self.0.take().into_iter().for_each(|deliver| deliver(None));
     }
 }
 
 /// Runs `task` in another process, over a link that never fails. Returns `None` if that process dies.
-pub async fn call<T: Send + 'static>(process: Pid, task: impl Future<Output = T> + Send + 'static) -> Option<T> {
+pub async fn run_in_process<T: Send + 'static>(
+    process: SimPid,
+    task: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
     const LATENCY: Duration = Duration::from_micros(100);
-    let ((sender, result), caller) = (oneshot::channel(), current());
-    let reply = Reply::new(move |value| schedule(LATENCY, Some(caller), || drop(sender.send(value))));
+    let ((sender, result), caller) = (oneshot::channel(), current_process());
+    let reply = ReplyOnDrop::new(move |value| schedule(LATENCY, Some(caller), || drop(sender.send(value))));
     schedule(LATENCY, Some(process), || drop(tokio::spawn(async { reply.send(task.await) })));
     result.await.ok()?
 }
 
 /// Runs events and timers until there are none.
-pub fn run() {
-    while let Some((process, job)) = next() {
+pub fn run_event_loop() {
+    while let Some((process, job)) = advance_to_next_event() {
         let Some(pid) = process else {
             job();
             continue;
@@ -204,8 +208,8 @@ pub fn run() {
         if !pid.is_alive() {
             continue;
         }
-        if let Some(held) = &mut host(pid.host).paused {
-            held.push(job);
+        if let Some(deferred) = &mut lock_host(pid.host).deferred_jobs {
+            deferred.push(job);
             continue;
         }
         run_until_idle(pid.host, job);
@@ -213,30 +217,35 @@ pub fn run() {
 }
 
 /// Advances the time to the next event or timer, and returns it.
-fn next() -> Option<(Option<Pid>, Job)> {
-    let State { hosts, events, .. } = &mut *STATE.lock();
-    let running = hosts.iter().enumerate().filter(|(_, host)| host.paused.is_none());
-    let timer = running.filter_map(|(id, host)| Some((host.next_timer?.max(now()), id, host.run))).min();
-    if let Some((at, host, run)) = timer.filter(|(at, ..)| events.keys().next().is_none_or(|(event, _)| at < event)) {
+fn advance_to_next_event() -> Option<(Option<SimPid>, ScheduledJob)> {
+    let SchedulerState { hosts, events, .. } = &mut *STATE.lock();
+    let running = hosts.iter().enumerate().filter(|(_, host)| host.deferred_jobs.is_none());
+    let timer = running.filter_map(|(id, host)| Some((host.next_timer?.max(now()), id, host.incarnation))).min();
+    if let Some((at, host, incarnation)) =
+        timer.filter(|(at, ..)| events.keys().next().is_none_or(|(event, _)| at < event))
+    {
         NOW.set(at);
-        return Some((Some(Pid { host, run }), Box::new(|| ())));
+        return Some((Some(SimPid { host, incarnation }), Box::new(|| ())));
     }
     let ((at, _), event) = events.pop_first()?;
     NOW.set(at);
     Some(event)
 }
 
-fn enter(id: HostId) {
-    let host = host(id);
+fn switch_to_host(id: HostId) {
+    let host = lock_host(id);
     let start_ms = (START_SECONDS * 1000).saturating_add_signed(host.clock_error_ms);
-    CLOCKS.set(Some(Clocks { monotonic: host.uptime_at_start + now(), wall: Duration::from_millis(start_ms) + now() }));
-    CURRENT.set(Pid { host: id, run: host.run });
+    CLOCKS.set(Some(HostClocks {
+        monotonic: host.uptime_at_start + now(),
+        wall: Duration::from_millis(start_ms) + now(),
+    }));
+    CURRENT.set(SimPid { host: id, incarnation: host.incarnation });
 }
 
-fn run_until_idle(id: HostId, job: Job) {
-    enter(id);
-    record(());
-    let Some(runtime) = host(id).runtime.take() else { return };
+fn run_until_idle(id: HostId, job: ScheduledJob) {
+    switch_to_host(id);
+    add_to_digest(());
+    let Some(runtime) = lock_host(id).runtime.take() else { return };
     let mut job = Some(job);
     runtime.block_on(poll_fn(|context| {
         if let Some(job) = job.take() {
@@ -245,6 +254,6 @@ fn run_until_idle(id: HostId, job: Job) {
         }
         if ON_IDLE.with_borrow(Option::is_some) { Poll::Pending } else { Poll::Ready(()) }
     }));
-    let mut host = host(id);
-    (host.runtime, host.next_timer) = (Some(runtime), NEXT_TIMER.get().map(|left| now() + left));
+    let mut host = lock_host(id);
+    (host.runtime, host.next_timer) = (Some(runtime), NEXT_TIMER.get().map(|remaining| now() + remaining));
 }

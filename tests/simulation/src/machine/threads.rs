@@ -20,12 +20,12 @@ thread_local! {
     static FREE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
-struct Thread(Option<Coroutine<(), (), ()>>);
+struct CoroutineThread(Option<Coroutine<(), (), ()>>);
 
 // SAFETY: all runtimes are polled and dropped on the thread that creates the coroutines.
-unsafe impl Send for Thread {}
+unsafe impl Send for CoroutineThread {}
 
-impl Thread {
+impl CoroutineThread {
     fn resume(&mut self, waker: &Waker) -> Poll<()> {
         let outer = (YIELDER.take(), WAKER.replace(Some(waker.clone())));
         let finished = self.0.take_if(|coroutine| coroutine.resume(()) == CoroutineResult::Return(()));
@@ -41,7 +41,7 @@ impl Thread {
 pub fn spawn(body: Box<dyn FnOnce() + Send>) {
     let stack =
         FREE_STACKS.with_borrow_mut(Vec::pop).unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("a stack"));
-    let mut thread = Thread(Some(Coroutine::with_stack(stack, |yielder, ()| {
+    let mut thread = CoroutineThread(Some(Coroutine::with_stack(stack, |yielder, ()| {
         YIELDER.set(Some(yielder.into()));
         body();
     })));

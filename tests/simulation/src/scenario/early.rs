@@ -6,82 +6,87 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::faults::inject;
-use super::seconds;
+use super::faults::inject_fault;
+use super::random_seconds;
 use super::transfers::{self, PausePoint};
-use crate::check::availability::{self, FAILOVER};
-use crate::cluster::{Call, Cluster};
+use crate::check::availability::{self, FAILOVER_TIMEOUT};
+use crate::cluster::{ClientRequest, SimCluster};
 use crate::machine::disk::ARE_NEARLY_FULL;
 use crate::machine::journal::note;
 use crate::machine::scheduler::now;
-use crate::plan::{Fault, pick};
+use crate::plan::{SimFault, pick_random};
 
 /// Counts the pieces that were swept early.
-pub const SWEEPS: &str = "cairn_gc_early_sweeps_total";
+pub const SWEEPS_METRIC: &str = "cairn_gc_early_sweeps_total";
 /// The requests of `cairn gc run --now`.
-const ROUTES: [&str; 3] = ["gc/early/groups", "gc/disks", "gc/early/disks"];
+const EARLY_GC_ROUTES: [&str; 3] = ["gc/early/groups", "gc/disks", "gc/early/disks"];
 const REQUEST_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The cause of early collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trigger {
+pub enum EarlyGcTrigger {
     /// The disks take writes and repairs, but no moves. The cluster is not healthy meanwhile.
     NearlyFullDisks,
     Requests,
 }
 
-impl Trigger {
+impl EarlyGcTrigger {
     pub fn random() -> Self {
-        pick(&[Self::NearlyFullDisks, Self::Requests])
+        pick_random(&[Self::NearlyFullDisks, Self::Requests])
     }
 }
 
 /// Runs `work`, under early collection if the plan has it.
-pub async fn during<T>(cluster: &'static Cluster, trigger: Trigger, work: impl Future<Output = T>) -> T {
+pub async fn collect_during<T>(
+    cluster: &'static SimCluster,
+    trigger: EarlyGcTrigger,
+    work: impl Future<Output = T>,
+) -> T {
     if !cluster.plan.collects_early {
         return work.await;
     }
     note!("early collection by {trigger:?}");
-    ARE_NEARLY_FULL.store(trigger == Trigger::NearlyFullDisks, Relaxed);
-    let requests = (trigger == Trigger::Requests).then(|| tokio::spawn(request_forever(cluster)));
+    ARE_NEARLY_FULL.store(trigger == EarlyGcTrigger::NearlyFullDisks, Relaxed);
+    let requests = (trigger == EarlyGcTrigger::Requests).then(|| tokio::spawn(request_gc_forever(cluster)));
     let output = work.await;
     requests.inspect(JoinHandle::abort);
     ARE_NEARLY_FULL.store(false, Relaxed);
     output
 }
 
-async fn request_forever(cluster: &'static Cluster) {
-    for route in ROUTES.iter().cycle() {
-        let request = cluster.send(pick(&cluster.gateways()), Call::new("POST", &format!("/_cairn/admin/v1/{route}")));
+async fn request_gc_forever(cluster: &'static SimCluster) {
+    for route in EARLY_GC_ROUTES.iter().cycle() {
+        let request = cluster
+            .send(pick_random(&cluster.gateways()), ClientRequest::new("POST", &format!("/_cairn/admin/v1/{route}")));
         // The gateway may be paused.
         let _ = tokio::join!(timeout(REQUEST_INTERVAL, request), sleep(REQUEST_INTERVAL));
     }
 }
 
 /// Runs each kind of slow transfer without faults, so that all must succeed.
-pub async fn without_faults(cluster: &'static Cluster) {
+pub async fn run_slow_transfers(cluster: &'static SimCluster) {
     note!("== slow transfers without faults");
-    availability::require(Vec::new());
-    sleep(FAILOVER).await;
-    transfers::run_each(cluster).await;
+    availability::require_after_failover(Vec::new());
+    sleep(FAILOVER_TIMEOUT).await;
+    transfers::run_each_kind(cluster).await;
 }
 
 /// Pauses a gateway during an upload, for up to several collection cycles. In half of the cases, clocks step meanwhile.
-pub async fn pause_gateway(cluster: &'static Cluster) {
+pub async fn pause_gateway(cluster: &'static SimCluster) {
     note!("== a paused gateway");
-    let (duration, has_clock_steps) = (seconds(10.0..120.0), rand::random());
+    let (duration, has_clock_steps) = (random_seconds(10.0..120.0), rand::random());
     if has_clock_steps {
-        availability::waive();
+        availability::allow_failures();
     } else {
-        availability::require(vec![cluster.gateways()[1]]);
+        availability::require_after_failover(vec![cluster.gateways()[1]]);
     }
-    let point = pick(&[PausePoint::AfterWrite, PausePoint::AtCommit, PausePoint::AtCommit]);
+    let point = pick_random(&[PausePoint::AfterWrite, PausePoint::AtCommit, PausePoint::AtCommit]);
     let upload = transfers::PausedUpload::start(cluster, point).await;
-    let end = now() + duration;
-    while has_clock_steps && now() < end {
-        inject(cluster, Fault::ClockStep, pick(&cluster.members()), seconds(0.0..20.0)).await;
-        sleep(seconds(0.0..20.0)).await;
+    let deadline = now() + duration;
+    while has_clock_steps && now() < deadline {
+        inject_fault(cluster, SimFault::ClockStep, pick_random(&cluster.members()), random_seconds(0.0..20.0)).await;
+        sleep(random_seconds(0.0..20.0)).await;
     }
-    sleep(end.saturating_sub(now())).await;
+    sleep(deadline.saturating_sub(now())).await;
     upload.resume(cluster).await;
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// For each module, the modules that it uses, each with the `file:line` of one use.
 #[derive(Default)]
-pub struct Graph(BTreeMap<String, BTreeMap<String, String>>);
+pub struct ImportGraph(BTreeMap<String, BTreeMap<String, String>>);
 
-impl Graph {
-    pub fn add(&mut self, from: &str, to: &str, location: &str) {
+impl ImportGraph {
+    pub fn add_import(&mut self, from: &str, to: &str, location: &str) {
         if from != to {
             self.0.entry(from.to_owned()).or_default().entry(to.to_owned()).or_insert_with(|| location.to_owned());
         }
@@ -18,7 +18,7 @@ impl Graph {
     }
 
     /// Describes the shortest cycle through each module that is part of one, without repeating a cycle.
-    pub fn cycles(&self) -> Vec<String> {
+    pub fn describe_cycles(&self) -> Vec<String> {
         let mut reported = BTreeSet::new();
         let cycles = self.0.keys().filter_map(|module| self.shortest_cycle(module));
         cycles

@@ -1,43 +1,43 @@
 //! Reads the non-test source of a crate by following its `mod` declarations, and finds which top-level module uses
-//! which. Items that the crate root defines itself count as one more module, [`ROOT`].
+//! which. Items that the crate root defines itself count as one more module, [`ROOT_MODULE`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::graph::Graph;
-use super::tokens::{Kind, Token, tokenize};
+use super::graph::ImportGraph;
+use super::tokens::{SourceToken, SourceTokenKind, tokenize};
 
-pub const ROOT: &str = "(crate root)";
+pub const ROOT_MODULE: &str = "(crate root)";
 
 /// Cargo features that only tests and fuzz targets enable.
 const TEST_FEATURES: [&str; 2] = ["testing", "fuzzing"];
 
 /// Keywords that are followed by the name of the item that they define.
-const DEFINITIONS: [&str; 8] = ["const", "enum", "fn", "mod", "static", "struct", "trait", "type"];
+const DEFINITION_KEYWORDS: [&str; 8] = ["const", "enum", "fn", "mod", "static", "struct", "trait", "type"];
 
-pub struct Analysis {
-    pub graph: Graph,
+pub struct CrateAnalysis {
+    pub graph: ImportGraph,
     /// Lines of source, including comments and blank lines, but not test code.
     pub lines: usize,
 }
 
 /// Analyzes the crate whose `lib.rs` or `main.rs` is `root`, a path relative to `base`.
-pub fn analyze(base: &Path, root: &Path) -> Analysis {
-    let mut scanner = Scanner { base: base.to_owned(), ..Scanner::default() };
-    scanner.file(root, Vec::new(), parent(root).to_owned());
-    let mut graph = Graph::default();
-    let words = scanner.words.iter().filter(|word| scanner.sees_root.contains(&word.module));
+pub fn analyze_crate(base: &Path, root: &Path) -> CrateAnalysis {
+    let mut scanner = ImportScanner { base: base.to_owned(), ..ImportScanner::default() };
+    scanner.scan_file(root, Vec::new(), parent_directory(root).to_owned());
+    let mut graph = ImportGraph::default();
+    let words = scanner.unqualified_names.iter().filter(|word| scanner.root_aware_modules.contains(&word.module));
     for reference in scanner.references.iter().chain(words) {
-        for target in scanner.resolve(&reference.name) {
-            graph.add(top_level(&reference.module), target, &reference.location);
+        for target in scanner.defining_modules(&reference.name) {
+            graph.add_import(top_level_module(&reference.module), target, &reference.location);
         }
     }
-    Analysis { graph, lines: scanner.lines }
+    CrateAnalysis { graph, lines: scanner.lines }
 }
 
 /// The module that is being read.
-struct Scope<'a> {
+struct ModuleScope<'a> {
     file: &'a Path,
     /// Its path below the crate root.
     module: Vec<String>,
@@ -46,14 +46,14 @@ struct Scope<'a> {
 }
 
 /// A use of a name in the crate root's namespace.
-struct Reference {
+struct NameReference {
     module: Vec<String>,
     name: String,
     location: String,
 }
 
 #[derive(Default)]
-struct Scanner {
+struct ImportScanner {
     base: PathBuf,
     lines: usize,
     top_level_modules: BTreeSet<String>,
@@ -63,29 +63,29 @@ struct Scanner {
     root_globs: BTreeSet<String>,
     /// The names that each top-level module defines or imports, at any depth.
     names: BTreeMap<String, BTreeSet<String>>,
-    references: Vec<Reference>,
-    /// Unqualified names. They are references only in the modules of `sees_root`.
-    words: Vec<Reference>,
+    references: Vec<NameReference>,
+    /// Unqualified names. They are references only in the modules of `root_aware_modules`.
+    unqualified_names: Vec<NameReference>,
     /// The root, and the modules that import `crate::*`.
-    sees_root: BTreeSet<Vec<String>>,
+    root_aware_modules: BTreeSet<Vec<String>>,
 }
 
-impl Scanner {
-    fn file(&mut self, file: &Path, module: Vec<String>, directory: PathBuf) {
+impl ImportScanner {
+    fn scan_file(&mut self, file: &Path, module: Vec<String>, directory: PathBuf) {
         let source = fs::read_to_string(self.base.join(file));
         let source = source.unwrap_or_else(|error| panic!("cannot read {}: {error}", file.display()));
         self.lines += source.lines().count();
         if module.is_empty() {
-            self.sees_root.insert(Vec::new());
+            self.root_aware_modules.insert(Vec::new());
         }
-        self.scan(&Scope { file, module, directory }, &tokenize(&source));
+        self.scan_tokens(&ModuleScope { file, module, directory }, &tokenize(&source));
     }
 
-    fn scan(&mut self, scope: &Scope<'_>, mut tokens: &[Token]) {
+    fn scan_tokens(&mut self, scope: &ModuleScope<'_>, mut tokens: &[SourceToken]) {
         // The value of a `#[path]` attribute, until its module is declared.
         let mut path = None;
         while let [first, rest @ ..] = tokens {
-            let attribute = rest.first().and_then(|next| next.group('[')).filter(|_| first.is('#'));
+            let attribute = rest.first().and_then(|next| next.as_group('[')).filter(|_| first.is_punctuation('#'));
             let len = match (&first.kind, rest) {
                 _ if attribute.is_some_and(is_test_only) => {
                     let len = item_len(tokens);
@@ -94,23 +94,25 @@ impl Scanner {
                     len
                 }
                 _ if attribute.is_some() => {
-                    path = path.or(attribute.and_then(|attribute| value_of("path", attribute)));
+                    path = path.or(attribute.and_then(|attribute| attribute_value("path", attribute)));
                     1
                 }
-                (Kind::Word(word), [name, body, ..]) if word == "mod" && name.word().is_some() => {
-                    self.module(scope, name.word().unwrap_or_default(), body, path.take());
+                (SourceTokenKind::Word(word), [name, body, ..]) if word == "mod" && name.as_word().is_some() => {
+                    self.scan_module(scope, name.as_word().unwrap_or_default(), body, path.take());
                     3
                 }
-                (Kind::Word(word), _) if word == "use" => 1 + self.paths(scope, rest, true),
-                (Kind::Word(_), [next, ..]) if next.kind == Kind::PathSeparator => self.paths(scope, tokens, false),
-                (Kind::Word(word), _) => {
-                    self.word(scope, word, first.line, rest);
+                (SourceTokenKind::Word(word), _) if word == "use" => 1 + self.scan_paths(scope, rest, true),
+                (SourceTokenKind::Word(_), [next, ..]) if next.kind == SourceTokenKind::PathSeparator => {
+                    self.scan_paths(scope, tokens, false)
+                }
+                (SourceTokenKind::Word(word), _) => {
+                    self.scan_word(scope, word, first.line, rest);
                     1
                 }
                 // A field or a method.
-                (Kind::Punctuation('.'), [name, ..]) if name.word().is_some() && !starts_path(rest) => 2,
-                (Kind::Group(_, inner), _) => {
-                    self.scan(scope, inner);
+                (SourceTokenKind::Punctuation('.'), [name, ..]) if name.as_word().is_some() && !starts_path(rest) => 2,
+                (SourceTokenKind::Group(_, inner), _) => {
+                    self.scan_tokens(scope, inner);
                     1
                 }
                 _ => 1,
@@ -120,78 +122,80 @@ impl Scanner {
     }
 
     /// Reads a child module. `body` is its block or a semicolon.
-    fn module(&mut self, scope: &Scope<'_>, name: &str, body: &Token, path: Option<&str>) {
+    fn scan_module(&mut self, scope: &ModuleScope<'_>, name: &str, body: &SourceToken, path: Option<&str>) {
         if scope.module.is_empty() {
             self.top_level_modules.insert(name.to_owned());
         }
-        self.define(scope, name);
+        self.record_definition(scope, name);
         let module = [scope.module.as_slice(), &[name.to_owned()]].concat();
         let directory = scope.directory.join(name);
-        if let Some(tokens) = body.group('{') {
-            self.scan(&Scope { file: scope.file, module, directory }, tokens);
+        if let Some(tokens) = body.as_group('{') {
+            self.scan_tokens(&ModuleScope { file: scope.file, module, directory }, tokens);
         } else if let Some(path) = path {
-            let file = parent(scope.file).join(path);
-            self.file(&file, module, parent(&file).to_owned());
+            let file = parent_directory(scope.file).join(path);
+            self.scan_file(&file, module, parent_directory(&file).to_owned());
         } else {
             let flat = directory.with_extension("rs");
             let file = if self.base.join(&flat).exists() { flat } else { directory.join("mod.rs") };
-            self.file(&file, module, directory);
+            self.scan_file(&file, module, directory);
         }
     }
 
-    fn word(&mut self, scope: &Scope<'_>, word: &str, line: usize, rest: &[Token]) {
+    fn scan_word(&mut self, scope: &ModuleScope<'_>, word: &str, line: usize, rest: &[SourceToken]) {
         match rest {
-            [name, ..] if DEFINITIONS.contains(&word) => self.define(scope, name.word().unwrap_or_default()),
+            [name, ..] if DEFINITION_KEYWORDS.contains(&word) => {
+                self.record_definition(scope, name.as_word().unwrap_or_default())
+            }
             // `#[macro_export]` puts a macro in the root's namespace.
             [_, name, ..] if word == "macro_rules" => {
-                let name = name.word().unwrap_or_default();
-                self.define(scope, name);
+                let name = name.as_word().unwrap_or_default();
+                self.record_definition(scope, name);
                 if let Some(module) = scope.module.first() {
                     self.root_imports.entry(name.to_owned()).or_insert_with(|| module.clone());
                 }
             }
             // The name of a field or a parameter.
-            [next, ..] if next.is(':') => {}
-            _ => self.words.push(reference(scope, word, line)),
+            [next, ..] if next.is_punctuation(':') => {}
+            _ => self.unqualified_names.push(new_reference(scope, word, line)),
         }
     }
 
     /// Records the path or `use` tree at the start of `tokens`, and returns its length.
-    fn paths(&mut self, scope: &Scope<'_>, tokens: &[Token], is_import: bool) -> usize {
+    fn scan_paths(&mut self, scope: &ModuleScope<'_>, tokens: &[SourceToken], is_import: bool) -> usize {
         let mut paths = Vec::new();
-        let len = expand(tokens, Vec::new(), &mut paths);
+        let len = expand_use_tree(tokens, Vec::new(), &mut paths);
         for ExpandedPath { segments, name, line } in paths {
             if is_import && !scope.module.is_empty() {
-                self.define(scope, name);
+                self.record_definition(scope, name);
             }
-            let Some(absolute) = absolute(&scope.module, &segments) else {
-                self.words.push(reference(scope, segments[0], line));
+            let Some(absolute) = to_absolute_path(&scope.module, &segments) else {
+                self.unqualified_names.push(new_reference(scope, segments[0], line));
                 continue;
             };
             let Some(first) = absolute.first().copied() else { continue };
             match (is_import && scope.module.is_empty(), first, name) {
                 (true, _, "*") => drop(self.root_globs.insert(first.to_owned())),
                 (true, _, _) => drop(self.root_imports.insert(name.to_owned(), first.to_owned())),
-                (false, "*", _) => drop(self.sees_root.insert(scope.module.clone())),
-                (false, _, _) => self.references.push(reference(scope, first, line)),
+                (false, "*", _) => drop(self.root_aware_modules.insert(scope.module.clone())),
+                (false, _, _) => self.references.push(new_reference(scope, first, line)),
             }
         }
         len
     }
 
-    fn define(&mut self, scope: &Scope<'_>, name: &str) {
-        self.names.entry(top_level(&scope.module).to_owned()).or_default().insert(name.to_owned());
+    fn record_definition(&mut self, scope: &ModuleScope<'_>, name: &str) {
+        self.names.entry(top_level_module(&scope.module).to_owned()).or_default().insert(name.to_owned());
     }
 
     /// Returns the top-level modules that may define a name in the root's namespace: none if another crate does.
-    fn resolve<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+    fn defining_modules<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
         let defines = |module: &str| self.names.get(module).is_some_and(|names| names.contains(name));
         if self.top_level_modules.contains(name) {
             vec![name]
         } else if let Some(source) = self.root_imports.get(name) {
-            if source == name { Vec::new() } else { self.resolve(source) }
-        } else if defines(ROOT) {
-            vec![ROOT]
+            if source == name { Vec::new() } else { self.defining_modules(source) }
+        } else if defines(ROOT_MODULE) {
+            vec![ROOT_MODULE]
         } else {
             self.root_globs.iter().map(String::as_str).filter(|module| defines(module)).collect()
         }
@@ -207,16 +211,20 @@ struct ExpandedPath<'a> {
 }
 
 /// Appends each path of the tree at the start of `tokens` to `paths`, and returns the length of the tree.
-fn expand<'a>(tokens: &'a [Token], mut segments: Vec<&'a str>, paths: &mut Vec<ExpandedPath<'a>>) -> usize {
+fn expand_use_tree<'a>(
+    tokens: &'a [SourceToken],
+    mut segments: Vec<&'a str>,
+    paths: &mut Vec<ExpandedPath<'a>>,
+) -> usize {
     let mut len = 0;
     while let Some(token) = tokens.get(len) {
-        if let Some(branches) = token.group('{') {
-            for branch in branches.split(|token| token.is(',')) {
-                expand(branch, segments.clone(), paths);
+        if let Some(branches) = token.as_group('{') {
+            for branch in branches.split(|token| token.is_punctuation(',')) {
+                expand_use_tree(branch, segments.clone(), paths);
             }
             return len + 1;
         }
-        let Some(segment) = token.word().or(token.is('*').then_some("*")) else { break };
+        let Some(segment) = token.as_word().or(token.is_punctuation('*').then_some("*")) else { break };
         if segment != "self" || segments.is_empty() {
             segments.push(segment);
         }
@@ -228,8 +236,8 @@ fn expand<'a>(tokens: &'a [Token], mut segments: Vec<&'a str>, paths: &mut Vec<E
     }
     if let Some(last) = segments.last().copied().filter(|_| len > 0) {
         let alias = match &tokens[len..] {
-            [keyword, rest @ ..] if keyword.word() == Some("as") && !starts_path(rest) => {
-                rest.first().and_then(Token::word)
+            [keyword, rest @ ..] if keyword.as_word() == Some("as") && !starts_path(rest) => {
+                rest.first().and_then(SourceToken::as_word)
             }
             _ => None,
         };
@@ -239,12 +247,12 @@ fn expand<'a>(tokens: &'a [Token], mut segments: Vec<&'a str>, paths: &mut Vec<E
     len
 }
 
-fn starts_path(tokens: &[Token]) -> bool {
-    tokens.get(1).is_some_and(|next| next.kind == Kind::PathSeparator)
+fn starts_path(tokens: &[SourceToken]) -> bool {
+    tokens.get(1).is_some_and(|next| next.kind == SourceTokenKind::PathSeparator)
 }
 
 /// Returns a path's segments below the crate root, unless it begins with a name in the scope of a non-root module.
-fn absolute<'a>(module: &'a [String], segments: &[&'a str]) -> Option<Vec<&'a str>> {
+fn to_absolute_path<'a>(module: &'a [String], segments: &[&'a str]) -> Option<Vec<&'a str>> {
     if !module.is_empty() && !matches!(segments[0], "crate" | "self" | "super") {
         return None;
     }
@@ -261,58 +269,60 @@ fn absolute<'a>(module: &'a [String], segments: &[&'a str]) -> Option<Vec<&'a st
 }
 
 /// Returns whether an attribute is a `cfg` that only holds in tests.
-fn is_test_only(attribute: &[Token]) -> bool {
+fn is_test_only(attribute: &[SourceToken]) -> bool {
     matches!(attribute, [name, predicate]
-        if name.word() == Some("cfg") && predicate.group('(').and_then(evaluate) == Some(false))
+        if name.as_word() == Some("cfg") && predicate.as_group('(').and_then(evaluate_cfg) == Some(false))
 }
 
 /// Evaluates a `cfg` predicate for a build without tests. Returns `None` if the result depends on anything else.
-fn evaluate(predicate: &[Token]) -> Option<bool> {
+fn evaluate_cfg(predicate: &[SourceToken]) -> Option<bool> {
     if let [operator, operands] = predicate {
-        let operands = operands.group('(')?.split(|token| token.is(',')).filter(|operand| !operand.is_empty());
-        let values: Vec<_> = operands.map(evaluate).collect();
+        let operands =
+            operands.as_group('(')?.split(|token| token.is_punctuation(',')).filter(|operand| !operand.is_empty());
+        let values: Vec<_> = operands.map(evaluate_cfg).collect();
         // One true operand decides `any`, and one false operand decides `all`.
         let decided_by = |value: bool| {
             if values.contains(&Some(value)) { Some(value) } else { (!values.contains(&None)).then_some(!value) }
         };
-        return match operator.word()? {
+        return match operator.as_word()? {
             "any" => decided_by(true),
             "all" => decided_by(false),
             _not => values[0].map(|value| !value),
         };
     }
-    let is_test_feature = value_of("feature", predicate).is_some_and(|feature| TEST_FEATURES.contains(&feature));
-    (is_test_feature || predicate.first()?.word() == Some("test")).then_some(false)
+    let is_test_feature = attribute_value("feature", predicate).is_some_and(|feature| TEST_FEATURES.contains(&feature));
+    (is_test_feature || predicate.first()?.as_word() == Some("test")).then_some(false)
 }
 
 /// Returns the string in `key = "string"`.
-fn value_of<'a>(key: &str, tokens: &'a [Token]) -> Option<&'a str> {
+fn attribute_value<'a>(key: &str, tokens: &'a [SourceToken]) -> Option<&'a str> {
     match tokens {
-        [name, _, value] if name.word() == Some(key) => value.text(),
+        [name, _, value] if name.as_word() == Some(key) => value.as_string_literal(),
         _ => None,
     }
 }
 
 /// Returns the length of the item, statement, field or match arm at the start of `tokens`, with its attributes.
-fn item_len(tokens: &[Token]) -> usize {
+fn item_len(tokens: &[SourceToken]) -> usize {
     // Commas end fields and arms, but also occur in the generics of an item.
     let mut is_item = false;
     let end = tokens.iter().position(|token| {
-        is_item |= token.word().is_some_and(|word| DEFINITIONS.contains(&word) || matches!(word, "impl" | "let"));
-        token.is(';') || token.group('{').is_some() || (token.is(',') && !is_item)
+        is_item |=
+            token.as_word().is_some_and(|word| DEFINITION_KEYWORDS.contains(&word) || matches!(word, "impl" | "let"));
+        token.is_punctuation(';') || token.as_group('{').is_some() || (token.is_punctuation(',') && !is_item)
     });
     end.map_or(tokens.len(), |end| end + 1)
 }
 
-fn reference(scope: &Scope<'_>, name: &str, line: usize) -> Reference {
+fn new_reference(scope: &ModuleScope<'_>, name: &str, line: usize) -> NameReference {
     let location = format!("{}:{line}", scope.file.display());
-    Reference { module: scope.module.clone(), name: name.to_owned(), location }
+    NameReference { module: scope.module.clone(), name: name.to_owned(), location }
 }
 
-fn top_level(module: &[String]) -> &str {
-    module.first().map_or(ROOT, String::as_str)
+fn top_level_module(module: &[String]) -> &str {
+    module.first().map_or(ROOT_MODULE, String::as_str)
 }
 
-fn parent(file: &Path) -> &Path {
+fn parent_directory(file: &Path) -> &Path {
     file.parent().expect("a file is in a directory")
 }

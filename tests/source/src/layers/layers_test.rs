@@ -5,14 +5,14 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use super::imports::{Analysis, ROOT, analyze};
-use super::workspace::Workspace;
+use super::imports::{CrateAnalysis, ROOT_MODULE, analyze_crate};
+use super::workspace::CargoWorkspace;
 use super::{
     client_libraries_elsewhere, files_beside_their_children, import_cycles, oversized_crates,
     storage_engines_in_gateway,
 };
 
-fn tree(files: &[(&str, &str)]) -> TempDir {
+fn write_source_tree(files: &[(&str, &str)]) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for (path, text) in files {
         let path = directory.path().join(path);
@@ -22,8 +22,8 @@ fn tree(files: &[(&str, &str)]) -> TempDir {
     directory
 }
 
-fn analysis(files: &[(&str, &str)]) -> Analysis {
-    analyze(tree(files).path(), Path::new("lib.rs"))
+fn analyze_files(files: &[(&str, &str)]) -> CrateAnalysis {
+    analyze_crate(write_source_tree(files).path(), Path::new("lib.rs"))
 }
 
 /// Returns the cycles of a crate in which `b` uses `a`, and `a` consists of `source`.
@@ -38,7 +38,9 @@ fn cycles_with(source: &str) -> Vec<String> {
         pub struct Item;
         pub mod inner { pub struct Deep; pub fn globbed() {} }
         #[macro_export] macro_rules! exported { () => {} }";
-    analysis(&[("lib.rs", root), ("a.rs", source), ("b.rs", b), ("c.rs", "pub struct Other;")]).graph.cycles()
+    analyze_files(&[("lib.rs", root), ("a.rs", source), ("b.rs", b), ("c.rs", "pub struct Other;")])
+        .graph
+        .describe_cycles()
 }
 
 #[test]
@@ -97,7 +99,7 @@ fn comments_strings_tests_and_other_namespaces_are_not_imports() {
 
 #[test]
 fn a_long_cycle_through_child_files_is_reported_once_with_its_locations() {
-    let analysis = analysis(&[
+    let analysis = analyze_files(&[
         ("lib.rs", "mod a; mod b; mod c; mod d;"),
         ("a/mod.rs", "mod child;"),
         ("a/child.rs", "/*\n*/ const A: &str = \"\n\";\nuse super::super::b;"),
@@ -106,13 +108,13 @@ fn a_long_cycle_through_child_files_is_reported_once_with_its_locations() {
         ("c.rs", "use crate::{a, d};"),
         ("d.rs", ""),
     ]);
-    assert_eq!(analysis.graph.cycles(), ["a -> b -> c -> a (a/child.rs:4, elsewhere.rs:3, c.rs:1)"]);
+    assert_eq!(analysis.graph.describe_cycles(), ["a -> b -> c -> a (a/child.rs:4, elsewhere.rs:3, c.rs:1)"]);
 }
 
 #[test]
 fn items_of_the_crate_root_count_as_a_module() {
-    let cycles = |root| analysis(&[("lib.rs", root), ("a.rs", "use crate::helper;")]).graph.cycles();
-    let expected = [format!("{ROOT} -> a -> {ROOT} (lib.rs:1, a.rs:1)")];
+    let cycles = |root| analyze_files(&[("lib.rs", root), ("a.rs", "use crate::helper;")]).graph.describe_cycles();
+    let expected = [format!("{ROOT_MODULE} -> a -> {ROOT_MODULE} (lib.rs:1, a.rs:1)")];
     assert_eq!(cycles("mod a; fn helper() { a::run() }"), expected);
     assert_eq!(cycles("mod a; use a::run; fn helper() { run() }"), expected);
     assert_eq!(cycles("mod a; pub use a::run; fn helper() {}"), [""; 0]);
@@ -120,7 +122,7 @@ fn items_of_the_crate_root_count_as_a_module() {
 
 #[test]
 fn test_code_does_not_count_toward_the_size() {
-    let analysis = analysis(&[
+    let analysis = analyze_files(&[
         ("lib.rs", "//! Root.\nmod a;\n#[cfg(test)]\nmod a_test;\n"),
         ("a.rs", "fn f() {}\n\n#[cfg(test)]\nmod tests {\n    fn g() {}\n}\n"),
         ("a_test.rs", "fn h() {}\n"),
@@ -139,7 +141,7 @@ fn each_rule_finds_its_violation_in_a_planted_workspace() {
     let ops = r#"
         package.name = "ops"
         dependencies = { store.path = "../../store", client.workspace = true }"#;
-    let directory = tree(&[
+    let directory = write_source_tree(&[
         ("Cargo.toml", root),
         ("src/main.rs", "mod a;"),
         ("src/a.rs", "mod b;"),
@@ -153,7 +155,7 @@ fn each_rule_finds_its_violation_in_a_planted_workspace() {
         ("store/Cargo.toml", "package.name = 'store'\ntarget.'cfg(unix)'.dependencies.db.workspace = true"),
         ("store/src/lib.rs", "mod a { use crate::b; }\nmod b { use crate::a; }\n\n"),
     ]);
-    let workspace = Workspace::load(directory.path());
+    let workspace = CargoWorkspace::load(directory.path());
     assert_eq!(import_cycles(&workspace), ["store: a -> b -> a (store/src/lib.rs:1, store/src/lib.rs:2)"]);
     assert_eq!(oversized_crates(&workspace, 2), ["store has 3 lines"]);
     assert_eq!(storage_engines_in_gateway(&workspace), ["ops -> store -> rocksdb"]);

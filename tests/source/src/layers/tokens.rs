@@ -2,7 +2,7 @@
 //! brackets, and assumes that the source compiles.
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum SourceTokenKind {
     /// An identifier, a keyword or a number.
     Word(String),
     /// The contents of a string literal, with its escapes left as written.
@@ -11,50 +11,50 @@ pub enum Kind {
     PathSeparator,
     Punctuation(char),
     /// An opening bracket, and the tokens up to its closing bracket.
-    Group(char, Vec<Token>),
+    Group(char, Vec<SourceToken>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Token {
-    pub kind: Kind,
+pub struct SourceToken {
+    pub kind: SourceTokenKind,
     pub line: usize,
     pub last_line: usize,
 }
 
-impl Token {
-    pub fn word(&self) -> Option<&str> {
-        if let Kind::Word(word) = &self.kind { Some(word) } else { None }
+impl SourceToken {
+    pub fn as_word(&self) -> Option<&str> {
+        if let SourceTokenKind::Word(word) = &self.kind { Some(word) } else { None }
     }
 
-    pub fn text(&self) -> Option<&str> {
-        if let Kind::Text(text) = &self.kind { Some(text) } else { None }
+    pub fn as_string_literal(&self) -> Option<&str> {
+        if let SourceTokenKind::Text(text) = &self.kind { Some(text) } else { None }
     }
 
     /// Returns the contents of a group that opens with `bracket`.
-    pub fn group(&self, bracket: char) -> Option<&[Token]> {
+    pub fn as_group(&self, bracket: char) -> Option<&[SourceToken]> {
         match &self.kind {
-            Kind::Group(opening, tokens) if *opening == bracket => Some(tokens),
+            SourceTokenKind::Group(opening, tokens) if *opening == bracket => Some(tokens),
             _ => None,
         }
     }
 
-    pub fn is(&self, punctuation: char) -> bool {
-        self.kind == Kind::Punctuation(punctuation)
+    pub fn is_punctuation(&self, punctuation: char) -> bool {
+        self.kind == SourceTokenKind::Punctuation(punctuation)
     }
 }
 
-pub fn tokenize(source: &str) -> Vec<Token> {
-    Lexer { rest: source, line: 1 }.group()
+pub fn tokenize(source: &str) -> Vec<SourceToken> {
+    RustLexer { rest: source, line: 1 }.read_group()
 }
 
-struct Lexer<'a> {
+struct RustLexer<'a> {
     rest: &'a str,
     line: usize,
 }
 
-impl<'a> Lexer<'a> {
+impl<'a> RustLexer<'a> {
     /// Reads tokens up to a closing bracket or the end of the source.
-    fn group(&mut self) -> Vec<Token> {
+    fn read_group(&mut self) -> Vec<SourceToken> {
         let mut tokens = Vec::new();
         while let Some(first) = self.rest.chars().next() {
             let line = self.line;
@@ -65,45 +65,45 @@ impl<'a> Lexer<'a> {
                 self.skip_block_comment();
                 continue;
             } else if self.eat("::") {
-                Kind::PathSeparator
+                SourceTokenKind::PathSeparator
             } else if is_word_character(first) {
-                self.word_or_raw_string()
+                self.read_word_or_raw_string()
             } else {
                 self.take(first.len_utf8());
                 match first {
-                    '(' | '[' | '{' => Kind::Group(first, self.group()),
+                    '(' | '[' | '{' => SourceTokenKind::Group(first, self.read_group()),
                     ')' | ']' | '}' => break,
-                    '"' => Kind::Text(self.quoted("\"").to_owned()),
+                    '"' => SourceTokenKind::Text(self.read_quoted("\"").to_owned()),
                     '\'' => {
                         self.skip_character_or_lifetime();
                         continue;
                     }
                     _ if first.is_whitespace() => continue,
-                    _ => Kind::Punctuation(first),
+                    _ => SourceTokenKind::Punctuation(first),
                 }
             };
-            tokens.push(Token { kind, line, last_line: self.line });
+            tokens.push(SourceToken { kind, line, last_line: self.line });
         }
         tokens
     }
 
-    fn word_or_raw_string(&mut self) -> Kind {
+    fn read_word_or_raw_string(&mut self) -> SourceTokenKind {
         let word = self.take_while(is_word_character);
         if matches!(word, "r" | "br" | "cr") && self.rest.trim_start_matches('#').starts_with('"') {
             let end = format!("\"{}", self.take_while(|character| character == '#'));
             self.eat("\"");
             let text = self.take(self.rest.find(&end).expect("a raw string ends"));
             self.eat(&end);
-            Kind::Text(text.to_owned())
+            SourceTokenKind::Text(text.to_owned())
         } else if word == "r" && self.eat("#") {
-            Kind::Word(self.take_while(is_word_character).to_owned())
+            SourceTokenKind::Word(self.take_while(is_word_character).to_owned())
         } else {
-            Kind::Word(word.to_owned())
+            SourceTokenKind::Word(word.to_owned())
         }
     }
 
     /// Consumes a literal up to and including its unescaped `quote`, and returns its contents.
-    fn quoted(&mut self, quote: &str) -> &'a str {
+    fn read_quoted(&mut self, quote: &str) -> &'a str {
         let start = self.rest;
         while !self.eat(quote) {
             self.eat("\\");
@@ -114,7 +114,7 @@ impl<'a> Lexer<'a> {
 
     fn skip_character_or_lifetime(&mut self) {
         if self.rest.starts_with('\\') || self.rest.chars().nth(1) == Some('\'') {
-            self.quoted("'");
+            self.read_quoted("'");
         } else {
             self.take_while(is_word_character);
         }
@@ -133,11 +133,11 @@ impl<'a> Lexer<'a> {
     }
 
     fn eat(&mut self, prefix: &str) -> bool {
-        let found = self.rest.starts_with(prefix);
-        if found {
+        let has_prefix = self.rest.starts_with(prefix);
+        if has_prefix {
             self.take(prefix.len());
         }
-        found
+        has_prefix
     }
 
     fn take_while(&mut self, accepts: impl Fn(char) -> bool) -> &'a str {

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use toml::Value;
 
-pub struct Workspace {
+pub struct CargoWorkspace {
     pub base: PathBuf,
     /// By package name.
-    pub crates: BTreeMap<String, Crate>,
+    pub crates: BTreeMap<String, WorkspaceCrate>,
 }
 
 /// Paths are relative to the workspace.
-pub struct Crate {
+pub struct WorkspaceCrate {
     pub directory: PathBuf,
     /// Its `lib.rs` and `main.rs`, if it has them.
     pub roots: Vec<PathBuf>,
@@ -21,11 +21,11 @@ pub struct Crate {
     pub dependencies: BTreeSet<String>,
 }
 
-impl Workspace {
+impl CargoWorkspace {
     /// Reads the root package, the listed members and, as Cargo does, the packages that they depend on by path.
     pub fn load(base: &Path) -> Self {
         let base = base.canonicalize().expect("the workspace exists");
-        let root = manifest(&base);
+        let root = read_manifest(&base);
         let workspace = &root["workspace"];
         let mut pending = vec![base.clone()];
         for member in workspace["members"].as_array().expect("members is an array").iter().filter_map(Value::as_str) {
@@ -37,30 +37,30 @@ impl Workspace {
         let mut crates = BTreeMap::new();
         while let Some(directory) = pending.pop() {
             let directory = directory.canonicalize().expect("a member exists");
-            let manifest = manifest(&directory);
+            let manifest = read_manifest(&directory);
             let name = manifest["package"]["name"].as_str().expect("a package has a name").to_owned();
             if crates.contains_key(&name) {
                 continue;
             }
             let mut dependencies = BTreeSet::new();
             for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
-                for (key, entry) in entries(&manifest, kind) {
+                for (key, entry) in dependency_entries(&manifest, kind) {
                     let (entry, origin) = match entry.get("workspace") {
                         Some(_) => (&workspace["dependencies"][key.as_str()], &base),
                         None => (entry, &directory),
                     };
-                    pending.extend(string(entry, "path").map(|path| origin.join(path)));
+                    pending.extend(string_value(entry, "path").map(|path| origin.join(path)));
                     if kind == "dependencies" {
-                        dependencies.insert(string(entry, "package").unwrap_or(key).to_owned());
+                        dependencies.insert(string_value(entry, "package").unwrap_or(key).to_owned());
                     }
                 }
             }
             let directory = directory.strip_prefix(&base).expect("a member is in the workspace").to_owned();
-            let library = manifest.get("lib").and_then(|library| string(library, "path")).unwrap_or("src/lib.rs");
+            let library = manifest.get("lib").and_then(|library| string_value(library, "path")).unwrap_or("src/lib.rs");
             let roots = [library, "src/main.rs"].map(|root| directory.join(root));
             let roots: Vec<_> = roots.into_iter().filter(|root| base.join(root).exists()).collect();
             assert!(!roots.is_empty(), "{name} has neither a lib.rs nor a main.rs");
-            crates.insert(name, Crate { directory, roots, dependencies });
+            crates.insert(name, WorkspaceCrate { directory, roots, dependencies });
         }
         Self { base, crates }
     }
@@ -75,7 +75,7 @@ impl Workspace {
     }
 }
 
-fn manifest(directory: &Path) -> Value {
+fn read_manifest(directory: &Path) -> Value {
     let text = fs::read_to_string(directory.join("Cargo.toml")).expect("a manifest can be read");
     Value::Table(text.parse().expect("a manifest is valid TOML"))
 }
@@ -87,11 +87,11 @@ fn packages_in(parent: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the entries of the table `kind` and of its variants under `[target]`.
-fn entries<'a>(manifest: &'a Value, kind: &str) -> Vec<(&'a String, &'a Value)> {
+fn dependency_entries<'a>(manifest: &'a Value, kind: &str) -> Vec<(&'a String, &'a Value)> {
     let targets = manifest.get("target").and_then(Value::as_table).into_iter().flat_map(|targets| targets.values());
     targets.chain([manifest]).filter_map(|section| section.get(kind)?.as_table()).flatten().collect()
 }
 
-fn string<'a>(table: &'a Value, key: &str) -> Option<&'a str> {
+fn string_value<'a>(table: &'a Value, key: &str) -> Option<&'a str> {
     table.get(key)?.as_str()
 }

@@ -4,25 +4,25 @@
 pub(super) mod layout;
 mod removal;
 
-use cairn_gateway_admin_types::status::{Health, Status};
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_admin_types::status::{Health, HealthReport};
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::routing::extract::{Path, Query};
-use cairn_gateway_core::routing::response::{Json, JsonReply};
+use cairn_gateway_core::routing::extract::{PathParams, QueryParams};
+use cairn_gateway_core::routing::response::{JsonResult, SortedJson};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Rejection, commands};
-use cairn_storage_api::status::{DiskNews, Overview};
+use cairn_storage_api::status::{ClusterOverview, DiskHeartbeatState};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, NodeId};
 use futures::future::BoxFuture;
 
-use self::removal::Loss;
-use super::health::status;
+use self::removal::RemovalLoss;
+use super::health::health_report;
 use super::{capacity, config};
 
 /// A change to the state of disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum DiskStateChange {
     /// Moves the disks' data to other disks.
     Drain,
     /// Drains even if that reduces the number of copies of each chunk, or leaves too few disks or too little space.
@@ -38,12 +38,12 @@ pub enum Change {
 
 /// The disks that a change applies to: all disks of a node, or a single disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Target {
+pub enum DiskChangeTarget {
     Node(NodeId),
     Disk(DiskId),
 }
 
-impl Target {
+impl DiskChangeTarget {
     /// `kind` is `nodes` or `disks`.
     fn parse(kind: &str, id: &str) -> Result<Self, S3Error> {
         let target = match kind {
@@ -58,13 +58,18 @@ impl Target {
 ///
 /// # Errors
 /// `InvalidArgument` for a malformed id, `MethodNotAllowed` for an unknown action.
-pub fn parse_change(kind: &str, id: &str, action: &str, force: bool) -> Result<(Target, Change), S3Error> {
-    let target = Target::parse(kind, id)?;
+pub fn parse_change(
+    kind: &str,
+    id: &str,
+    action: &str,
+    force: bool,
+) -> Result<(DiskChangeTarget, DiskStateChange), S3Error> {
+    let target = DiskChangeTarget::parse(kind, id)?;
     let change = match action {
-        "drain" if force => Change::ForceDrain,
-        "drain" => Change::Drain,
-        "undrain" => Change::Undrain,
-        "remove" => Change::Remove { force },
+        "drain" if force => DiskStateChange::ForceDrain,
+        "drain" => DiskStateChange::Drain,
+        "undrain" => DiskStateChange::Undrain,
+        "remove" => DiskStateChange::Remove { force },
         _ => return Err(Code::MethodNotAllowed.into()),
     };
     Ok((target, change))
@@ -72,86 +77,98 @@ pub fn parse_change(kind: &str, id: &str, action: &str, force: bool) -> Result<(
 
 pub(super) async fn drain(
     gateway: Gateway,
-    pass: Pass,
-    Path([kind, id]): Path<2>,
-    Query(query): Query,
-) -> JsonReply<Status> {
-    let drain = if query.has("force") { Change::ForceDrain } else { Change::Drain };
-    change(&gateway, pass, Target::parse(&kind, &id)?, drain).await.map(Json)
+    pass: AuthorizedPass,
+    PathParams([kind, id]): PathParams<2>,
+    QueryParams(query): QueryParams,
+) -> JsonResult<HealthReport> {
+    let drain = if query.has("force") { DiskStateChange::ForceDrain } else { DiskStateChange::Drain };
+    change_disk_state(&gateway, pass, DiskChangeTarget::parse(&kind, &id)?, drain).await.map(SortedJson)
 }
 
-pub(super) async fn undrain(gateway: Gateway, pass: Pass, Path([kind, id]): Path<2>) -> JsonReply<Status> {
-    change(&gateway, pass, Target::parse(&kind, &id)?, Change::Undrain).await.map(Json)
+pub(super) async fn undrain(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([kind, id]): PathParams<2>,
+) -> JsonResult<HealthReport> {
+    change_disk_state(&gateway, pass, DiskChangeTarget::parse(&kind, &id)?, DiskStateChange::Undrain)
+        .await
+        .map(SortedJson)
 }
 
 pub(super) async fn remove(
     gateway: Gateway,
-    pass: Pass,
-    Path([kind, id]): Path<2>,
-    Query(query): Query,
-) -> JsonReply<Status> {
+    pass: AuthorizedPass,
+    PathParams([kind, id]): PathParams<2>,
+    QueryParams(query): QueryParams,
+) -> JsonResult<HealthReport> {
     let force = query.has("force");
-    let removal = if query.has("accept-data-loss") { Change::RemoveWithLoss } else { Change::Remove { force } };
-    change(&gateway, pass, Target::parse(&kind, &id)?, removal).await.map(Json)
+    let removal =
+        if query.has("accept-data-loss") { DiskStateChange::RemoveWithLoss } else { DiskStateChange::Remove { force } };
+    change_disk_state(&gateway, pass, DiskChangeTarget::parse(&kind, &id)?, removal).await.map(SortedJson)
 }
 
 /// Changes the cluster map and returns the resulting status.
-pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Change) -> Result<Status, S3Error> {
+pub async fn change_disk_state(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    target: DiskChangeTarget,
+    change: DiskStateChange,
+) -> Result<HealthReport, S3Error> {
     let client = gateway.client(pass);
     // The disks as they were checked, with the result. The placement tables may change faster than a check runs.
-    let mut checked = None;
-    for () in config::attempts() {
-        let map = config::newest(client).await.map_err(explain_outage)?;
-        let mut new = changed(&map, &client.overview().await?, target, change)?;
-        cairn_storage_balance::refill_returned(&map, &mut new);
-        if new == map {
-            return status(gateway, pass).await;
+    let mut last_check = None;
+    for () in config::map_change_attempts() {
+        let map = config::read_newest_map(client).await.map_err(explain_root_outage)?;
+        let mut new_map = map_after_change(&map, &client.overview().await?, target, change)?;
+        cairn_storage_balance::refill_returned_disks(&map, &mut new_map);
+        if new_map == map {
+            return health_report(gateway, pass).await;
         }
-        let loss = match checked.take() {
+        let loss = match last_check.take() {
             Some((disks, loss)) if disks == map.disks => loss,
-            _ => check(client, &map, &new, change).await?,
+            _ => check_change_is_safe(client, &map, &new_map, change).await?,
         };
-        match gateway.submit_to_root(pass, commands::ReplaceMap { expected: map.epoch, map: new }).await? {
-            Ok(new) => {
+        match gateway.submit_to_root(pass, commands::ReplaceMap { expected: map.epoch, map: new_map }).await? {
+            Ok(new_map) => {
                 let target = match target {
-                    Target::Node(node) => format!("node {}", node.0),
-                    Target::Disk(disk) => format!("disk {disk}"),
+                    DiskChangeTarget::Node(node) => format!("node {}", node.0),
+                    DiskChangeTarget::Disk(disk) => format!("disk {disk}"),
                 };
                 let change = match change {
-                    Change::Drain => "drain",
-                    Change::ForceDrain => "drain --force",
-                    Change::Undrain => "undrain",
-                    Change::Remove { force: false } => "remove",
-                    Change::Remove { force: true } => "remove --force",
-                    Change::RemoveWithLoss => "remove --accept-data-loss",
+                    DiskStateChange::Drain => "drain",
+                    DiskStateChange::ForceDrain => "drain --force",
+                    DiskStateChange::Undrain => "undrain",
+                    DiskStateChange::Remove { force: false } => "remove",
+                    DiskStateChange::Remove { force: true } => "remove --force",
+                    DiskStateChange::RemoveWithLoss => "remove --accept-data-loss",
                 };
-                tracing::info!(%target, %change, epoch = %new.epoch, "the cluster map was changed");
-                loss.record(client).await;
-                scan_returned_disks(client, &map, &new).await;
-                let mut status = after_change(status(gateway, pass).await?, &map, &new);
+                tracing::info!(%target, %change, epoch = %new_map.epoch, "the cluster map was changed");
+                loss.queue_for_repair(client).await;
+                scan_returned_disks(client, &map, &new_map).await;
+                let mut status = status_after_change(health_report(gateway, pass).await?, &map, &new_map);
                 status.warnings.extend(loss.warning());
                 return Ok(status);
             }
-            Err(Rejection::MapChanged) => checked = Some((map.disks, loss)),
+            Err(Rejection::MapChanged) => last_check = Some((map.disks, loss)),
             Err(rejection) => return Err(unexpected_rejection(rejection)),
         }
     }
     Err(config::too_many_conflicts())
 }
 
-fn explain_outage(error: S3Error) -> S3Error {
+fn explain_root_outage(error: S3Error) -> S3Error {
     let message =
         "The cluster map cannot be changed while the root group does not respond. `cairn status` gives the cause.";
     if error.code == Code::ServiceUnavailable { S3Error::with(error.code, message) } else { error }
 }
 
-/// Adds the effects of the change from `map` to `new` to a status, whose node may not have the new map yet.
-fn after_change(mut status: Status, map: &ClusterMap, new: &ClusterMap) -> Status {
-    if status.epoch < new.epoch.0 {
+/// Adds the effects of the change from `map` to `new_map` to a status, whose node may not have the new map yet.
+fn status_after_change(mut status: HealthReport, map: &ClusterMap, new_map: &ClusterMap) -> HealthReport {
+    if status.epoch < new_map.epoch.0 {
         status.health = status.health.max(Health::Degraded);
     }
-    let (before, after) = (map.copies(), new.copies());
-    status.warnings = layout::warnings(new);
+    let (before, after) = (map.copy_count(), new_map.copy_count());
+    status.warnings = layout::layout_warnings(new_map);
     status.warnings.extend(
         (after < before).then(|| format!("copies of each chunk fall from {before} to {after}: add a node or a disk")),
     );
@@ -159,9 +176,9 @@ fn after_change(mut status: Status, map: &ClusterMap, new: &ClusterMap) -> Statu
 }
 
 /// Makes each disk that was taken back look for its pieces, which the placement tables no longer list.
-async fn scan_returned_disks(client: &Client, map: &ClusterMap, new: &ClusterMap) {
-    let disks = map.disks.iter().zip(&new.disks);
-    for (disk, _) in disks.filter(|(old, new)| old.state == DiskState::Removed && new.state != old.state) {
+async fn scan_returned_disks(client: &Client, map: &ClusterMap, new_state: &ClusterMap) {
+    let disks = map.disks.iter().zip(&new_state.disks);
+    for (disk, _) in disks.filter(|(old, new_state)| old.state == DiskState::Removed && new_state.state != old.state) {
         if let Some(service) = client.repair_disk(disk.id)
             && let Err(error) = service.walk(true).await
         {
@@ -170,42 +187,52 @@ async fn scan_returned_disks(client: &Client, map: &ClusterMap, new: &ClusterMap
     }
 }
 
-/// Returns the cluster map that [`change`] would produce, or its error, without changing anything.
+/// Returns the cluster map that [`change_disk_state`] would produce, or its error, without changing anything.
 #[inline(never)]
-pub fn preview(
+pub fn preview_disk_change(
     gateway: &Gateway,
-    pass: Pass,
-    target: Target,
-    change: Change,
+    pass: AuthorizedPass,
+    target: DiskChangeTarget,
+    change: DiskStateChange,
 ) -> BoxFuture<'_, Result<ClusterMap, S3Error>> {
     Box::pin(preview_unboxed(gateway, pass, target, change))
 }
 
-async fn preview_unboxed(gateway: &Gateway, pass: Pass, target: Target, change: Change) -> Result<ClusterMap, S3Error> {
+async fn preview_unboxed(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    target: DiskChangeTarget,
+    change: DiskStateChange,
+) -> Result<ClusterMap, S3Error> {
     let overview = gateway.client(pass).overview().await?;
-    let new = changed(&overview.map, &overview, target, change)?;
-    check(gateway.client(pass), &overview.map, &new, change).await?;
-    Ok(new)
+    let new_map = map_after_change(&overview.map, &overview, target, change)?;
+    check_change_is_safe(gateway.client(pass), &overview.map, &new_map, change).await?;
+    Ok(new_map)
 }
 
 /// Checks the effects of a change on the stored data, and returns the loss that the operator has accepted.
-async fn check(client: &Client, map: &ClusterMap, new: &ClusterMap, change: Change) -> Result<Loss, S3Error> {
-    check_copies(map, new, change)?;
-    if change == Change::Drain
-        && let Some(spaces) = capacity::spaces(client, map).await?
+async fn check_change_is_safe(
+    client: &Client,
+    map: &ClusterMap,
+    new_map: &ClusterMap,
+    change: DiskStateChange,
+) -> Result<RemovalLoss, S3Error> {
+    check_drain_redundancy(map, new_map, change)?;
+    if change == DiskStateChange::Drain
+        && let Some(spaces) = capacity::load_disk_spaces(client, map).await?
     {
-        capacity::check(client, &spaces, new, spaces.chunk_bytes())?;
+        capacity::check_data_fits(client, &spaces, new_map, spaces.chunk_bytes())?;
     }
-    removal::check(client, map, new, change == Change::RemoveWithLoss).await
+    removal::check_disk_removal(client, map, new_map, change == DiskStateChange::RemoveWithLoss).await
 }
 
 /// Refuses an unforced drain that leaves too few disks for the current number of copies, or for the current scheme.
-fn check_copies(map: &ClusterMap, new: &ClusterMap, change: Change) -> Result<(), S3Error> {
-    if change == Change::Drain {
-        layout::check_drain(map, new).map_err(|message| S3Error::with(Code::OperationAborted, message))?;
+fn check_drain_redundancy(map: &ClusterMap, new_map: &ClusterMap, change: DiskStateChange) -> Result<(), S3Error> {
+    if change == DiskStateChange::Drain {
+        layout::check_drain(map, new_map).map_err(|message| S3Error::with(Code::OperationAborted, message))?;
     }
-    let (before, after) = (map.copies(), new.copies());
-    if change != Change::Drain || after >= before {
+    let (before, after) = (map.copy_count(), new_map.copy_count());
+    if change != DiskStateChange::Drain || after >= before {
         return Ok(());
     }
     let message = format!(
@@ -217,59 +244,72 @@ fn check_copies(map: &ClusterMap, new: &ClusterMap, change: Change) -> Result<()
 
 /// Returns the cluster map after the change. Fails with `InvalidArgument` if the target is not in the map, and with
 /// `OperationAborted` if the change would lose data.
-fn changed(map: &ClusterMap, overview: &Overview, target: Target, change: Change) -> Result<ClusterMap, S3Error> {
-    let mut new = map.clone();
-    let mut found = false;
-    for disk in &mut new.disks {
-        let is_meant = match target {
-            Target::Node(node) => disk.node == node,
-            Target::Disk(id) => disk.id == id,
+fn map_after_change(
+    map: &ClusterMap,
+    overview: &ClusterOverview,
+    target: DiskChangeTarget,
+    change: DiskStateChange,
+) -> Result<ClusterMap, S3Error> {
+    let mut new_map = map.clone();
+    let mut target_exists = false;
+    for disk in &mut new_map.disks {
+        let is_targeted = match target {
+            DiskChangeTarget::Node(node) => disk.node == node,
+            DiskChangeTarget::Disk(id) => disk.id == id,
         };
-        let returns = is_meant && change == Change::Undrain && may_return(map, overview, target, disk.id)?;
-        if !is_meant || disk.state == DiskState::Removed && !returns {
+        let is_taken_back =
+            is_targeted && change == DiskStateChange::Undrain && can_take_back_disk(map, overview, target, disk.id)?;
+        if !is_targeted || disk.state == DiskState::Removed && !is_taken_back {
             continue;
         }
-        found = true;
+        target_exists = true;
         disk.state = match change {
-            Change::Drain | Change::ForceDrain => DiskState::Draining,
-            Change::Undrain => DiskState::Active,
-            Change::Remove { force } => {
+            DiskStateChange::Drain | DiskStateChange::ForceDrain => DiskState::Draining,
+            DiskStateChange::Undrain => DiskState::Active,
+            DiskStateChange::Remove { force } => {
                 if !force {
                     check_removable(map, overview, disk.id)?;
                 }
                 DiskState::Removed
             }
-            Change::RemoveWithLoss => DiskState::Removed,
+            DiskStateChange::RemoveWithLoss => DiskState::Removed,
         };
     }
-    if let Target::Node(id) = target {
-        found |= new.node(id).is_some();
-        if matches!(change, Change::Remove { .. } | Change::RemoveWithLoss) {
-            new.nodes.retain(|node| node.id != id);
+    if let DiskChangeTarget::Node(id) = target {
+        target_exists |= new_map.node(id).is_some();
+        if matches!(change, DiskStateChange::Remove { .. } | DiskStateChange::RemoveWithLoss) {
+            new_map.nodes.retain(|node| node.id != id);
         }
     }
-    if !found {
+    if !target_exists {
         return Err(S3Error::with(Code::InvalidArgument, "The cluster has no such node or disk."));
     }
-    let active = |map: &ClusterMap| map.disks.iter().filter(|disk| disk.state == DiskState::Active).count();
-    if active(&new) == 0 && active(map) > 0 {
+    let active_disks = |map: &ClusterMap| map.disks.iter().filter(|disk| disk.state == DiskState::Active).count();
+    if active_disks(&new_map) == 0 && active_disks(map) > 0 {
         return Err(S3Error::with(Code::OperationAborted, "No disk would be left to take the data."));
     }
-    Ok(new)
+    Ok(new_map)
 }
 
 /// Whether an undrain of `target` takes back `disk`: it was removed, and is open on its node. The undrain of a node that
 /// still has other disks takes back none.
-fn may_return(map: &ClusterMap, overview: &Overview, target: Target, disk: DiskId) -> Result<bool, S3Error> {
+fn can_take_back_disk(
+    map: &ClusterMap,
+    overview: &ClusterOverview,
+    target: DiskChangeTarget,
+    disk: DiskId,
+) -> Result<bool, S3Error> {
     let Some(entry) = map.disk(disk).filter(|entry| entry.state == DiskState::Removed) else { return Ok(false) };
     let mut nodes = overview.nodes.iter().filter(|node| node.up && node.id == entry.node);
-    let is_open = nodes.any(|node| node.disks.iter().any(|news| news.id == disk && news.up));
+    let is_open = nodes.any(|node| node.disks.iter().any(|heartbeat| heartbeat.id == disk && heartbeat.up));
     let is_known = map.node(entry.node).is_some();
     match target {
-        Target::Node(_) if map.disks.iter().any(|other| other.node == entry.node && other.state != entry.state) => {
+        DiskChangeTarget::Node(_)
+            if map.disks.iter().any(|other| other.node == entry.node && other.state != entry.state) =>
+        {
             Ok(false)
         }
-        Target::Node(_) if is_known => Ok(is_open),
+        DiskChangeTarget::Node(_) if is_known => Ok(is_open),
         _ if is_open && is_known => Ok(true),
         _ => Err(S3Error::with(
             Code::OperationAborted,
@@ -282,11 +322,11 @@ fn may_return(map: &ClusterMap, overview: &Overview, target: Target, disk: DiskI
 }
 
 /// Checks that a disk holds nothing that is still needed, so that it can be removed.
-fn check_removable(map: &ClusterMap, overview: &Overview, disk: DiskId) -> Result<(), S3Error> {
+fn check_removable(map: &ClusterMap, overview: &ClusterOverview, disk: DiskId) -> Result<(), S3Error> {
     let refuse = |text: &str| Err(S3Error::with(Code::OperationAborted, format!("Disk {disk} {text}")));
-    if map.groups.iter().flat_map(GroupEntry::all).any(|(_, member)| member == disk) {
+    if map.groups.iter().flat_map(GroupEntry::all_replicas).any(|(_, member)| member == disk) {
         let mut nodes = overview.nodes.iter().filter(|node| node.up);
-        let is_up = nodes.any(|node| node.disks.iter().any(|news| news.id == disk && news.up));
+        let is_up = nodes.any(|node| node.disks.iter().any(|heartbeat| heartbeat.id == disk && heartbeat.up));
         return refuse(match map.disk(disk).map(|entry| entry.state) {
             _ if !is_up => "is down and still has metadata; bring it back, or remove it with --force if it is lost.",
             Some(DiskState::Draining) => "is draining and still has metadata; `cairn status` shows the progress.",
@@ -294,23 +334,23 @@ fn check_removable(map: &ClusterMap, overview: &Overview, disk: DiskId) -> Resul
         });
     }
     let report = overview.nodes.iter().find_map(|node| {
-        let news = node.disks.iter().find(|news| news.id == disk)?;
-        Some((node.up && news.up, news.settled && node.epoch >= map.epoch, news))
+        let heartbeat = node.disks.iter().find(|heartbeat| heartbeat.id == disk)?;
+        Some((node.up && heartbeat.up, heartbeat.settled && node.epoch >= map.epoch, heartbeat))
     });
     let state = map.disk(disk).map(|entry| entry.state);
     if matches!((state, report), (Some(DiskState::Out), _) | (Some(DiskState::Draining), Some((true, ..))))
-        && let Some(reason) = layout::why_needed(map, disk)
+        && let Some(reason) = layout::reason_disk_is_needed(map, disk)
     {
         return refuse(&reason);
     }
     match (state, report) {
         (Some(DiskState::Out), _) => Ok(()),
         // Anything left on the disk at this point is garbage.
-        (Some(DiskState::Draining), Some((true, true, DiskNews { misplaced: 0, .. }))) => Ok(()),
-        (Some(DiskState::Draining), Some((true, _, DiskNews { misplaced: 0, .. }))) => {
+        (Some(DiskState::Draining), Some((true, true, DiskHeartbeatState { misplaced: 0, .. }))) => Ok(()),
+        (Some(DiskState::Draining), Some((true, _, DiskHeartbeatState { misplaced: 0, .. }))) => {
             refuse("is still looking for chunks that have to move; wait until it is done.")
         }
-        (Some(DiskState::Draining), Some((true, _, DiskNews { misplaced, .. }))) => {
+        (Some(DiskState::Draining), Some((true, _, DiskHeartbeatState { misplaced, .. }))) => {
             refuse(&format!("still has {misplaced} chunks that have to move; wait until they have moved."))
         }
         (Some(DiskState::Draining), _) => {

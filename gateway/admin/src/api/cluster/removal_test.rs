@@ -4,49 +4,49 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use cairn_storage_api::client::{
-    CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
+    ClusterDisks, CommandResult, DiskError, DiskService, MetaService, RepairService, ServiceError,
 };
-use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query};
-use cairn_storage_api::status::{Listed, Overview, ScrubStatus, Stat, WalkStatus};
+use cairn_storage_api::meta::{CommandEnvelope, CommandOutcome, Query, QueryResponse};
+use cairn_storage_api::status::{ChunkCopyStat, ClusterOverview, ListedChunk, ScanStatus, ScrubStatus};
 use cairn_storage_base::types::Epoch;
-use cairn_storage_testing::fixtures::{cluster, disk};
+use cairn_storage_testing::fixtures::{disk, healthy_cluster};
 use futures::future::{BoxFuture, FutureExt, ready};
 
 use super::*;
 
-/// Four nodes, of which the first three have a chunk, as seen by the fourth. It reports them as down until `heard_at`.
+/// Four nodes, of which the first three have a chunk, as seen by the fourth. It reports them as down until `heartbeats_at`.
 struct StartingNode {
-    heard_at: Instant,
+    heartbeats_at: Instant,
     /// The expiries after which a pending write reaches the repair queue.
     expiries_left: AtomicU64,
 }
 
 impl MetaService for StartingNode {
-    fn command(&self, _: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
+    fn command(&self, _: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
         assert_eq!(envelope.command, Command::Pending(pending::PendingCommand::Expire));
         self.expiries_left.fetch_sub(1, Relaxed);
-        ready(Ok(Ok(Outcome::Progress { taken: 0, more: false }))).boxed()
+        ready(Ok(Ok(CommandOutcome::Progress { taken: 0, more: false }))).boxed()
     }
 
-    fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         let pending_writes = self.expiries_left.load(Relaxed).min(1);
         let response = match query {
-            Query::PendingWrites => Answer::PendingWrites(pending_writes),
+            Query::PendingWrites => QueryResponse::PendingWrites(pending_writes),
             Query::Repairs { .. } if pending_writes > 0 => panic!("the repair queue was read too early"),
-            Query::Repairs { .. } => Answer::Repairs(Vec::new()),
-            Query::References { after: None, .. } => Answer::References(vec![[7; 32]]),
-            Query::References { .. } => Answer::References(Vec::new()),
-            Query::Needed { hashes } => Answer::Referenced(vec![true; hashes.len()]),
-            Query::UnfinishedRestore => Answer::UnfinishedRestore(None),
-            _ => Answer::Invalid,
+            Query::Repairs { .. } => QueryResponse::Repairs(Vec::new()),
+            Query::References { after: None, .. } => QueryResponse::References(vec![[7; 32]]),
+            Query::References { .. } => QueryResponse::References(Vec::new()),
+            Query::Needed { hashes } => QueryResponse::Referenced(vec![true; hashes.len()]),
+            Query::UnfinishedRestore => QueryResponse::UnfinishedRestore(None),
+            _ => QueryResponse::Invalid,
         };
         ready(Ok(response)).boxed()
     }
 }
 
-impl Disks for StartingNode {
+impl ClusterDisks for StartingNode {
     fn map(&self) -> Arc<ClusterMap> {
-        cluster(4).map
+        healthy_cluster(4).map
     }
 
     fn disk(&self, _: DiskId) -> Option<Arc<dyn DiskService>> {
@@ -54,67 +54,67 @@ impl Disks for StartingNode {
     }
 
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
-        Some(Arc::new(Disk { has_chunk: id != disk(4) }))
+        Some(Arc::new(LookupOnlyDisk { has_chunk: id != disk(4) }))
     }
 
     fn is_up(&self, id: DiskId) -> bool {
-        id == disk(4) || Instant::now() >= self.heard_at
+        id == disk(4) || Instant::now() >= self.heartbeats_at
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
-        let mut overview = cluster(4);
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
+        let mut overview = healthy_cluster(4);
         overview.nodes.iter_mut().for_each(|node| node.up = self.is_up(node.disks[0].id));
         ready(Ok(overview)).boxed()
     }
 }
 
 /// A disk that supports only lookups.
-struct Disk {
+struct LookupOnlyDisk {
     has_chunk: bool,
 }
 
-type Response<T> = BoxFuture<'static, Result<T, DiskError>>;
+type DiskFuture<T> = BoxFuture<'static, Result<T, DiskError>>;
 
-fn unsupported<T: Send + 'static>() -> Response<T> {
+fn unsupported<T: Send + 'static>() -> DiskFuture<T> {
     ready(Err(DiskError::Refused("not a lookup".to_owned()))).boxed()
 }
 
-impl DiskService for Disk {
-    fn put(&self, _: ChunkId, _: Vec<Bytes>) -> Response<()> {
+impl DiskService for LookupOnlyDisk {
+    fn put(&self, _: ChunkId, _: Vec<Bytes>) -> DiskFuture<()> {
         unsupported()
     }
 
-    fn get(&self, _: ChunkId, _: Range<u32>) -> Response<Vec<Bytes>> {
+    fn get(&self, _: ChunkId, _: Range<u32>) -> DiskFuture<Vec<Bytes>> {
         unsupported()
     }
 
-    fn touch(&self, _: Vec<ChunkId>) -> Response<Vec<bool>> {
+    fn touch(&self, _: Vec<ChunkId>) -> DiskFuture<Vec<bool>> {
         unsupported()
     }
 }
 
-impl RepairService for Disk {
-    fn stat(&self, ids: Vec<ChunkId>) -> Response<Vec<Option<Stat>>> {
-        ready(Ok(vec![self.has_chunk.then_some(Stat { len: 1, stored_ms: 0 }); ids.len()])).boxed()
+impl RepairService for LookupOnlyDisk {
+    fn stat(&self, ids: Vec<ChunkId>) -> DiskFuture<Vec<Option<ChunkCopyStat>>> {
+        ready(Ok(vec![self.has_chunk.then_some(ChunkCopyStat { len: 1, stored_ms: 0 }); ids.len()])).boxed()
     }
 
-    fn list(&self, _: Option<ChunkId>, _: u32) -> Response<Vec<Listed>> {
+    fn list(&self, _: Option<ChunkId>, _: u32) -> DiskFuture<Vec<ListedChunk>> {
         unsupported()
     }
 
-    fn scrub(&self, _: bool) -> Response<ScrubStatus> {
+    fn scrub(&self, _: bool) -> DiskFuture<ScrubStatus> {
         unsupported()
     }
 
-    fn walk(&self, _: bool) -> Response<WalkStatus> {
+    fn walk(&self, _: bool) -> DiskFuture<ScanStatus> {
         unsupported()
     }
 
-    fn verify(&self, _: ChunkId) -> Response<()> {
+    fn verify(&self, _: ChunkId) -> DiskFuture<()> {
         unsupported()
     }
 
-    fn hold(&self, _: ChunkId, _: Epoch) -> Response<()> {
+    fn hold(&self, _: ChunkId, _: Epoch) -> DiskFuture<()> {
         unsupported()
     }
 }
@@ -122,12 +122,15 @@ impl RepairService for Disk {
 /// Checks the removal of the first disk, through a node that hears from the others after `delay`. The group has a
 /// pending write. Returns the warning or the refusal.
 async fn check_removal(delay: Duration) -> Result<Option<String>, String> {
-    let node = Arc::new(StartingNode { heard_at: Instant::now() + delay, expiries_left: 2.into() });
+    let node = Arc::new(StartingNode { heartbeats_at: Instant::now() + delay, expiries_left: 2.into() });
     let client = Client::new(node.clone(), node);
     let map = client.map();
-    let mut new = ClusterMap::clone(&map);
-    new.disks[0].state = DiskState::Removed;
-    check(&client, &map, &new, false).await.map(|loss| loss.warning()).map_err(|error| error.message().to_owned())
+    let mut new_map = ClusterMap::clone(&map);
+    new_map.disks[0].state = DiskState::Removed;
+    check_disk_removal(&client, &map, &new_map, false)
+        .await
+        .map(|loss| loss.warning())
+        .map_err(|error| error.message().to_owned())
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,27 +3,31 @@
 use std::collections::BTreeMap;
 
 use cairn_gateway_admin_types::status::Health;
-use cairn_storage_api::cluster::diagnosis::Facts;
+use cairn_storage_api::cluster::diagnosis::ClusterFacts;
 use cairn_storage_api::status::DiskCondition;
 use cairn_storage_base::types::DiskEntry;
 
-use super::Observation;
-use super::model::{Findings, counted};
+use super::ClusterObservation;
+use super::model::{HealthFindings, pluralize};
 
 /// The most deleted or truncated segment files of a disk that a problem names.
-const NAMED_FILES: usize = 3;
+const MAX_NAMED_FILES: usize = 3;
 
-fn conditions(seen: &Observation) -> impl Iterator<Item = (&DiskEntry, &DiskCondition)> {
-    seen.members().filter_map(|disk| Some((disk, seen.conditions.get(&disk.id)?.as_ref()?)))
+fn disk_conditions(observation: &ClusterObservation) -> impl Iterator<Item = (&DiskEntry, &DiskCondition)> {
+    observation.member_disks().filter_map(|disk| Some((disk, observation.disk_conditions.get(&disk.id)?.as_ref()?)))
 }
 
-pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &Facts<'_>) {
-    let examined = &seen.examined;
-    let is_any_down = seen.members().any(|disk| !seen.is_up(disk.id));
-    if is_any_down && (examined.unreachable > 0 || facts.is_data_unavailable()) {
-        let subject = match examined.unreachable {
+pub(super) fn add_damage_problems(
+    findings: &mut HealthFindings,
+    observation: &ClusterObservation,
+    facts: &ClusterFacts<'_>,
+) {
+    let lookup = &observation.suspects;
+    let is_any_down = observation.member_disks().any(|disk| !observation.is_up(disk.id));
+    if is_any_down && (lookup.unreachable > 0 || facts.is_data_unavailable()) {
+        let subject = match lookup.unreachable {
             0 => "Some chunks".to_owned(),
-            count => format!("At least {}", counted(count, "chunk", "chunks")),
+            count => format!("At least {}", pluralize(count, "chunk", "chunks")),
         };
         findings.add(
             Health::Unavailable,
@@ -32,13 +36,13 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
             "Bring those disks back, and do not remove or empty them. If they are lost for good, see \
              \"Data is unavailable\" in the runbooks.",
         );
-    } else if examined.unreachable > 0 {
+    } else if lookup.unreachable > 0 {
         let cause = format!(
             "{} not found, and a disk did not respond.",
-            counted(examined.unreachable, "chunk was", "chunks were")
+            pluralize(lookup.unreachable, "chunk was", "chunks were")
         );
         findings.add(Health::Degraded, "data-unchecked", cause, "Run `cairn status` again, or `cairn fsck`.");
-    } else if seen.may_need_down_disks() {
+    } else if observation.may_need_down_disks() {
         findings.add(
             Health::Degraded,
             "data-unchecked",
@@ -47,7 +51,7 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
              good, see \"Data is unavailable\" in the runbooks.",
         );
     }
-    if let Ok(Some(restore)) = &seen.restore {
+    if let Ok(Some(restore)) = &observation.restore {
         findings.add(
             Health::Degraded,
             "restore-unfinished",
@@ -55,11 +59,11 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
             "Once all nodes have joined, run `cairn restore REPOSITORY --chunks`, unless it is running.",
         );
     }
-    if examined.lost > 0 {
+    if lookup.lost > 0 {
         findings.add(
             Health::Degraded,
             "data-lost",
-            format!("{} lost, and cannot be repaired from any disk in use.", counted(examined.lost, "chunk is", "chunks are")),
+            format!("{} lost, and cannot be repaired from any disk in use.", pluralize(lookup.lost, "chunk is", "chunks are")),
             "If a removed disk is intact, take it back. Otherwise `cairn fsck` names the objects that need them: restore \
              those from a backup, or delete them.",
         );
@@ -72,24 +76,24 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
              `cairn fsck` names.",
         );
     }
-    if examined.corrupt > 0 {
+    if lookup.corrupt > 0 {
         let cause = format!(
             "{} a corrupt copy or shard, and can be repaired.",
-            counted(examined.corrupt, "chunk has", "chunks have")
+            pluralize(lookup.corrupt, "chunk has", "chunks have")
         );
         findings.add(Health::Degraded, "data-corrupt", cause, "If this lasts, run `cairn fsck --repair`.");
     }
-    for (disk, condition) in conditions(seen) {
+    for (disk, condition) in disk_conditions(observation) {
         add_metadata_problem(findings, disk, condition);
         let files = &condition.lost_segments;
-        if condition.has_unqueued_loss || examined.has_repairs && !files.is_empty() {
-            let named = files[..files.len().min(NAMED_FILES)].join(", ");
-            let more = if files.len() > NAMED_FILES { " and more" } else { "" };
+        if condition.has_unqueued_loss || lookup.has_repairs && !files.is_empty() {
+            let file_names = files[..files.len().min(MAX_NAMED_FILES)].join(", ");
+            let more = if files.len() > MAX_NAMED_FILES { " and more" } else { "" };
             findings.add(
                 Health::Degraded,
                 "segments-lost",
                 format!(
-                    "Segment files of disk {} on node {} were deleted or truncated ({named}{more}).",
+                    "Segment files of disk {} on node {} were deleted or truncated ({file_names}{more}).",
                     disk.id, disk.node
                 ),
                 "Their chunks are repaired from other copies where there are any. Find out what changed the files.",
@@ -98,7 +102,7 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
     }
 }
 
-fn add_metadata_problem(findings: &mut Findings, disk: &DiskEntry, condition: &DiskCondition) {
+fn add_metadata_problem(findings: &mut HealthFindings, disk: &DiskEntry, condition: &DiskCondition) {
     let (families, path) = (condition.metadata.families.join(", "), &condition.path);
     if families.is_empty() {
         return;
@@ -114,10 +118,10 @@ fn add_metadata_problem(findings: &mut Findings, disk: &DiskEntry, condition: &D
     findings.add(Health::Degraded, "metadata-damaged", cause, action);
 }
 
-pub(super) fn file_system_warnings(seen: &Observation) -> Vec<String> {
+pub(super) fn file_system_warnings(observation: &ClusterObservation) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut paths: BTreeMap<(u64, u64), Vec<&str>> = BTreeMap::new();
-    for (disk, condition) in conditions(seen) {
+    for (disk, condition) in disk_conditions(observation) {
         paths.entry((disk.node.0, condition.file_system)).or_default().push(&condition.path);
         if !condition.can_punch {
             warnings.push(format!(

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::GROUP_TIMEOUT;
 
-pub async fn waiting(client: &Client) -> Vec<EventQueue> {
+pub async fn sum_event_queues(client: &Client) -> Vec<EventQueue> {
     let map = client.map();
     let reads = map.metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.read(group, queries::EventQueues {})));
     let mut targets: BTreeMap<String, (u64, u64)> = BTreeMap::new();
@@ -18,7 +18,7 @@ pub async fn waiting(client: &Client) -> Vec<EventQueue> {
         let Ok(Ok(queues)) = response else { continue };
         for (target, queue) in queues {
             let (waiting, lost) = targets.entry(target).or_default();
-            *waiting += queue.waiting();
+            *waiting += queue.waiting_count();
             *lost += queue.lost;
         }
     }

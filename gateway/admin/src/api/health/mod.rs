@@ -1,6 +1,6 @@
 //! The cluster's health report, `GET /_cairn/admin/v1/status`.
 //!
-//! This module gathers an [`Observation`] from the nodes, disks and Raft groups, and `model` computes the report from it
+//! This module gathers an [`ClusterObservation`] from the nodes, disks and Raft groups, and `model` computes the report from it
 //! without I/O. Only chunks that are in flight, queued for repair or damaged are looked up, and only a few are read.
 
 mod damage;
@@ -18,28 +18,28 @@ mod work;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use cairn_gateway_admin_types::deleted_buckets::DeletedTotals;
-use cairn_gateway_admin_types::status::{Backup, EventQueue, Health, ReplicationQueue, Status};
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_admin_types::deleted_buckets::DeletedBucketTotals;
+use cairn_gateway_admin_types::status::{EventQueue, Health, HealthReport, ReplicationQueue, ReportedBackup};
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::space::Measurement;
+use cairn_gateway_core::space::SpaceMeasurement;
 use cairn_gateway_data::in_flight;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_sse::key_check;
 use cairn_storage_api::client::{Client, ServiceError, backup};
-use cairn_storage_api::cluster::diagnosis::{Problem, task_problem};
+use cairn_storage_api::cluster::diagnosis::{ClusterProblem, task_problem};
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::meta::backup::UnfinishedRestore;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::record::RepairEntry;
-use cairn_storage_api::status::{DiskCondition, DiskNews, Overview};
+use cairn_storage_api::status::{ClusterOverview, DiskCondition, DiskHeartbeatState};
 use cairn_storage_base::supervisor;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, ROOT_GROUP};
+use cairn_storage_base::types::{ChunkId, ClusterLevel, ClusterMap, DiskId, DiskState, Epoch, GroupId, ROOT_GROUP};
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use tokio::time::timeout;
 
-use self::evidence::Examined;
+use self::evidence::SuspectChunkSummary;
 pub use self::metrics::export_metrics;
 use super::replication;
 
@@ -48,39 +48,39 @@ const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The facts from which the report is computed.
-pub(super) struct Observation {
-    pub overview: Overview,
+pub(super) struct ClusterObservation {
+    pub overview: ClusterOverview,
     /// Whether each disk is up, with its last heartbeat in `overview`.
-    heartbeats: HashMap<DiskId, (bool, DiskNews)>,
+    heartbeats: HashMap<DiskId, (bool, DiskHeartbeatState)>,
     /// Nodes of older releases send none.
     pub reports: Vec<NodeReport>,
     /// Of the groups that respond.
     pub statistics: HashMap<GroupId, GroupStatistics>,
     pending_writes: HashMap<GroupId, Vec<RepairEntry>>,
     /// The chunks of pending writes that may lack a piece.
-    overdue: BTreeSet<ChunkId>,
+    overdue_chunks: BTreeSet<ChunkId>,
     /// Of the disks that respond; `None` for a disk whose release does not report damage.
-    pub conditions: HashMap<DiskId, Option<DiskCondition>>,
+    pub disk_conditions: HashMap<DiskId, Option<DiskCondition>>,
     /// The bytes of the pieces on all disks, if all respond.
     physical_bytes: Option<u64>,
     /// The epoch of the root group's cluster map, which may be newer than that of `overview`.
     newest_epoch: Option<Epoch>,
-    level: Level,
-    examined: Examined,
+    level: ClusterLevel,
+    suspects: SuspectChunkSummary,
     /// A problem of the responding gateway that makes its requests fail.
-    own_problem: Option<Problem>,
+    fatal_gateway_problem: Option<ClusterProblem>,
     /// The problems of the responding gateway that make the cluster degraded.
-    gateway_problems: Vec<Problem>,
+    gateway_problems: Vec<ClusterProblem>,
     /// Whether the responding gateway has yet to check that it can decrypt the keys of some buckets.
     has_unchecked_keys: bool,
-    shortages: Vec<memory::Shortage>,
+    memory_shortages: Vec<memory::MemoryShortage>,
     events: Vec<EventQueue>,
     replication: Vec<ReplicationQueue>,
-    backup: Option<Backup>,
+    backup: Option<ReportedBackup>,
     restore: Result<Option<UnfinishedRestore>, ServiceError>,
-    deleted_buckets: Option<DeletedTotals>,
+    deleted_buckets: Option<DeletedBucketTotals>,
     /// `None` in the periodic report for the metrics, which must cause no scans.
-    space: Option<Measurement>,
+    space: Option<SpaceMeasurement>,
 }
 
 /// Returns the cluster's health report.
@@ -88,39 +88,39 @@ pub(super) struct Observation {
 /// # Errors
 /// No storage node responds.
 #[inline(never)]
-pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Status, S3Error>> {
+pub fn health_report(gateway: &Gateway, pass: AuthorizedPass) -> BoxFuture<'_, Result<HealthReport, S3Error>> {
     let client = gateway.client(pass);
-    Box::pin(report(gateway, client, Duration::ZERO, Some(gateway.space().measurement(client))))
+    Box::pin(build_report(gateway, client, Duration::ZERO, Some(gateway.space_cache().measurement(client))))
 }
 
-/// `probe_age` is how old the last check of a replication target may be.
-async fn report(
+/// `max_probe_age` is how old the last check of a replication target may be.
+async fn build_report(
     gateway: &Gateway,
     client: &Client,
-    probe_age: Duration,
-    space: Option<BoxFuture<'static, Measurement>>,
-) -> Result<Status, S3Error> {
-    let (observation, space, shortages, deleted_buckets, events, (replication, _), backup, has_unchecked_keys) = tokio::join!(
-        observe(client),
+    max_probe_age: Duration,
+    space: Option<BoxFuture<'static, SpaceMeasurement>>,
+) -> Result<HealthReport, S3Error> {
+    let (observation, space, memory_shortages, deleted_buckets, events, (replication, _), backup, has_unchecked_keys) = tokio::join!(
+        observe_cluster(client),
         OptionFuture::from(space),
-        memory::shortages(client),
-        async { timeout(GROUP_TIMEOUT, deleted_buckets::totals(client)).await.ok().flatten() },
-        events::waiting(client),
-        replication::backlogs(client, &gateway.settings().replication, probe_age),
-        timeout(GROUP_TIMEOUT, backup::overview(client)),
-        key_check::check(gateway, client, GROUP_TIMEOUT),
+        memory::find_memory_shortages(client),
+        async { timeout(GROUP_TIMEOUT, deleted_buckets::sum_deleted_buckets(client)).await.ok().flatten() },
+        events::sum_event_queues(client),
+        replication::collect_backlogs(client, &gateway.settings().replication, max_probe_age),
+        timeout(GROUP_TIMEOUT, backup::fetch_backup_overview(client)),
+        key_check::continue_key_check(gateway, client, GROUP_TIMEOUT),
     );
-    let backup = backup.ok().and_then(Result::ok).map(|backup| Backup {
+    let backup = backup.ok().and_then(Result::ok).map(|backup| ReportedBackup {
         running: !backup.status.holds.is_empty(),
-        lost_chunks: backup.partial().map(|newest| newest.lost_chunks),
+        lost_chunks: backup.newest_partial_backup().map(|newest_map| newest_map.lost_chunks),
         last_completed_ms: backup.status.last_completed.map(|last| last.time_ms),
     });
-    let clock_problem = timeout(GROUP_TIMEOUT, client.clock_problem()).await.ok().flatten();
-    let own_problem = gateway.master_key_problem().or(clock_problem);
-    let mut observation = Observation {
-        own_problem,
+    let clock_problem = timeout(GROUP_TIMEOUT, client.detect_unset_clock()).await.ok().flatten();
+    let fatal_gateway_problem = gateway.master_key_problem().or(clock_problem);
+    let mut observation = ClusterObservation {
+        fatal_gateway_problem,
         space,
-        shortages,
+        memory_shortages,
         deleted_buckets,
         events,
         replication,
@@ -128,37 +128,43 @@ async fn report(
         has_unchecked_keys,
         ..observation?
     };
-    observation.gateway_problems.extend(gateway.missing_master_keys());
+    observation.gateway_problems.extend(gateway.missing_master_key_problems());
     observation.gateway_problems.extend(gateway.server_errors().problems());
     // A server's tasks are in the report of its node.
     if !client.map().disks.iter().any(|disk| client.is_local(disk.id)) {
         observation
             .gateway_problems
-            .extend(supervisor::problems().iter().map(|task| task_problem("this gateway", task)));
+            .extend(supervisor::task_problems().iter().map(|task| task_problem("this gateway", task)));
     }
     // Under steady writes the repair queues are never empty, because a commit does not wait for a chunk's last piece.
-    let status = model::evaluate(&observation);
+    let status = model::compute_report(&observation);
     let (map, pending) = (&observation.overview.map, std::mem::take(&mut observation.pending_writes));
     let is_in_flight = async {
         status.queued_repairs == 0
-            || status.health == Health::Healthy && in_flight::are_only_in_flight(client, map).await
+            || status.health == Health::Healthy && in_flight::are_all_repairs_in_flight(client, map).await
     };
-    let (is_in_flight, overdue) = tokio::join!(is_in_flight, in_flight::overdue(client, map, pending));
-    observation.overdue = overdue;
-    observation.examined = evidence::examine(client, &observation, !is_in_flight).await;
-    let is_unchanged = observation.examined == Examined::default() && observation.overdue.is_empty();
-    Ok(if is_unchanged { status } else { model::evaluate(&observation) })
+    let (is_in_flight, overdue) = tokio::join!(is_in_flight, in_flight::find_overdue_chunks(client, map, pending));
+    observation.overdue_chunks = overdue;
+    observation.suspects = evidence::examine_suspect_chunks(client, &observation, !is_in_flight).await;
+    let is_unchanged = observation.suspects == SuspectChunkSummary::default() && observation.overdue_chunks.is_empty();
+    Ok(if is_unchanged { status } else { model::compute_report(&observation) })
 }
 
 /// Gathers the facts about nodes, disks and groups. Looks up no chunk.
-pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
+pub(super) async fn observe_cluster(client: &Client) -> Result<ClusterObservation, S3Error> {
     let overview = client.overview().await?;
     let map = overview.map.clone();
     let groups = join_all(map.groups.iter().map(|group| timeout(GROUP_TIMEOUT, observe_group(client, group.id))));
-    let newest = timeout(GROUP_TIMEOUT, client.read(ROOT_GROUP, queries::Map {}));
-    let restore = timeout(GROUP_TIMEOUT, backup::unfinished_restore(client));
-    let (groups, newest, restore, reports, conditions, physical_bytes) =
-        tokio::join!(groups, newest, restore, client.reports(), conditions(client, &map), physical_bytes(client, &map));
+    let newest_map = timeout(GROUP_TIMEOUT, client.read(ROOT_GROUP, queries::Map {}));
+    let restore = timeout(GROUP_TIMEOUT, backup::fetch_unfinished_restore(client));
+    let (groups, newest_map, restore, reports, disk_conditions, physical_bytes) = tokio::join!(
+        groups,
+        newest_map,
+        restore,
+        client.node_reports(),
+        query_disk_conditions(client, &map),
+        sum_physical_bytes(client, &map)
+    );
     let (mut statistics, mut pending_writes) = (HashMap::new(), HashMap::new());
     for (group, response) in map.groups.iter().zip(groups) {
         if let Ok(Some((pending, counts))) = response {
@@ -169,30 +175,30 @@ pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
     // By now the nodes may have detected which node failed.
     let overview =
         if statistics.len() == map.groups.len() { overview } else { client.overview().await.unwrap_or(overview) };
-    let newest_epoch = if let Ok(Ok(Some(map))) = newest { Some(map.epoch) } else { None };
+    let newest_epoch = if let Ok(Ok(Some(map))) = newest_map { Some(map.epoch) } else { None };
     let level = client.level();
-    Ok(Observation {
+    Ok(ClusterObservation {
         reports,
         statistics,
         pending_writes,
-        conditions,
+        disk_conditions,
         physical_bytes,
         newest_epoch,
         restore: restore.unwrap_or(Err(ServiceError::Unavailable)),
         level,
-        ..Observation::of(overview)
+        ..ClusterObservation::from_overview(overview)
     })
 }
 
 /// Reads the pending writes first, so that one which moves to the repair queue meanwhile is not missed.
 async fn observe_group(client: &Client, group: GroupId) -> Option<(Vec<RepairEntry>, GroupStatistics)> {
-    let pending = in_flight::pending_writes(client, group).await?;
+    let pending = in_flight::read_pending_writes(client, group).await?;
     Some((pending, client.read(group, queries::Statistics {}).await.ok()?))
 }
 
-impl Observation {
+impl ClusterObservation {
     /// Returns an observation in which nothing else has responded.
-    fn of(overview: Overview) -> Self {
+    fn from_overview(overview: ClusterOverview) -> Self {
         let mut heartbeats = HashMap::new();
         for (node, disk) in overview.nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (node, disk))) {
             // A disk that was moved is also in the last heartbeat of its former node.
@@ -206,16 +212,16 @@ impl Observation {
             reports: Vec::new(),
             statistics: HashMap::new(),
             pending_writes: HashMap::new(),
-            overdue: BTreeSet::new(),
-            conditions: HashMap::new(),
+            overdue_chunks: BTreeSet::new(),
+            disk_conditions: HashMap::new(),
             physical_bytes: None,
             newest_epoch: None,
-            level: Level::V1,
-            examined: Examined::default(),
-            own_problem: None,
+            level: ClusterLevel::V1,
+            suspects: SuspectChunkSummary::default(),
+            fatal_gateway_problem: None,
             gateway_problems: Vec::new(),
             has_unchecked_keys: false,
-            shortages: Vec::new(),
+            memory_shortages: Vec::new(),
             events: Vec::new(),
             replication: Vec::new(),
             backup: None,
@@ -226,16 +232,16 @@ impl Observation {
     }
 }
 
-async fn conditions(client: &Client, map: &ClusterMap) -> HashMap<DiskId, Option<DiskCondition>> {
-    let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
-    let queries = up.map(|disk| async move {
+async fn query_disk_conditions(client: &Client, map: &ClusterMap) -> HashMap<DiskId, Option<DiskCondition>> {
+    let up_disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
+    let queries = up_disks.map(|disk| async move {
         let service = client.repair_disk(disk.id)?;
         Some((disk.id, timeout(DISK_TIMEOUT, service.condition()).await.ok()?.ok()?))
     });
     join_all(queries).await.into_iter().flatten().collect()
 }
 
-async fn physical_bytes(client: &Client, map: &ClusterMap) -> Option<u64> {
+async fn sum_physical_bytes(client: &Client, map: &ClusterMap) -> Option<u64> {
     let queries = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| async move {
         let service = client.repair_disk(disk.id).filter(|_| client.is_up(disk.id))?;
         timeout(DISK_TIMEOUT, service.chunk_bytes()).await.ok()?.ok()?

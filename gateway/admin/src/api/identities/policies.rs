@@ -1,50 +1,76 @@
 //! The handlers for stored policies, their attachments, and inline policies.
 
-use cairn_gateway_core::request::Reply;
-use cairn_gateway_core::routing::extract::Path;
-use cairn_gateway_iam::identities::{built_in, checked, validate_policy, validate_policy_name};
-use cairn_gateway_policy::{Kind, builtin};
+use cairn_gateway_core::request::HandlerResult;
+use cairn_gateway_core::routing::extract::PathParams;
+use cairn_gateway_iam::identities::{builtin_policy_text, validate_entity_name, validate_policy, validate_policy_name};
+use cairn_gateway_policy::{PolicyKind, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
-use cairn_storage_api::meta::command::Holder;
+use cairn_storage_api::meta::command::PolicyHolderName;
 
-use super::editor::Editor;
+use super::editor::IdentityEditor;
 
-pub(super) async fn put(Path([name]): Path<1>, mut editor: Editor) -> Reply {
+pub(super) async fn put_policy(PathParams([name]): PathParams<1>, mut editor: IdentityEditor) -> HandlerResult {
     let name = validate_policy_name(&name)?;
     if is_built_in(&editor, &name).await? {
-        let problem = "A policy with this name is built in; choose another name.";
-        return Err(S3Error::with(Code::EntityAlreadyExists, problem));
+        let message = "A policy with this name is built in; choose another name.";
+        return Err(S3Error::with(Code::EntityAlreadyExists, message));
     }
-    let text = validate_policy(&editor.body().await?, Kind::Identity)?;
-    editor.apply(RootCommand::PutPolicy { name, text }).await
+    let text = validate_policy(&editor.read_body().await?, PolicyKind::Identity)?;
+    editor.authorize_and_apply(RootCommand::PutPolicy { name, text }).await
 }
 
-pub(super) async fn remove(Path([name]): Path<1>, editor: Editor) -> Reply {
+pub(super) async fn remove_policy(PathParams([name]): PathParams<1>, editor: IdentityEditor) -> HandlerResult {
     if is_built_in(&editor, &name).await? {
         return Err(S3Error::with(Code::InvalidArgument, "The policy is built in and cannot be deleted."));
     }
-    editor.apply(RootCommand::RemovePolicy { name }).await
+    editor.authorize_and_apply(RootCommand::RemovePolicy { name }).await
 }
 
-pub(super) async fn set_attached<const ATTACHED: bool>(Path([kind, name, policy]): Path<3>, editor: Editor) -> Reply {
+pub(super) async fn set_attached<const ATTACHED: bool>(
+    PathParams([kind, name, policy]): PathParams<3>,
+    editor: IdentityEditor,
+) -> HandlerResult {
     let builtin = is_built_in(&editor, &policy).await?;
-    editor.apply(RootCommand::Attach { holder: holder(&kind, name), policy, attached: ATTACHED, builtin }).await
+    editor
+        .authorize_and_apply(RootCommand::Attach {
+            holder: parse_holder(&kind, name),
+            policy,
+            attached: ATTACHED,
+            builtin,
+        })
+        .await
 }
 
-pub(super) async fn put_inline(Path([kind, name, policy]): Path<3>, mut editor: Editor) -> Reply {
-    let (policy, text) = (checked(&policy)?, validate_policy(&editor.body().await?, Kind::Identity)?);
-    editor.apply(RootCommand::SetInline { holder: holder(&kind, name), name: policy, text: Some(text) }).await
+pub(super) async fn put_inline(
+    PathParams([kind, name, policy]): PathParams<3>,
+    mut editor: IdentityEditor,
+) -> HandlerResult {
+    let (policy, text) =
+        (validate_entity_name(&policy)?, validate_policy(&editor.read_body().await?, PolicyKind::Identity)?);
+    editor
+        .authorize_and_apply(RootCommand::SetInline {
+            holder: parse_holder(&kind, name),
+            name: policy,
+            text: Some(text),
+        })
+        .await
 }
 
-pub(super) async fn remove_inline(Path([kind, name, policy]): Path<3>, editor: Editor) -> Reply {
-    editor.apply(RootCommand::SetInline { holder: holder(&kind, name), name: policy, text: None }).await
+pub(super) async fn remove_inline(
+    PathParams([kind, name, policy]): PathParams<3>,
+    editor: IdentityEditor,
+) -> HandlerResult {
+    editor
+        .authorize_and_apply(RootCommand::SetInline { holder: parse_holder(&kind, name), name: policy, text: None })
+        .await
 }
 
-fn holder(kind: &str, name: String) -> Holder {
-    if kind == "users" { Holder::User(name) } else { Holder::Group(name) }
+fn parse_holder(kind: &str, name: String) -> PolicyHolderName {
+    if kind == "users" { PolicyHolderName::User(name) } else { PolicyHolderName::Group(name) }
 }
 
-async fn is_built_in(editor: &Editor, name: &str) -> Result<bool, S3Error> {
-    Ok(builtin::find(name).is_some() && built_in(&editor.table().await?, name).is_some())
+async fn is_built_in(editor: &IdentityEditor, name: &str) -> Result<bool, S3Error> {
+    Ok(builtin::find_builtin_policy(name).is_some()
+        && builtin_policy_text(&editor.load_user_table().await?, name).is_some())
 }

@@ -1,109 +1,144 @@
 //! `POST restore/buckets/NAME`: creates the bucket of a restore, or takes over an unfinished one.
 
 use bytes::Bytes;
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_maintenance::restore::key;
-use cairn_gateway_maintenance::restore::wire::{Begin, Begun, Owner, Restored};
+use cairn_gateway_maintenance::restore::wire::{
+    BeginRestoreRequest, BeginRestoreResponse, RestoreOwner, SettingRestorePhase,
+};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_sse::{InheritError, inherit_keys};
-use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting};
+use cairn_gateway_sse::{InheritKeysError, inherit_bucket_keys};
+use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, DirectoryEntry, DirectoryState};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{BucketId, GroupId, UserId};
 
-use super::target::{Found, Progress, Target, rejected};
+use super::target::{BucketRestoreProgress, RestoreLookup, RestoringBucket, restore_rejection_to_s3};
 
 /// The longest description of a restore's source, in bytes.
 const MAX_SOURCE_LEN: usize = 512;
 
 /// Begins a run of the restore into the bucket `name`. `root` is the id of the cluster's root user.
-pub async fn begin(gateway: &Gateway, pass: Pass, name: &str, root: UserId, wanted: Begin) -> Result<Begun, S3Error> {
+pub async fn begin_bucket_restore(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    name: &str,
+    root: UserId,
+    request: BeginRestoreRequest,
+) -> Result<BeginRestoreResponse, S3Error> {
     if !bucket_name::is_valid(name) {
         return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", name));
     }
-    if wanted.source.len() > MAX_SOURCE_LEN {
+    if request.source.len() > MAX_SOURCE_LEN {
         return Err(S3Error::with(Code::InvalidArgument, "The description of the source is too long."));
     }
-    if let Some(entry) = gateway.directory_entry(pass, name).await? {
-        match Target::load(gateway, pass, entry.clone()).await? {
-            Found::Restoring(target) => return resume(*target, pass, root, &wanted).await,
-            Found::Other => return Err(exists(name)),
+    if let Some(entry) = gateway.read_directory_entry(pass, name).await? {
+        match RestoringBucket::load(gateway, pass, entry.clone()).await? {
+            RestoreLookup::Restoring(target) => return resume_restore(*target, pass, root, &request).await,
+            RestoreLookup::NotRestoring => return Err(bucket_exists_error(name)),
             // An interrupted deletion or creation still holds the name.
-            Found::Absent => free_name(gateway, pass, entry).await?,
+            RestoreLookup::Absent => release_bucket_name(gateway, pass, entry).await?,
         }
     }
-    create(gateway, pass, name, owner(gateway, &wanted.owner, root).await?, wanted).await
+    create_restore_bucket(gateway, pass, name, resolve_owner(gateway, &request.owner, root).await?, request).await
 }
 
-async fn resume(mut target: Target<'_>, pass: Pass, root: UserId, wanted: &Begin) -> Result<Begun, S3Error> {
-    if target.progress.source != wanted.source {
+async fn resume_restore(
+    mut target: RestoringBucket<'_>,
+    pass: AuthorizedPass,
+    root: UserId,
+    request: &BeginRestoreRequest,
+) -> Result<BeginRestoreResponse, S3Error> {
+    if target.progress.source != request.source {
         let (name, source) = (&target.entry.name, &target.progress.source);
-        let problem = format!(
+        let message = format!(
             "The bucket {name} has an unfinished restore of {source}. Repeat that restore with --backup, or give it \
              up with --abandon."
         );
-        return Err(S3Error::with(Code::InvalidBucketState, problem));
+        return Err(S3Error::with(Code::InvalidBucketState, message));
     }
-    if let Owner::Named(user) = &wanted.owner
-        && owner(target.gateway, &wanted.owner, root).await? != target.entry.owner
+    if let RestoreOwner::Named(user) = &request.owner
+        && resolve_owner(target.gateway, &request.owner, root).await? != target.entry.owner
     {
         let name = &target.entry.name;
-        let problem = format!(
+        let message = format!(
             "The unfinished restore of the bucket {name} gave it another owner than {user}. Repeat the restore without \
              --owner, or give it up with --abandon and delete the bucket."
         );
-        return Err(S3Error::with(Code::InvalidBucketState, problem));
+        return Err(S3Error::with(Code::InvalidBucketState, message));
     }
     if target.entry.state == DirectoryState::Creating {
-        activate(target.gateway, pass, &target.entry).await?;
+        activate_bucket(target.gateway, pass, &target.entry).await?;
     }
     target.progress.run = target.progress.run.wrapping_add(1);
     target.save_progress().await?;
     target.abort_uploads().await?;
-    let Target { entry, progress, .. } = target;
-    Ok(Begun { run: progress.run, group: entry.group, owner: entry.owner, is_resumed: true, after: progress.after })
+    let RestoringBucket { entry, progress, .. } = target;
+    Ok(BeginRestoreResponse {
+        run: progress.run,
+        group: entry.group,
+        owner: entry.owner,
+        is_resumed: true,
+        after: progress.after,
+    })
 }
 
-async fn create(gateway: &Gateway, pass: Pass, name: &str, owner: UserId, wanted: Begin) -> Result<Begun, S3Error> {
-    let own_keys = &gateway.settings().keyring;
-    let opening = wanted.key.as_ref().map_or_else(|| Ok(own_keys.clone()), |key| key::unwrap_into(own_keys, key));
-    let opening = opening.map_err(|error| {
+async fn create_restore_bucket(
+    gateway: &Gateway,
+    pass: AuthorizedPass,
+    name: &str,
+    owner: UserId,
+    request: BeginRestoreRequest,
+) -> Result<BeginRestoreResponse, S3Error> {
+    let cluster_keyring = &gateway.settings().keyring;
+    let unsealing_keyring = request
+        .key
+        .as_ref()
+        .map_or_else(|| Ok(cluster_keyring.clone()), |key| key::keyring_with_wrapped_key(cluster_keyring, key));
+    let unsealing_keyring = unsealing_keyring.map_err(|error| {
         S3Error::with(Code::InvalidArgument, format!("The backup's master key cannot be unwrapped: {error}."))
     })?;
     // Find every reason to refuse before the name is reserved.
-    settings(&wanted, (&opening, own_keys), wanted.id)?;
-    let group = choose_group(gateway, pass, wanted.group)?;
-    let reserve = commands::ReserveBucket { name: name.to_owned(), owner, region: wanted.region.clone(), group };
+    initial_settings(&request, (&unsealing_keyring, cluster_keyring), request.id)?;
+    let group = choose_group(gateway, pass, request.group)?;
+    let reserve = commands::ReserveBucket { name: name.to_owned(), owner, region: request.region.clone(), group };
     let entry = match gateway.submit_to_root(pass, reserve).await? {
         Ok(entry) => entry,
-        Err(Rejection::BucketTaken(_)) => return Err(exists(name)),
-        Err(rejection) => return Err(rejected(rejection)),
+        Err(Rejection::BucketTaken(_)) => return Err(bucket_exists_error(name)),
+        Err(rejection) => return Err(restore_rejection_to_s3(rejection)),
     };
     let DirectoryEntry { id, created_ms, .. } = entry;
-    let settings = settings(&wanted, (&opening, own_keys), id)?;
-    let bucket = BucketRecord { id, name: name.to_owned(), owner, region: wanted.region, created_ms, sealed: false };
-    gateway.client(pass).submit(group, Command::CreateBucketWith { bucket, settings }).await?.map_err(rejected)?;
+    let settings = initial_settings(&request, (&unsealing_keyring, cluster_keyring), id)?;
+    let bucket = BucketRecord { id, name: name.to_owned(), owner, region: request.region, created_ms, sealed: false };
+    gateway
+        .client(pass)
+        .submit(group, Command::CreateBucketWith { bucket, settings })
+        .await?
+        .map_err(restore_rejection_to_s3)?;
     // A CreateBucket of the same owner may have completed the reservation first, without the settings.
-    let Found::Restoring(_) = Target::load(gateway, pass, entry.clone()).await? else { return Err(exists(name)) };
-    activate(gateway, pass, &entry).await?;
-    tracing::info!(bucket = name, source = wanted.source, "restoring a bucket");
-    Ok(Begun { run: 0, group, owner, is_resumed: false, after: None })
+    let RestoreLookup::Restoring(_) = RestoringBucket::load(gateway, pass, entry.clone()).await? else {
+        return Err(bucket_exists_error(name));
+    };
+    activate_bucket(gateway, pass, &entry).await?;
+    tracing::info!(bucket = name, source = request.source, "restoring a bucket");
+    Ok(BeginRestoreResponse { run: 0, group, owner, is_resumed: false, after: None })
 }
 
 /// Returns the first settings of the new bucket `id`.
-fn settings(
-    wanted: &Begin,
-    (opening, sealing): (&Keyring, &Keyring),
+fn initial_settings(
+    request: &BeginRestoreRequest,
+    (unsealing_keyring, sealing_keyring): (&Keyring, &Keyring),
     id: BucketId,
-) -> Result<Vec<(Setting, Bytes)>, S3Error> {
-    let progress = Progress { source: wanted.source.clone(), run: 0, after: None };
-    let mut settings = vec![(Setting::Fork, progress.encode()?)];
-    for (setting, value) in &wanted.settings {
+) -> Result<Vec<(BucketSetting, Bytes)>, S3Error> {
+    let progress = BucketRestoreProgress { source: request.source.clone(), run: 0, after: None };
+    let mut settings = vec![(BucketSetting::Fork, progress.encode()?)];
+    for (setting, value) in &request.settings {
         let value = match setting {
-            Setting::Keys => inherit_keys(opening, wanted.id, value, sealing, id).map_err(locked)?,
-            _ if Restored::of(*setting) == Restored::AtBegin => value.clone(),
+            BucketSetting::Keys => inherit_bucket_keys(unsealing_keyring, request.id, value, sealing_keyring, id)
+                .map_err(inherit_error_to_s3)?,
+            _ if SettingRestorePhase::for_setting(*setting) == SettingRestorePhase::AtBegin => value.clone(),
             _ => return Err(S3Error::with(Code::InvalidArgument, "A restore cannot begin with one of the settings.")),
         };
         settings.push((*setting, value));
@@ -111,56 +146,61 @@ fn settings(
     Ok(settings)
 }
 
-fn locked(error: InheritError) -> S3Error {
-    let InheritError::Seal(cause) = error else { return error.into() };
-    let problem = format!(
+fn inherit_error_to_s3(error: InheritKeysError) -> S3Error {
+    let InheritKeysError::Seal(cause) = error else { return error.into() };
+    let message = format!(
         "The bucket's encryption keys cannot be opened: {cause}. Add the master key that the cluster had at the time \
          of the backup after this cluster's master keys, and restart its servers and gateways."
     );
-    S3Error::with(Code::InvalidRequest, problem)
+    S3Error::with(Code::InvalidRequest, message)
 }
 
-async fn owner(gateway: &Gateway, owner: &Owner, root: UserId) -> Result<UserId, S3Error> {
+async fn resolve_owner(gateway: &Gateway, owner: &RestoreOwner, root: UserId) -> Result<UserId, S3Error> {
     gateway.refresh_users().await;
-    let problem = match owner {
-        Owner::Original { is_root: true, .. } => return Ok(root),
-        Owner::Original { id, name, .. } => match gateway.user_by_id(*id).await? {
+    let message = match owner {
+        RestoreOwner::Original { is_root: true, .. } => return Ok(root),
+        RestoreOwner::Original { id, name, .. } => match gateway.user_by_id(*id).await? {
             Some(_) => return Ok(*id),
             None => format!("The bucket's owner, {name}, is not a user of this cluster. Choose one with --owner."),
         },
-        Owner::Named(name) => match gateway.user_by_name(name).await? {
+        RestoreOwner::Named(name) => match gateway.user_by_name(name).await? {
             Some((user, _)) => return Ok(user.id),
             None => format!("There is no user {name}."),
         },
     };
-    Err(S3Error::with(Code::NoSuchEntity, problem))
+    Err(S3Error::with(Code::NoSuchEntity, message))
 }
 
 /// Prefers the bucket's former group, in which chunks that the cluster still has are not stored a second time.
-fn choose_group(gateway: &Gateway, pass: Pass, former: GroupId) -> Result<GroupId, S3Error> {
+fn choose_group(gateway: &Gateway, pass: AuthorizedPass, former_group: GroupId) -> Result<GroupId, S3Error> {
     let groups: Vec<GroupId> = gateway.client(pass).map().metadata_groups().collect();
-    let other = || groups.get((former.0 as usize).checked_rem(groups.len())?);
-    groups.iter().find(|group| **group == former).or_else(other).copied().ok_or_else(|| Code::ServiceUnavailable.into())
+    let fallback_group = || groups.get((former_group.0 as usize).checked_rem(groups.len())?);
+    groups
+        .iter()
+        .find(|group| **group == former_group)
+        .or_else(fallback_group)
+        .copied()
+        .ok_or_else(|| Code::ServiceUnavailable.into())
 }
 
-async fn free_name(gateway: &Gateway, pass: Pass, entry: DirectoryEntry) -> Result<(), S3Error> {
+async fn release_bucket_name(gateway: &Gateway, pass: AuthorizedPass, entry: DirectoryEntry) -> Result<(), S3Error> {
     let (name, bucket) = (entry.name.clone(), entry.id);
     let command = match entry.state {
         DirectoryState::Active => return gateway.free_bucket_name(pass, &entry).await,
-        DirectoryState::Undeleting { .. } => return Err(exists(&name)),
+        DirectoryState::Undeleting { .. } => return Err(bucket_exists_error(&name)),
         DirectoryState::Creating => RootCommand::GiveUpBucket { name, bucket },
     };
-    gateway.submit_to_root(pass, command).await?.map(drop).map_err(|_| exists(&entry.name))
+    gateway.submit_to_root(pass, command).await?.map(drop).map_err(|_| bucket_exists_error(&entry.name))
 }
 
-async fn activate(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
+async fn activate_bucket(gateway: &Gateway, pass: AuthorizedPass, entry: &DirectoryEntry) -> Result<(), S3Error> {
     let command = RootCommand::ActivateBucket { name: entry.name.clone(), bucket: entry.id };
-    gateway.submit_to_root(pass, command).await?.map_err(|_| exists(&entry.name))?;
-    gateway.forget_bucket(&entry.name);
+    gateway.submit_to_root(pass, command).await?.map_err(|_| bucket_exists_error(&entry.name))?;
+    gateway.invalidate_bucket(&entry.name);
     Ok(())
 }
 
-fn exists(name: &str) -> S3Error {
-    let problem = format!("The bucket {name} exists. Delete it first, or restore under another name with --as.");
-    S3Error::with(Code::BucketAlreadyExists, problem)
+fn bucket_exists_error(name: &str) -> S3Error {
+    let message = format!("The bucket {name} exists. Delete it first, or restore under another name with --as.");
+    S3Error::with(Code::BucketAlreadyExists, message)
 }

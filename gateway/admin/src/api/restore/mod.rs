@@ -7,78 +7,108 @@ mod steps;
 mod target;
 
 use axum::middleware::{Next, from_fn};
-use cairn_gateway_admin_types::call::Empty;
+use cairn_gateway_admin_types::call::EmptyResponse;
 use cairn_gateway_admin_types::routes::ROUTES;
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::routing::Routes;
-use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::routing::RouterBuilder;
+use cairn_gateway_core::routing::extract::{AuthorizedClient, PathParams, QueryParams};
 use cairn_gateway_core::routing::response::json_response;
 use cairn_gateway_maintenance::restore::{cluster, key, wire};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 use serde::de::DeserializeOwned;
 
-use self::target::Target;
+use self::target::RestoringBucket;
 
-pub(super) fn routes() -> Routes {
-    Routes::default()
+pub(super) fn routes() -> RouterBuilder {
+    RouterBuilder::default()
         .bind(ROUTES.restore_chunk, put_chunk)
         .bind(ROUTES.check_restore, check_chunks)
-        .bind(ROUTES.end_restore, end)
+        .bind(ROUTES.end_restore, end_cluster_restore)
         .bind(ROUTES.restore_key, agree_on_key)
         .bind(ROUTES.begin_restore, begin_bucket)
         .bind(ROUTES.restore_step, apply_step)
-        .bind(ROUTES.abandon_restore, abandon)
+        .bind(ROUTES.abandon_restore, abandon_bucket_restore)
         .layer(from_fn(require_level))
 }
 
-async fn require_level(gateway: Gateway, request: axum::extract::Request, next: Next) -> Reply {
-    let allowed = gateway.level().require(Level::V4, "Restoring from a backup");
-    allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
+async fn require_level(gateway: Gateway, request: axum::extract::Request, next: Next) -> HandlerResult {
+    let level_check = gateway.cluster_level().require(ClusterLevel::V4, "Restoring from a backup");
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
     Ok(next.run(request).await)
 }
 
-async fn put_chunk(gateway: Gateway, pass: Pass, Path([group, hash]): Path<2>, request: Request) -> Reply {
-    chunk::put(&gateway, pass, request, &group, &hash).await?;
-    Ok(json_response(Empty {}))
+async fn put_chunk(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([group, hash]): PathParams<2>,
+    request: GatewayRequest,
+) -> HandlerResult {
+    chunk::store_backup_chunk(&gateway, pass, request, &group, &hash).await?;
+    Ok(json_response(EmptyResponse {}))
 }
 
-async fn check_chunks(Cluster(client): Cluster, Path([group]): Path<1>, Query(query): Query) -> Reply {
+async fn check_chunks(
+    AuthorizedClient(client): AuthorizedClient,
+    PathParams([group]): PathParams<1>,
+    QueryParams(query): QueryParams,
+) -> HandlerResult {
     let group = chunk::parse_group(&client, &group)?;
     cluster::check_chunks(&client, group, query.get("after"), query.has("repair")).await.map(json_response)
 }
 
-async fn end(Cluster(client): Cluster) -> Reply {
-    cluster::end_restore(&client).await.map(|()| json_response(Empty {}))
+async fn end_cluster_restore(AuthorizedClient(client): AuthorizedClient) -> HandlerResult {
+    cluster::end_restore(&client).await.map(|()| json_response(EmptyResponse {}))
 }
 
-async fn agree_on_key(_: Pass, gateway: Gateway, mut request: Request) -> Reply {
-    key::agree(&gateway.settings().keyring, &read(&gateway, &mut request).await?).map(json_response)
+async fn agree_on_key(_: AuthorizedPass, gateway: Gateway, mut request: GatewayRequest) -> HandlerResult {
+    key::agree_on_transport_key(&gateway.settings().keyring, &read_wire_body(&gateway, &mut request).await?)
+        .map(json_response)
 }
 
-async fn begin_bucket(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
-    request.trail.place(&name, "");
-    let wanted = read(&gateway, &mut request).await?;
-    Box::pin(begin::begin(&gateway, pass, &name, request.caller.owner, wanted)).await.map(json_response)
+async fn begin_bucket(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([name]): PathParams<1>,
+    mut request: GatewayRequest,
+) -> HandlerResult {
+    request.trail.record_bucket_and_key(&name, "");
+    let body = read_wire_body(&gateway, &mut request).await?;
+    Box::pin(begin::begin_bucket_restore(&gateway, pass, &name, request.caller.owner, body)).await.map(json_response)
 }
 
-async fn apply_step(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
-    request.trail.place(&name, "");
-    let wire::StepOfRun { run, step } = read(&gateway, &mut request).await?;
-    Box::pin(steps::apply(Target::find(&gateway, pass, &name).await?.of_run(run)?, step)).await
+async fn apply_step(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([name]): PathParams<1>,
+    mut request: GatewayRequest,
+) -> HandlerResult {
+    request.trail.record_bucket_and_key(&name, "");
+    let wire::RestoreStepRequest { run, step } = read_wire_body(&gateway, &mut request).await?;
+    Box::pin(steps::apply_restore_step(
+        RestoringBucket::find(&gateway, pass, &name).await?.require_current_run(run)?,
+        step,
+    ))
+    .await
 }
 
-async fn abandon(gateway: Gateway, pass: Pass, Path([name]): Path<1>, request: Request) -> Reply {
-    request.trail.place(&name, "");
-    Target::find(&gateway, pass, &name).await?.open().await?;
+async fn abandon_bucket_restore(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([name]): PathParams<1>,
+    request: GatewayRequest,
+) -> HandlerResult {
+    request.trail.record_bucket_and_key(&name, "");
+    RestoringBucket::find(&gateway, pass, &name).await?.open_to_requests().await?;
     tracing::warn!(bucket = name, "the restore of a bucket was abandoned");
-    Ok(json_response(Empty {}))
+    Ok(json_response(EmptyResponse {}))
 }
 
-async fn read<T: DeserializeOwned>(gateway: &Gateway, request: &mut Request) -> Result<T, S3Error> {
-    request.document_len = wire::MAX_LEN;
-    let problem = "The request body cannot be decoded. Run `cairn restore` of the same release as the server.";
-    wire::decode(&request.read_document(gateway).await?).ok_or_else(|| S3Error::with(Code::InvalidArgument, problem))
+async fn read_wire_body<T: DeserializeOwned>(gateway: &Gateway, request: &mut GatewayRequest) -> Result<T, S3Error> {
+    request.document_len = wire::MAX_RESTORE_REQUEST_LEN;
+    let message = "The request body cannot be decoded. Run `cairn restore` of the same release as the server.";
+    wire::decode_request(&request.read_document(gateway).await?)
+        .ok_or_else(|| S3Error::with(Code::InvalidArgument, message))
 }

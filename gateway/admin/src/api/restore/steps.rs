@@ -3,27 +3,32 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cairn_gateway_core::request::Reply;
+use cairn_gateway_core::request::HandlerResult;
 use cairn_gateway_core::routing::response::json_response;
-use cairn_gateway_data::{Since, aged};
-use cairn_gateway_maintenance::restore::wire::{Content, Data, Existing, MAX_KEYS, NewVersion, Restored, Step};
+use cairn_gateway_data::{AgeTimer, with_current_age};
+use cairn_gateway_maintenance::restore::wire::{
+    BucketRestoreStep, ExistingVersions, MAX_KEYS_PER_STEP, RestoreContent, RestoreData, RestoreVersion,
+    SettingRestorePhase,
+};
 use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_storage_api::meta::backup::BackupCommand;
 use cairn_storage_api::meta::command::{
-    DeleteTarget, Deletion, NamedPart, NewBody, NewContent, SetAnnotation, WriteCondition,
+    CompletedPartRef, DeleteOutcome, DeleteTarget, NewBody, NewContent, SetAnnotation, WriteCondition,
 };
 use cairn_storage_api::meta::lineage::Lineage;
-use cairn_storage_api::meta::queries::Page;
+use cairn_storage_api::meta::queries::ListingPage;
 use cairn_storage_api::meta::query::{ListFrom, ObjectPart, VersionEntry};
-use cairn_storage_api::meta::record::{Attributes, Label, Quota, Setting, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::record::{
+    BucketSetting, ObjectAttributes, Quota, VersionLabel, VersionRecord, VersionSelector,
+};
 use cairn_storage_api::meta::replication::ReplicationCommand;
 use cairn_storage_api::meta::{Command, Rejection, commands, queries};
 use cairn_storage_base::types::{
-    Level, MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId, now_ms,
+    ClusterLevel, MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId, now_ms,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::target::{Target, rejected};
+use super::target::{RestoringBucket, restore_rejection_to_s3};
 
 /// The number of keys whose versions are counted concurrently.
 const CONCURRENT_COUNTS: usize = 32;
@@ -32,59 +37,62 @@ const CONCURRENT_PUTS: usize = 128;
 /// The longest object key, in bytes.
 const MAX_KEY_LEN: usize = 1024;
 /// How far a restored version's time may be ahead of this gateway's clock, in milliseconds.
-const MAX_AHEAD_MS: u64 = 60 * 1000;
+const MAX_CLOCK_AHEAD_MS: u64 = 60 * 1000;
 
-pub async fn apply(mut target: Target<'_>, step: Step) -> Reply {
+pub async fn apply_restore_step(mut target: RestoringBucket<'_>, step: BucketRestoreStep) -> HandlerResult {
     match step {
-        Step::Count { keys } if keys.len() <= MAX_KEYS => {
-            let counts = stream::iter(keys).map(|key| count(&target, key)).buffered(CONCURRENT_COUNTS);
+        BucketRestoreStep::Count { keys } if keys.len() <= MAX_KEYS_PER_STEP => {
+            let counts =
+                stream::iter(keys).map(|key| count_existing_versions(&target, key)).buffered(CONCURRENT_COUNTS);
             return Ok(json_response(counts.try_collect::<Vec<_>>().await?));
         }
-        Step::Put { key, record, content } => {
-            return Ok(json_response(put_version(&target, NewVersion { key, record: *record, content }).await?));
+        BucketRestoreStep::Put { key, record, content } => {
+            return Ok(json_response(put_version(&target, RestoreVersion { key, record: *record, content }).await?));
         }
-        Step::PutMany { versions } if versions.len() <= MAX_KEYS => put_many(&target, versions).await?,
-        Step::CreateUpload { key, owner, attributes } => {
+        BucketRestoreStep::PutMany { versions } if versions.len() <= MAX_KEYS_PER_STEP => {
+            put_versions(&target, versions).await?
+        }
+        BucketRestoreStep::CreateUpload { key, owner, attributes } => {
             return Ok(json_response(create_upload(&target, &key, owner, *attributes).await?));
         }
-        Step::PutPart { key, upload, part, data } => {
+        BucketRestoreStep::PutPart { key, upload, part, data } => {
             return Ok(json_response(put_part(&target, &key, upload, part, data).await?));
         }
-        Step::Annotate { key, version, name, record, data } => {
-            annotate(&target, (&key, version), &name, *record, data).await?
+        BucketRestoreStep::Annotate { key, version, name, record, data } => {
+            put_annotation(&target, (&key, version), &name, *record, data).await?
         }
-        Step::SetModified { key, version, modified_ms } => {
-            set_modified(&target, &key, version, modified_ms, None).await?
+        BucketRestoreStep::SetModified { key, version, modified_ms } => {
+            set_modified_time(&target, &key, version, modified_ms, None).await?
         }
-        Step::SetLineage { key, version, modified_ms, lineage } => {
-            set_modified(&target, &key, version, modified_ms, Some(lineage)).await?
+        BucketRestoreStep::SetLineage { key, version, modified_ms, lineage } => {
+            set_modified_time(&target, &key, version, modified_ms, Some(lineage)).await?
         }
-        Step::SetVersioning { enabled } => {
+        BucketRestoreStep::SetVersioning { enabled } => {
             let state = if enabled { "Enabled" } else { "Suspended" };
-            target.set(Setting::Versioning, Some(Bytes::from_static(state.as_bytes()))).await?;
+            target.set_setting(BucketSetting::Versioning, Some(Bytes::from_static(state.as_bytes()))).await?;
         }
-        Step::Checkpoint { after } if after.len() <= MAX_KEY_LEN => {
+        BucketRestoreStep::Checkpoint { after } if after.len() <= MAX_KEY_LEN => {
             target.progress.after = Some(after);
             target.save_progress().await?;
         }
-        Step::Finish { settings, quota } => finish(target, settings, quota).await?,
-        Step::Count { .. } | Step::Checkpoint { .. } | Step::PutMany { .. } => {
+        BucketRestoreStep::Finish { settings, quota } => finish_restore(target, settings, quota).await?,
+        BucketRestoreStep::Count { .. } | BucketRestoreStep::Checkpoint { .. } | BucketRestoreStep::PutMany { .. } => {
             return Err(invalid_argument("The step exceeds a limit."));
         }
     }
     Ok(json_response(()))
 }
 
-async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
-    let (mut existing, mut after, mut limit) = (Existing::default(), None, 2);
+async fn count_existing_versions(target: &RestoringBucket<'_>, key: String) -> Result<ExistingVersions, S3Error> {
+    let (mut existing, mut after, mut limit) = (ExistingVersions::default(), None, 2);
     loop {
         let from = after.map_or(ListFrom::Start, |_| ListFrom::AfterKey(key.clone()));
         let query =
             queries::Versions { bucket: target.entry.id, prefix: key.clone(), delimiter: None, from, after, limit };
-        let Page { entries, more } = target.query(query).await?;
+        let ListingPage { entries, more } = target.query(query).await?;
         for entry in &entries {
             match entry {
-                VersionEntry::Version { key: listed, record, .. } if *listed == key => {
+                VersionEntry::Version { key: listed_key, record, .. } if *listed_key == key => {
                     existing.is_newest_marker |= existing.count == 0 && record.is_delete_marker();
                     existing.markers += usize::from(record.is_delete_marker());
                     existing.count += 1;
@@ -101,8 +109,8 @@ async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
     }
 }
 
-async fn put_many(target: &Target<'_>, versions: Vec<NewVersion>) -> Result<(), S3Error> {
-    let mut keys = BTreeMap::<String, Vec<NewVersion>>::new();
+async fn put_versions(target: &RestoringBucket<'_>, versions: Vec<RestoreVersion>) -> Result<(), S3Error> {
+    let mut keys = BTreeMap::<String, Vec<RestoreVersion>>::new();
     for version in versions {
         keys.entry(version.key.clone()).or_default().push(version);
     }
@@ -116,22 +124,28 @@ async fn put_many(target: &Target<'_>, versions: Vec<NewVersion>) -> Result<(), 
 }
 
 async fn put_version(
-    target: &Target<'_>,
-    NewVersion { key, record, content }: NewVersion,
+    target: &RestoringBucket<'_>,
+    RestoreVersion { key, record, content }: RestoreVersion,
 ) -> Result<VersionId, S3Error> {
-    let (modified_ms, lineage) = (record.modified_ms, Lineage::of(&record));
-    let version = put(target, &key, record, content).await?;
-    set_modified(target, &key, version, modified_ms, Some(lineage)).await?;
+    let (modified_ms, lineage) = (record.modified_ms, Lineage::from_record(&record));
+    let version = write_version(target, &key, record, content).await?;
+    set_modified_time(target, &key, version, modified_ms, Some(lineage)).await?;
     Ok(version)
 }
 
-async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Content) -> Result<VersionId, S3Error> {
+async fn write_version(
+    target: &RestoringBucket<'_>,
+    key: &str,
+    record: VersionRecord,
+    content: RestoreContent,
+) -> Result<VersionId, S3Error> {
     let VersionRecord { size, etag, checksum, owner, attributes, .. } = record;
     let bucket = target.entry.id;
     let written = match content {
-        Content::DeleteMarker => return put_marker(target, key, owner).await,
-        Content::Whole(data) => {
-            let (attributes, (body, since)) = (portable(attributes), body(target, data).await?);
+        RestoreContent::DeleteMarker => return put_delete_marker(target, key, owner).await,
+        RestoreContent::Whole(data) => {
+            let (attributes, (body, touched_at)) =
+                (strip_cluster_labels(attributes), prepare_body(target, data).await?);
             let command = || commands::PutObject {
                 bucket,
                 key: key.to_owned(),
@@ -141,11 +155,11 @@ async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Con
                 etag,
                 checksum: checksum.clone(),
                 attributes: attributes.clone(),
-                body: aged(&body, &since),
+                body: with_current_age(&body, &touched_at),
             };
-            target.send(command).await?
+            target.submit(command).await?
         }
-        Content::Parts { upload, parts } => {
+        RestoreContent::Parts { upload, parts } => {
             let command = || commands::CompleteUpload {
                 bucket,
                 key: key.to_owned(),
@@ -159,38 +173,38 @@ async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Con
                 // No client knows this upload, so none repeats its completion.
                 request_digest: [0; 32],
             };
-            target.send(command).await?
+            target.submit(command).await?
         }
     };
 
     Ok(written.version)
 }
 
-async fn put_marker(target: &Target<'_>, key: &str, owner: UserId) -> Result<VersionId, S3Error> {
+async fn put_delete_marker(target: &RestoringBucket<'_>, key: &str, owner: UserId) -> Result<VersionId, S3Error> {
     let command = || {
         let delete =
             DeleteTarget { key: key.to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
         let targets = vec![(delete, VersionSelector::Current)];
         commands::DeleteVersions { bucket: target.entry.id, owner, targets, bypass: false }
     };
-    match target.send(command).await?.pop() {
-        Some(Ok(Deletion::Marked { version, .. })) => Ok(version),
-        Some(Err(rejection)) => Err(rejected(rejection)),
+    match target.submit(command).await?.pop() {
+        Some(Ok(DeleteOutcome::Marked { version, .. })) => Ok(version),
+        Some(Err(rejection)) => Err(restore_rejection_to_s3(rejection)),
         _ => Err(invalid_argument("A bucket without versioning has no delete markers.")),
     }
 }
 
-async fn set_modified(
-    target: &Target<'_>,
+async fn set_modified_time(
+    target: &RestoringBucket<'_>,
     key: &str,
     version: VersionId,
     time: UnixMillis,
     lineage: Option<Lineage>,
 ) -> Result<(), S3Error> {
     // The old cluster's clock may have been ahead, and the state machine rejects a time in the future.
-    let time = time.min(now_ms().saturating_add(MAX_AHEAD_MS));
+    let time = time.min(now_ms().saturating_add(MAX_CLOCK_AHEAD_MS));
     let (bucket, key) = (target.entry.id, key.to_owned());
-    let command = match lineage.filter(|_| target.gateway.level() >= Level::V5) {
+    let command = match lineage.filter(|_| target.gateway.cluster_level() >= ClusterLevel::V5) {
         Some(lineage) => Command::Replication(Box::new(ReplicationCommand::RestoreLineage {
             bucket,
             key,
@@ -200,28 +214,29 @@ async fn set_modified(
         })),
         None => Command::Backup(Box::new(BackupCommand::SetModified { bucket, key, version, modified_ms: time })),
     };
-    target.send(|| command.clone()).await.map(drop)
+    target.submit(|| command.clone()).await.map(drop)
 }
 
 async fn create_upload(
-    target: &Target<'_>,
+    target: &RestoringBucket<'_>,
     key: &str,
     owner: UserId,
-    attributes: Attributes,
+    attributes: ObjectAttributes,
 ) -> Result<UploadId, S3Error> {
-    let (bucket, key, upload, attributes) = (target.entry.id, key.to_owned(), UploadId::random(), portable(attributes));
+    let (bucket, key, upload, attributes) =
+        (target.entry.id, key.to_owned(), UploadId::random(), strip_cluster_labels(attributes));
     let command = Command::CreateUpload { bucket, key, upload, owner, attributes, checksum: None };
-    target.send(|| command.clone()).await.map(|_| upload)
+    target.submit(|| command.clone()).await.map(|_| upload)
 }
 
 async fn put_part(
-    target: &Target<'_>,
+    target: &RestoringBucket<'_>,
     key: &str,
     upload: UploadId,
     ObjectPart { number, size, checksum }: ObjectPart,
-    data: Data,
-) -> Result<NamedPart, S3Error> {
-    let (body, since) = body(target, data).await?;
+    data: RestoreData,
+) -> Result<CompletedPartRef, S3Error> {
+    let (body, touched_at) = prepare_body(target, data).await?;
     let id = if let NewBody::Chunks { id, .. } = &body { *id } else { ManifestId::random() };
     let command = || Command::PutPart {
         bucket: target.entry.id,
@@ -233,21 +248,21 @@ async fn put_part(
         // A completed object does not keep the MD5 of its parts.
         md5: [0; 16],
         checksum: checksum.clone(),
-        body: aged(&body, &since),
+        body: with_current_age(&body, &touched_at),
     };
-    target.send(command).await.map(|_| NamedPart { number, id })
+    target.submit(command).await.map(|_| CompletedPartRef { number, id })
 }
 
-async fn annotate(
-    target: &Target<'_>,
+async fn put_annotation(
+    target: &RestoringBucket<'_>,
     (key, version): (&str, VersionId),
     name: &str,
     VersionRecord { size, etag, checksum, attributes, .. }: VersionRecord,
-    data: Data,
+    data: RestoreData,
 ) -> Result<(), S3Error> {
-    let (body, since) = body(target, data).await?;
+    let (body, touched_at) = prepare_body(target, data).await?;
     let command = || {
-        let (checksum, attributes, body) = (checksum.clone(), attributes.clone(), aged(&body, &since));
+        let (checksum, attributes, body) = (checksum.clone(), attributes.clone(), with_current_age(&body, &touched_at));
         SetAnnotation {
             bucket: target.entry.id,
             key: key.to_owned(),
@@ -258,40 +273,44 @@ async fn annotate(
             bypass: false,
         }
     };
-    match target.try_send(command).await? {
+    match target.try_submit(command).await? {
         // A lock forbids only replacing an annotation, so an earlier run has written this one.
         Ok(_) | Err(Rejection::Locked) => Ok(()),
-        Err(rejection) => Err(rejected(rejection)),
+        Err(rejection) => Err(restore_rejection_to_s3(rejection)),
     }
 }
 
-async fn finish(mut target: Target<'_>, settings: Vec<(Setting, Bytes)>, quota: Option<Quota>) -> Result<(), S3Error> {
-    if settings.iter().any(|(setting, _)| Restored::of(*setting) != Restored::AtFinish) {
+async fn finish_restore(
+    mut target: RestoringBucket<'_>,
+    settings: Vec<(BucketSetting, Bytes)>,
+    quota: Option<Quota>,
+) -> Result<(), S3Error> {
+    if settings.iter().any(|(setting, _)| SettingRestorePhase::for_setting(*setting) != SettingRestorePhase::AtFinish) {
         return Err(invalid_argument("A restore cannot finish with one of the settings."));
     }
     let (bucket, name) = (target.entry.id, target.entry.name.clone());
     if quota.is_some() {
-        target.send(|| Command::SetQuota { bucket, quota }).await?;
+        target.submit(|| Command::SetQuota { bucket, quota }).await?;
     }
     for (setting, value) in settings {
-        target.set(setting, Some(value)).await?;
+        target.set_setting(setting, Some(value)).await?;
     }
-    target.open().await?;
+    target.open_to_requests().await?;
     tracing::info!(bucket = name, "a bucket was restored");
     Ok(())
 }
 
 /// Returns the body for a command. Chunks are looked up and protected from garbage collection, so that no version can
 /// refer to a chunk that the cluster does not have.
-async fn body(target: &Target<'_>, data: Data) -> Result<(NewBody, Since), S3Error> {
+async fn prepare_body(target: &RestoringBucket<'_>, data: RestoreData) -> Result<(NewBody, AgeTimer), S3Error> {
     let id = ManifestId::random();
     let mut body = match data {
-        Data::Empty => NewBody::Empty,
-        Data::Inline(bytes) => NewBody::Inline { id, bytes },
-        Data::Chunks(chunks) if chunks.len() > MAX_CHUNKS_PER_BODY => {
+        RestoreData::Empty => NewBody::Empty,
+        RestoreData::Inline(bytes) => NewBody::Inline { id, bytes },
+        RestoreData::Chunks(chunks) if chunks.len() > MAX_CHUNKS_PER_BODY => {
             return Err(invalid_argument("The body has too many chunks."));
         }
-        Data::Chunks(chunks) => {
+        RestoreData::Chunks(chunks) => {
             let (disks, acknowledged, homes) = Default::default();
             NewBody::Chunks {
                 id,
@@ -305,13 +324,13 @@ async fn body(target: &Target<'_>, data: Data) -> Result<(NewBody, Since), S3Err
             }
         }
     };
-    let since = Box::pin(target.gateway.data().retouch(target.entry.group, &mut body)).await?;
-    Ok((body, since))
+    let touched_at = Box::pin(target.gateway.data_path().retouch_chunks(target.entry.group, &mut body)).await?;
+    Ok((body, touched_at))
 }
 
 /// Removes the labels that refer to the state of the backup's cluster.
-fn portable(mut attributes: Attributes) -> Attributes {
-    attributes.set_label(Label::Annotations, None);
+fn strip_cluster_labels(mut attributes: ObjectAttributes) -> ObjectAttributes {
+    attributes.set_label(VersionLabel::Annotations, None);
     attributes.clear_replication();
     attributes
 }

@@ -7,26 +7,26 @@ mod view;
 
 use axum::middleware::{Next, from_fn};
 use cairn_gateway_admin_types::routes::ROUTES;
-use cairn_gateway_core::audit::Subject;
-use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::audit::AuditSubject;
+use cairn_gateway_core::gate::AuthorizedPass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::routing::Routes;
-use cairn_gateway_core::routing::extract::{Path, Query};
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::routing::RouterBuilder;
+use cairn_gateway_core::routing::extract::{PathParams, QueryParams};
 use cairn_gateway_core::routing::response::{json_response, no_content};
-use cairn_gateway_iam::identities::{CurrentUsers, apply, table};
+use cairn_gateway_iam::identities::{CurrentUsers, apply_identity_change, load_user_table};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 use serde::de::DeserializeOwned;
 
 /// The longest request, in bytes: enough for all settings of a bucket at their largest.
-const MAX_LEN: usize = 12 << 20;
+const MAX_REQUEST_LEN: usize = 12 << 20;
 
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .bind(ROUTES.site, describe)
+pub(super) fn routes() -> RouterBuilder {
+    RouterBuilder::default()
+        .bind(ROUTES.site, get_site)
         .bind(ROUTES.site_secret, export_secret)
         .bind(ROUTES.site_bucket, describe_bucket)
         .bind(ROUTES.copy_bucket, copy_bucket)
@@ -36,73 +36,98 @@ pub(super) fn routes() -> Routes {
         .layer(from_fn(require_level))
 }
 
-async fn require_level(gateway: Gateway, request: axum::extract::Request, next: Next) -> Reply {
-    let allowed = gateway.level().require(Level::V5, "A standby site");
-    allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
+async fn require_level(gateway: Gateway, request: axum::extract::Request, next: Next) -> HandlerResult {
+    let level_check = gateway.cluster_level().require(ClusterLevel::V5, "A standby site");
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
     Ok(next.run(request).await)
 }
 
-async fn describe(gateway: Gateway, pass: Pass, CurrentUsers(table): CurrentUsers, Query(query): Query) -> Reply {
-    view::site(&gateway, pass, &table, query.get("salt")).await.map(json_response)
+async fn get_site(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    CurrentUsers(table): CurrentUsers,
+    QueryParams(query): QueryParams,
+) -> HandlerResult {
+    view::describe_site(&gateway, pass, &table, query.get("salt")).await.map(json_response)
 }
 
 async fn export_secret(
     gateway: Gateway,
     CurrentUsers(table): CurrentUsers,
-    Path([key]): Path<1>,
-    request: Request,
-) -> Reply {
-    request.trail.existing_key(&table, &key);
-    view::secret(&gateway.settings().keyring, &table, &key).map(json_response)
+    PathParams([key]): PathParams<1>,
+    request: GatewayRequest,
+) -> HandlerResult {
+    request.trail.record_key_and_owner(&table, &key);
+    view::unseal_secret_for_export(&gateway.settings().keyring, &table, &key).map(json_response)
 }
 
 async fn describe_bucket(
     gateway: Gateway,
-    pass: Pass,
+    pass: AuthorizedPass,
     CurrentUsers(table): CurrentUsers,
-    Path([name]): Path<1>,
-) -> Reply {
-    buckets::get(&gateway, pass, &table.users, &name).await.map(json_response)
+    PathParams([name]): PathParams<1>,
+) -> HandlerResult {
+    buckets::export_bucket(&gateway, pass, &table.users, &name).await.map(json_response)
 }
 
-async fn copy_bucket(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
-    let table = table(&gateway, pass).await?;
-    request.trail.place(&name, "");
-    buckets::put(&gateway, pass, &table.users, &name, read(&gateway, &mut request).await?).await?;
+async fn copy_bucket(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([name]): PathParams<1>,
+    mut request: GatewayRequest,
+) -> HandlerResult {
+    let table = load_user_table(&gateway, pass).await?;
+    request.trail.record_bucket_and_key(&name, "");
+    buckets::import_bucket(&gateway, pass, &table.users, &name, read_json_body(&gateway, &mut request).await?).await?;
     Ok(no_content())
 }
 
-async fn copy_group(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
-    let table = table(&gateway, pass).await?;
-    request.trail.subject(Subject::Group, &name);
-    let commands = identities::group(&table, &name, &read(&gateway, &mut request).await?)?;
-    apply_all(&gateway, pass, &request, &table, commands).await
+async fn copy_group(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([name]): PathParams<1>,
+    mut request: GatewayRequest,
+) -> HandlerResult {
+    let table = load_user_table(&gateway, pass).await?;
+    request.trail.record_subject(AuditSubject::Group, &name);
+    let commands = identities::group_sync_commands(&table, &name, &read_json_body(&gateway, &mut request).await?)?;
+    apply_commands(&gateway, pass, &request, &table, commands).await
 }
 
-async fn copy_user(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
-    let table = table(&gateway, pass).await?;
-    request.trail.subject(Subject::User, &name);
-    let commands = identities::user(&table, &name, read(&gateway, &mut request).await?)?;
-    apply_all(&gateway, pass, &request, &table, commands).await
+async fn copy_user(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([name]): PathParams<1>,
+    mut request: GatewayRequest,
+) -> HandlerResult {
+    let table = load_user_table(&gateway, pass).await?;
+    request.trail.record_subject(AuditSubject::User, &name);
+    let commands = identities::user_sync_commands(&table, &name, read_json_body(&gateway, &mut request).await?)?;
+    apply_commands(&gateway, pass, &request, &table, commands).await
 }
 
-async fn copy_key(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
-    let table = table(&gateway, pass).await?;
-    let commands = identities::key(&table, &name, read(&gateway, &mut request).await?)?;
-    apply_all(&gateway, pass, &request, &table, commands).await
+async fn copy_key(
+    gateway: Gateway,
+    pass: AuthorizedPass,
+    PathParams([name]): PathParams<1>,
+    mut request: GatewayRequest,
+) -> HandlerResult {
+    let table = load_user_table(&gateway, pass).await?;
+    let commands = identities::key_sync_commands(&table, &name, read_json_body(&gateway, &mut request).await?)?;
+    apply_commands(&gateway, pass, &request, &table, commands).await
 }
 
-async fn apply_all(
+async fn apply_commands(
     gateway: &Gateway,
-    pass: Pass,
-    request: &Request,
+    pass: AuthorizedPass,
+    request: &GatewayRequest,
     table: &UserTable,
     commands: Vec<RootCommand>,
-) -> Reply {
+) -> HandlerResult {
     let applied = async {
         for command in commands {
-            request.trail.command(table, &command);
-            apply(gateway, pass, command).await?;
+            request.trail.record_command_subjects(table, &command);
+            apply_identity_change(gateway, pass, command).await?;
         }
         Ok(no_content())
     };
@@ -112,9 +137,9 @@ async fn apply_all(
 }
 
 /// Parses the request body. The parser's message is not passed on, because it may quote a secret.
-async fn read<T: DeserializeOwned>(gateway: &Gateway, request: &mut Request) -> Result<T, S3Error> {
-    request.document_len = MAX_LEN;
-    let problem = "The request body cannot be decoded. Run `cairn replication` of the same release as the server.";
+async fn read_json_body<T: DeserializeOwned>(gateway: &Gateway, request: &mut GatewayRequest) -> Result<T, S3Error> {
+    request.document_len = MAX_REQUEST_LEN;
+    let message = "The request body cannot be decoded. Run `cairn replication` of the same release as the server.";
     serde_json::from_slice(&request.read_document(gateway).await?)
-        .map_err(|_| S3Error::with(Code::InvalidArgument, problem))
+        .map_err(|_| S3Error::with(Code::InvalidArgument, message))
 }

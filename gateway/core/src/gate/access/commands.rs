@@ -4,51 +4,51 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_storage_api::meta::record::{DirectoryEntry, Setting};
+use cairn_storage_api::meta::record::{BucketSetting, DirectoryEntry};
 use cairn_storage_api::meta::{Command, Rejection, TypedCommand};
 use cairn_storage_base::types::BucketId;
 
-use super::{Access, MAX_TRIES};
+use super::{BucketAccess, MAX_SETTINGS_ATTEMPTS};
 use crate::bucket::Bucket;
 use crate::gate::evaluation;
 
-impl Access {
-    /// Sends a command to the bucket's metadata group, handling a stale cached bucket as [`Self::read`] does. Never
+impl BucketAccess {
+    /// Sends a command to the bucket's metadata group, handling a stale cached bucket as [`Self::query_bucket_group`] does. Never
     /// returns `Rejection::UnknownBucket` or `Rejection::SettingsChanged`. The operation maps the others to errors.
-    pub async fn submit<C: TypedCommand>(
+    pub async fn submit_command<C: TypedCommand>(
         &self,
-        command: impl Fn(BucketId) -> C,
+        build_command: impl Fn(BucketId) -> C,
     ) -> Result<(Arc<DirectoryEntry>, Result<C::Response, Rejection>), S3Error> {
-        self.command_for(None, |bucket| Ok(command(bucket.entry.id))).await
+        self.submit_with_retries(None, |bucket| Ok(build_command(bucket.entry.id))).await
     }
 
-    /// Sends a command that reads from `source`, another bucket in the same metadata group; see [`Self::submit`].
+    /// Sends a command that reads from `source`, another bucket in the same metadata group; see [`Self::submit_command`].
     /// Returns `Rejection::SourceChanged` if the source's settings have changed since reading it was authorized.
-    pub async fn submit_from<C: TypedCommand>(
+    pub async fn submit_with_source<C: TypedCommand>(
         &self,
         source: &Self,
-        command: impl Fn(BucketId) -> C,
+        build_command: impl Fn(BucketId) -> C,
     ) -> Result<(Arc<DirectoryEntry>, Result<C::Response, Rejection>), S3Error> {
-        let known = source.found();
-        let checked = (known.entry.id, known.epoch.unwrap_or(u64::MAX));
-        self.command_for(Some(checked), |bucket| Ok(command(bucket.entry.id))).await
+        let cached = source.loaded_bucket();
+        let source_epoch = (cached.entry.id, cached.epoch.unwrap_or(u64::MAX));
+        self.submit_with_retries(Some(source_epoch), |bucket| Ok(build_command(bucket.entry.id))).await
     }
 
-    /// Sends a command built from the bucket settings in `found`. If the settings have changed, reauthorizes the
-    /// request and returns `Rejection::SettingsChanged`, whereas [`Self::submit`] retries.
-    pub async fn submit_under<C: TypedCommand>(
+    /// Sends a command built from the bucket settings in `authorized`. If the settings have changed, reauthorizes the
+    /// request and returns `Rejection::SettingsChanged`, whereas [`Self::submit_command`] retries.
+    pub async fn submit_under_settings<C: TypedCommand>(
         &self,
-        found: &Bucket,
-        command: impl Fn(BucketId) -> C,
+        authorized: &Bucket,
+        build_command: impl Fn(BucketId) -> C,
     ) -> Result<Result<C::Response, Rejection>, S3Error> {
-        let entry = &found.entry;
-        let result = self.send_within_quota(found, None, || Ok(command(entry.id).encode())).await?;
+        let entry = &authorized.entry;
+        let result = self.send_within_quota(authorized, None, || Ok(build_command(entry.id).encode())).await?;
         match &result {
             Err(Rejection::UnknownBucket) => {
-                self.find_again(found).await?;
+                self.resolve_bucket_again(authorized).await?;
                 return Ok(Err(Rejection::SettingsChanged));
             }
-            Err(Rejection::SettingsChanged) => drop(self.reauthorize(found).await?),
+            Err(Rejection::SettingsChanged) => drop(self.reauthorize(authorized).await?),
             _ => {}
         }
         Ok(C::decode_applied(result)?)
@@ -56,36 +56,38 @@ impl Access {
 
     /// Sends a command that depends on the bucket's settings. Whenever the settings turn out to have changed,
     /// reauthorizes the request and builds the command again.
-    async fn command_for<C: TypedCommand>(
+    async fn submit_with_retries<C: TypedCommand>(
         &self,
-        source: Option<(BucketId, u64)>,
-        command: impl Fn(&Bucket) -> Result<C, S3Error>,
+        source_epoch: Option<(BucketId, u64)>,
+        build_command: impl Fn(&Bucket) -> Result<C, S3Error>,
     ) -> Result<(Arc<DirectoryEntry>, Result<C::Response, Rejection>), S3Error> {
-        for _ in 0..MAX_TRIES {
-            let known = self.found();
-            match self.send_within_quota(&known, source, || command(&known).map(C::encode)).await? {
-                Err(Rejection::UnknownBucket) => self.find_again(&known).await?,
+        for _ in 0..MAX_SETTINGS_ATTEMPTS {
+            let cached = self.loaded_bucket();
+            match self.send_within_quota(&cached, source_epoch, || build_command(&cached).map(C::encode)).await? {
+                Err(Rejection::UnknownBucket) => self.resolve_bucket_again(&cached).await?,
                 Err(Rejection::SettingsChanged) => {
-                    let now = self.reauthorize(&known).await?;
-                    let is_as_before =
-                        known.ownership.has_acls() && !evaluation::uses_existing_tags(&self.caller, &now);
-                    let waits = |action: &str, key: &str| evaluation::is_of_object(&self.caller, &now, action, key);
-                    if !is_as_before
+                    let reloaded = self.reauthorize(&cached).await?;
+                    let were_objects_checked =
+                        cached.ownership.has_acls() && !evaluation::uses_existing_tags(&self.caller, &reloaded);
+                    let needs_object =
+                        |action: &str, key: &str| evaluation::depends_on_object(&self.caller, &reloaded, action, key);
+                    if !were_objects_checked
                         && self
                             .requirements
                             .lock()
                             .extra_actions
                             .iter()
-                            .any(|further| waits(further.action, &further.key))
+                            .any(|extra| needs_object(extra.action, &extra.key))
                     {
                         // The decision now depends on the object's ACL or tags, which were not checked.
                         return Err(Code::OperationAborted.into());
                     }
-                    if source.is_some() && (now.entry.id, now.epoch) == (known.entry.id, known.epoch) {
-                        return Ok((known.entry.clone(), Err(Rejection::SourceChanged)));
+                    if source_epoch.is_some() && (reloaded.entry.id, reloaded.epoch) == (cached.entry.id, cached.epoch)
+                    {
+                        return Ok((cached.entry.clone(), Err(Rejection::SourceChanged)));
                     }
                 }
-                result => return Ok((known.entry.clone(), C::decode_applied(result)?)),
+                result => return Ok((cached.entry.clone(), C::decode_applied(result)?)),
             }
         }
         Err(Code::OperationAborted.into())
@@ -93,29 +95,29 @@ impl Access {
 
     /// Sets or removes one bucket setting if `check` passes. `check` sees the settings that are in effect when the
     /// change is applied.
-    pub async fn set(
+    pub async fn set_bucket_setting(
         &self,
-        setting: Setting,
+        setting: BucketSetting,
         value: Option<Bytes>,
         check: impl Fn(&Bucket) -> Result<(), S3Error>,
     ) -> Result<(), S3Error> {
-        self.change(setting, |bucket| check(bucket).map(|()| value.clone())).await
+        self.update_bucket_setting(setting, |bucket| check(bucket).map(|()| value.clone())).await
     }
 
     /// Sets or removes one bucket setting, whose new value `value` computes from the current settings.
-    pub async fn change(
+    pub async fn update_bucket_setting(
         &self,
-        setting: Setting,
+        setting: BucketSetting,
         value: impl Fn(&Bucket) -> Result<Option<Bytes>, S3Error>,
     ) -> Result<(), S3Error> {
-        self.settings().await?;
+        self.refresh_bucket().await?;
         let command = |bucket: &Bucket| {
             let value = value(bucket)?;
-            cairn_gateway_protocol::limits::check_setting(value.as_deref())?;
+            cairn_gateway_protocol::limits::check_setting_size(value.as_deref())?;
             Ok(Command::SetBucketSetting { bucket: bucket.entry.id, setting, value })
         };
-        let result = self.command_for(None, command).await?.1;
-        self.gateway.forget_bucket(&self.scope.bucket_name);
+        let result = self.submit_with_retries(None, command).await?.1;
+        self.gateway.invalidate_bucket(&self.scope.bucket_name);
         result.map(drop).map_err(unexpected_rejection)
     }
 }

@@ -3,10 +3,10 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cairn_gateway_policy::Context;
+use cairn_gateway_policy::ConditionContext;
 
 use crate::gate::request_context::RequestContext;
-use crate::settings::Settings;
+use crate::settings::GatewaySettings;
 
 /// The condition values of one request. A later stage replaces an earlier one, and nothing goes back:
 ///
@@ -28,7 +28,7 @@ struct UploadConditions {
 /// same current time.
 struct LazyConditionValues {
     source: RequestContext,
-    computed: OnceLock<Context<'static>>,
+    computed: OnceLock<ConditionContext<'static>>,
 }
 
 impl LazyConditionValues {
@@ -53,9 +53,9 @@ impl RequestConditions {
     }
 
     /// Returns the values of the latest stage.
-    pub fn values(&self, settings: &Settings) -> &Context<'static> {
+    pub fn values(&self, settings: &GatewaySettings) -> &ConditionContext<'static> {
         let stage = self.upload.get().map_or(&self.request, |upload| &upload.values);
-        stage.computed.get_or_init(|| stage.source.context_for(settings))
+        stage.computed.get_or_init(|| stage.source.condition_values(settings))
     }
 
     /// Whether an evaluation has used the request's own values. If none has, other values cannot change a decision.

@@ -1,76 +1,92 @@
 //! Authorizes the extra actions that an operation turns out to need, beyond those that its row in the operation table
 //! lists.
 
-use cairn_gateway_policy::key_resource;
+use cairn_gateway_policy::kms_key_arn;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::query::Wanted;
+use cairn_storage_api::meta::query::ByteSelection;
 use cairn_storage_api::meta::record::VersionRecord;
 
-use super::Access;
+use super::BucketAccess;
 use super::requirements::ExtraAction;
-use crate::gate::evaluation::{self, Verdict};
-use crate::gate::read_actions;
-use crate::gate::responses::with_object;
+use crate::gate::evaluation::{self, ActionVerdict};
+use crate::gate::get_object_actions;
+use crate::gate::responses::with_object_facts;
 
-impl Access {
+impl BucketAccess {
     /// Authorizes an extra action, on the request's object key or on another key in the same bucket.
     ///
     /// # Errors
     /// `AccessDenied`.
-    pub async fn also(&self, action: &'static str, key: &str) -> Result<(), S3Error> {
-        self.also_with(self.further(action, key, self.version())).await
+    pub async fn authorize_also(&self, action: &'static str, key: &str) -> Result<(), S3Error> {
+        self.add_action_or_refresh(self.build_extra_action(action, key, self.requested_version())).await
     }
 
-    /// Authorizes an extra action on `key`, as [`Self::also`] does, but with `etag` as that action's own `If-Match`
+    /// Authorizes an extra action on `key`, as [`Self::authorize_also`] does, but with `etag` as that action's own `If-Match`
     /// condition (`None` for no condition).
-    pub async fn also_if(&self, action: &'static str, key: &str, etag: Option<&str>) -> Result<(), S3Error> {
-        self.also_with(ExtraAction { if_match: etag.map(str::to_owned), ..self.further(action, key, self.version()) })
-            .await
+    pub async fn authorize_also_if_match(
+        &self,
+        action: &'static str,
+        key: &str,
+        etag: Option<&str>,
+    ) -> Result<(), S3Error> {
+        self.add_action_or_refresh(ExtraAction {
+            if_match: etag.map(str::to_owned),
+            ..self.build_extra_action(action, key, self.requested_version())
+        })
+        .await
     }
 
-    /// Authorizes an extra action on a given object version. Unlike [`Self::also`], it does not reload the bucket's
-    /// settings after a denial. Meant for requests on many objects, which should call [`Self::settings`] once
+    /// Authorizes an extra action on a given object version. Unlike [`Self::authorize_also`], it does not reload the bucket's
+    /// settings after a denial. Meant for requests on many objects, which should call [`Self::refresh_bucket`] once
     /// beforehand so that the settings are current.
     ///
     /// # Errors
     /// `AccessDenied`.
     #[inline]
-    pub fn allow(&self, action: &'static str, key: &str, version: &Version) -> Result<(), S3Error> {
-        self.allow_with(self.further(action, key, version))
+    pub fn authorize_batch_entry(
+        &self,
+        action: &'static str,
+        key: &str,
+        version: &RequestedVersion,
+    ) -> Result<(), S3Error> {
+        self.authorize_and_add_action(self.build_extra_action(action, key, version))
     }
 
-    /// Authorizes an extra action on an object version, as [`Self::allow`] does, but with `etag` as that action's own
+    /// Authorizes an extra action on an object version, as [`Self::authorize_batch_entry`] does, but with `etag` as that action's own
     /// `If-Match` condition (`None` for no condition).
     pub fn authorize_batch_entry_if_match(
         &self,
         action: &'static str,
         key: &str,
-        version: &Version,
+        version: &RequestedVersion,
         etag: Option<&str>,
     ) -> Result<(), S3Error> {
-        self.allow_with(ExtraAction { if_match: etag.map(str::to_owned), ..self.further(action, key, version) })
+        self.authorize_and_add_action(ExtraAction {
+            if_match: etag.map(str::to_owned),
+            ..self.build_extra_action(action, key, version)
+        })
     }
 
     /// Describes an extra action on `key`. The action gets the request's `If-Match` only if `key` is the request's own
     /// object key.
-    fn further(&self, action: &'static str, key: &str, version: &Version) -> ExtraAction {
+    fn build_extra_action(&self, action: &'static str, key: &str, version: &RequestedVersion) -> ExtraAction {
         let if_match = self.request_context().if_match().filter(|_| key == self.scope.key).map(str::to_owned);
         ExtraAction { action, key: key.to_owned(), version: version.clone(), if_match }
     }
 
-    async fn also_with(&self, further: ExtraAction) -> Result<(), S3Error> {
-        if self.allow_with(further.clone()).is_ok() {
+    async fn add_action_or_refresh(&self, extra: ExtraAction) -> Result<(), S3Error> {
+        if self.authorize_and_add_action(extra.clone()).is_ok() {
             return Ok(());
         }
-        self.settings().await?;
-        self.allow_with(further)
+        self.refresh_bucket().await?;
+        self.authorize_and_add_action(extra)
     }
 
-    fn allow_with(&self, further: ExtraAction) -> Result<(), S3Error> {
-        self.authorize_extra_action(&self.found(), &further)?;
-        self.requirements.lock().extra_actions.push(further);
+    fn authorize_and_add_action(&self, extra: ExtraAction) -> Result<(), S3Error> {
+        self.authorize_extra_action(&self.loaded_bucket(), &extra)?;
+        self.requirements.lock().extra_actions.push(extra);
         Ok(())
     }
 
@@ -79,46 +95,56 @@ impl Access {
     ///
     /// # Errors
     /// `AccessDenied`.
-    pub async fn admit_to_read(&self, key: &str) -> Result<(), S3Error> {
-        self.admit_to_read_version(key, &Version::Current).await
+    pub async fn authorize_read(&self, key: &str) -> Result<(), S3Error> {
+        self.authorize_read_version(key, &RequestedVersion::Current).await
     }
 
     /// Authorizes reading the given version of an object, for a request whose response reveals something about it.
-    pub async fn admit_to_read_version(&self, key: &str, version: &Version) -> Result<(), S3Error> {
-        let [action] = *read_actions(version);
-        self.also_with(self.further(action, key, version)).await?;
-        if evaluation::is_of_object(&self.caller, &self.found(), action, key) {
+    pub async fn authorize_read_version(&self, key: &str, version: &RequestedVersion) -> Result<(), S3Error> {
+        let [action] = *get_object_actions(version);
+        self.add_action_or_refresh(self.build_extra_action(action, key, version)).await?;
+        if evaluation::depends_on_object(&self.caller, &self.loaded_bucket(), action, key) {
             // The decision depends on the object, and `read` evaluates it.
-            let (which, wanted) = (version.which()?, Wanted::Nothing);
-            self.read(|bucket| queries::Object { bucket, key: key.to_owned(), which, wanted, limit: 1 }).await?;
+            let (selector, wanted) = (version.to_selector()?, ByteSelection::Nothing);
+            self.query_bucket_group(|bucket| queries::Object {
+                bucket,
+                key: key.to_owned(),
+                which: selector,
+                wanted,
+                limit: 1,
+            })
+            .await?;
         }
         Ok(())
     }
 
     /// Whether the caller would also be allowed `action` on the object. Used to decide which optional parts a response
     /// includes.
-    pub fn may_also(&self, action: &str, object: &VersionRecord) -> bool {
-        self.may_on(action, &self.scope.key, object)
+    pub fn is_also_allowed(&self, action: &str, object: &VersionRecord) -> bool {
+        self.is_allowed_on_version(action, &self.scope.key, object)
     }
 
-    /// Like [`Self::may_also`], for a version of any key of the bucket.
-    pub fn may_on(&self, action: &str, key: &str, object: &VersionRecord) -> bool {
-        let (found, context) = (self.found(), || self.context());
-        match evaluation::of_bucket(&self.caller, action, &found, key, context, None) {
-            Verdict::Allowed => true,
-            Verdict::Denied => false,
-            Verdict::OfObject => {
-                with_object(object, |of| evaluation::of_object(&self.caller, action, &found, key, of, context, None))
-                    .unwrap_or(false)
-                    && !self.is_denied_later(&found, action, key, object)
+    /// Like [`Self::is_also_allowed`], for a version of any key of the bucket.
+    pub fn is_allowed_on_version(&self, action: &str, key: &str, object: &VersionRecord) -> bool {
+        let (bucket, context) = (self.loaded_bucket(), || self.condition_values());
+        match evaluation::authorize_on_bucket(&self.caller, action, &bucket, key, context, None) {
+            ActionVerdict::Allowed => true,
+            ActionVerdict::Denied => false,
+            ActionVerdict::DependsOnObject => {
+                with_object_facts(object, |facts| {
+                    evaluation::is_allowed_on_object(&self.caller, action, &bucket, key, facts, context, None)
+                })
+                .unwrap_or(false)
+                    && !self.is_denied_by_later_tags(&bucket, action, key, object)
             }
         }
     }
 
     /// Checks that no policy of the caller denies a `kms:` action on the KMS key with this id. No Allow is needed.
-    pub fn admit_to_kms_key(&self, action: &str, id: &str) -> Result<(), S3Error> {
-        let (resource, trail) = (key_resource(id), self.request_context().trail());
-        if !evaluation::is_denied_to_caller(&self.caller, action, &resource, || self.context(), trail) {
+    pub fn authorize_kms_action(&self, action: &str, key_id: &str) -> Result<(), S3Error> {
+        let (resource, trail) = (kms_key_arn(key_id), self.request_context().trail());
+        if !evaluation::is_denied_by_caller_policies(&self.caller, action, &resource, || self.condition_values(), trail)
+        {
             return Ok(());
         }
         let problem = format!(

@@ -5,52 +5,61 @@
 //! never allow anything.
 
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_response};
-use cairn_gateway_protocol::tags::Tags;
-use cairn_storage_api::meta::history::{HistoryAnswer, HistoryQuery, Point};
-use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::{Label, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::{Answer, Query, queries};
-use cairn_storage_base::types::Level;
+use cairn_gateway_protocol::tags::TagSet;
+use cairn_storage_api::meta::history::{HistoryPoint, HistoryQuery, HistoryResponse};
+use cairn_storage_api::meta::query::ByteSelection;
+use cairn_storage_api::meta::record::{VersionLabel, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::{Query, QueryResponse, queries};
+use cairn_storage_base::types::ClusterLevel;
 
-use super::Access;
+use super::BucketAccess;
 use crate::bucket::Bucket;
 use crate::gate::evaluation;
-use crate::gate::responses::with_later_tags;
+use crate::gate::responses::any_with_later_tags;
 
-impl Access {
+impl BucketAccess {
     /// Fetches the later tags of `record`, the version that `key` had at `point`.
     pub(in crate::gate) async fn fetch_later_tags(
         &self,
-        found: &Bucket,
-        point: &Point,
+        loaded_bucket: &Bucket,
+        point: &HistoryPoint,
         key: &str,
         record: &VersionRecord,
-    ) -> Result<Vec<Tags>, S3Error> {
-        let (client, group, bucket) = (self.gateway.client(self.pass()), found.entry.group, found.entry.id);
-        let mut later = Vec::new();
+    ) -> Result<Vec<TagSet>, S3Error> {
+        let (client, group, bucket) =
+            (self.gateway.client(self.pass()), loaded_bucket.entry.group, loaded_bucket.entry.id);
+        let mut later_tags = Vec::new();
         // A deletion moves the version through these places in this order, so a concurrent one cannot hide it.
-        for which in [VersionSelector::Current, VersionSelector::Id(record.version)] {
-            let query = queries::Object { bucket, key: key.to_owned(), which, wanted: Wanted::Nothing, limit: 1 };
+        for selector in [VersionSelector::Current, VersionSelector::Id(record.version)] {
+            let query = queries::Object {
+                bucket,
+                key: key.to_owned(),
+                which: selector,
+                wanted: ByteSelection::Nothing,
+                limit: 1,
+            };
             let Some(object) = client.read(group, query).await?.object else { continue };
-            later.push(Tags::decode(object.record.attributes.label(Label::Tags))?);
+            later_tags.push(TagSet::decode(object.record.attributes.label(VersionLabel::Tags))?);
             if object.record.version == record.version {
-                return Ok(later);
+                return Ok(later_tags);
             }
         }
-        if self.gateway.level() < Level::V5 {
-            return Ok(later);
+        if self.gateway.cluster_level() < ClusterLevel::V5 {
+            return Ok(later_tags);
         }
         let query = HistoryQuery::LastTags { bucket, key: key.to_owned(), point: point.clone() };
         let response = match client.read(group, Query::History(Box::new(query))).await? {
-            Answer::History(response) => *response,
+            QueryResponse::History(response) => *response,
             other => return Err(unexpected_response(&other)),
         };
-        self.check_history(&response)?;
+        self.check_history_response(&response)?;
         match response {
-            HistoryAnswer::LastTags { settings: None, .. } => Err(no_such_bucket(self.bucket())),
-            HistoryAnswer::LastTags { labels, .. } => {
-                later.into_iter().map(Ok).chain(labels.iter().map(|label| Tags::decode(label.as_ref()))).collect()
-            }
+            HistoryResponse::LastTags { settings: None, .. } => Err(no_such_bucket(self.bucket_name())),
+            HistoryResponse::LastTags { labels, .. } => later_tags
+                .into_iter()
+                .map(Ok)
+                .chain(labels.iter().map(|label| TagSet::decode(label.as_ref())))
+                .collect(),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -58,32 +67,50 @@ impl Access {
     /// Checks that no statement denies the request's actions on an object of a view under its later tags.
     pub(super) async fn authorize_later_tags(
         &self,
-        found: &Bucket,
-        point: &Point,
+        loaded_bucket: &Bucket,
+        point: &HistoryPoint,
         key: &str,
         record: &VersionRecord,
     ) -> Result<(), S3Error> {
-        let later = self.fetch_later_tags(found, point, key, record).await?;
+        let later_tags = self.fetch_later_tags(loaded_bucket, point, key, record).await?;
         let mut actions = self.scope.actions.to_vec();
         actions.extend(
             self.requirements.lock().extra_actions.iter().filter(|extra| extra.key == key).map(|extra| extra.action),
         );
-        let is_denied = with_later_tags(record, &later, |of| {
-            let (caller, context) = (&self.caller, || self.context());
-            match actions.iter().find(|action| evaluation::is_denied(caller, action, found, key, Some(of), context)) {
+        let is_denied = any_with_later_tags(record, &later_tags, |facts| {
+            let (caller, context) = (&self.caller, || self.condition_values());
+            match actions.iter().find(|action| {
+                evaluation::is_explicitly_denied(caller, action, loaded_bucket, key, Some(facts), context)
+            }) {
                 // This puts the denial in the audit line.
-                Some(action) => !evaluation::of_object(caller, action, found, key, of, context, self.trail(key)),
-                None => self.is_past_version_denied(found, key, record, of),
+                Some(action) => !evaluation::is_allowed_on_object(
+                    caller,
+                    action,
+                    loaded_bucket,
+                    key,
+                    facts,
+                    context,
+                    self.trail(key),
+                ),
+                None => self.is_past_version_denied(loaded_bucket, key, record, facts),
             }
         });
-        *self.later_tags.lock() = later;
+        *self.later_tags.lock() = later_tags;
         if is_denied { Err(Code::AccessDenied.into()) } else { Ok(()) }
     }
 
     /// Whether a statement denies `action` under the later tags of the view's object that was read last.
-    pub(super) fn is_denied_later(&self, found: &Bucket, action: &str, key: &str, record: &VersionRecord) -> bool {
-        with_later_tags(record, &self.later_tags.lock(), |of| {
-            evaluation::is_denied(&self.caller, action, found, key, Some(of), || self.context())
+    pub(super) fn is_denied_by_later_tags(
+        &self,
+        loaded_bucket: &Bucket,
+        action: &str,
+        key: &str,
+        record: &VersionRecord,
+    ) -> bool {
+        any_with_later_tags(record, &self.later_tags.lock(), |facts| {
+            evaluation::is_explicitly_denied(&self.caller, action, loaded_bucket, key, Some(facts), || {
+                self.condition_values()
+            })
         })
     }
 }

@@ -19,68 +19,68 @@ mod scope;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cairn_gateway_policy::Context;
+use cairn_gateway_policy::ConditionContext;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
-use cairn_gateway_protocol::operation::Version;
-use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_protocol::operation::RequestedVersion;
+use cairn_gateway_protocol::tags::TagSet;
 use cairn_storage_api::meta::record::DirectoryEntry;
-use cairn_storage_api::meta::{Answer, Query, TypedQuery};
+use cairn_storage_api::meta::{Query, QueryResponse, TypedQuery};
 use cairn_storage_base::types::{BucketId, UserId};
 use parking_lot::Mutex;
 
 use self::conditions::RequestConditions;
-pub(super) use self::purpose::{Purpose, View};
+pub(super) use self::purpose::{AccessPurpose, HistoryView};
 use self::requirements::AddedRequirements;
 pub(super) use self::scope::AccessScope;
-use super::Pass;
-use super::anonymous::{MAX_NAME_LEN, find_for_anonymous};
-use super::evaluation::{self, Verdict};
+use super::AuthorizedPass;
+use super::anonymous::{MAX_BUCKET_NAME_LEN, load_bucket_for_anonymous};
+use super::evaluation::{self, ActionVerdict};
 use super::request_context::RequestContext;
-use super::responses::{object_in, settings};
+use super::responses::{object_in_response, settings_epoch_in};
 use crate::bucket::Bucket;
 use crate::gateway::Gateway;
 use crate::identity::Caller;
 
 /// Maximum attempts for a query or command while the bucket's settings keep changing.
-const MAX_TRIES: usize = 5;
+const MAX_SETTINGS_ATTEMPTS: usize = 5;
 
-const LIST: &str = "s3:ListBucket";
+const LIST_BUCKET: &str = "s3:ListBucket";
 
 /// Proof that a caller is authorized for a bucket and object key, and the handle for querying and changing that bucket.
 ///
 /// Other code gets one from the functions of [`gate`](super), which authorize a request:
 ///
 /// ```
-/// use cairn_gateway_core::{gate, gate::Access, gateway::Gateway, request::Request};
+/// use cairn_gateway_core::{gate, gate::BucketAccess, gateway::Gateway, request::GatewayRequest};
 ///
-/// async fn operation(gateway: &Gateway, request: &Request) {
-///     let access: Access = gate::admit_to_grants(gateway, request, "bucket").await.unwrap();
-///     let _ = access.bucket();
+/// async fn operation(gateway: &Gateway, request: &GatewayRequest) {
+///     let access: BucketAccess = gate::authorize_grants_request(gateway, request, "bucket").await.unwrap();
+///     let _ = access.bucket_name();
 /// }
 /// ```
 ///
 /// It cannot construct one, not even from another:
 ///
 /// ```compile_fail,E0451
-/// use cairn_gateway_core::{gate, gate::Access, gateway::Gateway, request::Request};
+/// use cairn_gateway_core::{gate, gate::BucketAccess, gateway::Gateway, request::GatewayRequest};
 ///
-/// async fn operation(gateway: &Gateway, request: &Request) {
-///     let access: Access = gate::admit_to_grants(gateway, request, "bucket").await.unwrap();
-///     let _ = Access { gateway: gateway.clone(), ..access };
+/// async fn operation(gateway: &Gateway, request: &GatewayRequest) {
+///     let access: BucketAccess = gate::authorize_grants_request(gateway, request, "bucket").await.unwrap();
+///     let _ = BucketAccess { gateway: gateway.clone(), ..access };
 /// }
 /// ```
 ///
 /// Nor can it call the constructor, which takes the actions to authorize from its caller:
 ///
 /// ```compile_fail,E0624
-/// use cairn_gateway_core::{gate, gate::Access, gateway::Gateway, request::Request};
+/// use cairn_gateway_core::{gate, gate::BucketAccess, gateway::Gateway, request::GatewayRequest};
 ///
-/// async fn operation(gateway: &Gateway, request: &Request) {
-///     let access: Access = gate::admit_to_grants(gateway, request, "bucket").await.unwrap();
-///     let _ = Access::authorize;
+/// async fn operation(gateway: &Gateway, request: &GatewayRequest) {
+///     let access: BucketAccess = gate::authorize_grants_request(gateway, request, "bucket").await.unwrap();
+///     let _ = BucketAccess::authorize;
 /// }
 /// ```
-pub struct Access {
+pub struct BucketAccess {
     gateway: Gateway,
     caller: Caller,
     scope: AccessScope,
@@ -88,7 +88,7 @@ pub struct Access {
     conditions: RequestConditions,
     bucket_state: AuthorizedBucket,
     /// The later tags of the view's object that was read last, if a policy tests tags.
-    later_tags: Mutex<Vec<Tags>>,
+    later_tags: Mutex<Vec<TagSet>>,
 }
 
 /// The states of a bucket against which a request was authorized.
@@ -97,7 +97,7 @@ struct AuthorizedBucket {
     latest: Mutex<Arc<Bucket>>,
 }
 
-impl Access {
+impl BucketAccess {
     /// Looks up the bucket and authorizes the caller for `scope`. The cache may be stale, so a denial is confirmed
     /// against the metadata groups, and the cache is bypassed if the request has `x-amz-expected-bucket-owner`.
     pub(super) async fn authorize(
@@ -106,27 +106,27 @@ impl Access {
         mut request_context: RequestContext,
         mut scope: AccessScope,
     ) -> Result<Self, S3Error> {
-        request_context.check_lengths()?;
-        if scope.bucket_name.len() > MAX_NAME_LEN {
+        request_context.check_value_lengths()?;
+        if scope.bucket_name.len() > MAX_BUCKET_NAME_LEN {
             return Err(no_such_bucket(&scope.bucket_name));
         }
-        if let Some(cached) = gateway.known_bucket(&scope.bucket_name).filter(|_| scope.expected_owner.is_none()) {
+        if let Some(cached) = gateway.cached_bucket(&scope.bucket_name).filter(|_| scope.expected_owner.is_none()) {
             let access = Self::new_unchecked(gateway, caller, request_context, scope, &cached);
             let result = access.authorize_all(&cached);
             // Anonymous denials reload the bucket at most once per second, which is enough to notice new public access.
-            let is_denial_final = || caller.is_anonymous() && !gateway.may_reload_anonymously() && cached.is_fresh();
+            let is_denial_final = || caller.is_anonymous() && !gateway.admit_anonymous_reload() && cached.is_fresh();
             if result.is_ok() || is_denial_final() {
                 return result.map(|()| access);
             }
             request_context = access.conditions.into_request_context();
             scope = access.scope;
-        } else if caller.is_anonymous() && !gateway.may_look_up_anonymously(&scope.bucket_name)? {
+        } else if caller.is_anonymous() && !gateway.admit_anonymous_lookup(&scope.bucket_name)? {
             return Err(Code::SlowDown.into());
         }
         // This function boxes its rare paths. Otherwise they would enlarge every request's future, which is copied.
         let bucket = match caller.is_anonymous() {
-            true => Box::pin(find_for_anonymous(gateway, &scope.bucket_name)).await?,
-            false => Box::pin(Bucket::find(gateway, &scope.bucket_name)).await?,
+            true => Box::pin(load_bucket_for_anonymous(gateway, &scope.bucket_name)).await?,
+            false => Box::pin(Bucket::load_by_name(gateway, &scope.bucket_name)).await?,
         };
         let access = Self::new_unchecked(gateway, caller, request_context, scope, &bucket);
         access.authorize_all(&bucket)?;
@@ -156,10 +156,10 @@ impl Access {
     ///
     /// # Errors
     /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-    pub async fn find(&self) -> Result<Arc<Bucket>, S3Error> {
-        let found = Box::pin(Bucket::find(&self.gateway, &self.scope.bucket_name)).await?;
-        self.authorize_all(&found)?;
-        Ok(found)
+    pub async fn reload_and_authorize(&self) -> Result<Arc<Bucket>, S3Error> {
+        let bucket = Box::pin(Bucket::load_by_name(&self.gateway, &self.scope.bucket_name)).await?;
+        self.authorize_all(&bucket)?;
+        Ok(bucket)
     }
 
     #[inline]
@@ -174,7 +174,7 @@ impl Access {
 
     /// The bucket as the request names it, which may be a view.
     #[inline]
-    pub fn bucket(&self) -> &str {
+    pub fn bucket_name(&self) -> &str {
         self.view().map_or(&self.scope.bucket_name, |view| &view.name)
     }
 
@@ -187,32 +187,32 @@ impl Access {
     /// Returns the bucket's entry in the root group's bucket directory, which names the metadata group that holds the
     /// bucket. The entry may come from the cache, so only that group can confirm that the bucket still exists.
     #[inline]
-    pub fn entry(&self) -> &DirectoryEntry {
+    pub fn directory_entry(&self) -> &DirectoryEntry {
         &self.bucket_state.first.entry
     }
 
     /// The bucket's owner, as last loaded. By default this user also owns the objects written to the bucket.
     #[inline]
-    pub fn owner(&self) -> UserId {
-        self.found().entry.owner
+    pub fn bucket_owner(&self) -> UserId {
+        self.loaded_bucket().entry.owner
     }
 
     /// The object version that the request addresses.
     #[inline]
-    pub fn version(&self) -> &Version {
+    pub fn requested_version(&self) -> &RequestedVersion {
         self.request_context().version()
     }
 
     /// Whether the request was safe from eavesdropping in transit.
     #[inline]
-    pub fn is_confidential(&self) -> bool {
-        self.request_context().is_confidential(&self.gateway.settings().trusted_proxies)
+    pub fn is_transport_confidential(&self) -> bool {
+        self.request_context().is_transport_confidential(&self.gateway.settings().trusted_proxies)
     }
 
     /// Returns the proof of authorization that is needed to send the root group requests about this bucket.
     #[inline]
-    pub fn pass(&self) -> Pass {
-        Pass(())
+    pub fn pass(&self) -> AuthorizedPass {
+        AuthorizedPass(())
     }
 
     pub(super) fn request_context(&self) -> &RequestContext {
@@ -220,18 +220,19 @@ impl Access {
     }
 
     /// Returns the error for a missing object: `no_such_key` if the caller may list the bucket, else `AccessDenied`.
-    pub async fn missing(&self, no_such_key: S3Error) -> S3Error {
+    pub async fn missing_key_error(&self, no_such_key: S3Error) -> S3Error {
         // Evaluate as a listing whose prefix is this key.
-        let request_context = self.request_context().with_prefix(&self.scope.key);
-        let context = request_context.context_for(self.gateway.settings());
-        let may_list = |found: &Bucket| {
-            evaluation::of_bucket(&self.caller, LIST, found, "", || &context, None) == Verdict::Allowed
+        let request_context = self.request_context().for_listing_prefix(&self.scope.key);
+        let context = request_context.condition_values(self.gateway.settings());
+        let may_list = |bucket: &Bucket| {
+            evaluation::authorize_on_bucket(&self.caller, LIST_BUCKET, bucket, "", || &context, None)
+                == ActionVerdict::Allowed
         };
-        if may_list(&self.found()) {
+        if may_list(&self.loaded_bucket()) {
             return no_such_key;
         }
-        match self.settings().await {
-            Ok(found) if may_list(&found) => no_such_key,
+        match self.refresh_bucket().await {
+            Ok(bucket) if may_list(&bucket) => no_such_key,
             Ok(_) => Code::AccessDenied.into(),
             Err(error) => error,
         }
@@ -240,97 +241,97 @@ impl Access {
     /// Queries the bucket's metadata group. The cached bucket is only a hint: if the group does not know the bucket's
     /// id, the name is resolved again in the root group and the request is reauthorized. `NoSuchBucket` is returned
     /// only after that.
-    pub async fn read<Q: TypedQuery>(
+    pub async fn query_bucket_group<Q: TypedQuery>(
         &self,
         query: impl Fn(BucketId) -> Q,
     ) -> Result<(Arc<DirectoryEntry>, Q::Response), S3Error> {
         let query = move |bucket| query(bucket).encode();
-        for _ in 0..MAX_TRIES {
-            let known = self.found();
-            let Bucket { entry, epoch, .. } = &*known;
-            let answer = match self.view() {
+        for _ in 0..MAX_SETTINGS_ATTEMPTS {
+            let cached = self.loaded_bucket();
+            let Bucket { entry, epoch, .. } = &*cached;
+            let response = match self.view() {
                 None => self.gateway.client(self.pass()).read(entry.group, query(entry.id)).await?,
                 Some(view) => Box::pin(self.query_view(view, entry.group, query(entry.id))).await?,
             };
-            match settings(&answer) {
+            match settings_epoch_in(&response) {
                 Some(None) => {
-                    self.find_again(&known).await?;
+                    self.resolve_bucket_again(&cached).await?;
                     continue;
                 }
                 // Authorization must use the same bucket and settings epoch as the response.
-                Some(now) if now != *epoch => {
-                    let again = self.reauthorize(&known).await?;
-                    if (again.entry.id, again.epoch) != (entry.id, now) {
+                Some(response_epoch) if response_epoch != *epoch => {
+                    let reloaded = self.reauthorize(&cached).await?;
+                    if (reloaded.entry.id, reloaded.epoch) != (entry.id, response_epoch) {
                         continue;
                     }
                 }
                 _ => {}
             }
-            if let Answer::History(answer) = &answer {
-                self.check_history(answer)?;
+            if let QueryResponse::History(response) = &response {
+                self.check_history_response(response)?;
             }
-            let found = self.found();
-            if (found.ownership.has_acls() || self.is_view() || evaluation::uses_existing_tags(&self.caller, &found))
-                && let Some((key, object)) = object_in(&answer, &query(entry.id))
+            let latest = self.loaded_bucket();
+            if (latest.ownership.has_acls() || self.is_view() || evaluation::uses_existing_tags(&self.caller, &latest))
+                && let Some((key, object)) = object_in_response(&response, &query(entry.id))
             {
-                self.authorize_object(&found, key, object)?;
-                if let Some(view) = self.view().filter(|_| evaluation::uses_existing_tags(&self.caller, &found)) {
-                    Box::pin(self.authorize_later_tags(&found, &view.point, key, object)).await?;
+                self.authorize_object(&latest, key, object)?;
+                if let Some(view) = self.view().filter(|_| evaluation::uses_existing_tags(&self.caller, &latest)) {
+                    Box::pin(self.authorize_later_tags(&latest, &view.point, key, object)).await?;
                 }
             }
-            return Ok((known.entry.clone(), Q::decode(answer)?));
+            return Ok((cached.entry.clone(), Q::decode(response)?));
         }
         Err(Code::OperationAborted.into())
     }
 
     /// Returns the bucket with its current settings, confirmed by its metadata group.
-    pub async fn settings(&self) -> Result<Arc<Bucket>, S3Error> {
-        let asked = Instant::now();
-        self.read(|bucket| Query::Bucket { bucket }).await?;
-        let found = self.found();
-        found.confirm(asked);
-        Ok(found)
+    pub async fn refresh_bucket(&self) -> Result<Arc<Bucket>, S3Error> {
+        let requested_at = Instant::now();
+        self.query_bucket_group(|bucket| Query::Bucket { bucket }).await?;
+        let bucket = self.loaded_bucket();
+        bucket.mark_confirmed(requested_at);
+        Ok(bucket)
     }
 
     /// Marks the extra actions allowed so far as carried out, so that a change of the bucket's settings does not
     /// cause them to be authorized again.
-    pub fn done(&self) {
+    pub fn clear_extra_actions(&self) {
         self.requirements.lock().extra_actions.clear();
     }
 
     /// Returns the bucket and its settings as last loaded.
     #[inline]
-    pub fn found(&self) -> Arc<Bucket> {
+    pub fn loaded_bucket(&self) -> Arc<Bucket> {
         self.bucket_state.latest.lock().clone()
     }
 
     /// Resolves the bucket's name again after its metadata group reported an unknown bucket.
-    async fn find_again(&self, known: &Bucket) -> Result<(), S3Error> {
-        self.gateway.forget_bucket(&self.scope.bucket_name);
-        let again = self.find().await?;
-        if again.entry.id == known.entry.id {
+    async fn resolve_bucket_again(&self, cached: &Bucket) -> Result<(), S3Error> {
+        self.gateway.invalidate_bucket(&self.scope.bucket_name);
+        let reloaded = self.reload_and_authorize().await?;
+        if reloaded.entry.id == cached.entry.id {
             // It is being deleted.
-            return Err(no_such_bucket(self.bucket()));
+            return Err(no_such_bucket(self.bucket_name()));
         }
-        *self.bucket_state.latest.lock() = again;
+        *self.bucket_state.latest.lock() = reloaded;
         Ok(())
     }
 
     /// Reloads the bucket's settings and reauthorizes the request, after the metadata group reported a different
     /// settings epoch.
-    async fn reauthorize(&self, known: &Bucket) -> Result<Arc<Bucket>, S3Error> {
-        let now = Box::pin(Bucket::of(&self.gateway, known.entry.clone())).await?;
-        if now.epoch.is_none() {
-            self.find_again(known).await?;
-            return Ok(self.found());
+    async fn reauthorize(&self, cached: &Bucket) -> Result<Arc<Bucket>, S3Error> {
+        let reloaded = Box::pin(Bucket::load_from_entry(&self.gateway, cached.entry.clone())).await?;
+        if reloaded.epoch.is_none() {
+            self.resolve_bucket_again(cached).await?;
+            return Ok(self.loaded_bucket());
         }
-        self.authorize_all(&now)?;
-        *self.bucket_state.latest.lock() = now.clone();
-        Ok(now)
+        self.authorize_all(&reloaded)?;
+        *self.bucket_state.latest.lock() = reloaded.clone();
+        Ok(reloaded)
     }
 
     /// Returns the values of the request's condition keys.
-    fn context(&self) -> &Context<'static> {
+    fn condition_values(&self) -> &ConditionContext<'static> {
         self.conditions.values(self.gateway.settings())
     }
 }

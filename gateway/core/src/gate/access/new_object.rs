@@ -1,27 +1,27 @@
 //! Authorizes the ACL, tags, annotations and lock that a request gives to a new object.
 
 use bytes::Bytes;
-use cairn_gateway_protocol::acl::Asked;
+use cairn_gateway_protocol::acl::RequestedAcl;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_base::types::UserId;
 
-use super::Access;
+use super::BucketAccess;
 
-impl Access {
+impl BucketAccess {
     /// Checks that the caller may set the requested ACL, and that its grantees exist. An object has one ACL, so only
     /// the first one counts.
     ///
     /// # Errors
     /// `AccessControlListNotSupported`, `AccessDenied`, or `InvalidArgument` for a grantee that is not a user.
-    pub async fn admit_acl(&self, requested_acl: &Asked) -> Result<(), S3Error> {
-        if *requested_acl == Asked::Nothing {
+    pub async fn authorize_new_object_acl(&self, requested_acl: &RequestedAcl) -> Result<(), S3Error> {
+        if *requested_acl == RequestedAcl::Nothing {
             return Ok(());
         }
         let acl = self.requirements.lock().new_object.acl.get_or_insert_with(|| requested_acl.clone()).clone();
         self.check_new_object_or_refresh().await?;
         match acl {
-            Asked::Grants(grants) => self.gateway.check_grantees(&grants).await,
-            Asked::Nothing | Asked::Canned(_) => Ok(()),
+            RequestedAcl::Grants(grants) => self.gateway.check_grantees_exist(&grants).await,
+            RequestedAcl::Nothing | RequestedAcl::Canned(_) => Ok(()),
         }
     }
 
@@ -29,12 +29,12 @@ impl Access {
     ///
     /// # Errors
     /// `AccessDenied`.
-    pub async fn admit_tags(&self) -> Result<(), S3Error> {
-        self.admit_with_new("s3:PutObjectTagging").await
+    pub async fn authorize_new_object_tags(&self) -> Result<(), S3Error> {
+        self.authorize_on_new_object("s3:PutObjectTagging").await
     }
 
     /// Checks that the caller may perform `action` on the new object, which does not exist yet.
-    pub async fn admit_with_new(&self, action: &'static str) -> Result<(), S3Error> {
+    pub async fn authorize_on_new_object(&self, action: &'static str) -> Result<(), S3Error> {
         self.requirements.lock().new_object.actions.push(action);
         self.check_new_object_or_refresh().await
     }
@@ -44,7 +44,7 @@ impl Access {
     ///
     /// # Errors
     /// `InvalidRequest`.
-    pub async fn admit_lock(&self) -> Result<(), S3Error> {
+    pub async fn require_object_lock(&self) -> Result<(), S3Error> {
         self.requirements.lock().new_object.needs_object_lock = true;
         self.check_new_object_or_refresh().await
     }
@@ -52,9 +52,10 @@ impl Access {
     /// Checks all requirements of the new object. The cache may be stale, so a failure is confirmed against the
     /// bucket's current settings.
     async fn check_new_object_or_refresh(&self) -> Result<(), S3Error> {
-        let check_new_object = || self.authorize_new_object(&self.found(), &self.requirements.lock().new_object);
+        let check_new_object =
+            || self.authorize_new_object(&self.loaded_bucket(), &self.requirements.lock().new_object);
         if check_new_object().is_err() {
-            self.settings().await?;
+            self.refresh_bucket().await?;
             check_new_object()?;
         }
         Ok(())
@@ -62,7 +63,7 @@ impl Access {
 
     /// Returns the owner and the encoded ACL for a new object, according to the bucket's last loaded settings.
     #[inline]
-    pub fn new_object_owner_and_acl(&self, requested_acl: &Asked) -> (UserId, Option<Bytes>) {
-        self.found().new_object_owner_and_acl(self.caller.owner, requested_acl)
+    pub fn new_object_owner_and_acl(&self, requested_acl: &RequestedAcl) -> (UserId, Option<Bytes>) {
+        self.loaded_bucket().new_object_owner_and_acl(self.caller.owner, requested_acl)
     }
 }

@@ -2,7 +2,7 @@
 
 use http::HeaderValue;
 
-use super::Purpose;
+use super::AccessPurpose;
 
 /// The actions and the resource for which a caller is first authorized.
 pub(in crate::gate) struct AccessScope {
@@ -11,7 +11,7 @@ pub(in crate::gate) struct AccessScope {
     pub bucket_name: String,
     /// The object key. Empty for a request on the bucket itself.
     pub key: String,
-    pub purpose: Purpose,
+    pub purpose: AccessPurpose,
     /// The value of the request's `x-amz-expected-bucket-owner` header.
     pub expected_owner: Option<HeaderValue>,
 }
@@ -24,7 +24,7 @@ impl AccessScope {
             actions,
             bucket_name: bucket_name.to_owned(),
             key: key.to_owned(),
-            purpose: Purpose::Request,
+            purpose: AccessPurpose::Request,
             expected_owner: None,
         }
     }
@@ -35,7 +35,7 @@ impl AccessScope {
     }
 
     #[inline]
-    pub fn with_purpose(self, purpose: Purpose) -> Self {
+    pub fn with_purpose(self, purpose: AccessPurpose) -> Self {
         Self { purpose, ..self }
     }
 }

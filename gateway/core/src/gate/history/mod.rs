@@ -1,7 +1,7 @@
 //! Authorizes requests on a bucket's history: snapshots, the window, restores and forks.
 //!
 //! Each kind of request has an action of its own on the bucket. A request that reveals the past also needs
-//! `s3:ReadSnapshot`, and one that reveals key names also needs `s3:ListBucket`. [`Transfer`] authorizes each key that
+//! `s3:ReadSnapshot`, and one that reveals key names also needs `s3:ListBucket`. [`KeyTransfer`] authorizes each key that
 //! a restore or a fork copies.
 //!
 //! Counting writes and deletes over time needs only `s3:ListSnapshots`. Listing deleted keys, or showing a previous
@@ -16,28 +16,28 @@ pub mod deleted_buckets;
 mod transfer;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::rfc_3339;
-use cairn_storage_api::meta::history::{HistoryError, Point};
-use cairn_storage_base::types::{Level, now_ms};
+use cairn_gateway_protocol::xml::format_rfc_3339;
+use cairn_storage_api::meta::history::{HistoryError, HistoryPoint};
+use cairn_storage_base::types::{ClusterLevel, now_ms};
 
-pub use self::transfer::Transfer;
-use super::access::{AccessScope, Purpose};
-use super::owner::expected_owner;
+pub use self::transfer::KeyTransfer;
+use super::access::{AccessPurpose, AccessScope};
+use super::owner::expected_owner_header;
 use super::request_context::RequestContext;
-use super::{Access, EXPECTED_OWNER, Pass, evaluation};
+use super::{AuthorizedPass, BucketAccess, EXPECTED_OWNER_HEADER, evaluation};
 use crate::gateway::Gateway;
-use crate::identity::Identity;
-use crate::request::Request;
+use crate::identity::CallerIdentity;
+use crate::request::GatewayRequest;
 
 pub(super) const READ_SNAPSHOT: &str = "s3:ReadSnapshot";
-const LIST: &str = "s3:ListBucket";
+const LIST_BUCKET: &str = "s3:ListBucket";
 
 /// The first byte of `Setting::Fork` in a bucket that is being restored from a backup.
 pub const RESTORING_FROM_BACKUP: u8 = b'R';
 
 /// What a request does with a bucket's history.
 #[derive(Debug, Clone, Copy)]
-pub enum Action<'a> {
+pub enum HistoryAction<'a> {
     ListSnapshots,
     CreateSnapshot,
     DeleteSnapshot,
@@ -56,11 +56,11 @@ pub enum Action<'a> {
         prefix: &'a str,
     },
     Fork {
-        of_past: bool,
+        is_of_past: bool,
     },
 }
 
-impl<'a> Action<'a> {
+impl<'a> HistoryAction<'a> {
     /// Returns the policy actions. The most specific one comes last, where the audit log records it.
     fn policy_actions(self) -> &'static [&'static str] {
         match self {
@@ -69,11 +69,11 @@ impl<'a> Action<'a> {
             Self::DeleteSnapshot => &["s3:DeleteSnapshot"],
             Self::Configure => &["s3:ConfigureHistory"],
             Self::Purge => &["s3:PurgeHistory"],
-            Self::Diff { .. } => &[LIST, READ_SNAPSHOT],
-            Self::FindChanges { .. } => &[LIST, "s3:ListSnapshots", READ_SNAPSHOT],
-            Self::Restore { .. } => &[LIST, READ_SNAPSHOT, "s3:RewindBucket"],
-            Self::Fork { of_past: true } => &[LIST, READ_SNAPSHOT, "s3:ForkBucket"],
-            Self::Fork { of_past: false } => &[LIST, "s3:ForkBucket"],
+            Self::Diff { .. } => &[LIST_BUCKET, READ_SNAPSHOT],
+            Self::FindChanges { .. } => &[LIST_BUCKET, "s3:ListSnapshots", READ_SNAPSHOT],
+            Self::Restore { .. } => &[LIST_BUCKET, READ_SNAPSHOT, "s3:RewindBucket"],
+            Self::Fork { is_of_past: true } => &[LIST_BUCKET, READ_SNAPSHOT, "s3:ForkBucket"],
+            Self::Fork { is_of_past: false } => &[LIST_BUCKET, "s3:ForkBucket"],
         }
     }
 
@@ -90,26 +90,31 @@ impl<'a> Action<'a> {
 /// Authorizes a request on the history of `request.bucket`.
 ///
 /// # Errors
-/// Those of [`check_available`], `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit(gateway: &Gateway, request: &Request, action: Action<'_>) -> Result<Access, S3Error> {
-    check_available(gateway, &request.caller)?;
-    let mut request_context = RequestContext::of_history(request);
+/// Those of [`check_history_available`], `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
+pub async fn authorize_history_action(
+    gateway: &Gateway,
+    request: &GatewayRequest,
+    action: HistoryAction<'_>,
+) -> Result<BucketAccess, S3Error> {
+    check_history_available(gateway, &request.caller)?;
+    let mut request_context = RequestContext::for_history(request);
     if let Some(prefix) = action.listed_prefix() {
-        request_context = request_context.with_prefix(prefix);
+        request_context = request_context.for_listing_prefix(prefix);
     }
     let scope = AccessScope::new(action.policy_actions(), &request.bucket, "")
-        .with_expected_owner(request.headers.get(EXPECTED_OWNER));
-    Box::pin(Access::authorize(gateway, &request.caller, request_context, scope)).await
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER));
+    Box::pin(BucketAccess::authorize(gateway, &request.caller, request_context, scope)).await
 }
 
 /// Checks that no policy denies deleting `key` or its versions, for a purge of that key.
 ///
 /// # Errors
 /// `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit_to_purge(access: &Access, key: &str) -> Result<(), S3Error> {
-    let found = access.settings().await?;
-    let context = access.request_context().context_for(access.gateway().settings());
-    let is_denied = |action: &&str| evaluation::is_denied(access.caller(), action, &found, key, None, || &context);
+pub async fn authorize_key_purge(access: &BucketAccess, key: &str) -> Result<(), S3Error> {
+    let bucket = access.refresh_bucket().await?;
+    let context = access.request_context().condition_values(access.gateway().settings());
+    let is_denied =
+        |action: &&str| evaluation::is_explicitly_denied(access.caller(), action, &bucket, key, None, || &context);
     match ["s3:DeleteObject", "s3:DeleteObjectVersion"].into_iter().find(is_denied) {
         Some(action) => {
             Err(S3Error::with(Code::AccessDenied, format!("Access Denied: a policy denies {action} for this key.")))
@@ -122,67 +127,69 @@ pub async fn admit_to_purge(access: &Access, key: &str) -> Result<(), S3Error> {
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_new_fork(source: &Access, name: &str) -> Result<Pass, S3Error> {
+pub fn authorize_create_fork(source: &BucketAccess, name: &str) -> Result<AuthorizedPass, S3Error> {
     let request_context = source.request_context();
-    let context = request_context.context_for(source.gateway().settings());
-    let creation = source.gateway().bucket_creation();
-    let may_create =
-        |trail| evaluation::of_service(source.caller(), creation, "s3:CreateBucket", name, || &context, trail);
+    let context = request_context.condition_values(source.gateway().settings());
+    let own_buckets = source.gateway().own_buckets_setting();
+    let may_create = |trail| {
+        evaluation::is_service_action_allowed(source.caller(), own_buckets, "s3:CreateBucket", name, || &context, trail)
+    };
     // The audit line keeps `s3:ForkBucket` as its action, unless this is the reason for a denial.
     if may_create(None) || may_create(Some(request_context.trail())) {
-        return Ok(Pass(()));
+        return Ok(AuthorizedPass(()));
     }
     Err(S3Error::with(Code::AccessDenied, format!("Access Denied: creating the fork {name} needs s3:CreateBucket.")))
 }
 
 /// Authorizes filling the unfinished fork `name`. The caller must own it, and be allowed to create it. Each key still
-/// needs a [`Transfer`].
+/// needs a [`KeyTransfer`].
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or `InvalidBucketState` if the bucket is not an unfinished fork.
-pub async fn admit_to_fill_fork(source: &Access, name: &str) -> Result<Access, S3Error> {
-    admit_to_new_fork(source, name)?;
+pub async fn authorize_fill_fork(source: &BucketAccess, name: &str) -> Result<BucketAccess, S3Error> {
+    authorize_create_fork(source, name)?;
     // Expecting an owner also bypasses the cache, which may hold an earlier bucket of this name.
-    let owner = expected_owner(source.caller().owner)?;
-    let scope = AccessScope::new(&[], name, "").with_expected_owner(Some(&owner)).with_purpose(Purpose::UnfinishedFork);
-    Box::pin(Access::authorize(source.gateway(), source.caller(), source.request_context().clone(), scope)).await
+    let owner = expected_owner_header(source.caller().owner)?;
+    let scope =
+        AccessScope::new(&[], name, "").with_expected_owner(Some(&owner)).with_purpose(AccessPurpose::UnfinishedFork);
+    Box::pin(BucketAccess::authorize(source.gateway(), source.caller(), source.request_context().clone(), scope)).await
 }
 
 /// Authorizes emptying and deleting the unfinished fork `request.bucket`.
 ///
 /// # Errors
-/// As [`admit`], or `InvalidBucketState` if the bucket is not an unfinished fork.
-pub async fn admit_to_abort_fork(gateway: &Gateway, request: &Request) -> Result<Access, S3Error> {
-    check_available(gateway, &request.caller)?;
+/// As [`authorize_history_action`], or `InvalidBucketState` if the bucket is not an unfinished fork.
+pub async fn authorize_abort_fork(gateway: &Gateway, request: &GatewayRequest) -> Result<BucketAccess, S3Error> {
+    check_history_available(gateway, &request.caller)?;
     // The access is bound to the bucket that it finds first, which must not be an earlier bucket of this name.
-    gateway.forget_bucket(&request.bucket);
+    gateway.invalidate_bucket(&request.bucket);
     let scope = AccessScope::new(&["s3:DeleteBucket"], &request.bucket, "")
-        .with_expected_owner(request.headers.get(EXPECTED_OWNER))
-        .with_purpose(Purpose::UnfinishedFork);
-    Box::pin(Access::authorize(gateway, &request.caller, RequestContext::of_history(request), scope)).await
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER_HEADER))
+        .with_purpose(AccessPurpose::UnfinishedFork);
+    Box::pin(BucketAccess::authorize(gateway, &request.caller, RequestContext::for_history(request), scope)).await
 }
 
 /// Checks that this caller can use history at all.
 ///
 /// # Errors
 /// `AccessDenied` for an anonymous caller, and `InvalidRequest` below cluster level 4.
-pub fn check_available(gateway: &Gateway, caller: &Identity) -> Result<(), S3Error> {
+pub fn check_history_available(gateway: &Gateway, caller: &CallerIdentity) -> Result<(), S3Error> {
     if caller.is_anonymous() {
         return Err(Code::AccessDenied.into());
     }
-    let available = gateway.level().require(Level::V4, "Bucket history");
-    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+    let level_check = gateway.cluster_level().require(ClusterLevel::V4, "Bucket history");
+    level_check.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
 }
 
 /// Checks that a point is not in the future. A metadata group has no clock for queries, and would show the present.
 ///
 /// # Errors
 /// `OutsideHistoryWindow`.
-pub fn check_point(point: &Point) -> Result<(), S3Error> {
+pub fn check_not_in_future(point: &HistoryPoint) -> Result<(), S3Error> {
     let now = now_ms();
     match point {
-        Point::Time(time) if *time > now => {
-            let problem = format!("The time is in the future: the server's time is {}.", rfc_3339(now));
+        HistoryPoint::Time(time) if *time > now => {
+            let problem = format!("The time is in the future: the server's time is {}.", format_rfc_3339(now));
             Err(S3Error::with(Code::OutsideHistoryWindow, problem))
         }
         _ => Ok(()),
@@ -190,7 +197,7 @@ pub fn check_point(point: &Point) -> Result<(), S3Error> {
 }
 
 /// Returns the error that clients see for a failed command or query about history.
-pub fn error(error: HistoryError) -> S3Error {
+pub fn to_s3_error(error: HistoryError) -> S3Error {
     match error {
         HistoryError::NoSuchSnapshot => Code::NoSuchSnapshot.into(),
         HistoryError::NoSuchSchedule => Code::NoSuchSchedule.into(),
@@ -198,7 +205,7 @@ pub fn error(error: HistoryError) -> S3Error {
             let problem = match oldest_ms {
                 Some(oldest_ms) => format!(
                     "The time is outside the bucket's history window, which reaches from {} to now.",
-                    rfc_3339(oldest_ms)
+                    format_rfc_3339(oldest_ms)
                 ),
                 None => "The bucket has no history window, so only its snapshots can be read. `cairn history window` \
                          keeps history from now on."
@@ -218,7 +225,7 @@ pub fn error(error: HistoryError) -> S3Error {
 }
 
 /// Returns the error for a request on a bucket that is still being filled. `fork` is its `Setting::Fork`.
-pub fn unfinished(bucket: &str, fork: &[u8]) -> S3Error {
+pub fn unfinished_fork_error(bucket: &str, fork: &[u8]) -> S3Error {
     let problem = match fork.first() {
         Some(&RESTORING_FROM_BACKUP) => "The bucket is still being restored from a backup. Repeat `cairn restore \
                                          --bucket` to resume, or add --abandon to open the bucket as it is."

@@ -11,33 +11,35 @@ mod values;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cairn_gateway_policy::{ConditionResults, Context, Network, Value};
+use cairn_gateway_policy::{ConditionCache, ConditionContext, ConditionValue, IpNetwork};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::Version;
-use cairn_gateway_protocol::origin::{Origin, Peer};
-use cairn_gateway_protocol::params::Params;
-use cairn_gateway_protocol::table::{KeySet, OperationSpec, action_has_key};
-use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_protocol::operation::RequestedVersion;
+use cairn_gateway_protocol::origin::{ClientOrigin, RemotePeer};
+use cairn_gateway_protocol::params::RequestParams;
+use cairn_gateway_protocol::table::{ConditionKeySet, OperationSpec, action_has_key};
+use cairn_gateway_protocol::tags::TagSet;
 use cairn_gateway_protocol::{acl, lock};
-use cairn_storage_api::meta::record::{Author, Origin as EventOrigin};
+use cairn_storage_api::meta::record::{EventAuthor, EventOrigin};
 use cairn_storage_base::types::now_ms;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-pub use self::documented::{SESSION_DURATION, check_command_policy_level, check_policy_level, check_policy_text_level};
+pub use self::documented::{
+    SESSION_DURATION_KEY, check_command_policy_level, check_policy_level, check_policy_text_level,
+};
 use super::abac;
-use super::evaluation::EXISTING_TAG;
-use crate::audit::Trail;
+use super::evaluation::EXISTING_TAG_PREFIX;
+use crate::audit::AuditTrail;
 use crate::encryption;
-use crate::identity::{ACCOUNT, Identity, Session};
-use crate::request::{Content, Request, SignatureFacts};
-use crate::settings::Settings;
+use crate::identity::{ACCOUNT_ID, CallerIdentity, CallerSession};
+use crate::request::{GatewayRequest, SignatureFacts, SignedPayloadKind};
+use crate::settings::GatewaySettings;
 
 /// Query parameters and their lowercase condition keys.
-const PARAMETERS: &[(&str, &str)] =
+const PARAMETER_KEYS: &[(&str, &str)] =
     &[("prefix", "s3:prefix"), ("delimiter", "s3:delimiter"), ("max-keys", "s3:max-keys")];
 
 /// Headers and their condition keys.
-const HEADERS: &[(&str, &str)] = &[
+const HEADER_KEYS: &[(&str, &str)] = &[
     ("if-match", "s3:if-match"),
     ("if-none-match", "s3:if-none-match"),
     ("referer", "aws:referer"),
@@ -56,22 +58,22 @@ const HEADERS: &[(&str, &str)] = &[
 
 /// Encryption headers and their condition keys. For a part, the values are those that its multipart upload was created
 /// with.
-const ENCRYPTION: &[(&str, &str)] = &[
+const ENCRYPTION_HEADER_KEYS: &[(&str, &str)] = &[
     ("x-amz-server-side-encryption", "s3:x-amz-server-side-encryption"),
     ("x-amz-server-side-encryption-aws-kms-key-id", "s3:x-amz-server-side-encryption-aws-kms-key-id"),
     ("x-amz-server-side-encryption-customer-algorithm", "s3:x-amz-server-side-encryption-customer-algorithm"),
 ];
 
-pub(super) const LOCATION: &str = "s3:locationconstraint";
+pub(super) const LOCATION_CONSTRAINT_KEY: &str = "s3:locationconstraint";
 
-const COPY_SOURCE: HeaderName = HeaderName::from_static("x-amz-copy-source");
+const COPY_SOURCE_HEADER: HeaderName = HeaderName::from_static("x-amz-copy-source");
 
 /// Maximum length of a condition value, in bytes. A percent-encoded object key of 1,024 bytes fits.
-const MAX_VALUE_LEN: usize = 4 << 10;
+const MAX_CONDITION_VALUE_LEN: usize = 4 << 10;
 
 /// Condition keys for the tags that a request sets on an object: one key per tag, and one for all tag keys.
-const REQUEST_TAG: &str = "s3:requestobjecttag/";
-const REQUEST_TAG_KEYS: &str = "s3:requestobjecttagkeys";
+const REQUEST_OBJECT_TAG_PREFIX: &str = "s3:requestobjecttag/";
+const REQUEST_OBJECT_TAG_KEYS: &str = "s3:requestobjecttagkeys";
 
 /// The remaining condition keys that get values from this module or from the principal.
 const OTHER_KEYS: &[&str] = &[
@@ -90,7 +92,7 @@ const OTHER_KEYS: &[&str] = &[
     "aws:viaawsservice",
     "s3:authtype",
     "s3:objectcreationoperation",
-    REQUEST_TAG_KEYS,
+    REQUEST_OBJECT_TAG_KEYS,
     "s3:resourceaccount",
     "s3:signatureage",
     "s3:signatureversion",
@@ -104,30 +106,33 @@ const OTHER_KEYS: &[&str] = &[
 const SERVICE_KEYS: &[&str] = &["aws:sourceaccount", "aws:sourcearn"];
 
 /// The condition key for the time at which temporary credentials were issued.
-const TOKEN_TIME: &str = "aws:tokenissuetime";
+const TOKEN_ISSUE_TIME_KEY: &str = "aws:tokenissuetime";
 
 /// The name of a session's fact whose value is a condition key for which the identity provider withheld the values.
 /// Session tokens contain it, so it must not change.
-pub const UNKNOWN_KEY: &str = "cairn:unknown";
+pub const UNKNOWN_KEY_FACT: &str = "cairn:unknown";
 
 /// The identity provider claims that policies can use, in MinIO's spelling, such as `jwt:sub`.
-pub const CLAIMS: &[&str] = &["client_id", "email", "groups", "iss", "name", "preferred_username", "sub", "upn"];
+pub const POLICY_CLAIMS: &[&str] = &["client_id", "email", "groups", "iss", "name", "preferred_username", "sub", "upn"];
 
 /// Whether a lowercase condition key is known. Any other is probably misspelled, and a policy that used it would not
 /// behave as its author intended.
-pub fn is_key(key: &str) -> bool {
-    let of = |pairs: &[(&str, &str)]| pairs.iter().any(|(_, name)| *name == key);
-    let of_tag = |start: &&str| key.len() > start.len() && key.starts_with(*start);
-    let of_session = key == TOKEN_TIME || key.strip_prefix("jwt:").is_some_and(|claim| CLAIMS.contains(&claim));
-    let is_open =
-        of_session || lock::KEYS.contains(&key) || abac::is_key(key) || [REQUEST_TAG, EXISTING_TAG].iter().any(of_tag);
-    documented::is_key(key)
+pub fn is_known_condition_key(key: &str) -> bool {
+    let is_in_table = |pairs: &[(&str, &str)]| pairs.iter().any(|(_, name)| *name == key);
+    let is_tag_key = |prefix: &&str| key.len() > prefix.len() && key.starts_with(*prefix);
+    let is_session_key =
+        key == TOKEN_ISSUE_TIME_KEY || key.strip_prefix("jwt:").is_some_and(|claim| POLICY_CLAIMS.contains(&claim));
+    let is_dynamic_key = is_session_key
+        || lock::LOCK_CONDITION_KEYS.contains(&key)
+        || abac::is_abac_key(key)
+        || [REQUEST_OBJECT_TAG_PREFIX, EXISTING_TAG_PREFIX].iter().any(is_tag_key);
+    documented::is_documented_key(key)
         || OTHER_KEYS.contains(&key)
         || SERVICE_KEYS.contains(&key)
-        || is_open
-        || of(HEADERS)
-        || of(ENCRYPTION)
-        || of(PARAMETERS)
+        || is_dynamic_key
+        || is_in_table(HEADER_KEYS)
+        || is_in_table(ENCRYPTION_HEADER_KEYS)
+        || is_in_table(PARAMETER_KEYS)
 }
 
 /// Additional condition keys for role trust policies.
@@ -135,51 +140,53 @@ const TRUST_POLICY_KEYS: &[&str] = &["sts:externalid", "sts:rolesessionname"];
 
 /// Whether a condition key is known in a role's trust policy. Besides the keys of [`is_key`], these include claims
 /// prefixed with the provider's name (`id.example.com/realms/main:sub`).
-pub fn is_key_of_trust(key: &str) -> bool {
-    let of_provider = |(_, claim): (&str, &str)| ["aud", "azp", "oaud", "sub"].contains(&claim);
-    TRUST_POLICY_KEYS.contains(&key) || is_key(key) || key.rsplit_once(':').is_some_and(of_provider)
+pub fn is_known_trust_policy_key(key: &str) -> bool {
+    let is_provider_claim = |(_, claim): (&str, &str)| ["aud", "azp", "oaud", "sub"].contains(&claim);
+    TRUST_POLICY_KEYS.contains(&key)
+        || is_known_condition_key(key)
+        || key.rsplit_once(':').is_some_and(is_provider_claim)
 }
 
 /// The parts of a request that policy conditions can test. Cheap to clone.
 #[derive(Clone)]
 pub struct RequestContext {
     headers: Arc<HeaderMap>,
-    query: Arc<Params>,
+    query: Arc<RequestParams>,
     signature: Option<SignatureFacts>,
-    peer: Option<Peer>,
-    trail: Trail,
-    version: Version,
-    /// The condition keys that the operation has. `deferred` holds those among them whose values are not known yet.
-    keys: KeySet,
-    deferred: KeySet,
+    peer: Option<RemotePeer>,
+    trail: AuditTrail,
+    version: RequestedVersion,
+    /// The condition keys that the operation has. `deferred_keys` holds those among them whose values are not known yet.
+    keys: ConditionKeySet,
+    deferred_keys: ConditionKeySet,
     /// Whether the operation creates an object, as opposed to a part or a multipart upload.
-    creates: bool,
+    creates_object: bool,
     /// Headers that describe what is written: the request's own, or headers derived from its body or from stored
     /// attributes.
-    attributes: Arc<HeaderMap>,
+    attribute_headers: Arc<HeaderMap>,
     if_match: Option<String>,
     /// The tags that the request sets, on an object or on a bucket.
-    tags: Tags,
+    tags: TagSet,
     /// The Object Lock retention and legal hold that the request sets, if they override those in the headers.
-    lock: Option<lock::Asked>,
-    session: Option<Arc<Session>>,
-    /// The request id. Events report it together with `way`, the kind of write (plain request, form or copy).
-    request: Arc<str>,
-    way: EventOrigin,
+    lock: Option<lock::RequestedLock>,
+    session: Option<Arc<CallerSession>>,
+    /// The request id. Events report it together with `event_origin`, the kind of write (plain request, form or copy).
+    request_id: Arc<str>,
+    event_origin: EventOrigin,
     /// Whether the request creates a bucket, and its body has not been read yet.
     awaits_location: bool,
     /// Cached results of evaluating policy conditions. Set for operations that are authorized once for each of many
     /// objects.
-    results: Option<ConditionResults>,
+    condition_cache: Option<ConditionCache>,
 }
 
 impl RequestContext {
     /// Builds a context with only the condition keys that every action has.
-    pub fn of(request: &Request, version: Version) -> Self {
-        let Request { headers, query, signature, peer, trail, .. } = request;
-        let way = match request.method {
+    pub fn from_request(request: &GatewayRequest, version: RequestedVersion) -> Self {
+        let GatewayRequest { headers, query, signature, peer, trail, .. } = request;
+        let event_origin = match request.method {
             Method::POST => EventOrigin::Form,
-            _ if headers.contains_key(COPY_SOURCE) => EventOrigin::Copy,
+            _ if headers.contains_key(COPY_SOURCE_HEADER) => EventOrigin::Copy,
             _ => EventOrigin::Request,
         };
         Self {
@@ -189,109 +196,119 @@ impl RequestContext {
             peer: *peer,
             trail: trail.clone(),
             version,
-            keys: KeySet::NONE,
-            deferred: KeySet::NONE,
-            creates: false,
-            attributes: headers.clone(),
+            keys: ConditionKeySet::NONE,
+            deferred_keys: ConditionKeySet::NONE,
+            creates_object: false,
+            attribute_headers: headers.clone(),
             if_match: None,
-            tags: Tags::default(),
+            tags: TagSet::default(),
             lock: None,
             session: request.caller.session().cloned(),
-            request: request.id.clone(),
-            way,
+            request_id: request.id.clone(),
+            event_origin,
             awaits_location: false,
-            results: None,
+            condition_cache: None,
         }
     }
 
     /// Builds a context that also has the condition keys of the request's operation.
-    pub fn of_operation(row: &OperationSpec, request: &Request, version: Version) -> Self {
+    pub fn for_operation(spec: &OperationSpec, request: &GatewayRequest, version: RequestedVersion) -> Self {
         use cairn_gateway_protocol::operation::Operation as O;
         let headers = &*request.headers;
-        let has_acl_header = || acl::Asked::from_headers(headers).is_ok_and(|acl| acl != acl::Asked::Nothing);
-        let deferred = match row.operation {
-            O::CopyObject if Tags::are_replaced(headers).unwrap_or(false) => KeySet::NONE,
-            O::PutBucketAcl | O::PutObjectAcl if has_acl_header() => KeySet::NONE,
+        let has_acl_header =
+            || acl::RequestedAcl::from_headers(headers).is_ok_and(|acl| acl != acl::RequestedAcl::Nothing);
+        let deferred_keys = match spec.operation {
+            O::CopyObject if TagSet::has_replace_directive(headers).unwrap_or(false) => ConditionKeySet::NONE,
+            O::PutBucketAcl | O::PutObjectAcl if has_acl_header() => ConditionKeySet::NONE,
             // An object that exists keeps its tags.
-            O::PutObject if cairn_gateway_protocol::append::is_append(headers) => KeySet::OBJECT_TAGS,
-            _ => row.deferred,
+            O::PutObject if cairn_gateway_protocol::append::is_append(headers) => ConditionKeySet::OBJECT_TAGS,
+            _ => spec.deferred,
         };
-        let known = row.keys.without(deferred);
+        let known_keys = spec.keys.without(deferred_keys);
         Self {
-            keys: row.keys,
-            deferred,
-            creates: !matches!(row.operation, O::CreateMultipartUpload | O::UploadPart | O::UploadPartCopy),
-            if_match: known.has(KeySet::IF_MATCH).then(|| text(headers, "if-match")).flatten(),
+            keys: spec.keys,
+            deferred_keys,
+            creates_object: !matches!(spec.operation, O::CreateMultipartUpload | O::UploadPart | O::UploadPartCopy),
+            if_match: known_keys
+                .contains(ConditionKeySet::IF_MATCH)
+                .then(|| first_header_value(headers, "if-match"))
+                .flatten(),
             // The operation refuses tags that cannot be parsed.
-            tags: known
-                .has(KeySet::OBJECT_TAGS)
-                .then(|| Tags::from_headers(headers).ok())
+            tags: known_keys
+                .contains(ConditionKeySet::OBJECT_TAGS)
+                .then(|| TagSet::from_headers(headers).ok())
                 .flatten()
                 .unwrap_or_default(),
-            awaits_location: row.operation == O::CreateBucket,
-            results: (row.operation == O::DeleteObjects || known.has(KeySet::LISTING)).then(ConditionResults::default),
-            ..Self::of(request, version)
+            awaits_location: spec.operation == O::CreateBucket,
+            condition_cache: (spec.operation == O::DeleteObjects || known_keys.contains(ConditionKeySet::LISTING))
+                .then(ConditionCache::default),
+            ..Self::from_request(request, version)
         }
     }
 
     /// Builds the context of a request on a bucket's history. Events report its writes as copies.
-    pub fn of_history(request: &Request) -> Self {
-        Self { way: EventOrigin::Copy, ..Self::of(request, Version::Current) }
+    pub fn for_history(request: &GatewayRequest) -> Self {
+        Self { event_origin: EventOrigin::Copy, ..Self::from_request(request, RequestedVersion::Current) }
     }
 
     /// Builds the context of a PutObject that Cairn will make on behalf of this request, with the request's
     /// `x-amz-grant-*` headers and the given encryption headers.
-    pub fn of_delivery(request: &Request, mut encryption: HeaderMap) -> Self {
+    pub fn for_delivery(request: &GatewayRequest, mut encryption: HeaderMap) -> Self {
         for (name, value) in request.headers.iter().filter(|(name, _)| name.as_str().starts_with("x-amz-grant-")) {
             encryption.append(name, value.clone());
         }
-        let keys = KeySet::ACL.and(KeySet::ENCRYPTION).and(KeySet::CREATION);
-        Self { keys, creates: true, attributes: encryption.into(), ..Self::of(request, Version::Current) }
+        let keys = ConditionKeySet::ACL.and(ConditionKeySet::ENCRYPTION).and(ConditionKeySet::CREATION);
+        Self {
+            keys,
+            creates_object: true,
+            attribute_headers: encryption.into(),
+            ..Self::from_request(request, RequestedVersion::Current)
+        }
     }
 
     /// Builds a context without a request, optionally with a source address.
-    pub fn from(address: Option<IpAddr>) -> Self {
+    pub fn without_request(address: Option<IpAddr>) -> Self {
         Self {
             headers: Arc::default(),
             query: Arc::default(),
             signature: None,
-            peer: address.map(|address| Peer { address, secure: false }),
-            trail: Trail::default(),
-            version: Version::Current,
-            keys: KeySet::NONE,
-            deferred: KeySet::NONE,
-            creates: false,
-            attributes: Arc::default(),
+            peer: address.map(|address| RemotePeer { address, secure: false }),
+            trail: AuditTrail::default(),
+            version: RequestedVersion::Current,
+            keys: ConditionKeySet::NONE,
+            deferred_keys: ConditionKeySet::NONE,
+            creates_object: false,
+            attribute_headers: Arc::default(),
             if_match: None,
-            tags: Tags::default(),
+            tags: TagSet::default(),
             lock: None,
             session: None,
-            request: "".into(),
-            way: EventOrigin::default(),
+            request_id: "".into(),
+            event_origin: EventOrigin::default(),
             awaits_location: false,
-            results: None,
+            condition_cache: None,
         }
     }
 
     /// Returns the requester as event notifications report it.
-    pub fn author(&self, caller: &Identity, trusted_proxies: &[Network]) -> Author {
-        let origin = self.peer.map(|peer| Origin::of(peer, &self.headers, trusted_proxies));
-        Author {
-            way: self.way,
-            user: if caller.is_anonymous() { "Anonymous".to_owned() } else { format!("AWS:{}", caller.user_id()) },
+    pub fn event_author(&self, caller: &CallerIdentity, trusted_proxies: &[IpNetwork]) -> EventAuthor {
+        let origin = self.peer.map(|peer| ClientOrigin::resolve(peer, &self.headers, trusted_proxies));
+        EventAuthor {
+            way: self.event_origin,
+            user: if caller.is_anonymous() { "Anonymous".to_owned() } else { format!("AWS:{}", caller.aws_userid()) },
             address: origin.map(|origin| origin.address.to_string()).unwrap_or_default(),
-            request: self.request.as_ref().to_owned(),
+            request: self.request_id.as_ref().to_owned(),
         }
     }
 
-    pub fn trail(&self) -> &Trail {
+    pub fn trail(&self) -> &AuditTrail {
         &self.trail
     }
 
     /// Whether the request was safe from eavesdropping: it came over TLS, or from a client on this machine. A loopback
     /// address counts only if the `Host` header is local too, because a proxy on this machine may be forwarding a
     /// remote client's request.
-    pub fn is_confidential(&self, trusted_proxies: &[Network]) -> bool {
+    pub fn is_transport_confidential(&self, trusted_proxies: &[IpNetwork]) -> bool {
         let host = self.headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let host = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(host, _)| host);
         let host = host.trim_end_matches('.').to_ascii_lowercase();
@@ -299,12 +316,12 @@ impl RequestContext {
             || host.ends_with(".localhost")
             || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         self.peer.is_none_or(|peer| {
-            let origin = Origin::of(peer, &self.headers, trusted_proxies);
+            let origin = ClientOrigin::resolve(peer, &self.headers, trusted_proxies);
             origin.secure || origin.address.is_loopback() && is_local
         })
     }
 
-    pub fn version(&self) -> &Version {
+    pub fn version(&self) -> &RequestedVersion {
         &self.version
     }
 
@@ -313,84 +330,105 @@ impl RequestContext {
     }
 
     /// Returns a copy of the context for another object version and another `If-Match`.
-    pub fn with_target(&self, version: Version, if_match: Option<String>) -> Self {
+    pub fn with_version_and_if_match(&self, version: RequestedVersion, if_match: Option<String>) -> Self {
         Self { version, if_match, ..self.clone() }
     }
 
     /// Returns a copy of the context for reading `version` of a source object, without the operation's own condition
     /// keys.
-    pub fn of_source(&self, version: Version) -> Self {
-        Self { version, keys: KeySet::NONE, deferred: KeySet::NONE, ..self.clone() }
+    pub fn for_source_read(&self, version: RequestedVersion) -> Self {
+        Self { version, keys: ConditionKeySet::NONE, deferred_keys: ConditionKeySet::NONE, ..self.clone() }
     }
 
     /// Returns a copy of the context for reading `version` of an entry of a listing, without the listing's query or
     /// condition keys. The audit log still records the listing's decision.
-    pub fn of_entry(&self, version: Version) -> Self {
-        Self { query: Arc::default(), trail: Trail::default(), ..self.of_source(version) }
+    pub fn for_listed_object(&self, version: RequestedVersion) -> Self {
+        Self { query: Arc::default(), trail: AuditTrail::default(), ..self.for_source_read(version) }
     }
 
     /// Returns a copy of the context that describes a listing with this prefix and no other parameter.
-    pub fn with_prefix(&self, prefix: &str) -> Self {
-        let query = Params(vec![("prefix".to_owned(), prefix.to_owned())]).into();
-        Self { query, keys: KeySet::LISTING, deferred: KeySet::NONE, results: None, ..self.clone() }
+    pub fn for_listing_prefix(&self, prefix: &str) -> Self {
+        let query = RequestParams(vec![("prefix".to_owned(), prefix.to_owned())]).into();
+        Self {
+            query,
+            keys: ConditionKeySet::LISTING,
+            deferred_keys: ConditionKeySet::NONE,
+            condition_cache: None,
+            ..self.clone()
+        }
     }
 
     /// Returns a copy of the context with the tags that the request sets.
-    pub fn with_tags(&self, tags: Tags) -> Self {
-        let resolved = KeySet::OBJECT_TAGS.and(KeySet::BUCKET_TAGS).and(KeySet::BUCKET_TAG_KEYS);
-        Self { tags, deferred: self.deferred.without(resolved), ..self.clone() }
+    pub fn with_tags(&self, tags: TagSet) -> Self {
+        let resolved =
+            ConditionKeySet::OBJECT_TAGS.and(ConditionKeySet::BUCKET_TAGS).and(ConditionKeySet::BUCKET_TAG_KEYS);
+        Self { tags, deferred_keys: self.deferred_keys.without(resolved), ..self.clone() }
     }
 
     /// Returns the context with `s3:LocationConstraint` no longer marked as unknown. The caller adds that key's value.
-    pub(super) fn after_location(self) -> Self {
+    pub(super) fn with_location_known(self) -> Self {
         Self { awaits_location: false, ..self }
     }
 
     /// Returns a copy of the context with the Object Lock retention or legal hold that the request's body sets.
-    pub fn with_lock(&self, lock: lock::Asked) -> Self {
-        Self { lock: Some(lock), deferred: self.deferred.without(KeySet::LOCK), ..self.clone() }
+    pub fn with_lock(&self, lock: lock::RequestedLock) -> Self {
+        Self { lock: Some(lock), deferred_keys: self.deferred_keys.without(ConditionKeySet::LOCK), ..self.clone() }
     }
 
     /// Returns a copy of the context with the ACL that the request sets. Grants in a body count as the equivalent
     /// headers.
-    pub fn with_acl(&self, acl: &acl::Asked) -> Self {
+    pub fn with_acl(&self, acl: &acl::RequestedAcl) -> Self {
         let attributes = match acl {
-            acl::Asked::Grants(acl) if self.deferred.has(KeySet::ACL) => acl.headers().into(),
-            _ => self.attributes.clone(),
+            acl::RequestedAcl::Grants(acl) if self.deferred_keys.contains(ConditionKeySet::ACL) => {
+                acl.to_grant_headers().into()
+            }
+            _ => self.attribute_headers.clone(),
         };
-        Self { attributes, deferred: self.deferred.without(KeySet::ACL), ..self.clone() }
+        Self {
+            attribute_headers: attributes,
+            deferred_keys: self.deferred_keys.without(ConditionKeySet::ACL),
+            ..self.clone()
+        }
     }
 
     /// Returns a copy of the context with the SSE-KMS key that the request's body selects.
     pub fn with_kms_key(&self, id: &str) -> Self {
         let mut headers = HeaderMap::new();
-        headers.insert(encryption::SSE, HeaderValue::from_static("aws:kms"));
+        headers.insert(encryption::SSE_HEADER, HeaderValue::from_static("aws:kms"));
         if let Ok(id) = HeaderValue::from_str(id) {
-            headers.insert(encryption::KEY_ID, id);
+            headers.insert(encryption::KMS_KEY_ID_HEADER, id);
         }
-        Self { attributes: headers.into(), deferred: self.deferred.without(KeySet::ENCRYPTION), ..self.clone() }
+        Self {
+            attribute_headers: headers.into(),
+            deferred_keys: self.deferred_keys.without(ConditionKeySet::ENCRYPTION),
+            ..self.clone()
+        }
     }
 
-    /// Checks that no condition value exceeds `MAX_VALUE_LEN`. This bounds the cost of matching policy patterns.
+    /// Checks that no condition value exceeds `MAX_CONDITION_VALUE_LEN`. This bounds the cost of matching policy patterns.
     ///
     /// # Errors
     /// `InvalidArgument`.
-    pub fn check_lengths(&self) -> Result<(), S3Error> {
-        let header = |(name, _): &(&'static str, _)| {
+    pub fn check_value_lengths(&self) -> Result<(), S3Error> {
+        let header_len = |(name, _): &(&'static str, _)| {
             Some(self.headers.get_all(*name).iter().map(HeaderValue::len).sum::<usize>())
         };
-        let parameter = |(name, _): &(&'static str, _)| self.query.get(name).map(str::len);
-        let in_query = self.query.0.iter().map(|(_, value)| value.len());
+        let parameter_len = |(name, _): &(&'static str, _)| self.query.get(name).map(str::len);
+        let query_lengths = self.query.0.iter().map(|(_, value)| value.len());
         // The lines of a header are joined into one value.
-        if self.headers.values().map(HeaderValue::len).chain(in_query).sum::<usize>() <= MAX_VALUE_LEN {
+        if self.headers.values().map(HeaderValue::len).chain(query_lengths).sum::<usize>() <= MAX_CONDITION_VALUE_LEN {
             return Ok(());
         }
-        let others = [("x-amz-copy-source", ""), ("x-amz-content-sha256", "")];
-        let mut lengths = HEADERS.iter().chain(ENCRYPTION).chain(&others).map(|pair| (pair.0, header(pair)));
+        let other_headers = [("x-amz-copy-source", ""), ("x-amz-content-sha256", "")];
+        let mut lengths = HEADER_KEYS
+            .iter()
+            .chain(ENCRYPTION_HEADER_KEYS)
+            .chain(&other_headers)
+            .map(|pair| (pair.0, header_len(pair)));
         let too_long = lengths
             .by_ref()
-            .chain(PARAMETERS.iter().map(|pair| (pair.0, parameter(pair))))
-            .find(|(_, len)| len.is_some_and(|len| len > MAX_VALUE_LEN));
+            .chain(PARAMETER_KEYS.iter().map(|pair| (pair.0, parameter_len(pair))))
+            .find(|(_, len)| len.is_some_and(|len| len > MAX_CONDITION_VALUE_LEN));
         too_long.map_or(Ok(()), |(name, _)| {
             let problem = "The value is too long to be evaluated by policy conditions. The limit is 4096 bytes.";
             Err(S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name))
@@ -398,29 +436,29 @@ impl RequestContext {
     }
 
     /// Returns the values of all condition keys.
-    pub(crate) fn context_for(&self, settings: &Settings) -> Context<'static> {
-        let mut context = self.context(&settings.trusted_proxies);
+    pub(crate) fn condition_values(&self, settings: &GatewaySettings) -> ConditionContext<'static> {
+        let mut context = self.request_condition_values(&settings.trusted_proxies);
         // Not the region in the signature, which a client can choose freely unless `--region` is set.
         context.push("aws:requestedregion", settings.region.clone());
         context
     }
 
     /// Returns the values of the condition keys that describe the request.
-    pub fn context(&self, trusted_proxies: &[Network]) -> Context<'static> {
-        let mut context = Context::with_capacity(16);
-        context.restrict(action_has_key);
-        if let Some(results) = &self.results {
-            context.cache_in(results.clone());
+    pub fn request_condition_values(&self, trusted_proxies: &[IpNetwork]) -> ConditionContext<'static> {
+        let mut context = ConditionContext::with_capacity(16);
+        context.restrict_keys_by_action(action_has_key);
+        if let Some(cache) = &self.condition_cache {
+            context.set_result_cache(cache.clone());
         }
         if self.awaits_location {
-            context.leave_open(LOCATION);
+            context.defer_key_prefix(LOCATION_CONSTRAINT_KEY);
         }
         // Long-term keys do not have this key at all.
         if self.session.is_some() {
             context.push("aws:multifactorauthpresent", false);
         }
         if let Some(peer) = self.peer {
-            let origin = Origin::of(peer, &self.headers, trusted_proxies);
+            let origin = ClientOrigin::resolve(peer, &self.headers, trusted_proxies);
             context.push("aws:sourceip", origin.address);
             context.push("aws:securetransport", origin.secure);
             if let Some(version) = peer.client_tls_version(&self.headers, trusted_proxies) {
@@ -428,24 +466,24 @@ impl RequestContext {
             }
         }
         let now = now_ms();
-        context.push("aws:currenttime", Value::Time(now));
+        context.push("aws:currenttime", ConditionValue::Time(now));
         context.push("aws:epochtime", i64::try_from(now / 1000).unwrap_or(i64::MAX));
-        context.push("aws:resourceaccount", ACCOUNT);
-        context.push("s3:resourceaccount", ACCOUNT);
+        context.push("aws:resourceaccount", ACCOUNT_ID);
+        context.push("s3:resourceaccount", ACCOUNT_ID);
         context.push("aws:viaawsservice", false);
         for (name, key) in [("referer", "aws:referer"), ("user-agent", "aws:useragent")] {
-            if let Some(value) = text(&self.headers, name) {
+            if let Some(value) = first_header_value(&self.headers, name) {
                 context.push(key, value);
             }
         }
         self.push_operation_keys(&mut context, now);
         match &self.version {
-            Version::Current => {}
-            Version::Null => context.push("s3:versionid", "null"),
-            Version::Id(id) => context.push("s3:versionid", id.clone()),
+            RequestedVersion::Current => {}
+            RequestedVersion::Null => context.push("s3:versionid", "null"),
+            RequestedVersion::Id(id) => context.push("s3:versionid", id.clone()),
         }
         for (key, value) in self.session.iter().flat_map(|session| &session.facts) {
-            if key == UNKNOWN_KEY {
+            if key == UNKNOWN_KEY_FACT {
                 context.mark_unknown(value);
             } else {
                 context.push(key.clone(), value.clone());
@@ -453,17 +491,19 @@ impl RequestContext {
         }
         if let Some(signature) = &self.signature {
             let hash = match signature.content {
-                Content::Unsigned => Some(Value::from("UNSIGNED-PAYLOAD")),
-                Content::Sha256(hash) => Some(Value::Hash(hash)),
-                Content::Chunked => text(&self.headers, "x-amz-content-sha256").map(Value::from),
+                SignedPayloadKind::Unsigned => Some(ConditionValue::from("UNSIGNED-PAYLOAD")),
+                SignedPayloadKind::Sha256(hash) => Some(ConditionValue::Hash(hash)),
+                SignedPayloadKind::Chunked => {
+                    first_header_value(&self.headers, "x-amz-content-sha256").map(ConditionValue::from)
+                }
             };
             if let Some(hash) = hash {
                 context.push("s3:x-amz-content-sha256", hash);
             }
             context.push("s3:authtype", signature.kind);
             context.push("s3:signatureversion", signature.version);
-            if let Some(signed) = signature.signed_ms {
-                context.push("s3:signatureage", i64::try_from(now.saturating_sub(signed)).unwrap_or(i64::MAX));
+            if let Some(signed_ms) = signature.signed_ms {
+                context.push("s3:signatureage", i64::try_from(now.saturating_sub(signed_ms)).unwrap_or(i64::MAX));
             }
         }
         context
@@ -471,7 +511,7 @@ impl RequestContext {
 }
 
 /// Returns the first value of a header, unless that value is empty.
-fn text(headers: &HeaderMap, name: &str) -> Option<String> {
+fn first_header_value(headers: &HeaderMap, name: &str) -> Option<String> {
     let value = headers.get(name).filter(|value| !value.is_empty())?;
     Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
 }

@@ -1,37 +1,40 @@
 use std::collections::BTreeSet;
 
-use cairn_gateway_policy::{Asked, Kind, Policy, Principal, Verdict};
-use cairn_gateway_protocol::acl::Asked as AskedAcl;
-use cairn_gateway_protocol::operation::{Operation, Version, parse_query};
-use cairn_gateway_protocol::table::{OperationSpec, ROWS};
-use cairn_gateway_protocol::tags::Of;
+use cairn_gateway_policy::{Policy, PolicyKind, PolicyRequest, PolicyVerdict, Principal};
+use cairn_gateway_protocol::acl::RequestedAcl as AskedAcl;
+use cairn_gateway_protocol::operation::{Operation, RequestedVersion, parse_query};
+use cairn_gateway_protocol::table::{OPERATION_TABLE, OperationSpec};
+use cairn_gateway_protocol::tags::TaggedResource;
 
 use super::*;
-use crate::identity::Identity;
-use crate::request::Request;
-use crate::testing::request_of;
+use crate::identity::CallerIdentity;
+use crate::request::GatewayRequest;
+use crate::testing::request_from;
 
-const WRITES: &str = "PutObject CopyObject PostObject RenameObject CreateMultipartUpload UploadPart UploadPartCopy CompleteMultipartUpload";
-const LOCKS: &str =
+const WRITE_OPERATIONS: &str = "PutObject CopyObject PostObject RenameObject CreateMultipartUpload UploadPart UploadPartCopy CompleteMultipartUpload";
+const LOCK_OPERATIONS: &str =
     "PutObject CopyObject RenameObject CreateMultipartUpload UploadPart UploadPartCopy CompleteMultipartUpload";
-const ACLS: &str = "CreateBucket PutBucketAcl PutObjectAcl";
+const ACL_OPERATIONS: &str = "CreateBucket PutBucketAcl PutObjectAcl";
 
 /// Keys, and the operations that have them.
-const EXPECTED: &[(&str, &[&str])] = &[
+const OPERATIONS_BY_KEY: &[(&str, &[&str])] = &[
     ("s3:prefix s3:delimiter s3:max-keys", &["ListObjects ListObjectsV2 ListObjectVersions"]),
-    ("s3:x-amz-acl s3:x-amz-grant-read s3:x-amz-grant-write s3:x-amz-grant-full-control", &[WRITES, ACLS]),
-    ("s3:x-amz-grant-read-acp s3:x-amz-grant-write-acp", &[WRITES, ACLS]),
+    (
+        "s3:x-amz-acl s3:x-amz-grant-read s3:x-amz-grant-write s3:x-amz-grant-full-control",
+        &[WRITE_OPERATIONS, ACL_OPERATIONS],
+    ),
+    ("s3:x-amz-grant-read-acp s3:x-amz-grant-write-acp", &[WRITE_OPERATIONS, ACL_OPERATIONS]),
     ("s3:x-amz-object-ownership", &["CreateBucket"]),
-    ("s3:x-amz-storage-class s3:x-amz-website-redirect-location s3:ObjectCreationOperation", &[WRITES]),
+    ("s3:x-amz-storage-class s3:x-amz-website-redirect-location s3:ObjectCreationOperation", &[WRITE_OPERATIONS]),
     (
         "s3:x-amz-server-side-encryption s3:x-amz-server-side-encryption-aws-kms-key-id",
-        &[WRITES, "UpdateObjectEncryption"],
+        &[WRITE_OPERATIONS, "UpdateObjectEncryption"],
     ),
-    ("s3:x-amz-server-side-encryption-customer-algorithm", &[WRITES, "UpdateObjectEncryption"]),
-    ("s3:RequestObjectTag/a s3:RequestObjectTagKeys", &[WRITES, "PutObjectTagging"]),
-    ("s3:object-lock-mode s3:object-lock-retain-until-date", &[LOCKS, "PutObjectRetention"]),
-    ("s3:object-lock-remaining-retention-days", &[LOCKS, "PutObjectRetention"]),
-    ("s3:object-lock-legal-hold", &[LOCKS, "PutObjectLegalHold"]),
+    ("s3:x-amz-server-side-encryption-customer-algorithm", &[WRITE_OPERATIONS, "UpdateObjectEncryption"]),
+    ("s3:RequestObjectTag/a s3:RequestObjectTagKeys", &[WRITE_OPERATIONS, "PutObjectTagging"]),
+    ("s3:object-lock-mode s3:object-lock-retain-until-date", &[LOCK_OPERATIONS, "PutObjectRetention"]),
+    ("s3:object-lock-remaining-retention-days", &[LOCK_OPERATIONS, "PutObjectRetention"]),
+    ("s3:object-lock-legal-hold", &[LOCK_OPERATIONS, "PutObjectLegalHold"]),
     ("s3:x-amz-copy-source", &["CopyObject UploadPartCopy"]),
     ("s3:x-amz-metadata-directive", &["CopyObject"]),
     (
@@ -41,21 +44,28 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("s3:if-none-match", &["PutObject CopyObject RenameObject CreateMultipartUpload CompleteMultipartUpload"]),
     ("aws:RequestTag/a", &["CreateBucket TagResource"]),
     ("aws:TagKeys", &["CreateBucket TagResource UntagResource"]),
-    ("s3:VersionId", &["GetObject HeadObject GetObjectAttributes DeleteObject GetObjectAcl PutObjectAcl", OF_VERSIONS]),
+    (
+        "s3:VersionId",
+        &["GetObject HeadObject GetObjectAttributes DeleteObject GetObjectAcl PutObjectAcl", VERSIONED_OPERATIONS],
+    ),
 ];
-const OF_VERSIONS: &str = "GetObjectTagging PutObjectTagging DeleteObjectTagging GetObjectAnnotation ListObjectAnnotations \
+const VERSIONED_OPERATIONS: &str = "GetObjectTagging PutObjectTagging DeleteObjectTagging GetObjectAnnotation ListObjectAnnotations \
                            PutObjectAnnotation DeleteObjectAnnotation";
 
-fn request(query: &str, headers: &[(&'static str, &'static str)]) -> Request {
+fn build_request(query: &str, headers: &[(&'static str, &'static str)]) -> GatewayRequest {
     let mut map = HeaderMap::new();
     for (name, value) in headers {
         map.append(*name, HeaderValue::from_static(value));
     }
-    Request { headers: map.into(), query: parse_query(query).unwrap().into(), ..request_of(Identity::anonymous()) }
+    GatewayRequest {
+        headers: map.into(),
+        query: parse_query(query).unwrap().into(),
+        ..request_from(CallerIdentity::anonymous())
+    }
 }
 
 /// Has every parameter and header that a key is taken from.
-fn full() -> Request {
+fn request_with_all_keys() -> GatewayRequest {
     let mut headers = vec![
         ("if-match", "*"),
         ("if-none-match", "*"),
@@ -67,21 +77,21 @@ fn full() -> Request {
         ("x-amz-tagging-directive", "REPLACE"),
         ("x-amz-website-redirect-location", "/x"),
     ];
-    headers.extend(GRANTS.iter().chain(ENCRYPTION).map(|(name, _)| (*name, "x")));
+    headers.extend(GRANT_HEADER_KEYS.iter().chain(ENCRYPTION_HEADER_KEYS).map(|(name, _)| (*name, "x")));
     headers.extend(FIRST_VALUE_HEADERS.map(|(_, name, _)| (name, "x")));
-    request("prefix=p&delimiter=/&max-keys=1", &headers)
+    build_request("prefix=p&delimiter=/&max-keys=1", &headers)
 }
 
-fn row(operation: Operation) -> &'static OperationSpec {
-    ROWS.iter().find(|row| row.operation == operation).unwrap()
+fn operation_spec(operation: Operation) -> &'static OperationSpec {
+    OPERATION_TABLE.iter().find(|spec| spec.operation == operation).unwrap()
 }
 
-fn of(operation: Operation, request: &Request) -> RequestContext {
-    RequestContext::of_operation(row(operation), request, Version::Current)
+fn context_for_operation(operation: Operation, request: &GatewayRequest) -> RequestContext {
+    RequestContext::for_operation(operation_spec(operation), request, RequestedVersion::Current)
 }
 
 /// Whether a statement with this effect and condition applies.
-fn applies(
+fn statement_applies(
     request_context: &RequestContext,
     action: &str,
     effect: &str,
@@ -91,74 +101,102 @@ fn applies(
         r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "{effect}", "Action": "*", "Resource": "*",
             "Condition": {{"{operator}": {{"{key}": "{value}"}}}}}}}}"#
     );
-    let policy = Policy::parse(text.as_bytes(), Kind::Identity).unwrap();
-    let context = request_context.context(&[]);
-    let asked = Asked { principal: &Principal::Anonymous, action, resource: "arn:aws:s3:::b/k", context: &context };
-    policy.evaluate(&asked) != Verdict::Silent
+    let policy = Policy::parse(text.as_bytes(), PolicyKind::Identity).unwrap();
+    let context = request_context.request_condition_values(&[]);
+    let policy_request =
+        PolicyRequest { principal: &Principal::Anonymous, action, resource: "arn:aws:s3:::b/k", context: &context };
+    policy.evaluate(&policy_request) != PolicyVerdict::Silent
 }
 
 /// Whether the key is known to have this value.
-fn is(request_context: &RequestContext, action: &str, key: &str, value: &str) -> bool {
-    applies(request_context, action, "Deny", ("StringEquals", key, value))
+fn key_has_value(request_context: &RequestContext, action: &str, key: &str, value: &str) -> bool {
+    statement_applies(request_context, action, "Deny", ("StringEquals", key, value))
 }
 
 #[test]
 fn every_key_exists_for_exactly_the_operations_that_use_it() {
-    let request = full();
-    for (keys, operations) in EXPECTED {
+    let request = request_with_all_keys();
+    for (keys, operations) in OPERATIONS_BY_KEY {
         let expected: BTreeSet<_> = operations.iter().flat_map(|names| names.split_whitespace()).collect();
         for key in keys.split(' ') {
             // An Allow also applies while a deferred key is open.
-            let has_key = |row: &&OperationSpec| {
-                [Version::Current].into_iter().chain(row.versioned.then_some(Version::Null)).any(|version| {
-                    let request_context = RequestContext::of_operation(row, &request, version.clone());
-                    let is_present = |action: &&str| applies(&request_context, action, "Allow", ("Null", key, "false"));
-                    row.actions(&version).iter().any(is_present)
-                })
+            let has_key = |spec: &&OperationSpec| {
+                [RequestedVersion::Current].into_iter().chain(spec.versioned.then_some(RequestedVersion::Null)).any(
+                    |version| {
+                        let request_context = RequestContext::for_operation(spec, &request, version.clone());
+                        let is_present = |action: &&str| {
+                            statement_applies(&request_context, action, "Allow", ("Null", key, "false"))
+                        };
+                        spec.actions(&version).iter().any(is_present)
+                    },
+                )
             };
-            let found: BTreeSet<_> = ROWS.iter().filter(has_key).map(|row| row.operation.as_str()).collect();
-            assert_eq!(found, expected, "{key}");
+            let actual: BTreeSet<_> =
+                OPERATION_TABLE.iter().filter(has_key).map(|spec| spec.operation.as_str()).collect();
+            assert_eq!(actual, expected, "{key}");
         }
     }
 }
 
 #[test]
-fn every_key_of_a_header_or_a_parameter_is_in_the_sweep() {
-    let swept: Vec<_> = EXPECTED.iter().flat_map(|(keys, _)| keys.split(' ')).collect();
-    let keys = super::super::HEADERS.iter().chain(ENCRYPTION).chain(PARAMETERS).map(|(_, key)| *key).chain(lock::KEYS);
+fn every_header_and_parameter_key_is_tested() {
+    let tested_keys: Vec<_> = OPERATIONS_BY_KEY.iter().flat_map(|(keys, _)| keys.split(' ')).collect();
+    let keys = super::super::HEADER_KEYS
+        .iter()
+        .chain(ENCRYPTION_HEADER_KEYS)
+        .chain(PARAMETER_KEYS)
+        .map(|(_, key)| *key)
+        .chain(lock::LOCK_CONDITION_KEYS);
     for key in keys.filter(|key| key.starts_with("s3:")) {
-        assert!(swept.contains(&key), "{key}");
+        assert!(tested_keys.contains(&key), "{key}");
     }
 }
 
 #[test]
-fn a_further_action_and_a_copy_source_see_only_their_own_keys() {
-    let copy = of(Operation::CopyObject, &full());
-    assert!(is(&copy, "s3:PutObject", "s3:x-amz-copy-source", "bucket/a b"));
+fn an_extra_action_and_a_copy_source_see_only_their_own_keys() {
+    let copy = context_for_operation(Operation::CopyObject, &request_with_all_keys());
+    assert!(key_has_value(&copy, "s3:PutObject", "s3:x-amz-copy-source", "bucket/a b"));
     assert!(
-        is(&copy, "s3:PutObjectAcl", "s3:x-amz-acl", "x") && !is(&copy, "s3:PutObjectTagging", "s3:x-amz-acl", "x")
+        key_has_value(&copy, "s3:PutObjectAcl", "s3:x-amz-acl", "x")
+            && !key_has_value(&copy, "s3:PutObjectTagging", "s3:x-amz-acl", "x")
     );
-    assert!(!is(&copy, "s3:GetObject", "s3:if-match", "*"));
-    assert!(!is(&copy.of_source(Version::Current), "s3:PutObject", "s3:x-amz-acl", "x"));
-    assert!(!is(&RequestContext::of(&full(), Version::Current), "s3:ListBucket", "s3:prefix", "p"));
-    let list = of(Operation::GetObject, &full()).with_prefix("k");
-    assert!(is(&list, "s3:ListBucket", "s3:prefix", "k") && !is(&list, "s3:ListBucket", "s3:delimiter", "/"));
+    assert!(!key_has_value(&copy, "s3:GetObject", "s3:if-match", "*"));
+    assert!(!key_has_value(&copy.for_source_read(RequestedVersion::Current), "s3:PutObject", "s3:x-amz-acl", "x"));
+    assert!(!key_has_value(
+        &RequestContext::from_request(&request_with_all_keys(), RequestedVersion::Current),
+        "s3:ListBucket",
+        "s3:prefix",
+        "p"
+    ));
+    let list = context_for_operation(Operation::GetObject, &request_with_all_keys()).for_listing_prefix("k");
+    assert!(
+        key_has_value(&list, "s3:ListBucket", "s3:prefix", "k")
+            && !key_has_value(&list, "s3:ListBucket", "s3:delimiter", "/")
+    );
 }
 
 #[test]
 fn values_are_those_that_the_operation_uses() {
     for (sent, used) in [("max-keys=%2B005", "5"), ("max-keys=5000", "1000")] {
-        assert!(is(&of(Operation::ListObjects, &request(sent, &[])), "s3:ListBucket", "s3:max-keys", used), "{sent}");
+        assert!(
+            key_has_value(
+                &context_for_operation(Operation::ListObjects, &build_request(sent, &[])),
+                "s3:ListBucket",
+                "s3:max-keys",
+                used
+            ),
+            "{sent}"
+        );
     }
-    let put = |headers| of(Operation::PutObject, &request("", headers));
+    let put = |headers| context_for_operation(Operation::PutObject, &build_request("", headers));
     let two_lines = put(&[("x-amz-grant-read", "id=a"), ("x-amz-grant-read", "uri=b")]);
-    assert!(is(&two_lines, "s3:PutObject", "s3:x-amz-grant-read", "id=a,uri=b"));
+    assert!(key_has_value(&two_lines, "s3:PutObject", "s3:x-amz-grant-read", "id=a,uri=b"));
     for (headers, key) in [
         (&[("x-amz-acl", "")], "s3:x-amz-acl"),
         (&[("x-amz-grant-read", ",")], "s3:x-amz-grant-read"),
         (&[("if-none-match", "etag")], "s3:if-none-match"),
     ] {
-        assert!(applies(&put(headers), "s3:PutObject", "Deny", ("Null", key, "true")), "{key}");
+        assert!(statement_applies(&put(headers), "s3:PutObject", "Deny", ("Null", key, "true")), "{key}");
     }
     for (operation, creates) in [
         (Operation::PutObject, "true"),
@@ -167,30 +205,43 @@ fn values_are_those_that_the_operation_uses() {
         (Operation::CreateMultipartUpload, "false"),
         (Operation::UploadPart, "false"),
     ] {
-        assert!(is(&of(operation, &full()), "s3:PutObject", "s3:ObjectCreationOperation", creates), "{operation:?}");
+        assert!(
+            key_has_value(
+                &context_for_operation(operation, &request_with_all_keys()),
+                "s3:PutObject",
+                "s3:ObjectCreationOperation",
+                creates
+            ),
+            "{operation:?}"
+        );
     }
 }
 
 #[test]
-fn no_key_stays_open_once_the_body_or_the_stored_attributes_are_known() {
-    let (empty, found) = (request("", &[]), Bucket::of_user(UserId([1; 16]), None, None));
-    for row in ROWS.iter().filter(|row| row.deferred != KeySet::NONE) {
-        let open = RequestContext::of_operation(row, &empty, Version::Current);
-        let resolved = match row.deferred {
-            KeySet::ACL => open.with_acl(&AskedAcl::Nothing),
-            KeySet::RETENTION | KeySet::LEGAL_HOLD => open.with_lock(lock::Asked::default()),
-            KeySet::ENCRYPTION => open.with_kms_key("k"),
-            KeySet::ATTRIBUTES => open.with_stored(&Attributes::default(), UserId([1; 16]), &found).unwrap(),
-            _ => open.with_tags(Tags::default()),
+fn no_key_stays_deferred_once_the_body_or_stored_attributes_are_known() {
+    let (empty, bucket) = (build_request("", &[]), Bucket::for_test(UserId([1; 16]), None, None));
+    for spec in OPERATION_TABLE.iter().filter(|spec| spec.deferred != ConditionKeySet::NONE) {
+        let unresolved = RequestContext::for_operation(spec, &empty, RequestedVersion::Current);
+        let resolved = match spec.deferred {
+            ConditionKeySet::ACL => unresolved.with_acl(&AskedAcl::Nothing),
+            ConditionKeySet::RETENTION | ConditionKeySet::LEGAL_HOLD => {
+                unresolved.with_lock(lock::RequestedLock::default())
+            }
+            ConditionKeySet::ENCRYPTION => unresolved.with_kms_key("k"),
+            ConditionKeySet::ATTRIBUTES => {
+                unresolved.with_stored_attributes(&ObjectAttributes::default(), UserId([1; 16]), &bucket).unwrap()
+            }
+            _ => unresolved.with_tags(TagSet::default()),
         };
-        assert_eq!(resolved.deferred, KeySet::NONE, "{:?}", row.operation);
+        assert_eq!(resolved.deferred_keys, ConditionKeySet::NONE, "{:?}", spec.operation);
     }
 }
 
 #[test]
 fn tags_that_differ_only_in_case_satisfy_no_allow_and_avert_no_deny() {
     let pairs = [("class", "public"), ("CLASS", "internal")].map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let put = of(Operation::PutObject, &request("", &[])).with_tags(Tags::new(Of::Object, pairs.into()).unwrap());
+    let put = context_for_operation(Operation::PutObject, &build_request("", &[]))
+        .with_tags(TagSet::new(TaggedResource::Object, pairs.into()).unwrap());
     let key = "s3:RequestObjectTag/class";
     for condition in [
         ("StringEquals", key, "public"),
@@ -200,9 +251,9 @@ fn tags_that_differ_only_in_case_satisfy_no_allow_and_avert_no_deny() {
         ("StringEquals", "aws:userid", "${s3:RequestObjectTag/class}"),
         ("StringNotEquals", "aws:userid", "${s3:RequestObjectTag/class}"),
     ] {
-        assert!(!applies(&put, "s3:PutObject", "Allow", condition), "{condition:?}");
-        assert!(applies(&put, "s3:PutObject", "Deny", condition), "{condition:?}");
+        assert!(!statement_applies(&put, "s3:PutObject", "Allow", condition), "{condition:?}");
+        assert!(statement_applies(&put, "s3:PutObject", "Deny", condition), "{condition:?}");
     }
-    assert!(applies(&put, "s3:PutObject", "Allow", ("StringNotEquals", key, "secret")));
-    assert!(!applies(&put, "s3:PutObject", "Deny", ("StringEquals", key, "secret")));
+    assert!(statement_applies(&put, "s3:PutObject", "Allow", ("StringNotEquals", key, "secret")));
+    assert!(!statement_applies(&put, "s3:PutObject", "Deny", ("StringEquals", key, "secret")));
 }

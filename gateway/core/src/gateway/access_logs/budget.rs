@@ -11,22 +11,22 @@ use cairn_storage_base::memory;
 use cairn_storage_base::types::{BucketId, UserId};
 
 /// Maximum number of bytes buffered or being delivered, across all buckets.
-const MAX_LEN: usize = 32 << 20;
+const MAX_BUFFERED_BYTES: usize = 32 << 20;
 
 /// Counts the bytes of access log lines that are buffered or being delivered.
 /// See the [table of budgets](cairn_storage_base::memory#budgets).
 #[derive(Default)]
-pub(super) struct Budget {
+pub(super) struct AccessLogBudget {
     total: usize,
     by_owner: HashMap<UserId, usize>,
     by_bucket: HashMap<BucketId, usize>,
 }
 
-impl Budget {
+impl AccessLogBudget {
     /// Reserves `len` bytes for a bucket. Returns how many more bytes the bucket's share allows, or `None` if `len`
     /// bytes do not fit.
     pub(super) fn reserve(&mut self, owner: UserId, bucket: BucketId, len: usize) -> Option<usize> {
-        let free = memory::scaled(MAX_LEN, MAX_LEN / 4).checked_sub(self.total + len)?;
+        let free = memory::scale_to_budget(MAX_BUFFERED_BYTES, MAX_BUFFERED_BYTES / 4).checked_sub(self.total + len)?;
         let free = free.checked_sub(self.by_owner.get(&owner).unwrap_or(&0) + len)?;
         let free = free.checked_sub(self.by_bucket.get(&bucket).unwrap_or(&0) + len)?;
         self.total += len;
@@ -39,8 +39,8 @@ impl Budget {
     /// Releases bytes that [`Self::reserve`] granted.
     pub(super) fn release(&mut self, owner: UserId, bucket: BucketId, len: usize) {
         self.total = self.total.saturating_sub(len);
-        subtract(&mut self.by_owner, &owner, len);
-        subtract(&mut self.by_bucket, &bucket, len);
+        subtract_usage(&mut self.by_owner, &owner, len);
+        subtract_usage(&mut self.by_bucket, &bucket, len);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -48,11 +48,11 @@ impl Budget {
     }
 }
 
-fn subtract<K: Eq + Hash>(held: &mut HashMap<K, usize>, key: &K, len: usize) {
-    match held.get_mut(key) {
+fn subtract_usage<K: Eq + Hash>(usage: &mut HashMap<K, usize>, key: &K, len: usize) {
+    match usage.get_mut(key) {
         Some(bytes) if *bytes > len => *bytes -= len,
         _ => {
-            held.remove(key);
+            usage.remove(key);
         }
     }
 }

@@ -1,21 +1,21 @@
 //! Copies annotations for CopyObject: reads the source's annotations and re-encrypts them for the copy. The command
 //! that creates the copy includes the annotations, so the copy either has all of them or is not created.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_data::{Protection, Since, aged};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_data::{AgeTimer, GcProtection, with_current_age};
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_protocol::params::has_directive;
-use cairn_gateway_sse::{Annotated, Opened, Sealing};
+use cairn_gateway_sse::{AnnotationEncryption, DecryptedObject, ObjectEncryption};
 use cairn_storage_api::meta::command::{NewBody, NewContent};
 use cairn_storage_api::meta::record::{AnnotationSet, VersionRecord};
 use http::HeaderMap;
 
-use super::{Page, Text};
+use super::{AnnotationPage, AnnotationText};
 use crate::object::locate;
 
-const DIRECTIVE: &str = "x-amz-object-annotation-directive";
+const DIRECTIVE_HEADER: &str = "x-amz-object-annotation-directive";
 
 /// Maximum total bytes of annotation text inlined in the command that creates the copy. Annotations that do not fit are
 /// stored in chunks, however short they are.
@@ -25,8 +25,8 @@ const MAX_INLINE_LEN: u64 = 32 << 10;
 ///
 /// # Errors
 /// `InvalidArgument` for a directive that is neither `COPY` nor `EXCLUDE`.
-pub fn are_wanted(headers: &HeaderMap) -> Result<bool, S3Error> {
-    Ok(!has_directive(headers, DIRECTIVE, "annotation", "EXCLUDE")?)
+pub fn should_copy_annotations(headers: &HeaderMap) -> Result<bool, S3Error> {
+    Ok(!has_directive(headers, DIRECTIVE_HEADER, "annotation", "EXCLUDE")?)
 }
 
 /// Authorizes copying annotations from `source` to `target`. Conditions on the source's tags are evaluated on the next
@@ -34,69 +34,76 @@ pub fn are_wanted(headers: &HeaderMap) -> Result<bool, S3Error> {
 ///
 /// # Errors
 /// `AccessDenied`.
-pub async fn admit(source: &Access, target: &Access) -> Result<(), S3Error> {
-    let action = match source.version() {
-        Version::Current => "s3:GetObjectAnnotation",
-        Version::Null | Version::Id(_) => "s3:GetObjectVersionAnnotation",
+pub async fn authorize_annotation_copy(source: &BucketAccess, target: &BucketAccess) -> Result<(), S3Error> {
+    let action = match source.requested_version() {
+        RequestedVersion::Current => "s3:GetObjectAnnotation",
+        RequestedVersion::Null | RequestedVersion::Id(_) => "s3:GetObjectVersionAnnotation",
     };
-    source.also(action, source.key()).await?;
-    target.admit_with_new("s3:PutObjectAnnotation").await
+    source.authorize_also(action, source.key()).await?;
+    target.authorize_on_new_object("s3:PutObjectAnnotation").await
 }
 
 /// Annotations that have been stored but are not yet attached to a version.
-pub struct Copied {
+pub struct CopiedAnnotations {
     annotations: Vec<(String, NewContent)>,
-    sealing: Sealing,
+    encryption: ObjectEncryption,
     /// A time before the first annotation was stored, which gives the age of the annotations' chunks at
     /// commit.
-    since: Since,
-    protections: Vec<Protection>,
+    age_timer: AgeTimer,
+    protections: Vec<GcProtection>,
 }
 
-impl Copied {
-    /// Stores the annotations of `object` for a copy encrypted with `sealing`. Call [`admit`] first, which authorizes
+impl CopiedAnnotations {
+    /// Stores the annotations of `object` for a copy encrypted with `encryption`. Call [`authorize_annotation_copy`] first, which authorizes
     /// this. Returns `None` if the source changed in the meantime.
     ///
     /// # Errors
     /// `AccessDenied`, `InvalidRequest` for an SSE-C copy, or any read or write error.
-    pub async fn store(
-        (source, object): (&Access, &VersionRecord),
-        (target, sealing): (&Access, Option<&Sealing>),
+    pub async fn copy_from_source(
+        (source, object): (&BucketAccess, &VersionRecord),
+        (target, encryption): (&BucketAccess, Option<&ObjectEncryption>),
     ) -> Result<Option<Self>, S3Error> {
-        let from = Annotated::open(source, object).await?;
-        let sealing = Annotated::new(sealing)?.sealing(target).await?;
-        let mut copied = Self { annotations: Vec::new(), sealing, since: Since::now(), protections: Vec::new() };
-        let mut inline_left = MAX_INLINE_LEN;
+        let source_encryption = AnnotationEncryption::for_stored_object(source, object).await?;
+        let encryption = AnnotationEncryption::for_new_object(encryption)?.for_new_annotation(target).await?;
+        let mut copied =
+            Self { annotations: Vec::new(), encryption, age_timer: AgeTimer::start(), protections: Vec::new() };
+        let mut inline_allowance = MAX_INLINE_LEN;
         loop {
             let after = copied.annotations.last().map_or("", |(name, _)| name);
-            let mut page = Page::read(source, "", after, 1, true).await?;
-            if AnnotationSet::of(&page.object.attributes) != AnnotationSet::of(&object.attributes) {
+            let mut page = AnnotationPage::read(source, "", after, 1, true).await?;
+            if AnnotationSet::from_attributes(&page.object.attributes)
+                != AnnotationSet::from_attributes(&object.attributes)
+            {
                 return Ok(None);
             }
             let Some((name, annotation)) = page.entries.pop() else { return Ok(Some(copied)) };
-            let Opened { record, bytes, key, .. } = from.open_annotation(source, annotation).await?;
-            let text = Text {
-                bytes: locate::find(&record, bytes, key)?.stream(source.gateway().data(), page.group),
+            let DecryptedObject { record, bytes, key, .. } =
+                source_encryption.decrypt_annotation(source, annotation).await?;
+            let text = AnnotationText {
+                bytes: locate::locate_bytes(&record, bytes, key)?.into_stream(source.gateway().data_path(), page.group),
                 len: record.size,
-                algorithm: record.checksum.map_or(checksum::DEFAULT, |checksum| checksum.algorithm),
-                may_inline: record.size <= inline_left,
+                algorithm: record.checksum.map_or(checksum::DEFAULT_ALGORITHM, |checksum| checksum.algorithm),
+                may_inline: record.size <= inline_allowance,
             };
-            let (content, _) = text.store(target, &copied.sealing).await?;
+            let (content, _) = text.encrypt_and_store(target, &copied.encryption).await?;
             if matches!(content.body, NewBody::Inline { .. }) {
-                inline_left = inline_left.saturating_sub(content.size);
+                inline_allowance = inline_allowance.saturating_sub(content.size);
             }
-            copied.protections.extend(target.gateway().data().protect(target.entry().group, &content.body));
+            copied
+                .protections
+                .extend(target.gateway().data_path().protect_from_gc(target.directory_entry().group, &content.body));
             copied.annotations.push((name, content));
         }
     }
 
     /// Returns the annotations for a command about to be sent, with the age of their chunks brought up to date. Returns
     /// `None` if the target bucket or its encryption settings changed since the annotations were stored.
-    pub fn now(&self, target: &Access) -> Option<Vec<(String, NewContent)>> {
-        let is_same = target.found().entry.id == target.entry().id && self.sealing.holds(target);
-        let now = |(name, content): &(String, NewContent)| {
-            (name.clone(), NewContent { body: aged(&content.body, &self.since), ..content.clone() })
+    pub fn to_command_entries(&self, target: &BucketAccess) -> Option<Vec<(String, NewContent)>> {
+        let is_unchanged = target.loaded_bucket().entry.id == target.directory_entry().id
+            && self.encryption.is_sealing_key_valid(target);
+        let with_updated_age = |(name, content): &(String, NewContent)| {
+            (name.clone(), NewContent { body: with_current_age(&content.body, &self.age_timer), ..content.clone() })
         };
-        is_same.then(|| self.annotations.iter().map(now).collect())
+        is_unchanged.then(|| self.annotations.iter().map(with_updated_age).collect())
     }
 }

@@ -1,34 +1,34 @@
 //! ListObjectAnnotations: lists a version's annotations in byte order of their names.
 
-use cairn_gateway_core::gate::Access;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::gate::BucketAccess;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::Code;
-use cairn_gateway_protocol::params::max_entries;
-use cairn_gateway_protocol::xml::Document;
-use cairn_storage_api::meta::query::{ListFrom, ObjectAnswer};
+use cairn_gateway_protocol::params::parse_page_limit;
+use cairn_gateway_protocol::xml::XmlDocument;
+use cairn_storage_api::meta::query::{ListFrom, LocatedObject};
 use cairn_storage_api::meta::record::MAX_ANNOTATION_NAME_LEN;
 
-use super::{Page, insert_version, is_printable};
+use super::{AnnotationPage, insert_object_version_id, is_printable};
 use crate::token;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectAnnotations.html>
-pub async fn handle(access: Access, request: Request) -> Reply {
+pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
     let (prefix, token) = (request.query.get("annotation-prefix"), request.query.get("continuation-token"));
     if prefix.is_some_and(|prefix| prefix.len() > MAX_ANNOTATION_NAME_LEN || !is_printable(prefix)) {
         return Err(Code::InvalidPrefix.into());
     }
-    let after = match token.map(token::decode).transpose()? {
+    let after = match token.map(token::decode_token).transpose()? {
         Some(ListFrom::AfterKey(name) | ListFrom::AfterPrefix(name)) => name,
         Some(ListFrom::Start) | None => String::new(),
     };
-    let limit = max_entries(&request.query, "max-annotation-results")?;
-    let page = Page::read(&access, prefix.unwrap_or_default(), &after, limit, false).await?;
+    let limit = parse_page_limit(&request.query, "max-annotation-results")?;
+    let page = AnnotationPage::read(&access, prefix.unwrap_or_default(), &after, limit, false).await?;
 
-    let mut document = Document::new("ListObjectAnnotationsOutput");
+    let mut document = XmlDocument::new("ListObjectAnnotationsOutput");
     document.open("Annotations");
-    for (name, ObjectAnswer { record, .. }) in &page.entries {
-        let algorithm = record.checksum.as_ref().map(|checksum| checksum::name(checksum.algorithm));
+    for (name, LocatedObject { record, .. }) in &page.entries {
+        let algorithm = record.checksum.as_ref().map(|checksum| checksum::algorithm_name(checksum.algorithm));
         document.open("AnnotationEntry").text("AnnotationName", name).time("LastModified", record.modified_ms);
         document
             .etag("ETag", record.etag)
@@ -36,12 +36,16 @@ pub async fn handle(access: Access, request: Request) -> Reply {
             .display("Size", record.size)
             .close();
     }
-    let last = page.entries.last().filter(|_| page.more);
-    let next = last.map(|(name, _)| token::encode(&ListFrom::AfterKey(name.clone())));
-    document.close().text("Bucket", access.bucket()).text("Key", access.key()).text_opt("AnnotationPrefix", prefix);
+    let last = page.entries.last().filter(|_| page.is_truncated);
+    let next = last.map(|(name, _)| token::encode_token(&ListFrom::AfterKey(name.clone())));
+    document
+        .close()
+        .text("Bucket", access.bucket_name())
+        .text("Key", access.key())
+        .text_opt("AnnotationPrefix", prefix);
     document.display("MaxAnnotationResults", limit).display("AnnotationCount", page.entries.len());
     document.text_opt("ContinuationToken", token).text_opt("NextContinuationToken", next.as_deref());
-    let mut response = document.reply();
-    insert_version(response.headers_mut(), &access, &page.object);
+    let mut response = document.into_response();
+    insert_object_version_id(response.headers_mut(), &access, &page.object);
     Ok(response)
 }

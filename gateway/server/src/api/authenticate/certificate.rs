@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_core::audit::{RejectedCaller, Trail};
+use cairn_gateway_core::audit::{AuditTrail, RejectedCaller};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Caller;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::origin::RemotePeer;
 use cairn_storage_base::types::now_ms;
 use http::{HeaderMap, header, request};
 
@@ -19,9 +19,12 @@ use crate::tls::ClientCertificate;
 /// Returns the client certificate that may authenticate this request. The certificate of a trusted proxy is ignored,
 /// because it does not identify the proxy's clients. A browser's certificate is ignored too, because a browser presents
 /// it no matter which page triggers the request.
-pub(in crate::api) fn of<'h>(gateway: &Gateway, head: &'h request::Parts) -> Option<&'h ClientCertificate> {
+pub(in crate::api) fn usable_certificate<'h>(
+    gateway: &Gateway,
+    head: &'h request::Parts,
+) -> Option<&'h ClientCertificate> {
     let certificate = head.extensions.get::<Arc<ClientCertificate>>()?;
-    let address = head.extensions.get::<Peer>()?.address.to_canonical();
+    let address = head.extensions.get::<RemotePeer>()?.address.to_canonical();
     let is_proxy = gateway.settings().trusted_proxies.iter().any(|network| network.contains(address));
     (!is_proxy && !is_browser(&head.headers)).then_some(certificate)
 }
@@ -40,36 +43,37 @@ fn is_browser(headers: &HeaderMap) -> bool {
 /// # Errors
 /// `AccessDenied` if the certificate has expired or names an unknown user, root or a disabled user.
 /// `ServiceUnavailable` if the users cannot be loaded.
-pub(in crate::api) async fn user(
+pub(in crate::api) async fn authenticate_certificate(
     gateway: &Gateway,
     certificate: &ClientCertificate,
-    trail: &Trail,
+    trail: &AuditTrail,
 ) -> Result<Caller, S3Error> {
-    trail.certified(&certificate.fingerprint);
+    trail.record_certificate(&certificate.fingerprint);
     if certificate.expires < now_ms() / 1000 {
         return Err(S3Error::with(Code::AccessDenied, "The client certificate has expired."));
     }
-    let nobody = || {
+    let no_such_user = || {
         S3Error::with(
             Code::AccessDenied,
             "The client certificate names no user who may authenticate with a certificate.",
         )
     };
-    let (users, name) = (gateway.users(), certificate.name.as_deref().ok_or_else(nobody)?);
-    let found = match users.find_by_name(name).await? {
+    let (users, name) = (gateway.users(), certificate.name.as_deref().ok_or_else(no_such_user)?);
+    let lookup = match users.find_by_name(name).await? {
         // The user may have just been created through another gateway.
         None if users.refresh().await => users.find_by_name(name).await?,
         None => return Err(Code::ServiceUnavailable.into()),
-        found => found,
+        lookup => lookup,
     };
-    if let Some((caller, true)) = &found {
+    if let Some((caller, true)) = &lookup {
         trail.record_rejection(
             RejectedCaller::from(&**caller),
             "the client certificate belongs to a disabled user".to_owned(),
         );
     }
     // Reject root: policies do not restrict root, so the CA's operator would gain control of the cluster.
-    let (caller, _) = found.filter(|(caller, is_disabled)| !is_disabled && !caller.is_root()).ok_or_else(nobody)?;
-    trail.signed_by(&caller);
+    let (caller, _) =
+        lookup.filter(|(caller, is_disabled)| !is_disabled && !caller.is_root()).ok_or_else(no_such_user)?;
+    trail.record_caller(&caller);
     Ok(caller)
 }

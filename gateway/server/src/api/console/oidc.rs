@@ -13,62 +13,69 @@
 use axum::body::Body;
 use cairn_gateway_console as console;
 use cairn_gateway_console::language::t;
-use cairn_gateway_core::claims::is_about_unknown_claim;
-use cairn_gateway_core::request::Reply;
-use cairn_gateway_iam::sts::{ATTEMPT_SECONDS, Attempt};
+use cairn_gateway_core::claims::is_unknown_claim_error;
+use cairn_gateway_core::request::HandlerResult;
+use cairn_gateway_iam::sts::{OIDC_LOGIN_TIMEOUT_SECONDS, OidcLoginAttempt};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::header::ORIGIN;
 use http::request;
 
-use super::cookies::{ATTEMPT, is_secure};
-use super::login::{HOME, complete_login, count_attempt, next_page, read_login};
-use crate::api::incoming::Incoming;
+use super::cookies::{OIDC_ATTEMPT_COOKIE, browser_uses_tls};
+use super::login::{CONSOLE_ROOT, charge_login_attempt, complete_login, read_login_form, url_after_login};
+use crate::api::incoming::IncomingRequest;
 use crate::exchange::Exchange;
 
 /// Maximum length, in bytes, of the return URL stored in the login attempt's cookie.
-const MAX_NEXT_LEN: usize = 2_000;
+const MAX_RETURN_URL_LEN: usize = 2_000;
 
 /// Starts an OIDC login by sending the browser to the identity provider. A layer has checked the request's `Origin`.
-pub(super) async fn begin(exchange: Exchange, head: request::Parts, body: Body) -> Reply {
+pub(super) async fn begin_oidc_login(exchange: Exchange, head: request::Parts, body: Body) -> HandlerResult {
     let (server, head) = (&exchange.server, &head);
-    let form = read_login(server, head, body).await?;
-    let next = Some(next_page(&form)).filter(|next| next.len() <= MAX_NEXT_LEN).unwrap_or(HOME);
+    let form = read_login_form(server, head, body).await?;
+    let next = Some(url_after_login(&form)).filter(|next| next.len() <= MAX_RETURN_URL_LEN).unwrap_or(CONSOLE_ROOT);
     let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
-    let begun = Attempt::begin(&server.gateway, format!("{origin}/_cairn/console/oidc"), next).await;
-    let (url, sealed) = begun.map_err(explained)?;
-    ATTEMPT.set(console::redirect_page(&url)?, &sealed, ATTEMPT_SECONDS, is_secure(server, head))
+    let result = OidcLoginAttempt::begin(&server.gateway, format!("{origin}/_cairn/console/oidc"), next).await;
+    let (url, sealed) = result.map_err(explain_login_error)?;
+    OIDC_ATTEMPT_COOKIE.set_on(
+        console::redirect_page(&url)?,
+        &sealed,
+        OIDC_LOGIN_TIMEOUT_SECONDS,
+        browser_uses_tls(server, head),
+    )
 }
 
 /// Handles the identity provider's callback. Accepts the authorization code only from the browser that started the
 /// login.
-pub(super) async fn finish(Incoming { exchange, head, target, .. }: Incoming) -> Reply {
+pub(super) async fn finish_oidc_login(
+    IncomingRequest { exchange, head, target, .. }: IncomingRequest,
+) -> HandlerResult {
     let (server, gateway, head, query) = (&exchange.server, &exchange.server.gateway, &head, &target.query);
     exchange.set_operation("ConsoleLogin");
-    let denied = |why| S3Error::with(Code::AccessDenied, why);
+    let denied = |message| S3Error::with(Code::AccessDenied, message);
     // Anyone can send this request, so the warning is subject to the per-address login rate limit.
     if let Some(error) = query.get("error")
-        && count_attempt(server, head).is_ok()
+        && charge_login_attempt(server, head).is_ok()
     {
         let error: String = error.chars().take(64).collect();
         tracing::warn!(error, "identity provider returned an error for a console login");
     }
     // Some providers omit `state` when they deny a login.
     let code = query.get("code").ok_or_else(|| denied(t("The identity provider did not let you in.")))?;
-    let open = |sealed| Attempt::open(&gateway.settings().keyring, sealed, query.get("state")?);
-    let attempt = ATTEMPT.values(server, head).into_iter().find_map(open);
+    let unseal = |sealed| OidcLoginAttempt::unseal(&gateway.settings().keyring, sealed, query.get("state")?);
+    let attempt = OIDC_ATTEMPT_COOKIE.request_values(server, head).into_iter().find_map(unseal);
     let attempt =
         attempt.ok_or_else(|| denied(t("This login was not begun in this browser, or took too long. Try again.")))?;
-    count_attempt(server, head)?;
-    let login = attempt.finish(gateway, code).await.map_err(explained)?;
+    charge_login_attempt(server, head)?;
+    let login = attempt.finish(gateway, code).await.map_err(explain_login_error)?;
     let is_secure = attempt.redirect_uri.starts_with("https:");
-    let response = ATTEMPT.set(console::redirect_page(&attempt.next)?, "", 0, is_secure)?;
-    complete_login(&exchange, response, &login, is_secure).await.map_err(explained)
+    let response = OIDC_ATTEMPT_COOKIE.set_on(console::redirect_page(&attempt.next)?, "", 0, is_secure)?;
+    complete_login(&exchange, response, &login, is_secure).await.map_err(explain_login_error)
 }
 
-fn explained(error: S3Error) -> S3Error {
+fn explain_login_error(error: S3Error) -> S3Error {
     let message = match error.code {
         // Its message names the claim and the remedy.
-        Code::AccessDenied if is_about_unknown_claim(&error) => return error,
+        Code::AccessDenied if is_unknown_claim_error(&error) => return error,
         Code::AccessDenied => t("The identity provider gives you no usable policy of this cluster."),
         Code::IDPCommunicationError => {
             t("The identity provider does not answer, or refuses this console. The server's log says more.")

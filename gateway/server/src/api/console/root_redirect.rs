@@ -4,28 +4,28 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::body::Body;
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::origin::RemotePeer;
 use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, LOCATION, USER_AGENT};
 use http::uri::Authority;
 use http::{HeaderName, Method, Response, StatusCode, request};
 
-use super::login::HOME;
-use crate::api::incoming::Incoming;
-use crate::state::Port;
+use super::login::CONSOLE_ROOT;
+use crate::api::incoming::IncomingRequest;
+use crate::state::PortRole;
 
 /// Returns the redirect for a request without a bucket, if it comes from a browser that can reach the console.
-pub(in crate::api) fn redirect_from_root(incoming: &Incoming, host: &str) -> Option<Response<Body>> {
-    let Incoming { exchange, head, target, .. } = incoming;
+pub(in crate::api) fn redirect_from_root(incoming: &IncomingRequest, host: &str) -> Option<Response<Body>> {
+    let IncomingRequest { exchange, head, target, .. } = incoming;
     if !target.bucket.is_empty() || !exchange.server.gateway.settings().console || !is_navigation(head) {
         return None;
     }
     let location = match exchange.server.port {
-        Port::S3(console) => {
+        PortRole::S3(console) => {
             // Both ports have the same TLS settings.
-            let scheme = if head.extensions.get::<Peer>()?.secure { "https" } else { "http" };
-            format!("{scheme}://{}{HOME}", console_authority(host, console?)?)
+            let scheme = if head.extensions.get::<RemotePeer>()?.secure { "https" } else { "http" };
+            format!("{scheme}://{}{CONSOLE_ROOT}", console_authority(host, console?)?)
         }
-        Port::Both | Port::Console(_) => HOME.to_owned(),
+        PortRole::Both | PortRole::Console(_) => CONSOLE_ROOT.to_owned(),
     };
     exchange.set_operation("Console");
     // No cache may give this response to an S3 client, or to a browser that used another host name.

@@ -4,42 +4,47 @@ use cairn_gateway_protocol::table::OperationSpec;
 use cairn_storage_base::types::now_ms;
 use http::header::{HOST, REFERER, USER_AGENT};
 
-use crate::access_log::{Ended, Entry, Log, Seen, Source};
-use crate::api::authenticate::Signed;
-use crate::api::incoming::Incoming;
-use crate::exchange::Facts;
+use crate::access_log::{AccessLogEntry, AccessLogTarget, LoggedCopySource, LoggedOutcome, LoggedRequest};
+use crate::api::authenticate::Authentication;
+use crate::api::incoming::IncomingRequest;
+use crate::exchange::ExchangeFacts;
 
 /// Called before authentication, so that the log has refused requests too.
-pub(super) fn note_bucket(incoming: &Incoming, route: &'static OperationSpec) {
-    if let Some(log) = Log::of(&incoming.exchange.server.gateway, &incoming.target.bucket) {
-        entry(incoming, route, &mut incoming.exchange.facts()).log = Some(log);
+pub(super) fn begin_bucket_entry(incoming: &IncomingRequest, route: &'static OperationSpec) {
+    if let Some(log_target) = AccessLogTarget::for_bucket(&incoming.exchange.server.gateway, &incoming.target.bucket) {
+        get_or_create_entry(incoming, route, &mut incoming.exchange.facts()).log = Some(log_target);
     }
 }
 
-pub(super) fn note_caller(incoming: &Incoming, route: &'static OperationSpec, signed: &Signed) {
-    let source = Source::of(&incoming.exchange.server.gateway, route.operation, &incoming.head.headers);
+pub(super) fn record_caller(incoming: &IncomingRequest, route: &'static OperationSpec, auth: &Authentication) {
+    let source =
+        LoggedCopySource::for_request(&incoming.exchange.server.gateway, route.operation, &incoming.head.headers);
     let mut facts = incoming.exchange.facts();
     if let Some(source) = source {
-        entry(incoming, route, &mut facts).source = Some(source);
+        get_or_create_entry(incoming, route, &mut facts).source = Some(source);
     }
     if let Some(entry) = &mut facts.access_log {
-        let seen = &mut entry.seen;
-        (seen.row, seen.caller, seen.signature) = (route, Some(signed.caller.clone()), signed.signature);
+        let request = &mut entry.seen;
+        (request.row, request.caller, request.signature) = (route, Some(auth.caller.clone()), auth.signature);
     }
 }
 
 /// Returns the request's entry, creating it if needed.
-fn entry<'f>(incoming: &Incoming, route: &'static OperationSpec, facts: &'f mut Facts) -> &'f mut Entry {
-    let Incoming { exchange, head, target, .. } = incoming;
+fn get_or_create_entry<'f>(
+    incoming: &IncomingRequest,
+    route: &'static OperationSpec,
+    facts: &'f mut ExchangeFacts,
+) -> &'f mut AccessLogEntry {
+    let IncomingRequest { exchange, head, target, .. } = incoming;
     facts.access_log.get_or_insert_with(|| {
-        let seen = Seen {
+        let request = LoggedRequest {
             row: route,
             method: head.method.clone(),
             uri: head.uri.clone(),
             protocol: head.version,
             bucket: target.bucket.clone(),
             key: target.key.clone(),
-            origin: exchange.server.origin(head),
+            origin: exchange.server.client_origin(head),
             referer: head.headers.get(REFERER).cloned(),
             user_agent: head.headers.get(USER_AGENT).cloned(),
             host: head.headers.get(HOST).cloned(),
@@ -47,7 +52,12 @@ fn entry<'f>(incoming: &Incoming, route: &'static OperationSpec, facts: &'f mut 
             signature: None,
         };
         let (id, host_id) = (exchange.id().to_owned(), exchange.server.host_id.clone());
-        let ended = Ended { id, host_id, at_ms: now_ms(), ..Ended::default() };
-        Box::new(Entry::new(exchange.server.gateway.clone(), facts.trail.watch(), seen, ended))
+        let outcome = LoggedOutcome { id, host_id, at_ms: now_ms(), ..LoggedOutcome::default() };
+        Box::new(AccessLogEntry::new(
+            exchange.server.gateway.clone(),
+            facts.trail.collect_access_log_notes(),
+            request,
+            outcome,
+        ))
     })
 }

@@ -2,7 +2,7 @@
 //! replication.
 
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::auth::Rules;
+use cairn_gateway_protocol::auth::SignatureRules;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::table::OperationSpec;
@@ -23,25 +23,25 @@ const REPLICATION_REFUSAL: &str =
 /// Returns whether a request comes from a client that does not know the region yet.
 pub(super) fn is_region_discovery(route: &OperationSpec, headers: &HeaderMap) -> bool {
     matches!(route.operation, Operation::GetBucketLocation | Operation::ListBuckets)
-        && authenticate::scope_part(headers, 2) == Some(DISCOVERY_REGION)
+        && authenticate::credential_scope_part(headers, 2) == Some(DISCOVERY_REGION)
 }
 
 /// Reports the required region in the response to a discovery. Cairn's own commands learn it from ListBuckets.
-pub(crate) fn name_region(rules: &Rules, response: &mut HeaderMap) {
+pub(crate) fn add_region_header(rules: &SignatureRules, response: &mut HeaderMap) {
     if let Some(region) = HeaderValue::from_str(&rules.region).ok().filter(|_| !rules.any_region) {
         response.insert("x-cairn-region", region);
     }
 }
 
-/// Applies [`header_support::check`], except that under `minio-defaults` any operation may carry a canned ACL.
+/// Applies [`header_support::check_headers_supported`], except that under `minio-defaults` any operation may carry a canned ACL.
 pub(super) fn check_headers(gateway: &Gateway, route: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
-    match header_support::check(route, headers) {
+    match header_support::check_headers_supported(route, headers) {
         Err(error) if is_about_acl_header(&error) && gateway.has_minio_defaults() => {
             let mut others = headers.clone();
             others.remove(ACL_HEADER);
-            header_support::check(route, &others)
+            header_support::check_headers_supported(route, &others)
         }
-        checked => checked,
+        result => result,
     }
 }
 
@@ -50,7 +50,7 @@ fn is_about_acl_header(error: &S3Error) -> bool {
 }
 
 /// Names `minio-defaults` in the refusal of an ACL, and in the log. Returns other errors unchanged.
-pub(crate) fn advise(gateway: &Gateway, mut error: S3Error, operation: &str, bucket: &str) -> S3Error {
+pub(crate) fn add_acl_advice(gateway: &Gateway, mut error: S3Error, operation: &str, bucket: &str) -> S3Error {
     let is_acl_refusal = match error.code {
         Code::AccessControlListNotSupported => true,
         Code::InvalidBucketAclWithObjectOwnership => operation == Operation::CreateBucket.as_str(),
@@ -67,7 +67,7 @@ pub(crate) fn advise(gateway: &Gateway, mut error: S3Error, operation: &str, buc
 
 /// Names `--domain` if the bucket of a virtual-hosted-style request is missing, because `host` may be meant as an
 /// endpoint, like `minio.localhost`. Returns other errors unchanged, including that for a copy's source.
-pub(crate) fn advise_domain(mut error: S3Error, host: &str) -> S3Error {
+pub(crate) fn add_domain_advice(mut error: S3Error, host: &str) -> S3Error {
     let is_from_host = |(name, bucket): &(&str, String)| {
         *name == "BucketName" && host.to_ascii_lowercase().starts_with(&format!("{bucket}."))
     };
@@ -85,7 +85,7 @@ pub(crate) fn advise_domain(mut error: S3Error, host: &str) -> S3Error {
 ///
 /// `mc replicate add` makes MinIO read the target's versioning state, and prints the error. Refusing new multipart
 /// uploads keeps a rule that already exists from copying only its large objects.
-pub(super) fn refuse_replication(route: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
+pub(super) fn reject_minio_replication(route: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
     let agent = || headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let is_checked = matches!(route.operation, Operation::GetBucketVersioning | Operation::CreateMultipartUpload);
     if !is_checked || !agent().contains(" minio-replication-target/") {

@@ -10,7 +10,11 @@ use http::{HeaderMap, HeaderValue};
 ///
 /// # Errors
 /// `InvalidRequest` for any other range, and for one that contradicts the body's length.
-pub(super) fn check(operation: Operation, range: &HeaderValue, headers: &HeaderMap) -> Result<(), S3Error> {
+pub(super) fn check_upload_range(
+    operation: Operation,
+    range: &HeaderValue,
+    headers: &HeaderMap,
+) -> Result<(), S3Error> {
     let number = |name| headers.get(name)?.to_str().ok()?.trim().parse::<u64>().ok();
     let body_len = match operation {
         Operation::PutObject | Operation::UploadPart | Operation::PutObjectAnnotation => {
@@ -20,11 +24,11 @@ pub(super) fn check(operation: Operation, range: &HeaderValue, headers: &HeaderM
         Operation::PostObject => None,
         _ => return Ok(()),
     };
-    let is_harmless = |ByteRange { start, len, total }| {
+    let is_harmless = |ContentRangeHeader { start, len, total }| {
         body_len.is_none_or(|body_len| body_len == len)
-            && number(append::OFFSET).map_or(start == 0 && total == Some(len), |offset| offset == start)
+            && number(append::WRITE_OFFSET_HEADER).map_or(start == 0 && total == Some(len), |offset| offset == start)
     };
-    if range.is_empty() || ByteRange::parse(range).is_some_and(is_harmless) {
+    if range.is_empty() || ContentRangeHeader::parse(range).is_some_and(is_harmless) {
         return Ok(());
     }
     let message = "An upload cannot be resumed with Content-Range, because the fragment would replace the whole object \
@@ -32,13 +36,13 @@ pub(super) fn check(operation: Operation, range: &HeaderValue, headers: &HeaderM
     Err(S3Error::with(Code::InvalidRequest, message).detail("Header", "Content-Range"))
 }
 
-struct ByteRange {
+struct ContentRangeHeader {
     start: u64,
     len: u64,
     total: Option<u64>,
 }
 
-impl ByteRange {
+impl ContentRangeHeader {
     fn parse(value: &HeaderValue) -> Option<Self> {
         let text = value.to_str().ok()?.to_ascii_lowercase();
         let range = text.strip_prefix("bytes")?.trim_start_matches([' ', '=']);
@@ -60,7 +64,7 @@ mod tests {
 
     fn accepts(operation: Operation, range: &'static str, others: &[(&'static str, u64)]) -> bool {
         let headers = others.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from(*value))).collect();
-        check(operation, &HeaderValue::from_static(range), &headers).is_ok()
+        check_upload_range(operation, &HeaderValue::from_static(range), &headers).is_ok()
     }
 
     #[test]
@@ -93,7 +97,7 @@ mod tests {
         assert!(!put("bytes 0-9/10", &[("content-length", 4)]));
         assert!(put("bytes 0-9/10", &[("content-length", 99), ("x-amz-decoded-content-length", 10)]));
         assert!(put("bytes 0--1/0", &[("content-length", 0)]));
-        assert!(put("bytes 5-14/15", &[("content-length", 10), (append::OFFSET, 5)]));
-        assert!(!put("bytes 5-14/15", &[("content-length", 10), (append::OFFSET, 4)]));
+        assert!(put("bytes 5-14/15", &[("content-length", 10), (append::WRITE_OFFSET_HEADER, 5)]));
+        assert!(!put("bytes 5-14/15", &[("content-length", 10), (append::WRITE_OFFSET_HEADER, 4)]));
     }
 }

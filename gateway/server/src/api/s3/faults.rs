@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_core::faults::{Failure, Fault};
+use cairn_gateway_core::faults::{InjectedFailure, InjectedFault};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_ops::deferred::final_reply;
-use cairn_gateway_ops::listener::Listening;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_ops::deferred::await_final_reply;
+use cairn_gateway_ops::listener::PendingEventStream;
 use cairn_gateway_protocol::table::OperationSpec;
-use cairn_storage_base::request_context::note_client_cause;
+use cairn_storage_base::request_context::mark_client_caused;
 use http::{HeaderName, Method, Response, header};
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
@@ -25,29 +25,29 @@ use tokio::time::{Sleep, sleep};
 use crate::exchange::Exchange;
 
 /// The response header that names the fault rule that affected the request.
-const RULE_ID: HeaderName = HeaderName::from_static("x-cairn-fault");
+const RULE_ID_HEADER: HeaderName = HeaderName::from_static("x-cairn-fault");
 
 /// The pause between sending the last byte of a truncated body and aborting the response. The abort discards whatever
 /// has not been written yet.
-const FLUSH_TIME: Duration = Duration::from_millis(50);
+const FLUSH_DELAY: Duration = Duration::from_millis(50);
 
 /// A response extension, and the error that it causes: the server closes the connection, or resets the HTTP/2 stream,
 /// instead of sending the response.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error("a fault rule dropped the response")]
-pub(crate) struct Dropped;
+pub(crate) struct DroppedResponse;
 
 /// Runs an operation under the fault rules. `finish` converts the operation's response into the one for the client.
-pub(super) async fn dispatch(
+pub(super) async fn dispatch_with_faults(
     exchange: &Exchange,
     route: &'static OperationSpec,
-    request: Request,
-    finish: impl FnOnce(Response<Body>) -> Reply,
-) -> Reply {
+    request: GatewayRequest,
+    finish: impl FnOnce(Response<Body>) -> HandlerResult,
+) -> HandlerResult {
     let gateway = &exchange.server.gateway;
-    let (fault, is_head) = (select(gateway, route, &request), request.method == Method::HEAD);
+    let (fault, is_head) = (select_fault(gateway, route, &request), request.method == Method::HEAD);
     let operation = async move { finish(cairn_gateway_ops::dispatch::dispatch(gateway, route, request).await?) };
-    let Some(Fault { rule_id, delay, failure }) = fault else { return operation.await };
+    let Some(InjectedFault { rule_id, delay, failure }) = fault else { return operation.await };
     tracing::info!(
         request_id = exchange.id(),
         rule = rule_id,
@@ -59,36 +59,38 @@ pub(super) async fn dispatch(
         gateway.listeners().closing.run_until_cancelled(sleep(delay)).await;
     }
     if failure.is_some() {
-        note_client_cause();
+        mark_client_caused();
     }
-    let reply = match failure {
+    let result = match failure {
         None => operation.await,
-        Some(Failure::Error(code)) => Err(code.into()),
+        Some(InjectedFailure::Error(code)) => Err(code.into()),
         // A slow operation must complete before its response is lost.
-        Some(Failure::Cut(_) | Failure::Drop) => async { final_reply(operation.await?).await }.await,
+        Some(InjectedFailure::Cut(_) | InjectedFailure::Drop) => {
+            async { await_final_reply(operation.await?).await }.await
+        }
     };
-    let mut response = reply.unwrap_or_else(|error| exchange.fail(error));
-    response.headers_mut().insert(RULE_ID, rule_id.into());
+    let mut response = result.unwrap_or_else(|error| exchange.record_and_render_error(error));
+    response.headers_mut().insert(RULE_ID_HEADER, rule_id.into());
     let len = if is_head { 0 } else { body_len(&response) };
     Ok(match failure {
-        Some(Failure::Cut(bytes)) if len > 0 => {
-            response.map(|inner| Body::new(CutBody { inner, len, left: bytes.min(len - 1), flushing: None }))
-        }
-        Some(Failure::Cut(_) | Failure::Drop) => {
-            response.extensions_mut().remove::<Listening>();
-            response.extensions_mut().insert(Dropped);
+        Some(InjectedFailure::Cut(bytes)) if len > 0 => response.map(|inner| {
+            Body::new(TruncatedBody { inner, unsent_len: len, len_until_cut: bytes.min(len - 1), flush_timer: None })
+        }),
+        Some(InjectedFailure::Cut(_) | InjectedFailure::Drop) => {
+            response.extensions_mut().remove::<PendingEventStream>();
+            response.extensions_mut().insert(DroppedResponse);
             response
         }
-        None | Some(Failure::Error(_)) => response,
+        None | Some(InjectedFailure::Error(_)) => response,
     })
 }
 
 /// Returns the fault for a request. Anonymous requests get none, so that they cannot use up the number of requests that
 /// a rule may affect.
-fn select(gateway: &Gateway, route: &OperationSpec, request: &Request) -> Option<Fault> {
-    let faults = gateway.faults().filter(|_| !request.caller.is_anonymous())?;
+fn select_fault(gateway: &Gateway, route: &OperationSpec, request: &GatewayRequest) -> Option<InjectedFault> {
+    let faults = gateway.fault_rules().filter(|_| !request.caller.is_anonymous())?;
     let key = if request.key.is_empty() { request.query.get("prefix").unwrap_or_default() } else { &request.key };
-    faults.hit(route.operation, &request.bucket, key)
+    faults.match_request(route.operation, &request.bucket, key)
 }
 
 /// Returns the length of a response's body in bytes, or 0 if it is unknown.
@@ -98,36 +100,36 @@ fn body_len(response: &Response<Body>) -> u64 {
 }
 
 /// A body that announces its full length, and fails before its end.
-struct CutBody {
+struct TruncatedBody {
     inner: Body,
     /// The announced bytes that have not been sent.
-    len: u64,
-    /// The bytes to send before failing. Less than `len`.
-    left: u64,
-    flushing: Option<Pin<Box<Sleep>>>,
+    unsent_len: u64,
+    /// The bytes to send before failing. Less than `unsent_len`.
+    len_until_cut: u64,
+    flush_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl http_body::Body for CutBody {
+impl http_body::Body for TruncatedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let this = self.get_mut();
-        if this.left == 0 {
-            ready!(this.flushing.get_or_insert_with(|| Box::pin(sleep(FLUSH_TIME))).as_mut().poll(cx));
+        if this.len_until_cut == 0 {
+            ready!(this.flush_timer.get_or_insert_with(|| Box::pin(sleep(FLUSH_DELAY))).as_mut().poll(cx));
             return Poll::Ready(Some(Err(axum::Error::new(io::Error::other("a fault rule cut the response")))));
         }
         Pin::new(&mut this.inner).poll_frame(cx).map_ok(|frame| {
             frame.map_data(|mut data| {
-                data.truncate(usize::try_from(this.left).unwrap_or(usize::MAX));
-                this.left -= data.len() as u64;
-                this.len -= data.len() as u64;
+                data.truncate(usize::try_from(this.len_until_cut).unwrap_or(usize::MAX));
+                this.len_until_cut -= data.len() as u64;
+                this.unsent_len -= data.len() as u64;
                 data
             })
         })
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.len)
+        SizeHint::with_exact(self.unsent_len)
     }
 }

@@ -13,7 +13,7 @@ use http::HeaderMap;
 use super::content_range;
 
 /// Name prefixes of unimplemented headers.
-const UNIMPLEMENTED: &[&str] = &[
+const UNIMPLEMENTED_PREFIXES: &[&str] = &[
     "x-amz-object-lock-event-hold",
     "x-amz-mfa",
     "x-amz-object-append",
@@ -27,15 +27,15 @@ const UNIMPLEMENTED: &[&str] = &[
 ];
 
 /// Name prefixes of encryption headers: all of them, SSE-C, and SSE-C for a copy's source.
-const ENCRYPTION: &str = "x-amz-server-side-encryption";
-const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-";
-const SOURCE_KEY: &str = "x-amz-copy-source-server-side-encryption-customer-";
+const SSE_PREFIX: &str = "x-amz-server-side-encryption";
+const SSE_C_PREFIX: &str = "x-amz-server-side-encryption-customer-";
+const SOURCE_SSE_C_PREFIX: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
 const SNOWBALL_REFUSAL: &str = "Cairn does not unpack snowball archives. Upload the files individually, or omit the \
                                 metadata snowball-auto-extract to store the archive itself.";
 
 /// The `x-amz-*` headers that Cairn honors: in this module, in authentication, or in the operations that accept them.
-const READ: &[&str] = &[
+const SUPPORTED_HEADERS: &[&str] = &[
     "x-amz-acl",
     "x-amz-bucket-namespace",
     "x-amz-bucket-object-lock-enabled",
@@ -90,7 +90,7 @@ const READ: &[&str] = &[
 /// # Errors
 /// `NotImplemented` for a header that Cairn does not support, at all or for this operation. `InvalidArgument` or
 /// `InvalidStorageClass` for input that S3 rejects too. `InvalidRequest` for an upload of a partial range.
-pub fn check(row: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
+pub fn check_headers_supported(spec: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
     for (name, value) in headers {
         let name = name.as_str();
         // Fast path: nearly every request has these headers, and they imply no guarantee.
@@ -98,35 +98,43 @@ pub fn check(row: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
             continue;
         }
         // Scripts often send the same headers with every request. These describe an object that is being written.
-        if matches!(name, "x-amz-acl" | "x-amz-tagging") && matches!(row.method, "GET" | "HEAD" | "DELETE") {
+        if matches!(name, "x-amz-acl" | "x-amz-tagging") && matches!(spec.method, "GET" | "HEAD" | "DELETE") {
             continue;
         }
-        if !reads(row, name) {
+        if !operation_supports_header(spec, name) {
             // A read cannot choose the encryption, and S3 has a specific error for that.
-            let is_choice = name.starts_with(ENCRYPTION) && matches!(row.method, "GET" | "HEAD");
-            return Err(if is_choice { encryption::not_here(name) } else { not_implemented(name) });
+            let selects_encryption = name.starts_with(SSE_PREFIX) && matches!(spec.method, "GET" | "HEAD");
+            return Err(if selects_encryption {
+                encryption::unsupported_header_error(name)
+            } else {
+                not_implemented(name)
+            });
         }
         if name == "content-range" {
-            content_range::check(row.operation, value, headers)?;
+            content_range::check_upload_range(spec.operation, value, headers)?;
         }
         if !name.starts_with("x-amz-") {
             continue;
         }
         match name {
-            "x-amz-acl" if row.promises.contains(&P::OwnersAcl) && !OWNERS_ACLS.contains(&value.as_bytes()) => {
+            "x-amz-acl" if spec.promises.contains(&P::OwnersAcl) && !OWNER_ONLY_ACLS.contains(&value.as_bytes()) => {
                 return Err(not_implemented(name));
             }
-            lineage::SNOWBALL if value.as_bytes().eq_ignore_ascii_case(b"true") && is_new_upload(row, headers) => {
+            lineage::SNOWBALL_HEADER
+                if value.as_bytes().eq_ignore_ascii_case(b"true") && is_new_upload(spec, headers) =>
+            {
                 return Err(S3Error::with(Code::NotImplemented, SNOWBALL_REFUSAL).detail("Header", name));
             }
-            "x-amz-storage-class" => storage_class::check(value)?,
+            "x-amz-storage-class" => storage_class::validate_header(value)?,
             "x-amz-bucket-namespace" if value.as_bytes() != b"global" => return Err(not_implemented(name)),
             // An empty tag set is the same as no tags.
-            "x-amz-tagging" if !value.is_empty() && !row.promises.contains(&P::Tags) => {
+            "x-amz-tagging" if !value.is_empty() && !spec.promises.contains(&P::Tags) => {
                 return Err(not_implemented(name));
             }
-            _ if UNIMPLEMENTED.iter().any(|start| name.starts_with(start)) => return Err(not_implemented(name)),
-            _ if is_condition_or_checksum(name) && !is_read(name) => return Err(not_implemented(name)),
+            _ if UNIMPLEMENTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {
+                return Err(not_implemented(name));
+            }
+            _ if is_condition_or_checksum(name) && !is_supported_header(name) => return Err(not_implemented(name)),
             _ => {}
         }
     }
@@ -135,57 +143,58 @@ pub fn check(row: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
 
 /// Returns false if `name` is an operation-specific header that this operation would ignore (API Reference, the request
 /// syntax of each operation).
-fn reads(row: &OperationSpec, name: &str) -> bool {
+fn operation_supports_header(spec: &OperationSpec, name: &str) -> bool {
     use cairn_gateway_protocol::operation::Operation as O;
-    let (operation, changes_nothing) = (row.operation, matches!(row.method, "GET" | "HEAD"));
-    let takes = |promise| row.promises.contains(&promise);
+    let (operation, is_read_only) = (spec.operation, matches!(spec.method, "GET" | "HEAD"));
+    let supports = |promise| spec.promises.contains(&promise);
     match name {
         // These operations do not receive the object's bytes, so they cannot verify a checksum of them.
         _ if checksum::is_header(name) => {
             !matches!(operation, O::CopyObject | O::UploadPartCopy | O::CreateMultipartUpload)
         }
         "x-amz-copy-source" => !matches!(operation, O::PostObject | O::RenameObject),
-        "if-match" | "if-none-match" => changes_nothing || takes(P::ETag),
-        "if-unmodified-since" => changes_nothing || takes(P::Rename),
-        "x-amz-object-if-match" => takes(P::ObjectETag),
-        "x-amz-client-token" => takes(P::Rename),
-        "x-amz-write-offset-bytes" => takes(P::Append),
-        "x-amz-acl" => takes(P::Acl) || takes(P::OwnersAcl),
-        "x-amz-copy-source-range" => takes(P::SourceRange),
-        "x-amz-mp-object-size" => takes(P::ObjectSize),
+        "if-match" | "if-none-match" => is_read_only || supports(P::ETag),
+        "if-unmodified-since" => is_read_only || supports(P::Rename),
+        "x-amz-object-if-match" => supports(P::ObjectETag),
+        "x-amz-client-token" => supports(P::Rename),
+        "x-amz-write-offset-bytes" => supports(P::Append),
+        "x-amz-acl" => supports(P::Acl) || supports(P::OwnersAcl),
+        "x-amz-copy-source-range" => supports(P::SourceRange),
+        "x-amz-mp-object-size" => supports(P::ObjectSize),
         // MinIO's header for reading inside a ZIP file.
         "x-minio-extract" => false,
-        lineage::IMPORT_MODIFIED => {
+        lineage::IMPORT_MODIFIED_HEADER => {
             matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
         }
-        lineage::IMPORT_ETAG => matches!(operation, O::PutObject | O::CompleteMultipartUpload),
-        _ if name.starts_with(lineage::IMPORT_PREFIX) => false,
-        _ if name.starts_with(replica::PREFIX) => {
+        lineage::IMPORT_ETAG_HEADER => matches!(operation, O::PutObject | O::CompleteMultipartUpload),
+        _ if name.starts_with(lineage::IMPORT_HEADER_PREFIX) => false,
+        _ if name.starts_with(replica::REPLICA_HEADER_PREFIX) => {
             matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
-                && (name == replica::REPLICA_OF || name == replica::REPLICA_MODIFIED)
+                && (name == replica::REPLICA_OF_HEADER || name == replica::REPLICA_MODIFIED_HEADER)
         }
-        _ if name.starts_with("x-amz-rename-source") => takes(P::Rename),
-        _ if name.starts_with("x-amz-grant-") => takes(P::Acl),
-        _ if name.starts_with("x-amz-object-lock-") => takes(P::Lock),
-        _ if name.starts_with(SOURCE_KEY) || name.starts_with("x-amz-copy-source-if-") => takes(P::Source),
-        _ if name.starts_with(CUSTOMER_KEY) => takes(P::Encryption) || takes(P::CustomerKey),
-        _ if name.starts_with(ENCRYPTION) => takes(P::Encryption),
-        _ if name.starts_with("x-amz-if-match-") => takes(P::SizeAndTime),
+        _ if name.starts_with("x-amz-rename-source") => supports(P::Rename),
+        _ if name.starts_with("x-amz-grant-") => supports(P::Acl),
+        _ if name.starts_with("x-amz-object-lock-") => supports(P::Lock),
+        _ if name.starts_with(SOURCE_SSE_C_PREFIX) || name.starts_with("x-amz-copy-source-if-") => supports(P::Source),
+        _ if name.starts_with(SSE_C_PREFIX) => supports(P::Encryption) || supports(P::CustomerKey),
+        _ if name.starts_with(SSE_PREFIX) => supports(P::Encryption),
+        _ if name.starts_with("x-amz-if-match-") => supports(P::SizeAndTime),
         _ => true,
     }
 }
 
 /// Returns whether a request is a PutObject other than a replica, import or restore, which repeat stored metadata.
-fn is_new_upload(row: &OperationSpec, headers: &HeaderMap) -> bool {
-    row.operation == Operation::PutObject
-        && !headers.contains_key(replica::REPLICA_OF)
-        && !headers.contains_key(lineage::IMPORT_MODIFIED)
-        && !headers.contains_key(lineage::KEEP_ARCHIVE)
+fn is_new_upload(spec: &OperationSpec, headers: &HeaderMap) -> bool {
+    spec.operation == Operation::PutObject
+        && !headers.contains_key(replica::REPLICA_OF_HEADER)
+        && !headers.contains_key(lineage::IMPORT_MODIFIED_HEADER)
+        && !headers.contains_key(lineage::KEEP_ARCHIVE_HEADER)
 }
 
-fn is_read(name: &str) -> bool {
-    let is_open = ["x-amz-meta-", ENCRYPTION, SOURCE_KEY].iter().any(|start| name.starts_with(start));
-    READ.contains(&name) || is_open || checksum::is_header(name)
+fn is_supported_header(name: &str) -> bool {
+    let has_known_prefix =
+        ["x-amz-meta-", SSE_PREFIX, SOURCE_SSE_C_PREFIX].iter().any(|prefix| name.starts_with(prefix));
+    SUPPORTED_HEADERS.contains(&name) || has_known_prefix || checksum::is_header(name)
 }
 
 /// Returns whether a header's name suggests a condition or a checksum, including those that S3 may add in future. Such
@@ -195,7 +204,7 @@ fn is_condition_or_checksum(name: &str) -> bool {
 }
 
 /// Canned ACLs that grant access to the owner only.
-const OWNERS_ACLS: &[&[u8]] = &[b"", b"private", b"bucket-owner-full-control"];
+const OWNER_ONLY_ACLS: &[&[u8]] = &[b"", b"private", b"bucket-owner-full-control"];
 
 fn not_implemented(header: &str) -> S3Error {
     S3Error::new(Code::NotImplemented).detail("Header", header)
@@ -204,18 +213,18 @@ fn not_implemented(header: &str) -> S3Error {
 #[cfg(test)]
 mod tests {
 
-    use cairn_gateway_protocol::table::ROWS;
+    use cairn_gateway_protocol::table::OPERATION_TABLE;
     use http::HeaderValue;
 
     use super::*;
 
-    fn row(operation: Operation) -> &'static OperationSpec {
-        ROWS.iter().find(|row| row.operation == operation).unwrap()
+    fn spec_of(operation: Operation) -> &'static OperationSpec {
+        OPERATION_TABLE.iter().find(|spec| spec.operation == operation).unwrap()
     }
 
     fn check_header(name: &'static str, value: &'static str) -> Result<(), Code> {
         let headers = HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_static(value))]);
-        check(row(Operation::PutObject), &headers).map_err(|error| error.code)
+        check_headers_supported(spec_of(Operation::PutObject), &headers).map_err(|error| error.code)
     }
 
     #[test]
@@ -230,7 +239,7 @@ mod tests {
             O::RenameObject,
         ];
         let copies = &[O::CopyObject, O::UploadPartCopy];
-        let readers: &[(&str, bool, &[O])] = &[
+        let supporters: &[(&str, bool, &[O])] = &[
             ("if-match", true, by_etag),
             ("if-none-match", true, by_etag),
             ("if-unmodified-since", true, &[O::RenameObject]),
@@ -249,22 +258,24 @@ mod tests {
             ("x-amz-if-match-size", false, &[O::DeleteObject]),
             ("x-amz-if-match-last-modified-time", false, &[O::DeleteObject]),
         ];
-        let ask_of = |row: &OperationSpec, name: http::HeaderName| {
-            check(row, &HeaderMap::from_iter([(name, HeaderValue::from_static("x"))])).map_err(|error| error.code)
+        let check_with = |spec: &OperationSpec, name: http::HeaderName| {
+            check_headers_supported(spec, &HeaderMap::from_iter([(name, HeaderValue::from_static("x"))]))
+                .map_err(|error| error.code)
         };
-        for row in ROWS.iter().filter(|row| row.is_built()) {
-            for (name, by_reads, readers) in readers {
-                let is_read = *by_reads && matches!(row.method, "GET" | "HEAD") || readers.contains(&row.operation);
+        for spec in OPERATION_TABLE.iter().filter(|spec| spec.is_implemented()) {
+            for (name, by_reads, supporters) in supporters {
+                let is_read =
+                    *by_reads && matches!(spec.method, "GET" | "HEAD") || supporters.contains(&spec.operation);
                 let expected = if is_read { Ok(()) } else { Err(Code::NotImplemented) };
-                assert_eq!(ask_of(row, name.parse().unwrap()), expected, "{name} of {:?}", row.operation);
+                assert_eq!(check_with(spec, name.parse().unwrap()), expected, "{name} of {:?}", spec.operation);
             }
         }
-        for header in checksum::ALGORITHMS.map(checksum::header) {
+        for header in checksum::ALGORITHMS.map(checksum::header_name) {
             for operation in [O::CopyObject, O::UploadPartCopy, O::CreateMultipartUpload] {
-                assert_eq!(ask_of(row(operation), header.clone()), Err(Code::NotImplemented), "{header}");
+                assert_eq!(check_with(spec_of(operation), header.clone()), Err(Code::NotImplemented), "{header}");
             }
             for operation in [O::PutObject, O::UploadPart, O::CompleteMultipartUpload, O::DeleteObjects] {
-                assert_eq!(ask_of(row(operation), header.clone()), Ok(()), "{header}");
+                assert_eq!(check_with(spec_of(operation), header.clone()), Ok(()), "{header}");
             }
         }
     }
@@ -284,11 +295,11 @@ mod tests {
             assert_eq!(check_header(name, value), Err(Code::NotImplemented), "{name}");
         }
         let headers = HeaderMap::from_iter([("x-amz-acl".parse().unwrap(), HeaderValue::from_static("private"))]);
-        let result = |operation| check(row(operation), &headers).map_err(|error| error.code);
+        let result = |operation| check_headers_supported(spec_of(operation), &headers).map_err(|error| error.code);
         assert_eq!(result(Operation::PutObjectTagging), Err(Code::NotImplemented), "this write would not set the ACL");
         assert_eq!(result(Operation::GetObject), Ok(()), "nobody expects a read to set an ACL");
         let headers = HeaderMap::from_iter([("x-amz-tagging".parse().unwrap(), HeaderValue::from_static("a=b"))]);
-        let result = |operation| check(row(operation), &headers).map_err(|error| error.code);
+        let result = |operation| check_headers_supported(spec_of(operation), &headers).map_err(|error| error.code);
         assert_eq!(result(Operation::UploadPart), Err(Code::NotImplemented), "tags are set when the upload is created");
         assert_eq!(result(Operation::CreateMultipartUpload), Ok(()));
         assert_eq!(check_header("x-amz-storage-class", "BAD"), Err(Code::InvalidStorageClass));
@@ -314,7 +325,7 @@ mod tests {
     }
 
     /// Headers that are safe to ignore, because they make no difference to any implemented feature.
-    const HARMLESS: &[&str] = &[
+    const HARMLESS_HEADERS: &[&str] = &[
         // Cairn never asks for this confirmation.
         "x-amz-confirm-remove-self-bucket-access",
         // No object is ever being restored.
@@ -326,26 +337,27 @@ mod tests {
     ];
 
     /// The names of all S3 request headers, from botocore's API model (see the top of that file).
-    const ALL: &str = include_str!("request_headers.txt");
+    const ALL_S3_HEADERS: &str = include_str!("request_headers.txt");
 
     #[test]
-    fn every_header_of_s3_is_read_or_refused_or_harmless() {
-        let names: Vec<&str> = ALL.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    fn every_s3_header_is_supported_refused_or_harmless() {
+        let names: Vec<&str> =
+            ALL_S3_HEADERS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         assert!(names.len() > 100);
         for name in names.iter().filter(|name| name.starts_with("x-amz-")) {
             let name = *name;
-            let refused = UNIMPLEMENTED.iter().any(|start| name.starts_with(start));
+            let refused = UNIMPLEMENTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
             // Unimplemented checksum algorithms are rejected too.
-            let refused = refused || name.starts_with("x-amz-checksum-") && !is_read(name);
-            let read = is_read(name) || READ.contains(&name);
-            let classes = [read, refused, HARMLESS.contains(&name)].into_iter().filter(|is| *is).count();
+            let refused = refused || name.starts_with("x-amz-checksum-") && !is_supported_header(name);
+            let read = is_supported_header(name) || SUPPORTED_HEADERS.contains(&name);
+            let classes = [read, refused, HARMLESS_HEADERS.contains(&name)].into_iter().filter(|is| *is).count();
             assert_eq!(classes, 1, "{name} is in {classes} categories");
             let header: http::HeaderName = name.parse().unwrap();
             let headers = HeaderMap::from_iter([(header, HeaderValue::from_static("x"))]);
-            let result = check(row(Operation::PutObject), &headers).map_err(|e| e.code);
+            let result = check_headers_supported(spec_of(Operation::PutObject), &headers).map_err(|e| e.code);
             assert!(!refused || result == Err(Code::NotImplemented), "{name}: {result:?}");
         }
-        for name in READ.iter().chain(HARMLESS) {
+        for name in SUPPORTED_HEADERS.iter().chain(HARMLESS_HEADERS) {
             assert!(names.contains(name), "{name} is not an S3 header");
         }
     }

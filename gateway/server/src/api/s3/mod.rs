@@ -9,103 +9,104 @@ mod faults;
 mod header_support;
 mod post;
 
-use cairn_gateway_core::identity::Identity;
-use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_core::server_errors::RequestKind;
-use cairn_gateway_core::trace::Endless;
+use cairn_gateway_core::identity::CallerIdentity;
+use cairn_gateway_core::request::{GatewayRequest, HandlerResult};
+use cairn_gateway_core::server_errors::ReadOrWrite;
+use cairn_gateway_core::trace::EndlessResponse;
 use cairn_gateway_ops::dispatch::dispatch;
-use cairn_gateway_ops::listener::Listening;
+use cairn_gateway_ops::listener::PendingEventStream;
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::router;
 
-pub(super) use self::control::is_control;
-pub(crate) use self::faults::Dropped;
+pub(super) use self::control::is_s3_control_request;
+pub(crate) use self::faults::DroppedResponse;
 use super::authenticate::{self, certificate, reauthenticate};
 use super::console;
-use super::incoming::Incoming;
-use crate::cors::{self, CrossOrigin};
+use super::incoming::IncomingRequest;
+use crate::cors::{self, CrossOriginRequest};
 use crate::exchange::ErrorFormat;
 
-pub(super) async fn respond(mut incoming: Incoming) -> Reply {
+pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let exchange = incoming.exchange.clone();
     let (server, gateway) = (&*exchange.server, &exchange.server.gateway);
-    if let Some(arn) = control::arn(&incoming.target, &incoming.head.headers) {
+    if let Some(arn) = control::tagging_arn(&incoming.target, &incoming.head.headers) {
         exchange.facts().error_format = ErrorFormat::Control;
-        incoming.target = control::target(arn, &incoming.target, &incoming.head.headers)?;
-        exchange.trail().about(&incoming.head.method, &incoming.target);
+        incoming.target = control::rewrite_target(arn, &incoming.target, &incoming.head.headers)?;
+        exchange.trail().record_target(&incoming.head.method, &incoming.target);
     }
     let (head, target) = (&incoming.head, &incoming.target);
     exchange.set_resource(&target.bucket, &target.key);
     if cors::is_preflight(gateway, head, target) {
         exchange.set_operation("Preflight");
-        authenticate::count(server, (&Identity::anonymous(), ""), head)?;
-        return Box::pin(cors::preflight(gateway, head, target)).await;
+        authenticate::charge_rate_limit(server, (&CallerIdentity::anonymous(), ""), head)?;
+        return Box::pin(cors::handle_preflight(gateway, head, target)).await;
     }
-    let cross_origin = CrossOrigin::of(head, target).map(Box::new);
+    let cross_origin = CrossOriginRequest::from_request(head, target).map(Box::new);
     let (is_cross_origin, header_count) = (cross_origin.is_some(), head.headers.len());
     exchange.facts().cross_origin = cross_origin;
     let route = router::route(&head.method, target, &head.headers).ok();
-    let mut rules = &server.rules;
+    let mut rules = &server.signature_rules;
     if let Some(route) = route {
         exchange.set_operation(route.operation.as_str());
-        exchange.facts().kind = Some(if head.method.is_safe() { RequestKind::Read } else { RequestKind::Write });
-        access_log::note_bucket(&incoming, route);
-        if post::handles(route, head, target) {
-            return Box::pin(post::respond(route, incoming)).await;
+        exchange.facts().kind = Some(if head.method.is_safe() { ReadOrWrite::Read } else { ReadOrWrite::Write });
+        access_log::begin_bucket_entry(&incoming, route);
+        if post::is_form_upload(route, head, target) {
+            return Box::pin(post::handle(route, incoming)).await;
         }
         if compatibility::is_region_discovery(route, &head.headers) {
-            (exchange.facts().is_discovery, rules) = (true, &server.discovery_rules);
+            (exchange.facts().is_region_discovery, rules) = (true, &server.discovery_rules);
         }
     }
 
-    let mut signed = incoming.authenticate(rules).await?;
+    let mut auth = incoming.authenticate(rules).await?;
     let (head, target, trail) = (&incoming.head, &incoming.target, exchange.trail());
-    if signed.caller.is_anonymous()
-        && let Some(certificate) = certificate::of(gateway, head)
+    if auth.caller.is_anonymous()
+        && let Some(certificate) = certificate::usable_certificate(gateway, head)
     {
-        signed.caller = Box::pin(certificate::user(gateway, certificate, &trail)).await?;
+        auth.caller = Box::pin(certificate::authenticate_certificate(gateway, certificate, &trail)).await?;
         // All certificates of a user share one rate limit. No access key contains a space, so this cannot collide.
-        signed.access_key = format!("certificate {}", signed.caller.id);
+        auth.access_key = format!("certificate {}", auth.caller.id);
     }
-    authenticate::count(server, (&signed.caller, &signed.access_key), head)?;
+    authenticate::charge_rate_limit(server, (&auth.caller, &auth.access_key), head)?;
 
     // Route again if authentication added headers from a presigned query, such as the copy source.
     let route = route.filter(|_| head.headers.len() == header_count);
     let route = route.map_or_else(|| router::route(&head.method, target, &head.headers), Ok).map_err(|error| {
         // Do not reveal routing errors to anonymous callers.
-        if signed.caller.is_anonymous() { Code::AccessDenied.into() } else { error }
+        if auth.caller.is_anonymous() { Code::AccessDenied.into() } else { error }
     })?;
     exchange.set_operation(route.operation.as_str());
-    trail.operation(route.operation.as_str());
-    compatibility::refuse_replication(route, &head.headers)?;
+    trail.record_operation(route.operation.as_str());
+    compatibility::reject_minio_replication(route, &head.headers)?;
     compatibility::check_headers(gateway, route, &head.headers)?;
     exchange.facts().bucket.clone_from(&target.bucket);
-    access_log::note_caller(&incoming, route, &signed);
+    access_log::record_caller(&incoming, route, &auth);
 
     let certificate = incoming.head.extensions.remove();
-    let request = Request {
+    let request = GatewayRequest {
         document_len: route.document_len.min(gateway.settings().bounds.document_len),
-        signature: signed.signature,
-        payload: signed.payload,
-        ..incoming.into_request(signed.caller)
+        signature: auth.signature,
+        payload: auth.payload,
+        ..incoming.into_request(auth.caller)
     };
     let is_download = route.operation == Operation::GetObject;
-    let may_be_a_page = is_download && gateway.settings().console && !request.virtual_host;
-    let mut response = match gateway.faults() {
+    let needs_sandbox = is_download && gateway.settings().console && !request.virtual_host;
+    let mut response = match gateway.fault_rules() {
         None => dispatch(gateway, route, request).await?,
-        Some(_) => Box::pin(faults::dispatch(&exchange, route, request, Ok)).await?,
+        Some(_) => Box::pin(faults::dispatch_with_faults(&exchange, route, request, Ok)).await?,
     };
-    if let Some(listening) = response.extensions_mut().remove::<Listening>() {
-        let identify = reauthenticate::identify(gateway.clone(), signed.signer.zip(signed.known), certificate);
+    if let Some(listening) = response.extensions_mut().remove::<PendingEventStream>() {
+        let identify =
+            reauthenticate::reauthentication_callback(gateway.clone(), auth.signer.zip(auth.cached_key), certificate);
         *response.body_mut() = listening.into_body(identify);
-        response.extensions_mut().insert(Endless);
+        response.extensions_mut().insert(EndlessResponse);
     }
     if is_download && !is_cross_origin {
         cors::vary_by_origin(gateway, response.headers_mut());
     }
-    if may_be_a_page {
-        console::sandbox(&mut response);
+    if needs_sandbox {
+        console::add_sandbox_policy(&mut response);
     }
     Ok(response)
 }

@@ -12,16 +12,16 @@ use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 use crate::buffers::max_buffer_len;
 use crate::server::BUFFER_BYTES;
-use crate::socket::Duplex;
+use crate::socket::DuplexIo;
 
 /// A buffered connection that ignores flush requests and flushes when its task goes idle. Used by a single task.
-pub(super) struct Batch {
-    stream: Mutex<BufWriter<Box<dyn Duplex>>>,
+pub(super) struct BatchedStream {
+    stream: Mutex<BufWriter<Box<dyn DuplexIo>>>,
     may_read: AtomicBool,
 }
 
-impl Batch {
-    pub(super) fn new(stream: Box<dyn Duplex>) -> Self {
+impl BatchedStream {
+    pub(super) fn new(stream: Box<dyn DuplexIo>) -> Self {
         let stream = BufWriter::with_capacity(max_buffer_len().min(BUFFER_BYTES), stream);
         Self { stream: Mutex::new(stream), may_read: AtomicBool::new(true) }
     }
@@ -34,13 +34,13 @@ impl Batch {
         if polled.is_ready() { polled } else { poll() }
     }
 
-    /// Runs `user`, the future that uses this connection, and flushes the connection whenever `user` is pending.
-    pub(super) async fn drive<T>(&self, user: impl Future<Output = T>) -> io::Result<T> {
-        let mut user = pin!(user);
+    /// Runs `future`, the future that uses this connection, and flushes the connection whenever `future` is pending.
+    pub(super) async fn run_and_flush<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
+        let mut future = pin!(future);
         poll_fn(|cx| {
             // Flush before polling too: reading may use up the task's whole cooperative budget.
             let _ = Pin::new(&mut *self.stream.lock()).poll_flush(cx)?;
-            let polled = user.as_mut().poll(cx);
+            let polled = future.as_mut().poll(cx);
             if polled.is_pending() {
                 let _ = Pin::new(&mut *self.stream.lock()).poll_flush(cx)?;
             }
@@ -50,7 +50,7 @@ impl Batch {
     }
 }
 
-impl AsyncRead for &Batch {
+impl AsyncRead for &BatchedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if !self.may_read.load(Ordering::Relaxed) {
             return Poll::Pending;
@@ -59,7 +59,7 @@ impl AsyncRead for &Batch {
     }
 }
 
-impl AsyncWrite for &Batch {
+impl AsyncWrite for &BatchedStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut *self.stream.lock()).poll_write(cx, buf)
     }

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 
 use bytes::{Buf, Bytes};
-use cairn_gateway_protocol::xml::http_date;
+use cairn_gateway_protocol::xml::format_http_date;
 use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
 use h2::server::SendResponse;
@@ -15,78 +15,82 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::task::unconstrained;
 
-use super::upload::{self, Upload};
-use crate::api::s3::Dropped;
-use crate::options::Limits;
-use crate::pace::{Closing, Pace, SHUTDOWN_STALL_TIMEOUT};
+use super::upload::{self, Http2RequestBody};
+use crate::api::s3::DroppedResponse;
+use crate::options::ServerLimits;
+use crate::pace::{MinRateTimer, SHUTDOWN_STALL_TIMEOUT, ShutdownToken};
 
 /// Maximum length in bytes of a response's last piece that carries `END_STREAM` itself. A longer piece is followed by
 /// an empty one with that flag.
-const SHORT_PIECE: usize = 16 << 10;
+const MAX_FINAL_FRAME_LEN: usize = 16 << 10;
 
 /// How a stream ended.
-pub(super) enum Outcome {
+pub(super) enum StreamOutcome {
     /// A long response was sent, whose end may still be in the connection's buffers.
-    Downloaded,
+    LongResponseSent,
     /// Any other response was at least started.
-    Answered,
+    Responded,
     /// The client reset the stream before the response started.
     Reset,
 }
 
 /// Serves a stream until it ends. A stream reset cancels the request, as closing an HTTP/1.1 connection does.
-pub(super) async fn exchange<F, B>(
+pub(super) async fn serve_stream<F, B>(
     request: Request<RecvStream>,
-    mut respond: SendResponse<Piece>,
-    handler: impl FnOnce(Request<Upload>) -> F,
-    limits: Limits,
-    closing: Closing,
-    turn: &Mutex<()>,
-) -> Outcome
+    mut responder: SendResponse<TrackedBytes>,
+    handler: impl FnOnce(Request<Http2RequestBody>) -> F,
+    limits: ServerLimits,
+    shutdown_token: ShutdownToken,
+    frame_lock: &Mutex<()>,
+) -> StreamOutcome
 where
     F: Future<Output = Response<B>> + Unpin,
     B: Body<Data = Bytes> + Unpin,
 {
-    let length = upload::length(&request);
+    let length = upload::body_length(&request);
     let (mut head, body) = request.into_parts();
-    normalize(&mut head.headers, length);
+    normalize_headers(&mut head.headers, length);
     let is_head = head.method == Method::HEAD;
     let mut expects_continue =
         head.headers.get(header::EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
     let (first_read, mut was_read) = oneshot::channel();
-    let (body, mut receiver) = upload::split(body, length, first_read);
+    let (body, mut receiver) = upload::split_body(body, length, first_read);
     let mut handling = handler(Request::from_parts(head, body));
-    let handled = receiver.during(async {
+    let handled = receiver.receive_during(async {
         loop {
             tokio::select! {
                 biased;
-                _ = poll_fn(|cx| respond.poll_reset(cx)) => return None,
+                _ = poll_fn(|cx| responder.poll_reset(cx)) => return None,
                 response = &mut handling => return Some(response),
                 read = &mut was_read, if expects_continue => {
                     expects_continue = false;
                     if read.is_ok() {
-                        let mut go_on = Response::new(());
-                        *go_on.status_mut() = StatusCode::CONTINUE;
-                        respond.send_informational(go_on).ok()?;
+                        let mut continue_response = Response::new(());
+                        *continue_response.status_mut() = StatusCode::CONTINUE;
+                        responder.send_informational(continue_response).ok()?;
                     }
                 }
             }
         }
     });
-    let Some(response) = handled.await else { return Outcome::Reset };
-    let pace = Pace::new(limits.min_rate, limits.write_window).with_shutdown(closing.clone(), SHUTDOWN_STALL_TIMEOUT);
+    let Some(response) = handled.await else { return StreamOutcome::Reset };
+    let pace = MinRateTimer::new(limits.min_rate, limits.write_window)
+        .with_shutdown(shutdown_token.clone(), SHUTDOWN_STALL_TIMEOUT);
     // When curl sees the headers of an error response it ends its upload early, and h2 then resets the stream. Queue
     // the headers and body together before the connection is polled again, so that the error body is not lost.
-    let turn = receiver.is_open().then_some(turn);
-    match receiver.during(start_under_lock(turn, send(response, is_head, &mut respond, pace))).await {
+    let frame_lock = receiver.is_open().then_some(frame_lock);
+    match receiver
+        .receive_during(start_under_lock(frame_lock, send_response(response, is_head, &mut responder, pace)))
+        .await
+    {
         Ok(sent) => {
-            receiver.linger(limits.min_rate, closing).await;
-            if sent > SHORT_PIECE as u64 { Outcome::Downloaded } else { Outcome::Answered }
+            receiver.linger(limits.min_rate, shutdown_token).await;
+            if sent > MAX_FINAL_FRAME_LEN as u64 { StreamOutcome::LongResponseSent } else { StreamOutcome::Responded }
         }
         Err(error) => {
             tracing::debug!(%error, "HTTP/2 response was aborted");
-            respond.send_reset(error.reason().unwrap_or(Reason::INTERNAL_ERROR));
-            Outcome::Answered
+            responder.send_reset(error.reason().unwrap_or(Reason::INTERNAL_ERROR));
+            StreamOutcome::Responded
         }
     }
 }
@@ -94,19 +98,19 @@ where
 /// Runs `work`, holding `lock`, if given, until `work` first yields.
 async fn start_under_lock<T>(lock: Option<&Mutex<()>>, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
-    let done = lock.and_then(|lock| {
+    let output = lock.and_then(|lock| {
         let _held = lock.lock();
         unconstrained(&mut work).now_or_never()
     });
-    match done {
-        Some(done) => done,
+    match output {
+        Some(output) => output,
         None => work.await,
     }
 }
 
 /// Rewrites the headers into the HTTP/1.1 form that signatures, policies and operations expect.
-fn normalize(headers: &mut HeaderMap, length: Option<u64>) {
-    trim(headers);
+fn normalize_headers(headers: &mut HeaderMap, length: Option<u64>) {
+    trim_header_values(headers);
     // Join the `Cookie` headers, which HTTP/2 clients may split (RFC 9113, 8.2.3).
     let cookies: Vec<_> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
@@ -122,7 +126,7 @@ fn normalize(headers: &mut HeaderMap, length: Option<u64>) {
 
 /// Trims header values. Surrounding white space is insignificant in HTTP/1.1 and is not signed, and HTTP/2 clients
 /// reject responses that contain it.
-fn trim(headers: &mut HeaderMap) {
+fn trim_header_values(headers: &mut HeaderMap) {
     for value in headers.values_mut() {
         let trimmed = value.as_bytes().trim_ascii();
         if trimmed.len() < value.len()
@@ -135,25 +139,25 @@ fn trim(headers: &mut HeaderMap) {
 
 /// Sends a response, one piece of its body at a time, and returns the body's length. On error the stream is left open,
 /// for the caller to reset.
-async fn send<B: Body<Data = Bytes> + Unpin>(
+async fn send_response<B: Body<Data = Bytes> + Unpin>(
     response: Response<B>,
     is_head: bool,
-    respond: &mut SendResponse<Piece>,
-    mut pace: Pace,
+    responder: &mut SendResponse<TrackedBytes>,
+    mut pace: MinRateTimer,
 ) -> Result<u64, h2::Error> {
     let (mut head, mut body) = response.into_parts();
-    if head.extensions.get::<Dropped>().is_some() {
+    if head.extensions.get::<DroppedResponse>().is_some() {
         return Err(Reason::INTERNAL_ERROR.into());
     }
-    trim(&mut head.headers);
+    trim_header_values(&mut head.headers);
     head.headers.remove(header::CONNECTION);
-    head.headers.insert(header::DATE, http_date(now_ms()));
+    head.headers.insert(header::DATE, format_http_date(now_ms()));
     let has_content = !is_head && !matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     if let Some(length) = body.size_hint().exact().filter(|_| has_content) {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
     }
     let mut is_ended = !has_content || body.is_end_stream();
-    let mut stream = respond.send_response(Response::from_parts(head, ()), is_ended)?;
+    let mut stream = responder.send_response(Response::from_parts(head, ()), is_ended)?;
     let mut sent = 0;
     while !is_ended {
         let frame = tokio::select! {
@@ -164,33 +168,33 @@ async fn send<B: Body<Data = Bytes> + Unpin>(
         let is_last = frame.is_none() || body.is_end_stream();
         let bytes = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
         // After a reset h2 may keep a piece that ends its stream, so that piece must not hold a pooled buffer.
-        is_ended = is_last && bytes.len() <= SHORT_PIECE;
+        is_ended = is_last && bytes.len() <= MAX_FINAL_FRAME_LEN;
         let bytes = if is_ended { Bytes::copy_from_slice(&bytes) } else { bytes };
         sent += bytes.len() as u64;
-        send_piece(&mut stream, bytes, is_ended, &mut pace).await?;
+        send_data(&mut stream, bytes, is_ended, &mut pace).await?;
     }
     Ok(sent)
 }
 
 /// Sends one piece of a response body, and waits until h2 has dropped the piece. Fails with `CANCEL` if the client
 /// reads too slowly.
-async fn send_piece(
-    stream: &mut SendStream<Piece>,
+async fn send_data(
+    stream: &mut SendStream<TrackedBytes>,
     bytes: Bytes,
-    ends: bool,
-    pace: &mut Pace,
+    ends_stream: bool,
+    pace: &mut MinRateTimer,
 ) -> Result<(), h2::Error> {
-    let mut left = bytes.len();
-    let (remaining, mut progress) = watch::channel(left);
-    stream.send_data(Piece { bytes, remaining }, ends)?;
+    let mut unsent = bytes.len();
+    let (remaining, mut progress) = watch::channel(unsent);
+    stream.send_data(TrackedBytes { bytes, remaining }, ends_stream)?;
     loop {
         let changed = tokio::select! {
             biased;
             changed = progress.changed() => changed,
-            () = poll_fn(|cx| pace.poll_wait(cx)) => return Err(Reason::CANCEL.into()),
+            () = poll_fn(|cx| pace.poll_timeout(cx)) => return Err(Reason::CANCEL.into()),
         };
-        let before = std::mem::replace(&mut left, *progress.borrow_and_update());
-        pace.moved(before - left);
+        let before = std::mem::replace(&mut unsent, *progress.borrow_and_update());
+        pace.record_transfer(before - unsent);
         if changed.is_err() {
             return Ok(());
         }
@@ -199,12 +203,12 @@ async fn send_piece(
 
 /// A piece of a response body that reports how many of its bytes h2 has yet to write. The flow-control window is no
 /// measure of progress, because a client can open the window and shrink it again.
-pub(super) struct Piece {
+pub(super) struct TrackedBytes {
     bytes: Bytes,
     remaining: watch::Sender<usize>,
 }
 
-impl Buf for Piece {
+impl Buf for TrackedBytes {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_base::memory::{self, Charge, Part};
+use cairn_storage_base::memory::{self, MemoryCharge, MemoryPart};
 use futures::FutureExt;
 use h2::Reason;
 use http::{Request, Response};
@@ -29,15 +29,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use self::batch::Batch;
-use self::exchange::{Outcome, Piece, exchange};
-use self::upload::Upload;
-use super::slots::{MIN_IDLE_TIME, Slot, Slots, evicted};
+use self::batch::BatchedStream;
+use self::exchange::{StreamOutcome, TrackedBytes, serve_stream};
+use self::upload::Http2RequestBody;
+use super::slots::{ConnectionSlot, ConnectionSlots, MIN_IDLE_TIME, wait_for_eviction};
 use super::stream::{CLOSE_TIMEOUT, LINGER_STALL_TIMEOUT, SHUTDOWN_LINGER_TIMEOUT};
 use super::{BUFFER_BYTES, ServiceLevel};
-use crate::options::Limits;
-use crate::pace::{Closing, SHUTDOWN_STALL_TIMEOUT};
-use crate::socket::Duplex;
+use crate::options::ServerLimits;
+use crate::pace::{SHUTDOWN_STALL_TIMEOUT, ShutdownToken};
+use crate::socket::DuplexIo;
 
 /// Maximum concurrent streams per connection. Clients assume this value until they get our settings (RFC 9113, 6.5.2).
 const MAX_STREAMS: u32 = 100;
@@ -46,11 +46,11 @@ const MAX_STREAMS: u32 = 100;
 const STREAM_WINDOW: u32 = 1 << 20;
 
 /// Unless the server is crowded, the memory for connections is divided into this many stream windows.
-const WINDOWS: usize = 1024;
+const WINDOWS_PER_BUDGET: usize = 1024;
 
 /// Maximum number of concurrent streams per connection that are beyond the connection limit and still get a response.
 /// Further ones get `REFUSED_STREAM`.
-const MAX_WITHOUT_SLOT: usize = 8;
+const MAX_OVERFLOW_STREAMS: usize = 8;
 
 /// The connection is closed once the streams reset before their response outnumber the answered streams by more than
 /// this. Defends against the "rapid reset" attack.
@@ -60,26 +60,26 @@ const MAX_RESETS: u32 = 2 * MAX_STREAMS;
 const FIELD_OVERHEAD: usize = 32;
 
 /// An HTTP/2 connection that was admitted within the connection limit.
-pub(super) struct Connection<'a> {
+pub(super) struct Http2Connection<'a> {
     pub address: IpAddr,
-    pub slot: Option<&'a Slot>,
-    pub slots: Arc<Slots>,
-    pub limits: Limits,
+    pub slot: Option<&'a ConnectionSlot>,
+    pub slots: Arc<ConnectionSlots>,
+    pub limits: ServerLimits,
     pub idle_timeout: Duration,
-    pub closing: Closing,
+    pub shutdown_token: ShutdownToken,
 }
 
-impl Connection<'_> {
+impl Http2Connection<'_> {
     /// Serves the connection until it ends. `handler` handles each request, and gets a `ServiceLevel` that says whether
     /// the request's stream is within the connection limit.
-    pub(super) async fn serve<A, F, B>(self, stream: Box<dyn Duplex>, handler: A)
+    pub(super) async fn serve<A, F, B>(self, stream: Box<dyn DuplexIo>, handler: A)
     where
-        A: Fn(Request<Upload>, ServiceLevel) -> F + Clone + Send + 'static,
+        A: Fn(Request<Http2RequestBody>, ServiceLevel) -> F + Clone + Send + 'static,
         F: Future<Output = Response<B>> + Send + 'static,
         B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
     {
-        let batch = Batch::new(stream);
-        match batch.drive(self.accept_streams(&batch, handler)).await {
+        let batch = BatchedStream::new(stream);
+        match batch.run_and_flush(self.accept_streams(&batch, handler)).await {
             Ok(Ok(Some(activity))) => self.linger(&batch, activity).await,
             Ok(Ok(None)) => {}
             Ok(Err(error)) => tracing::debug!(%error, peer = %self.address, "a connection ended with an error"),
@@ -88,8 +88,8 @@ impl Connection<'_> {
     }
 
     /// Keeps reading, because a window update sent to a closed socket resets it, which can lose the end of a response.
-    async fn linger(&self, mut batch: &Batch, activity: Activity) {
-        let mut stalled_at = activity.after(SHUTDOWN_LINGER_TIMEOUT, SHUTDOWN_STALL_TIMEOUT);
+    async fn linger(&self, mut batch: &BatchedStream, activity: ConnectionActivity) {
+        let mut stalled_at = activity.deadline_after(SHUTDOWN_LINGER_TIMEOUT, SHUTDOWN_STALL_TIMEOUT);
         let mut scratch = [0; 1 << 10];
         let reading = async {
             loop {
@@ -98,7 +98,7 @@ impl Connection<'_> {
                         Ok(1..) => stalled_at = Instant::now() + SHUTDOWN_STALL_TIMEOUT,
                         _ => break,
                     },
-                    () = sleep_until(stalled_at).then(|()| self.closing.cancelled()) => break,
+                    () = sleep_until(stalled_at).then(|()| self.shutdown_token.cancelled()) => break,
                 }
             }
         };
@@ -107,27 +107,33 @@ impl Connection<'_> {
 
     /// Accepts and serves streams. Returns `None` if the socket must close at once: no client preface arrived, or the
     /// connection was evicted.
-    async fn accept_streams<A, F, B>(&self, batch: &Batch, handler: A) -> Result<Option<Activity>, h2::Error>
+    async fn accept_streams<A, F, B>(
+        &self,
+        batch: &BatchedStream,
+        handler: A,
+    ) -> Result<Option<ConnectionActivity>, h2::Error>
     where
-        A: Fn(Request<Upload>, ServiceLevel) -> F + Clone + Send + 'static,
+        A: Fn(Request<Http2RequestBody>, ServiceLevel) -> F + Clone + Send + 'static,
         F: Future<Output = Response<B>> + Send + 'static,
         B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
     {
         // A full window takes many slots, of which an address with a low limit has few.
         let has_few_slots = self.slots.is_crowded() || self.slots.has_low_address_limit();
         let (limits, window) = (self.limits, stream_window(has_few_slots));
-        let preface = timeout(limits.head_timeout, settings(&limits, window).handshake::<_, Piece>(batch));
-        let Some(Ok(connection)) = self.closing.run_until_cancelled(preface).await else { return Ok(None) };
+        let preface = timeout(limits.head_timeout, h2_builder(&limits, window).handshake::<_, TrackedBytes>(batch));
+        let Some(Ok(connection)) = self.shutdown_token.run_until_cancelled(preface).await else { return Ok(None) };
         let mut connection = connection?;
-        let (own_slot, without_slot) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(MAX_WITHOUT_SLOT)));
+        let (own_slot, overflow_permits) =
+            (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(MAX_OVERFLOW_STREAMS)));
         // While a stream holds this lock, no frame is read or written.
-        let turn = Arc::new(Mutex::new(()));
+        let frame_lock = Arc::new(Mutex::new(()));
         let mut streams = JoinSet::new();
-        let mut activity = Activity { idle_since: Instant::now(), last_download: None };
+        let mut activity = ConnectionActivity { idle_since: Instant::now(), last_download: None };
         let (mut idle_timeout, mut resets) = (limits.head_timeout, 0_u32);
         let mut going_away_since = None;
         let reason = loop {
-            let (idle_since, evictable_at) = (activity.idle_since, activity.after(MIN_IDLE_TIME, LINGER_STALL_TIMEOUT));
+            let (idle_since, evictable_at) =
+                (activity.idle_since, activity.deadline_after(MIN_IDLE_TIME, LINGER_STALL_TIMEOUT));
             let deadline = match going_away_since {
                 Some(since) => idle_since.max(since) + CLOSE_TIMEOUT,
                 None => idle_since + idle_timeout,
@@ -137,18 +143,18 @@ impl Connection<'_> {
                 biased;
                 Some(outcome) = streams.join_next() => {
                     (activity.idle_since, idle_timeout) = (Instant::now(), self.idle_timeout);
-                    if matches!(outcome, Ok(Outcome::Downloaded)) {
+                    if matches!(outcome, Ok(StreamOutcome::LongResponseSent)) {
                         activity.last_download = Some(activity.idle_since);
                     }
                     resets = match outcome {
-                        Ok(Outcome::Answered | Outcome::Downloaded) => resets.saturating_sub(1),
-                        Ok(Outcome::Reset) | Err(_) => resets + 1,
+                        Ok(StreamOutcome::Responded | StreamOutcome::LongResponseSent) => resets.saturating_sub(1),
+                        Ok(StreamOutcome::Reset) | Err(_) => resets + 1,
                     };
                     if resets > MAX_RESETS {
                         break Reason::ENHANCE_YOUR_CALM;
                     }
                 }
-                () = self.closing.cancelled(), if going_away_since.is_none() => {
+                () = self.shutdown_token.cancelled(), if going_away_since.is_none() => {
                     going_away_since = Some(Instant::now());
                     connection.graceful_shutdown();
                 }
@@ -156,35 +162,35 @@ impl Connection<'_> {
                     None => connection.graceful_shutdown(),
                     Some(_) => break Reason::NO_ERROR,
                 },
-                () = sleep_until(evictable_at).then(|()| evicted(self.slot, idle_since)), if streams.is_empty() => {
+                () = sleep_until(evictable_at).then(|()| wait_for_eviction(self.slot, idle_since)), if streams.is_empty() => {
                     // GOAWAY tells the client that a request on its way was not processed, and can be repeated.
                     connection.abrupt_shutdown(Reason::NO_ERROR);
                     let _ = poll_fn(|cx| connection.poll_closed(cx)).now_or_never();
                     return Ok(None);
                 }
                 accepted = poll_fn(|cx| {
-                    let _turn = turn.lock();
+                    let _guard = frame_lock.lock();
                     // h2 reads all it can before yielding a stream, so streams not yet admitted would buffer uncounted
                     // data.
                     batch.poll_buffered_first(|| connection.poll_accept(cx))
                 }) => {
-                    let Some((request, mut respond)) = accepted.transpose()? else {
+                    let Some((request, mut responder)) = accepted.transpose()? else {
                         if !streams.is_empty() {
-                            activity = Activity { idle_since: Instant::now(), last_download: Some(Instant::now()) };
+                            activity = ConnectionActivity { idle_since: Instant::now(), last_download: Some(Instant::now()) };
                         }
                         return Ok(Some(activity));
                     };
-                    let buffered = upload::length(&request).unwrap_or(u64::MAX).clamp(1, window.into()) as usize;
-                    let Some(admitted) = self.admit(buffered, &own_slot, &without_slot).await else {
-                        respond.send_reset(Reason::REFUSED_STREAM);
+                    let buffered = upload::body_length(&request).unwrap_or(u64::MAX).clamp(1, window.into()) as usize;
+                    let Some(admitted) = self.admit_stream(buffered, &own_slot, &overflow_permits).await else {
+                        responder.send_reset(Reason::REFUSED_STREAM);
                         continue;
                     };
-                    let (handler, manner, turn) = (handler.clone(), admitted.manner, turn.clone());
-                    let closing = self.closing.clone();
+                    let (handler, level, frame_lock) = (handler.clone(), admitted.level, frame_lock.clone());
+                    let shutdown_token = self.shutdown_token.clone();
                     streams.spawn(async move {
                         let _admitted = admitted;
-                        let handler = move |request| Box::pin(handler(request, manner));
-                        exchange(request, respond, handler, limits, closing, &turn).await
+                        let handler = move |request| Box::pin(handler(request, level));
+                        serve_stream(request, responder, handler, limits, shutdown_token, &frame_lock).await
                     });
                 }
             }
@@ -198,64 +204,66 @@ impl Connection<'_> {
 
     /// Counts a stream that may buffer `buffered` bytes of its body against the connection limit: it takes as many slots
     /// as have that much memory. Returns `None` if the stream must be refused.
-    async fn admit(
+    async fn admit_stream(
         &self,
         buffered: usize,
         own_slot: &Arc<Semaphore>,
-        without_slot: &Arc<Semaphore>,
-    ) -> Option<Admitted> {
-        let _charge = Charge::new(Part::Connections, buffered);
-        let per_slot = (memory::limit(Part::Connections) / self.limits.connections.max(1)).clamp(1, 2 * BUFFER_BYTES);
+        overflow_permits: &Arc<Semaphore>,
+    ) -> Option<StreamAdmission> {
+        let _charge = MemoryCharge::new(MemoryPart::Connections, buffered);
+        let per_slot =
+            (memory::limit(MemoryPart::Connections) / self.limits.connections.max(1)).clamp(1, 2 * BUFFER_BYTES);
         // Cap the cost so that one upload always fits, however low the limits are.
         let needed = buffered.div_ceil(per_slot).min(self.slots.max_per_address());
-        let own = own_slot.clone().try_acquire_owned().ok();
-        let further = needed.saturating_sub(usize::from(own.is_some()));
+        let own_permit = own_slot.clone().try_acquire_owned().ok();
+        let extra_slots = needed.saturating_sub(usize::from(own_permit.is_some()));
         let mut slots = Vec::new();
-        while slots.len() < further
-            && let Some(slot) = self.slots.take_or_evict(self.address).await
+        while slots.len() < extra_slots
+            && let Some(slot) = self.slots.acquire_or_evict(self.address).await
         {
             slots.push(slot);
         }
-        if slots.len() == further {
-            return Some(Admitted { manner: ServiceLevel::Full, _permit: own, _slots: slots, _charge });
+        if slots.len() == extra_slots {
+            return Some(StreamAdmission { level: ServiceLevel::Full, _permit: own_permit, _slots: slots, _charge });
         }
         metrics::counter!("cairn_s3_streams_refused_total").increment(1);
-        let permit = without_slot.clone().try_acquire_owned().ok()?;
-        Some(Admitted { manner: ServiceLevel::HealthOnly, _permit: Some(permit), _slots: Vec::new(), _charge })
+        let permit = overflow_permits.clone().try_acquire_owned().ok()?;
+        Some(StreamAdmission { level: ServiceLevel::HealthOnly, _permit: Some(permit), _slots: Vec::new(), _charge })
     }
 }
 
 /// The connection-limit permits that a stream holds until its response has been sent.
-struct Admitted {
-    manner: ServiceLevel,
+struct StreamAdmission {
+    level: ServiceLevel,
     _permit: Option<OwnedSemaphorePermit>,
-    _slots: Vec<Slot>,
-    _charge: Charge,
+    _slots: Vec<ConnectionSlot>,
+    _charge: MemoryCharge,
 }
 
 /// When a connection's last stream, and its last long response, ended.
 #[derive(Clone, Copy)]
-struct Activity {
+struct ConnectionActivity {
     idle_since: Instant,
     last_download: Option<Instant>,
 }
 
-impl Activity {
+impl ConnectionActivity {
     /// Returns the time at which both delays have passed.
-    fn after(self, any_stream: Duration, download: Duration) -> Instant {
-        let idle = self.idle_since + any_stream;
-        self.last_download.map_or(idle, |ended| idle.max(ended + download))
+    fn deadline_after(self, idle_delay: Duration, download_delay: Duration) -> Instant {
+        let idle = self.idle_since + idle_delay;
+        self.last_download.map_or(idle, |ended| idle.max(ended + download_delay))
     }
 }
 
 /// Returns the stream window of a new connection, in bytes. A window takes slots even if a slow client never fills it,
 /// so a crowded server offers smaller ones.
 fn stream_window(is_crowded: bool) -> u32 {
-    let window = (memory::limit(Part::Connections) / WINDOWS).clamp(STREAM_WINDOW as usize / 4, STREAM_WINDOW as usize);
+    let window = (memory::limit(MemoryPart::Connections) / WINDOWS_PER_BUDGET)
+        .clamp(STREAM_WINDOW as usize / 4, STREAM_WINDOW as usize);
     window as u32 / if is_crowded { 4 } else { 1 }
 }
 
-fn settings(limits: &Limits, window: u32) -> h2::server::Builder {
+fn h2_builder(limits: &ServerLimits, window: u32) -> h2::server::Builder {
     // Set above our own limit, because h2's rejections are not S3 error responses.
     let head_bytes = limits.head_bytes.saturating_mul(2).saturating_add(limits.headers.saturating_mul(FIELD_OVERHEAD));
     let mut settings = h2::server::Builder::new();

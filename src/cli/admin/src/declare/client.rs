@@ -1,7 +1,7 @@
 //! Retries the requests of a declared state to the S3 API and the admin API.
 
 use bytes::Bytes;
-use cairn_cli_common::endpoint::{self, ConnectOptions, Endpoint};
+use cairn_cli_common::endpoint::{self, AdminEndpoint, ConnectOptions};
 use cairn_gateway_admin_types::call;
 use cairn_storage_base::backoff;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use zeroize::Zeroizing;
 
 use cairn_gateway_remote::{
-    Backoff, RawRequest, Store, Transport, body_up_to, code_of, is_throttled, status_of, with_md5,
+    RawRequest, RemoteStore, StoreTransport, ThrottleBackoff, content_md5_headers, error_status, is_throttled,
+    read_body_up_to, s3_error_code,
 };
 
 /// Maximum size of a response, in bytes. The largest is the list of all policies.
@@ -29,7 +30,7 @@ const UNKNOWN_KEY_RETRIES: u32 = 5;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An unsigned request. Repeating one has no further effect. The body may hold a secret.
-pub(crate) struct Call {
+pub(crate) struct UnsignedRequest {
     pub method: Method,
     pub path: String,
     pub query: String,
@@ -37,9 +38,9 @@ pub(crate) struct Call {
     pub body: Zeroizing<String>,
 }
 
-impl Call {
+impl UnsignedRequest {
     /// A request for a bucket, or for the list of buckets if `bucket` is empty.
-    pub fn s3(method: Method, bucket: &str, query: &str) -> Self {
+    pub fn for_bucket(method: Method, bucket: &str, query: &str) -> Self {
         let (path, query) = (format!("/{}", uri_encode(bucket)), query.to_owned());
         Self { method, path, query, headers: Vec::new(), body: Zeroizing::default() }
     }
@@ -49,8 +50,8 @@ impl Call {
     }
 }
 
-impl<R> From<call::Call<R>> for Call {
-    fn from(call: call::Call<R>) -> Self {
+impl<R> From<call::AdminCall<R>> for UnsignedRequest {
+    fn from(call: call::AdminCall<R>) -> Self {
         let RawRequest { method, path, query, body, .. } = call.request.into();
         Self {
             method,
@@ -63,15 +64,15 @@ impl<R> From<call::Call<R>> for Call {
 }
 
 /// A connection to a gateway, with the keys that sign its requests.
-pub struct Client {
-    store: Store,
+pub struct RetryingClient {
+    store: RemoteStore,
     timeout: Duration,
     is_starting: bool,
 }
 
-impl Client {
+impl RetryingClient {
     /// Creates a client for the endpoint, with the keys from the environment. Sends no request.
-    pub(super) fn connect(endpoint: &Endpoint) -> Result<Self> {
+    pub(super) fn connect(endpoint: &AdminEndpoint) -> Result<Self> {
         let store = endpoint.connect()?.with_session_token(endpoint.session_token());
         Ok(Self {
             store,
@@ -81,7 +82,7 @@ impl Client {
     }
 
     /// Like [`Self::connect`], for root's keys, which have no session token.
-    pub(crate) fn as_root(endpoint: &Endpoint) -> Result<Self> {
+    pub(crate) fn connect_as_root(endpoint: &AdminEndpoint) -> Result<Self> {
         let client = Self::connect(endpoint)?;
         Ok(Self { store: client.store.with_session_token(None), ..client })
     }
@@ -90,17 +91,21 @@ impl Client {
     ///
     /// # Errors
     /// The HTTP client cannot be set up.
-    pub fn at_startup(transport: Box<dyn Transport>, root: (&str, &str), region: &str) -> Result<Self> {
+    pub fn for_startup(transport: Box<dyn StoreTransport>, root: (&str, &str), region: &str) -> Result<Self> {
         // An IP address is under no `--domain`, so it never names a bucket.
-        let (base, keys) = (endpoint::parse("http://127.0.0.1")?, (root.0.to_owned(), root.1.to_owned()));
-        let store =
-            Store::with_client(endpoint::client(&base, &ConnectOptions::default())?, base, keys, region.to_owned());
+        let (base, keys) = (endpoint::parse_url("http://127.0.0.1")?, (root.0.to_owned(), root.1.to_owned()));
+        let store = RemoteStore::with_client(
+            endpoint::build_http_client(&base, &ConnectOptions::default())?,
+            base,
+            keys,
+            region.to_owned(),
+        );
         Ok(Self { store: store.with_transport(transport), timeout: RESPONSE_TIMEOUT, is_starting: true })
     }
 
     /// Sends a request, and retries on throttling and transient failures. Returns the response body.
-    pub(crate) async fn send(&self, call: &Call) -> Result<Bytes> {
-        let (mut failures, mut backoff) = (0, Backoff::default());
+    pub(crate) async fn send(&self, call: &UnsignedRequest) -> Result<Bytes> {
+        let (mut failures, mut backoff) = (0, ThrottleBackoff::default());
         loop {
             let error = match self.send_once(call).await {
                 Ok(body) => return Ok(body),
@@ -109,20 +114,20 @@ impl Client {
             if backoff.wait_if_throttled(&error).await {
                 continue;
             }
-            if failures >= self.retries(&error) {
+            if failures >= self.max_retries(&error) {
                 return Err(match self.is_starting && is_wrong_key(&error) {
                     true => error.context("set CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY to the cluster's keys"),
                     false => error,
                 });
             }
-            tokio::time::sleep(RETRY_DELAYS.nth(failures)).await;
+            tokio::time::sleep(RETRY_DELAYS.nth_delay(failures)).await;
             failures += 1;
         }
     }
 
     /// Returns how often a request that fails with `error` is retried.
-    fn retries(&self, error: &Error) -> u32 {
-        match status_of(error) {
+    fn max_retries(&self, error: &Error) -> u32 {
+        match error_status(error) {
             _ if is_throttled(error) => 0,
             _ if self.is_starting && is_wrong_key(error) => UNKNOWN_KEY_RETRIES,
             Some(status) if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED => SERVER_ERROR_RETRIES,
@@ -132,9 +137,9 @@ impl Client {
         }
     }
 
-    async fn send_once(&self, call: &Call) -> Result<Bytes> {
+    async fn send_once(&self, call: &UnsignedRequest) -> Result<Bytes> {
         let body = Bytes::copy_from_slice(call.body.as_bytes());
-        let mut headers = if body.is_empty() { HeaderMap::new() } else { with_md5(&body)? };
+        let mut headers = if body.is_empty() { HeaderMap::new() } else { content_md5_headers(&body)? };
         for &(name, value) in &call.headers {
             headers.insert(name, HeaderValue::from_static(value));
         }
@@ -148,15 +153,15 @@ impl Client {
             headers,
             body,
         };
-        let received =
-            async { body_up_to(self.store.send_raw(&request, self.timeout, true).await?, MAX_RESPONSE_LEN).await };
-        received.await.map(Bytes::from).map_err(|error| match status_of(&error) {
+        let response_body =
+            async { read_body_up_to(self.store.send_raw(&request, self.timeout, true).await?, MAX_RESPONSE_LEN).await };
+        response_body.await.map(Bytes::from).map_err(|error| match error_status(&error) {
             Some(_) => error,
-            None => endpoint::explain(error, &self.store.name(), self.timeout),
+            None => endpoint::explain_request_error(error, &self.store.endpoint(), self.timeout),
         })
     }
 }
 
 fn is_wrong_key(error: &Error) -> bool {
-    matches!(code_of(error), Some("InvalidAccessKeyId" | "SignatureDoesNotMatch"))
+    matches!(s3_error_code(error), Some("InvalidAccessKeyId" | "SignatureDoesNotMatch"))
 }

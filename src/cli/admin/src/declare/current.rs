@@ -4,25 +4,27 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use cairn_gateway_admin_types::identities::{Proof, UserDetails, Verified};
+use cairn_gateway_admin_types::identities::{SecretProof, UserDetails, VerifyKeyResponse};
 use cairn_gateway_admin_types::{call, routes};
 use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
-use cairn_gateway_protocol::bucket_settings::{describe, is_configured};
-use cairn_gateway_protocol::lock::read_configuration;
+use cairn_gateway_protocol::bucket_settings::{describe_setting, is_configured};
+use cairn_gateway_protocol::lock::read_lock_configuration;
 use cairn_gateway_protocol::xml::{read_cors, read_lifecycle, read_public_access_block, read_versioning};
-use cairn_gateway_remote::{MAX_BUCKETS, code_of, read_bucket_names, status_of};
-use cairn_storage_api::meta::record::{Quota, Setting, Versioning};
+use cairn_gateway_remote::{MAX_BUCKETS, error_status, read_bucket_names, s3_error_code};
+use cairn_storage_api::meta::record::{BucketSetting, Quota, Versioning};
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
-use super::client::{Call, Client};
-use super::model::{Bucket, BucketState, Current, Declared, HolderState, KeyState, Subresource};
-use super::section::join;
+use super::client::{RetryingClient, UnsignedRequest};
+use super::model::{
+    BucketSubresource, CurrentAccessKey, CurrentBucket, CurrentState, CurrentUserOrGroup, DeclaredBucket, DeclaredState,
+};
+use super::section::dotted_key;
 
 /// Reads only the state that the plan for `declared` depends on, so that the caller needs no other permissions.
-pub(super) async fn read(client: &Client, declared: &Declared) -> Result<Current> {
-    let mut current = Current::default();
+pub(super) async fn read_for_declared(client: &RetryingClient, declared: &DeclaredState) -> Result<CurrentState> {
+    let mut current = CurrentState::default();
     for (name, key) in &declared.keys {
         let state = verify_key(client, name, key.secret.as_ref().map_or("", |secret| secret.as_str())).await?;
         current.keys.extend(state.map(|state| (name.clone(), state)));
@@ -46,41 +48,43 @@ pub(super) async fn read(client: &Client, declared: &Declared) -> Result<Current
 }
 
 /// Reads all buckets, users, groups and policies. Keys are listed with their users.
-pub(super) async fn read_all(client: &Client) -> Result<Current> {
+pub(super) async fn read_all(client: &RetryingClient) -> Result<CurrentState> {
     let list = call_api(client, routes::users()).await.context("failed to list the users")?;
     // The list includes root only if root is the caller.
-    let mut current = Current { may_lack_buckets: !list.users.iter().any(|user| user.root), ..Current::default() };
+    let mut current =
+        CurrentState { may_lack_buckets: !list.users.iter().any(|user| user.root), ..CurrentState::default() };
     for user in list.users.iter().filter(|user| !user.root) {
         read_user(client, &user.name, &mut current).await?;
     }
     read_groups_and_policies(client, &mut current).await?;
-    for name in bucket_names(client).await.context("failed to list the buckets")? {
+    for name in list_bucket_names(client).await.context("failed to list the buckets")? {
         let state = read_bucket(client, &name, None).await?;
         current.buckets.extend(state.map(|state| (name, state)));
     }
     Ok(current)
 }
 
-pub(crate) async fn call_api<R: DeserializeOwned>(client: &Client, request: call::Call<R>) -> Result<R> {
-    call::decode(&client.send(&request.into()).await?)
+pub(crate) async fn call_api<R: DeserializeOwned>(client: &RetryingClient, request: call::AdminCall<R>) -> Result<R> {
+    call::decode_body(&client.send(&request.into()).await?)
         .context("the response is not the expected JSON: is the endpoint a Cairn gateway?")
 }
 
-async fn read_user(client: &Client, name: &str, current: &mut Current) -> Result<()> {
+async fn read_user(client: &RetryingClient, name: &str, current: &mut CurrentState) -> Result<()> {
     match call_api(client, routes::user(name)).await {
         Ok(UserDetails { user, permissions, groups, keys }) => {
-            let is_policy_only = user.user_id.parse().is_ok_and(cairn_gateway_core::identity::is_policy_only);
+            let is_policy_only = user.user_id.parse().is_ok_and(cairn_gateway_core::identity::is_policy_only_id);
             let (root, access_key, groups) = (user.root, user.access_key, groups.into_iter().collect());
-            let state = HolderState { root, is_policy_only, access_key, groups, keys, ..permissions.into() };
+            let state =
+                CurrentUserOrGroup { is_root: root, is_policy_only, access_key, groups, keys, ..permissions.into() };
             current.users.insert(name.to_owned(), state);
         }
-        Err(error) if code_of(&error) == Some("NoSuchUser") => {}
-        Err(error) => return Err(error.context(format!("failed to read {}", join("users", name)))),
+        Err(error) if s3_error_code(&error) == Some("NoSuchUser") => {}
+        Err(error) => return Err(error.context(format!("failed to read {}", dotted_key("users", name)))),
     }
     Ok(())
 }
 
-async fn read_groups_and_policies(client: &Client, current: &mut Current) -> Result<()> {
+async fn read_groups_and_policies(client: &RetryingClient, current: &mut CurrentState) -> Result<()> {
     let list = call_api(client, routes::groups()).await.context("failed to list the groups")?;
     current.groups = list.groups.into_iter().map(|group| (group.name, group.permissions.into())).collect();
     let list = call_api(client, routes::policies()).await.context("failed to list the policies")?;
@@ -89,25 +93,26 @@ async fn read_groups_and_policies(client: &Client, current: &mut Current) -> Res
 }
 
 /// Looks up an access key and compares its secret, of which only a salted hash is sent.
-async fn verify_key(client: &Client, name: &str, secret: &str) -> Result<Option<KeyState>> {
+async fn verify_key(client: &RetryingClient, name: &str, secret: &str) -> Result<Option<CurrentAccessKey>> {
     let salt = hex::encode(rand::random::<[u8; 16]>());
     let sha256 = payload_hash(Zeroizing::new(format!("{salt}{secret}")).as_bytes());
-    let sent = call_api(client, routes::verify_key(name, &Proof { salt, sha256 })).await;
-    let Verified { user, matches } = sent.map_err(|error| {
-        let problem = match code_of(&error) {
+    let response = call_api(client, routes::verify_key(name, &SecretProof { salt, sha256 })).await;
+    let VerifyKeyResponse { user, matches } = response.map_err(|error| {
+        let problem = match s3_error_code(&error) {
             Some("AccessDenied") => "only the root user can apply a file that declares users or keys",
             Some("MethodNotAllowed") => "the gateway is too old to apply users and keys; upgrade it",
             _ => "failed to read the access keys",
         };
         error.context(problem)
     })?;
-    Ok(user.map(|user| KeyState { user, matches }))
+    Ok(user.map(|user| CurrentAccessKey { user, secret_matches: matches }))
 }
 
-async fn bucket_names(client: &Client) -> Result<Vec<String>> {
+async fn list_bucket_names(client: &RetryingClient) -> Result<Vec<String>> {
     let (mut names, mut query) = (Vec::new(), String::new());
     loop {
-        let token = read_bucket_names(&client.send(&Call::s3(Method::GET, "", &query)).await?, &mut names)?;
+        let token =
+            read_bucket_names(&client.send(&UnsignedRequest::for_bucket(Method::GET, "", &query)).await?, &mut names)?;
         if token.is_empty() {
             return Ok(names);
         }
@@ -118,32 +123,40 @@ async fn bucket_names(client: &Client) -> Result<Vec<String>> {
 }
 
 /// Reads the settings that matter for `declared`, or all if it is `None`. Returns `None` if there is no such bucket.
-async fn read_bucket(client: &Client, name: &str, declared: Option<&Bucket>) -> Result<Option<BucketState>> {
+async fn read_bucket(
+    client: &RetryingClient,
+    name: &str,
+    declared: Option<&DeclaredBucket>,
+) -> Result<Option<CurrentBucket>> {
     match read_settings(client, name, declared).await {
         Ok(state) => Ok(Some(state)),
-        Err(error) if code_of(&error) == Some("NoSuchBucket") => Ok(None),
+        Err(error) if s3_error_code(&error) == Some("NoSuchBucket") => Ok(None),
         Err(error) => {
             let hint = if is_denied(&error) { " (check the bucket's policy and the caller's permissions)" } else { "" };
-            Err(error.context(format!("failed to read {}{hint}", join("buckets", name))))
+            Err(error.context(format!("failed to read {}{hint}", dotted_key("buckets", name))))
         }
     }
 }
 
-async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -> Result<BucketState> {
-    let mut state = BucketState::default();
+async fn read_settings(
+    client: &RetryingClient,
+    name: &str,
+    declared: Option<&DeclaredBucket>,
+) -> Result<CurrentBucket> {
+    let mut state = CurrentBucket::default();
     // The policy also shows whether the bucket exists, because no policy can deny this request to root.
     match get_setting(client, name, "policy").await {
-        Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("policy"),
+        Err(error) if declared.is_none() && is_denied(&error) => state.denied_settings.push("policy"),
         policy => state.policy = policy?.map(|text| String::from_utf8_lossy(&text).into_owned()),
     }
-    for setting in Subresource::ALL {
-        if declared.is_some_and(|bucket| !bucket.needs(setting)) {
+    for setting in BucketSubresource::ALL {
+        if declared.is_some_and(|bucket| !bucket.depends_on(setting)) {
             continue;
         }
         match get_setting(client, name, setting.query()).await {
             Ok(Some(document)) => parse_setting(setting, &document, &mut state)?,
             Ok(None) => {}
-            Err(error) if is_denied(&error) => state.denied.push(setting.query()),
+            Err(error) if is_denied(&error) => state.denied_settings.push(setting.query()),
             Err(error) => return Err(error),
         }
     }
@@ -159,27 +172,28 @@ async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -
     }
     if declared.is_none_or(|bucket| bucket.quota_bytes.is_some() || bucket.quota_objects.is_some()) {
         match call_api(client, routes::quota(name)).await {
-            Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("quota"),
+            Err(error) if declared.is_none() && is_denied(&error) => state.denied_settings.push("quota"),
             quota => {
-                state.quota = quota.map(|found| Quota { bytes: found.quota.bytes, objects: found.quota.objects })?
+                state.quota =
+                    quota.map(|response| Quota { bytes: response.quota.bytes, objects: response.quota.objects })?
             }
         }
     }
     if declared.is_none_or(|bucket| bucket.storage.is_some()) {
         match call_api(client, routes::storage_rules(name)).await {
-            Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("storage"),
+            Err(error) if declared.is_none() && is_denied(&error) => state.denied_settings.push("storage"),
             // An older server has no storage rules.
-            Err(error) if declared.is_none() && code_of(&error) == Some("MethodNotAllowed") => {}
+            Err(error) if declared.is_none() && s3_error_code(&error) == Some("MethodNotAllowed") => {}
             storage => state.storage = storage?.rules,
         }
     }
     if declared.is_none() {
-        for setting in Setting::ALL {
-            match is_left_out(client, name, setting).await {
-                Err(error) if is_denied(&error) => state.denied.push(describe(setting).name),
+        for setting in BucketSetting::ALL {
+            match has_undeclarable_setting(client, name, setting).await {
+                Err(error) if is_denied(&error) => state.denied_settings.push(describe_setting(setting).name),
                 // An older server does not have the setting.
-                Err(error) if matches!(code_of(&error), Some("NotImplemented" | "MethodNotAllowed")) => {}
-                found => state.undeclarable.extend(found?.then_some(setting)),
+                Err(error) if matches!(s3_error_code(&error), Some("NotImplemented" | "MethodNotAllowed")) => {}
+                response => state.undeclarable.extend(response?.then_some(setting)),
             }
         }
     }
@@ -187,65 +201,68 @@ async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -
 }
 
 /// Returns whether the bucket has `setting` and a file cannot declare it, so that an export must name it.
-async fn is_left_out(client: &Client, bucket: &str, setting: Setting) -> Result<bool> {
+async fn has_undeclarable_setting(client: &RetryingClient, bucket: &str, setting: BucketSetting) -> Result<bool> {
     match setting {
         // These are exported.
-        Setting::Policy
-        | Setting::PublicAccessBlock
-        | Setting::Cors
-        | Setting::Versioning
-        | Setting::ObjectLock
-        | Setting::Lifecycle
-        | Setting::StorageRules
+        BucketSetting::Policy
+        | BucketSetting::PublicAccessBlock
+        | BucketSetting::Cors
+        | BucketSetting::Versioning
+        | BucketSetting::ObjectLock
+        | BucketSetting::Lifecycle
+        | BucketSetting::StorageRules
         // Each cluster manages these itself.
-        | Setting::Keys
-        | Setting::Listened
-        | Setting::Fork => Ok(false),
-        Setting::Grants => Ok(!call_api(client, routes::grants(bucket)).await?.grants.is_empty()),
-        Setting::OwnershipControls
-        | Setting::Acl
-        | Setting::Tagging
-        | Setting::Encryption
-        | Setting::Logging
-        | Setting::Website
-        | Setting::Notification
-        | Setting::Inventory
-        | Setting::Metrics
-        | Setting::Analytics
-        | Setting::Abac
-        | Setting::Replication => {
-            let subresource = describe(setting).subresource.context("the setting has no subresource")?;
+        | BucketSetting::Keys
+        | BucketSetting::Listened
+        | BucketSetting::Fork => Ok(false),
+        BucketSetting::Grants => Ok(!call_api(client, routes::grants(bucket)).await?.grants.is_empty()),
+        BucketSetting::OwnershipControls
+        | BucketSetting::Acl
+        | BucketSetting::Tagging
+        | BucketSetting::Encryption
+        | BucketSetting::Logging
+        | BucketSetting::Website
+        | BucketSetting::Notification
+        | BucketSetting::Inventory
+        | BucketSetting::Metrics
+        | BucketSetting::Analytics
+        | BucketSetting::Abac
+        | BucketSetting::Replication => {
+            let subresource = describe_setting(setting).subresource.context("the setting has no subresource")?;
             let document = get_setting(client, bucket, subresource).await?;
             // A new bucket has ownership controls. Their absence enables ACLs.
-            Ok(document.map_or(setting == Setting::OwnershipControls, |document| is_configured(setting, &document)))
+            Ok(document.map_or(setting == BucketSetting::OwnershipControls, |document| is_configured(setting, &document)))
         }
     }
 }
 
-fn parse_setting(setting: Subresource, document: &Bytes, state: &mut BucketState) -> Result<()> {
+fn parse_setting(setting: BucketSubresource, document: &Bytes, state: &mut CurrentBucket) -> Result<()> {
     match setting {
-        Subresource::Versioning => {
+        BucketSubresource::Versioning => {
             let (status, _) = read_versioning(document)?;
-            state.versioning = status.and_then(|status| Versioning::named(status.as_bytes())).unwrap_or_default();
+            state.versioning =
+                status.and_then(|status| Versioning::from_setting(status.as_bytes())).unwrap_or_default();
         }
-        Subresource::Lock => state.lock = Some(read_configuration(document)?),
-        Subresource::Lifecycle => state.lifecycle = read_lifecycle(document)?,
-        Subresource::Cors => state.cors = read_cors(document)?.0,
-        Subresource::Block => state.block = read_public_access_block(document)?,
+        BucketSubresource::ObjectLock => state.lock = Some(read_lock_configuration(document)?),
+        BucketSubresource::Lifecycle => state.lifecycle = read_lifecycle(document)?,
+        BucketSubresource::Cors => state.cors = read_cors(document)?.0,
+        BucketSubresource::PublicAccessBlock => state.block = read_public_access_block(document)?,
     }
     Ok(())
 }
 
 fn is_denied(error: &anyhow::Error) -> bool {
-    code_of(error) == Some("AccessDenied")
+    s3_error_code(error) == Some("AccessDenied")
 }
 
 /// Fetches a bucket's subresource. Returns `None` if the bucket does not have it.
-async fn get_setting(client: &Client, bucket: &str, subresource: &str) -> Result<Option<Bytes>> {
+async fn get_setting(client: &RetryingClient, bucket: &str, subresource: &str) -> Result<Option<Bytes>> {
     let is_absent = |code: &str| code != "NoSuchBucket" && (code.starts_with("NoSuch") || code.contains("NotFound"));
-    match client.send(&Call::s3(Method::GET, bucket, subresource)).await {
+    match client.send(&UnsignedRequest::for_bucket(Method::GET, bucket, subresource)).await {
         Ok(document) => Ok(Some(document)),
-        Err(error) if status_of(&error) == Some(StatusCode::NOT_FOUND) && code_of(&error).is_some_and(is_absent) => {
+        Err(error)
+            if error_status(&error) == Some(StatusCode::NOT_FOUND) && s3_error_code(&error).is_some_and(is_absent) =>
+        {
             Ok(None)
         }
         Err(error) => Err(error.context(format!("GET ?{subresource}"))),

@@ -24,22 +24,22 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use cairn_cli_common::confirm::{confirm_changes, must_ask};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_gateway_remote::{code_of, status_of};
+use cairn_cli_common::confirm::{confirm_changes, needs_confirmation};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_gateway_remote::{error_status, s3_error_code};
 use cairn_storage_base::types::now_ms;
 use clap::Args;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::json;
 
-pub use cairn_gateway_remote::Transport;
+pub use cairn_gateway_remote::StoreTransport;
 
-pub(crate) use self::client::Call;
-pub use self::client::{Client, MAX_RESPONSE_LEN};
+pub(crate) use self::client::UnsignedRequest;
+pub use self::client::{MAX_RESPONSE_LEN, RetryingClient};
 pub(crate) use self::current::call_api;
-pub use self::model::Declared;
-pub use self::plan::Change;
+pub use self::model::DeclaredState;
+pub use self::plan::PlannedChange;
 pub use self::startup::STARTUP_ADDRESS;
 
 /// Maximum rounds of changes. More than one is needed only if another process changes the same things.
@@ -49,7 +49,7 @@ const MAX_ROUNDS: u32 = 6;
 const ROUND_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
-pub struct Apply {
+pub struct ApplyArgs {
     /// The TOML file that declares the state, or `-` for standard input.
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -63,17 +63,17 @@ pub struct Apply {
     yes: bool,
 
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
 #[derive(Debug, Args)]
-pub struct Export {
+pub struct ExportArgs {
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
 /// The result of [`converge`].
-pub struct Converged {
+pub struct ConvergeOutcome {
     /// The number of changes made.
     pub changes: usize,
     /// Declared keys and settings that do not work, each with the reason and the remedy.
@@ -85,16 +85,16 @@ pub struct Converged {
 /// # Errors
 /// The file is invalid or conflicts with the cluster's state, in which case nothing is changed; or a request fails.
 #[inline(never)]
-pub fn apply(arguments: Apply) -> BoxFuture<'static, Result<()>> {
-    Box::pin(apply_unboxed(arguments))
+pub fn run_apply(arguments: ApplyArgs) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_apply_unboxed(arguments))
 }
 
-async fn apply_unboxed(arguments: Apply) -> Result<()> {
-    let Apply { file, dry_run, yes, endpoint } = arguments;
-    let declared = if file.as_os_str() == "-" { Declared::from_stdin()? } else { Declared::load(&file)? };
-    let client = Client::connect(&endpoint)?;
+async fn run_apply_unboxed(arguments: ApplyArgs) -> Result<()> {
+    let ApplyArgs { file, dry_run, yes, endpoint } = arguments;
+    let declared = if file.as_os_str() == "-" { DeclaredState::from_stdin()? } else { DeclaredState::load(&file)? };
+    let client = RetryingClient::connect(&endpoint)?;
     let mut changes = Vec::new();
-    let mut report = |change: &Change| {
+    let mut report = |change: &PlannedChange| {
         changes.push(json!({ "setting": change.setting, "change": change.description }));
         if !endpoint.json {
             // A closed pipe must not interrupt the changes.
@@ -104,20 +104,21 @@ async fn apply_unboxed(arguments: Apply) -> Result<()> {
     let warnings = if declared.is_empty() {
         vec![format!("{} declares no buckets, users, groups, policies or keys", file.display())]
     } else if dry_run {
-        let current = current::read(&client, &declared).await?;
-        plan::plan(&declared, &current)?.iter().for_each(&mut report);
-        plan::warnings(&declared, &current, now_ms())
+        let current = current::read_for_declared(&client, &declared).await?;
+        plan::plan_changes(&declared, &current)?.iter().for_each(&mut report);
+        plan::collect_warnings(&declared, &current, now_ms())
     } else {
-        if must_ask(yes) {
-            let planned = plan::plan(&declared, &current::read(&client, &declared).await?)?;
-            let destructive = planned.iter().filter(|change| change.is_destructive);
+        if needs_confirmation(yes) {
+            let planned_changes =
+                plan::plan_changes(&declared, &current::read_for_declared(&client, &declared).await?)?;
+            let destructive = planned_changes.iter().filter(|change| change.is_destructive);
             let lines = destructive.map(|change| format!("{}: {}", change.setting, change.description)).collect();
-            confirm_changes(lines, planned.len()).await?;
+            confirm_changes(lines, planned_changes.len()).await?;
         }
         converge(&client, &declared, &mut report).await?.warnings
     };
     for warning in &warnings {
-        warn(warning);
+        print_warning(warning);
     }
     let count = if changes.len() == 1 { "1 change".to_owned() } else { format!("{} changes", changes.len()) };
     let summary = match dry_run {
@@ -138,25 +139,25 @@ async fn apply_unboxed(arguments: Apply) -> Result<()> {
 /// # Errors
 /// A request fails. Nothing is printed then.
 #[inline(never)]
-pub fn export(arguments: Export) -> BoxFuture<'static, Result<()>> {
-    Box::pin(export_unboxed(arguments))
+pub fn run_export(arguments: ExportArgs) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_export_unboxed(arguments))
 }
 
-async fn export_unboxed(arguments: Export) -> Result<()> {
-    let client = Client::connect(&arguments.endpoint)?;
+async fn run_export_unboxed(arguments: ExportArgs) -> Result<()> {
+    let client = RetryingClient::connect(&arguments.endpoint)?;
     let current = current::read_all(&client).await?;
-    let export::File { mut text, warnings } = export::render(&current);
+    let export::ExportFile { mut text, warnings } = export::render(&current);
     if arguments.endpoint.json {
         text = serde_json::to_string(&text.parse::<toml::Table>()?)? + "\n";
     }
     cairn_cli_common::terminal::print(&text);
     for warning in &warnings {
-        warn(warning);
+        print_warning(warning);
     }
     Ok(())
 }
 
-fn warn(message: &str) {
+fn print_warning(message: &str) {
     // A closed pipe must not fail the command.
     let _ = writeln!(std::io::stderr(), "warning: {message}");
 }
@@ -165,16 +166,25 @@ fn warn(message: &str) {
 ///
 /// # Errors
 /// The declaration conflicts with the cluster's state, a request fails, or the state keeps changing.
-pub async fn converge(client: &Client, declared: &Declared, mut report: impl FnMut(&Change)) -> Result<Converged> {
+pub async fn converge(
+    client: &RetryingClient,
+    declared: &DeclaredState,
+    mut report: impl FnMut(&PlannedChange),
+) -> Result<ConvergeOutcome> {
     let (mut applied, mut round, mut conflict) = (0, 0, None);
     loop {
-        let current = current::read(client, declared).await;
-        let (changes, current) = match current.and_then(|current| Ok((plan::plan(declared, &current)?, current))) {
+        let current = current::read_for_declared(client, declared).await;
+        let (changes, current) = match current
+            .and_then(|current| Ok((plan::plan_changes(declared, &current)?, current)))
+        {
             Err(error) if applied > 0 => return Err(error.context("changes were made, but checking the result failed")),
-            planned => planned?,
+            result => result?,
         };
         let Some(first) = changes.first() else {
-            return Ok(Converged { changes: applied, warnings: plan::warnings(declared, &current, now_ms()) });
+            return Ok(ConvergeOutcome {
+                changes: applied,
+                warnings: plan::collect_warnings(declared, &current, now_ms()),
+            });
         };
         if round == MAX_ROUNDS {
             let setting = &first.setting;
@@ -184,8 +194,8 @@ pub async fn converge(client: &Client, declared: &Declared, mut report: impl FnM
         }
         conflict = None;
         for change in &changes {
-            let sent = client.send(&change.call).await;
-            match sent.with_context(|| format!("{}: failed to {}", change.setting, change.description)) {
+            let response = client.send(&change.call).await;
+            match response.with_context(|| format!("{}: failed to {}", change.setting, change.description)) {
                 Ok(_) => {
                     applied += 1;
                     report(change);
@@ -202,7 +212,7 @@ pub async fn converge(client: &Client, declared: &Declared, mut report: impl FnM
 /// Returns whether a request may have failed because another process is creating the same thing. The next round shows
 /// whether anything remains to be done.
 fn is_lost_race(error: &anyhow::Error) -> bool {
-    status_of(error) == Some(StatusCode::CONFLICT) || code_of(error) == Some("NoSuchBucket")
+    error_status(error) == Some(StatusCode::CONFLICT) || s3_error_code(error) == Some("NoSuchBucket")
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use cairn_gateway_protocol::bucket_name;
 
 /// Checks a bucket name against S3's "General purpose bucket naming rules".
-pub(super) fn bucket(name: &str) -> Result<()> {
+pub(super) fn check_bucket(name: &str) -> Result<()> {
     ensure!(
         bucket_name::is_valid(name),
         "a bucket name must have 3 to 63 lowercase letters, digits, dots and hyphens, with a letter or digit at each \
@@ -13,19 +13,19 @@ pub(super) fn bucket(name: &str) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn user(name: &str) -> Result<()> {
-    check(name, (1, 64), "-_.@+=")
+pub(super) fn check_user(name: &str) -> Result<()> {
+    check_name(name, (1, 64), "-_.@+=")
 }
 
-pub(super) fn group_or_policy(name: &str) -> Result<()> {
-    check(name, (1, 128), "-_.@+=,")
+pub(super) fn check_group_or_policy(name: &str) -> Result<()> {
+    check_name(name, (1, 128), "-_.@+=,")
 }
 
-pub(super) fn access_key(name: &str) -> Result<()> {
-    check(name, (3, 128), "-_.@+=")
+pub(super) fn check_access_key(name: &str) -> Result<()> {
+    check_name(name, (3, 128), "-_.@+=")
 }
 
-fn check(name: &str, (min, max): (usize, usize), symbols: &str) -> Result<()> {
+fn check_name(name: &str, (min, max): (usize, usize), symbols: &str) -> Result<()> {
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || symbols.contains(character);
     ensure!(
         (min..=max).contains(&name.len()) && name.chars().all(is_allowed),

@@ -6,16 +6,18 @@ use std::path::Path;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use cairn_cli_common::secret_file;
-use cairn_gateway_core::gate::is_key;
-use cairn_gateway_policy::{Kind, Policy};
-use cairn_gateway_protocol::lock::read_configuration;
-use cairn_storage_api::meta::record::{DefaultRetention, LockMode, MAX_ATTACHED_POLICIES, MAX_GROUPS_OF_USER, Period};
+use cairn_gateway_core::gate::is_known_condition_key;
+use cairn_gateway_policy::{Policy, PolicyKind};
+use cairn_gateway_protocol::lock::read_lock_configuration;
+use cairn_storage_api::meta::record::{
+    DefaultRetention, LockMode, MAX_ATTACHED_POLICIES, MAX_GROUPS_PER_USER, RetentionPeriod,
+};
 use cairn_storage_base::text_file::{self, TextFile};
 use toml::{Table, Value};
 use zeroize::Zeroizing;
 
-use super::model::{Bucket, Declared, Holder, Key};
-use super::section::{Section, ensure_none, join, size};
+use super::model::{DeclaredAccessKey, DeclaredBucket, DeclaredState, DeclaredUserOrGroup};
+use super::section::{TomlSection, dotted_key, ensure_no_problems, parse_size};
 use super::{bucket_policy, names, rules};
 
 /// Maximum size of a policy file, in bytes. The policy parser has a lower limit, and reports it.
@@ -36,7 +38,7 @@ const BUCKET_SETTINGS: &[&str] = &[
     "storage",
 ];
 
-impl Declared {
+impl DeclaredState {
     /// Reads a TOML file, and the files and environment variables that it names.
     ///
     /// # Errors
@@ -49,8 +51,12 @@ impl Declared {
     /// Like [`Self::load`], for standard input. Relative paths start at the working directory.
     pub(super) fn from_stdin() -> Result<Self> {
         let mut bytes = Zeroizing::new(Vec::new());
-        std::io::stdin().take(text_file::MAX_LEN + 1).read_to_end(&mut bytes).context("standard input")?;
-        ensure!(bytes.len() as u64 <= text_file::MAX_LEN, "standard input has over {} bytes", text_file::MAX_LEN);
+        std::io::stdin().take(text_file::MAX_TEXT_FILE_LEN + 1).read_to_end(&mut bytes).context("standard input")?;
+        ensure!(
+            bytes.len() as u64 <= text_file::MAX_TEXT_FILE_LEN,
+            "standard input has over {} bytes",
+            text_file::MAX_TEXT_FILE_LEN
+        );
         // The command before the pipe has probably failed.
         ensure!(!bytes.is_empty(), "standard input is empty");
         Self::parse(&text_file::decode(&bytes)?, Path::new("")).context("standard input")
@@ -61,7 +67,7 @@ impl Declared {
     /// # Errors
     /// The name is invalid.
     pub fn add_bucket(&mut self, name: &str) -> Result<()> {
-        names::bucket(name).with_context(|| format!("invalid name {name:?}"))?;
+        names::check_bucket(name).with_context(|| format!("invalid name {name:?}"))?;
         self.buckets.entry(name.to_owned()).or_default();
         Ok(())
     }
@@ -74,37 +80,52 @@ impl Declared {
             let line = 1 + text.bytes().take(start).filter(|byte| *byte == b'\n').count();
             anyhow!("line {line} is not valid TOML: {}", error.message())
         })?;
-        let root = Section::new(String::new(), table.into(), &["buckets", "users", "groups", "policies", "keys"])?;
-        let mut file = File { root, problems: Vec::new() };
+        let root = TomlSection::new(String::new(), table.into(), &["buckets", "users", "groups", "policies", "keys"])?;
+        let mut parser = DeclarationParser { root, problems: Vec::new() };
         let declared = Self {
-            buckets: file
-                .tables("buckets", names::bucket, BUCKET_SETTINGS, |name, table| bucket(name, table, directory)),
-            users: file.tables("users", names::user, &["policies", "groups", "disabled"], |_, table| holder(table)),
-            groups: file.tables("groups", names::group_or_policy, &["policies", "disabled"], |_, table| holder(table)),
-            policies: file
-                .tables("policies", names::group_or_policy, &["document", "file"], |_, table| policy(table, directory)),
-            keys: file.tables("keys", names::access_key, &["user", "secret_env", "secret_file"], |_, table| {
-                key(table, directory)
+            buckets: parser.parse_tables("buckets", names::check_bucket, BUCKET_SETTINGS, |name, table| {
+                parse_bucket(name, table, directory)
             }),
+            users: parser.parse_tables("users", names::check_user, &["policies", "groups", "disabled"], |_, table| {
+                parse_user_or_group(table)
+            }),
+            groups: parser.parse_tables(
+                "groups",
+                names::check_group_or_policy,
+                &["policies", "disabled"],
+                |_, table| parse_user_or_group(table),
+            ),
+            policies: parser.parse_tables(
+                "policies",
+                names::check_group_or_policy,
+                &["document", "file"],
+                |_, table| parse_policy(table, directory),
+            ),
+            keys: parser.parse_tables(
+                "keys",
+                names::check_access_key,
+                &["user", "secret_env", "secret_file"],
+                |_, table| parse_key(table, directory),
+            ),
         };
-        ensure_none(&file.problems)?;
+        ensure_no_problems(&parser.problems)?;
         Ok(declared)
     }
 }
 
-struct File {
-    root: Section,
+struct DeclarationParser {
+    root: TomlSection,
     problems: Vec<Error>,
 }
 
-impl File {
+impl DeclarationParser {
     /// Parses the tables `[KIND.NAME]`, and records the first problem of each.
-    fn tables<T>(
+    fn parse_tables<T>(
         &mut self,
         kind: &str,
         check_name: fn(&str) -> Result<()>,
-        known: &[&str],
-        parse: impl Fn(&str, Section) -> Result<T>,
+        known_keys: &[&str],
+        parse: impl Fn(&str, TomlSection) -> Result<T>,
     ) -> BTreeMap<String, T> {
         let tables = self.root.take(kind, &format!("tables such as [{kind}.NAME]"), |value| value.as_table().cloned());
         let tables = tables.unwrap_or_else(|problem| {
@@ -113,8 +134,8 @@ impl File {
         });
         let mut parsed = BTreeMap::new();
         for (name, value) in tables.unwrap_or_default() {
-            let path = join(kind, &name);
-            let section = Section::new(path.clone(), value, known);
+            let path = dotted_key(kind, &name);
+            let section = TomlSection::new(path.clone(), value, known_keys);
             match section.and_then(|section| check_name(&name).context(path).and_then(|()| parse(&name, section))) {
                 Ok(item) => drop(parsed.insert(name, item)),
                 Err(problem) => self.problems.push(problem),
@@ -124,26 +145,26 @@ impl File {
     }
 }
 
-fn bucket(name: &str, mut table: Section, directory: &Path) -> Result<Bucket> {
-    let policy = document(&mut table, ["policy", "policy_file"], directory)?;
+fn parse_bucket(name: &str, mut table: TomlSection, directory: &Path) -> Result<DeclaredBucket> {
+    let policy = read_document(&mut table, ["policy", "policy_file"], directory)?;
     if let Some((key, text)) = &policy {
         bucket_policy::validate(text, name).map_err(|fault| table.error(key, fault))?;
     }
     let is_none = |value: &Value| value.as_str() == Some("none");
-    let limit = |value: Value| if is_none(&value) { Some(None) } else { size(&value).map(Some) };
-    let count = |value: Value| if value.is_integer() || is_none(&value) { limit(value) } else { None };
+    let parse_limit = |value: Value| if is_none(&value) { Some(None) } else { parse_size(&value).map(Some) };
+    let parse_count = |value: Value| if value.is_integer() || is_none(&value) { parse_limit(value) } else { None };
     let retention = match table.take("retention", "a table", Some)? {
         Some(value) if is_none(&value) => Some(None),
-        Some(value) => Some(Some(retention(join(table.path(), "retention"), value)?)),
+        Some(value) => Some(Some(parse_retention(dotted_key(table.path(), "retention"), value)?)),
         None => None,
     };
-    let mut bucket = Bucket {
-        versioning: table.boolean("versioning")?,
-        lock: table.boolean("lock")?,
+    let mut bucket = DeclaredBucket {
+        versioning: table.take_bool("versioning")?,
+        lock: table.take_bool("lock")?,
         retention,
-        quota_bytes: table.take("quota", "a size such as \"10GiB\", a number of bytes, or \"none\"", limit)?,
-        quota_objects: table.take("quota_objects", "a number of objects, or \"none\"", count)?,
-        public_read: table.boolean("public_read")?,
+        quota_bytes: table.take("quota", "a size such as \"10GiB\", a number of bytes, or \"none\"", parse_limit)?,
+        quota_objects: table.take("quota_objects", "a number of objects, or \"none\"", parse_count)?,
+        public_read: table.take_bool("public_read")?,
         block: super::public_access::parse(&mut table)?,
         policy: policy.map(|(_, text)| text),
         lifecycle: rules::parse_lifecycle(&mut table)?,
@@ -169,8 +190,8 @@ fn bucket(name: &str, mut table: Section, directory: &Path) -> Result<Bucket> {
     Ok(bucket)
 }
 
-fn retention(path: String, value: Value) -> Result<DefaultRetention> {
-    let mut table = Section::new(path.clone(), value, &["mode", "days", "years"])?;
+fn parse_retention(path: String, value: Value) -> Result<DefaultRetention> {
+    let mut table = TomlSection::new(path.clone(), value, &["mode", "days", "years"])?;
     let mode = table.take("mode", "\"governance\" or \"compliance\"", |value| {
         match value.as_str()?.to_ascii_lowercase().as_str() {
             "governance" => Some(LockMode::Governance),
@@ -178,40 +199,42 @@ fn retention(path: String, value: Value) -> Result<DefaultRetention> {
             _ => None,
         }
     })?;
-    let retention = match (mode, table.positive("days")?, table.positive("years")?) {
-        (Some(mode), Some(days), None) => DefaultRetention { mode, period: Period::Days(days) },
-        (Some(mode), None, Some(years)) => DefaultRetention { mode, period: Period::Years(years) },
+    let retention = match (mode, table.take_positive_integer("days")?, table.take_positive_integer("years")?) {
+        (Some(mode), Some(days), None) => DefaultRetention { mode, period: RetentionPeriod::Days(days) },
+        (Some(mode), None, Some(years)) => DefaultRetention { mode, period: RetentionPeriod::Years(years) },
         _ => return Err(anyhow!("{path}: set `mode`, and either `days` or `years`")),
     };
-    let checked = read_configuration(rules::lock_document(Some(retention)).as_bytes());
-    checked.map_err(|error| anyhow!("{path}: {}", error.message()))?;
+    let validation = read_lock_configuration(rules::lock_document(Some(retention)).as_bytes());
+    validation.map_err(|error| anyhow!("{path}: {}", error.message()))?;
     Ok(retention)
 }
 
-fn holder(mut table: Section) -> Result<Holder> {
-    let mut names = |key: &str, max: usize| match table.strings::<BTreeSet<String>>(key)? {
-        Some(names) if names.len() > max => Err(table.error(key, format!("the limit is {max} {key}"))),
-        names => Ok(names),
+fn parse_user_or_group(mut table: TomlSection) -> Result<DeclaredUserOrGroup> {
+    let mut take_names = |key: &str, max: usize| match table.take_strings::<BTreeSet<String>>(key)? {
+        Some(take_names) if take_names.len() > max => Err(table.error(key, format!("the limit is {max} {key}"))),
+        take_names => Ok(take_names),
     };
-    let (policies, groups) = (names("policies", MAX_ATTACHED_POLICIES)?, names("groups", MAX_GROUPS_OF_USER)?);
-    Ok(Holder { policies, groups, disabled: table.boolean("disabled")? })
+    let (policies, groups) =
+        (take_names("policies", MAX_ATTACHED_POLICIES)?, take_names("groups", MAX_GROUPS_PER_USER)?);
+    Ok(DeclaredUserOrGroup { policies, groups, disabled: table.take_bool("disabled")? })
 }
 
-fn policy(mut table: Section, directory: &Path) -> Result<String> {
-    let found = document(&mut table, ["document", "file"], directory)?;
-    let (key, text) = found.with_context(|| format!("{}: set `document` or `file`", table.path()))?;
-    let checked = Policy::parse(text.as_bytes(), Kind::Identity).and_then(|policy| policy.check_keys(is_key));
-    checked.map_err(|fault| table.error(key, fault))?;
+fn parse_policy(mut table: TomlSection, directory: &Path) -> Result<String> {
+    let source = read_document(&mut table, ["document", "file"], directory)?;
+    let (key, text) = source.with_context(|| format!("{}: set `document` or `file`", table.path()))?;
+    let validation = Policy::parse(text.as_bytes(), PolicyKind::Identity)
+        .and_then(|policy| policy.validate_condition_keys(is_known_condition_key));
+    validation.map_err(|fault| table.error(key, fault))?;
     Ok(text)
 }
 
 /// Reads a document that is given inline or as a file. Returns the setting that supplied it, and its text.
-fn document(
-    table: &mut Section,
+fn read_document(
+    table: &mut TomlSection,
     [inline, file]: [&'static str; 2],
     directory: &Path,
 ) -> Result<Option<(&'static str, String)>> {
-    match (table.string(inline)?, table.string(file)?) {
+    match (table.take_string(inline)?, table.take_string(file)?) {
         (None, None) => Ok(None),
         (Some(text), None) => Ok(Some((inline, text))),
         (None, Some(path)) => {
@@ -223,15 +246,16 @@ fn document(
     }
 }
 
-fn key(mut table: Section, directory: &Path) -> Result<Key> {
-    let user = table.string("user")?.ok_or_else(|| table.error("user", "missing; name the user who has this key"))?;
-    names::user(&user).map_err(|error| table.error("user", error))?;
-    let (setting, secret) = match (table.string("secret_env")?, table.string("secret_file")?) {
-        (None, None) => return Ok(Key { user, secret: None }),
+fn parse_key(mut table: TomlSection, directory: &Path) -> Result<DeclaredAccessKey> {
+    let user =
+        table.take_string("user")?.ok_or_else(|| table.error("user", "missing; name the user who has this key"))?;
+    names::check_user(&user).map_err(|error| table.error("user", error))?;
+    let (setting, secret) = match (table.take_string("secret_env")?, table.take_string("secret_file")?) {
+        (None, None) => return Ok(DeclaredAccessKey { user, secret: None }),
         (Some(variable), None) => ("secret_env", read_variable(&variable)),
         // Any mode is accepted, because Docker and Kubernetes mount secrets as readable by everyone.
         (None, Some(path)) => {
-            let text = read_file(&directory.join(path), secret_file::MAX_LEN);
+            let text = read_file(&directory.join(path), secret_file::MAX_SECRET_FILE_LEN);
             ("secret_file", text.map(|text| Zeroizing::new(text.trim().to_owned())))
         }
         (Some(_), Some(_)) => return Err(table.error("secret_file", "set either `secret_env` or `secret_file`")),
@@ -240,11 +264,11 @@ fn key(mut table: Section, directory: &Path) -> Result<Key> {
     if !(8..=128).contains(&secret.len()) || secret.chars().any(char::is_control) {
         return Err(table.error(setting, "the secret must have 8 to 128 bytes, on one line"));
     }
-    Ok(Key { user, secret: Some(secret) })
+    Ok(DeclaredAccessKey { user, secret: Some(secret) })
 }
 
 fn read_file(path: &Path, max_len: u64) -> Result<Zeroizing<String>> {
-    Ok(TextFile::open(path, max_len)?.text()?)
+    Ok(TextFile::open(path, max_len)?.decode_text()?)
 }
 
 fn read_variable(name: &str) -> Result<Zeroizing<String>> {

@@ -2,31 +2,31 @@
 
 use anyhow::Result;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::XmlDocument;
 use http::Method;
 
-use super::client::Call;
-use super::section::{Section, join};
+use super::client::UnsignedRequest;
+use super::section::{TomlSection, dotted_key};
 
-const KEY: &str = "public_access_block";
+const TOML_KEY: &str = "public_access_block";
 const SETTINGS: [&str; 4] =
     ["block_public_acls", "ignore_public_acls", "block_public_policy", "restrict_public_buckets"];
-const ELEMENTS: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
+const XML_ELEMENTS: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
 fn flags(block: PublicAccessBlock) -> [bool; 4] {
     [block.block_public_acls, block.ignore_public_acls, block.block_public_policy, block.restrict_public_buckets]
 }
 
 /// Removes and parses the setting: a table of flags, or one boolean for all four.
-pub(super) fn parse(bucket: &mut Section) -> Result<Option<PublicAccessBlock>> {
-    let value =
-        bucket.take(KEY, "true, false or a table", |value| (value.is_bool() || value.is_table()).then_some(value))?;
+pub(super) fn parse(bucket: &mut TomlSection) -> Result<Option<PublicAccessBlock>> {
+    let value = bucket
+        .take(TOML_KEY, "true, false or a table", |value| (value.is_bool() || value.is_table()).then_some(value))?;
     let Some(value) = value else { return Ok(None) };
     if let Some(is_blocked) = value.as_bool() {
         return Ok(Some(if is_blocked { PublicAccessBlock::ALL } else { PublicAccessBlock::default() }));
     }
-    let mut table = Section::new(join(bucket.path(), KEY), value, &SETTINGS)?;
-    let [acls, ignore, policy, restrict] = SETTINGS.map(|name| table.boolean(name).map(Option::unwrap_or_default));
+    let mut table = TomlSection::new(dotted_key(bucket.path(), TOML_KEY), value, &SETTINGS)?;
+    let [acls, ignore, policy, restrict] = SETTINGS.map(|name| table.take_bool(name).map(Option::unwrap_or_default));
     Ok(Some(PublicAccessBlock {
         block_public_acls: acls?,
         ignore_public_acls: ignore?,
@@ -36,34 +36,34 @@ pub(super) fn parse(bucket: &mut Section) -> Result<Option<PublicAccessBlock>> {
 }
 
 /// Returns the setting as a TOML value, or `None` if nothing is blocked.
-pub(super) fn quote(block: PublicAccessBlock) -> Option<String> {
+pub(super) fn to_toml(block: PublicAccessBlock) -> Option<String> {
     let set = SETTINGS.into_iter().zip(flags(block)).filter(|(_, is_set)| *is_set);
     let set: Vec<_> = set.map(|(name, _)| format!("{name} = true")).collect();
     (!set.is_empty()).then(|| format!("{{ {} }}", set.join(", ")))
 }
 
 /// Returns the request that gives a bucket this block.
-pub(super) fn call(bucket: &str, block: PublicAccessBlock) -> Call {
+pub(super) fn build_request(bucket: &str, block: PublicAccessBlock) -> UnsignedRequest {
     if block == PublicAccessBlock::default() {
-        return Call::s3(Method::DELETE, bucket, "publicAccessBlock");
+        return UnsignedRequest::for_bucket(Method::DELETE, bucket, "publicAccessBlock");
     }
-    let mut document = Document::new("PublicAccessBlockConfiguration");
-    for (element, is_set) in ELEMENTS.into_iter().zip(flags(block)) {
+    let mut document = XmlDocument::new("PublicAccessBlockConfiguration");
+    for (element, is_set) in XML_ELEMENTS.into_iter().zip(flags(block)) {
         document.display(element, is_set);
     }
-    Call::s3(Method::PUT, bucket, "publicAccessBlock").with_body(document.finish())
+    UnsignedRequest::for_bucket(Method::PUT, bucket, "publicAccessBlock").with_body(document.finish())
 }
 
 /// Returns the block under which the policy is replaced, on the way from `old` to `new`. It gives the public no access
 /// that either denies. `BlockPublicPolicy` would reject a public policy, so `RestrictPublicBuckets` stands in for it.
-pub(super) fn during_change(
+pub(super) fn interim_block(
     old: PublicAccessBlock,
     new: PublicAccessBlock,
     is_policy_public: bool,
 ) -> PublicAccessBlock {
-    let both = old.union(new);
-    match both.block_public_policy && is_policy_public {
-        true => PublicAccessBlock { block_public_policy: false, restrict_public_buckets: true, ..both },
-        false => both,
+    let combined = old.union(new);
+    match combined.block_public_policy && is_policy_public {
+        true => PublicAccessBlock { block_public_policy: false, restrict_public_buckets: true, ..combined },
+        false => combined,
     }
 }

@@ -4,17 +4,19 @@
 //! the server returns.
 
 use anyhow::{Result, anyhow, bail, ensure};
-use cairn_gateway_protocol::cors::{self, Cors};
+use cairn_gateway_protocol::cors::{self, CorsConfiguration};
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::limits::check_setting;
-use cairn_gateway_protocol::lock::mode_name;
-use cairn_gateway_protocol::xml::{Document, can_carry, read_cors, read_lifecycle, write_cors, write_lifecycle};
-use cairn_storage_api::meta::lifecycle::{Expiration, Noncurrent, Rule};
-use cairn_storage_api::meta::record::{DefaultRetention, Period};
+use cairn_gateway_protocol::limits::check_setting_size;
+use cairn_gateway_protocol::lock::lock_mode_name;
+use cairn_gateway_protocol::xml::{
+    XmlDocument, is_xml_representable, read_cors, read_lifecycle, write_cors, write_lifecycle,
+};
+use cairn_storage_api::meta::lifecycle::{Expiration, LifecycleRule, NoncurrentAge};
+use cairn_storage_api::meta::record::{DefaultRetention, RetentionPeriod};
 use serde::Serialize;
 use toml::Value;
 
-use super::section::{Section, join, size};
+use super::section::{TomlSection, dotted_key, parse_size};
 
 const LIFECYCLE_SETTINGS: &[&str] = &[
     "id",
@@ -32,25 +34,25 @@ const LIFECYCLE_SETTINGS: &[&str] = &[
 
 const CORS_SETTINGS: &[&str] = &["id", "origins", "methods", "headers", "expose_headers", "max_age_seconds"];
 
-pub(super) fn parse_lifecycle(bucket: &mut Section) -> Result<Option<Vec<Rule>>> {
-    let normalize = |rules: &[Rule]| read_lifecycle(write_lifecycle(rules).finish().as_bytes());
-    parse_list(bucket, "lifecycle", LIFECYCLE_SETTINGS, lifecycle_rule, normalize)
+pub(super) fn parse_lifecycle(bucket: &mut TomlSection) -> Result<Option<Vec<LifecycleRule>>> {
+    let normalize = |rules: &[LifecycleRule]| read_lifecycle(write_lifecycle(rules).finish().as_bytes());
+    parse_list(bucket, "lifecycle", LIFECYCLE_SETTINGS, parse_lifecycle_rule, normalize)
 }
 
-pub(super) fn parse_cors(bucket: &mut Section) -> Result<Option<Vec<cors::Rule>>> {
-    let normalize = |rules: &[cors::Rule]| read_cors(cors_document(rules).as_bytes()).map(|cors| cors.0);
-    parse_list(bucket, "cors", CORS_SETTINGS, |table, _| cors_rule(table), normalize)
+pub(super) fn parse_cors(bucket: &mut TomlSection) -> Result<Option<Vec<cors::CorsRule>>> {
+    let normalize = |rules: &[cors::CorsRule]| read_cors(cors_document(rules).as_bytes()).map(|cors| cors.0);
+    parse_list(bucket, "cors", CORS_SETTINGS, |table, _| parse_cors_rule(table), normalize)
 }
 
 /// Parses a list of rules. Each is validated alone, so that an error can name it, and then with the others.
 fn parse_list<T: Serialize>(
-    bucket: &mut Section,
+    bucket: &mut TomlSection,
     key: &str,
-    known: &[&str],
-    parse: impl Fn(&mut Section, usize) -> Result<T>,
+    known_keys: &[&str],
+    parse: impl Fn(&mut TomlSection, usize) -> Result<T>,
     normalize: impl Fn(&[T]) -> Result<Vec<T>, S3Error>,
 ) -> Result<Option<Vec<T>>> {
-    let Some(tables) = bucket.sections(key, known)? else { return Ok(None) };
+    let Some(tables) = bucket.take_sections(key, known_keys)? else { return Ok(None) };
     let mut rules = Vec::new();
     for (index, mut table) in tables.into_iter().enumerate() {
         let rule = parse(&mut table, index)?;
@@ -58,79 +60,87 @@ fn parse_list<T: Serialize>(
     }
     if !rules.is_empty() {
         let stored = serde_json::to_vec(&rules)?;
-        let checked = normalize(&rules).and_then(|_| check_setting(Some(&stored)));
-        checked.map_err(|error| bucket.error(key, error.message()))?;
+        let validation = normalize(&rules).and_then(|_| check_setting_size(Some(&stored)));
+        validation.map_err(|error| bucket.error(key, error.message()))?;
     }
     Ok(Some(rules))
 }
 
-fn lifecycle_rule(table: &mut Section, index: usize) -> Result<Rule> {
-    let expiration = match (table.positive("expire_days")?, table.boolean("expire_delete_markers")?) {
+fn parse_lifecycle_rule(table: &mut TomlSection, index: usize) -> Result<LifecycleRule> {
+    let expiration = match (table.take_positive_integer("expire_days")?, table.take_bool("expire_delete_markers")?) {
         (Some(_), Some(true)) => bail!("{}: set either `expire_days` or `expire_delete_markers`", table.path()),
         (None, Some(true)) => Some(Expiration::DeleteMarkers),
         (days, _) => days.map(Expiration::Days),
     };
-    let noncurrent = match (table.positive("expire_noncurrent_days")?, table.positive("keep_noncurrent")?) {
-        (None, None) => None,
-        (days, kept) => Some(Noncurrent { days: days.unwrap_or(0), kept: kept.unwrap_or(0) }),
-    };
+    let noncurrent =
+        match (table.take_positive_integer("expire_noncurrent_days")?, table.take_positive_integer("keep_noncurrent")?)
+        {
+            (None, None) => None,
+            (days, kept) => Some(NoncurrentAge { days: days.unwrap_or(0), kept: kept.unwrap_or(0) }),
+        };
     let tags: Option<Vec<(String, String)>> = table.take("tags", "a table of strings", |value| {
         value.as_table()?.iter().map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
     })?;
-    let rule = Rule {
+    let rule = LifecycleRule {
         // The server would pick a random id, which would differ in each run.
-        id: table.string("id")?.filter(|id| !id.is_empty()).unwrap_or_else(|| format!("rule-{}", index + 1)),
-        enabled: table.boolean("enabled")?.unwrap_or(true),
-        prefix: table.string("prefix")?.unwrap_or_default(),
-        larger_than: table.take("larger_than", "a size such as \"1MiB\"", |value| size(&value))?,
-        smaller_than: table.take("smaller_than", "a size such as \"1MiB\"", |value| size(&value))?,
+        id: table.take_string("id")?.filter(|id| !id.is_empty()).unwrap_or_else(|| format!("rule-{}", index + 1)),
+        enabled: table.take_bool("enabled")?.unwrap_or(true),
+        prefix: table.take_string("prefix")?.unwrap_or_default(),
+        larger_than: table.take("larger_than", "a size such as \"1MiB\"", |value| parse_size(&value))?,
+        smaller_than: table.take("smaller_than", "a size such as \"1MiB\"", |value| parse_size(&value))?,
         tags: tags.unwrap_or_default(),
         expiration,
         noncurrent,
-        abort_after_days: table.positive("abort_uploads_days")?,
-        ..Rule::default()
+        abort_after_days: table.take_positive_integer("abort_uploads_days")?,
+        ..LifecycleRule::default()
     };
     let tags = rule.tags.iter().flat_map(|(key, value)| [key, value]);
-    check_text(table, [&rule.id, &rule.prefix].into_iter().chain(tags))?;
+    reject_control_characters(table, [&rule.id, &rule.prefix].into_iter().chain(tags))?;
     Ok(rule)
 }
 
-fn cors_rule(table: &mut Section) -> Result<cors::Rule> {
-    let mut required = |key: &str| {
-        let values = table.strings::<Vec<String>>(key)?.filter(|values| !values.is_empty());
+fn parse_cors_rule(table: &mut TomlSection) -> Result<cors::CorsRule> {
+    let mut take_required = |key: &str| {
+        let values = table.take_strings::<Vec<String>>(key)?.filter(|values| !values.is_empty());
         values.ok_or_else(|| table.error(key, "at least one value is required"))
     };
-    let (origins, methods) = (required("origins")?, required("methods")?);
+    let (origins, methods) = (take_required("origins")?, take_required("methods")?);
     let seconds = |value: Value| u32::try_from(value.as_integer()?).ok();
-    let rule = cors::Rule {
-        id: table.string("id")?,
+    let rule = cors::CorsRule {
+        id: table.take_string("id")?,
         origins,
         methods,
-        headers: table.strings("headers")?.unwrap_or_default(),
-        exposed: table.strings("expose_headers")?.unwrap_or_default(),
+        headers: table.take_strings("headers")?.unwrap_or_default(),
+        exposed: table.take_strings("expose_headers")?.unwrap_or_default(),
         max_age_seconds: table.take("max_age_seconds", "a number of seconds", seconds)?,
     };
-    check_text(table, rule.id.iter().chain(&rule.origins).chain(&rule.headers))?;
+    reject_control_characters(table, rule.id.iter().chain(&rule.origins).chain(&rule.headers))?;
     Ok(rule)
 }
 
-fn check_text<'a>(table: &Section, mut texts: impl Iterator<Item = &'a String>) -> Result<()> {
-    ensure!(texts.all(|text| can_carry(text)), "{}: a string has a control character", table.path());
+fn reject_control_characters<'a>(table: &TomlSection, mut texts: impl Iterator<Item = &'a String>) -> Result<()> {
+    ensure!(texts.all(|text| is_xml_representable(text)), "{}: a string has a control character", table.path());
     Ok(())
 }
 
 /// Returns a stored rule without the details that have no effect, for comparison with a declared one.
-pub(super) fn effective(rule: &Rule) -> Rule {
+pub(super) fn normalize_lifecycle_rule(rule: &LifecycleRule) -> LifecycleRule {
     let mut tags = rule.tags.clone();
     tags.sort();
-    Rule { tags, is_old_style: false, keeps_delete_markers: false, varies_by_storage_class: false, ..rule.clone() }
+    LifecycleRule {
+        tags,
+        is_old_style: false,
+        keeps_delete_markers: false,
+        varies_by_storage_class: false,
+        ..rule.clone()
+    }
 }
 
 /// The settings of one table, as (key, TOML text of the value). `None` omits a setting.
-pub(super) type Settings = Vec<(&'static str, Option<String>)>;
+pub(super) type TomlSettings = Vec<(&'static str, Option<String>)>;
 
 /// Returns a rule in the file's form, or `None` if the file cannot express it.
-pub(super) fn lifecycle_settings(rule: &Rule) -> Option<Settings> {
+pub(super) fn lifecycle_settings(rule: &LifecycleRule) -> Option<TomlSettings> {
     let (days, delete_markers) = match rule.expiration {
         _ if !rule.transitions.is_empty() => return None,
         None if rule.noncurrent.is_none() && rule.abort_after_days.is_none() => return None,
@@ -140,7 +150,7 @@ pub(super) fn lifecycle_settings(rule: &Rule) -> Option<Settings> {
         None => (None, false),
     };
     let number = |number: Option<u32>| number.filter(|number| *number > 0).map(|number| number.to_string());
-    let tags = rule.tags.iter().map(|(key, value)| format!("{} = {}", join("", key), quote(value)));
+    let tags = rule.tags.iter().map(|(key, value)| format!("{} = {}", dotted_key("", key), quote(value)));
     let tags = tags.collect::<Vec<_>>().join(", ");
     Some(vec![
         ("id", Some(quote(&rule.id))),
@@ -157,7 +167,7 @@ pub(super) fn lifecycle_settings(rule: &Rule) -> Option<Settings> {
     ])
 }
 
-pub(super) fn cors_settings(rule: &cors::Rule) -> Settings {
+pub(super) fn cors_settings(rule: &cors::CorsRule) -> TomlSettings {
     vec![
         ("id", rule.id.as_deref().map(quote)),
         ("origins", quote_list(&rule.origins)),
@@ -188,27 +198,27 @@ pub(super) fn quote_size(bytes: u64) -> String {
 }
 
 pub(super) fn quote_retention(retention: DefaultRetention) -> String {
-    let mode = mode_name(retention.mode).to_ascii_lowercase();
+    let mode = lock_mode_name(retention.mode).to_ascii_lowercase();
     match retention.period {
-        Period::Days(days) => format!("{{ mode = \"{mode}\", days = {days} }}"),
-        Period::Years(years) => format!("{{ mode = \"{mode}\", years = {years} }}"),
+        RetentionPeriod::Days(days) => format!("{{ mode = \"{mode}\", days = {days} }}"),
+        RetentionPeriod::Years(years) => format!("{{ mode = \"{mode}\", years = {years} }}"),
     }
 }
 
 /// Returns the body of PutBucketCors.
-pub(super) fn cors_document(rules: &[cors::Rule]) -> String {
-    write_cors(&Cors(rules.to_vec())).finish()
+pub(super) fn cors_document(rules: &[cors::CorsRule]) -> String {
+    write_cors(&CorsConfiguration(rules.to_vec())).finish()
 }
 
 /// Returns the body of PutObjectLockConfiguration.
 pub(super) fn lock_document(retention: Option<DefaultRetention>) -> String {
-    let mut document = Document::new("ObjectLockConfiguration");
+    let mut document = XmlDocument::new("ObjectLockConfiguration");
     document.text("ObjectLockEnabled", "Enabled");
     if let Some(DefaultRetention { mode, period }) = retention {
-        document.open("Rule").open("DefaultRetention").text("Mode", mode_name(mode));
+        document.open("Rule").open("DefaultRetention").text("Mode", lock_mode_name(mode));
         match period {
-            Period::Days(days) => document.display("Days", days),
-            Period::Years(years) => document.display("Years", years),
+            RetentionPeriod::Days(days) => document.display("Days", days),
+            RetentionPeriod::Years(years) => document.display("Years", years),
         };
         document.close().close();
     }

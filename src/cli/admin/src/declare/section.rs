@@ -9,18 +9,18 @@ use toml::{Table, Value};
 const MAX_PROBLEMS: usize = 20;
 
 /// A table whose settings are removed as they are read.
-pub(super) struct Section {
+pub(super) struct TomlSection {
     path: String,
     table: Table,
 }
 
-impl Section {
-    /// Checks that `value` is a table with no keys but the `known` ones.
-    pub fn new(path: String, value: Value, known: &[&str]) -> Result<Self> {
+impl TomlSection {
+    /// Checks that `value` is a table with no keys but the `known_keys` ones.
+    pub fn new(path: String, value: Value, known_keys: &[&str]) -> Result<Self> {
         let Value::Table(table) = value else { bail!("{path}: expected a table") };
-        if let Some((key, value)) = table.iter().find(|(key, _)| !known.contains(&key.as_str())) {
+        if let Some((key, value)) = table.iter().find(|(key, _)| !known_keys.contains(&key.as_str())) {
             let hint = if value.is_table() && !path.is_empty() { " (a name with a dot needs quotes)" } else { "" };
-            bail!("{}: unknown setting{hint}; expected one of {}", join(&path, key), known.join(", "));
+            bail!("{}: unknown setting{hint}; expected one of {}", dotted_key(&path, key), known_keys.join(", "));
         }
         Ok(Self { path, table })
     }
@@ -30,7 +30,7 @@ impl Section {
     }
 
     pub fn error(&self, key: &str, problem: impl std::fmt::Display) -> Error {
-        anyhow!("{}: {problem}", join(&self.path, key))
+        anyhow!("{}: {problem}", dotted_key(&self.path, key))
     }
 
     /// Removes a setting and converts it. `expected` describes the values that `convert` accepts.
@@ -44,38 +44,39 @@ impl Section {
         value.map(|value| convert(value).ok_or_else(|| self.error(key, format!("expected {expected}")))).transpose()
     }
 
-    pub fn boolean(&mut self, key: &str) -> Result<Option<bool>> {
+    pub fn take_bool(&mut self, key: &str) -> Result<Option<bool>> {
         self.take(key, "true or false", |value| value.as_bool())
     }
 
-    pub fn string(&mut self, key: &str) -> Result<Option<String>> {
+    pub fn take_string(&mut self, key: &str) -> Result<Option<String>> {
         self.take(key, "a string", |value| value.as_str().map(str::to_owned))
     }
 
-    pub fn strings<T: FromIterator<String>>(&mut self, key: &str) -> Result<Option<T>> {
+    pub fn take_strings<T: FromIterator<String>>(&mut self, key: &str) -> Result<Option<T>> {
         self.take(key, "a list of strings", |value| {
             value.as_array()?.iter().map(|item| item.as_str().map(str::to_owned)).collect()
         })
     }
 
-    pub fn positive(&mut self, key: &str) -> Result<Option<u32>> {
+    pub fn take_positive_integer(&mut self, key: &str) -> Result<Option<u32>> {
         self.take(key, "a positive integer", |value| {
             i32::try_from(value.as_integer()?).ok().filter(|number| *number > 0).map(i32::unsigned_abs)
         })
     }
 
-    /// Removes a list of tables, which have no keys but the `known` ones.
-    pub fn sections(&mut self, key: &str, known: &[&str]) -> Result<Option<Vec<Self>>> {
-        let path = join(&self.path, key);
+    /// Removes a list of tables, which have no keys but the `known_keys` ones.
+    pub fn take_sections(&mut self, key: &str, known_keys: &[&str]) -> Result<Option<Vec<Self>>> {
+        let path = dotted_key(&self.path, key);
         let expected = format!("a list of tables, each under [[{path}]]");
         let Some(items) = self.take(key, &expected, |value| value.as_array().cloned())? else { return Ok(None) };
-        let sections = items.into_iter().enumerate().map(|(at, item)| Self::new(format!("{path}[{at}]"), item, known));
+        let sections =
+            items.into_iter().enumerate().map(|(index, item)| Self::new(format!("{path}[{index}]"), item, known_keys));
         sections.collect::<Result<_>>().map(Some)
     }
 }
 
 /// Converts a number of bytes, or a string such as `10GiB`. Returns `None` if it does not fit in 64 bits.
-pub(super) fn size(value: &Value) -> Option<u64> {
+pub(super) fn parse_size(value: &Value) -> Option<u64> {
     match value {
         Value::Integer(bytes) => u64::try_from(*bytes).ok(),
         other => {
@@ -88,7 +89,7 @@ pub(super) fn size(value: &Value) -> Option<u64> {
 }
 
 /// Returns the dotted TOML key of `key` in the table at `path`.
-pub(super) fn join(path: &str, key: &str) -> String {
+pub(super) fn dotted_key(path: &str, key: &str) -> String {
     let is_bare = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     // JSON's escapes are valid in TOML.
     let key = if is_bare { key.to_owned() } else { serde_json::Value::from(key).to_string() };
@@ -96,7 +97,7 @@ pub(super) fn join(path: &str, key: &str) -> String {
 }
 
 /// Fails with a list of the problems, if there are any.
-pub(super) fn ensure_none(problems: &[Error]) -> Result<()> {
+pub(super) fn ensure_no_problems(problems: &[Error]) -> Result<()> {
     match problems {
         [] => Ok(()),
         [problem] => bail!("{problem:#}"),

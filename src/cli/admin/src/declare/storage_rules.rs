@@ -3,35 +3,35 @@
 use std::str::FromStr;
 
 use anyhow::Result;
-use cairn_storage_base::types::{BucketRule, BucketRules, InvalidRule};
+use cairn_storage_base::types::{BucketStorageRule, BucketStorageRules, InvalidStorageRule};
 
 use super::rules::quote;
-use super::section::Section;
+use super::section::TomlSection;
 
 const SETTINGS: &[&str] = &["prefix", "suffix", "dedup", "average_chunk", "compression"];
 
 /// Removes and parses the list `storage` of a bucket.
-pub(super) fn parse(bucket: &mut Section) -> Result<Option<BucketRules>> {
-    let Some(sections) = bucket.sections("storage", SETTINGS)? else { return Ok(None) };
+pub(super) fn parse(bucket: &mut TomlSection) -> Result<Option<BucketStorageRules>> {
+    let Some(sections) = bucket.take_sections("storage", SETTINGS)? else { return Ok(None) };
     let rules = sections.into_iter().map(|mut rule| {
-        Ok(BucketRule {
-            prefix: rule.string("prefix")?.unwrap_or_default(),
-            suffix: rule.string("suffix")?.unwrap_or_default(),
-            dedup: choice(&mut rule, "dedup")?,
-            average_chunk: choice(&mut rule, "average_chunk")?,
-            compression: choice(&mut rule, "compression")?,
+        Ok(BucketStorageRule {
+            prefix: rule.take_string("prefix")?.unwrap_or_default(),
+            suffix: rule.take_string("suffix")?.unwrap_or_default(),
+            dedup: take_parsed(&mut rule, "dedup")?,
+            average_chunk: take_parsed(&mut rule, "average_chunk")?,
+            compression: take_parsed(&mut rule, "compression")?,
         })
     });
-    let rules = BucketRules::try_from(rules.collect::<Result<Vec<_>>>()?);
+    let rules = BucketStorageRules::try_from(rules.collect::<Result<Vec<_>>>()?);
     rules.map(Some).map_err(|problem| bucket.error("storage", problem))
 }
 
-fn choice<T: FromStr<Err = InvalidRule>>(rule: &mut Section, key: &str) -> Result<Option<T>> {
-    rule.string(key)?.map(|text| text.parse().map_err(|problem| rule.error(key, problem))).transpose()
+fn take_parsed<T: FromStr<Err = InvalidStorageRule>>(rule: &mut TomlSection, key: &str) -> Result<Option<T>> {
+    rule.take_string(key)?.map(|text| text.parse().map_err(|problem| rule.error(key, problem))).transpose()
 }
 
 /// Returns a rule's settings, as TOML values.
-pub(super) fn settings(rule: &BucketRule) -> Vec<(&'static str, Option<String>)> {
+pub(super) fn to_toml_settings(rule: &BucketStorageRule) -> Vec<(&'static str, Option<String>)> {
     let values = [
         Some(rule.prefix.clone()),
         Some(rule.suffix.clone()),

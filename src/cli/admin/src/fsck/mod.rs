@@ -6,10 +6,10 @@ mod retry;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cairn_cli_common::endpoint::{Endpoint, status_of};
-use cairn_cli_common::fsck::{Page, Scan};
+use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
+use cairn_cli_common::fsck::{FsckPageRequest, FsckScheduler};
 use cairn_cli_common::{errln, terminal::print};
-use cairn_gateway_admin_types::chunks::{Affected, Check, Finding, FindingKind};
+use cairn_gateway_admin_types::chunks::{AffectedObjects, FindingKind, FsckFinding, FsckPage};
 use cairn_gateway_admin_types::routes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,10 +17,10 @@ use http::StatusCode;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use self::results::FsckResults;
-use self::retry::Retries;
+use self::retry::FsckRetrier;
 
 /// Number of progress bar steps that the check of one metadata group or one disk takes up.
-const STEPS: u64 = 100_000;
+const PROGRESS_STEPS_PER_PART: u64 = 100_000;
 /// Number of lost chunks whose objects are looked up in one batch. Each batch scans all objects.
 const CHUNKS_PER_BATCH: usize = 10_000;
 /// Retries of a status with disks that are down, one second apart. A gateway that has just started does not know yet
@@ -30,26 +30,26 @@ const STATUS_RETRIES: u32 = 3;
 /// Checks metadata and chunks against each other. Returns the exit status: 0 if the cluster is clean, 1 if problems
 /// were found, and 2 if the check could not run or had to skip a disk that failed meanwhile.
 #[inline(never)]
-pub fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> BoxFuture<'_, u8> {
+pub fn run_fsck(verify: bool, repair: bool, endpoint: &AdminEndpoint) -> BoxFuture<'_, u8> {
     Box::pin(async move {
-        let mut found = FsckResults::new(endpoint.json);
-        let result = check_all(verify, repair, endpoint, &mut found).await;
+        let mut results = FsckResults::new(endpoint.json);
+        let result = check_all(verify, repair, endpoint, &mut results).await;
         // Even after an error, report the findings so far, which may have taken days.
-        if result.is_ok() || !found.is_clean() {
+        if result.is_ok() || !results.is_clean() {
             if let Err(error) = &result {
-                found.unnamed |= found.count(&[FindingKind::Lost]) > 0;
-                found.add_finding(Finding::on_disk(FindingKind::Unchecked, "the rest", error));
+                results.unnamed |= results.count_findings(&[FindingKind::Lost]) > 0;
+                results.add_finding(FsckFinding::on_disk(FindingKind::Unchecked, "the rest", error));
             }
-            found.sort();
-            if endpoint.json { found.write_json(&mut print) } else { endpoint.print_report(&found.render(repair)) }
+            results.sort();
+            if endpoint.json { results.write_json(&mut print) } else { endpoint.print_report(&results.render(repair)) }
         }
-        let Some(error) = result.err().or(found.disk_error.take()) else { return u8::from(!found.is_clean()) };
+        let Some(error) = result.err().or(results.disk_error.take()) else { return u8::from(!results.is_clean()) };
         errln!("cairn: {error:#}");
         2
     })
 }
 
-async fn check_all(verify: bool, repair: bool, endpoint: &Endpoint, found: &mut FsckResults) -> Result<()> {
+async fn check_all(verify: bool, repair: bool, endpoint: &AdminEndpoint, results: &mut FsckResults) -> Result<()> {
     let mut status = endpoint.call(routes::status()).await?;
     for _ in 0..STATUS_RETRIES {
         if status.disks.iter().any(|disk| !disk.up) {
@@ -62,40 +62,40 @@ async fn check_all(verify: bool, repair: bool, endpoint: &Endpoint, found: &mut 
     ensure!(!groups.is_empty(), "the cluster reports no metadata groups; see `cairn status`");
     let disks: Vec<String> = status.disks.iter().filter(|disk| disk.up).map(|disk| disk.id.clone()).collect();
     for disk in status.disks.iter().filter(|disk| !disk.up) {
-        found.add_finding(Finding::on_disk(FindingKind::DiskDown, "all", &disk.id));
+        results.add_finding(FsckFinding::on_disk(FindingKind::DiskDown, "all", &disk.id));
     }
 
-    let retries = Retries::new(disks.len() < status.disks.len());
-    let run = Run { verify, repair, endpoint, retries, bar: ProgressBar::new(0) };
+    let retries = FsckRetrier::new(disks.len() < status.disks.len());
+    let run = FsckRun { verify, repair, endpoint, retries, progress_bar: ProgressBar::new(0) };
     if let Ok(style) = ProgressStyle::with_template("{msg:<40} [{bar:30}] {percent:>3}%  {eta} left") {
-        run.bar.set_style(style.progress_chars("#>."));
+        run.progress_bar.set_style(style.progress_chars("#>."));
     }
     // Check metadata first, because the other checks read it. A gateway that reports no cluster level is too old to
     // have this check.
     if status.level > 0 {
-        run.begin(Phase::Metadata, disks.len());
+        run.begin_phase(FsckPhase::Metadata, disks.len());
         // One disk at a time, so that the scans never slow down a majority of a group's voters.
         for disk in disks.iter().rev() {
-            run.check(Phase::Metadata, Scan::of_disks(vec![disk.clone()]), found).await?;
+            run.run_phase(FsckPhase::Metadata, FsckScheduler::for_disks(vec![disk.clone()]), results).await?;
         }
     }
-    run.begin(Phase::Groups, groups.len());
-    run.check(Phase::Groups, Scan::of_groups(groups, &status, verify), found).await?;
-    run.begin(Phase::Disks, disks.len());
-    run.check(Phase::Disks, Scan::of_disks(disks), found).await?;
-    run.name_damaged_objects(found).await?;
-    run.bar.finish_and_clear();
+    run.begin_phase(FsckPhase::Groups, groups.len());
+    run.run_phase(FsckPhase::Groups, FsckScheduler::for_groups(groups, &status, verify), results).await?;
+    run.begin_phase(FsckPhase::Disks, disks.len());
+    run.run_phase(FsckPhase::Disks, FsckScheduler::for_disks(disks), results).await?;
+    run.find_damaged_objects(results).await?;
+    run.progress_bar.finish_and_clear();
     Ok(())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum FsckPhase {
     Metadata,
     Groups,
     Disks,
 }
 
-impl Phase {
+impl FsckPhase {
     fn name(self) -> &'static str {
         match self {
             Self::Metadata => "metadata",
@@ -105,82 +105,90 @@ impl Phase {
     }
 }
 
-struct Run<'a> {
+struct FsckRun<'a> {
     verify: bool,
     repair: bool,
-    endpoint: &'a Endpoint,
-    retries: Retries,
-    bar: ProgressBar,
+    endpoint: &'a AdminEndpoint,
+    retries: FsckRetrier,
+    progress_bar: ProgressBar,
 }
 
-impl Run<'_> {
+impl FsckRun<'_> {
     /// Restarts the progress bar. The phases differ too much in length to share one estimate.
-    fn begin(&self, phase: Phase, parts: usize) {
-        self.bar.reset();
-        self.bar.set_length(parts as u64 * STEPS);
-        self.bar.set_message(format!("checking {}", phase.name()));
+    fn begin_phase(&self, phase: FsckPhase, parts: usize) {
+        self.progress_bar.reset();
+        self.progress_bar.set_length(parts as u64 * PROGRESS_STEPS_PER_PART);
+        self.progress_bar.set_message(format!("checking {}", phase.name()));
     }
 
-    async fn check<'a>(&'a self, phase: Phase, mut scan: Scan<'a>, found: &mut FsckResults) -> Result<()> {
-        let steps_before = self.bar.position();
-        while let Some((page, response)) = scan.next(&|page| self.fetch(phase, page)).await {
+    async fn run_phase<'a>(
+        &'a self,
+        phase: FsckPhase,
+        mut scan: FsckScheduler<'a>,
+        results: &mut FsckResults,
+    ) -> Result<()> {
+        let steps_before = self.progress_bar.position();
+        while let Some((page, response)) = scan.next_finished_page(&|page| self.fetch_page(phase, page)).await {
             match response {
-                Ok(check) => found.add(check, phase == Phase::Groups),
+                Ok(check) => results.add_page(check, phase == FsckPhase::Groups),
                 Err(error) => {
                     // A disk may have failed since the run began, and damaged metadata may cause any error.
-                    let is_of_disk =
-                        phase != Phase::Groups && status_of(&error) == Some(StatusCode::SERVICE_UNAVAILABLE);
-                    let has_damage = found.count(&[FindingKind::DamagedMetadata]) > 0;
-                    if !is_of_disk && !has_damage {
+                    let is_disk_failure =
+                        phase != FsckPhase::Groups && error_status(&error) == Some(StatusCode::SERVICE_UNAVAILABLE);
+                    let has_damage = results.count_findings(&[FindingKind::DamagedMetadata]) > 0;
+                    if !is_disk_failure && !has_damage {
                         return Err(error);
                     }
                     let part = format!("{}/{}", phase.name(), page.id);
-                    found.add_finding(Finding::on_disk(FindingKind::Unchecked, part, &error));
+                    results.add_finding(FsckFinding::on_disk(FindingKind::Unchecked, part, &error));
                     if !has_damage {
-                        found.disk_error.get_or_insert(error);
+                        results.disk_error.get_or_insert(error);
                     }
                 }
             }
-            self.bar.set_position(steps_before + (scan.progress() * STEPS as f64) as u64);
+            self.progress_bar.set_position(steps_before + (scan.progress() * PROGRESS_STEPS_PER_PART as f64) as u64);
         }
         Ok(())
     }
 
-    fn fetch<'a>(&'a self, phase: Phase, page: &Page) -> BoxFuture<'a, Result<Check>> {
+    fn fetch_page<'a>(&'a self, phase: FsckPhase, page: &FsckPageRequest) -> BoxFuture<'a, Result<FsckPage>> {
         let after = page.after.as_ref();
         let call = match phase {
-            Phase::Metadata => routes::fsck_metadata(&page.id).flag("verify", self.verify).with_some("after", after),
-            Phase::Groups => page.group_call().flag("verify", self.verify).flag("repair", self.repair),
-            Phase::Disks => routes::fsck_disk(&page.id).with_some("after", after),
+            FsckPhase::Metadata => {
+                routes::fsck_metadata(&page.id).with_flag("verify", self.verify).with_optional_query("after", after)
+            }
+            FsckPhase::Groups => page.group_call().with_flag("verify", self.verify).with_flag("repair", self.repair),
+            FsckPhase::Disks => routes::fsck_disk(&page.id).with_optional_query("after", after),
         };
         Box::pin(async move {
-            let send = || self.endpoint.call_long::<Check>(call.request.clone().into()).boxed();
+            let send = || self.endpoint.call_with_long_timeout::<FsckPage>(call.request.clone().into()).boxed();
             self.retries.send(&send, |check| check.unreachable_copies > Some(0)).await
         })
     }
 
-    async fn name_damaged_objects(&self, found: &mut FsckResults) -> Result<()> {
-        let lost = found.lost_chunks();
+    async fn find_damaged_objects(&self, results: &mut FsckResults) -> Result<()> {
+        let lost = results.lost_chunks();
         let mut batches: Vec<&[String]> = lost.chunks(CHUNKS_PER_BATCH).collect();
         while let Some(batch) = batches.pop() {
-            self.bar.set_message("finding damaged objects");
-            let first = || routes::fsck_objects(&batch.to_vec());
-            let mut call = first();
+            self.progress_bar.set_message("finding damaged objects");
+            let first_call = || routes::fsck_objects(&batch.to_vec());
+            let mut call = first_call();
             loop {
-                let send = || self.endpoint.call_long::<Affected>(call.request.clone().into()).boxed();
+                let send =
+                    || self.endpoint.call_with_long_timeout::<AffectedObjects>(call.request.clone().into()).boxed();
                 let page = self.retries.send(&send, |_| false).await?;
-                found.damaged.extend(page.objects);
+                results.damaged.extend(page.objects);
                 if page.more && batch.len() > 1 {
                     let (left, right) = batch.split_at(batch.len() / 2);
                     batches.extend([left, right]);
                     break;
                 }
-                found.unnamed |= page.more;
+                results.unnamed |= page.more;
                 let Some(next) = page.next else { break };
-                call = first()
-                    .with("bucket", next.bucket)
-                    .with_some("after", next.after)
-                    .with_some("version", next.version);
+                call = first_call()
+                    .with_query("bucket", next.bucket)
+                    .with_optional_query("after", next.after)
+                    .with_optional_query("version", next.version);
             }
         }
         Ok(())

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytesize::ByteSize;
-use cairn_gateway_admin_types::chunks::{Check, Finding, FindingKind};
+use cairn_gateway_admin_types::chunks::{FindingKind, FsckFinding, FsckPage};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 /// Maximum number of findings to print. All findings are counted.
-const SHOWN: usize = 100;
+const MAX_PRINTED_FINDINGS: usize = 100;
 /// Maximum number of findings of one kind to keep for the text report. A replaced disk of 20 TB lacks ten million
 /// shards. All lost chunks are kept, because they are needed to name the damaged objects.
-const MAX_PER_KIND: usize = 100_000;
+const MAX_FINDINGS_PER_KIND: usize = 100_000;
 /// Bytes of JSON to collect before writing them.
 const OUTPUT_BUFFER_LEN: usize = 64 << 10;
 
@@ -27,7 +27,7 @@ pub struct FsckResults {
     garbage_bytes: u64,
     misplaced: u64,
     #[serde(skip)]
-    findings: Vec<Finding>,
+    findings: Vec<FsckFinding>,
     /// Whether to keep every finding, as the JSON report must.
     #[serde(skip)]
     keeps_all: bool,
@@ -48,7 +48,7 @@ impl FsckResults {
         Self { keeps_all, ..Self::default() }
     }
 
-    pub fn add(&mut self, page: Check, is_group: bool) {
+    pub fn add_page(&mut self, page: FsckPage, is_group: bool) {
         *if is_group { &mut self.chunks } else { &mut self.copies } += page.checked.unwrap_or(0);
         self.unreachable_copies += page.unreachable_copies.unwrap_or(0);
         self.awaited_chunks += page.awaited_chunks.unwrap_or(0);
@@ -59,15 +59,15 @@ impl FsckResults {
         self.damaged.extend(page.damaged.into_iter().flatten());
     }
 
-    pub fn add_finding(&mut self, finding: Finding) {
+    pub fn add_finding(&mut self, finding: FsckFinding) {
         let count = self.problems.entry(finding.problem.name().to_owned()).or_default();
         *count += 1;
-        if self.keeps_all || finding.problem == FindingKind::Lost || *count <= MAX_PER_KIND {
+        if self.keeps_all || finding.problem == FindingKind::Lost || *count <= MAX_FINDINGS_PER_KIND {
             self.findings.push(finding);
         }
     }
 
-    pub fn count(&self, kinds: &[FindingKind]) -> usize {
+    pub fn count_findings(&self, kinds: &[FindingKind]) -> usize {
         kinds.iter().filter_map(|kind| self.problems.get(kind.name())).sum()
     }
 
@@ -80,8 +80,10 @@ impl FsckResults {
 
     /// Sorts the results, whose pages arrive in any order. Findings about whole disks or groups come first.
     pub fn sort(&mut self) {
-        let is_of_chunk = |finding: &Finding| finding.form.is_some() || finding.problem == FindingKind::UnknownGroup;
-        self.findings.sort_by(|left, right| (is_of_chunk(left), &left.chunk).cmp(&(is_of_chunk(right), &right.chunk)));
+        let is_about_chunk =
+            |finding: &FsckFinding| finding.form.is_some() || finding.problem == FindingKind::UnknownGroup;
+        self.findings
+            .sort_by(|left, right| (is_about_chunk(left), &left.chunk).cmp(&(is_about_chunk(right), &right.chunk)));
         self.damaged.sort();
         self.damaged.dedup();
     }
@@ -115,17 +117,18 @@ impl FsckResults {
 
     pub fn render(&self, repair: bool) -> String {
         let (mut out, total) = (String::new(), self.problems.values().sum::<usize>());
-        for finding in self.findings.iter().take(SHOWN) {
+        for finding in self.findings.iter().take(MAX_PRINTED_FINDINGS) {
             out += &format!("{}: {} ({})\n", finding.problem, finding.chunk, finding.disks.join(", "));
         }
-        if total > SHOWN {
-            out += &format!("and {} more\n", total - SHOWN);
+        if total > MAX_PRINTED_FINDINGS {
+            out += &format!("and {} more\n", total - MAX_PRINTED_FINDINGS);
         }
-        for object in self.damaged.iter().take(SHOWN) {
+        for object in self.damaged.iter().take(MAX_PRINTED_FINDINGS) {
             out += &format!("damaged: {object}\n");
         }
-        if self.damaged.len() > SHOWN {
-            out += &format!("and {} more objects; use `--json` to list all\n", self.damaged.len() - SHOWN);
+        if self.damaged.len() > MAX_PRINTED_FINDINGS {
+            out +=
+                &format!("and {} more objects; use `--json` to list all\n", self.damaged.len() - MAX_PRINTED_FINDINGS);
         }
         if self.unnamed {
             out += "More objects may be damaged than could be listed.\n";
@@ -144,23 +147,23 @@ impl FsckResults {
         for (problem, count) in &self.problems {
             out += &format!("{count} {problem}\n");
         }
-        let lost = self.count(&[FindingKind::Lost]);
+        let lost = self.count_findings(&[FindingKind::Lost]);
         if lost > 0 {
             out += "Lost chunks cannot be repaired: restore the damaged objects from a backup, or delete them.\n";
         }
-        let of_metadata = self.count(&[FindingKind::DamagedMetadata, FindingKind::UncheckedMetadata]);
-        if self.count(&[FindingKind::DamagedMetadata]) > 0 {
+        let metadata_findings = self.count_findings(&[FindingKind::DamagedMetadata, FindingKind::UncheckedMetadata]);
+        if self.count_findings(&[FindingKind::DamagedMetadata]) > 0 {
             out += "Damaged metadata is repaired from other disks automatically; `cairn status` shows what prevents that.\n";
         }
-        let of_absent_disks = self.count(&[FindingKind::Unreachable, FindingKind::DiskDown]);
-        if of_absent_disks > 0 {
+        let down_disk_findings = self.count_findings(&[FindingKind::Unreachable, FindingKind::DiskDown]);
+        if down_disk_findings > 0 {
             out += "Bring back the disks that are down; `cairn status` names them.\n";
         }
-        let unchecked = self.count(&[FindingKind::Unchecked]);
+        let unchecked = self.count_findings(&[FindingKind::Unchecked]);
         if unchecked > 0 {
             out += "The check is incomplete; see `cairn status`, and run it again.\n";
         }
-        match (total == lost + of_metadata + of_absent_disks + unchecked, repair) {
+        match (total == lost + metadata_findings + down_disk_findings + unchecked, repair) {
             (true, _) if self.is_clean() => out += "Clean.\n",
             (true, _) => {}
             (false, true) => {
@@ -178,13 +181,13 @@ impl FsckResults {
 mod tests {
     use super::*;
 
-    fn parsed(json: Value) -> Check {
+    fn from_json(json: Value) -> FsckPage {
         serde_json::from_value(json).unwrap()
     }
 
-    fn report(found: &FsckResults) -> Value {
+    fn json_report(results: &FsckResults) -> Value {
         let mut text = String::new();
-        found.write_json(&mut |part| {
+        results.write_json(&mut |part| {
             assert!(part.len() < 2 * OUTPUT_BUFFER_LEN);
             text += part;
         });
@@ -195,48 +198,51 @@ mod tests {
 
     #[test]
     fn the_json_report_lists_every_finding() {
-        let mut found = FsckResults::new(true);
-        assert_eq!(report(&found)["findings"], json!([]));
-        for number in 0..=MAX_PER_KIND {
-            found.add_finding(Finding::on_disk(FindingKind::Missing, number.to_string(), "d"));
+        let mut results = FsckResults::new(true);
+        assert_eq!(json_report(&results)["findings"], json!([]));
+        for number in 0..=MAX_FINDINGS_PER_KIND {
+            results.add_finding(FsckFinding::on_disk(FindingKind::Missing, number.to_string(), "d"));
         }
         let last = json!({"problem": "missing", "chunk": "100000", "disks": ["d"]});
-        assert_eq!(report(&found)["findings"][MAX_PER_KIND], last);
+        assert_eq!(json_report(&results)["findings"][MAX_FINDINGS_PER_KIND], last);
     }
 
     #[test]
     fn findings_beyond_the_limit_are_counted_and_hide_no_lost_chunk() {
-        let mut found = FsckResults::default();
-        for _ in 0..MAX_PER_KIND + 5 {
-            found.add_finding(Finding::on_disk(FindingKind::Missing, "a", "d"));
+        let mut results = FsckResults::default();
+        for _ in 0..MAX_FINDINGS_PER_KIND + 5 {
+            results.add_finding(FsckFinding::on_disk(FindingKind::Missing, "a", "d"));
         }
-        found.add_finding(Finding::on_disk(FindingKind::Lost, "b", "d"));
-        assert_eq!((found.findings.len(), found.lost_chunks()), (MAX_PER_KIND + 1, vec!["b".to_owned()]));
-        assert!(found.render(false).contains("1 lost\n100005 missing\n"));
+        results.add_finding(FsckFinding::on_disk(FindingKind::Lost, "b", "d"));
+        assert_eq!((results.findings.len(), results.lost_chunks()), (MAX_FINDINGS_PER_KIND + 1, vec!["b".to_owned()]));
+        assert!(results.render(false).contains("1 lost\n100005 missing\n"));
     }
 
     #[test]
     fn fsck_is_clean_only_if_every_copy_was_checked_and_intact() {
-        let mut found = FsckResults::default();
-        found.add(parsed(json!({"checked": 5, "unreachable_copies": 0, "findings": []})), true);
-        found.add(
-            parsed(json!({"checked": 15, "garbage_chunks": 2, "garbage_bytes": 10, "misplaced": 0, "findings": []})),
+        let mut results = FsckResults::default();
+        results.add_page(from_json(json!({"checked": 5, "unreachable_copies": 0, "findings": []})), true);
+        results.add_page(
+            from_json(json!({"checked": 15, "garbage_chunks": 2, "garbage_bytes": 10, "misplaced": 0, "findings": []})),
             false,
         );
-        assert!(found.is_clean() && found.render(false).contains("Clean."));
-        assert_eq!((found.chunks, found.copies), (5, 15));
-        found.add(parsed(json!({"checked": 5, "unreachable_copies": 1, "findings": []})), true);
-        assert!(!found.is_clean() && found.render(false).contains("1 copies could not be checked"));
-        found.add(
-            parsed(json!({"checked": 1, "findings": [{"problem": "lost", "chunk": "c", "disks": ["d missing"]}]})),
+        assert!(results.is_clean() && results.render(false).contains("Clean."));
+        assert_eq!((results.chunks, results.copies), (5, 15));
+        results.add_page(from_json(json!({"checked": 5, "unreachable_copies": 1, "findings": []})), true);
+        assert!(!results.is_clean() && results.render(false).contains("1 copies could not be checked"));
+        results.add_page(
+            from_json(json!({"checked": 1, "findings": [{"problem": "lost", "chunk": "c", "disks": ["d missing"]}]})),
             true,
         );
-        assert!(found.render(false).contains("lost: c (d missing)") && found.render(true).contains("restore"));
-        assert!(!found.render(true).contains("queued"));
-        found.add(parsed(json!({"findings": [{"problem": "corrupt", "chunk": "e", "disks": ["d corrupt"]}]})), true);
-        assert!(found.render(true).contains("queued"));
-        assert!(!found.render(false).contains("More objects"));
-        found.unnamed = true;
-        assert!(found.render(false).contains("More objects") && report(&found)["damaged_unnamed"] == true);
+        assert!(results.render(false).contains("lost: c (d missing)") && results.render(true).contains("restore"));
+        assert!(!results.render(true).contains("queued"));
+        results.add_page(
+            from_json(json!({"findings": [{"problem": "corrupt", "chunk": "e", "disks": ["d corrupt"]}]})),
+            true,
+        );
+        assert!(results.render(true).contains("queued"));
+        assert!(!results.render(false).contains("More objects"));
+        results.unnamed = true;
+        assert!(results.render(false).contains("More objects") && json_report(&results)["damaged_unnamed"] == true);
     }
 }

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm_async, count, must_ask};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{errln, json::show, outln};
-use cairn_gateway_admin_types::chunks::{DeletedSize, EarlyCollection, Garbage, GroupCollection, Run};
+use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{errln, json::print_json_or_text, outln};
+use cairn_gateway_admin_types::chunks::{DeletedSize, EarlyCollection, GarbageReport, GroupCollection, RunState};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_remote::code_of;
+use cairn_gateway_remote::s3_error_code;
 use humantime::format_duration;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use super::{Finished, collect_due, freed_between};
+use super::{GcRunOutcome, bytes_freed_between, collect_due_manifests};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a blocker may last during a run. Outlasts an election.
@@ -29,9 +29,9 @@ const GROUP_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Serialize)]
-struct Report {
+struct EarlyGcReport {
     #[serde(flatten)]
-    run: Finished,
+    run: GcRunOutcome,
     /// The deleted objects before the run.
     deleted: DeletedSize,
     /// The deleted objects that still await collection.
@@ -40,72 +40,76 @@ struct Report {
     problems: Vec<String>,
 }
 
-pub(super) async fn run(endpoint: Endpoint, yes: bool) -> Result<()> {
-    let blockers = endpoint.call_long(routes::early_gc()).await.map_err(explain)?.blockers;
-    ensure!(blockers.is_empty(), "{}; nothing was changed", summarize(&blockers));
-    let deleted = endpoint.call_long(routes::early_gc_size()).await?;
-    let before = endpoint.call_long(routes::gc()).await?;
+pub(super) async fn run(endpoint: AdminEndpoint, yes: bool) -> Result<()> {
+    let blockers = endpoint.call_with_long_timeout(routes::early_gc()).await.map_err(add_error_advice)?.blockers;
+    ensure!(blockers.is_empty(), "{}; nothing was changed", summarize_problems(&blockers));
+    let deleted = endpoint.call_with_long_timeout(routes::early_gc_size()).await?;
+    let before = endpoint.call_with_long_timeout(routes::gc()).await?;
     let marked = ByteSize(before.disks.iter().filter_map(|disk| disk.condemned_bytes).sum());
     let plan = format!(
         "This permanently frees {} of deleted objects, and {marked} that the disks have marked as garbage, without \
          waiting for the grace time. It also frees any leftovers of failed uploads and interrupted runs. Data that \
          other objects share is kept.",
-        amount(&deleted)
+        format_deleted_size(&deleted)
     );
-    if must_ask(yes) {
+    if needs_confirmation(yes) {
         confirm_async(plan).await?;
     } else if !endpoint.json {
         errln!("{plan}");
     }
 
-    let live = ProgressBar::new_spinner();
-    let problems = collect(&endpoint, &live).await;
-    live.finish_and_clear();
+    let spinner = ProgressBar::new_spinner();
+    let problems = collect_garbage(&endpoint, &spinner).await;
+    spinner.finish_and_clear();
     let problems = problems?;
-    let status = endpoint.call_long(routes::gc()).await?;
-    let remaining = endpoint.call_long(routes::early_gc_size()).await?;
-    let run = Finished { freed_bytes: freed_between(&before, &status), status, complete: problems.is_empty() };
-    let report = Report { run, deleted, remaining, problems };
-    show(&endpoint, &report, || {
+    let status = endpoint.call_with_long_timeout(routes::gc()).await?;
+    let remaining = endpoint.call_with_long_timeout(routes::early_gc_size()).await?;
+    let run =
+        GcRunOutcome { freed_bytes: bytes_freed_between(&before, &status), status, complete: problems.is_empty() };
+    let report = EarlyGcReport { run, deleted, remaining, problems };
+    print_json_or_text(&endpoint, &report, || {
         outln!("This run freed {} on the disks.", ByteSize(report.run.freed_bytes));
         if report.run.complete && report.remaining.bytes > 0 {
             outln!(
                 "It kept {} of objects that were being downloaded, or were deleted during the run.",
-                amount(&report.remaining)
+                format_deleted_size(&report.remaining)
             );
         }
     });
-    ensure!(report.run.complete, "the run is incomplete: {}", summarize(&report.problems));
+    ensure!(report.run.complete, "the run is incomplete: {}", summarize_problems(&report.problems));
     Ok(())
 }
 
 /// Runs all steps, and returns the problems that left garbage behind.
-async fn collect(endpoint: &Endpoint, live: &ProgressBar) -> Result<Vec<String>> {
+async fn collect_garbage(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<Vec<String>> {
     // This step expires history, which may release further objects.
-    if !collect_due(endpoint, live).await?.complete {
+    if !collect_due_manifests(endpoint, spinner).await?.complete {
         return Ok(vec!["a metadata group did not respond: see `cairn status`".to_owned()]);
     }
-    let mut problems = collect_in_groups(endpoint, live).await?;
+    let mut problems = collect_in_groups(endpoint, spinner).await?;
     if problems.is_empty() {
-        problems = run_on_disks(endpoint, live, DiskStep::Scan).await?;
-        problems.extend(run_on_disks(endpoint, live, DiskStep::Sweep).await?);
+        problems = run_on_disks(endpoint, spinner, DiskStep::Scan).await?;
+        problems.extend(run_on_disks(endpoint, spinner, DiskStep::Sweep).await?);
         if !problems.is_empty() {
-            problems = [endpoint.call_long(routes::early_gc()).await?.blockers, problems].concat();
+            problems = [endpoint.call_with_long_timeout(routes::early_gc()).await?.blockers, problems].concat();
         }
     }
     Ok(problems)
 }
 
-async fn collect_in_groups(endpoint: &Endpoint, live: &ProgressBar) -> Result<Vec<String>> {
-    let mut state = endpoint.call_long(routes::early_gc_groups()).await?;
+async fn collect_in_groups(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<Vec<String>> {
+    let mut state = endpoint.call_with_long_timeout(routes::early_gc_groups()).await?;
     let mut progress = GroupProgress::new(Instant::now());
     loop {
-        if let Some(problems) = progress.outcome(&state, Instant::now()) {
+        if let Some(problems) = progress.record_poll(&state, Instant::now()) {
             return Ok(problems);
         }
-        live.set_message(format!("Metadata: waiting to collect {}", count(progress.pending, "deleted manifest")));
+        spinner.set_message(format!(
+            "Metadata: waiting to collect {}",
+            format_count(progress.pending, "deleted manifest")
+        ));
         tokio::time::sleep(POLL_INTERVAL).await;
-        state = endpoint.call_long(routes::early_gc()).await?;
+        state = endpoint.call_with_long_timeout(routes::early_gc()).await?;
     }
 }
 
@@ -123,7 +127,7 @@ impl GroupProgress {
     }
 
     /// Records a poll. Returns `None` to keep waiting, and otherwise the problems that left garbage behind.
-    fn outcome(&mut self, state: &EarlyCollection, now: Instant) -> Option<Vec<String>> {
+    fn record_poll(&mut self, state: &EarlyCollection, now: Instant) -> Option<Vec<String>> {
         let previous = std::mem::replace(&mut self.pending, pending_manifests(state));
         if !state.blockers.is_empty() {
             return (now.duration_since(self.last_unblocked) > BLOCKED_TIMEOUT).then(|| state.blockers.clone());
@@ -133,16 +137,17 @@ impl GroupProgress {
             self.last_progress = now;
         }
         let is_stalled = now.duration_since(self.last_progress) > GROUP_STALL_TIMEOUT;
-        (is_stalled || collecting(state).next().is_none()).then(|| collecting(state).map(describe_stall).collect())
+        (is_stalled || collecting_groups(state).next().is_none())
+            .then(|| collecting_groups(state).map(describe_stall).collect())
     }
 }
 
-fn collecting(state: &EarlyCollection) -> impl Iterator<Item = &GroupCollection> {
+fn collecting_groups(state: &EarlyCollection) -> impl Iterator<Item = &GroupCollection> {
     state.groups.iter().filter(|group| group.collecting)
 }
 
 fn pending_manifests(state: &EarlyCollection) -> u64 {
-    collecting(state).map(|group| group.garbage_manifests).sum()
+    collecting_groups(state).map(|group| group.garbage_manifests).sum()
 }
 
 fn describe_stall(group: &GroupCollection) -> String {
@@ -157,7 +162,7 @@ enum DiskStep {
 }
 
 /// Each disk's id, and its state in a step unless it was not reached.
-type DiskStates = Vec<(String, Option<Run>)>;
+type DiskStates = Vec<(String, Option<RunState>)>;
 
 impl DiskStep {
     fn name(self) -> &'static str {
@@ -168,35 +173,41 @@ impl DiskStep {
     }
 
     /// Returns the disks' states and counters, after starting the step if `start`.
-    async fn poll(self, endpoint: &Endpoint, start: bool) -> Result<(DiskStates, Garbage)> {
+    async fn poll(self, endpoint: &AdminEndpoint, start: bool) -> Result<(DiskStates, GarbageReport)> {
         match self {
             Self::Scan => {
-                let status = endpoint.call_long(if start { routes::gc_disks() } else { routes::gc() }).await?;
+                let status =
+                    endpoint.call_with_long_timeout(if start { routes::gc_disks() } else { routes::gc() }).await?;
                 Ok((status.disks.iter().map(|disk| (disk.disk.clone(), disk.run)).collect(), status))
             }
             Self::Sweep => {
-                let state =
-                    endpoint.call_long(if start { routes::early_gc_disks() } else { routes::early_gc() }).await?;
+                let state = endpoint
+                    .call_with_long_timeout(if start { routes::early_gc_disks() } else { routes::early_gc() })
+                    .await?;
                 let states = state.disks.into_iter().map(|disk| (disk.disk, disk.sweep)).collect();
-                Ok((states, endpoint.call_long(routes::gc()).await?))
+                Ok((states, endpoint.call_with_long_timeout(routes::gc()).await?))
             }
         }
     }
 }
 
-async fn run_on_disks(endpoint: &Endpoint, live: &ProgressBar, step: DiskStep) -> Result<Vec<String>> {
-    let (started, mut status) = step.poll(endpoint, true).await?;
-    let mut states = started.clone();
+async fn run_on_disks(endpoint: &AdminEndpoint, spinner: &ProgressBar, step: DiskStep) -> Result<Vec<String>> {
+    let (initial_states, mut status) = step.poll(endpoint, true).await?;
+    let mut states = initial_states.clone();
     let mut progress = DiskProgress { counters: Vec::new(), last_change: Instant::now() };
     loop {
-        let is_busy = |state: &Option<Run>| matches!(state, Some(Run::Waiting | Run::Running));
+        let is_busy = |state: &Option<RunState>| matches!(state, Some(RunState::Waiting | RunState::Running));
         let busy: HashSet<_> = states.iter().filter(|(_, state)| is_busy(state)).map(|(disk, _)| disk).collect();
         let busy_disks = status.disks.iter().filter(|disk| busy.contains(&disk.disk));
         let counters: Vec<_> = busy_disks.map(|disk| (disk.checked, disk.freed_bytes)).collect();
         if busy.is_empty() || progress.has_stalled(counters, Instant::now()) {
-            return Ok(unfinished(step, &started, &states));
+            return Ok(describe_unfinished_disks(step, &initial_states, &states));
         }
-        live.set_message(format!("Disks: waiting for the {} of {}", step.name(), count(busy.len() as u64, "disk")));
+        spinner.set_message(format!(
+            "Disks: waiting for the {} of {}",
+            step.name(),
+            format_count(busy.len() as u64, "disk")
+        ));
         tokio::time::sleep(POLL_INTERVAL).await;
         (states, status) = step.poll(endpoint, false).await?;
     }
@@ -222,22 +233,22 @@ impl DiskProgress {
 }
 
 /// Describes each disk that did not finish the step. One that missed the request may still report an earlier success.
-fn unfinished(step: DiskStep, started: &DiskStates, ended: &DiskStates) -> Vec<String> {
-    let ended: HashMap<_, _> = ended.iter().map(|(disk, state)| (disk, *state)).collect();
-    let describe = |(disk, at_start): &(String, Option<Run>)| {
-        let cause = match at_start.and(*ended.get(disk)?) {
-            Some(Run::Done) => return None,
+fn describe_unfinished_disks(step: DiskStep, initial_states: &DiskStates, final_states: &DiskStates) -> Vec<String> {
+    let final_states: HashMap<_, _> = final_states.iter().map(|(disk, state)| (disk, *state)).collect();
+    let describe = |(disk, at_start): &(String, Option<RunState>)| {
+        let cause = match at_start.and(*final_states.get(disk)?) {
+            Some(RunState::Done) => return None,
             None => "did not respond during",
-            Some(Run::Never) => "restarted during",
-            Some(Run::Failed) => "failed to complete",
-            Some(Run::Waiting | Run::Running) => "made no progress in",
+            Some(RunState::Never) => "restarted during",
+            Some(RunState::Failed) => "failed to complete",
+            Some(RunState::Waiting | RunState::Running) => "made no progress in",
         };
         Some(format!("disk {disk} {cause} its {}: see `cairn status`", step.name()))
     };
-    started.iter().filter_map(describe).collect()
+    initial_states.iter().filter_map(describe).collect()
 }
 
-fn amount(size: &DeletedSize) -> String {
+fn format_deleted_size(size: &DeletedSize) -> String {
     match (size.partial, size.bytes) {
         (true, 0) => "an unknown amount".to_owned(),
         (true, bytes) => format!("at least {}", ByteSize(bytes)),
@@ -245,15 +256,15 @@ fn amount(size: &DeletedSize) -> String {
     }
 }
 
-fn summarize(problems: &[String]) -> String {
+fn summarize_problems(problems: &[String]) -> String {
     const MAX_LISTED: usize = 5;
     let (listed, rest) = problems.split_at(problems.len().min(MAX_LISTED));
     let more = if rest.is_empty() { String::new() } else { format!("; and {} more", rest.len()) };
     listed.join("; ") + &more
 }
 
-fn explain(error: Error) -> Error {
-    match code_of(&error) {
+fn add_error_advice(error: Error) -> Error {
+    match s3_error_code(&error) {
         Some("AccessDenied") => error.context("only root can collect garbage with --now"),
         Some("MethodNotAllowed") => error.context(
             "this gateway is too old for --now; upgrade every node and gateway, then run `cairn upgrade finish`",
@@ -275,7 +286,8 @@ mod tests {
     fn groups_stall_two_minutes_after_the_last_collected_manifest() {
         let start = Instant::now();
         let mut progress = GroupProgress::new(start);
-        let mut poll = |seconds, pending| progress.outcome(&one_group(pending), start + Duration::from_secs(seconds));
+        let mut poll =
+            |seconds, pending| progress.record_poll(&one_group(pending), start + Duration::from_secs(seconds));
         for (seconds, pending) in [(0, 9), (100, 8), (220, 10)] {
             assert_eq!(poll(seconds, pending), None, "after {seconds} s");
         }
@@ -289,10 +301,10 @@ mod tests {
         let at = |seconds| start + Duration::from_secs(seconds);
         let blocked = EarlyCollection { blockers: vec!["no leader".to_owned()], ..one_group(0) };
         let mut progress = GroupProgress::new(start);
-        assert_eq!(progress.outcome(&blocked, at(15)), None);
-        assert_eq!(progress.outcome(&one_group(9), at(16)), None);
-        assert_eq!(progress.outcome(&blocked, at(31)), None);
-        assert_eq!(progress.outcome(&blocked, at(32)).unwrap(), ["no leader"]);
+        assert_eq!(progress.record_poll(&blocked, at(15)), None);
+        assert_eq!(progress.record_poll(&one_group(9), at(16)), None);
+        assert_eq!(progress.record_poll(&blocked, at(31)), None);
+        assert_eq!(progress.record_poll(&blocked, at(32)).unwrap(), ["no leader"]);
     }
 
     #[test]
@@ -310,12 +322,19 @@ mod tests {
     #[test]
     fn a_disk_has_finished_only_if_it_received_the_request_and_completed_it() {
         let problems = |at_start, at_end| {
-            unfinished(DiskStep::Sweep, &vec![("a".to_owned(), at_start)], &vec![("a".to_owned(), at_end)]).len()
+            describe_unfinished_disks(
+                DiskStep::Sweep,
+                &vec![("a".to_owned(), at_start)],
+                &vec![("a".to_owned(), at_end)],
+            )
+            .len()
         };
-        assert_eq!(problems(Some(Run::Waiting), Some(Run::Done)), 0);
-        assert_eq!(problems(None, Some(Run::Done)), 1);
-        for at_end in [None, Some(Run::Never), Some(Run::Waiting), Some(Run::Running), Some(Run::Failed)] {
-            assert_eq!(problems(Some(Run::Waiting), at_end), 1);
+        assert_eq!(problems(Some(RunState::Waiting), Some(RunState::Done)), 0);
+        assert_eq!(problems(None, Some(RunState::Done)), 1);
+        for at_end in
+            [None, Some(RunState::Never), Some(RunState::Waiting), Some(RunState::Running), Some(RunState::Failed)]
+        {
+            assert_eq!(problems(Some(RunState::Waiting), at_end), 1);
         }
     }
 }

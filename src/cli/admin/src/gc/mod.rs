@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{json::show, outln, terminal::print};
-use cairn_gateway_admin_types::chunks::{Collected, DiskGarbage, Garbage, Run};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{json::print_json_or_text, outln, terminal::print};
+use cairn_gateway_admin_types::chunks::{DiskGarbage, GarbageReport, GcStepResponse, RunState};
 use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
 use futures::future::BoxFuture;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-const POLL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Subcommand)]
 pub enum GcCommand {
@@ -37,34 +37,34 @@ pub enum GcCommand {
         #[arg(long, requires = "now")]
         yes: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Show the effective grace time and the garbage that is waiting for it to pass.
-    Status(Endpoint),
+    Status(AdminEndpoint),
 }
 
 impl GcCommand {
     /// Runs `cairn gc ...`.
     ///
     /// # Errors
-    /// As for [`gc`]. A run with `--now` also fails if it is blocked or not confirmed.
+    /// As for [`run_regular_gc`]. A run with `--now` also fails if it is blocked or not confirmed.
     #[inline(never)]
     pub fn run(self) -> BoxFuture<'static, Result<()>> {
         match self {
             Self::Run { now: true, yes, endpoint } => Box::pin(early::run(endpoint, yes)),
-            Self::Run { endpoint, .. } => gc(Gc::Run(endpoint)),
-            Self::Status(endpoint) => gc(Gc::Status(endpoint)),
+            Self::Run { endpoint, .. } => run_regular_gc(RegularGcCommand::Run(endpoint)),
+            Self::Status(endpoint) => run_regular_gc(RegularGcCommand::Status(endpoint)),
         }
     }
 }
 
 /// The commands that respect the grace time.
 #[derive(Debug, Subcommand)]
-pub enum Gc {
+pub enum RegularGcCommand {
     /// Collect all garbage whose grace time has passed.
-    Run(Endpoint),
+    Run(AdminEndpoint),
     /// Show the state of garbage collection.
-    Status(Endpoint),
+    Status(AdminEndpoint),
 }
 
 /// Runs `cairn gc ...` without `--now`.
@@ -72,18 +72,21 @@ pub enum Gc {
 /// # Errors
 /// The admin API request fails, or a group or disk does not finish its part of a run.
 #[inline(never)]
-pub fn gc(command: Gc) -> BoxFuture<'static, Result<()>> {
-    Box::pin(gc_unboxed(command))
+pub fn run_regular_gc(command: RegularGcCommand) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_regular_gc_unboxed(command))
 }
 
-async fn gc_unboxed(command: Gc) -> Result<()> {
+async fn run_regular_gc_unboxed(command: RegularGcCommand) -> Result<()> {
     match command {
-        Gc::Status(endpoint) => {
-            endpoint.call_long(routes::gc()).await.map(|status| show(&endpoint, &status, || print(&render(&status))))
-        }
-        Gc::Run(endpoint) => {
+        RegularGcCommand::Status(endpoint) => endpoint
+            .call_with_long_timeout(routes::gc())
+            .await
+            .map(|status| print_json_or_text(&endpoint, &status, || print(&render_gc_status(&status)))),
+        RegularGcCommand::Run(endpoint) => {
             let run = run(&endpoint).await?;
-            show(&endpoint, &run, || outln!("{}\nThis run freed {}.", render(&run.status), ByteSize(run.freed_bytes)));
+            print_json_or_text(&endpoint, &run, || {
+                outln!("{}\nThis run freed {}.", render_gc_status(&run.status), ByteSize(run.freed_bytes))
+            });
             ensure!(run.complete, "some groups or disks did not finish; see `cairn status`");
             Ok(())
         }
@@ -91,43 +94,43 @@ async fn gc_unboxed(command: Gc) -> Result<()> {
 }
 
 #[derive(Serialize)]
-struct Finished {
+struct GcRunOutcome {
     #[serde(flatten)]
-    status: Garbage,
+    status: GarbageReport,
     freed_bytes: u64,
     complete: bool,
 }
 
 /// Runs garbage collection: first in the metadata groups, so that the disks see which chunks are no longer referenced,
 /// and then on the disks.
-async fn run(endpoint: &Endpoint) -> Result<Finished> {
-    let live = ProgressBar::new_spinner();
-    let groups = collect_due(endpoint, &live).await?;
-    let first = endpoint.call_long(routes::gc_disks()).await?;
-    let mut status = first.clone();
-    while status.disks.iter().any(|disk| matches!(disk.run, Some(Run::Waiting | Run::Running))) {
-        tokio::time::sleep(POLL).await;
-        status = endpoint.call_long(routes::gc()).await?;
-        let begun = status.disks.iter().filter(|disk| disk.run != Some(Run::Waiting));
-        let checked: u64 = begun.filter_map(|disk| disk.checked).sum();
-        let chunks: u64 = first.disks.iter().filter_map(|disk| disk.chunks).sum();
-        let freed = ByteSize(freed_between(&first, &status));
-        live.set_message(format!("Disks: {checked} of {} chunks checked, {freed} freed", chunks.max(checked)));
+async fn run(endpoint: &AdminEndpoint) -> Result<GcRunOutcome> {
+    let spinner = ProgressBar::new_spinner();
+    let groups = collect_due_manifests(endpoint, &spinner).await?;
+    let initial_status = endpoint.call_with_long_timeout(routes::gc_disks()).await?;
+    let mut status = initial_status.clone();
+    while status.disks.iter().any(|disk| matches!(disk.run, Some(RunState::Waiting | RunState::Running))) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        status = endpoint.call_with_long_timeout(routes::gc()).await?;
+        let started_disks = status.disks.iter().filter(|disk| disk.run != Some(RunState::Waiting));
+        let checked: u64 = started_disks.filter_map(|disk| disk.checked).sum();
+        let chunks: u64 = initial_status.disks.iter().filter_map(|disk| disk.chunks).sum();
+        let freed = ByteSize(bytes_freed_between(&initial_status, &status));
+        spinner.set_message(format!("Disks: {checked} of {} chunks checked, {freed} freed", chunks.max(checked)));
     }
-    live.finish_and_clear();
+    spinner.finish_and_clear();
     let complete = groups.complete
-        && first.disks.iter().all(|disk| disk.reached)
-        && status.disks.iter().all(|disk| disk.run == Some(Run::Done));
-    Ok(Finished { freed_bytes: freed_between(&first, &status), status, complete })
+        && initial_status.disks.iter().all(|disk| disk.reached)
+        && status.disks.iter().all(|disk| disk.run == Some(RunState::Done));
+    Ok(GcRunOutcome { freed_bytes: bytes_freed_between(&initial_status, &status), status, complete })
 }
 
 /// Repeats the groups' collection step until nothing more is due, and returns the last response.
-async fn collect_due(endpoint: &Endpoint, live: &ProgressBar) -> Result<Collected> {
-    let mut taken = 0;
+async fn collect_due_manifests(endpoint: &AdminEndpoint, spinner: &ProgressBar) -> Result<GcStepResponse> {
+    let mut removed_references = 0;
     loop {
-        let step = endpoint.call_long(routes::gc_groups()).await?;
-        taken += step.taken;
-        live.set_message(format!("Metadata: {taken} references to deleted data removed"));
+        let step = endpoint.call_with_long_timeout(routes::gc_groups()).await?;
+        removed_references += step.taken;
+        spinner.set_message(format!("Metadata: {removed_references} references to deleted data removed"));
         if !step.more {
             return Ok(step);
         }
@@ -135,7 +138,7 @@ async fn collect_due(endpoint: &Endpoint, live: &ProgressBar) -> Result<Collecte
 }
 
 /// Returns the bytes freed between two status responses, counting only the disks that appear in both.
-fn freed_between(before: &Garbage, after: &Garbage) -> u64 {
+fn bytes_freed_between(before: &GarbageReport, after: &GarbageReport) -> u64 {
     let freed = |disk: &DiskGarbage| {
         let old = before.disks.iter().find(|old| old.disk == disk.disk)?;
         disk.freed_bytes?.checked_sub(old.freed_bytes?)
@@ -143,17 +146,17 @@ fn freed_between(before: &Garbage, after: &Garbage) -> u64 {
     after.disks.iter().filter_map(freed).sum()
 }
 
-fn render(status: &Garbage) -> String {
-    let time = |ms| humantime::format_duration(Duration::from_millis(ms));
-    let dead: Option<u64> = status.groups.iter().map(|group| group.garbage_manifests).sum();
+fn render_gc_status(status: &GarbageReport) -> String {
+    let format_ms = |ms| humantime::format_duration(Duration::from_millis(ms));
+    let garbage_manifests: Option<u64> = status.groups.iter().map(|group| group.garbage_manifests).sum();
     let mut out = format!(
         "Grace time         {}{}\nDeleted manifests  {} (chunk lists of deleted objects), kept for {}; \
          then their chunks stay marked as garbage for {} before they are freed\n\n",
-        time(status.grace_ms),
+        format_ms(status.grace_ms),
         if status.pressure { " (under pressure)" } else { "" },
-        dead.map_or("?".to_owned(), |dead| dead.to_string()),
-        time(status.manifest_grace_ms),
-        time(status.chunk_grace_ms),
+        garbage_manifests.map_or("?".to_owned(), |garbage_manifests| garbage_manifests.to_string()),
+        format_ms(status.manifest_grace_ms),
+        format_ms(status.chunk_grace_ms),
     );
     let row = |[disk, run, checked, chunks, marked, freed, finished]: [&str; 7]| {
         format!("{disk:<34}{run:<9}{checked:<11}{chunks:<11}{marked:<12}{freed:<12}{finished}\n")

@@ -5,28 +5,28 @@
 
 use anyhow::{Context, Result, bail};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm, count, must_ask};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_gateway_admin_types::deleted_buckets::{DeletedBucket, PurgeDeleted, Undelete};
+use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_gateway_admin_types::deleted_buckets::{DeletedBucket, PurgeDeletedRequest, UndeleteRequest};
 use cairn_gateway_admin_types::routes;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::arguments::{Consent, Matching, RestoreOptions};
-use super::moment::Moment;
-use super::output::{Output, whole_seconds};
+use super::arguments::{ConsentArgs, RestoreMatchArgs, RewindOptions};
+use super::moment::MomentArgument;
+use super::output::{HistoryOutput, truncate_to_seconds};
 use super::restore;
-use super::target::{Target, bucket_argument, bucket_name};
+use super::target::{HistoryTarget, parse_bucket_argument, parse_bucket_name};
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum DeletedBucketCommand {
     /// List the deleted buckets that can be brought back.
     Deleted {
         /// List only the buckets that had this name.
-        #[arg(value_parser = bucket_argument)]
+        #[arg(value_parser = parse_bucket_argument)]
         bucket: Option<String>,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Bring back a deleted bucket with its settings, and the objects that it had before it was emptied.
     ///
@@ -36,12 +36,12 @@ pub enum Command {
     /// restored from a backup meanwhile.
     Undelete {
         #[command(flatten)]
-        choice: Choice,
+        choice: DeletedBucketArgs,
         /// Give the bucket another name, for example because its own is taken.
         ///
         /// Needs root, or an owner without policies. The bucket is renamed in its own policy, but not in users'
         /// policies.
-        #[arg(long = "as", value_name = "NAME", value_parser = bucket_name)]
+        #[arg(long = "as", value_name = "NAME", value_parser = parse_bucket_name)]
         name: Option<String>,
         /// Give the bucket to this user, for example because its owner was removed. Needs root.
         #[arg(long, value_name = "USER")]
@@ -53,49 +53,53 @@ pub enum Command {
     /// Discard a deleted bucket for good, and free its space.
     Purge {
         #[command(flatten)]
-        choice: Choice,
+        choice: DeletedBucketArgs,
         #[command(flatten)]
-        consent: Consent,
+        consent: ConsentArgs,
     },
 }
 
 #[derive(Debug, Args)]
-pub struct Choice {
+pub struct DeletedBucketArgs {
     /// Name of the deleted bucket.
-    #[arg(value_parser = bucket_argument)]
+    #[arg(value_parser = parse_bucket_argument)]
     bucket: String,
     /// The id from `cairn bucket deleted`, if several deleted buckets had this name.
     #[arg(long)]
     id: Option<u64>,
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
-pub(crate) async fn run(mut command: Command) -> Result<()> {
+pub(crate) async fn run(mut command: DeletedBucketCommand) -> Result<()> {
     match &mut command {
-        Command::Deleted { bucket: None, .. } => {}
-        Command::Deleted { bucket: Some(bucket), endpoint } => endpoint.locate_bucket(bucket)?,
-        Command::Undelete { choice, .. } | Command::Purge { choice, .. } => {
-            choice.endpoint.locate_bucket(&mut choice.bucket)?
+        DeletedBucketCommand::Deleted { bucket: None, .. } => {}
+        DeletedBucketCommand::Deleted { bucket: Some(bucket), endpoint } => endpoint.resolve_bucket_argument(bucket)?,
+        DeletedBucketCommand::Undelete { choice, .. } | DeletedBucketCommand::Purge { choice, .. } => {
+            choice.endpoint.resolve_bucket_argument(&mut choice.bucket)?
         }
     }
     match command {
-        Command::Deleted { bucket, endpoint } => {
-            let buckets = list(&endpoint, bucket.as_deref()).await?;
-            Output::new(&endpoint).result(&table(&buckets), &json!({ "buckets": buckets }))
+        DeletedBucketCommand::Deleted { bucket, endpoint } => {
+            let buckets = list_deleted_buckets(&endpoint, bucket.as_deref()).await?;
+            HistoryOutput::new(&endpoint).print_result(&render_table(&buckets), &json!({ "buckets": buckets }))
         }
-        Command::Undelete { choice, name, owner, empty } => {
-            let deleted = find(&choice).await?;
-            undelete(&choice.endpoint, &deleted, &Undelete { id: deleted.id, name, owner }, empty).await
+        DeletedBucketCommand::Undelete { choice, name, owner, empty } => {
+            let deleted = find_deleted_bucket(&choice).await?;
+            undelete(&choice.endpoint, &deleted, &UndeleteRequest { id: deleted.id, name, owner }, empty).await
         }
-        Command::Purge { choice, consent } => purge(&choice.endpoint, &find(&choice).await?, consent).await,
+        DeletedBucketCommand::Purge { choice, consent } => {
+            purge(&choice.endpoint, &find_deleted_bucket(&choice).await?, consent).await
+        }
     }
 }
 
-async fn list(endpoint: &Endpoint, name: Option<&str>) -> Result<Vec<DeletedBucket>> {
+async fn list_deleted_buckets(endpoint: &AdminEndpoint, name: Option<&str>) -> Result<Vec<DeletedBucket>> {
     let (mut buckets, mut after) = (Vec::new(), None::<String>);
     loop {
-        let page = endpoint.call(routes::deleted_buckets().with_some("after", after).with_some("bucket", name)).await?;
+        let page = endpoint
+            .call(routes::deleted_buckets().with_optional_query("after", after).with_optional_query("bucket", name))
+            .await?;
         buckets.extend(page.buckets);
         after = page.next;
         if after.is_none() {
@@ -104,7 +108,7 @@ async fn list(endpoint: &Endpoint, name: Option<&str>) -> Result<Vec<DeletedBuck
     }
 }
 
-fn table(buckets: &[DeletedBucket]) -> Vec<String> {
+fn render_table(buckets: &[DeletedBucket]) -> Vec<String> {
     if buckets.is_empty() {
         return vec!["No deleted buckets.".to_owned()];
     }
@@ -113,22 +117,22 @@ fn table(buckets: &[DeletedBucket]) -> Vec<String> {
     };
     let rows = buckets.iter().map(|DeletedBucket { id, name, owner, deleted, expires, usage, .. }| {
         let (size, owner) = (ByteSize(usage.bytes).to_string(), owner.as_deref().unwrap_or("(removed)"));
-        line([&id.to_string(), &whole_seconds(deleted), &whole_seconds(expires), &size, owner, name])
+        line([&id.to_string(), &truncate_to_seconds(deleted), &truncate_to_seconds(expires), &size, owner, name])
     });
     std::iter::once(line(["ID", "DELETED", "KEPT UNTIL", "SIZE", "OWNER", "NAME"])).chain(rows).collect()
 }
 
 /// Returns the one deleted bucket that the arguments select.
-async fn find(Choice { bucket, id, endpoint }: &Choice) -> Result<DeletedBucket> {
-    let mut found = list(endpoint, Some(bucket)).await?;
-    found.retain(|deleted| id.is_none_or(|id| id == deleted.id));
-    match (found.as_slice(), id) {
+async fn find_deleted_bucket(DeletedBucketArgs { bucket, id, endpoint }: &DeletedBucketArgs) -> Result<DeletedBucket> {
+    let mut candidates = list_deleted_buckets(endpoint, Some(bucket)).await?;
+    candidates.retain(|deleted| id.is_none_or(|id| id == deleted.id));
+    match (candidates.as_slice(), id) {
         ([one], _) => Ok(one.clone()),
         ([], Some(id)) => bail!("no deleted bucket named {bucket} has the id {id}; see `cairn bucket deleted`"),
         ([], None) => bail!(
             "you have no deleted bucket named {bucket}; a bucket is kept only for the length of its history window. If \
              an undelete was interrupted, finish it with `cairn snapshot restore {bucket} before-delete --missing-only{}`",
-            endpoint.flags()
+            endpoint.command_flags()
         ),
         (several, _) => bail!(
             "{} deleted buckets were named {bucket}; choose one with --id from `cairn bucket deleted {bucket}`",
@@ -137,40 +141,49 @@ async fn find(Choice { bucket, id, endpoint }: &Choice) -> Result<DeletedBucket>
     }
 }
 
-async fn undelete(endpoint: &Endpoint, deleted: &DeletedBucket, request: &Undelete, empty: bool) -> Result<()> {
+async fn undelete(
+    endpoint: &AdminEndpoint,
+    deleted: &DeletedBucket,
+    request: &UndeleteRequest,
+    empty: bool,
+) -> Result<()> {
     let undeleted = endpoint.call(routes::undelete_bucket(&deleted.name, request)).await?;
-    let (mut output, bucket) = (Output::new(endpoint), &undeleted.bucket);
+    let (mut output, bucket) = (HistoryOutput::new(endpoint), &undeleted.bucket);
     for warning in &undeleted.warnings {
-        output.note(&format!("warning: {warning}"));
+        output.print_note(&format!("warning: {warning}"));
     }
-    let done = format!("Undeleted bucket {bucket} with its settings.");
+    let message = format!("Undeleted bucket {bucket} with its settings.");
     let Some(snapshot) = &undeleted.snapshot else {
         let reason =
             format!("It is empty: its window shows no deletes that emptied it. See `cairn history show {bucket}`.");
-        return output.result(&[done, reason], &undeleted);
+        return output.print_result(&[message, reason], &undeleted);
     };
-    let time = deleted.emptied.as_deref().map(whole_seconds).unwrap_or_default();
-    let command = format!("cairn snapshot restore s3://{bucket} {snapshot} --missing-only{}", endpoint.flags());
+    let time = deleted.emptied.as_deref().map(truncate_to_seconds).unwrap_or_default();
+    let command = format!("cairn snapshot restore s3://{bucket} {snapshot} --missing-only{}", endpoint.command_flags());
     if empty {
-        return output.result(&[done, format!("To restore its objects as of {time}: {command}")], &undeleted);
+        return output.print_result(&[message, format!("To restore its objects as of {time}: {command}")], &undeleted);
     }
-    output.result(&[done, format!("Restoring its objects as of {time}, before it was emptied.")], &undeleted)?;
+    output
+        .print_result(&[message, format!("Restoring its objects as of {time}, before it was emptied.")], &undeleted)?;
     // Clients may already write again. Their objects stay, so there is nothing to confirm or to undo.
-    let (matching, consent) =
-        (Matching { missing_only: true, skip_failed: true, ..Matching::default() }, Consent { yes: true });
-    let options = RestoreOptions { dry_run: false, no_undo: true, quiet: true, matching, consent };
-    let target = Target { bucket: bucket.clone(), prefix: String::new() };
-    let restored = restore::run(endpoint, &target, &Moment::Snapshot(snapshot.clone()), options).await;
-    restored.with_context(|| format!("the bucket is back, but not all of its objects; finish with `{command}`"))
+    let (matching, consent) = (
+        RestoreMatchArgs { missing_only: true, skip_failed: true, ..RestoreMatchArgs::default() },
+        ConsentArgs { yes: true },
+    );
+    let options = RewindOptions { dry_run: false, no_undo: true, quiet: true, matching, consent };
+    let target = HistoryTarget { bucket: bucket.clone(), prefix: String::new() };
+    let result = restore::run(endpoint, &target, &MomentArgument::Snapshot(snapshot.clone()), options).await;
+    result.with_context(|| format!("the bucket is back, but not all of its objects; finish with `{command}`"))
 }
 
-async fn purge(endpoint: &Endpoint, deleted: &DeletedBucket, consent: Consent) -> Result<()> {
+async fn purge(endpoint: &AdminEndpoint, deleted: &DeletedBucket, consent: ConsentArgs) -> Result<()> {
     let DeletedBucket { id, name, usage, .. } = deleted;
-    let (time, versions) = (whole_seconds(&deleted.deleted), count(usage.objects, "past version"));
+    let (time, versions) = (truncate_to_seconds(&deleted.deleted), format_count(usage.objects, "past version"));
     let subject = format!("the bucket {name} that was deleted at {time}, with {versions} ({})", ByteSize(usage.bytes));
-    if must_ask(consent.yes) {
+    if needs_confirmation(consent.yes) {
         confirm(&format!("This discards {subject}, and cannot be undone."))?;
     }
-    endpoint.call(routes::purge_deleted_bucket(name, &PurgeDeleted { id: *id })).await?;
-    Output::new(endpoint).result(&[format!("Purged {subject}. Garbage collection frees the space.")], deleted)
+    endpoint.call(routes::purge_deleted_bucket(name, &PurgeDeletedRequest { id: *id })).await?;
+    HistoryOutput::new(endpoint)
+        .print_result(&[format!("Purged {subject}. Garbage collection frees the space.")], deleted)
 }

@@ -2,42 +2,49 @@
 
 use anyhow::Result;
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::count;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_gateway_admin_types::history::Difference;
+use cairn_cli_common::confirm::format_count;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_gateway_admin_types::history::KeyDifference;
 use cairn_gateway_admin_types::routes;
 use serde_json::json;
 
-use super::api::Bucket;
-use super::moment::Moment;
-use super::output::Output;
-use super::target::Target;
+use super::api::BucketHistoryClient;
+use super::moment::MomentArgument;
+use super::output::HistoryOutput;
+use super::target::HistoryTarget;
 
-pub async fn run(endpoint: &Endpoint, target: &Target, from: &Moment, to: &Moment) -> Result<()> {
-    let bucket = Bucket { endpoint, name: &target.bucket };
-    let start = bucket.resolve(from).await?;
-    let (from, to) = (start.encoded(), bucket.resolve(to).await?.encoded());
-    let call = || routes::diff(bucket.name).with("from", &from).with("to", &to).with("prefix", &target.prefix);
-    let (mut output, mut after, mut total) = (Output::new(endpoint), None, 0);
+pub async fn run(
+    endpoint: &AdminEndpoint,
+    target: &HistoryTarget,
+    from: &MomentArgument,
+    to: &MomentArgument,
+) -> Result<()> {
+    let bucket = BucketHistoryClient { endpoint, name: &target.bucket };
+    let start = bucket.resolve_moment(from).await?;
+    let (from, to) = (start.to_api_string(), bucket.resolve_moment(to).await?.to_api_string());
+    let call = || {
+        routes::diff(bucket.name).with_query("from", &from).with_query("to", &to).with_query("prefix", &target.prefix)
+    };
+    let (mut output, mut after, mut total) = (HistoryOutput::new(endpoint), None, 0);
     loop {
-        let page = bucket.step(call().with_some("after", after)).await?;
+        let page = bucket.call_with_retries(call().with_optional_query("after", after)).await?;
         total += page.changes.len() as u64;
-        output.each(&page.changes, describe, |change| json!(change))?;
+        output.print_each(&page.changes, describe_difference, |change| json!(change))?;
         match page.next {
             Some(next) if !output.is_closed() => after = Some(next),
             _ => break,
         }
-        output.progress(format!("Comparing: {} so far", count(total, "difference")));
+        output.set_progress(format!("Comparing: {} so far", format_count(total, "difference")));
     }
     if total == 0 && bucket.matches_nothing(&start, &target.prefix, false).await {
-        output.note(&format!("Nothing matches {target} at either moment, so nothing was compared."));
+        output.print_note(&format!("Nothing matches {target} at either moment, so nothing was compared."));
     } else if total == 0 && !endpoint.json {
-        output.note("No differences.");
+        output.print_note("No differences.");
     }
     Ok(())
 }
 
-fn describe(change: &Difference) -> String {
+fn describe_difference(change: &KeyDifference) -> String {
     let size = change.to.as_ref().or(change.from.as_ref()).map_or(0, |object| object.size);
     format!("{:<9}{:>10}  {}", change.change, ByteSize(size).to_string(), change.key)
 }

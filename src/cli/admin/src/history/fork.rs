@@ -2,68 +2,68 @@
 
 use anyhow::{Result, bail, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::count;
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::confirm::format_count;
+use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_gateway_admin_types::history::NamedPoint;
 use cairn_gateway_admin_types::routes;
 use serde_json::json;
 
-use super::api::Bucket;
-use super::arguments::Fork;
-use super::moment::{Moment, Point};
-use super::output::Output;
-use super::target::Source;
+use super::api::BucketHistoryClient;
+use super::arguments::ForkArgs;
+use super::moment::{MomentArgument, ResolvedMoment};
+use super::output::HistoryOutput;
+use super::target::ForkSourceArgument;
 
-pub async fn run(Fork { source, name, abort, endpoint }: Fork) -> Result<()> {
+pub async fn run(ForkArgs { source, name, abort, endpoint }: ForkArgs) -> Result<()> {
     match name {
-        Some(name) if abort => delete(&endpoint, &name).await,
-        Some(name) => create(&endpoint, &source, &name).await,
+        Some(name) if abort => abort_fork(&endpoint, &name).await,
+        Some(name) => create_fork(&endpoint, &source, &name).await,
         None => {
-            ensure!(source.at == Moment::Now, "name the unfinished fork, as in `cairn fork --abort NEW`");
-            delete(&endpoint, &source.bucket).await
+            ensure!(source.at == MomentArgument::Now, "name the unfinished fork, as in `cairn fork --abort NEW`");
+            abort_fork(&endpoint, &source.bucket).await
         }
     }
 }
 
-async fn create(endpoint: &Endpoint, source: &Source, name: &str) -> Result<()> {
-    let bucket = Bucket { endpoint, name: &source.bucket };
-    let at = bucket.resolve(&source.at).await?;
-    let origin = if at == Point::Now { source.bucket.clone() } else { format!("{}@{at}", source.bucket) };
-    let flags = endpoint.flags();
-    let unfinished = format!(
+async fn create_fork(endpoint: &AdminEndpoint, source: &ForkSourceArgument, name: &str) -> Result<()> {
+    let bucket = BucketHistoryClient { endpoint, name: &source.bucket };
+    let at = bucket.resolve_moment(&source.at).await?;
+    let origin = if at == ResolvedMoment::Now { source.bucket.clone() } else { format!("{}@{at}", source.bucket) };
+    let flags = endpoint.command_flags();
+    let resume_advice = format!(
         "the fork {name} is unfinished; resume it with `cairn fork {origin} {name}{flags}`, or delete it with \
          `cairn fork --abort {name}{flags}`"
     );
-    let request = NamedPoint { name: name.to_owned(), at: Some(at.encoded()) };
-    let (mut output, mut copied, mut bytes, mut has_begun) = (Output::new(endpoint), 0_u64, 0_u64, false);
+    let request = NamedPoint { name: name.to_owned(), at: Some(at.to_api_string()) };
+    let (mut output, mut copied, mut bytes, mut has_begun) = (HistoryOutput::new(endpoint), 0_u64, 0_u64, false);
     loop {
-        let step = match bucket.step(routes::fork(bucket.name, &request)).await {
-            Err(error) if has_begun => return Err(error.context(unfinished)),
+        let step = match bucket.call_with_retries(routes::fork(bucket.name, &request)).await {
+            Err(error) if has_begun => return Err(error.context(resume_advice)),
             step => step?,
         };
         has_begun = true;
         (copied, bytes) = (copied.saturating_add(step.copied), bytes.saturating_add(step.bytes));
-        output.failures(&step.failures)?;
+        output.print_failures(&step.failures)?;
         if !step.failures.is_empty() {
-            bail!("{} could not be copied, so {unfinished}", count(step.failures.len() as u64, "key"));
+            bail!("{} could not be copied, so {resume_advice}", format_count(step.failures.len() as u64, "key"));
         }
         if step.done {
             break;
         }
-        output.progress(format!("Forking: {}, {}", count(copied, "object"), ByteSize(bytes)));
+        output.set_progress(format!("Forking: {}, {}", format_count(copied, "object"), ByteSize(bytes)));
     }
     output.end_progress();
-    let line = format!("Forked {origin} to {name}: {}, {}.", count(copied, "object"), ByteSize(bytes));
+    let line = format!("Forked {origin} to {name}: {}, {}.", format_count(copied, "object"), ByteSize(bytes));
     let summary =
         json!({ "bucket": name, "source": source.bucket, "at": at.to_string(), "copied": copied, "bytes": bytes });
-    output.result(&[line], &summary)
+    output.print_result(&[line], &summary)
 }
 
-async fn delete(endpoint: &Endpoint, name: &str) -> Result<()> {
-    let mut output = Output::new(endpoint);
-    while !(Bucket { endpoint, name }.step(routes::abort_fork(name)).await?).done {
-        output.progress(format!("Deleting the objects of {name}"));
+async fn abort_fork(endpoint: &AdminEndpoint, name: &str) -> Result<()> {
+    let mut output = HistoryOutput::new(endpoint);
+    while !(BucketHistoryClient { endpoint, name }.call_with_retries(routes::abort_fork(name)).await?).done {
+        output.set_progress(format!("Deleting the objects of {name}"));
     }
     output.end_progress();
-    output.result(&[format!("Deleted the unfinished fork {name}.")], &json!({ "bucket": name, "aborted": true }))
+    output.print_result(&[format!("Deleted the unfinished fork {name}.")], &json!({ "bucket": name, "aborted": true }))
 }

@@ -12,7 +12,7 @@ const TIME_FORMS: &str = "a time such as \"10 minutes ago\", or 2030-01-31T10:15
 
 /// A moment in a bucket's life. No text is both a snapshot name and a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Moment {
+pub enum MomentArgument {
     Now,
     Snapshot(String),
     /// In UTC, from 1970 on.
@@ -21,13 +21,13 @@ pub enum Moment {
     Ago(Duration),
 }
 
-impl Moment {
+impl MomentArgument {
     /// Parses `now`, a snapshot name or a time.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text == "now" {
             return Ok(Self::Now);
         }
-        let parsed = snapshot_name(text).map(Self::Snapshot).or_else(|_| Self::parse_time(text));
+        let parsed = parse_snapshot_name(text).map(Self::Snapshot).or_else(|_| Self::parse_time(text));
         parsed.map_err(|_| format!("expected a snapshot name, or {TIME_FORMS}"))
     }
 
@@ -39,42 +39,42 @@ impl Moment {
                 let compact = format_description!("[year][month][day]T[hour][minute][second]Z");
                 let time = OffsetDateTime::parse(text, &Rfc3339)
                     .or_else(|_| PrimitiveDateTime::parse(text, compact).map(PrimitiveDateTime::assume_utc));
-                time.ok().and_then(in_utc).map(Self::At)
+                time.ok().and_then(to_utc_since_epoch).map(Self::At)
             }
         };
         parsed.ok_or_else(|| format!("expected {TIME_FORMS}"))
     }
 
     /// Returns the point, or for a relative time its distance from the server's present.
-    pub fn point(&self) -> Result<Point, Duration> {
+    pub fn to_resolved(&self) -> Result<ResolvedMoment, Duration> {
         match self {
-            Self::Now => Ok(Point::Now),
-            Self::Snapshot(name) => Ok(Point::Snapshot(name.clone())),
-            Self::At(time) => Ok(Point::Time(*time)),
+            Self::Now => Ok(ResolvedMoment::Now),
+            Self::Snapshot(name) => Ok(ResolvedMoment::Snapshot(name.clone())),
+            Self::At(time) => Ok(ResolvedMoment::Time(*time)),
             Self::Ago(duration) => Err(*duration),
         }
     }
 }
 
-/// A moment that does not depend on a clock. It is displayed in a form that [`Moment::parse`] accepts.
+/// A moment that does not depend on a clock. It is displayed in a form that [`MomentArgument::parse`] accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Point {
+pub enum ResolvedMoment {
     Now,
     Snapshot(String),
     /// In UTC. Fractions of a second are ignored.
     Time(OffsetDateTime),
 }
 
-impl Point {
+impl ResolvedMoment {
     /// Returns the point that lies `duration` before `now`, an RFC 3339 time.
-    pub fn before(now: &str, duration: Duration) -> Result<Self> {
+    pub fn from_time_ago(now: &str, duration: Duration) -> Result<Self> {
         let now = OffsetDateTime::parse(now, &Rfc3339).context("the server reported an invalid time")?;
-        let time = duration.try_into().ok().and_then(|duration| now.checked_sub(duration)).and_then(in_utc);
+        let time = duration.try_into().ok().and_then(|duration| now.checked_sub(duration)).and_then(to_utc_since_epoch);
         time.map(Self::Time).with_context(|| format!("{} ago is before 1970", humantime::format_duration(duration)))
     }
 
     /// Returns the form that the API and the names of views use.
-    pub fn encoded(&self) -> String {
+    pub fn to_api_string(&self) -> String {
         match self {
             Self::Time(_) => self.to_string().replace(['-', ':'], ""),
             _ => self.to_string(),
@@ -82,7 +82,7 @@ impl Point {
     }
 }
 
-impl fmt::Display for Point {
+impl fmt::Display for ResolvedMoment {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Now => formatter.write_str("now"),
@@ -95,12 +95,12 @@ impl fmt::Display for Point {
     }
 }
 
-fn in_utc(time: OffsetDateTime) -> Option<OffsetDateTime> {
+fn to_utc_since_epoch(time: OffsetDateTime) -> Option<OffsetDateTime> {
     time.checked_to_offset(UtcOffset::UTC).filter(|time| *time >= OffsetDateTime::UNIX_EPOCH)
 }
 
 /// Parses the name of a snapshot or schedule. The server checks the length.
-pub fn snapshot_name(text: &str) -> Result<String, String> {
+pub fn parse_snapshot_name(text: &str) -> Result<String, String> {
     if text == "now" {
         return Err("`now` means the bucket's current state, and cannot be a name".to_owned());
     }
@@ -116,9 +116,11 @@ pub fn snapshot_name(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn encoded(text: &str) -> Result<String> {
-        let point = Moment::parse(text).map_err(anyhow::Error::msg)?.point();
-        Ok(point.or_else(|duration| Point::before("2030-03-01T00:05:00.999Z", duration))?.encoded())
+    fn parse_to_api_string(text: &str) -> Result<String> {
+        let point = MomentArgument::parse(text).map_err(anyhow::Error::msg)?.to_resolved();
+        Ok(point
+            .or_else(|duration| ResolvedMoment::from_time_ago("2030-03-01T00:05:00.999Z", duration))?
+            .to_api_string())
     }
 
     #[test]
@@ -132,18 +134,18 @@ mod tests {
             "2030-03-01T01:55:00+02:00",
             "20300228T235500Z",
         ] {
-            assert_eq!(encoded(text).unwrap(), "20300228T235500Z", "{text}");
+            assert_eq!(parse_to_api_string(text).unwrap(), "20300228T235500Z", "{text}");
         }
     }
 
     #[test]
     fn text_that_can_name_a_snapshot_is_never_a_time() {
         for text in ["10m", "2030-02-28", "yesterday", "20300228t235500z"] {
-            assert_eq!(Moment::parse(text), Ok(Moment::Snapshot(text.to_owned())));
-            assert_eq!(encoded(text).unwrap(), text);
-            assert!(Moment::parse_time(text).is_err(), "{text}");
+            assert_eq!(MomentArgument::parse(text), Ok(MomentArgument::Snapshot(text.to_owned())));
+            assert_eq!(parse_to_api_string(text).unwrap(), text);
+            assert!(MomentArgument::parse_time(text).is_err(), "{text}");
         }
-        assert!(snapshot_name("now").is_err());
+        assert!(parse_snapshot_name("now").is_err());
     }
 
     #[test]
@@ -157,14 +159,14 @@ mod tests {
             "500000000000 years ago",
         ];
         for text in zoneless.into_iter().chain(out_of_range) {
-            assert!(encoded(text).is_err(), "{text}");
+            assert!(parse_to_api_string(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn a_displayed_point_parses_to_itself() {
-        let point = Point::before("2030-01-02T03:04:05Z", Duration::ZERO).unwrap();
+        let point = ResolvedMoment::from_time_ago("2030-01-02T03:04:05Z", Duration::ZERO).unwrap();
         assert_eq!(point.to_string(), "2030-01-02T03:04:05Z");
-        assert_eq!(Moment::parse(&point.to_string()).unwrap().point(), Ok(point));
+        assert_eq!(MomentArgument::parse(&point.to_string()).unwrap().to_resolved(), Ok(point));
     }
 }

@@ -4,27 +4,27 @@ use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::terminal::printable;
-use cairn_gateway_admin_types::history::Failure;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::terminal::escape_for_terminal;
+use cairn_gateway_admin_types::history::KeyFailure;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-pub struct Output {
+pub struct HistoryOutput {
     json: bool,
     /// Drawn only if standard error is a terminal.
     progress: ProgressBar,
     is_closed: bool,
 }
 
-impl Output {
-    pub fn new(endpoint: &Endpoint) -> Self {
+impl HistoryOutput {
+    pub fn new(endpoint: &AdminEndpoint) -> Self {
         Self { json: endpoint.json, progress: ProgressBar::hidden(), is_closed: false }
     }
 
     /// Shows or updates the progress line.
-    pub fn progress(&mut self, message: String) {
+    pub fn set_progress(&mut self, message: String) {
         if self.progress.is_hidden() && !self.json {
             self.progress = ProgressBar::new_spinner();
         }
@@ -36,31 +36,36 @@ impl Output {
     }
 
     /// Prints a result as lines of text, or as one line of JSON.
-    pub fn result(&mut self, lines: &[String], json: &impl Serialize) -> Result<()> {
+    pub fn print_result(&mut self, lines: &[String], json: &impl Serialize) -> Result<()> {
         if self.json { self.print([serde_json::to_string(json)?]) } else { self.print(lines.iter().cloned()) }
     }
 
     /// Prints one line of text or JSON for each item.
-    pub fn each<T>(&mut self, items: &[T], text: impl Fn(&T) -> String, json: impl Fn(&T) -> Value) -> Result<()> {
+    pub fn print_each<T>(
+        &mut self,
+        items: &[T],
+        text: impl Fn(&T) -> String,
+        json: impl Fn(&T) -> Value,
+    ) -> Result<()> {
         let as_json = self.json;
         self.print(items.iter().map(|item| if as_json { json(item).to_string() } else { text(item) }))
     }
 
     /// Reports keys that could not be copied: as JSON on standard output, or as text on standard error.
-    pub fn failures(&mut self, failures: &[Failure]) -> Result<()> {
-        for Failure { key, code, message } in failures {
+    pub fn print_failures(&mut self, failures: &[KeyFailure]) -> Result<()> {
+        for KeyFailure { key, code, message } in failures {
             if self.json {
                 self.print([json!({ "action": "failed", "key": key, "code": code, "message": message }).to_string()])?;
             } else {
-                self.note(&format!("failed: {key}: {message} ({code})"));
+                self.print_note(&format!("failed: {key}: {message} ({code})"));
             }
         }
         Ok(())
     }
 
-    pub fn note(&self, text: &str) {
+    pub fn print_note(&self, text: &str) {
         // There is nowhere to report a failure of standard error.
-        drop(self.progress.suspend(|| writeln!(io::stderr(), "{}", printable(text))));
+        drop(self.progress.suspend(|| writeln!(io::stderr(), "{}", escape_for_terminal(text))));
     }
 
     /// Whether the reader of standard output has exited, as `head` does.
@@ -70,7 +75,7 @@ impl Output {
 
     /// A closed pipe is not an error, so that it never leaves a restore half done.
     fn print(&mut self, lines: impl IntoIterator<Item = String>) -> Result<()> {
-        let text: String = lines.into_iter().map(|line| printable(&line) + "\n").collect();
+        let text: String = lines.into_iter().map(|line| escape_for_terminal(&line) + "\n").collect();
         match self.progress.suspend(|| io::stdout().write_all(text.as_bytes())) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => self.is_closed = true,
             written => written.context("failed to write to standard output")?,
@@ -79,19 +84,19 @@ impl Output {
     }
 }
 
-impl Drop for Output {
+impl Drop for HistoryOutput {
     fn drop(&mut self) {
         self.end_progress();
     }
 }
 
 /// Formats a duration, with `min` for minutes because `m` can be read as months.
-pub fn duration(milliseconds: u64) -> String {
+pub fn format_duration_ms(milliseconds: u64) -> String {
     let text = humantime::format_duration(Duration::from_millis(milliseconds));
     format!("{text} ").replace("m ", "min ").trim_end().to_owned()
 }
 
 /// Drops the fraction of a second from an RFC 3339 time in UTC.
-pub fn whole_seconds(time: &str) -> String {
+pub fn truncate_to_seconds(time: &str) -> String {
     time.split_once('.').map_or_else(|| time.to_owned(), |(seconds, _)| format!("{seconds}Z"))
 }

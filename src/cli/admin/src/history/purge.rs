@@ -1,56 +1,58 @@
 //! `cairn history purge`: removes a key's past states for good.
 
 use anyhow::Result;
-use cairn_cli_common::confirm::{confirm, count, must_ask};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_gateway_admin_types::history::Purge;
+use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_gateway_admin_types::history::PurgeKeyRequest;
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_remote::list::Lister;
+use cairn_gateway_remote::list::BucketLister;
 use serde_json::json;
 
-use super::api::Bucket;
-use super::arguments::Consent;
-use super::output::Output;
-use super::target::Target;
+use super::api::BucketHistoryClient;
+use super::arguments::ConsentArgs;
+use super::output::HistoryOutput;
+use super::target::HistoryTarget;
 
-pub async fn run(endpoint: &Endpoint, object: &Target, consent: Consent) -> Result<()> {
-    let bucket = Bucket { endpoint, name: &object.bucket };
-    if must_ask(consent.yes) {
-        let snapshots = match bucket.overview_if_allowed().await? {
-            Some(overview) => count(overview.snapshots.len() as u64, "snapshot"),
+pub async fn run(endpoint: &AdminEndpoint, object: &HistoryTarget, consent: ConsentArgs) -> Result<()> {
+    let bucket = BucketHistoryClient { endpoint, name: &object.bucket };
+    if needs_confirmation(consent.yes) {
+        let snapshots = match bucket.fetch_overview_if_allowed().await? {
+            Some(overview) => format_count(overview.snapshots.len() as u64, "snapshot"),
             None => "all snapshots".to_owned(),
         };
         confirm(&format!("This removes 1 key, {object}, from {snapshots} and the window, and cannot be undone."))?;
     }
-    let (mut output, mut removed) = (Output::new(endpoint), 0_u64);
+    let (mut output, mut removed) = (HistoryOutput::new(endpoint), 0_u64);
     loop {
-        let step = bucket.step(routes::purge(bucket.name, &Purge { key: object.prefix.clone() })).await?;
+        let step = bucket
+            .call_with_retries(routes::purge(bucket.name, &PurgeKeyRequest { key: object.prefix.clone() }))
+            .await?;
         removed = removed.saturating_add(step.removed);
         if step.done {
             break;
         }
-        output.progress(format!("Purging: {} removed", count(removed, "past state")));
+        output.set_progress(format!("Purging: {} removed", format_count(removed, "past state")));
     }
     output.end_progress();
     // A purge needs no right to list versions, so this check may fail.
     if has_version(endpoint, object).await.unwrap_or(false) {
-        output.note(&format!(
+        output.print_note(&format!(
             "{object} still has a version, which a purge keeps. To erase it, remove all its versions, and purge again."
         ));
     } else if removed == 0 {
-        output.note(&format!(
+        output.print_note(&format!(
             "Nothing matches {object} in history. A purge takes one exact key, not a folder or a glob."
         ));
     }
-    let line = format!("Purged {} of {object}.", count(removed, "past state"));
-    output.result(&[line], &json!({ "bucket": object.bucket, "key": object.prefix, "removed": removed }))
+    let line = format!("Purged {} of {object}.", format_count(removed, "past state"));
+    output.print_result(&[line], &json!({ "bucket": object.bucket, "key": object.prefix, "removed": removed }))
 }
 
 /// Returns whether the key has a current or noncurrent version that is not a delete marker.
-async fn has_version(endpoint: &Endpoint, object: &Target) -> Result<bool> {
+async fn has_version(endpoint: &AdminEndpoint, object: &HistoryTarget) -> Result<bool> {
     let store = endpoint.connect()?;
-    let mut lister = Lister::below(&store, &object.bucket, object.prefix.clone());
-    while let Some((_, version)) = lister.take(Some(&object.prefix)).await? {
+    let mut lister = BucketLister::for_prefix(&store, &object.bucket, object.prefix.clone());
+    while let Some((_, version)) = lister.next_version(Some(&object.prefix)).await? {
         if !version.is_marker {
             return Ok(true);
         }

@@ -3,44 +3,44 @@
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, bail, ensure};
-use cairn_cli_common::confirm::quoted;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{json::show, terminal::print};
-use cairn_gateway_admin_types::call::Raw;
+use cairn_cli_common::confirm::shell_quote;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{json::print_json_or_text, terminal::print};
+use cairn_gateway_admin_types::call::RawBody;
 use cairn_gateway_admin_types::client_settings::ClientSettings;
-use cairn_gateway_admin_types::identities::{CreatedKey, KeyFields};
+use cairn_gateway_admin_types::identities::{AccessKeyFields, CreatedKey};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope};
 use cairn_gateway_protocol::bucket_name;
-use cairn_gateway_remote::code_of;
+use cairn_gateway_remote::s3_error_code;
 use serde_json::json;
 
-use super::arguments::Application;
-use super::{output, rfc_3339};
+use super::arguments::ApplicationKeyArgs;
+use super::{format_rfc3339, output};
 
 const REGION_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) async fn create(arguments: Application) -> Result<()> {
-    let Application { app, buckets, read_only, expires, endpoint } = arguments;
+pub(super) async fn create(arguments: ApplicationKeyArgs) -> Result<()> {
+    let ApplicationKeyArgs { app, buckets, read_only, expires, endpoint } = arguments;
     let scope = BucketScope { buckets: buckets.into_iter().collect(), may_write: !read_only };
     for bucket in &scope.buckets {
         ensure!(bucket_name::is_valid(bucket), "{bucket:?} is not a bucket name");
         match endpoint.call(routes::quota(bucket)).await {
-            Err(error) if code_of(&error) == Some("NoSuchBucket") => {
+            Err(error) if s3_error_code(&error) == Some("NoSuchBucket") => {
                 bail!("the bucket {bucket} does not exist; create it first with `cairn mb`")
             }
-            found => found.map_err(|error| explain(error, &app, &endpoint))?,
+            response => response.map_err(|error| add_error_advice(error, &app, &endpoint))?,
         };
     }
     let timeout = endpoint.connection.timeout.map_or(REGION_TIMEOUT, Into::into);
-    let region = endpoint.connect()?.signing_region(timeout).await.context("failed to find the cluster's region")?;
+    let region = endpoint.connect()?.discover_region(timeout).await.context("failed to find the cluster's region")?;
     let ca = endpoint.connection.ca.as_deref().map(std::path::absolute).transpose()?;
     let ca = ca.map(|path| path.to_string_lossy().into_owned());
 
-    let fields = KeyFields { expires: expires.map(rfc_3339), ..KeyFields::default() };
+    let fields = AccessKeyFields { expires: expires.map(format_rfc3339), ..AccessKeyFields::default() };
     let created = create_user(&endpoint, &app, &scope, &fields).await?;
     let settings = ClientSettings {
-        endpoint: &endpoint.endpoint,
+        endpoint: &endpoint.url,
         region: &region,
         access_key: &created.key.access_key,
         secret_key: &created.secret_key.0,
@@ -57,32 +57,39 @@ pub(super) async fn create(arguments: Application) -> Result<()> {
         "secret_key": settings.secret_key,
         "expires": created.key.expires,
     });
-    show(&endpoint, &summary, || print(&output::application(&app, &scope, &created, &settings)));
+    print_json_or_text(&endpoint, &summary, || print(&output::render_application(&app, &scope, &created, &settings)));
     Ok(())
 }
 
 /// Creates the user, which must be new, with its policy and key. Removes it again if a later step fails.
-async fn create_user(endpoint: &Endpoint, name: &str, scope: &BucketScope, key: &KeyFields) -> Result<CreatedKey> {
-    endpoint.call(routes::add_application(name)).await.map_err(|error| explain(error, name, endpoint))?;
+async fn create_user(
+    endpoint: &AdminEndpoint,
+    name: &str,
+    scope: &BucketScope,
+    key: &AccessKeyFields,
+) -> Result<CreatedKey> {
+    endpoint.call(routes::add_application(name)).await.map_err(|error| add_error_advice(error, name, endpoint))?;
     let steps = async {
-        endpoint.call(routes::put_inline("users", name, APPLICATION_POLICY, &Raw(scope.user_policy().into()))).await?;
+        endpoint
+            .call(routes::put_inline("users", name, APPLICATION_POLICY, &RawBody(scope.user_policy().into())))
+            .await?;
         endpoint.call(routes::add_key(name, key)).await
     };
     let created = steps.await;
     if created.is_err() && endpoint.call(routes::remove_user(name)).await.is_err() {
-        let remedy = format!("cairn user remove {}{}", quoted(name), endpoint.flags());
+        let remedy = format!("cairn user remove {}{}", shell_quote(name), endpoint.command_flags());
         return created.context(format!("the user {name} may be left behind; run `{remedy}` before you try again"));
     }
     created
 }
 
-fn explain(error: Error, name: &str, endpoint: &Endpoint) -> Error {
-    match code_of(&error) {
+fn add_error_advice(error: Error, name: &str, endpoint: &AdminEndpoint) -> Error {
+    match s3_error_code(&error) {
         Some("EntityAlreadyExists") => error.context(format!(
             "the user {name} already exists; choose another name, or add a key with that user's permissions: \
              `cairn key add {}{}`",
-            quoted(name),
-            endpoint.flags()
+            shell_quote(name),
+            endpoint.command_flags()
         )),
         Some("AccessDenied") => error.context(
             "only root can create an application's key; other administrators use `cairn user add` and \

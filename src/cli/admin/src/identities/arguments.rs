@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::place::bucket_name;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::place::parse_bucket_name;
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
-pub enum User {
+pub enum UserCommand {
     /// Create a user and an access key. The secret key is shown only once.
     ///
     /// Whatever its policies allow, the user can also create buckets and do anything in them that is not denied.
@@ -20,60 +20,60 @@ pub enum User {
         #[arg(long)]
         no_own_buckets: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// List users.
     List {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Show a user's state, groups, policies and access keys.
     Info {
         #[arg(value_name = "NAME")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Change a user's name or path. Policies that name the old ARN no longer match the user.
     Set {
         #[arg(value_name = "USER")]
         name: String,
         #[command(flatten)]
-        renaming: Renaming,
+        renaming: RenameArgs,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Disable a user and all of their access keys.
     Disable {
         #[arg(value_name = "NAME")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Enable a disabled user.
     Enable {
         #[arg(value_name = "NAME")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Attach a policy to a user, or add the user to a group.
     Attach {
         #[arg(value_name = "USER")]
         name: String,
         #[command(flatten)]
-        what: GroupOrPolicy,
+        what: GroupOrPolicyArgs,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Detach a policy from a user, or remove the user from a group.
     Detach {
         #[arg(value_name = "USER")]
         name: String,
         #[command(flatten)]
-        what: GroupOrPolicy,
+        what: GroupOrPolicyArgs,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Remove a user and their access keys. The user must not own any buckets.
     Remove {
@@ -83,14 +83,14 @@ pub enum User {
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
 /// The group or policy to attach to or detach from a user.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub struct GroupOrPolicy {
+pub struct GroupOrPolicyArgs {
     /// Name of the group.
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
@@ -102,7 +102,7 @@ pub struct GroupOrPolicy {
 /// The user or group that a policy is attached to.
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
-pub struct Holder {
+pub struct UserOrGroupArgs {
     /// Name of the user.
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
@@ -112,48 +112,48 @@ pub struct Holder {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Group {
+pub enum IamGroupCommand {
     /// Create a group.
     Add {
         #[arg(value_name = "GROUP")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// List groups.
     List {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Show a group's members and policies.
     Info {
         #[arg(value_name = "GROUP")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Change a group's name or path.
     Set {
         #[arg(value_name = "GROUP")]
         name: String,
         #[command(flatten)]
-        renaming: Renaming,
+        renaming: RenameArgs,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Disable a group, so that its policies are ignored, including their Deny statements.
     Disable {
         #[arg(value_name = "GROUP")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Enable a disabled group.
     Enable {
         #[arg(value_name = "GROUP")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Add a user to a group, or attach a policy to the group.
     Attach {
@@ -166,7 +166,7 @@ pub enum Group {
         #[arg(long, value_name = "NAME", conflicts_with = "user")]
         policy: Option<String>,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Remove a user from a group, or detach a policy from the group.
     Detach {
@@ -179,19 +179,19 @@ pub enum Group {
         #[arg(long, value_name = "NAME", conflicts_with = "user")]
         policy: Option<String>,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Remove a group that has no members and no policies.
     Remove {
         #[arg(value_name = "GROUP")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Policy {
+pub enum PolicyCommand {
     /// Create or replace a policy from a JSON file.
     #[command(visible_alias = "add")]
     Set {
@@ -200,37 +200,37 @@ pub enum Policy {
         /// File with the policy document.
         file: PathBuf,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// List policies, including the built-in ones.
     List {
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Show a policy document.
     Info {
         #[arg(value_name = "POLICY")]
         name: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Attach a policy to a user or group.
     Attach {
         #[arg(value_name = "POLICY")]
         name: String,
         #[command(flatten)]
-        holder: Holder,
+        holder: UserOrGroupArgs,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Detach a policy from a user or group.
     Detach {
         #[arg(value_name = "POLICY")]
         name: String,
         #[command(flatten)]
-        holder: Holder,
+        holder: UserOrGroupArgs,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Remove a policy that is not attached to any user or group.
     Remove {
@@ -240,14 +240,14 @@ pub enum Policy {
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Key {
+pub enum KeyCommand {
     /// Create an application's own user and a key for chosen buckets, and print settings for aws, rclone and curl.
-    Create(Application),
+    Create(ApplicationKeyArgs),
     /// Create an additional access key for a user. The secret key is shown only once.
     Add {
         #[arg(value_name = "USER")]
@@ -262,47 +262,47 @@ pub enum Key {
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// List a user's additional access keys (all but the first).
     List {
         #[arg(value_name = "USER")]
         user: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Show an access key's owner, state and restricting policy.
     Info {
         #[arg(value_name = "ACCESS-KEY")]
         access_key: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Change an access key. Attributes that are not specified keep their values.
     Set {
         #[arg(value_name = "ACCESS-KEY")]
         access_key: String,
         #[command(flatten)]
-        change: KeyChange,
+        change: KeyChangeArgs,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Disable an access key.
     Disable {
         #[arg(value_name = "ACCESS-KEY")]
         access_key: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Enable a disabled access key.
     Enable {
         #[arg(value_name = "ACCESS-KEY")]
         access_key: String,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Remove an access key.
     Remove {
@@ -312,7 +312,7 @@ pub enum Key {
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
     /// Re-encrypt all secret keys and bucket keys with the first master key, so that the others can be removed.
     Rotate {
@@ -320,17 +320,17 @@ pub enum Key {
         #[arg(long)]
         replace_lost: bool,
         #[command(flatten)]
-        endpoint: Endpoint,
+        endpoint: AdminEndpoint,
     },
 }
 
 #[derive(Debug, Args)]
-pub struct Application {
+pub struct ApplicationKeyArgs {
     /// Name of the application's new user.
     #[arg(long, value_name = "NAME")]
     pub app: String,
     /// Existing bucket whose objects the key can list, read, write and delete. Can be repeated.
-    #[arg(long = "bucket", value_name = "BUCKET", required = true, value_delimiter = ',', value_parser = bucket_name)]
+    #[arg(long = "bucket", value_name = "BUCKET", required = true, value_delimiter = ',', value_parser = parse_bucket_name)]
     pub buckets: Vec<String>,
     /// Allow only listing and reading.
     #[arg(long)]
@@ -339,13 +339,13 @@ pub struct Application {
     #[arg(long, value_name = "YYYY-MM-DDThh:mm:ssZ")]
     pub expires: Option<humantime::Timestamp>,
     #[command(flatten)]
-    pub endpoint: Endpoint,
+    pub endpoint: AdminEndpoint,
 }
 
 /// New name or path of a user or group.
 #[derive(Debug, Args)]
 #[group(required = true)]
-pub struct Renaming {
+pub struct RenameArgs {
     /// New name.
     #[arg(long = "name", value_name = "NAME")]
     pub new_name: Option<String>,
@@ -357,7 +357,7 @@ pub struct Renaming {
 /// Changes to an access key.
 #[derive(Debug, Args)]
 #[group(required = true)]
-pub struct KeyChange {
+pub struct KeyChangeArgs {
     /// Description of the key.
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,

@@ -1,33 +1,38 @@
 //! Confirmation before an identity or secret is destroyed. No history keeps those.
 
 use anyhow::Result;
-use cairn_cli_common::confirm::{confirm, count, must_ask};
-use cairn_cli_common::endpoint::{Endpoint, status_of};
+use cairn_cli_common::confirm::{confirm, format_count, needs_confirmation};
+use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_gateway_admin_types::routes;
 use http::StatusCode;
 
-pub(super) async fn remove_user(endpoint: &Endpoint, name: &str, yes: bool) -> Result<()> {
-    if !must_ask(yes) {
+pub(super) async fn confirm_user_removal(endpoint: &AdminEndpoint, name: &str, yes: bool) -> Result<()> {
+    if !needs_confirmation(yes) {
         return Ok(());
     }
-    let keys = unless_denied(endpoint.call(routes::user(name)).await)?
-        .map_or("their access keys".to_owned(), |found| {
-            count(found.keys.len() as u64 + u64::from(!found.user.access_key.is_empty()), "access key")
+    let keys =
+        none_if_denied(endpoint.call(routes::user(name)).await)?.map_or("their access keys".to_owned(), |details| {
+            format_count(details.keys.len() as u64 + u64::from(!details.user.access_key.is_empty()), "access key")
         });
     confirm(&format!("This removes the user {name} and {keys}, and cannot be undone. `cairn user disable` can."))
 }
 
-pub(super) async fn remove_policy(endpoint: &Endpoint, name: &str, yes: bool) -> Result<()> {
-    if !must_ask(yes) {
+pub(super) async fn confirm_policy_removal(endpoint: &AdminEndpoint, name: &str, yes: bool) -> Result<()> {
+    if !needs_confirmation(yes) {
         return Ok(());
     }
-    unless_denied(endpoint.call(routes::policy(name)).await)?;
+    none_if_denied(endpoint.call(routes::policy(name)).await)?;
     confirm(&format!("This removes the policy {name}, and cannot be undone."))
 }
 
 /// Asks before the secret of an access key stops working. `verb` describes the change.
-pub(super) async fn revoke_secret(endpoint: &Endpoint, verb: &str, access_key: &str, yes: bool) -> Result<()> {
-    if !must_ask(yes) {
+pub(super) async fn confirm_secret_revocation(
+    endpoint: &AdminEndpoint,
+    verb: &str,
+    access_key: &str,
+    yes: bool,
+) -> Result<()> {
+    if !needs_confirmation(yes) {
         return Ok(());
     }
     // The owner is only a detail of the question, and the change reports an unknown key itself.
@@ -37,9 +42,9 @@ pub(super) async fn revoke_secret(endpoint: &Endpoint, verb: &str, access_key: &
 }
 
 /// A caller may have the right to remove something, but not to read it.
-pub(super) fn unless_denied<T>(response: Result<T>) -> Result<Option<T>> {
+pub(super) fn none_if_denied<T>(response: Result<T>) -> Result<Option<T>> {
     match response {
-        Err(error) if status_of(&error) == Some(StatusCode::FORBIDDEN) => Ok(None),
+        Err(error) if error_status(&error) == Some(StatusCode::FORBIDDEN) => Ok(None),
         response => response.map(Some),
     }
 }

@@ -9,17 +9,17 @@ mod output;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{errln, json::show, outln, terminal::print};
-use cairn_gateway_admin_types::call::{Call, Raw};
-use cairn_gateway_admin_types::identities::{self, KeyFields, NewUser};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{errln, json::print_json_or_text, outln, terminal::print};
+use cairn_gateway_admin_types::call::{AdminCall, RawBody};
+use cairn_gateway_admin_types::identities::{self, AccessKeyFields, NewUser};
 use cairn_gateway_admin_types::routes;
 use cairn_storage_base::text_file;
 use futures::future::BoxFuture;
 use serde_json::json;
 
-pub use self::arguments::{Group, Key, Policy, User};
-use self::arguments::{Holder, KeyChange, Renaming};
+pub use self::arguments::{IamGroupCommand, KeyCommand, PolicyCommand, UserCommand};
+use self::arguments::{KeyChangeArgs, RenameArgs, UserOrGroupArgs};
 
 const BACKUP_WARNING: &str = "Existing backups are not re-encrypted. Keep a copy of any old master key until they are \
     pruned, and of the new key for later backups: a restore needs them for users' secrets and SSE-S3 objects. Check \
@@ -34,33 +34,47 @@ const MAX_IDLE_BATCHES: u32 = 5;
 /// # Errors
 /// The user does not exist, or the request fails.
 #[inline(never)]
-pub fn user(command: User) -> BoxFuture<'static, Result<()>> {
-    Box::pin(user_unboxed(command))
+pub fn run_user_command(command: UserCommand) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_user_command_unboxed(command))
 }
 
-async fn user_unboxed(command: User) -> Result<()> {
+async fn run_user_command_unboxed(command: UserCommand) -> Result<()> {
     match command {
-        User::Add { name, no_own_buckets, endpoint } => {
+        UserCommand::Add { name, no_own_buckets, endpoint } => {
             let user = NewUser { name, display_name: None, needs_policy: no_own_buckets };
-            endpoint.show(routes::add_user(&user), output::created_user).await.map(drop)
+            endpoint.call_and_print(routes::add_user(&user), output::render_created_user).await.map(drop)
         }
-        User::List { endpoint } => endpoint.show(routes::users(), output::users).await.map(drop),
-        User::Info { name, endpoint } => endpoint.show(routes::user(&name), output::user).await.map(drop),
-        User::Set { name, renaming, endpoint } => {
-            done(&endpoint, routes::rename_user(&name, &renamed(renaming)), "Updated").await
+        UserCommand::List { endpoint } => {
+            endpoint.call_and_print(routes::users(), output::render_users).await.map(drop)
         }
-        User::Disable { name, endpoint } => done(&endpoint, routes::switch_user(&name, "disable"), "Disabled").await,
-        User::Enable { name, endpoint } => done(&endpoint, routes::switch_user(&name, "enable"), "Enabled").await,
-        User::Attach { name, what, endpoint } => {
-            attach(&endpoint, Holder { user: Some(name), group: what.group }, what.policy).await
+        UserCommand::Info { name, endpoint } => {
+            endpoint.call_and_print(routes::user(&name), output::render_user).await.map(drop)
         }
-        User::Detach { name, what, endpoint } => {
-            outcome::detach(&endpoint, Holder { user: Some(name), group: what.group }, what.policy).await
+        UserCommand::Set { name, renaming, endpoint } => {
+            send_and_report(&endpoint, routes::rename_user(&name, &to_rename_request(renaming)), "Updated").await
         }
-        User::Remove { name, yes, endpoint } => {
-            consent::remove_user(&endpoint, &name, yes).await?;
+        UserCommand::Disable { name, endpoint } => {
+            send_and_report(&endpoint, routes::switch_user(&name, "disable"), "Disabled").await
+        }
+        UserCommand::Enable { name, endpoint } => {
+            send_and_report(&endpoint, routes::switch_user(&name, "enable"), "Enabled").await
+        }
+        UserCommand::Attach { name, what: attachment, endpoint } => {
+            attach_policy_or_member(
+                &endpoint,
+                UserOrGroupArgs { user: Some(name), group: attachment.group },
+                attachment.policy,
+            )
+            .await
+        }
+        UserCommand::Detach { name, what: attachment, endpoint } => {
+            outcome::detach(&endpoint, UserOrGroupArgs { user: Some(name), group: attachment.group }, attachment.policy)
+                .await
+        }
+        UserCommand::Remove { name, yes, endpoint } => {
+            consent::confirm_user_removal(&endpoint, &name, yes).await?;
             endpoint.call(routes::remove_user(&name)).await?;
-            show(&endpoint, &json!({ "removed": name }), || outln!("Removed {name}."));
+            print_json_or_text(&endpoint, &json!({ "removed": name }), || outln!("Removed {name}."));
             Ok(())
         }
     }
@@ -71,26 +85,36 @@ async fn user_unboxed(command: User) -> Result<()> {
 /// # Errors
 /// The group or user does not exist, or the request fails.
 #[inline(never)]
-pub fn group(command: Group) -> BoxFuture<'static, Result<()>> {
-    Box::pin(group_unboxed(command))
+pub fn run_group_command(command: IamGroupCommand) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_group_command_unboxed(command))
 }
 
-async fn group_unboxed(command: Group) -> Result<()> {
+async fn run_group_command_unboxed(command: IamGroupCommand) -> Result<()> {
     match command {
-        Group::Add { name, endpoint } => outcome::add_group(&endpoint, &name).await,
-        Group::Remove { name, endpoint } => done(&endpoint, routes::remove_group(&name), "Removed").await,
-        Group::List { endpoint } => endpoint.show(routes::groups(), output::groups).await.map(drop),
-        Group::Info { name, endpoint } => endpoint.show(routes::group(&name), output::group).await.map(drop),
-        Group::Set { name, renaming, endpoint } => {
-            done(&endpoint, routes::rename_group(&name, &renamed(renaming)), "Updated").await
+        IamGroupCommand::Add { name, endpoint } => outcome::add_group(&endpoint, &name).await,
+        IamGroupCommand::Remove { name, endpoint } => {
+            send_and_report(&endpoint, routes::remove_group(&name), "Removed").await
         }
-        Group::Disable { name, endpoint } => done(&endpoint, routes::switch_group(&name, "disable"), "Disabled").await,
-        Group::Enable { name, endpoint } => done(&endpoint, routes::switch_group(&name, "enable"), "Enabled").await,
-        Group::Attach { name, user, policy, endpoint } => {
-            attach(&endpoint, Holder { user, group: Some(name) }, policy).await
+        IamGroupCommand::List { endpoint } => {
+            endpoint.call_and_print(routes::groups(), output::render_groups).await.map(drop)
         }
-        Group::Detach { name, user, policy, endpoint } => {
-            outcome::detach(&endpoint, Holder { user, group: Some(name) }, policy).await
+        IamGroupCommand::Info { name, endpoint } => {
+            endpoint.call_and_print(routes::group(&name), output::render_group).await.map(drop)
+        }
+        IamGroupCommand::Set { name, renaming, endpoint } => {
+            send_and_report(&endpoint, routes::rename_group(&name, &to_rename_request(renaming)), "Updated").await
+        }
+        IamGroupCommand::Disable { name, endpoint } => {
+            send_and_report(&endpoint, routes::switch_group(&name, "disable"), "Disabled").await
+        }
+        IamGroupCommand::Enable { name, endpoint } => {
+            send_and_report(&endpoint, routes::switch_group(&name, "enable"), "Enabled").await
+        }
+        IamGroupCommand::Attach { name, user, policy, endpoint } => {
+            attach_policy_or_member(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
+        }
+        IamGroupCommand::Detach { name, user, policy, endpoint } => {
+            outcome::detach(&endpoint, UserOrGroupArgs { user, group: Some(name) }, policy).await
         }
     }
 }
@@ -100,25 +124,31 @@ async fn group_unboxed(command: Group) -> Result<()> {
 /// # Errors
 /// The policy document is invalid, the policy, user or group does not exist, or the request fails.
 #[inline(never)]
-pub fn policy(command: Policy) -> BoxFuture<'static, Result<()>> {
-    Box::pin(policy_unboxed(command))
+pub fn run_policy_command(command: PolicyCommand) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_policy_command_unboxed(command))
 }
 
-async fn policy_unboxed(command: Policy) -> Result<()> {
+async fn run_policy_command_unboxed(command: PolicyCommand) -> Result<()> {
     match command {
-        Policy::Set { name, file, endpoint } => {
-            done(&endpoint, routes::put_policy(&name, &Raw(policy_text(&file)?.into())), "Saved").await
+        PolicyCommand::Set { name, file, endpoint } => {
+            send_and_report(&endpoint, routes::put_policy(&name, &RawBody(read_policy_file(&file)?.into())), "Saved")
+                .await
         }
-        Policy::Remove { name, yes, endpoint } => {
-            consent::remove_policy(&endpoint, &name, yes).await?;
-            done(&endpoint, routes::remove_policy(&name), "Removed").await
+        PolicyCommand::Remove { name, yes, endpoint } => {
+            consent::confirm_policy_removal(&endpoint, &name, yes).await?;
+            send_and_report(&endpoint, routes::remove_policy(&name), "Removed").await
         }
-        Policy::List { endpoint } => endpoint.show(routes::policies(), output::policies).await.map(drop),
-        Policy::Info { name, endpoint } => {
-            endpoint.show(routes::policy(&name), |found| format!("{}\n", found.policy.trim_end())).await.map(drop)
+        PolicyCommand::List { endpoint } => {
+            endpoint.call_and_print(routes::policies(), output::render_policies).await.map(drop)
         }
-        Policy::Attach { name, holder, endpoint } => attach(&endpoint, holder, Some(name)).await,
-        Policy::Detach { name, holder, endpoint } => outcome::detach(&endpoint, holder, Some(name)).await,
+        PolicyCommand::Info { name, endpoint } => endpoint
+            .call_and_print(routes::policy(&name), |details| format!("{}\n", details.policy.trim_end()))
+            .await
+            .map(drop),
+        PolicyCommand::Attach { name, holder, endpoint } => {
+            attach_policy_or_member(&endpoint, holder, Some(name)).await
+        }
+        PolicyCommand::Detach { name, holder, endpoint } => outcome::detach(&endpoint, holder, Some(name)).await,
     }
 }
 
@@ -127,139 +157,154 @@ async fn policy_unboxed(command: Policy) -> Result<()> {
 /// # Errors
 /// The user or key does not exist, or the request fails.
 #[inline(never)]
-pub fn key(command: Key) -> BoxFuture<'static, Result<()>> {
-    Box::pin(key_unboxed(command))
+pub fn run_key_command(command: KeyCommand) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_key_command_unboxed(command))
 }
 
-async fn key_unboxed(command: Key) -> Result<()> {
+async fn run_key_command_unboxed(command: KeyCommand) -> Result<()> {
     match command {
-        Key::Create(arguments) => application::create(arguments).await,
-        Key::Add { user, description, expires, policy, endpoint } => {
-            let (policy, expires) = (policy.as_deref().map(policy_text).transpose()?, expires.map(rfc_3339));
-            let call = routes::add_key(&user, &KeyFields { description, expires, policy });
-            let new = endpoint.show(call, |new| output::secret(&new.key.access_key, &new.secret_key)).await?;
-            outcome::warn_about_key(&endpoint, &new.key).await;
+        KeyCommand::Create(arguments) => application::create(arguments).await,
+        KeyCommand::Add { user, description, expires, policy, endpoint } => {
+            let (policy, expires) = (policy.as_deref().map(read_policy_file).transpose()?, expires.map(format_rfc3339));
+            let call = routes::add_key(&user, &AccessKeyFields { description, expires, policy });
+            let new_key = endpoint
+                .call_and_print(call, |new_key| output::render_secret(&new_key.key.access_key, &new_key.secret_key))
+                .await?;
+            outcome::warn_about_key(&endpoint, &new_key.key).await;
             Ok(())
         }
-        Key::Set { access_key, change: KeyChange { new_secret: true, .. }, yes, endpoint } => {
-            consent::revoke_secret(&endpoint, "replaces the secret of", &access_key, yes).await?;
+        KeyCommand::Set { access_key, change: KeyChangeArgs { new_secret: true, .. }, yes, endpoint } => {
+            consent::confirm_secret_revocation(&endpoint, "replaces the secret of", &access_key, yes).await?;
             endpoint
-                .show(routes::new_secret(&access_key), |new| output::secret(&new.access_key, &new.secret_key))
+                .call_and_print(routes::new_secret(&access_key), |new_key| {
+                    output::render_secret(&new_key.access_key, &new_key.secret_key)
+                })
                 .await
                 .map(drop)
         }
-        Key::Set { access_key, change, endpoint, .. } => {
-            let fields = KeyFields {
+        KeyCommand::Set { access_key, change, endpoint, .. } => {
+            let fields = AccessKeyFields {
                 description: change.description,
-                expires: change.expires.map(rfc_3339).or(change.no_expiry.then(String::new)),
-                policy: change.policy.as_deref().map(policy_text).transpose()?.or(change.no_policy.then(String::new)),
+                expires: change.expires.map(format_rfc3339).or(change.no_expiry.then(String::new)),
+                policy: change
+                    .policy
+                    .as_deref()
+                    .map(read_policy_file)
+                    .transpose()?
+                    .or(change.no_policy.then(String::new)),
             };
-            done(&endpoint, routes::change_key(&access_key, &fields), "Updated").await
+            send_and_report(&endpoint, routes::change_key(&access_key, &fields), "Updated").await
         }
-        Key::Info { access_key, endpoint } => {
-            let key = endpoint.show(routes::key(&access_key), output::key).await?;
+        KeyCommand::Info { access_key, endpoint } => {
+            let key = endpoint.call_and_print(routes::key(&access_key), output::render_key).await?;
             outcome::warn_about_key(&endpoint, &key).await;
             Ok(())
         }
-        Key::List { user, endpoint } => {
-            let found = endpoint.call(routes::user(&user)).await?;
-            let first_key = output::first_key(&found.user);
-            show(&endpoint, &json!({ "keys": found.keys, "first_key": first_key }), || {
-                print(&output::keys(&found.keys));
+        KeyCommand::List { user, endpoint } => {
+            let details = endpoint.call(routes::user(&user)).await?;
+            let first_key = output::first_access_key(&details.user);
+            print_json_or_text(&endpoint, &json!({ "keys": details.keys, "first_key": first_key }), || {
+                print(&output::render_keys(&details.keys));
                 if let Some(key) = first_key {
                     errln!("The user also has the first key {key}.");
                 }
             });
             Ok(())
         }
-        Key::Disable { access_key, endpoint } => {
-            done(&endpoint, routes::switch_key(&access_key, "disable"), "Disabled").await
+        KeyCommand::Disable { access_key, endpoint } => {
+            send_and_report(&endpoint, routes::switch_key(&access_key, "disable"), "Disabled").await
         }
-        Key::Enable { access_key, endpoint } => {
-            done(&endpoint, routes::switch_key(&access_key, "enable"), "Enabled").await?;
+        KeyCommand::Enable { access_key, endpoint } => {
+            send_and_report(&endpoint, routes::switch_key(&access_key, "enable"), "Enabled").await?;
             if let Ok(key) = endpoint.call(routes::key(&access_key)).await {
                 outcome::warn_about_key(&endpoint, &key).await;
             }
             Ok(())
         }
-        Key::Remove { access_key, yes, endpoint } => {
-            consent::revoke_secret(&endpoint, "removes", &access_key, yes).await?;
-            done(&endpoint, routes::remove_key(&access_key), "Removed").await
+        KeyCommand::Remove { access_key, yes, endpoint } => {
+            consent::confirm_secret_revocation(&endpoint, "removes", &access_key, yes).await?;
+            send_and_report(&endpoint, routes::remove_key(&access_key), "Removed").await
         }
-        Key::Rotate { replace_lost, endpoint } => rotate(&endpoint, replace_lost).await,
+        KeyCommand::Rotate { replace_lost, endpoint } => rotate_master_key(&endpoint, replace_lost).await,
     }
 }
 
-fn renamed(renaming: Renaming) -> identities::Renaming {
-    identities::Renaming { name: renaming.new_name, path: renaming.path }
+fn to_rename_request(renaming: RenameArgs) -> identities::RenameRequest {
+    identities::RenameRequest { name: renaming.new_name, path: renaming.path }
 }
 
-fn policy_text(file: &Path) -> Result<String> {
+fn read_policy_file(file: &Path) -> Result<String> {
     let text = text_file::read(file)?.to_string();
     // Reject an empty file, because sending an empty policy would remove an access key's restriction.
     ensure!(!text.trim().is_empty(), "{} is empty", file.display());
     Ok(text)
 }
 
-fn rfc_3339(at: humantime::Timestamp) -> String {
+fn format_rfc3339(at: humantime::Timestamp) -> String {
     humantime::format_rfc3339_seconds(at.into()).to_string()
 }
 
 /// Re-encrypts all stored secrets with the first master key, in batches.
-async fn rotate(endpoint: &Endpoint, replace_lost: bool) -> Result<()> {
-    let (mut sealed, mut idle) = (0, 0);
-    let last = loop {
-        let part = endpoint.call(routes::rotate_keys().flag("replace-lost", replace_lost)).await?;
-        sealed += part.sealed;
-        idle = if part.sealed == 0 { idle + 1 } else { 0 };
-        if !part.more {
-            break part;
+async fn rotate_master_key(endpoint: &AdminEndpoint, replace_lost: bool) -> Result<()> {
+    let (mut sealed, mut idle_batches) = (0, 0);
+    let last_batch = loop {
+        let batch = endpoint.call(routes::rotate_keys().with_flag("replace-lost", replace_lost)).await?;
+        sealed += batch.sealed;
+        idle_batches = if batch.sealed == 0 { idle_batches + 1 } else { 0 };
+        if !batch.more {
+            break batch;
         }
         ensure!(
-            idle < MAX_IDLE_BATCHES,
+            idle_batches < MAX_IDLE_BATCHES,
             "{sealed} secrets were re-encrypted; others are being changed concurrently, so run the command again"
         );
     };
-    let locked = last.locked;
-    let mut summary = json!({ "sealed": sealed, "locked": locked, "locked_keys": last.locked_keys });
-    if let Some(warning) = last.warning {
+    let locked = last_batch.locked;
+    let mut summary = json!({ "sealed": sealed, "locked": locked, "locked_keys": last_batch.locked_keys });
+    if let Some(warning) = last_batch.warning {
         errln!("Warning: {warning}");
         summary["warning"] = warning.into();
     }
     // A caller who may not read the records of backups is warned in any case.
     let backups = endpoint.call(routes::backups()).await.ok();
-    if backups.is_none_or(|all| all.running || all.last_completed.is_some() || all.last_partial.is_some()) {
+    if backups
+        .is_none_or(|records| records.running || records.last_completed.is_some() || records.last_partial.is_some())
+    {
         errln!("Warning: {BACKUP_WARNING}");
         summary["backup_warning"] = BACKUP_WARNING.into();
     }
-    show(endpoint, &summary, || outln!("{sealed} secrets were re-encrypted."));
+    print_json_or_text(endpoint, &summary, || outln!("{sealed} secrets were re-encrypted."));
     ensure!(
         locked == 0,
         "{locked} secrets are sealed under a master key that the server does not have, or damaged: {}. Add that key to the \
          master keys. If it is lost, issue new access keys, and give buckets new keys with --replace-lost",
-        output::names(&last.locked_keys)
+        output::join_names(&last_batch.locked_keys)
     );
     Ok(())
 }
 
-/// Sends a change request and prints the confirmation `what`.
-async fn done(endpoint: &Endpoint, call: Call<()>, what: &str) -> Result<()> {
+/// Sends a change request and prints the confirmation `message`.
+async fn send_and_report(endpoint: &AdminEndpoint, call: AdminCall<()>, message: &str) -> Result<()> {
     endpoint.call(call).await?;
-    show(endpoint, &json!({ "done": true }), || outln!("{what}."));
+    print_json_or_text(endpoint, &json!({ "done": true }), || outln!("{message}."));
     Ok(())
 }
 
 /// Attaches `policy` to the user or IAM group. Without a policy, adds the user to the IAM group.
-async fn attach(endpoint: &Endpoint, holder: Holder, policy: Option<String>) -> Result<()> {
-    let is_of_user = holder.user.is_some();
+async fn attach_policy_or_member(
+    endpoint: &AdminEndpoint,
+    holder: UserOrGroupArgs,
+    policy: Option<String>,
+) -> Result<()> {
+    let is_user = holder.user.is_some();
     let [user, group] = [holder.user, holder.group].map(Option::unwrap_or_default);
-    let (holders, name) = if is_of_user { ("users", &user) } else { ("groups", &group) };
+    let (holders, name) = if is_user { ("users", &user) } else { ("groups", &group) };
     let call = match policy {
         Some(policy) => routes::attach(holders, name, &policy),
         None => routes::add_member(&group, &user),
     };
-    done(endpoint, call, "Attached").await?;
-    if is_of_user && endpoint.call(routes::user(&user)).await.is_ok_and(|found| found.user.root) {
+    send_and_report(endpoint, call, "Attached").await?;
+    if is_user && endpoint.call(routes::user(&user)).await.is_ok_and(|details| details.user.root) {
         errln!("Warning: the policies of users and groups have no effect on root.");
     }
     Ok(())

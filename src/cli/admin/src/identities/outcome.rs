@@ -1,22 +1,22 @@
 //! Reports the real effect of changes that the admin API accepts even if they achieve nothing.
 
 use anyhow::{Result, bail};
-use cairn_cli_common::endpoint::{Endpoint, status_of};
-use cairn_cli_common::{errln, json::show, outln};
-use cairn_gateway_admin_types::identities::{Key, UserDetails};
+use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
+use cairn_cli_common::{errln, json::print_json_or_text, outln};
+use cairn_gateway_admin_types::identities::{AccessKeyDetails, UserDetails};
 use cairn_gateway_admin_types::routes;
 use http::StatusCode;
 use serde_json::json;
 
-use super::arguments::Holder;
-use super::consent::unless_denied;
+use super::arguments::UserOrGroupArgs;
+use super::consent::none_if_denied;
 use super::output;
 
 /// Creates a group, unless it exists.
-pub(super) async fn add_group(endpoint: &Endpoint, name: &str) -> Result<()> {
+pub(super) async fn add_group(endpoint: &AdminEndpoint, name: &str) -> Result<()> {
     let is_new = match endpoint.call(routes::group(name)).await {
-        Err(error) if status_of(&error) == Some(StatusCode::NOT_FOUND) => Some(true),
-        found => unless_denied(found)?.map(|_| false),
+        Err(error) if error_status(&error) == Some(StatusCode::NOT_FOUND) => Some(true),
+        response => none_if_denied(response)?.map(|_| false),
     };
     endpoint.call(routes::add_group(name)).await?;
     let message = match is_new {
@@ -24,16 +24,16 @@ pub(super) async fn add_group(endpoint: &Endpoint, name: &str) -> Result<()> {
         Some(false) => "The group already exists, and keeps its members and policies.",
         None => "The group was created, or existed already.",
     };
-    report(endpoint, is_new, message);
+    report_change(endpoint, is_new, message);
     Ok(())
 }
 
 /// Detaches `policy` from the user or group. Without a policy, removes the user from the group.
 ///
 /// If there was nothing to detach, says so and succeeds, because provisioning scripts repeat the command.
-pub(super) async fn detach(endpoint: &Endpoint, holder: Holder, policy: Option<String>) -> Result<()> {
+pub(super) async fn detach(endpoint: &AdminEndpoint, holder: UserOrGroupArgs, policy: Option<String>) -> Result<()> {
     let user = match &holder.user {
-        Some(name) => unless_denied(endpoint.call(routes::user(name)).await)?,
+        Some(name) => none_if_denied(endpoint.call(routes::user(name)).await)?,
         None => None,
     };
     let group = holder.group.unwrap_or_default();
@@ -49,10 +49,10 @@ pub(super) async fn detach(endpoint: &Endpoint, holder: Holder, policy: Option<S
             format!("the user {name} is not in the group {group}"),
         ),
         (None, Some(policy)) => {
-            let found = unless_denied(endpoint.call(routes::group(&group)).await)?;
+            let response = none_if_denied(endpoint.call(routes::group(&group)).await)?;
             (
                 routes::detach("groups", &group, policy),
-                found.map(|group| group.permissions.policies.contains(policy)),
+                response.map(|group| group.permissions.policies.contains(policy)),
                 format!("the policy {policy} is not attached to the group {group}"),
             )
         }
@@ -64,14 +64,14 @@ pub(super) async fn detach(endpoint: &Endpoint, holder: Holder, policy: Option<S
         warn_if_inherited(endpoint, user, policy).await;
     }
     match was_attached {
-        Some(true) => report(endpoint, was_attached, "Detached."),
-        Some(false) => report(endpoint, was_attached, &format!("Nothing changed: {problem}.")),
-        None => report(endpoint, None, "Detached, if it was attached."),
+        Some(true) => report_change(endpoint, was_attached, "Detached."),
+        Some(false) => report_change(endpoint, was_attached, &format!("Nothing changed: {problem}.")),
+        None => report_change(endpoint, None, "Detached, if it was attached."),
     }
     Ok(())
 }
 
-async fn warn_if_inherited(endpoint: &Endpoint, user: &UserDetails, policy: &str) {
+async fn warn_if_inherited(endpoint: &AdminEndpoint, user: &UserDetails, policy: &str) {
     for name in &user.groups {
         let Ok(group) = endpoint.call(routes::group(name)).await else { return };
         if !group.permissions.disabled && group.permissions.policies.iter().any(|attached| attached == policy) {
@@ -81,7 +81,7 @@ async fn warn_if_inherited(endpoint: &Endpoint, user: &UserDetails, policy: &str
 }
 
 /// Warns if a key is rejected although it is enabled, or would be after a failover. A failed read adds no warning.
-pub(super) async fn warn_about_key(endpoint: &Endpoint, key: &Key) {
+pub(super) async fn warn_about_key(endpoint: &AdminEndpoint, key: &AccessKeyDetails) {
     if output::is_expired(key) {
         errln!("Warning: the key has expired, so it is rejected. Change its expiry with `cairn key set`.");
     }
@@ -99,6 +99,6 @@ pub(super) async fn warn_about_key(endpoint: &Endpoint, key: &Key) {
 }
 
 /// `is_changed` is `None` if the caller may not read the earlier state.
-fn report(endpoint: &Endpoint, is_changed: Option<bool>, message: &str) {
-    show(endpoint, &json!({ "done": true, "changed": is_changed }), || outln!("{message}"));
+fn report_change(endpoint: &AdminEndpoint, is_changed: Option<bool>, message: &str) {
+    print_json_or_text(endpoint, &json!({ "done": true, "changed": is_changed }), || outln!("{message}"));
 }

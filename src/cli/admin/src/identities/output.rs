@@ -4,11 +4,12 @@ use std::time::SystemTime;
 
 use cairn_gateway_admin_types::client_settings::ClientSettings;
 use cairn_gateway_admin_types::identities::{
-    CreatedKey, CreatedUser, Group, Groups, Key, Permissions, Policies, Secret, User, UserDetails, Users,
+    AccessKeyDetails, CreatedKey, CreatedUser, GroupDetails, GroupList, IdentityPermissions, PolicyList, SecretKeyText,
+    UserDetails, UserList, UserSummary,
 };
 use cairn_gateway_policy::bucket_scope::BucketScope;
 
-pub fn created_user(user: &CreatedUser) -> String {
+pub fn render_created_user(user: &CreatedUser) -> String {
     let buckets = match user.own_buckets {
         Some(false) => "This user can create buckets only if a policy allows it.\n",
         // A server that does not report it has no way to turn it off.
@@ -19,59 +20,64 @@ pub fn created_user(user: &CreatedUser) -> String {
         }
     };
     format!("User id     {}\nName        {}\n", user.user_id, user.display_name)
-        + &secret(&user.keys.access_key, &user.keys.secret_key)
+        + &render_secret(&user.keys.access_key, &user.keys.secret_key)
         + "\n"
         + buckets
 }
 
-pub fn application(name: &str, scope: &BucketScope, created: &CreatedKey, settings: &ClientSettings<'_>) -> String {
+pub fn render_application(
+    name: &str,
+    scope: &BucketScope,
+    created: &CreatedKey,
+    settings: &ClientSettings<'_>,
+) -> String {
     let access = if scope.may_write { "read, write and delete" } else { "read only" };
-    format!("User        {name}\nBuckets     {} ({access})\n", scope.names())
+    format!("User        {name}\nBuckets     {} ({access})\n", scope.bucket_list_text())
         + &format!("Endpoint    {}\nRegion      {}\n", settings.endpoint, settings.region)
-        + &secret(&created.key.access_key, &created.secret_key)
-        + &settings.commands().map(|(client, commands)| format!("\n# {client}\n{commands}\n")).concat()
+        + &render_secret(&created.key.access_key, &created.secret_key)
+        + &settings.setup_commands().map(|(client, commands)| format!("\n# {client}\n{commands}\n")).concat()
 }
 
-pub fn secret(access_key: &str, Secret(secret_key): &Secret) -> String {
+pub fn render_secret(access_key: &str, SecretKeyText(secret_key): &SecretKeyText) -> String {
     format!("Access key  {access_key}\nSecret key  {secret_key}    (shown only once)\n")
 }
 
-pub fn users(Users { users }: &Users) -> String {
+pub fn render_users(UserList { users }: &UserList) -> String {
     let row = |id: &str, key: &str, name: &str| format!("{id:<34}{key:<24}{name}\n");
-    let rows = users.iter().map(|user| row(&user.user_id, first_key(user).unwrap_or("-"), &user.display_name));
+    let rows = users.iter().map(|user| row(&user.user_id, first_access_key(user).unwrap_or("-"), &user.display_name));
     row("USER ID", "ACCESS KEY", "NAME") + &rows.collect::<String>()
 }
 
-pub fn user(UserDetails { user, permissions, groups, keys: additional }: &UserDetails) -> String {
-    let (path, state, groups) = (&permissions.path, state(permissions.disabled), names(groups));
-    let first = first_key(user).map(|key| format!("{key:<24}(first access key)\n")).unwrap_or_default();
+pub fn render_user(UserDetails { user, permissions, groups, keys: additional }: &UserDetails) -> String {
+    let (path, state, groups) = (&permissions.path, state_label(permissions.disabled), join_names(groups));
+    let first = first_access_key(user).map(|key| format!("{key:<24}(first access key)\n")).unwrap_or_default();
     format!("User      {}\nPath      {path}\nUser id   {}\nState     {state}\n", user.name, user.user_id)
-        + &format!("Groups    {groups}\n{}\n{first}{}", attached(permissions), keys(additional))
+        + &format!("Groups    {groups}\n{}\n{first}{}", render_attached_policies(permissions), render_keys(additional))
 }
 
 /// Returns the access key that a user was created with. The placeholder for none contains spaces, as no real key does.
-pub fn first_key(user: &User) -> Option<&str> {
+pub fn first_access_key(user: &UserSummary) -> Option<&str> {
     Some(user.access_key.as_str()).filter(|key| !key.contains(' '))
 }
 
-pub fn keys(keys: &[Key]) -> String {
+pub fn render_keys(keys: &[AccessKeyDetails]) -> String {
     let row = |[key, state, expires, policy, description]: [&str; 5]| {
         format!("{key:<24}{state:<10}{expires:<26}{policy:<10}{description}\n")
     };
     let rows = keys.iter().map(|key| {
         let (expires, policy) =
             (key.expires.as_deref().unwrap_or("never"), if key.policy.is_some() { "yes" } else { "no" });
-        row([&key.access_key, key_state(key), expires, policy, &key.description])
+        row([&key.access_key, key_state_label(key), expires, policy, &key.description])
     });
     row(["ACCESS KEY", "STATE", "EXPIRES", "POLICY", "DESCRIPTION"]) + &rows.collect::<String>()
 }
 
-pub fn key(key: &Key) -> String {
+pub fn render_key(key: &AccessKeyDetails) -> String {
     let rows = [
         ("Access key", key.access_key.as_str()),
         ("User", key.user.as_deref().unwrap_or_default()),
         ("Description", &key.description),
-        ("State", key_state(key)),
+        ("State", key_state_label(key)),
         ("Created", &key.created),
         ("Expires", key.expires.as_deref().unwrap_or("never")),
         ("Policy", key.policy.as_deref().unwrap_or("none").trim_end()),
@@ -79,42 +85,47 @@ pub fn key(key: &Key) -> String {
     rows.map(|(label, value)| format!("{label:<13}{value}\n")).concat()
 }
 
-pub fn groups(Groups { groups }: &Groups) -> String {
+pub fn render_groups(GroupList { groups }: &GroupList) -> String {
     let row = |name: &str, policies: &str, members: &str| format!("{name:<32}{policies:<40}{members}\n");
-    let rows = groups.iter().map(|group| row(&group.name, &names(&group.permissions.policies), &names(&group.members)));
+    let rows = groups
+        .iter()
+        .map(|group| row(&group.name, &join_names(&group.permissions.policies), &join_names(&group.members)));
     row("GROUP", "POLICIES", "MEMBERS") + &rows.collect::<String>()
 }
 
-pub fn group(Group { name, members, permissions, .. }: &Group) -> String {
-    let (path, state, members) = (&permissions.path, state(permissions.disabled), names(members));
-    format!("Group     {name}\nPath      {path}\nState     {state}\nMembers   {members}\n{}", attached(permissions))
+pub fn render_group(GroupDetails { name, members, permissions, .. }: &GroupDetails) -> String {
+    let (path, state, members) = (&permissions.path, state_label(permissions.disabled), join_names(members));
+    format!(
+        "Group     {name}\nPath      {path}\nState     {state}\nMembers   {members}\n{}",
+        render_attached_policies(permissions)
+    )
 }
 
-pub fn policies(Policies { policies }: &Policies) -> String {
+pub fn render_policies(PolicyList { policies }: &PolicyList) -> String {
     let row = |name: &str, updated: &str| format!("{name:<40}{updated}\n");
     let rows = policies.iter().map(|policy| row(&policy.name, policy.updated.as_deref().unwrap_or("built in")));
     row("POLICY", "UPDATED") + &rows.collect::<String>()
 }
 
-fn attached(Permissions { policies, inline, .. }: &Permissions) -> String {
+fn render_attached_policies(IdentityPermissions { policies, inline, .. }: &IdentityPermissions) -> String {
     let inline = inline.iter().map(|(name, policy)| format!("Inline policy {name}:\n{}\n", policy.trim_end()));
-    format!("Policies  {}\n", names(policies)) + &inline.collect::<String>()
+    format!("Policies  {}\n", join_names(policies)) + &inline.collect::<String>()
 }
 
-pub fn is_expired(key: &Key) -> bool {
+pub fn is_expired(key: &AccessKeyDetails) -> bool {
     key.expires
         .as_deref()
         .is_some_and(|time| humantime::parse_rfc3339(time).is_ok_and(|time| time <= SystemTime::now()))
 }
 
-fn key_state(key: &Key) -> &'static str {
-    if !key.disabled && is_expired(key) { "expired" } else { state(key.disabled) }
+fn key_state_label(key: &AccessKeyDetails) -> &'static str {
+    if !key.disabled && is_expired(key) { "expired" } else { state_label(key.disabled) }
 }
 
-fn state(is_disabled: bool) -> &'static str {
+fn state_label(is_disabled: bool) -> &'static str {
     if is_disabled { "disabled" } else { "enabled" }
 }
 
-pub fn names(names: &[String]) -> String {
+pub fn join_names(names: &[String]) -> String {
     if names.is_empty() { "-".to_owned() } else { names.join(", ") }
 }

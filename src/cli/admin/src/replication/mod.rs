@@ -10,21 +10,21 @@ pub mod verify;
 pub mod wait;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::confirm::must_ask;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::terminal::printable;
-use cairn_cli_common::{json::show, outln};
+use cairn_cli_common::confirm::needs_confirmation;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::terminal::escape_for_terminal;
+use cairn_cli_common::{json::print_json_or_text, outln};
 use cairn_gateway_admin_types::replication::DestinationApproval;
 use cairn_gateway_admin_types::routes;
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 
-use self::verify::{Report, Scope};
+use self::verify::{ComparisonReport, ReplicationScope};
 
 #[derive(Debug, Subcommand)]
-pub enum Replication {
+pub enum ReplicationSubcommand {
     /// Show what is queued, skipped and failed, and when each bucket was last verified.
-    Status(Selection),
+    Status(ReplicationSelectionArgs),
     /// Compare buckets with their destinations, list the differences, and exit with 1 if there are any.
     ///
     /// A version is missing or changed if the target lacks it or a change to it. A key is extra or newer if it was
@@ -34,17 +34,17 @@ pub enum Replication {
     ///
     /// Needs admin:ServerInfo and admin:ReplicationDiff, and the bucket's owner needs s3:ListBucketVersions. Comparing
     /// users and settings needs the root keys of both sites.
-    Verify(Verify),
+    Verify(VerifyReplicationArgs),
     /// Send what the destinations lack, wait for it to arrive, and verify. Exits with 1 if differences remain.
     ///
     /// Needs admin:ResyncReplication besides the permissions of verify. It cannot send SSE-C versions, versions under a
     /// disabled rule, or versions that the owner may not read or that the target refuses.
-    Resync(Resync),
+    Resync(ResyncArgs),
     /// Approve the destination of a bucket's rule, and send what is held for it. Needs root.
     ///
     /// Anyone who can write to the bucket can then overwrite objects at the destination. The approval ends when the
     /// bucket's last rule for that destination is deleted. A new bucket of the same name does not inherit it.
-    Approve(Approve),
+    Approve(ApproveDestinationArgs),
     /// Make a target the standby of this cluster: copy users, keys, policies and bucket settings, and set the rules.
     ///
     /// Copies all users, groups, policies and access keys, with their secrets and restrictions. Only the default
@@ -54,15 +54,15 @@ pub enum Replication {
     /// The replication user gets the inline policy cairn-replication. Attach any further policy at the primary, or it
     /// counts as drift. If each site has its own replication user, those are not copied, so create a new primary's user
     /// and key before a failback.
-    Standby(sites::standby::Arguments),
+    Standby(sites::standby::StandbyArgs),
     /// At the standby: take over from the primary, which may be down.
-    Failover(sites::failover::Arguments),
+    Failover(sites::failover::FailoverArgs),
     /// At the standby: bring the primary up to date, verify both sites, and hand back to it.
-    Failback(sites::failback::Arguments),
+    Failback(sites::failback::FailbackArgs),
 }
 
 #[derive(Debug, Args)]
-pub struct Selection {
+pub struct ReplicationSelectionArgs {
     /// Source buckets [default: all that have replication rules].
     #[arg(value_name = "BUCKET")]
     buckets: Vec<String>,
@@ -72,20 +72,23 @@ pub struct Selection {
     target: Option<String>,
 
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
-impl Selection {
-    fn split(mut self) -> Result<(Endpoint, Scope)> {
+impl ReplicationSelectionArgs {
+    fn into_endpoint_and_scope(mut self) -> Result<(AdminEndpoint, ReplicationScope)> {
         for bucket in &mut self.buckets {
-            self.endpoint.locate_bucket(bucket)?;
+            self.endpoint.resolve_bucket_argument(bucket)?;
         }
-        Ok((self.endpoint, Scope { buckets: self.buckets, target: self.target, ..Scope::default() }))
+        Ok((
+            self.endpoint,
+            ReplicationScope { buckets: self.buckets, target: self.target, ..ReplicationScope::default() },
+        ))
     }
 }
 
 #[derive(Debug, Args)]
-pub struct Approve {
+pub struct ApproveDestinationArgs {
     /// The source bucket.
     bucket: String,
 
@@ -94,20 +97,20 @@ pub struct Approve {
     destination: String,
 
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
 #[derive(Debug, Args)]
-pub struct Verify {
+pub struct VerifyReplicationArgs {
     #[command(flatten)]
-    other: sites::Pairing,
+    other: sites::SitePairArgs,
 
     #[command(flatten)]
-    selection: Selection,
+    selection: ReplicationSelectionArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Resync {
+pub struct ResyncArgs {
     /// List what would be sent, and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -128,10 +131,10 @@ pub struct Resync {
     stall_timeout: humantime::Duration,
 
     #[command(flatten)]
-    other: sites::OtherSite,
+    other: sites::OtherSiteArgs,
 
     #[command(flatten)]
-    selection: Selection,
+    selection: ReplicationSelectionArgs,
 }
 
 /// Runs `cairn replication ...`.
@@ -139,64 +142,68 @@ pub struct Resync {
 /// # Errors
 /// A request fails, a queue is stuck, or the sides differ.
 #[inline(never)]
-pub fn replication(command: Replication) -> BoxFuture<'static, Result<()>> {
+pub fn run(command: ReplicationSubcommand) -> BoxFuture<'static, Result<()>> {
     match command {
-        Replication::Status(selection) => Box::pin(run_status(selection)),
-        Replication::Verify(arguments) => Box::pin(run_verify(arguments)),
-        Replication::Resync(arguments) => Box::pin(run_resync(arguments)),
-        Replication::Approve(arguments) => Box::pin(run_approve(arguments)),
-        Replication::Standby(arguments) => Box::pin(sites::standby::run(arguments)),
-        Replication::Failover(arguments) => Box::pin(sites::failover::run(arguments)),
-        Replication::Failback(arguments) => Box::pin(sites::failback::run(arguments)),
+        ReplicationSubcommand::Status(selection) => Box::pin(run_status(selection)),
+        ReplicationSubcommand::Verify(arguments) => Box::pin(run_verify(arguments)),
+        ReplicationSubcommand::Resync(arguments) => Box::pin(run_resync(arguments)),
+        ReplicationSubcommand::Approve(arguments) => Box::pin(run_approve(arguments)),
+        ReplicationSubcommand::Standby(arguments) => Box::pin(sites::standby::run(arguments)),
+        ReplicationSubcommand::Failover(arguments) => Box::pin(sites::failover::run(arguments)),
+        ReplicationSubcommand::Failback(arguments) => Box::pin(sites::failback::run(arguments)),
     }
 }
 
-async fn run_status(selection: Selection) -> Result<()> {
-    let (endpoint, scope) = selection.split()?;
-    let state = scope.state(&endpoint).await?;
-    show(&endpoint, &state, || status::print_all(&state.buckets));
+async fn run_status(selection: ReplicationSelectionArgs) -> Result<()> {
+    let (endpoint, scope) = selection.into_endpoint_and_scope()?;
+    let state = scope.fetch_state(&endpoint).await?;
+    print_json_or_text(&endpoint, &state, || status::print_all(&state.buckets));
     Ok(())
 }
 
-async fn run_approve(Approve { mut bucket, destination, mut endpoint }: Approve) -> Result<()> {
-    endpoint.locate_bucket(&mut bucket)?;
+async fn run_approve(
+    ApproveDestinationArgs { mut bucket, destination, mut endpoint }: ApproveDestinationArgs,
+) -> Result<()> {
+    endpoint.resolve_bucket_argument(&mut bucket)?;
     let (target, name) = destination.split_once('/').context("give the destination as TARGET/BUCKET")?;
     let approval = DestinationApproval { target: target.to_owned(), destination: name.to_owned() };
     endpoint.call(routes::approve_replication(&bucket, &approval)).await?;
-    show(&endpoint, &approval, || outln!("Approved replication of {bucket} to {destination}."));
+    print_json_or_text(&endpoint, &approval, || outln!("Approved replication of {bucket} to {destination}."));
     Ok(())
 }
 
-async fn run_verify(arguments: Verify) -> Result<()> {
-    let (endpoint, scope) = arguments.selection.split()?;
+async fn run_verify(arguments: VerifyReplicationArgs) -> Result<()> {
+    let (endpoint, scope) = arguments.selection.into_endpoint_and_scope()?;
     let mut report = verify::verify_each(&endpoint, &scope).await?;
-    let compared = sites::drift::compare(&endpoint, &scope, &arguments.other, &mut report).await;
-    conclude(&endpoint, report).and(compared)
+    let drift_result = sites::drift::add_to_report(&endpoint, &scope, &arguments.other, &mut report).await;
+    print_and_check_report(&endpoint, report).and(drift_result)
 }
 
-async fn run_resync(Resync { dry_run, overwrite_target, yes, stall_timeout, other, selection }: Resync) -> Result<()> {
-    let (endpoint, scope) = selection.split()?;
+async fn run_resync(
+    ResyncArgs { dry_run, overwrite_target, yes, stall_timeout, other, selection }: ResyncArgs,
+) -> Result<()> {
+    let (endpoint, scope) = selection.into_endpoint_and_scope()?;
     if overwrite_target && !dry_run {
         sites::guard::check_overwrite(&endpoint, &scope, &other).await?;
     }
-    let options = resync::Options { dry_run, overwrite_target, stall_timeout: stall_timeout.into() };
-    let report = resync::resync_each(&endpoint, &scope, options, must_ask(yes)).await?;
+    let options = resync::ResyncOptions { dry_run, overwrite_target, stall_timeout: stall_timeout.into() };
+    let report = resync::resync_each(&endpoint, &scope, options, needs_confirmation(yes)).await?;
     if !dry_run {
-        return conclude(&endpoint, report);
+        return print_and_check_report(&endpoint, report);
     }
-    show(&endpoint, &report, || outln!("Dry run: nothing was changed."));
-    report.complete().map(drop)
+    print_json_or_text(&endpoint, &report, || outln!("Dry run: nothing was changed."));
+    report.ensure_complete().map(drop)
 }
 
 /// Prints the rest of a report, and fails unless the sides agree.
-fn conclude(endpoint: &Endpoint, report: Report) -> Result<()> {
-    show(endpoint, &report, || {
-        report.drift.iter().for_each(|line| outln!("drift    {}", printable(line)));
-        report.warnings.iter().for_each(|line| outln!("warning  {}", printable(line)));
-        report.not_compared.iter().for_each(|line| outln!("Not compared: {}", printable(line)));
+fn print_and_check_report(endpoint: &AdminEndpoint, report: ComparisonReport) -> Result<()> {
+    print_json_or_text(endpoint, &report, || {
+        report.drift.iter().for_each(|line| outln!("drift    {}", escape_for_terminal(line)));
+        report.warnings.iter().for_each(|line| outln!("warning  {}", escape_for_terminal(line)));
+        report.not_compared.iter().for_each(|line| outln!("Not compared: {}", escape_for_terminal(line)));
     });
-    let report = report.complete()?;
-    let differences = report.differences() + report.drift.len() as u64;
-    ensure!(differences == 0, "found {}", status::count(differences, "difference"));
+    let report = report.ensure_complete()?;
+    let differences = report.difference_count() + report.drift.len() as u64;
+    ensure!(differences == 0, "found {}", status::pluralize(differences, "difference"));
     Ok(())
 }

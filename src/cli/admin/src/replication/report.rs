@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use cairn_gateway_admin_types::replication::{ComparisonPage, Divergence, Remedy, ReplicaDifference};
+use cairn_gateway_admin_types::replication::{ComparisonPage, Divergence, DivergenceRemedy, ReplicaDifference};
 use cairn_gateway_admin_types::status::ReplicationQueue;
 use serde::Serialize;
 
 /// The most differences that a report keeps for one destination. The text output lists all of them as they are found.
-const MAX_LISTED: usize = 1_000;
+const MAX_LISTED_DIFFERENCES: usize = 1_000;
 
 #[derive(Debug, Default, Serialize)]
-pub struct Report {
-    pub buckets: Vec<BucketReport>,
+pub struct ComparisonReport {
+    pub buckets: Vec<BucketComparison>,
     /// The settings and identities that differ at a standby.
     pub drift: Vec<String>,
     /// The settings and identities whose drift is unknown, with the reasons.
@@ -23,7 +23,7 @@ pub struct Report {
 
 /// The result for one bucket and destination.
 #[derive(Debug, Default, Serialize)]
-pub struct BucketReport {
+pub struct BucketComparison {
     pub bucket: String,
     pub target: String,
     pub destination: String,
@@ -47,10 +47,10 @@ pub struct BucketReport {
     pub error: Option<String>,
 }
 
-impl Report {
+impl ComparisonReport {
     /// The number of differences between objects, without drift.
-    pub fn differences(&self) -> u64 {
-        self.buckets.iter().map(BucketReport::total).sum()
+    pub fn difference_count(&self) -> u64 {
+        self.buckets.iter().map(BucketComparison::difference_count).sum()
     }
 
     /// The differences in which a destination is behind.
@@ -69,14 +69,14 @@ impl Report {
     }
 
     /// Fails if some bucket could not be compared.
-    pub(super) fn complete(self) -> Result<Self> {
+    pub(super) fn ensure_complete(self) -> Result<Self> {
         let errors: Vec<_> = self.buckets.iter().filter_map(|bucket| bucket.error.as_deref()).collect();
         ensure!(errors.is_empty(), "failed to compare {}", errors.join("\n  and "));
         Ok(self)
     }
 }
 
-impl BucketReport {
+impl BucketComparison {
     pub(super) fn new(queue: &ReplicationQueue) -> Self {
         let ReplicationQueue { bucket, target, destination, .. } = queue.clone();
         Self { bucket, target, destination, ..Self::default() }
@@ -86,11 +86,11 @@ impl BucketReport {
         format!("{} to {}/{}", self.bucket, self.target, self.destination)
     }
 
-    pub(super) fn total(&self) -> u64 {
+    pub(super) fn difference_count(&self) -> u64 {
         self.missing + self.changed + self.extra + self.newer
     }
 
-    pub(super) fn add(&mut self, page: ComparisonPage) {
+    pub(super) fn add_page(&mut self, page: ComparisonPage) {
         self.compared += page.compared;
         self.in_flight += page.in_flight;
         self.queued += page.queued;
@@ -104,11 +104,11 @@ impl BucketReport {
                 Divergence::Newer => self.newer += 1,
             }
             match difference.remedy {
-                Remedy::Wait | Remedy::Resend => self.to_send += 1,
-                Remedy::Overwrite => self.to_overwrite += 1,
-                Remedy::Manual => {}
+                DivergenceRemedy::Wait | DivergenceRemedy::Resend => self.to_send += 1,
+                DivergenceRemedy::Overwrite => self.to_overwrite += 1,
+                DivergenceRemedy::Manual => {}
             }
-            self.truncated = self.differences.len() == MAX_LISTED;
+            self.truncated = self.differences.len() == MAX_LISTED_DIFFERENCES;
             self.differences.extend((!self.truncated).then_some(difference));
         }
     }

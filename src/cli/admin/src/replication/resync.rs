@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use cairn_cli_common::confirm::{confirm, count};
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::confirm::{confirm, format_count};
+use cairn_cli_common::endpoint::AdminEndpoint;
 
-use super::verify::{Pass, Report, Scope, run};
-use super::wait::{STALL_TIMEOUT, wait};
+use super::verify::{ComparisonPass, ComparisonReport, ReplicationScope, run_comparison_pass};
+use super::wait::{STALL_TIMEOUT, wait_until_sent};
 
 #[derive(Debug, Clone, Copy)]
-pub struct Options {
+pub struct ResyncOptions {
     pub dry_run: bool,
     /// Whether to replace what is newer or extra at the target too. Only root may.
     pub overwrite_target: bool,
     pub stall_timeout: Duration,
 }
 
-impl Default for Options {
+impl Default for ResyncOptions {
     fn default() -> Self {
         Self { dry_run: false, overwrite_target: false, stall_timeout: STALL_TIMEOUT }
     }
@@ -27,34 +27,43 @@ impl Default for Options {
 ///
 /// # Errors
 /// A bucket has no rule or cannot be compared, or its queue is stuck.
-pub async fn resync(endpoint: &Endpoint, scope: &Scope, options: Options) -> Result<Report> {
-    resync_each(endpoint, scope, options, false).await?.complete()
+pub async fn resync(
+    endpoint: &AdminEndpoint,
+    scope: &ReplicationScope,
+    options: ResyncOptions,
+) -> Result<ComparisonReport> {
+    resync_each(endpoint, scope, options, false).await?.ensure_complete()
 }
 
-/// Like [`resync`], but keeps the error of each bucket's comparison in the report. If `asks` is set, the user
+/// Like [`resync`], but keeps the error of each bucket's comparison in the report. If `needs_confirmation` is set, the user
 /// must confirm before anything is overwritten.
-pub(super) async fn resync_each(endpoint: &Endpoint, scope: &Scope, options: Options, asks: bool) -> Result<Report> {
+pub(super) async fn resync_each(
+    endpoint: &AdminEndpoint,
+    scope: &ReplicationScope,
+    options: ResyncOptions,
+    needs_confirmation: bool,
+) -> Result<ComparisonReport> {
     let overwrite = options.overwrite_target;
     if options.dry_run || overwrite {
         // Nothing is overwritten until every bucket has been compared, and the effect has been shown.
-        let plan = run(endpoint, scope, Pass::Plan { overwrite }).await?;
+        let plan = run_comparison_pass(endpoint, scope, ComparisonPass::Plan { overwrite }).await?;
         if options.dry_run || plan.buckets.iter().any(|bucket| bucket.error.is_some()) {
             return Ok(plan);
         }
-        let overwritten: u64 = plan.buckets.iter().map(|bucket| bucket.to_overwrite).sum();
-        if asks && overwritten > 0 {
-            confirm(&format!("This overwrites {} that only the target has.", count(overwritten, "change")))?;
+        let overwrite_count: u64 = plan.buckets.iter().map(|bucket| bucket.to_overwrite).sum();
+        if needs_confirmation && overwrite_count > 0 {
+            confirm(&format!("This overwrites {} that only the target has.", format_count(overwrite_count, "change")))?;
         }
     }
-    let mended = run(endpoint, scope, Pass::Mend { overwrite }).await?;
-    if mended.buckets.iter().all(|bucket| bucket.error.is_some()) {
-        return Ok(mended);
+    let resend_report = run_comparison_pass(endpoint, scope, ComparisonPass::Resync { overwrite }).await?;
+    if resend_report.buckets.iter().all(|bucket| bucket.error.is_some()) {
+        return Ok(resend_report);
     }
-    wait(endpoint, scope, options.stall_timeout).await?;
-    let mut report = run(endpoint, scope, Pass::Verify).await?;
-    for before in mended.buckets {
+    wait_until_sent(endpoint, scope, options.stall_timeout).await?;
+    let mut report = run_comparison_pass(endpoint, scope, ComparisonPass::Verify).await?;
+    for before in resend_report.buckets {
         if let Some(after) =
-            report.buckets.iter_mut().find(|it| it.bucket == before.bucket && it.name() == before.name())
+            report.buckets.iter_mut().find(|bucket| bucket.bucket == before.bucket && bucket.name() == before.name())
         {
             (after.queued, after.error) = (before.queued, before.error.or(after.error.take()));
         }

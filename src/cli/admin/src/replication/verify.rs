@@ -3,33 +3,33 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cairn_cli_common::endpoint::{Endpoint, status_of};
+use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::terminal::print;
-use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep, Remedy};
+use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep, DivergenceRemedy};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::ReplicationQueue;
 use http::StatusCode;
 use indicatif::ProgressBar;
 
-use super::report::BucketReport;
-pub use super::report::Report;
-pub use super::scope::Scope;
-use super::status::name;
+use super::report::BucketComparison;
+pub use super::report::ComparisonReport;
+pub use super::scope::ReplicationScope;
+use super::status::queue_label;
 use super::{output, wait};
 
 /// How long a comparison first waits for the versions that are already queued.
-const SETTLE_TIME: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delays before the retries of a page while the cluster is busy or elects a leader.
 const RETRY_DELAYS_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
 
 /// The work of a pass over the buckets, besides comparing them.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pass {
+pub(super) enum ComparisonPass {
     Verify,
     Plan { overwrite: bool },
-    Mend { overwrite: bool },
+    Resync { overwrite: bool },
 }
 
 /// Compares the objects of the selected buckets, records the results, and prints them unless JSON is requested. If it
@@ -37,31 +37,43 @@ pub(super) enum Pass {
 ///
 /// # Errors
 /// A bucket has no rule or cannot be compared. Differences are not an error.
-pub async fn verify(endpoint: &Endpoint, scope: &Scope) -> Result<Report> {
-    verify_each(endpoint, scope).await?.complete()
+pub async fn verify(endpoint: &AdminEndpoint, scope: &ReplicationScope) -> Result<ComparisonReport> {
+    verify_each(endpoint, scope).await?.ensure_complete()
 }
 
 /// Like [`verify`], but keeps each bucket's error in the report.
-pub(super) async fn verify_each(endpoint: &Endpoint, scope: &Scope) -> Result<Report> {
-    run(endpoint, scope, Pass::Verify).await
+pub(super) async fn verify_each(endpoint: &AdminEndpoint, scope: &ReplicationScope) -> Result<ComparisonReport> {
+    run_comparison_pass(endpoint, scope, ComparisonPass::Verify).await
 }
 
-pub(super) async fn run(endpoint: &Endpoint, scope: &Scope, pass: Pass) -> Result<Report> {
-    let queues = wait::settle(endpoint, scope, if pass == Pass::Verify { SETTLE_TIME } else { Duration::ZERO }).await?;
-    ensure!(!queues.is_empty(), "no bucket has replication rules{}", scope.for_target());
-    let mut report = Report::default();
+pub(super) async fn run_comparison_pass(
+    endpoint: &AdminEndpoint,
+    scope: &ReplicationScope,
+    pass: ComparisonPass,
+) -> Result<ComparisonReport> {
+    let queues = wait::wait_until_settled(
+        endpoint,
+        scope,
+        if pass == ComparisonPass::Verify { SETTLE_TIMEOUT } else { Duration::ZERO },
+    )
+    .await?;
+    ensure!(!queues.is_empty(), "no bucket has replication rules{}", scope.target_clause());
+    let mut report = ComparisonReport::default();
     for (queue, has_caught_up) in queues {
-        let (mut bucket, progress) = (BucketReport::new(&queue), ProgressBar::new_spinner());
-        let result = compare(endpoint, (&queue, has_caught_up), pass, (&mut bucket, &progress)).await;
+        let (mut bucket, progress) = (BucketComparison::new(&queue), ProgressBar::new_spinner());
+        let result = compare_bucket(endpoint, (&queue, has_caught_up), pass, (&mut bucket, &progress)).await;
         progress.finish_and_clear();
-        bucket.error = result.err().map(|error| format!("{}: {}", name(&queue), format_error_chain(&error)));
+        bucket.error = result.err().map(|error| format!("{}: {}", queue_label(&queue), format_error_chain(&error)));
         if !endpoint.json && bucket.error.is_none() {
             print(&match pass {
-                Pass::Verify => output::summary(&bucket) + &output::advice(&bucket, &endpoint.flags()),
-                Pass::Plan { overwrite } => {
-                    output::summary(&bucket) + &output::plan(&bucket, overwrite, &endpoint.flags())
+                ComparisonPass::Verify => {
+                    output::render_summary(&bucket) + &output::render_advice(&bucket, &endpoint.command_flags())
                 }
-                Pass::Mend { .. } => output::queued(&bucket),
+                ComparisonPass::Plan { overwrite } => {
+                    output::render_summary(&bucket)
+                        + &output::render_plan(&bucket, overwrite, &endpoint.command_flags())
+                }
+                ComparisonPass::Resync { .. } => output::render_queued(&bucket),
             });
         }
         report.buckets.push(bucket);
@@ -71,25 +83,29 @@ pub(super) async fn run(endpoint: &Endpoint, scope: &Scope, pass: Pass) -> Resul
 
 /// Compares one bucket with one destination. If its queue `has_caught_up`, whatever is queued now was written after the
 /// command began, and is no difference.
-async fn compare(
-    endpoint: &Endpoint,
+async fn compare_bucket(
+    endpoint: &AdminEndpoint,
     (queue, has_caught_up): (&ReplicationQueue, bool),
-    pass: Pass,
-    (report, progress): (&mut BucketReport, &ProgressBar),
+    pass: ComparisonPass,
+    (report, progress): (&mut BucketComparison, &ProgressBar),
 ) -> Result<()> {
     let mut step =
         ComparisonStep { target: queue.target.clone(), destination: queue.destination.clone(), cursor: None };
     loop {
-        let mut page = request(endpoint, &queue.bucket, &step, pass).await?;
-        let is_in_flight = |remedy| has_caught_up && remedy == Remedy::Wait;
-        page.in_flight += page.differences.extract_if(.., |one| is_in_flight(one.remedy)).count() as u64;
-        if !endpoint.json && !matches!(pass, Pass::Mend { .. }) {
-            let lines: String = page.differences.iter().map(|one| output::difference(&queue.bucket, one)).collect();
+        let mut page = fetch_comparison_page(endpoint, &queue.bucket, &step, pass).await?;
+        let is_in_flight = |remedy| has_caught_up && remedy == DivergenceRemedy::Wait;
+        page.in_flight += page.differences.extract_if(.., |difference| is_in_flight(difference.remedy)).count() as u64;
+        if !endpoint.json && !matches!(pass, ComparisonPass::Resync { .. }) {
+            let lines: String = page
+                .differences
+                .iter()
+                .map(|difference| output::render_difference(&queue.bucket, difference))
+                .collect();
             progress.suspend(|| print(&lines));
         }
         let next = page.next.take();
-        report.add(page);
-        progress.set_message(format!("{}: {} versions compared", name(queue), report.compared));
+        report.add_page(page);
+        progress.set_message(format!("{}: {} versions compared", queue_label(queue), report.compared));
         if next.is_none() {
             return Ok(());
         }
@@ -98,16 +114,23 @@ async fn compare(
     }
 }
 
-async fn request(endpoint: &Endpoint, bucket: &str, step: &ComparisonStep, pass: Pass) -> Result<ComparisonPage> {
+async fn fetch_comparison_page(
+    endpoint: &AdminEndpoint,
+    bucket: &str,
+    step: &ComparisonStep,
+    pass: ComparisonPass,
+) -> Result<ComparisonPage> {
     let mut delays = RETRY_DELAYS_MS.into_iter();
     loop {
         let call = match pass {
-            Pass::Verify => routes::verify_replication(bucket, step),
-            Pass::Plan { .. } => routes::verify_replication(bucket, step).flag("dry-run", true),
-            Pass::Mend { overwrite } => routes::resync_replication(bucket, step).flag("force", overwrite),
+            ComparisonPass::Verify => routes::verify_replication(bucket, step),
+            ComparisonPass::Plan { .. } => routes::verify_replication(bucket, step).with_flag("dry-run", true),
+            ComparisonPass::Resync { overwrite } => {
+                routes::resync_replication(bucket, step).with_flag("force", overwrite)
+            }
         };
         match (endpoint.call(call).await, delays.next()) {
-            (Err(error), Some(delay)) if status_of(&error) == Some(StatusCode::SERVICE_UNAVAILABLE) => {
+            (Err(error), Some(delay)) if error_status(&error) == Some(StatusCode::SERVICE_UNAVAILABLE) => {
                 tokio::time::sleep(Duration::from_millis(delay)).await;
             }
             (response, _) => return response,

@@ -5,52 +5,54 @@ use std::io::{self, ErrorKind, Write};
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::scope::{folder_prefix, is_folder};
-use cairn_cli_common::terminal::printable;
+use cairn_cli_common::terminal::escape_for_terminal;
 use cairn_cli_common::{errln, place};
 use cairn_storage_api::meta::query::VersionEntry;
 use cairn_storage_base::types::ROOT_GROUP;
 use serde_json::{Value, json};
 
-use super::locked;
-use crate::arguments::Ls;
+use super::with_repository_lock;
+use crate::arguments::BackupLsArgs;
 use crate::choice::choose_backup;
-use crate::contents::{Damage, Group, version_name};
-use crate::repository::{Depth, Index, Purpose, Repository, format_time};
+use crate::contents::{BackupDamage, UnpackedGroup, s3_version_id};
+use crate::repository::{BackupIndex, CheckDepth, LockPurpose, Repository, format_time};
 
-pub(super) async fn run(arguments: &Ls) -> Result<()> {
+pub(super) async fn run(arguments: &BackupLsArgs) -> Result<()> {
     let destination = &arguments.destination;
     let repository = Repository::open(&destination.location, &destination.options).await?;
-    match locked(&repository, Purpose::Verify, async |_| list(&repository, arguments).await).await {
+    match with_repository_lock(&repository, LockPurpose::Verify, async |_| list_contents(&repository, arguments).await)
+        .await
+    {
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::BrokenPipe) => Ok(()),
         result => result,
     }
 }
 
-async fn list(repository: &Repository, arguments: &Ls) -> Result<()> {
+async fn list_contents(repository: &Repository, arguments: &BackupLsArgs) -> Result<()> {
     // A listing is often piped to a pager, which would compete with a prompt for the terminal.
     let index = Box::pin(choose_backup(repository, arguments.backup.as_deref(), false)).await?;
-    note(arguments, &format!("Backup {} of {}", index.name, index.time()));
+    print_note(arguments, &format!("Backup {} of {}", index.name, index.formatted_time()));
     if arguments.damaged {
         return list_damaged(repository, &index, arguments).await;
     }
-    let root = Group::unpack(repository, &index, ROOT_GROUP).await?;
+    let root = UnpackedGroup::unpack(repository, &index, ROOT_GROUP).await?;
     let Some(location) = &arguments.path else {
-        let buckets = root.buckets()?;
+        let buckets = root.list_buckets()?;
         if buckets.is_empty() {
-            note(arguments, "It has no buckets.");
+            print_note(arguments, "It has no buckets.");
         }
         return buckets.iter().try_for_each(|bucket| {
             let (name, created) = (&bucket.name, format_time(bucket.created_ms));
-            print(arguments, &json!({ "bucket": name, "created": created }), &format!("{created}  {name}"))
+            print_line(arguments, &json!({ "bucket": name, "created": created }), &format!("{created}  {name}"))
         });
     };
-    let (name, path) = place::split(location)?;
-    let bucket = root.bucket(&index, name)?;
-    let group = Group::unpack(repository, &index, bucket.group).await?;
+    let (name, path) = place::split_bucket_and_path(location)?;
+    let bucket = root.find_bucket(&index, name)?;
+    let group = UnpackedGroup::unpack(repository, &index, bucket.group).await?;
     let mut is_found = false;
 
     // The versions of the key itself sort before all other keys that start with it.
-    let mut listing = group.list(bucket.id, path).versions(arguments.versions);
+    let mut listing = group.list(bucket.id, path).with_versions(arguments.versions);
     'key: while !is_folder(path)
         && let Some(page) = listing.next_page().await?
     {
@@ -62,46 +64,53 @@ async fn list(repository: &Repository, arguments: &Ls) -> Result<()> {
             print_entry(arguments, entry)?;
         }
     }
-    let mut listing =
-        group.list(bucket.id, &folder_prefix(path)).versions(arguments.versions).folders(!arguments.recursive);
+    let mut listing = group
+        .list(bucket.id, &folder_prefix(path))
+        .with_versions(arguments.versions)
+        .with_folders(!arguments.recursive);
     while let Some(page) = listing.next_page().await? {
         is_found |= !page.is_empty();
         page.iter().try_for_each(|entry| print_entry(arguments, entry))?;
     }
     if !is_found {
-        ensure!(path.is_empty(), "backup {} has no object or folder s3://{name}/{}", index.name, printable(path));
+        ensure!(
+            path.is_empty(),
+            "backup {} has no object or folder s3://{name}/{}",
+            index.name,
+            escape_for_terminal(path)
+        );
         let kind = if arguments.versions { "versions" } else { "current objects" };
-        note(arguments, &format!("Bucket {name} has no {kind} in it."));
+        print_note(arguments, &format!("Bucket {name} has no {kind} in it."));
     }
     Ok(())
 }
 
-async fn list_damaged(repository: &Repository, index: &Index, arguments: &Ls) -> Result<()> {
-    let depth = if arguments.read_data { Depth::Data } else { Depth::Presence };
-    let (damage, mut printed) = (Damage::find(repository, index, depth).await?, Ok(()));
+async fn list_damaged(repository: &Repository, index: &BackupIndex, arguments: &BackupLsArgs) -> Result<()> {
+    let depth = if arguments.read_data { CheckDepth::Data } else { CheckDepth::Presence };
+    let (damage, mut print_result) = (BackupDamage::find(repository, index, depth).await?, Ok(()));
     if damage.is_empty() {
-        let checked =
+        let message_end =
             if arguments.read_data { " or damaged." } else { ". Add --read-data to check the chunks for damage." };
-        note(arguments, &format!("Nothing is missing{checked}"));
+        print_note(arguments, &format!("Nothing is missing{message_end}"));
     }
-    let named = damage.name(repository, index, |loss| {
-        if printed.is_ok() {
-            printed = print(arguments, &json!(loss), &loss.to_string());
+    let report_losses = damage.for_each_loss(repository, index, |loss| {
+        if print_result.is_ok() {
+            print_result = print_line(arguments, &json!(loss), &loss.to_string());
         }
     });
-    named.await?;
-    printed
+    report_losses.await?;
+    print_result
 }
 
-fn print_entry(arguments: &Ls, entry: &VersionEntry) -> Result<()> {
+fn print_entry(arguments: &BackupLsArgs, entry: &VersionEntry) -> Result<()> {
     let (key, record, is_latest) = match entry {
         VersionEntry::CommonPrefix(prefix) => {
-            return print(arguments, &json!({ "prefix": prefix }), &format!("{:>32}  {prefix}", "folder"));
+            return print_line(arguments, &json!({ "prefix": prefix }), &format!("{:>32}  {prefix}", "folder"));
         }
         VersionEntry::Version { key, record, is_latest } => (key, record, is_latest),
     };
     let (modified, version, is_marker) =
-        (format_time(record.modified_ms), version_name(record), record.is_delete_marker());
+        (format_time(record.modified_ms), s3_version_id(record), record.is_delete_marker());
     let value = json!({
         "key": key,
         "size": record.size,
@@ -113,17 +122,18 @@ fn print_entry(arguments: &Ls, entry: &VersionEntry) -> Result<()> {
     });
     let size = if is_marker { "deleted".to_owned() } else { ByteSize(record.size).to_string() };
     let version = if arguments.versions { format!("{version:24}  ") } else { String::new() };
-    print(arguments, &value, &format!("{modified}  {size:>10}  {version}{key}"))
+    print_line(arguments, &value, &format!("{modified}  {size:>10}  {version}{key}"))
 }
 
-fn note(arguments: &Ls, text: &str) {
+fn print_note(arguments: &BackupLsArgs, text: &str) {
     if !arguments.destination.json {
         errln!("{text}");
     }
 }
 
 /// Prints one line. `outln!` would exit on a closed pipe, and leave the unencrypted metadata and the lock behind.
-fn print(arguments: &Ls, value: &Value, text: &str) -> Result<()> {
-    let line = if arguments.destination.json { printable(&value.to_string()) } else { printable(text) };
+fn print_line(arguments: &BackupLsArgs, value: &Value, text: &str) -> Result<()> {
+    let line =
+        if arguments.destination.json { escape_for_terminal(&value.to_string()) } else { escape_for_terminal(text) };
     Ok(writeln!(io::stdout(), "{line}")?)
 }

@@ -9,41 +9,44 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::confirm::{confirm_async, count, must_ask};
+use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
 use cairn_cli_common::{errln, outln};
 use cairn_storage_base::types::now_ms;
 use serde_json::json;
 
-use super::locked;
-use crate::arguments::Prune;
-use crate::repository::{Depth, Index, Lock, Purpose, Report, Repository, RestoreHold, Swept, explain_unreadable};
-use crate::retention::{Condition, Retention, Tally};
+use super::with_repository_lock;
+use crate::arguments::PruneArgs;
+use crate::repository::{
+    BackupCheckReport, BackupIndex, CheckDepth, LockPurpose, PruneTotals, Repository, RepositoryLock, RestoreHold,
+    explain_unreadable_backup,
+};
+use crate::retention::{BackupCondition, BackupRetention, KeptBackupTally};
 
-pub(super) async fn run(arguments: &Prune) -> Result<()> {
-    let Prune { destination, dry_run, .. } = arguments;
+pub(super) async fn run(arguments: &PruneArgs) -> Result<()> {
+    let PruneArgs { destination, dry_run, .. } = arguments;
     let repository = Repository::open(&destination.location, &destination.options).await?;
-    let prune = async |lock: &Lock| {
-        let (kept, removed) = plan(&repository, arguments).await?;
-        if !dry_run && must_ask(arguments.yes) {
-            ask(&repository, &kept, &removed, &arguments.abandon_restore).await?;
+    let prune = async |lock: &RepositoryLock| {
+        let (to_keep, to_delete) = plan_prune(&repository, arguments).await?;
+        if !dry_run && needs_confirmation(arguments.yes) {
+            confirm_prune(&repository, &to_keep, &to_delete, &arguments.abandon_restore).await?;
         }
         if !dry_run {
             for cluster in &arguments.abandon_restore {
                 repository.release_holds(cluster).await?;
             }
         }
-        let swept = repository.sweep(&kept, &removed, (!dry_run).then_some(lock)).await?;
-        Ok((kept, removed, swept))
+        let sweep_totals = repository.delete_unneeded(&to_keep, &to_delete, (!dry_run).then_some(lock)).await?;
+        Ok((to_keep, to_delete, sweep_totals))
     };
     // A dry run must not keep a backup from starting.
-    let purpose = if *dry_run { Purpose::Verify } else { Purpose::Prune };
-    let (kept, removed, Swept { chunks, bytes }) = locked(&repository, purpose, prune).await?;
-    let kept: Vec<_> = kept.iter().map(|index| &index.name).collect();
+    let purpose = if *dry_run { LockPurpose::Verify } else { LockPurpose::Prune };
+    let (to_keep, to_delete, PruneTotals { chunks, bytes }) = with_repository_lock(&repository, purpose, prune).await?;
+    let to_keep: Vec<_> = to_keep.iter().map(|index| &index.name).collect();
     if destination.json {
         let summary = json!({
             "dry_run": dry_run,
-            "kept": kept,
-            "deleted": removed,
+            "kept": to_keep,
+            "deleted": to_delete,
             "deleted_chunks": chunks,
             "freed_bytes": bytes,
         });
@@ -51,67 +54,77 @@ pub(super) async fn run(arguments: &Prune) -> Result<()> {
         return Ok(());
     }
     let [deleted, freed] = if *dry_run { ["Would delete", "Would free"] } else { ["Deleted", "Freed"] };
-    for name in &removed {
+    for name in &to_delete {
         outln!("{deleted} backup {name}");
     }
-    outln!("{freed} {}, including {}. Backups kept: {}.", ByteSize(bytes), count(chunks, "chunk"), kept.len());
+    outln!(
+        "{freed} {}, including {}. Backups kept: {}.",
+        ByteSize(bytes),
+        format_count(chunks, "chunk"),
+        to_keep.len()
+    );
     Ok(())
 }
 
-async fn ask(repository: &Repository, kept: &[Index], removed: &[String], abandoned: &[String]) -> Result<()> {
-    let Swept { chunks, bytes } = repository.sweep(kept, removed, None).await?;
-    if removed.is_empty() && bytes == 0 && abandoned.is_empty() {
+async fn confirm_prune(
+    repository: &Repository,
+    to_keep: &[BackupIndex],
+    to_delete: &[String],
+    abandoned: &[String],
+) -> Result<()> {
+    let PruneTotals { chunks, bytes } = repository.delete_unneeded(to_keep, to_delete, None).await?;
+    if to_delete.is_empty() && bytes == 0 && abandoned.is_empty() {
         return Ok(());
     }
     for cluster in abandoned {
         errln!("Will stop keeping a backup for the unfinished restore of cluster {cluster}");
     }
-    for name in removed {
+    for name in to_delete {
         errln!("Will delete backup {name}");
     }
     confirm_async(format!(
         "This deletes {} of {} in {repository}, and frees {}, including {}. It cannot be undone.",
-        removed.len(),
-        count((kept.len() + removed.len()) as u64, "backup"),
+        to_delete.len(),
+        format_count((to_keep.len() + to_delete.len()) as u64, "backup"),
         ByteSize(bytes),
-        count(chunks, "chunk"),
+        format_count(chunks, "chunk"),
     ))
     .await
 }
 
 /// Returns the backups to keep, and the names of those to delete.
-async fn plan(repository: &Repository, arguments: &Prune) -> Result<(Vec<Index>, Vec<String>)> {
-    let names = repository.names().await?;
-    arguments.backup.iter().try_for_each(|name| repository.ensure_listed(&names, name))?;
+async fn plan_prune(repository: &Repository, arguments: &PruneArgs) -> Result<(Vec<BackupIndex>, Vec<String>)> {
+    let names = repository.list_backup_names().await?;
+    arguments.backup.iter().try_for_each(|name| repository.ensure_backup_listed(&names, name))?;
     let holds = remaining_holds(repository, arguments).await?;
-    let (mut removed, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| arguments.backup.contains(name));
+    let (mut to_delete, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| arguments.backup.contains(name));
     let mut indexes = Vec::new();
     for name in &others {
-        indexes.push(repository.index(name).await.map_err(|error| explain_unreadable(error, name))?);
+        indexes.push(repository.read_index(name).await.map_err(|error| explain_unreadable_backup(error, name))?);
     }
-    let retention = Retention { last: arguments.keep_last, within: arguments.keep_within };
+    let retention = BackupRetention { keep_last: arguments.keep_last, keep_within: arguments.keep_within };
     let backups: Vec<_> = indexes.iter().map(|index| (index.cluster.as_str(), index.time_ms)).collect();
-    let mut keeps = retention.keeps(&backups, now_ms());
+    let mut keep_flags = retention.decide_which_to_keep(&backups, now_ms());
     for cluster in indexes.iter().map(|index| &index.cluster).collect::<BTreeSet<_>>() {
-        let of_cluster = indexes.iter().zip(&mut keeps).filter(|(index, _)| index.cluster == *cluster);
-        keep_good_backups(repository, &retention, of_cluster.collect()).await?;
+        let cluster_backups = indexes.iter().zip(&mut keep_flags).filter(|(index, _)| index.cluster == *cluster);
+        keep_good_backups(repository, &retention, cluster_backups.collect()).await?;
     }
-    let mut kept = Vec::new();
-    for (index, mut keep) in indexes.into_iter().zip(keeps) {
+    let mut to_keep = Vec::new();
+    for (index, mut keep) in indexes.into_iter().zip(keep_flags) {
         if !keep {
             for hold in holds.iter().filter(|hold| hold.backup == index.name) {
                 errln!("warning: keeping backup {}, because {}", index.name, explain_hold(hold));
                 keep = true;
             }
         }
-        if keep { kept.push(index) } else { removed.push(index.name) }
+        if keep { to_keep.push(index) } else { to_delete.push(index.name) }
     }
-    Ok((kept, removed))
+    Ok((to_keep, to_delete))
 }
 
 /// Returns the holds that the operator does not give up. Fails if one of them is on a backup that `--backup` names.
-async fn remaining_holds(repository: &Repository, arguments: &Prune) -> Result<Vec<RestoreHold>> {
-    let mut holds = repository.holds().await?;
+async fn remaining_holds(repository: &Repository, arguments: &PruneArgs) -> Result<Vec<RestoreHold>> {
+    let mut holds = repository.list_holds().await?;
     for cluster in &arguments.abandon_restore {
         ensure!(
             holds.iter().any(|hold| hold.cluster == *cluster),
@@ -136,22 +149,22 @@ fn explain_hold(RestoreHold { cluster, .. }: &RestoreHold) -> String {
 /// addition to those that are damaged or partial.
 async fn keep_good_backups(
     repository: &Repository,
-    retention: &Retention,
-    mut backups: Vec<(&Index, &mut bool)>,
+    retention: &BackupRetention,
+    mut backups: Vec<(&BackupIndex, &mut bool)>,
 ) -> Result<()> {
-    let expired: Vec<&Index> = backups.iter().filter(|(_, keep)| !**keep).map(|(index, _)| *index).collect();
-    let Some(Index { cluster, .. }) = expired.first() else { return Ok(()) };
-    let mut tally = Tally::new(retention);
+    let expired: Vec<&BackupIndex> = backups.iter().filter(|(_, keep)| !**keep).map(|(index, _)| *index).collect();
+    let Some(BackupIndex { cluster, .. }) = expired.first() else { return Ok(()) };
+    let mut tally = KeptBackupTally::new(retention);
     for (index, keep) in backups.iter_mut().rev() {
-        let expected = if index.is_partial() { Condition::Partial } else { Condition::Complete };
-        if !tally.needs(expected) {
+        let expected = if index.is_partial() { BackupCondition::Partial } else { BackupCondition::Complete };
+        if !tally.needs_another(expected) {
             continue;
         }
-        let report = match tally.rank(expected) {
-            0 => repository.check_replacement(index, &expired, Depth::Data).await?,
-            _ => repository.check(index, Depth::Presence).await?,
+        let report = match tally.count_at_least_as_good(expected) {
+            0 => repository.check_replacement(index, &expired, CheckDepth::Data).await?,
+            _ => repository.check_backup(index, CheckDepth::Presence).await?,
         };
-        let Report { name, missing, damaged, lacks_metadata, .. } = report;
+        let BackupCheckReport { name, missing, damaged, lacks_metadata, .. } = report;
         if lacks_metadata || missing + damaged > index.lost_chunks {
             errln!("warning: backup {name} is damaged and does not count; see `cairn backup verify --read-data`");
             continue;

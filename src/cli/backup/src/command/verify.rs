@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use cairn_cli_common::confirm::count;
+use cairn_cli_common::confirm::format_count;
 use cairn_cli_common::{errln, outln};
 use serde_json::{Value, json};
 
-use super::{locked, name_keys};
-use crate::arguments::Verify;
-use crate::repository::{Depth, NeededKeys, Purpose, Report, Repository};
+use super::{format_needed_keys, with_repository_lock};
+use crate::arguments::VerifyBackupArgs;
+use crate::repository::{BackupCheckReport, CheckDepth, LockPurpose, NeededKeys, Repository};
 
 /// The result of verifying one backup.
 #[derive(Default)]
-struct Verdict {
-    report: Report,
+struct BackupVerdict {
+    report: BackupCheckReport,
     lost_chunks: u64,
     /// `None` if damage hides them.
     keys: Option<NeededKeys>,
@@ -22,7 +22,7 @@ struct Verdict {
     missing_keys: Option<BTreeSet<String>>,
 }
 
-impl Verdict {
+impl BackupVerdict {
     fn lacks_keys(&self) -> bool {
         self.missing_keys.as_ref().is_some_and(|ids| !ids.is_empty())
     }
@@ -32,8 +32,8 @@ impl Verdict {
         self.lost_chunks > 0 && !self.report.is_complete()
     }
 
-    fn json(&self) -> Value {
-        let Report { name, missing, damaged, faults, .. } = &self.report;
+    fn to_json(&self) -> Value {
+        let BackupCheckReport { name, missing, damaged, faults, .. } = &self.report;
         json!({
             "name": name,
             "complete": self.report.is_complete() && !self.lacks_keys(),
@@ -46,22 +46,22 @@ impl Verdict {
         })
     }
 
-    fn print(&self, depth: &str) {
+    fn print(&self, depth_note: &str) {
         let name = &self.report.name;
         let mut unchecked = self.keys.clone().unwrap_or_default();
         if self.missing_keys.is_some() {
             unchecked.master.clear();
         }
-        let unchecked_names = name_keys(&unchecked);
+        let unchecked_names = format_needed_keys(&unchecked);
         match self.report.ensure_complete() {
             Err(error) => outln!("{error}"),
             Ok(()) if self.lacks_keys() || unchecked_names.is_some() => {
-                outln!("backup {name} has all its data: {depth}")
+                outln!("backup {name} has all its data: {depth_note}")
             }
-            Ok(()) => outln!("backup {name} is complete: {depth}"),
+            Ok(()) => outln!("backup {name} is complete: {depth_note}"),
         }
         if self.is_partial() {
-            outln!("  it is partial, because the cluster had lost {}", count(self.lost_chunks, "chunk"));
+            outln!("  it is partial, because the cluster had lost {}", format_count(self.lost_chunks, "chunk"));
         }
         for id in self.missing_keys.iter().flatten() {
             outln!("  it needs master key {id}, which is not among the given keys");
@@ -73,10 +73,12 @@ impl Verdict {
     }
 }
 
-pub(super) async fn run(arguments: &Verify) -> Result<()> {
+pub(super) async fn run(arguments: &VerifyBackupArgs) -> Result<()> {
     let destination = &arguments.destination;
     let repository = Repository::open(&destination.location, &destination.options).await?;
-    let verdicts = locked(&repository, Purpose::Verify, async |_| check(&repository, arguments).await).await?;
+    let verdicts =
+        with_repository_lock(&repository, LockPurpose::Verify, async |_| verify_backups(&repository, arguments).await)
+            .await?;
     for name in repository.faulty_headers().await? {
         errln!("warning: {name} is missing or damaged; the other copy is intact, and the next backup replaces it");
     }
@@ -88,7 +90,7 @@ pub(super) async fn run(arguments: &Verify) -> Result<()> {
     let incomplete = verdicts.iter().filter(|verdict| !verdict.report.is_complete()).count();
     let without_keys = verdicts.iter().filter(|verdict| verdict.lacks_keys()).count();
     if destination.json {
-        let backups: Vec<_> = verdicts.iter().map(Verdict::json).collect();
+        let backups: Vec<_> = verdicts.iter().map(BackupVerdict::to_json).collect();
         let complete = incomplete + without_keys == 0;
         outln!("{}", json!({ "complete": complete, "read_data": arguments.read_data, "backups": backups }));
     } else {
@@ -113,30 +115,31 @@ pub(super) async fn run(arguments: &Verify) -> Result<()> {
     Ok(())
 }
 
-async fn check(repository: &Repository, arguments: &Verify) -> Result<Vec<Verdict>> {
-    let mut names = repository.names().await?;
+async fn verify_backups(repository: &Repository, arguments: &VerifyBackupArgs) -> Result<Vec<BackupVerdict>> {
+    let mut names = repository.list_backup_names().await?;
     if let Some(name) = &arguments.backup {
-        repository.ensure_listed(&names, name)?;
+        repository.ensure_backup_listed(&names, name)?;
         names = vec![name.clone()];
     }
     ensure!(!names.is_empty(), "{repository} holds no complete backup");
     let (mut indexes, mut verdicts) = (Vec::new(), Vec::new());
     for name in &names {
-        match repository.index(name).await {
+        match repository.read_index(name).await {
             Ok(index) => indexes.push(index),
             Err(error) => {
-                let mut report = Report::new(name);
-                report.add(error.downcast()?);
-                verdicts.push(Verdict { report, ..Verdict::default() });
+                let mut report = BackupCheckReport::new(name);
+                report.add_fault(error.downcast()?);
+                verdicts.push(BackupVerdict { report, ..BackupVerdict::default() });
             }
         }
     }
-    let depth = if arguments.read_data { Depth::Data } else { Depth::Presence };
-    let given = Some(&arguments.master_keys.loaded).filter(|keyring| !keyring.key_ids().is_empty());
-    for (index, report) in indexes.iter().zip(repository.check_all(&indexes, depth).await?) {
+    let depth = if arguments.read_data { CheckDepth::Data } else { CheckDepth::Presence };
+    let given_keyring = Some(&arguments.master_keys.loaded).filter(|keyring| !keyring.key_ids().is_empty());
+    for (index, report) in indexes.iter().zip(repository.check_backups(&indexes, depth).await?) {
         let keys = if report.lacks_metadata { index.keys.clone() } else { Some(repository.needed_keys(index).await?) };
-        let missing_keys = keys.as_ref().zip(given).map(|(keys, given)| keys.missing(given));
-        verdicts.push(Verdict { report, lost_chunks: index.lost_chunks, keys, missing_keys });
+        let missing_keys =
+            keys.as_ref().zip(given_keyring).map(|(keys, given_keyring)| keys.missing_master_keys(given_keyring));
+        verdicts.push(BackupVerdict { report, lost_chunks: index.lost_chunks, keys, missing_keys });
     }
     verdicts.sort_by(|a, b| a.report.name.cmp(&b.report.name));
     Ok(verdicts)

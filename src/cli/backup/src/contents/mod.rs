@@ -4,6 +4,6 @@ mod damage;
 mod group;
 mod search;
 
-pub use self::damage::Damage;
-pub use self::group::{Group, Listing, version_name};
-pub use self::search::{Loss, Place};
+pub use self::damage::BackupDamage;
+pub use self::group::{BackupListing, UnpackedGroup, s3_version_id};
+pub use self::search::{BackupLoss, LossKind};

@@ -1,54 +1,67 @@
 //! Copies the metadata of every group, and collects the chunks that it references.
 
 use anyhow::{Context, Result};
-use cairn_gateway_admin_types::backup::Export;
-use cairn_storage_base::types::{GroupId, Level};
+use cairn_gateway_admin_types::backup::GroupExportSource;
+use cairn_storage_base::types::{ClusterLevel, GroupId};
 use cairn_storage_meta::archive::ChunkScanner;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::session::Session;
-use crate::progress::Progress;
+use super::session::BackupSessionClient;
+use crate::progress::ByteProgress;
 use crate::repository::{
-    Content, FrameWriter, GroupIndex, Needed, NeededKeys, Part, Repository, SeriesWriter, chunk_entry,
+    BackupFrameWriter, BackupGroupIndex, NeededChunkSet, NeededKeys, Repository, SeriesKind, SeriesPart, SeriesWriter,
+    decode_chunk_entry,
 };
-use crate::sort::Sorter;
+use crate::sort::ExternalSorter;
 
 /// Groups that are read at once. The frames of one group are read in sequence.
 const PARALLEL_GROUPS: usize = 8;
 
-struct Exporter<'a> {
-    session: &'a Session,
+struct MetadataExporter<'a> {
+    session: &'a BackupSessionClient,
     repository: &'a Repository,
     backup: &'a str,
-    needed: Mutex<Needed>,
+    needed: Mutex<NeededChunkSet>,
     keys: Mutex<NeededKeys>,
-    parts: mpsc::Sender<Part>,
-    progress: Progress,
+    parts: mpsc::Sender<SeriesPart>,
+    progress: ByteProgress,
 }
 
 /// The result of copying the metadata.
-pub(super) struct Metadata {
-    pub groups: Vec<GroupIndex>,
+pub(super) struct CopiedMetadata {
+    pub groups: Vec<BackupGroupIndex>,
     /// The groups' chunks, whose owners are the groups' ids.
-    pub needed: Needed,
+    pub needed: NeededChunkSet,
     pub keys: NeededKeys,
 }
 
-pub(super) async fn copy(session: &Session, repository: &Repository, backup: &str, workers: usize) -> Result<Metadata> {
+pub(super) async fn copy_all_groups(
+    session: &BackupSessionClient,
+    repository: &Repository,
+    backup: &str,
+    workers: usize,
+) -> Result<CopiedMetadata> {
     let (parts, mut queue) = mpsc::channel(1);
     let export = async move {
-        let progress = Progress::new("Copying metadata", None);
-        let exporter =
-            Exporter { session, repository, backup, needed: Mutex::default(), keys: Mutex::default(), parts, progress };
-        let exports = stream::iter(&session.description.groups).map(|export| exporter.group(export));
-        let mut groups: Vec<GroupIndex> = exports.buffer_unordered(PARALLEL_GROUPS).try_collect().await?;
+        let progress = ByteProgress::new("Copying metadata", None);
+        let exporter = MetadataExporter {
+            session,
+            repository,
+            backup,
+            needed: Mutex::default(),
+            keys: Mutex::default(),
+            parts,
+            progress,
+        };
+        let exports = stream::iter(&session.description.groups).map(|export| exporter.export_group(export));
+        let mut groups: Vec<BackupGroupIndex> = exports.buffer_unordered(PARALLEL_GROUPS).try_collect().await?;
         groups.sort_by_key(|group| group.group);
         // Ends the queue.
         drop(exporter.parts);
-        let keys = exporter.keys.into_inner().without(&session.portable_key)?;
-        anyhow::Ok(Metadata { groups, needed: exporter.needed.into_inner(), keys })
+        let keys = exporter.keys.into_inner().without_portable_key(&session.portable_key)?;
+        anyhow::Ok(CopiedMetadata { groups, needed: exporter.needed.into_inner(), keys })
     };
     let store = stream::poll_fn(|context| queue.poll_recv(context))
         .map(anyhow::Ok)
@@ -56,38 +69,38 @@ pub(super) async fn copy(session: &Session, repository: &Repository, backup: &st
     Ok(tokio::try_join!(export, store)?.0)
 }
 
-impl Exporter<'_> {
-    async fn group(&self, export: &Export) -> Result<GroupIndex> {
+impl MetadataExporter<'_> {
+    async fn export_group(&self, export: &GroupExportSource) -> Result<BackupGroupIndex> {
         let group = GroupId(export.group);
-        let invalid = || format!("the metadata of group {group} is not valid");
-        let (mut scanner, mut referenced) = (ChunkScanner::default(), Sorter::<36>::default());
-        let is_shared = Level(self.session.description.level) >= Level::V5;
-        let mut frames = FrameWriter::new(self.repository, self.backup, group, is_shared);
+        let error_context = || format!("the metadata of group {group} is not valid");
+        let (mut scanner, mut referenced) = (ChunkScanner::default(), ExternalSorter::<36>::default());
+        let is_shared = ClusterLevel(self.session.description.level) >= ClusterLevel::V5;
+        let mut frames = BackupFrameWriter::new(self.repository, self.backup, group, is_shared);
         for number in 0.. {
-            let Some(frame) = self.session.frame(export, number).await? else { break };
-            for entry in scanner.push(&frame).with_context(invalid)? {
+            let Some(frame) = self.session.fetch_frame(export, number).await? else { break };
+            for entry in scanner.push(&frame).with_context(error_context)? {
                 referenced.push(&[&entry.hash, &entry.len.to_be_bytes()])?;
             }
-            self.keys.lock().add_frame(&frame).with_context(invalid)?;
-            self.store(frames.push(&frame)?).await?;
-            self.progress.add(frame.len() as u64);
+            self.keys.lock().add_frame(&frame).with_context(error_context)?;
+            self.enqueue_parts(frames.push(&frame)?).await?;
+            self.progress.add_bytes(frame.len() as u64);
         }
-        scanner.finish().with_context(invalid)?;
+        scanner.finish().with_context(error_context)?;
         let (last, frames) = frames.finish()?;
-        self.store(last).await?;
+        self.enqueue_parts(last).await?;
 
-        let mut chunks = SeriesWriter::new(self.backup, group, Content::Chunks);
-        for item in referenced.sorted()? {
+        let mut chunks = SeriesWriter::new(self.backup, group, SeriesKind::Chunks);
+        for item in referenced.iter_sorted()? {
             let item = item?;
-            self.needed.lock().add(self.repository, &chunk_entry(&item)?, group.0)?;
-            self.store(chunks.push(&item)?).await?;
+            self.needed.lock().add(self.repository, &decode_chunk_entry(&item)?, group.0)?;
+            self.enqueue_parts(chunks.push(&item)?).await?;
         }
         let (last, chunks) = chunks.finish();
-        self.store(last).await?;
-        Ok(GroupIndex { group, frames, chunks })
+        self.enqueue_parts(last).await?;
+        Ok(BackupGroupIndex { group, frames, chunks })
     }
 
-    async fn store(&self, parts: impl IntoIterator<Item = Part>) -> Result<()> {
+    async fn enqueue_parts(&self, parts: impl IntoIterator<Item = SeriesPart>) -> Result<()> {
         for part in parts {
             self.parts.send(part).await.ok().context("the destination stopped accepting metadata")?;
         }

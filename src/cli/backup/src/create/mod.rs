@@ -20,75 +20,86 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cairn_cli_common::errln;
-use cairn_cli_common::shutdown::Shutdown;
+use cairn_cli_common::shutdown::ShutdownSignal;
 use cairn_storage_base::backoff::Backoff;
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 
-pub(crate) use self::chunks::Copied;
-pub(crate) use self::destination::Destination;
-use self::metadata::Metadata;
-use self::session::{Session, needs_new_session};
-use crate::arguments::Create;
-use crate::repository::{Depth, Index, KeyBytes, Lock, Repository, new_backup_name};
+pub(crate) use self::chunks::CopiedChunks;
+pub(crate) use self::destination::DestinationRepository;
+use self::metadata::CopiedMetadata;
+use self::session::{BackupSessionClient, needs_new_session};
+use crate::arguments::CreateBackupArgs;
+use crate::repository::{BackupIndex, CheckDepth, PortableKeyBytes, Repository, RepositoryLock, new_backup_name};
 
-const INTERRUPTED: &str = "interrupted; repeat the command to resume";
+const INTERRUPTED_MESSAGE: &str = "interrupted; repeat the command to resume";
 
 /// How often the copy of the metadata is started before its interruption is an error.
-const ATTEMPTS: u32 = 5;
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
+const MAX_METADATA_ATTEMPTS: u32 = 5;
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 
-pub(crate) async fn back_up(
-    arguments: &Create,
-    destination: &Destination,
-    lock: &Lock,
-    shutdown: &Shutdown,
-) -> Result<(Index, Copied)> {
-    let (mut attempt, mut delay) = (1, BACKOFF.first);
+pub(crate) async fn create_backup(
+    arguments: &CreateBackupArgs,
+    destination: &DestinationRepository,
+    lock: &RepositoryLock,
+    shutdown: &ShutdownSignal,
+) -> Result<(BackupIndex, CopiedChunks)> {
+    let (mut attempt, mut delay) = (1, RETRY_BACKOFF.first);
     loop {
-        let session =
-            shutdown.unless(Session::start(&arguments.endpoint, attempt == 1)).await.context(INTERRUPTED)??;
-        let work = Box::pin(write(arguments, &session, &destination.repository, lock));
-        let result =
-            shutdown.unless(lock.guard(session.guard(work))).await.context(INTERRUPTED).and_then(|result| result);
+        let session = shutdown
+            .run_until_requested(BackupSessionClient::start(&arguments.endpoint, attempt == 1))
+            .await
+            .context(INTERRUPTED_MESSAGE)??;
+        let work = Box::pin(write_backup(arguments, &session, &destination.repository, lock));
+        let result = shutdown
+            .run_until_requested(lock.run_while_held(session.run_while_renewing(work)))
+            .await
+            .context(INTERRUPTED_MESSAGE)
+            .and_then(|result| result);
         session.end(result.as_ref().ok().map(|(index, _)| index), &destination.id).await;
         let error = match result {
             Err(error) if needs_new_session(&error) => error,
             result => return result,
         };
-        if attempt == ATTEMPTS {
-            let advice = format!("see `cairn status{}`", arguments.endpoint.flags());
-            return Err(error.context(format!("copying the metadata failed {ATTEMPTS} times; {advice}")));
+        if attempt == MAX_METADATA_ATTEMPTS {
+            let advice = format!("see `cairn status{}`", arguments.endpoint.command_flags());
+            return Err(error.context(format!("copying the metadata failed {MAX_METADATA_ATTEMPTS} times; {advice}")));
         }
         attempt += 1;
-        errln!("warning: starting again from a new moment (attempt {attempt} of {ATTEMPTS}): {error:#}");
-        shutdown.unless(tokio::time::sleep(delay)).await.context(INTERRUPTED)?;
-        delay = BACKOFF.after(delay);
+        errln!("warning: starting again from a new moment (attempt {attempt} of {MAX_METADATA_ATTEMPTS}): {error:#}");
+        shutdown.run_until_requested(tokio::time::sleep(delay)).await.context(INTERRUPTED_MESSAGE)?;
+        delay = RETRY_BACKOFF.next_delay(delay);
     }
 }
 
-async fn write(arguments: &Create, session: &Session, repository: &Repository, lock: &Lock) -> Result<(Index, Copied)> {
-    let moment = &session.description;
-    let (name, workers) = (new_backup_name(moment.time_ms), usize::from(arguments.workers));
-    let Metadata { groups, needed, keys } = metadata::copy(session, repository, &name, workers).await?;
-    let depth = if arguments.repair { Depth::Data } else { Depth::Presence };
-    let (totals, copied) = chunks::copy(session, repository, needed, depth, workers).await?;
+async fn write_backup(
+    arguments: &CreateBackupArgs,
+    session: &BackupSessionClient,
+    repository: &Repository,
+    lock: &RepositoryLock,
+) -> Result<(BackupIndex, CopiedChunks)> {
+    let description = &session.description;
+    let (name, workers) = (new_backup_name(description.time_ms), usize::from(arguments.workers));
+    let CopiedMetadata { groups, needed, keys } =
+        metadata::copy_all_groups(session, repository, &name, workers).await?;
+    let depth = if arguments.repair { CheckDepth::Data } else { CheckDepth::Presence };
+    let (totals, copied) = chunks::copy_missing(session, repository, needed, depth, workers).await?;
     repository.sync_contents(&name).await?;
-    session.confirm().await?;
-    lock.confirm().await?;
-    let index = Index {
+    session.ensure_still_held().await?;
+    lock.verify_and_extend().await?;
+    let index = BackupIndex {
         name,
-        cluster: moment.cluster.clone(),
-        level: Level(moment.level),
-        storage_rule: moment.storage_rule,
-        minio_defaults: moment.minio_defaults,
-        new_buckets_need_policy: moment.new_buckets_need_policy,
-        time_ms: moment.time_ms,
+        cluster: description.cluster.clone(),
+        level: ClusterLevel(description.level),
+        storage_rule: description.storage_rule,
+        minio_defaults: description.minio_defaults,
+        new_buckets_need_policy: description.new_buckets_need_policy,
+        time_ms: description.time_ms,
         groups,
         chunks: totals.chunks,
         chunk_bytes: totals.bytes,
         lost_chunks: totals.lost,
         keys: Some(keys),
-        portable_key: KeyBytes(session.portable_key.to_vec()),
+        portable_key: PortableKeyBytes(session.portable_key.to_vec()),
     };
     repository.write_index(&index).await?;
     Ok((index, copied))

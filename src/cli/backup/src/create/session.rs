@@ -7,21 +7,21 @@ use anyhow::{Context, Error, Result, anyhow, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use cairn_cli_common::endpoint::{Endpoint, status_of};
+use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_cli_common::errln;
-use cairn_gateway_admin_types::backup::{self, Export, NewSession, SealedKey};
-use cairn_gateway_admin_types::call::Call;
+use cairn_gateway_admin_types::backup::{self, BeginBackupRequest, GroupExportSource, SealedPortableKey};
+use cairn_gateway_admin_types::call::AdminCall;
 use cairn_gateway_admin_types::routes;
 use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_api::seal::PortableKey;
-use cairn_storage_api::seal::transport::Receiver;
-use cairn_storage_base::types::{GroupId, Level, ROOT_GROUP};
+use cairn_storage_api::seal::transport::EphemeralKeyPair;
+use cairn_storage_base::types::{ClusterLevel, GroupId, ROOT_GROUP};
 use http::StatusCode;
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-use crate::repository::Index;
-use crate::task::{is_transient, retry};
+use crate::repository::BackupIndex;
+use crate::task::{is_transient, retry_transient};
 
 /// Renewals in each lease period.
 const RENEWALS_PER_LEASE: u64 = 15;
@@ -35,30 +35,30 @@ struct ExportFailed(u32);
 /// when that replica moves or its node restarts.
 pub(super) fn needs_new_session(error: &Error) -> bool {
     error.is::<ExportFailed>()
-        && status_of(error).is_none_or(|status| status == StatusCode::CONFLICT || is_transient(status))
+        && error_status(error).is_none_or(|status| status == StatusCode::CONFLICT || is_transient(status))
 }
 
-/// Classifies the errors of a backup's first request for [`retry`]. An endpoint that does not respond at the very start
+/// Classifies the errors of a backup's first request for [`retry_transient`]. An endpoint that does not respond at the very start
 /// is more likely mistyped than restarting.
-pub(super) fn status_at_start(error: &Error) -> Option<StatusCode> {
-    status_of(error).or(Some(StatusCode::BAD_REQUEST))
+pub(super) fn first_request_status(error: &Error) -> Option<StatusCode> {
+    error_status(error).or(Some(StatusCode::BAD_REQUEST))
 }
 
-pub(super) struct Session {
-    endpoint: Endpoint,
-    pub description: backup::Session,
+pub(super) struct BackupSessionClient {
+    endpoint: AdminEndpoint,
+    pub description: backup::BeginBackupResponse,
     pub portable_key: Zeroizing<Vec<u8>>,
 }
 
-impl Session {
-    pub async fn start(endpoint: &Endpoint, is_first: bool) -> Result<Self> {
-        let receiver = Receiver::new()?;
-        let body = NewSession { public_key: BASE64.encode(receiver.public_key()) };
-        let classify: fn(&Error) -> Option<StatusCode> = if is_first { status_at_start } else { status_of };
-        let response = retry(classify, || endpoint.call(routes::begin_backup(&body))).await;
+impl BackupSessionClient {
+    pub async fn start(endpoint: &AdminEndpoint, is_first: bool) -> Result<Self> {
+        let receiver = EphemeralKeyPair::new()?;
+        let body = BeginBackupRequest { public_key: BASE64.encode(receiver.public_key()) };
+        let classify: fn(&Error) -> Option<StatusCode> = if is_first { first_request_status } else { error_status };
+        let response = retry_transient(classify, || endpoint.call(routes::begin_backup(&body))).await;
         let description = response.context("cannot start a backup")?;
         ensure!(
-            description.level <= Level::NEWEST.0,
+            description.level <= ClusterLevel::NEWEST.0,
             "the cluster is at level {}, which this cairn does not support; use the cluster's release",
             description.level
         );
@@ -66,80 +66,86 @@ impl Session {
             description.groups.iter().any(|export| export.group == ROOT_GROUP.0),
             "the cluster exported no root group"
         );
-        let SealedKey { public_key, sealed } = &description.keys;
-        let portable_key = receiver.open(&BASE64.decode(public_key)?, &BASE64.decode(sealed)?).ok();
+        let SealedPortableKey { public_key, sealed } = &description.keys;
+        let portable_key = receiver.unseal(&BASE64.decode(public_key)?, &BASE64.decode(sealed)?).ok();
         let portable_key = portable_key.filter(|bytes| PortableKey::from_bytes(bytes).is_some());
         let portable_key = portable_key.context("the cluster sent a master key that is not valid")?;
         Ok(Self { endpoint: endpoint.clone(), description, portable_key })
     }
 
     /// Runs `work` while renewing the session, and stops it if the session lapses.
-    pub async fn guard<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+    pub async fn run_while_renewing<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let (endpoint, id) = (self.endpoint.clone(), self.description.id.clone());
         let interval = Duration::from_millis((self.description.lease_ms / RENEWALS_PER_LEASE).max(100));
         // A task of its own is not delayed while `work` sorts.
         let renewals = AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 tokio::time::sleep(interval).await;
-                match renew(&endpoint, &id).await {
-                    Err(error) if status_of(&error) == Some(StatusCode::CONFLICT) => break error,
+                match renew_session(&endpoint, &id).await {
+                    Err(error) if error_status(&error) == Some(StatusCode::CONFLICT) => break error,
                     // The cluster reports a lapse at the next renewal that reaches it.
                     _ => {}
                 }
             }
         }));
         tokio::select! {
-            lapsed = renewals => Err(lapsed.unwrap_or_else(|error| anyhow!(error))),
+            lapse_error = renewals => Err(lapse_error.unwrap_or_else(|error| anyhow!(error))),
             result = work => result,
         }
     }
 
     /// Fails unless the session has been held without interruption.
-    pub async fn confirm(&self) -> Result<()> {
-        renew(&self.endpoint, &self.description.id).await
+    pub async fn ensure_still_held(&self) -> Result<()> {
+        renew_session(&self.endpoint, &self.description.id).await
     }
 
     /// Fetches a frame; `None` after the last. Frames must be fetched in order.
-    pub async fn frame(&self, export: &Export, number: u64) -> Result<Option<Bytes>> {
+    pub async fn fetch_frame(&self, export: &GroupExportSource, number: u64) -> Result<Option<Bytes>> {
         let call = routes::backup_frame(&self.description.id, &export.group.to_string(), &number.to_string());
-        let (status, frame) =
-            request(&self.endpoint, call.with("source", &export.source)).await.context(ExportFailed(export.group))?;
+        let (status, frame) = fetch_with_retries(&self.endpoint, call.with_query("source", &export.source))
+            .await
+            .context(ExportFailed(export.group))?;
         Ok((status != StatusCode::NO_CONTENT).then_some(frame))
     }
 
     /// Fetches a chunk as it is stored; `None` if the cluster has lost it.
-    pub async fn chunk(&self, group: GroupId, entry: &ChunkEntry) -> Result<Option<Bytes>> {
+    pub async fn fetch_chunk(&self, group: GroupId, entry: &ChunkEntry) -> Result<Option<Bytes>> {
         let hash = hex::encode(entry.hash);
-        match request(&self.endpoint, routes::backup_chunk(&group.to_string(), &hash).with("len", entry.len)).await {
+        match fetch_with_retries(
+            &self.endpoint,
+            routes::backup_chunk(&group.to_string(), &hash).with_query("len", entry.len),
+        )
+        .await
+        {
             Ok((_, bytes)) => Ok(Some(bytes)),
-            Err(error) if status_of(&error) == Some(StatusCode::NOT_FOUND) => Ok(None),
+            Err(error) if error_status(&error) == Some(StatusCode::NOT_FOUND) => Ok(None),
             Err(error) => Err(error.context(format!("cannot read chunk {group}-{hash} from the cluster"))),
         }
     }
 
     /// Ends the session, and records the backup and its destination if it was stored. Otherwise the session would lapse.
-    pub async fn end(self, stored: Option<&Index>, destination: &str) {
+    pub async fn end(self, stored_index: Option<&BackupIndex>, destination: &str) {
         let call = routes::end_backup(&self.description.id);
-        let Some(index) = stored else {
+        let Some(index) = stored_index else {
             // The failure that ended the backup is the one to report.
-            let _ = self.endpoint.fetch(call).await;
+            let _ = self.endpoint.call_raw(call).await;
             return;
         };
         let call = match index.lost_chunks {
-            0 => call.with("completed", &index.name),
-            lost => call.with("partial", &index.name).with("lost-chunks", lost),
+            0 => call.with_query("completed", &index.name),
+            lost => call.with_query("partial", &index.name).with_query("lost-chunks", lost),
         };
-        if let Err(error) = request(&self.endpoint, call.with("destination", destination)).await {
+        if let Err(error) = fetch_with_retries(&self.endpoint, call.with_query("destination", destination)).await {
             errln!("warning: the backup is stored, but the cluster did not record that: {error:#}");
         }
     }
 }
 
-async fn renew(endpoint: &Endpoint, session: &str) -> Result<()> {
-    let renewed = request(endpoint, routes::renew_backup(session)).await;
-    renewed.map(drop).context("cannot renew the backup's hold on garbage collection")
+async fn renew_session(endpoint: &AdminEndpoint, session: &str) -> Result<()> {
+    let response = fetch_with_retries(endpoint, routes::renew_backup(session)).await;
+    response.map(drop).context("cannot renew the backup's hold on garbage collection")
 }
 
-async fn request<R>(endpoint: &Endpoint, call: Call<R>) -> Result<(StatusCode, Bytes)> {
-    retry(status_of, || endpoint.fetch::<R>(call.request.clone().into())).await
+async fn fetch_with_retries<R>(endpoint: &AdminEndpoint, call: AdminCall<R>) -> Result<(StatusCode, Bytes)> {
+    retry_transient(error_status, || endpoint.call_raw::<R>(call.request.clone().into())).await
 }

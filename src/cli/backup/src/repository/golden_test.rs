@@ -1,10 +1,10 @@
 //! Pins version 1 of the stored format. Every release must read these bytes: never regenerate them.
 
-use cairn_storage_base::types::{GroupId, Level};
+use cairn_storage_base::types::{ClusterLevel, GroupId};
 use futures::TryStreamExt;
 
-use super::Depth;
-use super::testing::{Fixture, entry};
+use super::CheckDepth;
+use super::testing::{RepositoryFixture, chunk_entry_for};
 
 const HEADER: &str = r#"{
   "version": 1,
@@ -51,22 +51,22 @@ const OBJECTS: [(&str, &str); 5] = [
 async fn a_repository_of_format_1_opens() {
     let mut files = OBJECTS.map(|(name, bytes)| (name, hex::decode(bytes).unwrap())).to_vec();
     files.push(("cairn-backup.json", HEADER.into()));
-    let fixture = Fixture::with_files(&files).await.unwrap();
+    let fixture = RepositoryFixture::with_files(&files).await.unwrap();
     let repository = &fixture.repository;
     assert_eq!(std::fs::read_to_string(fixture.path("cairn-backup.copy.json")).unwrap(), HEADER);
 
-    let index = repository.select(None).await.unwrap();
+    let index = repository.read_index_or_newest(None).await.unwrap();
     assert_eq!(
-        [&index.name, &index.cluster, &index.time()],
+        [&index.name, &index.cluster, &index.formatted_time()],
         ["20261227T101500Z-1f4abc", "cluster", "2026-12-27T10:15:00Z"]
     );
-    assert_eq!((index.level, index.chunks, index.chunk_bytes, index.metadata_bytes()), (Level::V4, 1, 7, 111));
+    assert_eq!((index.level, index.chunks, index.chunk_bytes, index.metadata_bytes()), (ClusterLevel::V4, 1, 7, 111));
     assert_eq!(index.portable_key(), [1, 2, 3]);
-    repository.check(&index, Depth::Data).await.unwrap().ensure_complete().unwrap();
+    repository.check_backup(&index, CheckDepth::Data).await.unwrap().ensure_complete().unwrap();
 
-    let frames: Vec<_> = repository.frames(&index, GroupId(1)).try_collect().await.unwrap();
+    let frames: Vec<_> = repository.stream_frames(&index, GroupId(1)).try_collect().await.unwrap();
     assert_eq!(frames, [&b"first"[..], b"second", &[b'z'; 100]]);
-    let chunks: Vec<_> = repository.chunks(&index, GroupId(1)).try_collect().await.unwrap();
-    assert_eq!(chunks, [entry(b"a chunk")]);
+    let chunks: Vec<_> = repository.stream_chunk_entries(&index, GroupId(1)).try_collect().await.unwrap();
+    assert_eq!(chunks, [chunk_entry_for(b"a chunk")]);
     assert_eq!(repository.read_chunk(&chunks[0].hash).await.unwrap(), "a chunk");
 }

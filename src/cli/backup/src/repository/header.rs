@@ -6,21 +6,21 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Keys, Secret};
-use super::layout::{HEADERS, TEMPORARY};
-use super::medium::Medium;
+use super::keys::{RepositoryKeys, RepositorySecret};
+use super::layout::{HEADER_NAMES, TEMP_DIR};
+use super::medium::RepositoryMedium;
 
-const VERSION: u32 = 1;
-const MAX_LEN: usize = 4 << 10;
+const FORMAT_VERSION: u32 = 1;
+const MAX_HEADER_LEN: usize = 4 << 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct RepositoryHeader {
     salt: [u8; 32],
     key_check: [u8; 32],
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredRepositoryHeader {
     version: u32,
     salt: String,
     key_check: String,
@@ -28,12 +28,12 @@ struct Stored {
     checksum: String,
 }
 
-impl Header {
+impl RepositoryHeader {
     /// Reads the first intact copy; `None` if there is no copy at all.
-    pub async fn read(medium: &Medium) -> Result<Option<Self>> {
+    pub async fn read(medium: &RepositoryMedium) -> Result<Option<Self>> {
         let mut failure = None;
-        for name in HEADERS {
-            match medium.get(name, MAX_LEN).await?.as_deref().map(Self::decode) {
+        for name in HEADER_NAMES {
+            match medium.get(name, MAX_HEADER_LEN).await?.as_deref().map(Self::decode) {
                 Some(Ok(header)) => return Ok(Some(header)),
                 Some(Err(error)) => failure = failure.or(Some(error.context(format!("cannot use {medium}/{name}")))),
                 None => {}
@@ -43,34 +43,37 @@ impl Header {
     }
 
     /// Starts a repository in an empty location. If another process does so first, returns the header that it wrote.
-    pub async fn create(medium: &Medium, secret: &Secret) -> Result<Self> {
+    pub async fn create(medium: &RepositoryMedium, secret: &RepositorySecret) -> Result<Self> {
         let mut entries = medium.list("");
         while let Some(entry) = entries.try_next().await? {
             let name = entry.name.as_str();
-            if name.starts_with('.') || [TEMPORARY, "lost+found"].contains(&name) {
+            if name.starts_with('.') || [TEMP_DIR, "lost+found"].contains(&name) {
                 continue;
             }
             return Self::read(medium).await?.with_context(|| {
-                format!("{medium} contains {name} but no {}: a first backup needs an empty destination", HEADERS[0])
+                format!(
+                    "{medium} contains {name} but no {}: a first backup needs an empty destination",
+                    HEADER_NAMES[0]
+                )
             });
         }
         let salt = rand::random();
-        let header = Self { salt, key_check: Keys::derive(secret, &salt)?.check };
-        medium.put_if_absent(HEADERS[0], header.encode()?).await?;
+        let header = Self { salt, key_check: RepositoryKeys::derive(secret, &salt)?.key_check };
+        medium.put_if_absent(HEADER_NAMES[0], header.encode()?).await?;
         Self::read(medium).await?.with_context(|| format!("{medium} did not keep the header that was just written"))
     }
 
     /// Derives the repository's keys; `None` if `secret` is not its key.
-    pub fn keys(&self, secret: &Secret) -> Result<Option<Keys>> {
-        Ok(Some(Keys::derive(secret, &self.salt)?).filter(|keys| keys.check == self.key_check))
+    pub fn derive_keys(&self, secret: &RepositorySecret) -> Result<Option<RepositoryKeys>> {
+        Ok(Some(RepositoryKeys::derive(secret, &self.salt)?).filter(|keys| keys.key_check == self.key_check))
     }
 
     /// Returns the names of the copies that are missing or damaged.
-    pub async fn faulty_copies(&self, medium: &Medium) -> Result<Vec<&'static str>> {
+    pub async fn faulty_copies(&self, medium: &RepositoryMedium) -> Result<Vec<&'static str>> {
         let mut faulty = Vec::new();
-        for name in HEADERS {
-            match medium.get(name, MAX_LEN).await?.and_then(|bytes| Self::decode(&bytes).ok()) {
-                Some(found) => ensure!(found == *self, "{medium}/{name} belongs to another repository"),
+        for name in HEADER_NAMES {
+            match medium.get(name, MAX_HEADER_LEN).await?.and_then(|bytes| Self::decode(&bytes).ok()) {
+                Some(stored_header) => ensure!(stored_header == *self, "{medium}/{name} belongs to another repository"),
                 None => faulty.push(name),
             }
         }
@@ -78,13 +81,13 @@ impl Header {
     }
 
     /// Writes the copies that are missing or damaged. Fails if both are, because the destination was then emptied.
-    pub async fn mend(&self, medium: &Medium) -> Result<()> {
+    pub async fn repair_copies(&self, medium: &RepositoryMedium) -> Result<()> {
         let faulty = self.faulty_copies(medium).await?;
-        ensure!(faulty.len() < HEADERS.len(), "{medium} was emptied or unmounted while the backup ran");
+        ensure!(faulty.len() < HEADER_NAMES.len(), "{medium} was emptied or unmounted while the backup ran");
         for name in faulty {
             medium.put(name, self.encode()?).await?;
         }
-        medium.sync("").await
+        medium.sync_dir("").await
     }
 
     fn checksum(&self) -> String {
@@ -93,17 +96,19 @@ impl Header {
 
     fn encode(&self) -> Result<Bytes> {
         let [salt, key_check] = [self.salt, self.key_check].map(hex::encode);
-        let stored = Stored { version: VERSION, salt, key_check, checksum: self.checksum() };
+        let stored = StoredRepositoryHeader { version: FORMAT_VERSION, salt, key_check, checksum: self.checksum() };
         Ok((serde_json::to_string_pretty(&stored)? + "\n").into())
     }
 
     fn decode(bytes: &[u8]) -> Result<Self> {
         let json: serde_json::Value = serde_json::from_slice(bytes).unwrap_or_default();
-        if let Some(version) = json["version"].as_u64().filter(|version| *version != u64::from(VERSION)) {
-            bail!("it has format version {version}, and this release reads only version {VERSION}; upgrade cairn");
+        if let Some(version) = json["version"].as_u64().filter(|version| *version != u64::from(FORMAT_VERSION)) {
+            bail!(
+                "it has format version {version}, and this release reads only version {FORMAT_VERSION}; upgrade cairn"
+            );
         }
         let decode = || {
-            let stored: Stored = serde_json::from_value(json).ok()?;
+            let stored: StoredRepositoryHeader = serde_json::from_value(json).ok()?;
             let mut header = Self { salt: [0; 32], key_check: [0; 32] };
             hex::decode_to_slice(stored.salt, &mut header.salt).ok()?;
             hex::decode_to_slice(stored.key_check, &mut header.key_check).ok()?;

@@ -9,10 +9,10 @@ use cairn_cli_common::errln;
 use futures::TryStreamExt;
 
 use super::Repository;
-use super::layout::{LOCKS, is_backup_name};
+use super::layout::{LOCKS_DIR, is_backup_name};
 use super::medium::is_unwritable;
 
-const PREFIX: &str = "awaited.";
+const HOLD_PREFIX: &str = "awaited.";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RestoreHold {
@@ -23,14 +23,14 @@ pub(crate) struct RestoreHold {
 
 impl RestoreHold {
     fn parse(name: &str) -> Option<Self> {
-        let (backup, cluster) = name.strip_prefix(PREFIX)?.split_once('.')?;
+        let (backup, cluster) = name.strip_prefix(HOLD_PREFIX)?.split_once('.')?;
         let is_cluster_id = !cluster.is_empty() && cluster.bytes().all(|byte| byte.is_ascii_hexdigit());
         (is_backup_name(backup) && is_cluster_id)
             .then(|| Self { backup: backup.to_owned(), cluster: cluster.to_owned() })
     }
 
-    fn object(&self) -> String {
-        format!("{LOCKS}/{PREFIX}{}.{}", self.backup, self.cluster)
+    fn object_name(&self) -> String {
+        format!("{LOCKS_DIR}/{HOLD_PREFIX}{}.{}", self.backup, self.cluster)
     }
 }
 
@@ -41,12 +41,12 @@ impl Repository {
     /// # Errors
     /// The repository fails, or `cluster` is not a cluster id.
     pub async fn hold_backup(&self, backup: &str, cluster: &str) -> Result<bool> {
-        let hold =
-            RestoreHold::parse(&format!("{PREFIX}{backup}.{cluster}")).context("the cluster reports an invalid id")?;
-        match self.medium.touch(&hold.object()).await {
-            Ok(()) => self.medium.sync(LOCKS).await.map(|()| true),
+        let hold = RestoreHold::parse(&format!("{HOLD_PREFIX}{backup}.{cluster}"))
+            .context("the cluster reports an invalid id")?;
+        match self.medium.touch(&hold.object_name()).await {
+            Ok(()) => self.medium.sync_dir(LOCKS_DIR).await.map(|()| true),
             // The operator may have created it with other credentials. These may not even list the locks.
-            Err(error) if is_unwritable(&error) => Ok(self.holds().await.is_ok_and(|holds| holds.contains(&hold))),
+            Err(error) if is_unwritable(&error) => Ok(self.list_holds().await.is_ok_and(|holds| holds.contains(&hold))),
             Err(error) => Err(error),
         }
     }
@@ -60,7 +60,7 @@ impl Repository {
         if !is_held {
             errln!(
                 "warning: {self} is not writable, so a prune could delete backup {backup} before the restore ends; \
-                 suspend pruning, or create the empty file {self}/{LOCKS}/{PREFIX}{backup}.{cluster}"
+                 suspend pruning, or create the empty file {self}/{LOCKS_DIR}/{HOLD_PREFIX}{backup}.{cluster}"
             );
         }
         Ok(is_held)
@@ -71,14 +71,14 @@ impl Repository {
     /// # Errors
     /// The repository fails, or is read-only.
     pub async fn release_holds(&self, cluster: &str) -> Result<()> {
-        for hold in self.holds().await?.iter().filter(|hold| hold.cluster == cluster) {
-            self.medium.delete(&hold.object()).await?;
+        for hold in self.list_holds().await?.iter().filter(|hold| hold.cluster == cluster) {
+            self.medium.delete(&hold.object_name()).await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn holds(&self) -> Result<Vec<RestoreHold>> {
-        let names: Vec<String> = self.medium.list(LOCKS).map_ok(|entry| entry.name).try_collect().await?;
+    pub(crate) async fn list_holds(&self) -> Result<Vec<RestoreHold>> {
+        let names: Vec<String> = self.medium.list(LOCKS_DIR).map_ok(|entry| entry.name).try_collect().await?;
         let mut holds: Vec<RestoreHold> = names.iter().filter_map(|name| RestoreHold::parse(name)).collect();
         holds.sort();
         Ok(holds)

@@ -23,16 +23,16 @@ const SALT_LEN: usize = 24;
 const TAG_LEN: usize = 16;
 
 /// The bytes that encryption adds to an object.
-pub(super) const OVERHEAD: usize = TAG_LEN + SALT_LEN + 1;
+pub(super) const ENCRYPTION_OVERHEAD: usize = TAG_LEN + SALT_LEN + 1;
 
-type Key = Zeroizing<[u8; 32]>;
+type DerivedKey = Zeroizing<[u8; 32]>;
 
 /// The text of a key file, without the white space around it.
-pub(super) struct Secret(Zeroizing<String>);
+pub(super) struct RepositorySecret(Zeroizing<String>);
 
-impl Secret {
+impl RepositorySecret {
     pub fn read(path: &Path) -> Result<Self> {
-        let text = secret_file::open(path)?.text()?;
+        let text = secret_file::open(path)?.decode_text()?;
         Self::parse(&text).with_context(|| format!("{} is not a backup key", path.display()))
     }
 
@@ -48,42 +48,42 @@ impl Secret {
 }
 
 /// The keys of one repository.
-pub(super) struct Keys {
-    objects: Key,
-    names: Key,
+pub(super) struct RepositoryKeys {
+    object_key: DerivedKey,
+    name_key: DerivedKey,
     /// Stored in the header, to recognize a wrong key file.
-    pub check: [u8; 32],
+    pub key_check: [u8; 32],
 }
 
-impl Keys {
+impl RepositoryKeys {
     /// Derives the keys with Argon2id, because the secret may be a passphrase.
-    pub fn derive(secret: &Secret, salt: &[u8; 32]) -> Result<Self> {
-        let mut root = Key::default();
+    pub fn derive(secret: &RepositorySecret, salt: &[u8; 32]) -> Result<Self> {
+        let mut root_key = DerivedKey::default();
         Params::new(ARGON2_MEMORY_KIB, ARGON2_PASSES, 1, Some(32))
             .and_then(|params| {
                 let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-                argon2.hash_password_into(secret.0.as_bytes(), salt, root.as_mut_slice())
+                argon2.hash_password_into(secret.0.as_bytes(), salt, root_key.as_mut_slice())
             })
             .map_err(|error| anyhow!("failed to derive the backup's keys: {error}"))?;
-        let derive = |context| blake3::derive_key(context, root.as_slice());
+        let derive = |context| blake3::derive_key(context, root_key.as_slice());
         Ok(Self {
-            objects: derive("cairn backup 1 objects").into(),
-            names: derive("cairn backup 1 names").into(),
-            check: derive("cairn backup 1 key check"),
+            object_key: derive("cairn backup 1 objects").into(),
+            name_key: derive("cairn backup 1 names").into(),
+            key_check: derive("cairn backup 1 key check"),
         })
     }
 
     /// Returns a name for `value` that reveals nothing about it.
-    pub fn name(&self, value: &[u8]) -> [u8; 32] {
-        *blake3::keyed_hash(&self.names, value).as_bytes()
+    pub fn keyed_hash(&self, value: &[u8]) -> [u8; 32] {
+        *blake3::keyed_hash(&self.name_key, value).as_bytes()
     }
 
     /// Encrypts the object called `name`.
-    pub fn seal(&self, name: &str, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
+    pub fn encrypt_object(&self, name: &str, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
         let salt: [u8; SALT_LEN] = rand::random();
-        bytes.reserve_exact(OVERHEAD);
+        bytes.reserve_exact(ENCRYPTION_OVERHEAD);
         self.cipher(&salt)
-            .and_then(|key| key.seal_in_place_append_tag(nonce(), Aad::from(name), &mut bytes).ok())
+            .and_then(|key| key.seal_in_place_append_tag(zero_nonce(), Aad::from(name), &mut bytes).ok())
             .with_context(|| format!("failed to encrypt {name}"))?;
         bytes.extend_from_slice(&salt);
         bytes.push(OBJECT_VERSION);
@@ -91,22 +91,22 @@ impl Keys {
     }
 
     /// Decrypts the object called `name`; `None` if it is damaged.
-    pub fn open(&self, name: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+    pub fn decrypt_object(&self, name: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         bytes.pop().filter(|version| *version == OBJECT_VERSION)?;
-        let (sealed, salt) = bytes.split_last_chunk_mut::<SALT_LEN>()?;
-        let len = self.cipher(salt)?.open_in_place(nonce(), Aad::from(name), sealed).ok()?.len();
+        let (ciphertext, salt) = bytes.split_last_chunk_mut::<SALT_LEN>()?;
+        let len = self.cipher(salt)?.open_in_place(zero_nonce(), Aad::from(name), ciphertext).ok()?.len();
         bytes.truncate(len);
         Some(bytes)
     }
 
     fn cipher(&self, salt: &[u8; SALT_LEN]) -> Option<LessSafeKey> {
-        let key = Key::new(*blake3::keyed_hash(&self.objects, salt).as_bytes());
+        let key = DerivedKey::new(*blake3::keyed_hash(&self.object_key, salt).as_bytes());
         UnboundKey::new(&AES_256_GCM, key.as_slice()).ok().map(LessSafeKey::new)
     }
 }
 
 /// A constant nonce is safe because each key encrypts one object.
-fn nonce() -> Nonce {
+fn zero_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn blank_lines_and_spaces_around_a_key_are_ignored() {
         for text in [KEY.to_owned(), format!("{KEY}\n"), format!("\n \t{KEY}\u{a0} \r\n\r\n")] {
-            assert_eq!(*Secret::parse(&text).unwrap().0, KEY);
+            assert_eq!(*RepositorySecret::parse(&text).unwrap().0, KEY);
         }
     }
 
@@ -127,26 +127,27 @@ mod tests {
     fn an_unusable_key_is_refused_with_its_cause_and_is_not_quoted() {
         let (two, accent) = (format!("{KEY}\n{KEY}"), format!("{KEY}\u{e9}"));
         for (text, cause) in [(" \n", "empty"), ("horse", "fewer than 32"), (&two, "one line"), (&accent, "ASCII")] {
-            let message = Secret::parse(text).err().unwrap().to_string();
+            let message = RepositorySecret::parse(text).err().unwrap().to_string();
             assert!(message.contains(cause) && !message.contains("horse"), "{message}");
         }
     }
 
     #[test]
     fn an_object_opens_only_unchanged_under_its_name_and_its_keys() {
-        let [keys, other] = [1, 2].map(|salt| Keys::derive(&Secret::parse(KEY).unwrap(), &[salt; 32]).unwrap());
-        let sealed = keys.seal("a", b"text".to_vec()).unwrap();
-        assert_eq!(sealed.len(), 4 + OVERHEAD);
-        assert_ne!(sealed, keys.seal("a", b"text".to_vec()).unwrap());
-        assert_eq!(keys.open("a", sealed.clone()).unwrap(), b"text");
-        assert_eq!(keys.open("b", sealed.clone()), None);
-        assert_eq!(other.open("a", sealed.clone()), None);
-        assert_ne!(keys.name(b"x"), other.name(b"x"));
-        for at in 0..sealed.len() {
-            let mut flipped = sealed.clone();
+        let [keys, other] =
+            [1, 2].map(|salt| RepositoryKeys::derive(&RepositorySecret::parse(KEY).unwrap(), &[salt; 32]).unwrap());
+        let ciphertext = keys.encrypt_object("a", b"text".to_vec()).unwrap();
+        assert_eq!(ciphertext.len(), 4 + ENCRYPTION_OVERHEAD);
+        assert_ne!(ciphertext, keys.encrypt_object("a", b"text".to_vec()).unwrap());
+        assert_eq!(keys.decrypt_object("a", ciphertext.clone()).unwrap(), b"text");
+        assert_eq!(keys.decrypt_object("b", ciphertext.clone()), None);
+        assert_eq!(other.decrypt_object("a", ciphertext.clone()), None);
+        assert_ne!(keys.keyed_hash(b"x"), other.keyed_hash(b"x"));
+        for at in 0..ciphertext.len() {
+            let mut flipped = ciphertext.clone();
             flipped[at] ^= 1;
-            assert_eq!(keys.open("a", flipped), None);
-            assert_eq!(keys.open("a", sealed[..at].to_vec()), None);
+            assert_eq!(keys.decrypt_object("a", flipped), None);
+            assert_eq!(keys.decrypt_object("a", ciphertext[..at].to_vec()), None);
         }
     }
 }

@@ -7,28 +7,28 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::errln;
 
-use super::header::Header;
-use super::keys::Secret;
-use super::layout::HEADERS;
-use super::medium::Medium;
+use super::header::RepositoryHeader;
+use super::keys::RepositorySecret;
+use super::layout::HEADER_NAMES;
+use super::medium::RepositoryMedium;
 use super::{Repository, RepositoryOptions};
-use crate::place::Place;
+use crate::place::RepositoryAddress;
 
-pub(crate) struct Location<'a> {
-    medium: Medium,
-    header: Option<Header>,
-    secret: Secret,
+pub(crate) struct RepositoryLocation<'a> {
+    medium: RepositoryMedium,
+    header: Option<RepositoryHeader>,
+    secret: RepositorySecret,
     key_file: &'a Path,
 }
 
-impl<'a> Location<'a> {
+impl<'a> RepositoryLocation<'a> {
     /// Reads the key file, and the repository's header if there is one. A place that is likely a mistake is accepted
     /// only if it already holds a repository.
-    pub async fn examine(place: Place<'_>, options: &'a RepositoryOptions) -> Result<Self> {
+    pub async fn examine(place: RepositoryAddress<'_>, options: &'a RepositoryOptions) -> Result<Self> {
         let key_file = options.key_file.as_deref().context("`--key-file` is required")?;
-        let secret = Secret::read(key_file)?;
-        let medium = Medium::new(place, options)?;
-        let header = Header::read(&medium).await?;
+        let secret = RepositorySecret::read(key_file)?;
+        let medium = RepositoryMedium::new(place, options)?;
+        let header = RepositoryHeader::read(&medium).await?;
         if let Some(mistake) = place.likely_mistake() {
             ensure!(header.is_some(), "{mistake}");
             errln!("warning: {mistake}");
@@ -46,30 +46,30 @@ impl<'a> Location<'a> {
     }
 
     /// Returns the id of the Cairn cluster that the location is in, if it is in one.
-    pub async fn cluster(&self) -> Result<Option<String>> {
-        self.medium.cluster().await
+    pub async fn hosting_cluster(&self) -> Result<Option<String>> {
+        self.medium.hosting_cluster().await
     }
 
     pub fn open(self) -> Result<Repository> {
         let Self { medium, header, secret, key_file } = self;
-        let header = header.with_context(|| format!("{medium} holds no backups: it has no {}", HEADERS[0]))?;
+        let header = header.with_context(|| format!("{medium} holds no backups: it has no {}", HEADER_NAMES[0]))?;
         let wrong_key = || format!("wrong key: the backups in {medium} were not made with {}", key_file.display());
-        let keys = Arc::new(header.keys(&secret)?.with_context(wrong_key)?);
+        let keys = Arc::new(header.derive_keys(&secret)?.with_context(wrong_key)?);
         Ok(Repository { medium, header, keys, faulty_blocks: Arc::default() })
     }
 
     /// Like [`Self::open`], but starts a repository if the location is empty.
     pub async fn open_or_create(mut self) -> Result<Repository> {
         if self.header.is_none() {
-            self.header = Some(Header::create(&self.medium, &self.secret).await?);
+            self.header = Some(RepositoryHeader::create(&self.medium, &self.secret).await?);
         }
         let repository = self.open()?;
-        repository.header.mend(&repository.medium).await?;
+        repository.header.repair_copies(&repository.medium).await?;
         Ok(repository)
     }
 }
 
-impl fmt::Display for Location<'_> {
+impl fmt::Display for RepositoryLocation<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.medium.fmt(formatter)
     }

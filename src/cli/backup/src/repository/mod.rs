@@ -2,8 +2,8 @@
 //! every later release must open what this one wrote.
 //!
 //! To read a backup, [`open`](Repository::open) the repository, [`lock`](Repository::lock) it,
-//! [`select`](Repository::select) the backup and [`check`](Repository::check) it. Then stream its
-//! [`frames`](Repository::frames) and [`chunks`](Repository::chunks).
+//! [`select`](Repository::read_index_or_newest) the backup and [`check`](Repository::check_backup) it. Then stream its
+//! [`frames`](Repository::stream_frames) and [`chunks`](Repository::stream_chunk_entries).
 //!
 //! # Format
 //!
@@ -53,26 +53,26 @@ use std::sync::Arc;
 use anyhow::Result;
 use serde::Serialize;
 
-pub use self::check::{Depth, Report};
-pub(crate) use self::chunks::{Needed, NeededChunk};
-use self::header::Header;
+pub use self::check::{BackupCheckReport, CheckDepth};
+pub(crate) use self::chunks::{NeededChunk, NeededChunkSet};
+use self::header::RepositoryHeader;
 pub(crate) use self::hold::RestoreHold;
-pub use self::index::{GroupIndex, Index};
-pub(crate) use self::index::{KeyBytes, format_time};
-use self::keys::Keys;
-pub(crate) use self::layout::{Content, new_backup_name};
-pub(crate) use self::location::Location;
-pub use self::lock::{Lock, Purpose};
-use self::medium::Medium;
+pub use self::index::{BackupGroupIndex, BackupIndex};
+pub(crate) use self::index::{PortableKeyBytes, format_time};
+use self::keys::RepositoryKeys;
+pub(crate) use self::layout::{SeriesKind, new_backup_name};
+pub(crate) use self::location::RepositoryLocation;
+pub use self::lock::{LockPurpose, RepositoryLock};
+use self::medium::RepositoryMedium;
 pub use self::needed_keys::NeededKeys;
 pub use self::options::RepositoryOptions;
-pub use self::queue::ChunkQueue;
-pub use self::series::Series;
-pub(crate) use self::series::{Part, SeriesWriter, chunk_entry};
-pub(crate) use self::shared::FrameWriter;
-pub(crate) use self::sweep::{Swept, explain_unreadable};
-use crate::place::Place;
-use crate::task::blocking;
+pub use self::queue::RestoreChunkQueue;
+pub use self::series::SeriesDescriptor;
+pub(crate) use self::series::{SeriesPart, SeriesWriter, decode_chunk_entry};
+pub(crate) use self::shared::BackupFrameWriter;
+pub(crate) use self::sweep::{PruneTotals, explain_unreadable_backup};
+use crate::place::RepositoryAddress;
+use crate::task::run_blocking;
 
 /// The most bytes that are read of one object, whatever size the store reports.
 const MAX_OBJECT_LEN: usize = 32 << 20;
@@ -83,7 +83,7 @@ pub(crate) const PARALLEL_REQUESTS: usize = 16;
 /// An object that a backup needs and cannot use, with its name in the repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "problem", content = "object", rename_all = "lowercase")]
-pub enum Fault {
+pub enum RepositoryFault {
     #[error("{0} is missing")]
     Missing(String),
     #[error("{0} is damaged")]
@@ -93,10 +93,10 @@ pub enum Fault {
 /// An open repository. Cheap to clone. It displays as its location.
 #[derive(Clone)]
 pub struct Repository {
-    medium: Medium,
-    header: Header,
-    keys: Arc<Keys>,
-    faulty_blocks: Arc<parking_lot::Mutex<Vec<Fault>>>,
+    medium: RepositoryMedium,
+    header: RepositoryHeader,
+    keys: Arc<RepositoryKeys>,
+    faulty_blocks: Arc<parking_lot::Mutex<Vec<RepositoryFault>>>,
 }
 
 impl Repository {
@@ -105,7 +105,9 @@ impl Repository {
     /// # Errors
     /// The key file is unusable or belongs to another repository, or `location` holds no repository.
     pub async fn open(location: &str, options: &RepositoryOptions) -> Result<Self> {
-        Location::examine(Place::parse(location, options.s3_endpoint.as_deref())?, options).await?.open()
+        RepositoryLocation::examine(RepositoryAddress::parse(location, options.s3_endpoint.as_deref())?, options)
+            .await?
+            .open()
     }
 
     /// Returns the copies of the header that are missing or damaged. The next backup replaces them.
@@ -113,18 +115,21 @@ impl Repository {
         self.header.faulty_copies(&self.medium).await
     }
 
-    /// Reads and decrypts an object. Fails with a [`Fault`] if it is missing or damaged.
-    async fn read(&self, name: String) -> Result<Vec<u8>> {
-        let Some(sealed) = self.medium.get(&name, MAX_OBJECT_LEN).await? else {
-            return Err(Fault::Missing(name).into());
+    /// Reads and decrypts an object. Fails with a [`RepositoryFault`] if it is missing or damaged.
+    async fn read_decrypted(&self, name: String) -> Result<Vec<u8>> {
+        let Some(ciphertext) = self.medium.get(&name, MAX_OBJECT_LEN).await? else {
+            return Err(RepositoryFault::Missing(name).into());
         };
         let keys = self.keys.clone();
-        blocking(move || keys.open(&name, sealed).ok_or_else(|| Fault::Damaged(name).into())).await
+        run_blocking(move || {
+            keys.decrypt_object(&name, ciphertext).ok_or_else(|| RepositoryFault::Damaged(name).into())
+        })
+        .await
     }
 
-    async fn write(&self, name: String, bytes: Vec<u8>) -> Result<()> {
+    async fn write_encrypted(&self, name: String, bytes: Vec<u8>) -> Result<()> {
         let (keys, object) = (self.keys.clone(), name.clone());
-        self.medium.put(&name, blocking(move || keys.seal(&object, bytes)).await?.into()).await
+        self.medium.put(&name, run_blocking(move || keys.encrypt_object(&object, bytes)).await?.into()).await
     }
 }
 

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 use cairn_gateway_core::encryption::stored::StoredEncryption;
 use cairn_gateway_sse::master_key_id;
-use cairn_storage_api::seal::{Keyring, PortableKey, key_id_of_secret_key};
-use cairn_storage_meta::archive::{StoredSecret, secrets_in};
+use cairn_storage_api::seal::{Keyring, PortableKey, secret_sealing_key_id};
+use cairn_storage_meta::archive::{StoredSecret, list_frame_secrets};
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
-use super::{Index, Repository};
+use super::{BackupIndex, Repository};
 
 /// The most SSE-KMS keys that an index names.
 const MAX_KMS_KEYS: usize = 1000;
@@ -27,19 +27,19 @@ pub struct NeededKeys {
 
 impl NeededKeys {
     /// Returns the ids of the needed master keys that `keyring` lacks.
-    pub fn missing(&self, keyring: &Keyring) -> BTreeSet<String> {
-        let given = keyring.key_ids();
-        self.master.iter().filter(|id| !given.contains(id)).cloned().collect()
+    pub fn missing_master_keys(&self, keyring: &Keyring) -> BTreeSet<String> {
+        let given_ids = keyring.key_ids();
+        self.master.iter().filter(|id| !given_ids.contains(id)).cloned().collect()
     }
 
     pub(crate) fn add_frame(&mut self, frame: &[u8]) -> Result<()> {
-        for secret in secrets_in(frame)? {
+        for secret in list_frame_secrets(frame)? {
             match secret {
-                StoredSecret::SecretKey(stored) => self.master.extend(key_id_of_secret_key(&stored)),
+                StoredSecret::SecretKey(stored) => self.master.extend(secret_sealing_key_id(&stored)),
                 StoredSecret::BucketKeys(stored) => self.master.extend(master_key_id(&stored)),
                 StoredSecret::Object(attributes) => {
-                    let Ok(Some(encryption)) = StoredEncryption::of(&attributes) else { continue };
-                    self.kms.extend(encryption.by.named().map(str::to_owned));
+                    let Ok(Some(encryption)) = StoredEncryption::from_attributes(&attributes) else { continue };
+                    self.kms.extend(encryption.by.kms_key_id().map(str::to_owned));
                     if self.kms.len() > MAX_KMS_KEYS {
                         self.kms.pop_last();
                         self.more_kms = true;
@@ -51,9 +51,9 @@ impl NeededKeys {
     }
 
     /// Removes the master keys that the backup contains.
-    pub(crate) fn without(self, portable_key: &[u8]) -> Result<Self> {
+    pub(crate) fn without_portable_key(self, portable_key: &[u8]) -> Result<Self> {
         let key = PortableKey::from_bytes(portable_key).context("the backup's master key has an unknown format")?;
-        Ok(Self { master: self.missing(&Keyring::default().with_portable_key(&key)?), ..self })
+        Ok(Self { master: self.missing_master_keys(&Keyring::default().with_portable_key(&key)?), ..self })
     }
 }
 
@@ -62,17 +62,17 @@ impl Repository {
     ///
     /// # Errors
     /// The metadata cannot be read.
-    pub async fn needed_keys(&self, index: &Index) -> Result<NeededKeys> {
+    pub async fn needed_keys(&self, index: &BackupIndex) -> Result<NeededKeys> {
         if let Some(keys) = &index.keys {
             return Ok(keys.clone());
         }
         let mut keys = NeededKeys::default();
         for group in &index.groups {
-            let mut frames = self.frames(index, group.group);
+            let mut frames = self.stream_frames(index, group.group);
             while let Some(frame) = frames.try_next().await? {
                 keys.add_frame(&frame)?;
             }
         }
-        keys.without(index.portable_key())
+        keys.without_portable_key(index.portable_key())
     }
 }

@@ -8,52 +8,52 @@ use futures::TryStreamExt;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
-use super::layout::{self, BACKUPS, CHUNKS, HEADERS, METADATA};
-use super::testing::{Fixture, entry};
-use super::{Depth, Fault, Index, Purpose};
+use super::layout::{self, BACKUPS_DIR, CHUNKS_DIR, HEADER_NAMES, METADATA_DIR};
+use super::testing::{RepositoryFixture, chunk_entry_for};
+use super::{BackupIndex, CheckDepth, LockPurpose, RepositoryFault};
 
 #[tokio::test]
 async fn frames_come_back_in_order_across_compressed_and_plain_parts() {
-    let fixture = Fixture::new().await;
+    let fixture = RepositoryFixture::new().await;
     let mut frames = vec![vec![7; 1 << 20], Vec::new(), vec![8; 1 << 20], vec![0; 2 << 20], vec![9]];
     StdRng::seed_from_u64(1).fill_bytes(&mut frames[3]);
     fixture.back_up(1, &frames, &[]).await;
-    let index = fixture.repository.select(None).await.unwrap();
-    let read: Vec<_> = fixture.repository.frames(&index, GroupId(1)).try_collect().await.unwrap();
+    let index = fixture.repository.read_index_or_newest(None).await.unwrap();
+    let read: Vec<_> = fixture.repository.stream_frames(&index, GroupId(1)).try_collect().await.unwrap();
     assert!(read == frames);
     let is_large = |name: &String| fs::metadata(fixture.path(name)).unwrap().len() > 1 << 20;
-    assert_eq!(fixture.files(METADATA).iter().map(is_large).collect::<Vec<_>>(), [false, true, false]);
-    assert!(fixture.repository.frames(&index, GroupId(2)).try_next().await.is_err());
+    assert_eq!(fixture.list_files(METADATA_DIR).iter().map(is_large).collect::<Vec<_>>(), [false, true, false]);
+    assert!(fixture.repository.stream_frames(&index, GroupId(2)).try_next().await.is_err());
 }
 
 #[tokio::test]
 async fn every_missing_truncated_or_changed_object_is_named() {
-    let fixture = Fixture::new().await;
+    let fixture = RepositoryFixture::new().await;
     let index = fixture.back_up(1, &[b"frame".to_vec()], &[b"one".to_vec(), b"two".to_vec()]).await;
-    let faults = async |depth| fixture.repository.check(&index, depth).await.unwrap().faults;
-    let names = [fixture.files(METADATA), fixture.files(CHUNKS)].concat();
+    let faults = async |depth| fixture.repository.check_backup(&index, depth).await.unwrap().faults;
+    let names = [fixture.list_files(METADATA_DIR), fixture.list_files(CHUNKS_DIR)].concat();
     assert_eq!(names.len(), 4);
     for name in names {
-        let (path, damaged) = (fixture.path(&name), [Fault::Damaged(name.clone())]);
+        let (path, damaged) = (fixture.path(&name), [RepositoryFault::Damaged(name.clone())]);
         let intact = fs::read(&path).unwrap();
         fs::remove_file(&path).unwrap();
-        assert_eq!(faults(Depth::Presence).await, [Fault::Missing(name.clone())]);
+        assert_eq!(faults(CheckDepth::Presence).await, [RepositoryFault::Missing(name.clone())]);
         fs::write(&path, &intact[1..]).unwrap();
-        assert_eq!(faults(Depth::Presence).await, damaged);
+        assert_eq!(faults(CheckDepth::Presence).await, damaged);
         fs::write(&path, [&[!intact[0]], &intact[1..]].concat()).unwrap();
-        assert_eq!(faults(Depth::Data).await, damaged);
-        assert_eq!(faults(Depth::Presence).await.is_empty(), name.starts_with(CHUNKS));
+        assert_eq!(faults(CheckDepth::Data).await, damaged);
+        assert_eq!(faults(CheckDepth::Presence).await.is_empty(), name.starts_with(CHUNKS_DIR));
         fs::write(&path, intact).unwrap();
-        assert_eq!(faults(Depth::Data).await, []);
+        assert_eq!(faults(CheckDepth::Data).await, []);
     }
 }
 
 #[tokio::test]
 async fn a_chunk_is_stored_only_if_it_matches_its_entry() {
-    let fixture = Fixture::new().await;
+    let fixture = RepositoryFixture::new().await;
     let (chunk, repository) = (vec![1; 128], &fixture.repository);
-    assert!(repository.write_chunk(&entry(&[2; 128]), chunk.clone().into()).await.is_err());
-    let mut entry = entry(&chunk);
+    assert!(repository.write_chunk(&chunk_entry_for(&[2; 128]), chunk.clone().into()).await.is_err());
+    let mut entry = chunk_entry_for(&chunk);
     entry.len = 127;
     assert!(repository.write_chunk(&entry, chunk.clone().into()).await.is_err());
     assert_eq!(repository.find_chunk(&entry.hash).await.unwrap(), None);
@@ -65,60 +65,70 @@ async fn a_chunk_is_stored_only_if_it_matches_its_entry() {
 
 #[tokio::test]
 async fn a_sweep_leaves_exactly_what_the_kept_backups_need() {
-    let fixture = Fixture::new().await;
+    let fixture = RepositoryFixture::new().await;
     let (repository, mut random) = (&fixture.repository, StdRng::seed_from_u64(2));
-    let lock = repository.lock(Purpose::Prune).await.unwrap();
-    let mut model: Vec<(Index, Vec<Vec<u8>>)> = Vec::new();
+    let lock = repository.lock(LockPurpose::Prune).await.unwrap();
+    let mut model: Vec<(BackupIndex, Vec<Vec<u8>>)> = Vec::new();
     for time_ms in 0..12 {
         let chunks: Vec<_> = (0..12).filter(|_| random.random_ratio(1, 3)).map(|byte| vec![byte; 5]).collect();
         let index = fixture.back_up(time_ms, &[vec![1]], &chunks).await;
         if random.random_ratio(1, 4) {
             // As if the backup was interrupted.
-            fs::remove_file(fixture.path(&layout::index(&index.name))).unwrap();
+            fs::remove_file(fixture.path(&layout::index_path(&index.name))).unwrap();
         } else {
             model.push((index, chunks));
         }
-        let removed: Vec<_> =
+        let to_delete: Vec<_> =
             model.extract_if(.., |_| random.random_ratio(1, 3)).map(|(index, _)| index.name).collect();
-        let kept: Vec<_> = model.iter().map(|(index, _)| index.clone()).collect();
+        let to_keep: Vec<_> = model.iter().map(|(index, _)| index.clone()).collect();
 
-        let before = fixture.files(".");
-        let planned = repository.sweep(&kept, &removed, None).await.unwrap();
-        assert_eq!(fixture.files("."), before);
-        assert_eq!(repository.sweep(&kept, &removed, Some(&lock)).await.unwrap(), planned);
+        let before = fixture.list_files(".");
+        let planned = repository.delete_unneeded(&to_keep, &to_delete, None).await.unwrap();
+        assert_eq!(fixture.list_files("."), before);
+        assert_eq!(repository.delete_unneeded(&to_keep, &to_delete, Some(&lock)).await.unwrap(), planned);
 
         let needed: BTreeSet<_> = model.iter().flat_map(|(_, chunks)| chunks).collect();
-        assert_eq!(fixture.files(CHUNKS).len(), needed.len());
-        assert_eq!(fixture.files(BACKUPS).len(), kept.len());
-        assert_eq!(fs::read_dir(fixture.path(METADATA)).unwrap().count(), kept.len());
-        assert!(repository.check_all(&kept, Depth::Data).await.unwrap().iter().all(|report| report.is_complete()));
+        assert_eq!(fixture.list_files(CHUNKS_DIR).len(), needed.len());
+        assert_eq!(fixture.list_files(BACKUPS_DIR).len(), to_keep.len());
+        assert_eq!(fs::read_dir(fixture.path(METADATA_DIR)).unwrap().count(), to_keep.len());
+        assert!(
+            repository
+                .check_backups(&to_keep, CheckDepth::Data)
+                .await
+                .unwrap()
+                .iter()
+                .all(|report| report.is_complete())
+        );
     }
 }
 
 #[tokio::test]
 async fn nothing_is_deleted_while_a_kept_backups_chunk_list_is_unreadable() {
-    let fixture = Fixture::new().await;
-    let kept = fixture.back_up(1, &[], &[vec![1]]).await;
-    fs::remove_file(fixture.path(&fixture.files(METADATA)[0])).unwrap();
-    let removed = fixture.back_up(2, &[], &[vec![2]]).await.name;
-    let lock = fixture.repository.lock(Purpose::Prune).await.unwrap();
-    let before = fixture.files(".");
-    let refusal = fixture.repository.sweep(&[kept], &[removed], Some(&lock)).await.unwrap_err();
+    let fixture = RepositoryFixture::new().await;
+    let to_keep = fixture.back_up(1, &[], &[vec![1]]).await;
+    fs::remove_file(fixture.path(&fixture.list_files(METADATA_DIR)[0])).unwrap();
+    let to_delete = fixture.back_up(2, &[], &[vec![2]]).await.name;
+    let lock = fixture.repository.lock(LockPurpose::Prune).await.unwrap();
+    let before = fixture.list_files(".");
+    let refusal = fixture.repository.delete_unneeded(&[to_keep], &[to_delete], Some(&lock)).await.unwrap_err();
     assert!(refusal.to_string().contains("--backup 1970"), "{refusal}");
-    assert_eq!(fixture.files("."), before);
+    assert_eq!(fixture.list_files("."), before);
 }
 
 #[tokio::test]
 async fn either_copy_of_the_header_suffices_and_restores_the_other() {
-    let header = fs::read(Fixture::new().await.path(HEADERS[0])).unwrap();
+    let header = fs::read(RepositoryFixture::new().await.path(HEADER_NAMES[0])).unwrap();
     let changed = String::from_utf8(header.clone()).unwrap().replacen("\"salt\": \"", "\"salt\": \"0", 1).into_bytes();
-    for files in [vec![(HEADERS[1], header.clone())], vec![(HEADERS[0], changed.clone()), (HEADERS[1], header.clone())]]
-    {
-        let fixture = Fixture::with_files(&files).await.unwrap();
-        assert_eq!(fs::read(fixture.path(HEADERS[0])).unwrap(), header);
+    for files in [
+        vec![(HEADER_NAMES[1], header.clone())],
+        vec![(HEADER_NAMES[0], changed.clone()), (HEADER_NAMES[1], header.clone())],
+    ] {
+        let fixture = RepositoryFixture::with_files(&files).await.unwrap();
+        assert_eq!(fs::read(fixture.path(HEADER_NAMES[0])).unwrap(), header);
     }
-    let refusal = async |name, bytes| format!("{:#}", Fixture::with_files(&[(name, bytes)]).await.err().unwrap());
-    assert!(refusal(HEADERS[0], changed).await.contains("it is damaged"));
-    assert!(refusal(HEADERS[0], b"{\"version\": 2}".to_vec()).await.contains("format version 2"));
+    let refusal =
+        async |name, bytes| format!("{:#}", RepositoryFixture::with_files(&[(name, bytes)]).await.err().unwrap());
+    assert!(refusal(HEADER_NAMES[0], changed).await.contains("it is damaged"));
+    assert!(refusal(HEADER_NAMES[0], b"{\"version\": 2}".to_vec()).await.contains("format version 2"));
     assert!(refusal("chunks/00/left", Vec::new()).await.contains("needs an empty destination"));
 }

@@ -12,39 +12,39 @@ use futures::future::join_all;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 
-use super::layout::{self, Content};
-use super::series::{Part, Series, SeriesWriter};
-use super::{Fault, Index, Repository};
-use crate::sort::{Sorter, field};
+use super::layout::{self, SeriesKind};
+use super::series::{SeriesDescriptor, SeriesPart, SeriesWriter};
+use super::{BackupIndex, Repository, RepositoryFault};
+use crate::sort::{ExternalSorter, take_field};
 
 /// Fewer bytes of records than this stay in the backup's own series.
 const MIN_BLOCK_LEN: usize = 4 << 10;
 /// One block in this many ends its stripe. The hash decides, so an inserted block does not shift later stripes.
-const STRIPE_END_ODDS: u8 = 16;
-const MAX_STRIPE_FRAMES: usize = 24;
+const PARITY_SET_END_ODDS: u8 = 16;
+const MAX_PARITY_SET_FRAMES: usize = 24;
 /// The most lost blocks that a repository remembers for its warnings.
-const MAX_NAMED: usize = 20;
+const MAX_REPORTED_BLOCKS: usize = 20;
 
-type Hash = [u8; 32];
+type BlockHash = [u8; 32];
 
 /// One frame of a stripe: `head`, followed by a block of `len` bytes unless that is zero.
-struct Member {
+struct ParitySetFrame {
     head: Bytes,
     len: usize,
-    hash: Hash,
+    hash: BlockHash,
 }
 
 /// Stored as the parity's hash and then, for each member, its hash, its two lengths (32 bits, big endian) and its head.
 #[derive(Default)]
-struct Stripe {
-    parity: Hash,
-    members: Vec<Member>,
+struct ParitySet {
+    parity: BlockHash,
+    members: Vec<ParitySetFrame>,
 }
 
-impl Stripe {
+impl ParitySet {
     fn encode(&self) -> Result<Vec<u8>> {
         let mut bytes = self.parity.to_vec();
-        for Member { head, len, hash } in &self.members {
+        for ParitySetFrame { head, len, hash } in &self.members {
             bytes.put_slice(hash);
             bytes.put_u32(u32::try_from(*len)?);
             bytes.put_u32(u32::try_from(head.len())?);
@@ -54,18 +54,19 @@ impl Stripe {
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Self> {
-        let mut stripe = Self { parity: field(&mut bytes)?, members: Vec::new() };
+        let mut parity_set = Self { parity: take_field(&mut bytes)?, members: Vec::new() };
         while !bytes.is_empty() {
-            let (hash, len, head_len) = (field(&mut bytes)?, bytes.try_get_u32()?, bytes.try_get_u32()?);
+            let (hash, len, head_len) = (take_field(&mut bytes)?, bytes.try_get_u32()?, bytes.try_get_u32()?);
             let head = bytes.split_off(..head_len as usize).context("a list of metadata blocks is truncated")?;
-            stripe.members.push(Member { head: Bytes::copy_from_slice(head), len: len as usize, hash });
+            parity_set.members.push(ParitySetFrame { head: Bytes::copy_from_slice(head), len: len as usize, hash });
         }
-        Ok(stripe)
+        Ok(parity_set)
     }
 
     /// The hashes of the stored blocks, with the parity last.
-    fn blocks(&self) -> Vec<Hash> {
-        let mut hashes: Vec<_> = self.members.iter().filter(|one| one.len > 0).map(|one| one.hash).collect();
+    fn block_hashes(&self) -> Vec<BlockHash> {
+        let mut hashes: Vec<_> =
+            self.members.iter().filter(|member| member.len > 0).map(|member| member.hash).collect();
         if !hashes.is_empty() {
             hashes.push(self.parity);
         }
@@ -79,25 +80,33 @@ fn xor_into(sum: &mut Vec<u8>, block: &[u8]) {
 }
 
 /// Packs the frames of one group into parts and blocks.
-pub(crate) struct FrameWriter<'a> {
+pub(crate) struct BackupFrameWriter<'a> {
     repository: &'a Repository,
     series: SeriesWriter,
     is_shared: bool,
-    stripe: Stripe,
+    parity_set: ParitySet,
     parity: Vec<u8>,
     frames: u64,
     bytes: u64,
 }
 
-impl<'a> FrameWriter<'a> {
+impl<'a> BackupFrameWriter<'a> {
     /// Unless `is_shared`, writes whole frames into the series, which the release of cluster level 4 can read.
     pub fn new(repository: &'a Repository, backup: &str, group: GroupId, is_shared: bool) -> Self {
-        let series = SeriesWriter::new(backup, group, Content::Frames);
-        Self { repository, series, is_shared, stripe: Stripe::default(), parity: Vec::new(), frames: 0, bytes: 0 }
+        let series = SeriesWriter::new(backup, group, SeriesKind::Frames);
+        Self {
+            repository,
+            series,
+            is_shared,
+            parity_set: ParitySet::default(),
+            parity: Vec::new(),
+            frames: 0,
+            bytes: 0,
+        }
     }
 
     /// Adds a frame, and returns the parts to store.
-    pub fn push(&mut self, frame: &[u8]) -> Result<Vec<Part>> {
+    pub fn push(&mut self, frame: &[u8]) -> Result<Vec<SeriesPart>> {
         if !self.is_shared {
             return Ok(self.series.push(frame)?.into_iter().collect());
         }
@@ -105,21 +114,21 @@ impl<'a> FrameWriter<'a> {
         self.bytes += frame.len() as u64;
         let (head, block) = split_frame(frame).filter(|(_, rest)| rest.len() >= MIN_BLOCK_LEN).unwrap_or((frame, &[]));
         let hash = *blake3::hash(block).as_bytes();
-        self.stripe.members.push(Member { head: Bytes::copy_from_slice(head), len: block.len(), hash });
+        self.parity_set.members.push(ParitySetFrame { head: Bytes::copy_from_slice(head), len: block.len(), hash });
         let mut parts = Vec::new();
         if !block.is_empty() {
             xor_into(&mut self.parity, block);
-            parts.push(Part::shared(self.repository.block_name(&hash), block.to_vec()));
+            parts.push(SeriesPart::for_shared_block(self.repository.block_name(&hash), block.to_vec()));
         }
-        if hash[0].is_multiple_of(STRIPE_END_ODDS) || self.stripe.members.len() == MAX_STRIPE_FRAMES {
-            parts.extend(self.end_stripe()?);
+        if hash[0].is_multiple_of(PARITY_SET_END_ODDS) || self.parity_set.members.len() == MAX_PARITY_SET_FRAMES {
+            parts.extend(self.close_parity_set()?);
         }
         Ok(parts)
     }
 
     /// Returns the last parts to store, and the description of the frames.
-    pub fn finish(mut self) -> Result<(Vec<Part>, Series)> {
-        let mut parts = if self.stripe.members.is_empty() { Vec::new() } else { self.end_stripe()? };
+    pub fn finish(mut self) -> Result<(Vec<SeriesPart>, SeriesDescriptor)> {
+        let mut parts = if self.parity_set.members.is_empty() { Vec::new() } else { self.close_parity_set()? };
         let (last, mut series) = self.series.finish();
         parts.extend(last);
         if self.is_shared {
@@ -128,89 +137,93 @@ impl<'a> FrameWriter<'a> {
         Ok((parts, series))
     }
 
-    fn end_stripe(&mut self) -> Result<Vec<Part>> {
-        let (mut stripe, mut parity) = (std::mem::take(&mut self.stripe), std::mem::take(&mut self.parity));
+    fn close_parity_set(&mut self) -> Result<Vec<SeriesPart>> {
+        let (mut parity_set, mut parity) = (std::mem::take(&mut self.parity_set), std::mem::take(&mut self.parity));
         let mut parts = Vec::new();
         if !parity.is_empty() {
             // Otherwise the parity of a single block would be the same file as that block.
             parity.push(0);
-            stripe.parity = *blake3::hash(&parity).as_bytes();
-            parts.push(Part::shared(self.repository.block_name(&stripe.parity), parity));
+            parity_set.parity = *blake3::hash(&parity).as_bytes();
+            parts.push(SeriesPart::for_shared_block(self.repository.block_name(&parity_set.parity), parity));
         }
-        parts.extend(self.series.push(&stripe.encode()?)?);
+        parts.extend(self.series.push(&parity_set.encode()?)?);
         Ok(parts)
     }
 }
 
 impl Repository {
     /// Streams the snapshot frames of a group, in order. Each is authenticated before it is returned.
-    pub fn frames(&self, index: &Index, group: GroupId) -> BoxStream<'static, Result<Bytes>> {
-        let items = self.items(index, group, Content::Frames);
+    pub fn stream_frames(&self, index: &BackupIndex, group: GroupId) -> BoxStream<'static, Result<Bytes>> {
+        let items = self.stream_series_items(index, group, SeriesKind::Frames);
         if !index.group(group).is_ok_and(|group| group.frames.shared) {
             return items;
         }
         let repository = self.clone();
-        let stripes = items.map_ok(move |item| repository.clone().read_stripe(item)).try_buffered(2);
-        stripes.map_ok(|frames| stream::iter(frames).map(anyhow::Ok)).try_flatten().boxed()
+        let parity_sets = items.map_ok(move |item| repository.clone().read_parity_set(item)).try_buffered(2);
+        parity_sets.map_ok(|frames| stream::iter(frames).map(anyhow::Ok)).try_flatten().boxed()
     }
 
     /// Returns the first metadata blocks that reads found missing or damaged, and could do without.
-    pub(crate) fn faulty_blocks(&self) -> Vec<Fault> {
+    pub(crate) fn faulty_blocks(&self) -> Vec<RepositoryFault> {
         self.faulty_blocks.lock().clone()
     }
 
     /// Returns the names of the blocks that `backups` use; `None` if one of their lists is missing or damaged.
-    pub(super) async fn used_blocks(&self, backups: &[Index]) -> Result<Option<Sorter<32>>> {
-        let mut used = Sorter::default();
+    pub(super) async fn used_blocks(&self, backups: &[BackupIndex]) -> Result<Option<ExternalSorter<32>>> {
+        let mut used = ExternalSorter::default();
         for index in backups {
             for group in index.groups.iter().filter(|group| group.frames.shared) {
-                let mut items = self.items(index, group.group, Content::Frames);
+                let mut items = self.stream_series_items(index, group.group, SeriesKind::Frames);
                 while let Some(item) = items.next().await {
-                    if item.as_ref().is_err_and(anyhow::Error::is::<Fault>) {
+                    if item.as_ref().is_err_and(anyhow::Error::is::<RepositoryFault>) {
                         return Ok(None);
                     }
-                    Stripe::decode(&item?)?.blocks().iter().try_for_each(|hash| used.push(&[&self.keys.name(hash)]))?;
+                    ParitySet::decode(&item?)?
+                        .block_hashes()
+                        .iter()
+                        .try_for_each(|hash| used.push(&[&self.keys.keyed_hash(hash)]))?;
                 }
             }
         }
         Ok(Some(used))
     }
 
-    fn block_name(&self, hash: &Hash) -> String {
-        layout::hashed(layout::BLOCKS, &self.keys.name(hash))
+    fn block_name(&self, hash: &BlockHash) -> String {
+        layout::hashed_path(layout::BLOCKS_DIR, &self.keys.keyed_hash(hash))
     }
 
     /// Returns the frames of a stripe. Reads the parity even if it is not needed, so that its loss is noticed.
-    async fn read_stripe(self, item: Bytes) -> Result<Vec<Bytes>> {
-        let stripe = Stripe::decode(&item)?;
-        let reads: Vec<_> = stripe.blocks().iter().map(|hash| self.clone().read_part(self.block_name(hash))).collect();
-        let (mut blocks, mut lost) = (Vec::new(), None);
+    async fn read_parity_set(self, item: Bytes) -> Result<Vec<Bytes>> {
+        let parity_set = ParitySet::decode(&item)?;
+        let reads: Vec<_> =
+            parity_set.block_hashes().iter().map(|hash| self.clone().read_part(self.block_name(hash))).collect();
+        let (mut blocks, mut lost_block) = (Vec::new(), None);
         for result in join_all(reads).await {
             blocks.push(match result {
                 Ok(block) => Some(block),
-                Err(error) if lost.is_some() => return Err(error),
+                Err(error) if lost_block.is_some() => return Err(error),
                 Err(error) => {
-                    lost = Some(error.downcast::<Fault>()?);
+                    lost_block = Some(error.downcast::<RepositoryFault>()?);
                     None
                 }
             });
         }
         let mut rebuilt = Vec::new();
-        if let Some(fault) = lost {
+        if let Some(fault) = lost_block {
             blocks.iter().flatten().for_each(|block| xor_into(&mut rebuilt, block));
-            let mut known = self.faulty_blocks.lock();
-            if known.len() < MAX_NAMED && !known.contains(&fault) {
-                known.push(fault);
+            let mut known_faults = self.faulty_blocks.lock();
+            if known_faults.len() < MAX_REPORTED_BLOCKS && !known_faults.contains(&fault) {
+                known_faults.push(fault);
             }
         }
         let mut blocks = blocks.iter();
-        let frame = |Member { head, len, hash }: &Member| {
+        let frame = |ParitySetFrame { head, len, hash }: &ParitySetFrame| {
             let stored = if *len > 0 { blocks.next().and_then(Option::as_deref) } else { None };
             let block = stored.or(rebuilt.get(..*len)).filter(|block| blake3::hash(block) == *hash);
-            let block = block.ok_or_else(|| Fault::Damaged(self.block_name(hash)))?;
+            let block = block.ok_or_else(|| RepositoryFault::Damaged(self.block_name(hash)))?;
             anyhow::Ok(Bytes::from([&head[..], block].concat()))
         };
-        stripe.members.iter().map(frame).collect()
+        parity_set.members.iter().map(frame).collect()
     }
 }
 

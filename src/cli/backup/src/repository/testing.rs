@@ -4,23 +4,26 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use cairn_storage_api::meta::record::ChunkEntry;
-use cairn_storage_base::types::{GroupId, Level, StorageRule};
+use cairn_storage_base::types::{ClusterLevel, GroupId, StorageRule};
 use tempfile::TempDir;
 
-use super::{Content, GroupIndex, Index, KeyBytes, Location, Repository, RepositoryOptions, Series, SeriesWriter};
+use super::{
+    BackupGroupIndex, BackupIndex, PortableKeyBytes, Repository, RepositoryLocation, RepositoryOptions,
+    SeriesDescriptor, SeriesKind, SeriesWriter,
+};
 
 pub const KEY: &str = "correct horse battery staple and more";
 
-pub struct Fixture {
+pub struct RepositoryFixture {
     directory: TempDir,
     pub repository: Repository,
 }
 
-pub fn entry(chunk: &[u8]) -> ChunkEntry {
+pub fn chunk_entry_for(chunk: &[u8]) -> ChunkEntry {
     ChunkEntry::new(*blake3::hash(chunk).as_bytes(), chunk.len() as u32)
 }
 
-impl Fixture {
+impl RepositoryFixture {
     pub async fn new() -> Self {
         Self::with_files(&[]).await.unwrap()
     }
@@ -36,8 +39,8 @@ impl Fixture {
         }
         let options =
             RepositoryOptions { key_file: Some(key_file), s3_endpoint: None, s3_region: String::new(), s3_ca: None };
-        let place = crate::place::Place::Directory(root.to_str().unwrap());
-        let repository = Location::examine(place, &options).await?.open_or_create().await?;
+        let place = crate::place::RepositoryAddress::Directory(root.to_str().unwrap());
+        let repository = RepositoryLocation::examine(place, &options).await?.open_or_create().await?;
         Ok(Self { directory, repository })
     }
 
@@ -46,33 +49,36 @@ impl Fixture {
     }
 
     /// The names of all files below a directory, sorted.
-    pub fn files(&self, directory: &str) -> Vec<String> {
+    pub fn list_files(&self, directory: &str) -> Vec<String> {
         let mut files = Vec::new();
         for entry in std::fs::read_dir(self.path(directory)).into_iter().flatten().map(Result::unwrap) {
             let name = format!("{directory}/{}", entry.file_name().to_str().unwrap());
-            if entry.path().is_dir() { files.extend(self.files(&name)) } else { files.push(name) }
+            if entry.path().is_dir() { files.extend(self.list_files(&name)) } else { files.push(name) }
         }
         files.sort();
         files
     }
 
     /// Writes a backup of one group, with id 1.
-    pub async fn back_up(&self, time_ms: u64, frames: &[Vec<u8>], chunks: &[Vec<u8>]) -> Index {
+    pub async fn back_up(&self, time_ms: u64, frames: &[Vec<u8>], chunks: &[Vec<u8>]) -> BackupIndex {
         let name = super::new_backup_name(time_ms);
         let mut list = Vec::new();
         for chunk in chunks {
-            let entry = entry(chunk);
+            let entry = chunk_entry_for(chunk);
             self.repository.write_chunk(&entry, chunk.clone().into()).await.unwrap();
             list.push([&entry.hash[..], &entry.len.to_be_bytes()].concat());
         }
         list.sort();
-        let frames = self.series(&name, Content::Frames, frames).await;
-        let groups =
-            vec![GroupIndex { group: GroupId(1), frames, chunks: self.series(&name, Content::Chunks, &list).await }];
-        let index = Index {
+        let frames = self.write_series(&name, SeriesKind::Frames, frames).await;
+        let groups = vec![BackupGroupIndex {
+            group: GroupId(1),
+            frames,
+            chunks: self.write_series(&name, SeriesKind::Chunks, &list).await,
+        }];
+        let index = BackupIndex {
             name,
             cluster: "cluster".into(),
-            level: Level::V4,
+            level: ClusterLevel::V4,
             storage_rule: StorageRule::default(),
             minio_defaults: false,
             new_buckets_need_policy: false,
@@ -82,14 +88,14 @@ impl Fixture {
             chunk_bytes: chunks.concat().len() as u64,
             lost_chunks: 0,
             keys: None,
-            portable_key: KeyBytes(vec![1, 2, 3]),
+            portable_key: PortableKeyBytes(vec![1, 2, 3]),
         };
         self.repository.sync_contents(&index.name).await.unwrap();
         self.repository.write_index(&index).await.unwrap();
         index
     }
 
-    async fn series(&self, backup: &str, content: Content, items: &[Vec<u8>]) -> Series {
+    async fn write_series(&self, backup: &str, content: SeriesKind, items: &[Vec<u8>]) -> SeriesDescriptor {
         let mut writer = SeriesWriter::new(backup, GroupId(1), content);
         let full: Vec<_> = items.iter().filter_map(|item| writer.push(item).unwrap()).collect();
         let (last, series) = writer.finish();

@@ -7,19 +7,19 @@ use cairn_cli_client_arguments as arguments;
 use cairn_storage_base::text_file;
 use serde_json::json;
 
-use crate::alias::{Alias, change, load};
-use crate::error::Missing;
-use crate::output::Output;
+use crate::alias::{EndpointAlias, edit_aliases, load};
+use crate::error::NotFoundError;
+use crate::output::ClientOutput;
 use crate::s3;
 
 /// Runs `cairn alias`.
-pub fn run(out: &Output, command: arguments::Alias) -> Result<()> {
+pub fn run(out: &ClientOutput, command: arguments::AliasCommand) -> Result<()> {
     match command {
-        arguments::Alias::Set { name, url, access_key, secret_key, region, profile, ca, virtual_hosts } => {
-            let fits = name.starts_with(char::is_alphanumeric)
+        arguments::AliasCommand::Set { name, url, access_key, secret_key, region, profile, ca, virtual_hosts } => {
+            let is_valid = name.starts_with(char::is_alphanumeric)
                 && name.chars().all(|character| character.is_alphanumeric() || "-_".contains(character));
             ensure!(
-                fits,
+                is_valid,
                 "an alias name must start with a letter or digit, and contain only letters, digits, - and _: {name:?}"
             );
             s3::parse_endpoint(&url)?;
@@ -28,26 +28,26 @@ pub fn run(out: &Output, command: arguments::Alias) -> Result<()> {
                 (_, given) => given,
             };
             let ca = ca.map(std::path::absolute).transpose()?;
-            let alias = Alias { url, access_key, secret_key, region, profile, ca, virtual_hosts };
-            change(|aliases| {
+            let alias = EndpointAlias { url, access_key, secret_key, region, profile, ca, virtual_hosts };
+            edit_aliases(|aliases| {
                 aliases.insert(name.clone(), alias);
                 Ok(())
             })?;
-            out.bytes(format!("Saved. Try it with: cairn ls {name}\n").as_bytes());
+            out.write_bytes(format!("Saved. Try it with: cairn ls {name}\n").as_bytes());
         }
-        arguments::Alias::List { .. } => {
-            for (name, Alias { url, access_key, region, profile, .. }) in load()? {
-                out.line(
+        arguments::AliasCommand::List { .. } => {
+            for (name, EndpointAlias { url, access_key, region, profile, .. }) in load()? {
+                out.print_result(
                     &format!("{name:<15} {url:<35} {}", access_key.as_deref().or(profile.as_deref()).unwrap_or("-")),
                     &json!({ "name": name, "url": url, "access_key": access_key, "region": region, "profile": profile }),
                 );
             }
         }
-        arguments::Alias::Remove { name } => change(|aliases| {
+        arguments::AliasCommand::Remove { name } => edit_aliases(|aliases| {
             aliases
                 .remove(&name)
                 .map(drop)
-                .context(Missing(format!("there is no alias {name}; see `cairn alias list`")))
+                .context(NotFoundError(format!("there is no alias {name}; see `cairn alias list`")))
         })?,
     }
     Ok(())

@@ -6,131 +6,147 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Error, Result, bail, ensure};
-use cairn_cli_client_arguments::Mirror;
-use cairn_cli_common::confirm::{ask, confirm_async, count};
+use cairn_cli_client_arguments::MirrorArgs;
+use cairn_cli_common::confirm::{confirm_async, format_count, prompt_line};
 use futures::{StreamExt, TryStreamExt, future};
 
-use super::preview::{Preview, Spool};
-use super::sync::{Comparison, Extra};
-use crate::error::{ErrorResponse, Unreachable};
-use crate::listing::Pair;
-use crate::output::printable;
-use crate::session::Session;
-use crate::watch::{Absences, Mirrored, Mounts};
+use super::preview::{EntrySpool, RemovalPreview};
+use super::sync::{FolderComparison, TargetOnlyPolicy};
+use crate::error::{StoreErrorResponse, StoreUnreachable};
+use crate::listing::EntryPair;
+use crate::output::escape_for_terminal;
+use crate::session::ClientSession;
+use crate::watch::{AbsenceTracker, MirroredEntries, MountTracker};
 
 /// Maximum number of names that `--interactive` shows.
-const MAX_SHOWN: usize = 50;
+const MAX_PROMPT_NAMES: usize = 50;
 
-pub async fn run(session: &Session, args: Mirror) -> Result<()> {
+pub async fn run(session: &ClientSession, args: MirrorArgs) -> Result<()> {
     ensure!(
         !args.sync.writing.no_clobber,
         "mirror removes files, so it does not accept --no-clobber; use `cairn sync`, or --dry-run to change nothing"
     );
-    let both = Comparison::for_copying(session, &args.sync).await?;
-    let asks_first = session.must_ask() && !args.interactive;
-    let confirmed = if asks_first { Some(Box::pin(confirm_first(&both, &args)).await?) } else { None };
+    let comparison = FolderComparison::for_copying(session, &args.sync).await?;
+    let confirms_first = session.needs_confirmation() && !args.interactive;
+    let confirmed_spool =
+        if confirms_first { Some(Box::pin(confirm_before_copying(&comparison, &args)).await?) } else { None };
     if args.watch {
-        return watch(session, &both, &args).await;
+        return mirror_continuously(session, &comparison, &args).await;
     }
-    let Some(extra) = both.copy(&args.sync.folders, Extra::Remove, None).await? else { return Ok(()) };
-    if let Some(confirmed) = confirmed {
-        return both.remove(both.still_removable(&confirmed)?).await;
+    let Some(target_only) = comparison.copy_changed(&args.sync.folders, TargetOnlyPolicy::Remove, None).await? else {
+        return Ok(());
+    };
+    if let Some(confirmed_spool) = confirmed_spool {
+        return comparison.remove_from_target(comparison.recheck_removable(&confirmed_spool)?).await;
     }
     if !args.interactive || session.options.dry_run {
-        return both.remove(both.removable(&extra)?).await;
+        return comparison.remove_from_target(comparison.removable_entries(&target_only)?).await;
     }
-    let Some(confirmed) = confirm(session, &both, &extra).await? else { return Ok(()) };
-    both.remove(both.still_removable(&confirmed)?).await
+    let Some(confirmed_spool) = confirm_removals(session, &comparison, &target_only).await? else { return Ok(()) };
+    comparison.remove_from_target(comparison.recheck_removable(&confirmed_spool)?).await
 }
 
 /// Asks before the first copy if anything would be removed. Returns the entries that may be removed.
-async fn confirm_first(both: &Comparison<'_>, args: &Mirror) -> Result<Spool> {
-    let (mut preview, mut new, mut shared) = (Preview::new()?, 0_u64, 0_u64);
-    let extra = both.pairs(&args.sync.folders).await?.try_filter_map(|pair| {
+async fn confirm_before_copying(comparison: &FolderComparison<'_>, args: &MirrorArgs) -> Result<EntrySpool> {
+    let (mut preview, mut new_count, mut common_count) = (RemovalPreview::new()?, 0_u64, 0_u64);
+    let target_only = comparison.pair_entries(&args.sync.folders).await?.try_filter_map(|pair| {
         match pair {
-            Pair::Target(entry) => return future::ok(both.is_gone(&entry.name).then_some(entry)),
-            Pair::Source(_) => new += 1,
-            Pair::Both(..) => shared += 1,
+            EntryPair::TargetOnly(entry) => {
+                return future::ok(comparison.is_absent_from_source(&entry.name).then_some(entry));
+            }
+            EntryPair::SourceOnly(_) => new_count += 1,
+            EntryPair::Both(..) => common_count += 1,
         }
         future::ok(None)
     });
-    preview.add(extra.boxed_local()).await?;
+    preview.add_entries(target_only.boxed_local()).await?;
     let (spool, totals) = preview.finish()?;
     if !totals.is_empty() {
         ensure!(
-            new + shared > 0 || args.watch,
+            new_count + common_count > 0 || args.watch,
             "{} is empty, so nothing was removed; to empty the target, use rm",
-            both.source
+            comparison.source
         );
-        let (target, new, shared) = (&both.target, count(new, "object"), count(shared, "object"));
-        confirm_async(format!("This removes {totals} from {target}, adds {new}, and overwrites up to {shared}."))
-            .await?;
+        let (target, new_count, common_count) =
+            (&comparison.target, format_count(new_count, "object"), format_count(common_count, "object"));
+        confirm_async(format!(
+            "This removes {totals} from {target}, adds {new_count}, and overwrites up to {common_count}."
+        ))
+        .await?;
     }
     Ok(spool)
 }
 
 /// Shows what would be removed, and returns exactly those entries if the user agrees.
-async fn confirm(session: &Session, both: &Comparison<'_>, extra: &Spool) -> Result<Option<Spool>> {
-    let mut offered = BufWriter::new(Spool::create_file()?);
-    let (mut entries, mut count, mut prompt) = (both.removable(extra)?, 0, String::new());
+async fn confirm_removals(
+    session: &ClientSession,
+    comparison: &FolderComparison<'_>,
+    target_only: &EntrySpool,
+) -> Result<Option<EntrySpool>> {
+    let mut offered_spool = BufWriter::new(EntrySpool::create_file()?);
+    let (mut entries, mut count, mut prompt) = (comparison.removable_entries(target_only)?, 0, String::new());
     while let Some(entry) = entries.try_next().await? {
-        serde_json::to_writer(&mut offered, &entry)?;
+        serde_json::to_writer(&mut offered_spool, &entry)?;
         count += 1;
-        if count <= MAX_SHOWN {
-            prompt += &format!("  {}\n", printable(&both.target.join(&entry.name).to_string()));
+        if count <= MAX_PROMPT_NAMES {
+            prompt += &format!("  {}\n", escape_for_terminal(&comparison.target.join(&entry.name).to_string()));
         }
     }
     if count == 0 {
         return Ok(None);
     }
-    let offered = Spool(offered.into_inner()?);
-    if count > MAX_SHOWN {
-        prompt += &format!("  and {} more; --dry-run lists them all\n", count - MAX_SHOWN);
+    let offered_spool = EntrySpool(offered_spool.into_inner()?);
+    if count > MAX_PROMPT_NAMES {
+        prompt += &format!("  and {} more; --dry-run lists them all\n", count - MAX_PROMPT_NAMES);
     }
-    let kind = if both.target.remote().is_some() { "object" } else { "file" };
+    let kind = if comparison.target.as_remote().is_some() { "object" } else { "file" };
     prompt +=
         &format!("Remove {count} {kind}{} that the source does not have? [y/N] ", if count == 1 { "" } else { "s" });
     session.out.hide_progress();
     // Read on another thread, so that signals are handled.
-    let reply = tokio::task::spawn_blocking(move || ask(&prompt));
+    let reply = tokio::task::spawn_blocking(move || prompt_line(&prompt));
     let reply = reply.await?.context("nothing was removed, because the reply to --interactive cannot be read")?;
     ensure!(!reply.is_empty(), "nothing was removed, because --interactive got no reply on standard input");
-    let agrees = matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes");
-    if !agrees {
-        session.out.warn(&format!("nothing was removed from {}", both.target));
+    let is_confirmed = matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes");
+    if !is_confirmed {
+        session.out.warn(&format!("nothing was removed from {}", comparison.target));
     }
-    Ok(agrees.then_some(offered))
+    Ok(is_confirmed.then_some(offered_spool))
 }
 
 /// Mirrors until the future is dropped. Fails only at the start, for a mistake such as a wrong path or wrong keys.
-async fn watch(session: &Session, both: &Comparison<'_>, args: &Mirror) -> Result<()> {
+async fn mirror_continuously(
+    session: &ClientSession,
+    comparison: &FolderComparison<'_>,
+    args: &MirrorArgs,
+) -> Result<()> {
     ensure!(!args.interval.is_zero(), "--interval must be longer than 0s");
     let out = &session.out;
     out.hide_progress();
-    out.next_pass();
-    let mut watch = Watch {
+    out.begin_pass();
+    let mut watcher = MirrorWatcher {
         session,
-        both,
+        comparison,
         args,
         mirrored: RefCell::default(),
-        absences: Absences::default(),
-        mounts: Mounts::default(),
+        absences: AbsenceTracker::default(),
+        mounts: MountTracker::default(),
     };
-    match async { both.pairs(&args.sync.folders).await?.try_next().await }.await {
+    match async { comparison.pair_entries(&args.sync.folders).await?.try_next().await }.await {
         Err(error) if !is_transient(&error) => return Err(error),
         _ => {}
     }
     let mut was_failing = false;
     loop {
-        out.next_pass();
-        watch.mirrored.get_mut().next_pass();
-        watch.absences.next_pass();
-        session.names.next_pass();
-        if let Err(error) = watch.pass().await {
-            out.fail(&error);
+        out.begin_pass();
+        watcher.mirrored.get_mut().begin_pass();
+        watcher.absences.begin_pass();
+        session.names.begin_pass();
+        if let Err(error) = watcher.run_pass().await {
+            out.report_failure(&error);
         }
         if out.has_failed() {
-            watch.mirrored.get_mut().keep_earlier();
+            watcher.mirrored.get_mut().keep_previous_pass();
         }
         session.close().await;
         match (std::mem::replace(&mut was_failing, out.has_failed()), out.has_failed()) {
@@ -143,33 +159,34 @@ async fn watch(session: &Session, both: &Comparison<'_>, args: &Mirror) -> Resul
 }
 
 fn is_transient(error: &Error) -> bool {
-    let status = error.downcast_ref::<ErrorResponse>().map(|response| response.status);
-    error.is::<Unreachable>() || matches!(status, Some(408 | 429 | 500..))
+    let status = error.downcast_ref::<StoreErrorResponse>().map(|response| response.status);
+    error.is::<StoreUnreachable>() || matches!(status, Some(408 | 429 | 500..))
 }
 
-struct Watch<'a> {
-    session: &'a Session,
-    both: &'a Comparison<'a>,
-    args: &'a Mirror,
-    mirrored: RefCell<Mirrored>,
-    absences: Absences,
-    mounts: Mounts,
+struct MirrorWatcher<'a> {
+    session: &'a ClientSession,
+    comparison: &'a FolderComparison<'a>,
+    args: &'a MirrorArgs,
+    mirrored: RefCell<MirroredEntries>,
+    absences: AbsenceTracker,
+    mounts: MountTracker,
 }
 
-impl Watch<'_> {
+impl MirrorWatcher<'_> {
     /// Copies what has changed, and removes what has been absent for long enough. A pass that fails records no absence,
     /// so the wait starts again.
-    async fn pass(&mut self) -> Result<()> {
-        let (both, began, delay) = (self.both, Instant::now(), *self.args.remove_after);
+    async fn run_pass(&mut self) -> Result<()> {
+        let (comparison, started_at, delay) = (self.comparison, Instant::now(), *self.args.remove_after);
         let mut unmounted = self.unmounted_folders()?;
-        let extra = both.copy(&self.args.sync.folders, Extra::Remove, Some(&self.mirrored)).await?;
+        let target_only =
+            comparison.copy_changed(&self.args.sync.folders, TargetOnlyPolicy::Remove, Some(&self.mirrored)).await?;
         unmounted.extend(self.unmounted_folders()?);
-        let Some(extra) = extra else { return Ok(()) };
-        let due = both.removable(&extra)?.try_filter(|entry| {
+        let Some(target_only) = target_only else { return Ok(()) };
+        let due = comparison.removable_entries(&target_only)?.try_filter(|entry| {
             let is_hidden = unmounted.iter().any(|folder| Path::new(&entry.name).starts_with(folder));
-            future::ready(!is_hidden && self.absences.is_due(&entry.name, began, delay))
+            future::ready(!is_hidden && self.absences.record_and_check_due(&entry.name, started_at, delay))
         });
-        both.remove(due.boxed_local()).await
+        comparison.remove_from_target(due.boxed_local()).await
     }
 
     /// Returns the folders of a local source that are no longer mounted.
@@ -178,11 +195,11 @@ impl Watch<'_> {
     /// The source as a whole is no longer mounted.
     fn unmounted_folders(&mut self) -> Result<Vec<PathBuf>> {
         let mut folders = Vec::new();
-        if self.both.source.remote().is_some() {
+        if self.comparison.source.as_remote().is_some() {
             return Ok(folders);
         }
-        for (point, folder) in self.mounts.unmounted(&self.both.source.local_path()) {
-            let problem = format!("{} is no longer mounted", point.display());
+        for (mount_point, folder) in self.mounts.find_unmounted(&self.comparison.source.local_path()) {
+            let problem = format!("{} is no longer mounted", mount_point.display());
             if folder.as_os_str().is_empty() {
                 bail!("{problem}, so nothing is copied or removed; mount it, or restart the command");
             }

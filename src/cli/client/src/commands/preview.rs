@@ -5,32 +5,32 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Seek};
 
 use anyhow::{Context, Result};
-use cairn_cli_common::confirm::count;
+use cairn_cli_common::confirm::format_count;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use crate::entry::{Entry, Kind};
-use crate::listing::Entries;
-use crate::output::size;
+use crate::entry::{ListedEntry, ListedEntryKind};
+use crate::listing::EntryStream;
+use crate::output::format_size;
 
 /// A temporary file of entries.
-pub struct Spool(pub File);
+pub struct EntrySpool(pub File);
 
-impl Spool {
+impl EntrySpool {
     pub fn create_file() -> Result<File> {
         tempfile::tempfile().context("cannot create a temporary file; set TMPDIR")
     }
 
     /// Streams the entries from the start.
-    pub fn entries(&self) -> Result<Entries<'_>> {
+    pub fn stream_entries(&self) -> Result<EntryStream<'_>> {
         let mut file = &self.0;
         file.rewind()?;
-        let entries = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter::<Entry>();
+        let entries = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter::<ListedEntry>();
         Ok(stream::iter(entries).err_into().boxed_local())
     }
 }
 
 #[derive(Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct EntryTotals {
     objects: u64,
     versions: u64,
     markers: u64,
@@ -38,13 +38,13 @@ pub struct Totals {
     bytes: u64,
 }
 
-impl Totals {
-    pub fn add(&mut self, entry: &Entry) {
+impl EntryTotals {
+    pub fn add(&mut self, entry: &ListedEntry) {
         match entry.kind {
-            Kind::Object if entry.id.is_some() => self.versions += 1,
-            Kind::Object | Kind::Folder => self.objects += 1,
-            Kind::DeleteMarker => self.markers += 1,
-            Kind::Upload => self.uploads += 1,
+            ListedEntryKind::Object if entry.id.is_some() => self.versions += 1,
+            ListedEntryKind::Object | ListedEntryKind::Folder => self.objects += 1,
+            ListedEntryKind::DeleteMarker => self.markers += 1,
+            ListedEntryKind::Upload => self.uploads += 1,
         }
         self.bytes = self.bytes.saturating_add(entry.size);
     }
@@ -54,7 +54,7 @@ impl Totals {
     }
 }
 
-impl fmt::Display for Totals {
+impl fmt::Display for EntryTotals {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kinds = [
             (self.objects, "object"),
@@ -62,32 +62,32 @@ impl fmt::Display for Totals {
             (self.markers, "delete marker"),
             (self.uploads, "incomplete upload"),
         ];
-        let counts: Vec<_> = kinds.iter().filter(|kind| kind.0 > 0).map(|kind| count(kind.0, kind.1)).collect();
+        let counts: Vec<_> = kinds.iter().filter(|kind| kind.0 > 0).map(|kind| format_count(kind.0, kind.1)).collect();
         if counts.is_empty() {
             return formatter.write_str("no objects");
         }
         formatter.write_str(&counts.join(", "))?;
         // A listing has no sizes of uploads.
         if self.objects + self.versions > 0 {
-            write!(formatter, " ({})", size(self.bytes))?;
+            write!(formatter, " ({})", format_size(self.bytes))?;
         }
         Ok(())
     }
 }
 
-/// A [`Spool`] that is being written.
-pub struct Preview {
+/// A [`EntrySpool`] that is being written.
+pub struct RemovalPreview {
     file: BufWriter<File>,
-    totals: Totals,
+    totals: EntryTotals,
 }
 
-impl Preview {
+impl RemovalPreview {
     pub fn new() -> Result<Self> {
-        Ok(Self { file: BufWriter::new(Spool::create_file()?), totals: Totals::default() })
+        Ok(Self { file: BufWriter::new(EntrySpool::create_file()?), totals: EntryTotals::default() })
     }
 
     /// Appends `entries`, and returns their number.
-    pub async fn add(&mut self, mut entries: Entries<'_>) -> Result<usize> {
+    pub async fn add_entries(&mut self, mut entries: EntryStream<'_>) -> Result<usize> {
         let mut added = 0;
         while let Some(entry) = entries.try_next().await? {
             serde_json::to_writer(&mut self.file, &entry)?;
@@ -97,7 +97,7 @@ impl Preview {
         Ok(added)
     }
 
-    pub fn finish(self) -> Result<(Spool, Totals)> {
-        Ok((Spool(self.file.into_inner()?), self.totals))
+    pub fn finish(self) -> Result<(EntrySpool, EntryTotals)> {
+        Ok((EntrySpool(self.file.into_inner()?), self.totals))
     }
 }

@@ -4,37 +4,39 @@ use anyhow::{Context, Error, Result};
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
-use crate::entry::Kind;
-use crate::listing::Entries;
-use crate::s3::{Object, Removal};
-use crate::session::Session;
+use crate::entry::ListedEntryKind;
+use crate::listing::EntryStream;
+use crate::s3::{ObjectRemoval, RemoteObject};
+use crate::session::ClientSession;
 
 /// Maximum number of keys in a DeleteObjects request.
-pub const BATCH: usize = 1_000;
+pub const MAX_DELETE_BATCH: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Guard {
+pub enum RemovalGuard {
     None,
     /// Keep an object that was overwritten since it was listed.
-    Unchanged,
+    OnlyIfUnchanged,
 }
 
 /// Removes objects, versions or uploads, and reports each as `action` or as an error.
-pub async fn remove_all(
-    session: &Session,
-    folder: &Object,
-    entries: Entries<'_>,
-    guard: Guard,
+pub async fn remove_entries(
+    session: &ClientSession,
+    folder: &RemoteObject,
+    entries: EntryStream<'_>,
+    guard: RemovalGuard,
     action: &str,
 ) -> Result<()> {
-    let report = |object: &Object, error: Option<Error>| {
+    let report = |object: &RemoteObject, error: Option<Error>| {
         let text = object.version.as_ref().map_or(object.to_string(), |id| format!("{object} ({id})"));
         match error {
-            Some(error) => session.out.fail(&error.context(text)),
-            None => session.out.change(action, &text, json!({ "target": object.to_string(), "id": object.version })),
+            Some(error) => session.out.report_failure(&error.context(text)),
+            None => {
+                session.out.print_change(action, &text, json!({ "target": object.to_string(), "id": object.version }))
+            }
         }
     };
-    let mut batches = entries.try_chunks(BATCH).map_err(|stopped| stopped.1).fuse();
+    let mut batches = entries.try_chunks(MAX_DELETE_BATCH).map_err(|error| error.1).fuse();
     let mut next = batches.try_next().await?;
     while let Some(batch) = next {
         // Fetch the next batch before removing this one. The listing resumes from a version in this batch, and a store
@@ -42,18 +44,18 @@ pub async fn remove_all(
         next = batches.try_next().await?;
         // The SDK sends DeleteObjects with a CRC32, which stores that need Content-MD5 reject, so delete one by one
         // there.
-        let (singly, mut removals) = (batch.len() == 1 || session.options.content_md5, Vec::new());
+        let (one_by_one, mut removals) = (batch.len() == 1 || session.options.content_md5, Vec::new());
         for entry in batch {
-            let object = entry.object(folder);
-            let etag = entry.etag.filter(|_| guard == Guard::Unchanged && entry.id.is_none());
+            let object = entry.to_object_in(folder);
+            let etag = entry.etag.filter(|_| guard == RemovalGuard::OnlyIfUnchanged && entry.id.is_none());
             if session.options.dry_run {
                 report(&object, None);
-            } else if entry.kind == Kind::Upload {
+            } else if entry.kind == ListedEntryKind::Upload {
                 report(&object, object.abort_upload(&entry.id.unwrap_or_default()).await.err());
-            } else if singly || !fits_xml(&object.key) {
+            } else if one_by_one || !is_xml_safe(&object.key) {
                 report(&object, object.delete(etag).await.err());
             } else {
-                removals.push(Removal { object, etag });
+                removals.push(ObjectRemoval { object, etag });
             }
         }
         if !removals.is_empty() {
@@ -65,6 +67,6 @@ pub async fn remove_all(
 }
 
 /// Returns whether every XML parser would accept the object key and leave it unchanged.
-fn fits_xml(key: &str) -> bool {
+fn is_xml_safe(key: &str) -> bool {
     key.trim() == key && !key.contains(char::is_control) && !key.contains(['\u{fffe}', '\u{ffff}'])
 }

@@ -4,93 +4,94 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
-use cairn_cli_client_arguments::Rm;
-use cairn_cli_common::confirm::{confirm_async, count};
+use cairn_cli_client_arguments::RmArgs;
+use cairn_cli_common::confirm::{confirm_async, format_count};
 use futures::{StreamExt, TryStreamExt, future, stream};
 
-use super::preview::Preview;
-use super::recovery::{Attempt, Protection, undo_command};
-use super::remove::{Guard, remove_all};
-use crate::entry::Entry;
-use crate::error::Missing;
-use crate::filter::{Filter, Glob, is_within};
-use crate::listing::{Entries, Query, Selection, Shape, select, unless_empty};
-use crate::output::date;
-use crate::place::Place;
-use crate::s3::{Listed, Object};
-use crate::session::Session;
+use super::preview::RemovalPreview;
+use super::recovery::{RemovalAttempt, RemovalProtection, undo_command};
+use super::remove::{RemovalGuard, remove_entries};
+use crate::entry::ListedEntry;
+use crate::error::NotFoundError;
+use crate::filter::{NameFilter, PathGlob, is_within_bounds};
+use crate::listing::{EntrySelection, EntryStream, SelectionQuery, SelectionShape, none_if_empty, select_entries};
+use crate::output::format_time;
+use crate::place::ClientPath;
+use crate::s3::{ListKind, RemoteObject};
+use crate::session::ClientSession;
 
 /// Maximum number of paths that the question names.
-const MAX_NAMED: usize = 5;
+const MAX_PROMPT_PATHS: usize = 5;
 
 /// A resolved path argument.
-struct Target {
+struct RmTarget {
     /// The argument, with a trailing slash if it is a folder.
-    path: Object,
+    path: RemoteObject,
     /// The folder that the entries' names are relative to.
-    folder: Object,
-    shape: Shape,
+    folder: RemoteObject,
+    shape: SelectionShape,
 }
 
-struct Removal<'a> {
-    session: &'a Session,
-    args: &'a Rm,
-    query: Query,
+struct RmRun<'a> {
+    session: &'a ClientSession,
+    args: &'a RmArgs,
+    query: SelectionQuery,
     now: SystemTime,
     /// By store and bucket.
-    protections: HashMap<String, Protection>,
-    attempts: Vec<Attempt>,
+    protections: HashMap<String, RemovalProtection>,
+    attempts: Vec<RemovalAttempt>,
 }
 
-pub async fn run(session: &Session, args: Rm) -> Result<()> {
-    let allowed = args.force || session.options.dry_run;
+pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
+    let is_forced_or_dry_run = args.force || session.options.dry_run;
     ensure!(
-        allowed || !args.which.versions,
+        is_forced_or_dry_run || !args.which.versions,
         "--versions removes versions permanently; preview with --dry-run, then pass --force"
     );
-    let listed = if args.version_id.is_some() { Listed::Versions } else { Listed::from(&args.which) };
-    let (filter, version) = (Filter::new(&args.patterns)?, args.version_id.clone());
-    let query = Query { deep: args.recursive, listed, filter, version, ..Query::default() };
+    let list_kind = if args.version_id.is_some() { ListKind::Versions } else { ListKind::from(&args.which) };
+    let (filter, version) = (NameFilter::new(&args.patterns)?, args.version_id.clone());
+    let query = SelectionQuery { recursive: args.recursive, list_kind, filter, version, ..SelectionQuery::default() };
     let mut objects = Vec::new();
     for path in &args.paths {
-        let object = session.remote(path).await?;
-        let all = (args.recursive && object.key.is_empty())
-            || (!session.options.no_glob && takes_any_name(&object.key, args.recursive));
+        let object = session.resolve_remote(path).await?;
+        let is_whole_bucket = (args.recursive && object.key.is_empty())
+            || (!session.options.no_glob && glob_matches_everything(&object.key, args.recursive));
         ensure!(
-            allowed || !all || args.which.incomplete,
+            is_forced_or_dry_run || !is_whole_bucket || args.which.incomplete,
             "not removing {path}, which is a whole bucket; preview with --dry-run, then pass --force"
         );
         objects.push(object);
     }
     let (protections, attempts) = (HashMap::new(), Vec::new());
-    let mut removal = Removal { session, args: &args, query, now: SystemTime::now(), protections, attempts };
-    if session.must_ask() {
-        Box::pin(removal.ask_and_remove(&objects)).await?;
+    let mut removal = RmRun { session, args: &args, query, now: SystemTime::now(), protections, attempts };
+    if session.needs_confirmation() {
+        Box::pin(removal.confirm_and_remove(&objects)).await?;
     } else {
         Box::pin(removal.check_and_remove(&objects)).await?;
     }
     if !session.out.has_failed() {
-        removal.attempts.into_iter().for_each(Attempt::finish);
+        removal.attempts.into_iter().for_each(RemovalAttempt::finish);
     }
     Ok(())
 }
 
-impl<'a> Removal<'a> {
+impl<'a> RmRun<'a> {
     /// Resolves a path. A path that does not exist has nothing to remove, so it does not stop the others.
-    async fn select(&self, path: &Object) -> Result<Option<(Target, Entries<'a>)>> {
+    async fn resolve_path(&self, path: &RemoteObject) -> Result<Option<(RmTarget, EntryStream<'a>)>> {
         let (args, now) = (self.args, self.now);
-        match select(self.session, &Place::Remote(path.clone()), &self.query).await {
-            Ok(Selection { folder, shape, entries }) => {
+        match select_entries(self.session, &ClientPath::Remote(path.clone()), &self.query).await {
+            Ok(EntrySelection { folder, shape, entries }) => {
                 let folder = path.with_key(folder.path());
-                let path = if shape == Shape::Folder { folder.clone() } else { path.clone() };
-                let entries = entries.try_filter(move |entry| future::ready(is_within(&args.bounds, entry, now)));
-                Ok(Some((Target { path, folder, shape }, entries.boxed_local())))
+                let path = if shape == SelectionShape::Folder { folder.clone() } else { path.clone() };
+                let entries =
+                    entries.try_filter(move |entry| future::ready(is_within_bounds(&args.bounds, entry, now)));
+                Ok(Some((RmTarget { path, folder, shape }, entries.boxed_local())))
             }
-            Err(error) if error.is::<Missing>() => {
+            Err(error) if error.is::<NotFoundError>() => {
                 if args.force {
                     self.report_no_match(path);
                 } else {
-                    self.session.out.fail(&error);
+                    self.session.out.report_failure(&error);
                 }
                 Ok(None)
             }
@@ -99,124 +100,130 @@ impl<'a> Removal<'a> {
         }
     }
 
-    fn report_no_match(&self, path: &Object) {
+    fn report_no_match(&self, path: &RemoteObject) {
         self.session.out.report_no_match(&format!("nothing matches at {path}, so nothing was removed there"));
     }
 
     /// Removes entries as they are listed, which needs no temporary file.
-    async fn check_and_remove(&mut self, paths: &[Object]) -> Result<()> {
-        let mut checked = Vec::new();
+    async fn check_and_remove(&mut self, paths: &[RemoteObject]) -> Result<()> {
+        let mut existing_paths = Vec::new();
         for (index, path) in paths.iter().enumerate() {
             // The loop below resolves the first path before any change.
-            if index == 0 || self.select(path).await?.is_some() {
-                checked.push(path);
+            if index == 0 || self.resolve_path(path).await?.is_some() {
+                existing_paths.push(path);
             }
         }
-        for path in checked {
-            if let Some((target, entries)) = self.select(path).await? {
-                self.remove(&target, entries).await?;
+        for path in existing_paths {
+            if let Some((target, entries)) = self.resolve_path(path).await? {
+                self.remove_target(&target, entries).await?;
             }
         }
         Ok(())
     }
 
     /// Lists everything first, and removes only the entries that the question has counted.
-    async fn ask_and_remove(&mut self, paths: &[Object]) -> Result<()> {
-        let (mut preview, mut targets, mut seen) = (Preview::new()?, Vec::new(), HashSet::new());
+    async fn confirm_and_remove(&mut self, paths: &[RemoteObject]) -> Result<()> {
+        let (mut preview, mut targets, mut seen) = (RemovalPreview::new()?, Vec::new(), HashSet::new());
         for path in paths {
-            let Some((target, entries)) = self.select(path).await? else { continue };
-            let Some(entries) = unless_empty(entries).await? else {
+            let Some((target, entries)) = self.resolve_path(path).await? else { continue };
+            let Some(entries) = none_if_empty(entries).await? else {
                 self.report_no_match(path);
                 continue;
             };
             // Paths may overlap, and each entry must be counted and removed once.
-            let id = |entry: &Entry| blake3::hash(format!("{:?}{}", entry.id, entry.object(&target.folder)).as_bytes());
+            let id = |entry: &ListedEntry| {
+                blake3::hash(format!("{:?}{}", entry.id, entry.to_object_in(&target.folder)).as_bytes())
+            };
             let entries = entries.try_filter(|entry| future::ready(paths.len() == 1 || seen.insert(id(entry))));
-            let len = preview.add(entries.boxed_local()).await?;
+            let len = preview.add_entries(entries.boxed_local()).await?;
             targets.extend((len > 0).then_some((target, len)));
         }
         let (spool, totals) = preview.finish()?;
-        if targets.iter().any(|(target, _)| target.shape != Shape::One || self.args.which.versions) {
-            let mut outlooks = BTreeSet::new();
+        if targets.iter().any(|(target, _)| target.shape != SelectionShape::SingleObject || self.args.which.versions) {
+            let mut undo_notes = BTreeSet::new();
             for (target, _) in &targets {
-                outlooks.insert(match self.query.listed {
-                    Listed::Objects => self.protection(target).await.describe(),
-                    Listed::Versions | Listed::Uploads => "They are removed permanently.",
+                undo_notes.insert(match self.query.list_kind {
+                    ListKind::Objects => self.cached_protection(target).await.describe(),
+                    ListKind::Versions | ListKind::Uploads => "They are removed permanently.",
                 });
             }
-            let outlook =
-                outlooks.pop_first().filter(|_| outlooks.is_empty()).unwrap_or(Protection::Unknown.describe());
+            let undo_note = undo_notes
+                .pop_first()
+                .filter(|_| undo_notes.is_empty())
+                .unwrap_or(RemovalProtection::Unknown.describe());
             let names = match targets.len() {
-                ..=MAX_NAMED => {
+                ..=MAX_PROMPT_PATHS => {
                     targets.iter().map(|(target, _)| target.path.to_string()).collect::<Vec<_>>().join(", ")
                 }
-                many => count(many as u64, "path"),
+                path_count => format_count(path_count as u64, "path"),
             };
-            confirm_async(format!("This removes {totals} from {names}. {outlook}")).await?;
+            confirm_async(format!("This removes {totals} from {names}. {undo_note}")).await?;
             // Their times are from before the question.
             self.protections.clear();
         }
-        let mut entries = spool.entries()?;
+        let mut entries = spool.stream_entries()?;
         for (target, len) in targets {
-            self.remove(&target, entries.by_ref().take(len).boxed_local()).await?;
+            self.remove_target(&target, entries.by_ref().take(len).boxed_local()).await?;
         }
         Ok(())
     }
 
-    async fn protection(&mut self, target: &Target) -> Protection {
+    async fn cached_protection(&mut self, target: &RmTarget) -> RemovalProtection {
         let bucket = target.folder.with_key("").to_string();
-        if let Some(known) = self.protections.get(&bucket) {
-            return *known;
+        if let Some(cached) = self.protections.get(&bucket) {
+            return *cached;
         }
-        let protection = Protection::of(&target.folder).await;
+        let protection = RemovalProtection::detect(&target.folder).await;
         self.protections.insert(bucket, protection);
         protection
     }
 
-    async fn remove(&mut self, target: &Target, mut entries: Entries<'_>) -> Result<()> {
+    async fn remove_target(&mut self, target: &RmTarget, mut entries: EntryStream<'_>) -> Result<()> {
         let Some(first) = entries.try_next().await? else {
             self.report_no_match(&target.path);
             return Ok(());
         };
         let (session, bounds) = (self.session, &self.args.bounds);
         let is_filtered = bounds.older_than.is_some() || bounds.larger.or(bounds.smaller).is_some();
-        let guard = if is_filtered { Guard::Unchanged } else { Guard::None };
-        let promises_undo = self.query.listed == Listed::Objects && (session.out.shows_notes() || session.must_ask());
+        let guard = if is_filtered { RemovalGuard::OnlyIfUnchanged } else { RemovalGuard::None };
+        let promises_undo =
+            self.query.list_kind == ListKind::Objects && (session.out.shows_notes() || session.needs_confirmation());
         if promises_undo && let Some(undo) = self.prepare_undo(target, &first).await {
-            session.out.note(&undo);
+            session.out.add_note(&undo);
         }
         let entries = stream::iter([Ok(first)]).chain(entries).boxed_local();
-        Box::pin(remove_all(session, &target.folder, entries, guard, "remove")).await
+        Box::pin(remove_entries(session, &target.folder, entries, guard, "remove")).await
     }
 
-    /// Returns the line that tells how to restore the target. Waits for the [next second](super::recovery::NextSecond)
+    /// Returns the line that tells how to restore the target. Waits for the [next second](super::recovery::NextServerSecond)
     /// if that line depends on it.
-    async fn prepare_undo(&mut self, target: &Target, first: &Entry) -> Option<String> {
-        let (protection, is_one) = (self.protection(target).await, target.shape == Shape::One);
+    async fn prepare_undo(&mut self, target: &RmTarget, first: &ListedEntry) -> Option<String> {
+        let (protection, is_single_object) =
+            (self.cached_protection(target).await, target.shape == SelectionShape::SingleObject);
         let now = match protection {
-            Protection::None | Protection::Unknown => return None,
-            Protection::Snapshots | Protection::Versioning(None) => None,
-            Protection::Versioning(_) if is_one => None,
-            Protection::Versioning(Some(next)) | Protection::Window(next) => {
-                if !is_one || first.modified >= next.time - Duration::from_secs(1) {
+            RemovalProtection::None | RemovalProtection::Unknown => return None,
+            RemovalProtection::Snapshots | RemovalProtection::Versioning(None) => None,
+            RemovalProtection::Versioning(_) if is_single_object => None,
+            RemovalProtection::Versioning(Some(next)) | RemovalProtection::HistoryWindow(next) => {
+                if !is_single_object || first.modified >= next.time - Duration::from_secs(1) {
                     next.wait().await;
                 }
                 Some(next.time)
             }
         };
         let mut command = undo_command(self.session, &target.path);
-        if !is_one && self.args.recursive {
+        if !is_single_object && self.args.recursive {
             command += " -r";
         }
-        if let Some(now) = now.filter(|_| !is_one) {
-            let attempt = Attempt::begin(&target.path, now);
-            let since = attempt.as_ref().map_or(now, |attempt| attempt.began);
-            command += &format!(" --since {}", date(since));
+        if let Some(now) = now.filter(|_| !is_single_object) {
+            let attempt = RemovalAttempt::begin(&target.path, now);
+            let since = attempt.as_ref().map_or(now, |attempt| attempt.started_at);
+            command += &format!(" --since {}", format_time(since));
             self.attempts.extend(attempt);
         }
         Some(match protection {
-            Protection::Snapshots => format!("To restore the removed objects that snapshots hold: {command}"),
-            _ if now.is_none() && !is_one => format!("To undo this and all earlier removals: {command}"),
+            RemovalProtection::Snapshots => format!("To restore the removed objects that snapshots hold: {command}"),
+            _ if now.is_none() && !is_single_object => format!("To undo this and all earlier removals: {command}"),
             _ => format!("To undo: {command}"),
         })
     }
@@ -224,8 +231,8 @@ impl<'a> Removal<'a> {
 
 /// Returns whether `key` is a recursive glob that matches every object. Such a glob can be written in many ways, so it
 /// is tested against a path that nobody would match on purpose.
-fn takes_any_name(key: &str, recursive: bool) -> bool {
-    let deep = recursive || key.contains('/') || key.contains("**");
-    let unmeant = ("\u{1}".repeat(32) + "/").repeat(16);
-    deep && key.contains('*') && Glob::new(key).is_ok_and(|glob| glob.covers(&unmeant))
+fn glob_matches_everything(key: &str, recursive: bool) -> bool {
+    let is_deep = recursive || key.contains('/') || key.contains("**");
+    let improbable_path = ("\u{1}".repeat(32) + "/").repeat(16);
+    is_deep && key.contains('*') && PathGlob::new(key).is_ok_and(|glob| glob.matches_name_or_parent(&improbable_path))
 }

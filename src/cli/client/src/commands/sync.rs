@@ -8,28 +8,30 @@ use std::cell::{OnceCell, RefCell};
 use std::io::BufWriter;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_client_arguments::{Diff, Folders, Synchronize, WriteOptions};
+use cairn_cli_client_arguments::{ClientWriteOptions, DiffArgs, FolderPairArgs, SyncArgs};
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
-use super::preview::Spool;
-use super::remove::{Guard, remove_all};
-use super::{check_no_overlap, each};
-use crate::checksum::Checksum;
-use crate::entry::Entry;
-use crate::filter::Filter;
-use crate::listing::{Entries, Pair, Query, Shape, list, pair, select};
+use super::preview::EntrySpool;
+use super::remove::{RemovalGuard, remove_entries};
+use super::{check_no_overlap, for_each_parallel};
+use crate::checksum::ClientChecksum;
+use crate::entry::ListedEntry;
+use crate::filter::NameFilter;
+use crate::listing::{
+    EntryPair, EntryStream, SelectionQuery, SelectionShape, join_listings, list_folder, select_entries,
+};
 use crate::local;
-use crate::output::{seconds, status};
-use crate::place::Place;
-use crate::session::Session;
-use crate::transfer::{Job, Opened, Transfer};
-use crate::watch::{Change, Mirrored};
+use crate::output::{status, unix_seconds};
+use crate::place::ClientPath;
+use crate::session::ClientSession;
+use crate::transfer::{CopyJob, OpenedEntry, TransferContext};
+use crate::watch::{MirrorChange, MirroredEntries};
 
 /// What to do with entries that only the target has.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Extra {
+pub enum TargetOnlyPolicy {
     Keep,
     Remove,
 }
@@ -42,207 +44,232 @@ enum CompareBy {
     Content,
 }
 
-pub struct Comparison<'a> {
-    session: &'a Session,
-    pub source: Place,
-    pub target: Place,
-    transfer: Transfer<'a>,
-    by: CompareBy,
+pub struct FolderComparison<'a> {
+    session: &'a ClientSession,
+    pub source: ClientPath,
+    pub target: ClientPath,
+    transfer: TransferContext<'a>,
+    compare_by: CompareBy,
     /// Whether the user gave neither an encryption key nor `--raw`, and so expects no object to be encrypted.
-    expects_plain: bool,
+    expects_plaintext: bool,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> FolderComparison<'a> {
     async fn new(
-        session: &'a Session,
-        folders: &Folders,
-        writing: &'a WriteOptions,
-        by: CompareBy,
+        session: &'a ClientSession,
+        folders: &FolderPairArgs,
+        write_options: &'a ClientWriteOptions,
+        compare_by: CompareBy,
         writes: bool,
     ) -> Result<Self> {
-        let source = session.place(&folders.source).await?.as_folder();
-        let target = session.place(&folders.target).await?.as_folder();
-        let transfer = Transfer::new(session, writing, writes && target.remote().is_some())?;
-        let expects_plain = !(transfer.keys.encrypts() || transfer.keys.decrypts() || writing.secrets.raw);
+        let source = session.resolve_path(&folders.source).await?.as_folder();
+        let target = session.resolve_path(&folders.target).await?.as_folder();
+        let transfer = TransferContext::new(session, write_options, writes && target.as_remote().is_some())?;
+        let expects_plaintext =
+            !(transfer.keys.can_encrypt() || transfer.keys.can_decrypt() || write_options.secrets.raw);
         Ok(Self {
             session,
             source,
             target,
             transfer,
-            expects_plain,
-            by: if folders.size_only { CompareBy::Size } else { by },
+            expects_plaintext,
+            compare_by: if folders.size_only { CompareBy::Size } else { compare_by },
         })
     }
 
     /// Prepares a `sync` or `mirror`, and checks that the source may be copied to the target.
-    pub async fn for_copying(session: &'a Session, args: &'a Synchronize) -> Result<Self> {
-        let by = if args.checksum { CompareBy::Content } else { CompareBy::Time };
-        let both = Self::new(session, &args.folders, &args.writing, by, true).await?;
-        both.transfer.check_route(&both.source, &both.target)?;
-        check_no_overlap(session, &both.source, &both.target).await?;
-        Ok(both)
+    pub async fn for_copying(session: &'a ClientSession, args: &'a SyncArgs) -> Result<Self> {
+        let compare_by = if args.checksum { CompareBy::Content } else { CompareBy::Time };
+        let comparison = Self::new(session, &args.folders, &args.writing, compare_by, true).await?;
+        comparison.transfer.check_source_and_target(&comparison.source, &comparison.target)?;
+        check_no_overlap(session, &comparison.source, &comparison.target).await?;
+        Ok(comparison)
     }
 
     /// Joins the listings of both folders. The source must exist; a missing target counts as empty.
-    pub async fn pairs(&self, folders: &Folders) -> Result<LocalBoxStream<'a, Result<Pair>>> {
-        let query = Query { deep: true, filter: Filter::new(&folders.patterns)?, ..Query::default() };
-        let source = select(self.session, &self.session.place(&folders.source).await?, &query).await?;
+    pub async fn pair_entries(&self, folders: &FolderPairArgs) -> Result<LocalBoxStream<'a, Result<EntryPair>>> {
+        let query = SelectionQuery {
+            recursive: true,
+            filter: NameFilter::new(&folders.patterns)?,
+            ..SelectionQuery::default()
+        };
+        let source = select_entries(self.session, &self.session.resolve_path(&folders.source).await?, &query).await?;
         ensure!(
-            source.shape == Shape::Folder,
+            source.shape == SelectionShape::Folder,
             "{} is not a folder; name a folder, and select files with --include",
             folders.source
         );
         let target = match &self.target {
-            Place::Local(path) if !std::fs::exists(path).context(path.clone())? => stream::empty().boxed_local(),
-            target => list(self.session, target, &query),
+            ClientPath::Local(path) if !std::fs::exists(path).context(path.clone())? => stream::empty().boxed_local(),
+            target => list_folder(self.session, target, &query),
         };
         let [source, target] = [source.entries, target]
             .map(|entries| entries.try_filter(|entry| future::ready(!entry.is_folder_marker())).boxed_local());
-        Ok(pair(source, target, &self.session.names))
+        Ok(join_listings(source, target, &self.session.names))
     }
 
-    async fn open(&self, name: &str) -> Result<(Opened, Opened)> {
-        Ok((Opened::new(&self.source, name, None).await?, Opened::new(&self.target, name, None).await?))
+    async fn open_both(&self, name: &str) -> Result<(OpenedEntry, OpenedEntry)> {
+        Ok((OpenedEntry::open(&self.source, name, None).await?, OpenedEntry::open(&self.target, name, None).await?))
     }
 
-    async fn differ(&self, source: &Entry, target: &Entry) -> Result<bool> {
+    async fn entries_differ(&self, source: &ListedEntry, target: &ListedEntry) -> Result<bool> {
         let keys = &self.transfer.keys;
-        let (downloads, uploads) = (self.target.remote().is_none(), self.source.remote().is_none());
-        let mut by = self.by;
-        if keys.encrypts() || keys.decrypts() {
+        let (is_download, is_upload) = (self.target.as_remote().is_none(), self.source.as_remote().is_none());
+        let mut compare_by = self.compare_by;
+        if keys.can_encrypt() || keys.can_decrypt() {
             // Fetch the plaintext sizes, because a listing has only the ciphertext sizes.
-            let (source, target) = self.open(&source.name).await?;
-            let size = if keys.decrypts() { source.plain_size() } else { Some(source.size()) };
-            let still_plain = keys.encrypts() && !downloads && !target.is_encrypted();
+            let (source, target) = self.open_both(&source.name).await?;
+            let size = if keys.can_decrypt() { source.plain_size() } else { Some(source.size()) };
+            let needs_encryption = keys.can_encrypt() && !is_download && !target.is_encrypted();
             match size.zip(target.plain_size()) {
-                _ if still_plain => return Ok(true),
+                _ if needs_encryption => return Ok(true),
                 Some((one, other)) if one != other => return Ok(true),
-                None if by == CompareBy::Size => by = CompareBy::Time,
+                None if compare_by == CompareBy::Size => compare_by = CompareBy::Time,
                 _ => {}
             }
         } else if source.size != target.size {
             return Ok(true);
-        } else if !downloads && !uploads && by != CompareBy::Size {
+        } else if !is_download && !is_upload && compare_by != CompareBy::Size {
             if source.etag.is_some() && source.etag == target.etag {
                 return Ok(false);
             }
             // For multipart objects, different ETags do not imply different content.
-            if [source, target].iter().all(|entry| entry.etag.as_deref().and_then(Checksum::of_etag).is_some()) {
-                by = CompareBy::Content;
+            if [source, target].iter().all(|entry| entry.etag.as_deref().and_then(ClientChecksum::from_etag).is_some())
+            {
+                compare_by = CompareBy::Content;
             }
         }
-        let (from, to) = (seconds(source.modified), seconds(target.modified));
-        match by {
+        let (from, to) = (unix_seconds(source.modified), unix_seconds(target.modified));
+        match compare_by {
             CompareBy::Size => Ok(false),
             // A downloaded file gets its object's modification time.
-            CompareBy::Time if downloads => Ok(from != to),
+            CompareBy::Time if is_download => Ok(from != to),
             CompareBy::Time if from != to => Ok(from > to),
             // Timestamps within the same second do not show which is newer.
-            CompareBy::Time if keys.encrypts() && !keys.decrypts() => Ok(true),
+            CompareBy::Time if keys.can_encrypt() && !keys.can_decrypt() => Ok(true),
             CompareBy::Time | CompareBy::Content => {
-                let (source, target) = self.open(&source.name).await?;
-                Ok(!self.transfer.same_content(&source, &target).await?)
+                let (source, target) = self.open_both(&source.name).await?;
+                Ok(!self.transfer.has_same_content(&source, &target).await?)
             }
         }
     }
 
-    /// Like [`Self::differ`], but fails instead of reporting a difference if an object is encrypted and the user gave
+    /// Like [`Self::entries_differ`], but fails instead of reporting a difference if an object is encrypted and the user gave
     /// neither an identity nor `--raw`. The plaintexts may be equal in that case.
-    async fn differ_strict(&self, source: &Entry, target: &Entry) -> Result<bool> {
-        let differ = self.differ(source, target).await?;
-        if differ && self.expects_plain {
-            let (source, target) = self.open(&source.name).await?;
+    async fn entries_differ_strict(&self, source: &ListedEntry, target: &ListedEntry) -> Result<bool> {
+        let is_different = self.entries_differ(source, target).await?;
+        if is_different && self.expects_plaintext {
+            let (source, target) = self.open_both(&source.name).await?;
             self.transfer.check_readable(&source)?;
             self.transfer.check_readable(&target)?;
         }
-        Ok(differ)
+        Ok(is_different)
     }
 
     async fn check_stays_encrypted(&self, name: &str) -> Result<()> {
-        if !self.expects_plain || self.target.remote().is_none() || !self.transfer.replaces() {
+        if !self.expects_plaintext || self.target.as_remote().is_none() || !self.transfer.may_overwrite() {
             return Ok(());
         }
-        let target = Opened::new(&self.target, name, None).await;
+        let target = OpenedEntry::open(&self.target, name, None).await;
         let target = target.context("cannot check whether the target is encrypted (--raw skips this check)")?;
         ensure!(
-            !target.is_encrypted() || Opened::new(&self.source, name, None).await?.is_encrypted(),
+            !target.is_encrypted() || OpenedEntry::open(&self.source, name, None).await?.is_encrypted(),
             "not replacing the target, because it is encrypted; pass --encrypt-to or --passphrase, \
              or --raw to replace it with plain text"
         );
         Ok(())
     }
 
-    /// Like [`Self::differ`], but uses what earlier passes of `mirror --watch` know.
-    async fn needs_copy(&self, source: &Entry, target: &Entry, mirrored: Option<&RefCell<Mirrored>>) -> Result<bool> {
-        let may_be_copy = source.size == target.size || !self.expects_plain;
-        match mirrored.map(|mirrored| mirrored.borrow().change(source, target, may_be_copy)) {
-            Some(Change::None) => Ok(false),
-            Some(Change::Source) if self.by == CompareBy::Time => Ok(true),
+    /// Like [`Self::entries_differ`], but uses what earlier passes of `mirror --watch` know.
+    async fn needs_copy(
+        &self,
+        source: &ListedEntry,
+        target: &ListedEntry,
+        mirrored: Option<&RefCell<MirroredEntries>>,
+    ) -> Result<bool> {
+        let may_be_copy = source.size == target.size || !self.expects_plaintext;
+        match mirrored.map(|mirrored| mirrored.borrow().detect_change(source, target, may_be_copy)) {
+            Some(MirrorChange::None) => Ok(false),
+            Some(MirrorChange::Source) if self.compare_by == CompareBy::Time => Ok(true),
             // An edit within the second of the object's time does not show in the file's time.
-            Some(Change::Target) if self.by == CompareBy::Time && self.target.remote().is_none() => {
-                if self.differ(source, target).await? {
+            Some(MirrorChange::Target) if self.compare_by == CompareBy::Time && self.target.as_remote().is_none() => {
+                if self.entries_differ(source, target).await? {
                     return Ok(true);
                 }
-                let (source, target) = self.open(&source.name).await?;
-                Ok(!self.transfer.same_content(&source, &target).await?)
+                let (source, target) = self.open_both(&source.name).await?;
+                Ok(!self.transfer.has_same_content(&source, &target).await?)
             }
-            _ => self.differ(source, target).await,
+            _ => self.entries_differ(source, target).await,
         }
     }
 
-    async fn update(&self, entry: Entry, old: Option<Entry>, mirrored: Option<&RefCell<Mirrored>>) -> Result<()> {
+    async fn copy_if_needed(
+        &self,
+        entry: ListedEntry,
+        target_entry: Option<ListedEntry>,
+        mirrored: Option<&RefCell<MirroredEntries>>,
+    ) -> Result<()> {
         let name = entry.name.clone();
-        let record = |source: &Entry, target: Option<&Entry>| {
+        let record = |source: &ListedEntry, target: Option<&ListedEntry>| {
             if let Some(mirrored) = mirrored {
                 mirrored.borrow_mut().record(source, target);
             }
         };
-        if let Some(old) = old {
+        if let Some(target_entry) = target_entry {
             let target = || self.target.join(&name).to_string();
-            if !self.needs_copy(&entry, &old, mirrored).await.with_context(target)? {
+            if !self.needs_copy(&entry, &target_entry, mirrored).await.with_context(target)? {
                 self.session.out.progress().dec_length(entry.size);
-                record(&entry, Some(&old));
+                record(&entry, Some(&target_entry));
                 return Ok(());
             }
             self.check_stays_encrypted(&name).await.with_context(target)?;
         }
-        let job = Job { from: self.source.clone(), entry, to: self.target.clone(), name, downloaded: OnceCell::new() };
-        self.transfer.run(&job, false).await?;
-        record(&job.entry, job.downloaded.get());
+        let job = CopyJob {
+            source_folder: self.source.clone(),
+            entry,
+            target_folder: self.target.clone(),
+            target_name: name,
+            downloaded_file: OnceCell::new(),
+        };
+        self.transfer.run_job(&job, false).await?;
+        record(&job.entry, job.downloaded_file.get());
         Ok(())
     }
 
-    /// Copies the new and changed entries. With [`Extra::Remove`], returns the entries that only the target has, if any.
+    /// Copies the new and changed entries. With [`TargetOnlyPolicy::Remove`], returns the entries that only the target has, if any.
     ///
     /// # Errors
     /// A folder cannot be listed, a store is unreachable, or it is not safe to remove those entries.
-    pub async fn copy(
+    pub async fn copy_changed(
         &self,
-        folders: &Folders,
-        extra: Extra,
-        mirrored: Option<&RefCell<Mirrored>>,
-    ) -> Result<Option<Spool>> {
+        folders: &FolderPairArgs,
+        target_only_policy: TargetOnlyPolicy,
+        mirrored: Option<&RefCell<MirroredEntries>>,
+    ) -> Result<Option<EntrySpool>> {
         let session = self.session;
         // Entries to remove are spooled to disk until all copies have succeeded.
-        let spool = (extra == Extra::Remove).then(Spool::create_file).transpose()?;
-        let (mut spool, mut has_source, mut has_extra) = (spool.map(BufWriter::new), false, false);
-        let mut sort = |pair| {
-            let (entry, old) = match pair {
-                Pair::Source(entry) => (entry, None),
-                Pair::Both(entry, old) => (entry, Some(old)),
-                Pair::Target(entry) => {
-                    has_extra = true;
+        let spool = (target_only_policy == TargetOnlyPolicy::Remove).then(EntrySpool::create_file).transpose()?;
+        let (mut spool, mut has_source, mut has_target_only) = (spool.map(BufWriter::new), false, false);
+        let mut classify = |pair| {
+            let (entry, target_entry) = match pair {
+                EntryPair::SourceOnly(entry) => (entry, None),
+                EntryPair::Both(entry, target_entry) => (entry, Some(target_entry)),
+                EntryPair::TargetOnly(entry) => {
+                    has_target_only = true;
                     spool.as_mut().map(|spool| serde_json::to_writer(spool, &entry)).transpose()?;
                     return Ok(None);
                 }
             };
             has_source = true;
             session.out.progress().inc_length(entry.size);
-            Ok(Some((entry, old)))
+            Ok(Some((entry, target_entry)))
         };
-        let updates = self.pairs(folders).await?.try_filter_map(|pair| future::ready(sort(pair)));
-        each(session, updates.boxed_local(), &|(entry, old)| self.update(entry, old, mirrored).boxed_local()).await?;
-        let Some(spool) = spool.filter(|_| has_extra) else {
+        let updates = self.pair_entries(folders).await?.try_filter_map(|pair| future::ready(classify(pair)));
+        for_each_parallel(session, updates.boxed_local(), &|(entry, target_entry)| {
+            self.copy_if_needed(entry, target_entry, mirrored).boxed_local()
+        })
+        .await?;
+        let Some(spool) = spool.filter(|_| has_target_only) else {
             // A watched folder may be empty until its first file arrives.
             if !has_source && mirrored.is_none() {
                 session.out.report_if_no_results(&format!("nothing matches at {}, so nothing was copied", self.source));
@@ -251,99 +278,106 @@ impl<'a> Comparison<'a> {
         };
         ensure!(!session.out.has_failed(), "nothing was removed from {}, because of the errors above", self.target);
         // An object that seems to be missing from the source may exist under a name that could not be decrypted.
-        let passed_over = self.source.remote().is_some() && session.names.saw_foreign_name();
+        let has_skipped_names = self.source.as_remote().is_some() && session.names.saw_foreign_name();
         ensure!(
-            !passed_over,
+            !has_skipped_names,
             "nothing was removed from {}, because some objects were skipped: they were stored with another \
              --names-key or with none, so their names cannot be read; move them away, or use `cairn sync`",
             self.target
         );
         // An empty source may be an unmounted disk, which must not cause the whole target to be removed.
         ensure!(has_source, "{} is empty, so nothing was removed; to empty the target, use rm", self.source);
-        Ok(Some(Spool(spool.into_inner()?)))
+        Ok(Some(EntrySpool(spool.into_inner()?)))
     }
 
     /// Streams the spooled entries, except those that a local source may have after all.
-    pub fn removable<'b>(&'b self, extra: &'b Spool) -> Result<Entries<'b>> {
-        Ok(extra.entries()?.try_filter(move |entry| future::ready(self.is_gone(&entry.name))).boxed_local())
+    pub fn removable_entries<'b>(&'b self, target_only: &'b EntrySpool) -> Result<EntryStream<'b>> {
+        Ok(target_only
+            .stream_entries()?
+            .try_filter(move |entry| future::ready(self.is_absent_from_source(&entry.name)))
+            .boxed_local())
     }
 
     /// Returns whether a name that the source's listing lacks is really absent.
-    pub fn is_gone(&self, name: &str) -> bool {
-        self.source.remote().is_some() || local::is_absent(&self.source.local_path(), name)
+    pub fn is_absent_from_source(&self, name: &str) -> bool {
+        self.source.as_remote().is_some() || local::is_absent(&self.source.local_path(), name)
     }
 
-    /// Like [`Self::removable`], but also asks a remote source for each name, because its listing may be old by now.
-    pub fn still_removable<'b>(&'b self, extra: &'b Spool) -> Result<Entries<'b>> {
-        let entries = self.removable(extra)?;
-        let Some(folder) = self.source.remote() else { return Ok(entries) };
-        let checked = entries.map_ok(move |entry| async move {
-            let object = entry.object(folder);
-            let found = Box::pin(object.head_if_exists()).await;
-            let found = found.with_context(|| format!("stopped removing, because {object} cannot be checked"))?;
-            if found.is_some() {
+    /// Like [`Self::removable_entries`], but also asks a remote source for each name, because its listing may be old by now.
+    pub fn recheck_removable<'b>(&'b self, target_only: &'b EntrySpool) -> Result<EntryStream<'b>> {
+        let entries = self.removable_entries(target_only)?;
+        let Some(folder) = self.source.as_remote() else { return Ok(entries) };
+        let rechecks = entries.map_ok(move |entry| async move {
+            let object = entry.to_object_in(folder);
+            let head = Box::pin(object.head_if_exists()).await;
+            let head = head.with_context(|| format!("stopped removing, because {object} cannot be checked"))?;
+            if head.is_some() {
                 let target = self.target.join(&entry.name);
                 self.session.out.warn(&format!("not removing {target}, because the source has it now"));
             }
-            anyhow::Ok(found.is_none().then_some(entry))
+            anyhow::Ok(head.is_none().then_some(entry))
         });
-        Ok(checked.try_buffered(self.session.parallel()).try_filter_map(future::ok).boxed_local())
+        Ok(rechecks.try_buffered(self.session.parallelism()).try_filter_map(future::ok).boxed_local())
     }
 
     /// Removes entries from the target, unless they have changed since they were listed.
-    pub async fn remove(&self, mut entries: Entries<'_>) -> Result<()> {
-        if let Some(folder) = self.target.remote() {
-            return remove_all(self.session, folder, entries, Guard::Unchanged, "remove").await;
+    pub async fn remove_from_target(&self, mut entries: EntryStream<'_>) -> Result<()> {
+        if let Some(folder) = self.target.as_remote() {
+            return remove_entries(self.session, folder, entries, RemovalGuard::OnlyIfUnchanged, "remove").await;
         }
-        while let Some(Entry { name, etag, .. }) = entries.try_next().await? {
+        while let Some(ListedEntry { name, etag, .. }) = entries.try_next().await? {
             // Yield, so that signals are handled.
             tokio::task::yield_now().await;
             let path = self.target.join(&name).to_string();
-            let remove = || local::remove(&self.target.local_path(), &name, &etag.unwrap_or_default());
+            let remove = || local::remove_if_unchanged(&self.target.local_path(), &name, &etag.unwrap_or_default());
             match (!self.session.options.dry_run).then(remove) {
-                Some(Err(error)) => self.session.out.fail(&error.context(path)),
-                _ => self.session.out.change("remove", &path, json!({ "target": path })),
+                Some(Err(error)) => self.session.out.report_failure(&error.context(path)),
+                _ => self.session.out.print_change("remove", &path, json!({ "target": path })),
             }
         }
         Ok(())
     }
 }
 
-pub async fn run(session: &Session, args: Synchronize) -> Result<()> {
-    Comparison::for_copying(session, &args).await?.copy(&args.folders, Extra::Keep, None).await.map(drop)
+pub async fn run(session: &ClientSession, args: SyncArgs) -> Result<()> {
+    FolderComparison::for_copying(session, &args)
+        .await?
+        .copy_changed(&args.folders, TargetOnlyPolicy::Keep, None)
+        .await
+        .map(drop)
 }
 
-pub async fn diff(session: &Session, args: Diff) -> Result<()> {
-    let writing = WriteOptions { secrets: args.secrets, ..WriteOptions::default() };
-    let both = &Comparison::new(session, &args.folders, &writing, CompareBy::Content, false).await?;
-    let evaluated = both.pairs(&args.folders).await?.map_ok(|pair| async move {
+pub async fn run_diff(session: &ClientSession, args: DiffArgs) -> Result<()> {
+    let write_options = ClientWriteOptions { secrets: args.secrets, ..ClientWriteOptions::default() };
+    let comparison = &FolderComparison::new(session, &args.folders, &write_options, CompareBy::Content, false).await?;
+    let verdicts = comparison.pair_entries(&args.folders).await?.map_ok(|pair| async move {
         Ok(match pair {
-            Pair::Source(entry) => Some(('<', "only_in_source", entry.name)),
-            Pair::Target(entry) => Some(('>', "only_in_target", entry.name)),
-            Pair::Both(source, target) => both.differ_strict(&source, &target).await.context(target.name)?.then_some((
-                '!',
-                "differs",
-                source.name,
-            )),
+            EntryPair::SourceOnly(entry) => Some(('<', "only_in_source", entry.name)),
+            EntryPair::TargetOnly(entry) => Some(('>', "only_in_target", entry.name)),
+            EntryPair::Both(source, target) => comparison
+                .entries_differ_strict(&source, &target)
+                .await
+                .context(target.name)?
+                .then_some(('!', "differs", source.name)),
         })
     });
-    let (mut evaluated, mut different) = (evaluated.try_buffered(session.parallel()), false);
+    let (mut verdicts, mut has_differences) = (verdicts.try_buffered(session.parallelism()), false);
     let mut is_empty = true;
-    while let Some(verdict) = evaluated.next().await {
+    while let Some(verdict) = verdicts.next().await {
         is_empty = false;
         match verdict {
             Ok(None) => {}
             Ok(Some((sign, difference, name))) => {
-                different = true;
-                session.out.line(&format!("{sign} {name}"), &json!({ "name": name, "difference": difference }));
+                has_differences = true;
+                session.out.print_result(&format!("{sign} {name}"), &json!({ "name": name, "difference": difference }));
             }
-            Err(error) => session.out.fail(&error),
+            Err(error) => session.out.report_failure(&error),
         }
     }
     if is_empty {
         session.out.report_if_no_results("nothing matches in either folder, so nothing was compared");
     }
-    if different && !session.out.has_failed() {
+    if has_differences && !session.out.has_failed() {
         session.out.set_status(status::DIFFERENT);
     }
     Ok(())

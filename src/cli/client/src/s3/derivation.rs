@@ -3,59 +3,61 @@
 use anyhow::Result;
 use aws_sdk_s3::types::EncodingType;
 
-use super::Object;
-use super::buckets::decode;
-use crate::error::{ErrorResponse, has_status};
+use super::RemoteObject;
+use super::buckets::decode_listed_key;
+use crate::error::{StoreErrorResponse, has_http_status};
 
-impl Object {
+impl RemoteObject {
     /// Returns the index of the derived key that encrypted the existing names at this path, or else in the nearest
     /// folder above it. Returns `None` if no derived key matches any name.
     ///
     /// Takes one listing request, unless the key file has text besides the secret, or the bucket has names that were
     /// encrypted with a key derived from such text.
-    pub async fn derivation_in_use(&self) -> Result<Option<usize>> {
+    pub async fn detect_names_key(&self) -> Result<Option<usize>> {
         let derivations = self.store.names.derivations();
         let Some(preferred) = derivations.first() else { return Ok(None) };
-        let top = match self.top_level_names().await {
+        let top_names = match self.list_top_level_names().await {
             Ok(names) => Some(names),
-            Err(error) if has_status(&error, 403) => None,
+            Err(error) if has_http_status(&error, 403) => None,
             // The command itself reports a missing bucket, or creates it.
-            Err(error) if has_status(&error, 404) || (preferred.is_bare && error.is::<ErrorResponse>()) => {
+            Err(error) if has_http_status(&error, 404) || (preferred.is_bare && error.is::<StoreErrorResponse>()) => {
                 return Ok(None);
             }
             Err(error) => return Err(error),
         };
-        let opens_a_name = |index: &usize| {
-            let mut names = top.iter().flatten().filter(|name| *name != "/");
-            names.any(|name| derivations[*index].plain(name).is_some())
+        let decrypts_a_name = |index: &usize| {
+            let mut names = top_names.iter().flatten().filter(|name| *name != "/");
+            names.any(|name| derivations[*index].decrypt_name(name).is_some())
         };
-        let seen: Vec<usize> = (0..derivations.len()).filter(opens_a_name).collect();
-        if preferred.is_bare && seen.iter().all(|index| *index == 0) {
-            return Ok(seen.first().copied());
+        let matching_keys: Vec<usize> = (0..derivations.len()).filter(decrypts_a_name).collect();
+        if preferred.is_bare && matching_keys.iter().all(|index| *index == 0) {
+            return Ok(matching_keys.first().copied());
         }
         let key = self.key.trim_end_matches('/');
         let ancestors = std::iter::once(key).chain(key.rmatch_indices('/').map(|(slash, _)| &key[..slash]));
         for path in ancestors.filter(|path| !path.trim_matches('/').is_empty()) {
             for (index, derivation) in derivations.iter().enumerate() {
                 // A policy may allow only the folder's prefix, with its slash.
-                let stored = derivation.stored(path)?;
-                if self.has_names(&stored).await? || (top.is_none() && self.has_names(&format!("{stored}/")).await?) {
+                let stored = derivation.encrypt_name(path)?;
+                if self.has_keys_with_prefix(&stored).await?
+                    || (top_names.is_none() && self.has_keys_with_prefix(&format!("{stored}/")).await?)
+                {
                     return Ok(Some(index));
                 }
             }
         }
         // Without permission to list, use the preferred derivation.
-        Ok(if top.is_some() { seen.first().copied() } else { Some(0) })
+        Ok(if top_names.is_some() { matching_keys.first().copied() } else { Some(0) })
     }
 
     /// Returns the first page of the bucket's top-level names and folders, still encrypted. If the bucket has no
     /// current objects, returns the names of its versions and delete markers instead.
-    async fn top_level_names(&self) -> Result<Vec<String>> {
+    async fn list_top_level_names(&self) -> Result<Vec<String>> {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).delimiter("/");
         let page = self.store.send(request.encoding_type(EncodingType::Url).send()).await?;
         let objects = page.contents().iter().filter_map(|object| object.key());
         let names = objects.chain(page.common_prefixes().iter().filter_map(|folder| folder.prefix()));
-        let names: Vec<_> = names.filter_map(|name| decode(name, page.encoding_type()).ok()).collect();
+        let names: Vec<_> = names.filter_map(|name| decode_listed_key(name, page.encoding_type()).ok()).collect();
         if !names.is_empty() {
             return Ok(names);
         }
@@ -64,14 +66,14 @@ impl Object {
         let Ok(page) = self.store.send(request.encoding_type(EncodingType::Url).send()).await else { return Ok(names) };
         let keys = page.versions().iter().filter_map(|version| version.key());
         let keys = keys.chain(page.delete_markers().iter().filter_map(|marker| marker.key()));
-        Ok(keys.filter_map(|name| decode(name, page.encoding_type()).ok()).collect())
+        Ok(keys.filter_map(|name| decode_listed_key(name, page.encoding_type()).ok()).collect())
     }
 
-    async fn has_names(&self, stored_prefix: &str) -> Result<bool> {
+    async fn has_keys_with_prefix(&self, stored_prefix: &str) -> Result<bool> {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).prefix(stored_prefix).max_keys(1);
         match self.store.send(request.encoding_type(EncodingType::Url).send()).await {
             Ok(page) => Ok(!page.contents().is_empty()),
-            Err(error) if has_status(&error, 403) => Ok(false),
+            Err(error) if has_http_status(&error, 403) => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -19,27 +19,27 @@ use anyhow::{Context, Result};
 use aws_sdk_s3::primitives::DateTime;
 use serde::Serialize;
 
-pub use self::buckets::{Cursor, Listed, Removal};
+pub use self::buckets::{ClientListCursor, ListKind, ObjectRemoval};
 pub use self::connect::{parse_endpoint, profile_keys};
-use crate::checksum::{Checksum, Crc64};
-use crate::names::Names;
+use crate::checksum::{ClientChecksum, Crc64};
+use crate::names::NameCipher;
 
 /// An endpoint with its credentials.
-pub struct Store {
+pub struct SdkStore {
     /// The prefix of this store's paths in messages: `s3://` or `ALIAS/`.
     label: String,
     /// The endpoint's URL, or the text `AWS` if none is configured.
     pub endpoint: String,
     /// The flags, each after a space, that a suggested command needs to reach this store.
-    pub flags: String,
+    pub command_flags: String,
     client: aws_sdk_s3::Client,
-    names: Arc<Names>,
+    names: Arc<NameCipher>,
     content_md5: bool,
     /// `None` for AWS and for anonymous requests.
-    history: Option<history::HistoryApi>,
+    history: Option<history::HistoryApiConnection>,
 }
 
-impl Store {
+impl SdkStore {
     /// Returns the URL, unless the store is AWS or its paths start with an alias.
     pub fn url_without_alias(&self) -> Option<String> {
         (self.label == "s3://" && self.endpoint != "AWS").then(|| self.endpoint.clone())
@@ -48,29 +48,29 @@ impl Store {
 
 /// The location of an object or folder in a store: a bucket and an object key or key prefix.
 #[derive(Clone)]
-pub struct Object {
-    pub store: Arc<Store>,
+pub struct RemoteObject {
+    pub store: Arc<SdkStore>,
     pub bucket: String,
     pub key: String,
     pub version: Option<String>,
 }
 
-impl Object {
+impl RemoteObject {
     pub fn with_key(&self, key: &str) -> Self {
         Self { store: self.store.clone(), bucket: self.bucket.clone(), key: key.to_owned(), version: None }
     }
 
     /// Decrypts a key of this store. Returns `None` if it was stored with another `--names-key`.
     pub fn plain_key(&self, stored: &str) -> Option<String> {
-        self.store.names.plain(stored)
+        self.store.names.to_plain_name(stored)
     }
 
     pub fn stored_key(&self) -> Result<String> {
-        self.store.names.stored(&self.key)
+        self.store.names.to_stored_name(&self.key)
     }
 }
 
-impl fmt::Display for Object {
+impl fmt::Display for RemoteObject {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}{}/{}", self.store.label, self.bucket, self.key)
     }
@@ -78,7 +78,7 @@ impl fmt::Display for Object {
 
 /// Attributes that are set when an object is written.
 #[derive(Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Attributes {
+pub struct WriteAttributes {
     pub content_type: Option<String>,
     pub content_encoding: Option<String>,
     pub content_language: Option<String>,
@@ -95,18 +95,18 @@ pub struct Attributes {
 
 /// The result of HeadObject.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Head {
+pub struct RemoteHead {
     pub size: u64,
     pub modified: SystemTime,
     pub etag: String,
     pub version: Option<String>,
-    pub checksum: Option<Checksum>,
+    pub checksum: Option<ClientChecksum>,
     pub has_tags: bool,
     /// The attributes in the response headers. Tags are not included, because they need another request.
-    pub attributes: Box<Attributes>,
+    pub attributes: Box<WriteAttributes>,
 }
 
-impl Head {
+impl RemoteHead {
     pub fn crc64(&self) -> Option<Crc64> {
         self.checksum.as_ref()?.crc64()
     }
@@ -114,7 +114,7 @@ impl Head {
 
 /// Precondition of a write.
 #[derive(Clone)]
-pub enum Condition {
+pub enum ClientWriteCondition {
     Any,
     Absent,
     ETag(String),
@@ -122,17 +122,17 @@ pub enum Condition {
 
 /// An uploaded part.
 #[derive(Clone)]
-pub struct Part {
+pub struct SentPart {
     pub number: i32,
     pub size: u64,
     pub etag: String,
     pub crc64: Option<Crc64>,
 }
 
-fn time(time: Option<DateTime>) -> Result<SystemTime> {
+fn require_time(time: Option<DateTime>) -> Result<SystemTime> {
     time.and_then(|time| time.try_into().ok()).context("the response has no modification time: is this an S3 endpoint?")
 }
 
-fn size(size: Option<i64>) -> Result<u64> {
+fn require_size(size: Option<i64>) -> Result<u64> {
     size.and_then(|size| size.try_into().ok()).context("the response has no size: is this an S3 endpoint?")
 }

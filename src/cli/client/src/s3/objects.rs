@@ -14,12 +14,12 @@ use bytes::Bytes;
 use cairn_cli_client_arguments::limits::MAX_PARTS;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::{Attributes, Condition, Head, Object, Part, size, time};
-use crate::checksum::{Algorithm, Checksum, Crc64};
-use crate::error::has_status;
-use crate::pipe::Buffer;
+use super::{ClientWriteCondition, RemoteHead, RemoteObject, SentPart, WriteAttributes, require_size, require_time};
+use crate::checksum::{ClientChecksum, ClientChecksumAlgorithm, Crc64};
+use crate::error::has_http_status;
+use crate::pipe::PartBuffer;
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+const URI_ESCAPE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 // These are macros because the SDK's request builders have these methods in common, but share no trait.
 macro_rules! request {
@@ -45,50 +45,50 @@ macro_rules! request {
 macro_rules! provided {
     ($condition:ident, $request:expr) => {
         match $condition {
-            Condition::Any => $request,
-            Condition::Absent => $request.if_none_match("*"),
-            Condition::ETag(etag) => $request.if_match(etag),
+            ClientWriteCondition::Any => $request,
+            ClientWriteCondition::Absent => $request.if_none_match("*"),
+            ClientWriteCondition::ETag(etag) => $request.if_match(etag),
         }
     };
 }
 
-impl Attributes {
+impl WriteAttributes {
     fn expiry(&self) -> Option<DateTime> {
         DateTime::from_str(self.expires.as_ref()?, DateTimeFormat::HttpDate).ok()
     }
 
-    fn tagging(&self) -> Option<String> {
-        let pairs = self.tags.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value)));
+    fn tagging_header(&self) -> Option<String> {
+        let pairs = self.tags.iter().map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)));
         pairs.reduce(|all, pair| format!("{all}&{pair}"))
     }
 }
 
-fn escape(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
+fn percent_encode(text: &str) -> String {
+    utf8_percent_encode(text, URI_ESCAPE_SET).to_string()
 }
 
-fn crc64(text: Option<String>) -> Option<Crc64> {
+fn parse_crc64(text: Option<String>) -> Option<Crc64> {
     Crc64::parse(&text?)
 }
 
-fn header_of(range: &Range<u64>) -> String {
+fn range_header(range: &Range<u64>) -> String {
     format!("bytes={}-{}", range.start, range.end.saturating_sub(1))
 }
 
-impl Object {
-    pub async fn head(&self) -> Result<Head> {
-        self.head_of(None).await
+impl RemoteObject {
+    pub async fn head(&self) -> Result<RemoteHead> {
+        self.head_object_or_part(None).await
     }
 
-    pub async fn head_if_exists(&self) -> Result<Option<Head>> {
+    pub async fn head_if_exists(&self) -> Result<Option<RemoteHead>> {
         match self.head().await {
-            Err(error) if has_status(&error, 404) => Ok(None),
+            Err(error) if has_http_status(&error, 404) => Ok(None),
             other => other.map(Some),
         }
     }
 
     /// Sends HeadObject for the whole object or, given a part number and the object's ETag, for that part.
-    pub async fn head_of(&self, part: Option<(u16, &str)>) -> Result<Head> {
+    pub async fn head_object_or_part(&self, part: Option<(u16, &str)>) -> Result<RemoteHead> {
         let request = request!(self.head_object)
             .set_version_id(self.version.clone())
             .set_part_number(part.map(|(number, _)| number.into()))
@@ -97,18 +97,19 @@ impl Object {
         let head = self.store.send(request.send()).await?;
         let etag = head.e_tag.context("the response has no ETag: is this an S3 endpoint?")?;
         let checksums = [
-            (Algorithm::Crc64Nvme, head.checksum_crc64_nvme),
-            (Algorithm::Crc32C, head.checksum_crc32_c),
-            (Algorithm::Crc32, head.checksum_crc32),
-            (Algorithm::Sha1, head.checksum_sha1),
-            (Algorithm::Sha256, head.checksum_sha256),
-            (Algorithm::Sha512, head.checksum_sha512),
-            (Algorithm::Md5, head.checksum_md5),
+            (ClientChecksumAlgorithm::Crc64Nvme, head.checksum_crc64_nvme),
+            (ClientChecksumAlgorithm::Crc32C, head.checksum_crc32_c),
+            (ClientChecksumAlgorithm::Crc32, head.checksum_crc32),
+            (ClientChecksumAlgorithm::Sha1, head.checksum_sha1),
+            (ClientChecksumAlgorithm::Sha256, head.checksum_sha256),
+            (ClientChecksumAlgorithm::Sha512, head.checksum_sha512),
+            (ClientChecksumAlgorithm::Md5, head.checksum_md5),
         ];
-        let checksum = checksums.into_iter().find_map(|(algorithm, value)| Some(Checksum { algorithm, value: value? }));
+        let checksum =
+            checksums.into_iter().find_map(|(algorithm, value)| Some(ClientChecksum { algorithm, value: value? }));
         // With server-side encryption, an ETag may look like an MD5 without being one.
-        let checksum = checksum.or(Checksum::of_etag(&etag).filter(|_| head.server_side_encryption.is_none()));
-        let attributes = Box::new(Attributes {
+        let checksum = checksum.or(ClientChecksum::from_etag(&etag).filter(|_| head.server_side_encryption.is_none()));
+        let attributes = Box::new(WriteAttributes {
             content_type: head.content_type,
             content_encoding: head.content_encoding,
             content_language: head.content_language,
@@ -122,8 +123,8 @@ impl Object {
             metadata: head.metadata.into_iter().flatten().collect(),
             tags: BTreeMap::new(),
         });
-        let (size, modified) = (size(head.content_length)?, time(head.last_modified)?);
-        Ok(Head {
+        let (size, modified) = (require_size(head.content_length)?, require_time(head.last_modified)?);
+        Ok(RemoteHead {
             size,
             modified,
             etag,
@@ -135,7 +136,7 @@ impl Object {
     }
 
     /// Returns the attributes in `head` together with the object's tags.
-    pub async fn attributes(&self, head: &Head) -> Result<Attributes> {
+    pub async fn fetch_attributes(&self, head: &RemoteHead) -> Result<WriteAttributes> {
         let mut attributes = *head.attributes.clone();
         if head.has_tags {
             let request = request!(self.get_object_tagging).set_version_id(self.version.clone());
@@ -146,15 +147,15 @@ impl Object {
     }
 
     /// Downloads a non-empty byte range. Fails unless the object still has `etag` and the whole range arrives.
-    pub async fn get(&self, etag: &str, range: &Range<u64>) -> Result<Bytes> {
+    pub async fn get_range(&self, etag: &str, range: &Range<u64>) -> Result<Bytes> {
         let request = request!(self.get_object).set_version_id(self.version.clone());
-        let mut response = self.store.send(request.if_match(etag).range(header_of(range)).send()).await?;
-        ensure!(response.e_tag().is_none_or(|found| found == etag), "the object was changed concurrently; try again");
-        let (len, mut bytes) = (usize::try_from(range.end - range.start)?, Buffer::default());
+        let mut response = self.store.send(request.if_match(etag).range(range_header(range)).send()).await?;
+        ensure!(response.e_tag().is_none_or(|actual| actual == etag), "the object was changed concurrently; try again");
+        let (len, mut bytes) = (usize::try_from(range.end - range.start)?, PartBuffer::default());
         bytes.reserve(len)?;
-        while let Some(piece) = response.body.try_next().await.context("the response was truncated")? {
-            ensure!(bytes.0.len() + piece.len() <= len, "the store sent more than the requested range of {len} bytes");
-            bytes.0.extend_from_slice(&piece);
+        while let Some(data) = response.body.try_next().await.context("the response was truncated")? {
+            ensure!(bytes.0.len() + data.len() <= len, "the store sent more than the requested range of {len} bytes");
+            bytes.0.extend_from_slice(&data);
         }
         ensure!(bytes.0.len() == len, "the response was truncated");
         Ok(Bytes::from_owner(bytes))
@@ -164,41 +165,50 @@ impl Object {
     /// selects.
     fn checksum_headers(&self, bytes: &[u8], crc: Crc64) -> (Option<String>, Option<String>) {
         match self.store.content_md5 {
-            true => (None, Some(Checksum::of(Algorithm::Md5, bytes).value)),
-            false => (Some(crc.base64()), None),
+            true => (None, Some(ClientChecksum::compute(ClientChecksumAlgorithm::Md5, bytes).value)),
+            false => (Some(crc.to_base64()), None),
         }
     }
 
-    fn algorithm(&self) -> Option<ChecksumAlgorithm> {
+    fn checksum_algorithm(&self) -> Option<ChecksumAlgorithm> {
         (!self.store.content_md5).then_some(ChecksumAlgorithm::Crc64Nvme)
     }
 
     /// Uploads the object in one request. Returns whether the store confirmed the checksum.
-    pub async fn put(&self, bytes: Bytes, attributes: &Attributes, condition: &Condition) -> Result<bool> {
-        let crc = Crc64::of(&bytes);
-        let (sent, md5) = self.checksum_headers(&bytes, crc);
+    pub async fn put(
+        &self,
+        bytes: Bytes,
+        attributes: &WriteAttributes,
+        condition: &ClientWriteCondition,
+    ) -> Result<bool> {
+        let crc = Crc64::compute(&bytes);
+        let (crc_header, md5) = self.checksum_headers(&bytes, crc);
         let request = request!(self.put_object, attributes)
-            .set_tagging(attributes.tagging())
-            .set_checksum_crc64_nvme(sent)
+            .set_tagging(attributes.tagging_header())
+            .set_checksum_crc64_nvme(crc_header)
             .set_content_md5(md5)
             .body(bytes.into());
         let response = self.store.send(provided!(condition, request).send()).await?;
-        Ok(Crc64::confirm(Some(crc), crc64(response.checksum_crc64_nvme))?)
+        Ok(Crc64::verify_if_known(Some(crc), parse_crc64(response.checksum_crc64_nvme))?)
     }
 
     fn copy_source(&self) -> Result<String> {
-        let version = self.version.as_ref().map(|id| format!("?versionId={}", escape(id))).unwrap_or_default();
-        Ok(format!("{}/{}{version}", self.bucket, escape(&self.stored_key()?)))
+        let version = self
+            .version
+            .as_ref()
+            .map(|version_id| format!("?versionId={}", percent_encode(version_id)))
+            .unwrap_or_default();
+        Ok(format!("{}/{}{version}", self.bucket, percent_encode(&self.stored_key()?)))
     }
 
     /// Copies `source`, with its tags, to this object within the store. Returns whether the copy has the source's
     /// checksum or ETag.
-    pub async fn copy(
+    pub async fn copy_from(
         &self,
         source: &Self,
-        head: &Head,
-        attributes: &Attributes,
-        condition: &Condition,
+        head: &RemoteHead,
+        attributes: &WriteAttributes,
+        condition: &ClientWriteCondition,
     ) -> Result<bool> {
         let request = request!(self.copy_object, attributes)
             .metadata_directive(MetadataDirective::Replace)
@@ -206,7 +216,8 @@ impl Object {
             .copy_source_if_match(&head.etag);
         let response = self.store.send(provided!(condition, request).send()).await?;
         let copy = response.copy_object_result.context("the store did not confirm the copy")?;
-        Ok(Crc64::confirm(head.crc64(), crc64(copy.checksum_crc64_nvme))? || copy.e_tag.as_ref() == Some(&head.etag))
+        Ok(Crc64::verify_if_known(head.crc64(), parse_crc64(copy.checksum_crc64_nvme))?
+            || copy.e_tag.as_ref() == Some(&head.etag))
     }
 
     /// Deletes the object. If `etag` is given, the object is deleted only if it still has that ETag.
@@ -226,53 +237,65 @@ impl Object {
     }
 
     /// Starts a multipart upload and returns its ID.
-    pub async fn create_upload(&self, attributes: &Attributes) -> Result<String> {
+    pub async fn create_upload(&self, attributes: &WriteAttributes) -> Result<String> {
         let request = request!(self.create_multipart_upload, attributes)
-            .set_tagging(attributes.tagging())
-            .set_checksum_algorithm(self.algorithm())
-            .set_checksum_type(self.algorithm().map(|_| ChecksumType::FullObject));
+            .set_tagging(attributes.tagging_header())
+            .set_checksum_algorithm(self.checksum_algorithm())
+            .set_checksum_type(self.checksum_algorithm().map(|_| ChecksumType::FullObject));
         self.store.send(request.send()).await?.upload_id.context("the response has no upload ID")
     }
 
-    pub async fn upload_part(&self, id: &str, number: i32, bytes: Bytes, crc: Crc64) -> Result<Part> {
-        let (size, (sent, md5)) = (bytes.len() as u64, self.checksum_headers(&bytes, crc));
+    pub async fn upload_part(&self, upload_id: &str, number: i32, bytes: Bytes, crc: Crc64) -> Result<SentPart> {
+        let (size, (crc_header, md5)) = (bytes.len() as u64, self.checksum_headers(&bytes, crc));
         let request = request!(self.upload_part)
-            .upload_id(id)
+            .upload_id(upload_id)
             .part_number(number)
-            .set_checksum_crc64_nvme(sent)
+            .set_checksum_crc64_nvme(crc_header)
             .set_content_md5(md5)
             .body(bytes.into());
         let etag = self.store.send(request.send()).await?.e_tag.context("the response has no ETag")?;
-        Ok(Part { number, size, etag, crc64: Some(crc) })
+        Ok(SentPart { number, size, etag, crc64: Some(crc) })
     }
 
-    pub async fn copy_part(&self, id: &str, number: i32, source: &Self, etag: &str, range: Range<u64>) -> Result<Part> {
+    pub async fn copy_part(
+        &self,
+        upload_id: &str,
+        number: i32,
+        source: &Self,
+        etag: &str,
+        range: Range<u64>,
+    ) -> Result<SentPart> {
         let request = request!(self.upload_part_copy)
-            .upload_id(id)
+            .upload_id(upload_id)
             .part_number(number)
             .copy_source(source.copy_source()?)
             .copy_source_if_match(etag)
-            .copy_source_range(header_of(&range));
+            .copy_source_range(range_header(&range));
         let copy =
             self.store.send(request.send()).await?.copy_part_result.context("the store did not confirm the copy")?;
         let etag = copy.e_tag.context("the response has no ETag")?;
-        Ok(Part { number, size: range.end - range.start, etag, crc64: crc64(copy.checksum_crc64_nvme) })
+        Ok(SentPart { number, size: range.end - range.start, etag, crc64: parse_crc64(copy.checksum_crc64_nvme) })
     }
 
     /// Returns the uploaded parts by part number.
-    pub async fn parts(&self, id: &str) -> Result<BTreeMap<i32, Part>> {
+    pub async fn list_parts(&self, upload_id: &str) -> Result<BTreeMap<i32, SentPart>> {
         let (mut parts, mut marker) = (BTreeMap::new(), None);
         loop {
-            let request = request!(self.list_parts).upload_id(id).set_part_number_marker(marker);
-            let (page, before) = (self.store.send(request.send()).await?, parts.len());
+            let request = request!(self.list_parts).upload_id(upload_id).set_part_number_marker(marker);
+            let (page, previous_count) = (self.store.send(request.send()).await?, parts.len());
             for part in page.parts.into_iter().flatten() {
                 let (number, etag) = part.part_number.zip(part.e_tag).context("a part has no number or no ETag")?;
                 parts.insert(
                     number,
-                    Part { number, size: size(part.size)?, etag, crc64: crc64(part.checksum_crc64_nvme) },
+                    SentPart {
+                        number,
+                        size: require_size(part.size)?,
+                        etag,
+                        crc64: parse_crc64(part.checksum_crc64_nvme),
+                    },
                 );
             }
-            if page.is_truncated != Some(true) || parts.len() == before || parts.len() as u64 >= MAX_PARTS {
+            if page.is_truncated != Some(true) || parts.len() == previous_count || parts.len() as u64 >= MAX_PARTS {
                 return Ok(parts);
             }
             marker = page.next_part_number_marker;
@@ -280,34 +303,39 @@ impl Object {
     }
 
     /// Completes an upload from `parts`, which must be in order. Returns whether the store confirmed the checksum.
-    pub async fn complete_upload(&self, id: &str, parts: &[Part], condition: &Condition) -> Result<bool> {
-        let whole = Part::combine(Crc64::default(), parts);
-        let sent = |crc: Option<Crc64>| self.algorithm().and(crc).map(Crc64::base64);
+    pub async fn complete_upload(
+        &self,
+        upload_id: &str,
+        parts: &[SentPart],
+        condition: &ClientWriteCondition,
+    ) -> Result<bool> {
+        let object_crc = SentPart::combine(Crc64::default(), parts);
+        let crc_header = |crc: Option<Crc64>| self.checksum_algorithm().and(crc).map(Crc64::to_base64);
         let parts = parts.iter().map(|part| {
-            let named = CompletedPart::builder().part_number(part.number).e_tag(&part.etag);
-            named.set_checksum_crc64_nvme(sent(part.crc64)).build()
+            let builder = CompletedPart::builder().part_number(part.number).e_tag(&part.etag);
+            builder.set_checksum_crc64_nvme(crc_header(part.crc64)).build()
         });
         let request = request!(self.complete_multipart_upload)
-            .upload_id(id)
+            .upload_id(upload_id)
             .multipart_upload(CompletedMultipartUpload::builder().set_parts(Some(parts.collect())).build())
-            .set_checksum_type(sent(whole).map(|_| ChecksumType::FullObject))
-            .set_checksum_crc64_nvme(sent(whole));
+            .set_checksum_type(crc_header(object_crc).map(|_| ChecksumType::FullObject))
+            .set_checksum_crc64_nvme(crc_header(object_crc));
         let response = self.store.send(provided!(condition, request).send()).await?;
-        Ok(Crc64::confirm(whole, crc64(response.checksum_crc64_nvme))?)
+        Ok(Crc64::verify_if_known(object_crc, parse_crc64(response.checksum_crc64_nvme))?)
     }
 
     /// Aborts an upload. Succeeds if the upload no longer exists.
-    pub async fn abort_upload(&self, id: &str) -> Result<()> {
-        match self.store.send(request!(self.abort_multipart_upload).upload_id(id).send()).await {
-            Err(error) if !has_status(&error, 404) => Err(error),
+    pub async fn abort_upload(&self, upload_id: &str) -> Result<()> {
+        match self.store.send(request!(self.abort_multipart_upload).upload_id(upload_id).send()).await {
+            Err(error) if !has_http_status(&error, 404) => Err(error),
             _ => Ok(()),
         }
     }
 }
 
-impl Part {
-    /// Returns the CRC of the data that `before` covers followed by `parts`, or `None` if a part has no CRC.
-    pub fn combine(before: Crc64, parts: &[Self]) -> Option<Crc64> {
-        parts.iter().try_fold(before, |whole, part| Some(whole.then(part.crc64?, part.size)))
+impl SentPart {
+    /// Returns the CRC of the data that `prefix_crc` covers followed by `parts`, or `None` if a part has no CRC.
+    pub fn combine(prefix_crc: Crc64, parts: &[Self]) -> Option<Crc64> {
+        parts.iter().try_fold(prefix_crc, |object_crc, part| Some(object_crc.combine(part.crc64?, part.size)))
     }
 }

@@ -7,15 +7,15 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-pub use self::mounts::Mounts;
-use crate::entry::Entry;
+pub use self::mounts::MountTracker;
+use crate::entry::ListedEntry;
 
 /// Maximum number of names that each table tracks. Names are stored as hashes.
-const MAX_NAMES: usize = 1_000_000;
+const MAX_TRACKED_NAMES: usize = 1_000_000;
 
-/// The result of looking up an entry in [`Mirrored`].
+/// The result of looking up an entry in [`MirroredEntries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum MirrorChange {
     /// Neither side has changed since the entry was mirrored.
     None,
     /// The source has changed, even if its size and time do not show it.
@@ -29,35 +29,35 @@ pub enum Change {
 /// The entries that earlier passes copied or found equal. This spares a pass from reading files again, and from
 /// uploading a file with a time in the future forever.
 #[derive(Default)]
-pub struct Mirrored {
+pub struct MirroredEntries {
     hasher: RandomState,
     /// The fingerprints of the source and the target, by name. A remote target's is unknown until it is listed.
     entries: HashMap<u64, (u64, Option<u64>)>,
     /// The entries of the previous pass that this pass has not reached.
-    earlier: HashMap<u64, (u64, Option<u64>)>,
+    previous_pass: HashMap<u64, (u64, Option<u64>)>,
 }
 
-impl Mirrored {
+impl MirroredEntries {
     /// Starts a pass, and forgets the entries that the previous pass did not see.
-    pub fn next_pass(&mut self) {
-        self.earlier = std::mem::take(&mut self.entries);
+    pub fn begin_pass(&mut self) {
+        self.previous_pass = std::mem::take(&mut self.entries);
     }
 
     /// Compares a pair with its state in the previous pass. `may_be_copy` says whether `target` can be the result of
     /// copying `source`.
-    pub fn change(&self, source: &Entry, target: &Entry, may_be_copy: bool) -> Change {
-        match self.earlier.get(&self.hasher.hash_one(&source.name)) {
-            Some((known, _)) if *known != self.fingerprint(source) => Change::Source,
-            Some((_, Some(known))) if *known == self.fingerprint(target) => Change::None,
-            Some((_, Some(_))) => Change::Target,
-            Some((_, None)) if may_be_copy => Change::None,
-            _ => Change::Unknown,
+    pub fn detect_change(&self, source: &ListedEntry, target: &ListedEntry, may_be_copy: bool) -> MirrorChange {
+        match self.previous_pass.get(&self.hasher.hash_one(&source.name)) {
+            Some((recorded, _)) if *recorded != self.fingerprint(source) => MirrorChange::Source,
+            Some((_, Some(recorded))) if *recorded == self.fingerprint(target) => MirrorChange::None,
+            Some((_, Some(_))) => MirrorChange::Target,
+            Some((_, None)) if may_be_copy => MirrorChange::None,
+            _ => MirrorChange::Unknown,
         }
     }
 
     /// Records that `source` equals `target` or, without a target, that it was just copied to a store.
-    pub fn record(&mut self, source: &Entry, target: Option<&Entry>) {
-        if self.entries.len() < MAX_NAMES {
+    pub fn record(&mut self, source: &ListedEntry, target: Option<&ListedEntry>) {
+        if self.entries.len() < MAX_TRACKED_NAMES {
             let fingerprints = (self.fingerprint(source), target.map(|target| self.fingerprint(target)));
             self.entries.insert(self.hasher.hash_one(&source.name), fingerprints);
         }
@@ -65,39 +65,39 @@ impl Mirrored {
 
     /// Keeps the previous pass's entries after a pass that failed, so that a change is not forgotten before it is
     /// copied.
-    pub fn keep_earlier(&mut self) {
-        let free = MAX_NAMES.saturating_sub(self.entries.len());
-        let missing: Vec<_> = self.earlier.drain().filter(|(name, _)| !self.entries.contains_key(name)).collect();
+    pub fn keep_previous_pass(&mut self) {
+        let free = MAX_TRACKED_NAMES.saturating_sub(self.entries.len());
+        let missing: Vec<_> = self.previous_pass.drain().filter(|(name, _)| !self.entries.contains_key(name)).collect();
         self.entries.extend(missing.into_iter().take(free));
     }
 
-    fn fingerprint(&self, entry: &Entry) -> u64 {
+    fn fingerprint(&self, entry: &ListedEntry) -> u64 {
         self.hasher.hash_one((&entry.etag, entry.size))
     }
 }
 
 /// The times since which names of the target have been absent from the source in every pass.
 #[derive(Default)]
-pub struct Absences {
+pub struct AbsenceTracker {
     hasher: RandomState,
-    since: HashMap<u64, Instant>,
-    earlier: HashMap<u64, Instant>,
+    absent_since: HashMap<u64, Instant>,
+    previous_pass: HashMap<u64, Instant>,
 }
 
-impl Absences {
+impl AbsenceTracker {
     /// Starts a pass, and forgets the names that the previous pass did not report as absent.
-    pub fn next_pass(&mut self) {
-        self.earlier = std::mem::take(&mut self.since);
+    pub fn begin_pass(&mut self) {
+        self.previous_pass = std::mem::take(&mut self.absent_since);
     }
 
-    /// Records that `name` is absent in the pass that began at `began`. Returns whether earlier passes, without a gap,
+    /// Records that `name` is absent in the pass that began at `pass_started_at`. Returns whether earlier passes, without a gap,
     /// have found it absent since at least `delay` before then. Names beyond the limit wait until others are removed.
-    pub fn is_due(&mut self, name: &str, began: Instant, delay: Duration) -> bool {
+    pub fn record_and_check_due(&mut self, name: &str, pass_started_at: Instant, delay: Duration) -> bool {
         let name = self.hasher.hash_one(name);
-        let since = self.earlier.get(&name).copied();
-        if self.since.len() < MAX_NAMES {
-            self.since.insert(name, since.unwrap_or_else(Instant::now));
+        let since = self.previous_pass.get(&name).copied();
+        if self.absent_since.len() < MAX_TRACKED_NAMES {
+            self.absent_since.insert(name, since.unwrap_or_else(Instant::now));
         }
-        since.is_some_and(|since| began.saturating_duration_since(since) >= delay)
+        since.is_some_and(|since| pass_started_at.saturating_duration_since(since) >= delay)
     }
 }

@@ -9,38 +9,38 @@ use std::path::{Path, PathBuf};
 use cairn_storage_base::text_file::TextFile;
 
 /// Maximum size of the mount table, in bytes.
-const MAX_TABLE_LEN: u64 = 64 << 20;
+const MAX_MOUNT_TABLE_LEN: u64 = 64 << 20;
 
 /// The mount points that have been seen at, above or below a directory.
 #[derive(Default)]
-pub struct Mounts {
+pub struct MountTracker {
     /// For each mount point, the folder that it holds, relative to the directory; empty for the whole directory.
-    seen: BTreeMap<PathBuf, PathBuf>,
+    known_mounts: BTreeMap<PathBuf, PathBuf>,
 }
 
-impl Mounts {
+impl MountTracker {
     /// Records the current mount points of `directory`, and returns those seen earlier that are gone, each with its
     /// folder. Finds nothing on a system without a mount table.
-    pub fn unmounted(&mut self, directory: &Path) -> Vec<(PathBuf, PathBuf)> {
-        let table = TextFile::open(Path::new("/proc/self/mounts"), MAX_TABLE_LEN);
+    pub fn find_unmounted(&mut self, directory: &Path) -> Vec<(PathBuf, PathBuf)> {
+        let table = TextFile::open(Path::new("/proc/self/mounts"), MAX_MOUNT_TABLE_LEN);
         let lines = table.iter().flat_map(|table| table.bytes().split(|byte| *byte == b'\n'));
-        let points: Vec<PathBuf> =
-            lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(1)).map(unescape).collect();
+        let mount_points: Vec<PathBuf> =
+            lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(1)).map(unescape_mount_path).collect();
         if let Ok(directory) = directory.canonicalize() {
-            for point in &points {
+            for point in &mount_points {
                 let whole = directory.starts_with(point).then_some(Path::new(""));
                 if let Some(folder) = whole.or(point.strip_prefix(&directory).ok()) {
-                    self.seen.insert(point.clone(), folder.to_owned());
+                    self.known_mounts.insert(point.clone(), folder.to_owned());
                 }
             }
         }
-        let gone = self.seen.iter().filter(|(point, _)| !points.contains(point));
-        gone.map(|(point, folder)| (point.clone(), folder.clone())).collect()
+        let missing_mounts = self.known_mounts.iter().filter(|(point, _)| !mount_points.contains(point));
+        missing_mounts.map(|(point, folder)| (point.clone(), folder.clone())).collect()
     }
 }
 
 /// Decodes the mount table's octal escapes, such as `\040` for a space.
-fn unescape(field: &[u8]) -> PathBuf {
+fn unescape_mount_path(field: &[u8]) -> PathBuf {
     let mut parts = field.split(|byte| *byte == b'\\');
     let mut path = parts.next().unwrap_or_default().to_vec();
     for part in parts {

@@ -1,26 +1,26 @@
-//! Resolves the flags and bucket arguments of an admin command to an [`Endpoint`].
+//! Resolves the flags and bucket arguments of an admin command to an [`AdminEndpoint`].
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_remote::code_of;
+use cairn_gateway_remote::s3_error_code;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
-use super::environment::{CommandKind, choose, import_credentials, session_token};
-use super::{ConnectOptions, Endpoint, Origin, SharedStore};
-use crate::alias::{self, Keys};
-use crate::confirm::quoted;
+use super::environment::{CommandKind, choose_from_environment, import_credentials, session_token};
+use super::{AdminEndpoint, ConnectOptions, EndpointOrigin, SharedStore};
+use crate::alias::{self, ClientCredentials};
+use crate::confirm::shell_quote;
 use crate::{errln, place};
 
 /// Timeout for finding out whether a bucket has the name of an alias.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const BUCKET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 #[group(skip)]
-struct Flags {
+struct EndpointFlags {
     /// The cluster and its keys, by their name in `cairn alias`. Overrides the environment.
     #[arg(long, value_name = "NAME")]
     alias: Option<String>,
@@ -41,23 +41,24 @@ struct Flags {
     json: bool,
 }
 
-impl Args for Endpoint {
+impl Args for AdminEndpoint {
     fn augment_args(command: Command) -> Command {
-        Flags::augment_args(command)
+        EndpointFlags::augment_args(command)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        Flags::augment_args_for_update(command)
+        EndpointFlags::augment_args_for_update(command)
     }
 }
 
-impl FromArgMatches for Endpoint {
+impl FromArgMatches for AdminEndpoint {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let Flags { alias, endpoint, region, connection, json } = Flags::from_arg_matches(matches)?;
+        let EndpointFlags { alias, endpoint, region, connection, json } = EndpointFlags::from_arg_matches(matches)?;
         let flag = endpoint.filter(|_| matches.value_source("endpoint") == Some(ValueSource::CommandLine));
-        let (endpoint, origin) = flag.map_or_else(|| from_environment(CommandKind::Admin), |url| (url, Origin::Flag));
+        let (endpoint, origin) =
+            flag.map_or_else(|| url_from_environment(CommandKind::Admin), |url| (url, EndpointOrigin::Flag));
         let mut endpoint =
-            Self { endpoint, region, connection, json, origin, store: SharedStore::default(), keys: None };
+            Self { url: endpoint, region, connection, json, origin, store: SharedStore::default(), keys: None };
         if let Some(name) = alias {
             endpoint
                 .select_alias(&name)
@@ -71,35 +72,42 @@ impl FromArgMatches for Endpoint {
     }
 }
 
-fn from_environment(kind: CommandKind<'_>) -> (String, Origin) {
-    let choice = choose(kind);
-    (choice.url.unwrap_or_default(), Origin::Environment { notice: choice.notice, has_bucket: false })
+fn url_from_environment(kind: CommandKind<'_>) -> (String, EndpointOrigin) {
+    let choice = choose_from_environment(kind);
+    (choice.url.unwrap_or_default(), EndpointOrigin::Environment { notice: choice.notice, has_bucket: false })
 }
 
-impl Endpoint {
+impl AdminEndpoint {
     /// Returns the name of the alias that selected this endpoint.
     pub fn alias(&self) -> Option<&str> {
-        if let Origin::Alias { name, .. } = &self.origin { Some(name) } else { None }
+        if let EndpointOrigin::Alias { name, .. } = &self.origin { Some(name) } else { None }
     }
 
     /// Returns the options from flags and variables. Unlike an alias's CA, they also apply to a second store.
-    pub fn given_options(&self) -> &ConnectOptions {
-        if let Origin::Alias { given, .. } = &self.origin { given } else { &self.connection }
+    pub fn explicit_options(&self) -> &ConnectOptions {
+        if let EndpointOrigin::Alias { explicit_options, .. } = &self.origin {
+            explicit_options
+        } else {
+            &self.connection
+        }
     }
 
     /// Returns the endpoint of an alias, with the other options of this one.
     ///
     /// # Errors
     /// The alias does not exist or has no keys.
-    pub fn other_by_alias(&self, name: &str) -> Result<Self> {
-        let (alias, given) = (alias::find(name)?, self.given_options().clone());
+    pub fn for_other_alias(&self, name: &str) -> Result<Self> {
+        let (alias, explicit_options) = (alias::find(name)?, self.explicit_options().clone());
         Ok(Self {
-            keys: Some(alias.keys()?),
-            endpoint: alias.url,
+            keys: Some(alias.resolve_credentials()?),
+            url: alias.url,
             region: alias.region,
-            connection: ConnectOptions { ca: alias.ca.or_else(|| given.ca.clone()), timeout: given.timeout },
+            connection: ConnectOptions {
+                ca: alias.ca.or_else(|| explicit_options.ca.clone()),
+                timeout: explicit_options.timeout,
+            },
             json: self.json,
-            origin: Origin::Alias { name: name.to_owned(), given },
+            origin: EndpointOrigin::Alias { name: name.to_owned(), explicit_options },
             store: SharedStore::default(),
         })
     }
@@ -108,13 +116,13 @@ impl Endpoint {
     ///
     /// # Errors
     /// The environment has no keys for it.
-    pub fn as_import_target(&self) -> Result<Self> {
+    pub fn to_import_target(&self) -> Result<Self> {
         let mut target = self.clone();
-        if let Origin::Environment { .. } = self.origin {
-            (target.endpoint, target.origin) = from_environment(CommandKind::Import);
+        if let EndpointOrigin::Environment { .. } = self.origin {
+            (target.url, target.origin) = url_from_environment(CommandKind::Import);
         }
         if target.keys.is_none() {
-            target.keys = Some(Keys { pair: import_credentials()?, session_token: session_token() });
+            target.keys = Some(ClientCredentials { pair: import_credentials()?, session_token: session_token() });
         }
         Ok(target)
     }
@@ -123,9 +131,9 @@ impl Endpoint {
     ///
     /// # Errors
     /// The argument has another form, or a flag or an earlier argument has selected another cluster.
-    pub fn locate_bucket(&mut self, argument: &mut String) -> Result<()> {
-        *argument = place::bucket_name(self.strip_alias(argument)?.unwrap_or(argument))?;
-        if let Origin::Environment { has_bucket, .. } = &mut self.origin {
+    pub fn resolve_bucket_argument(&mut self, argument: &mut String) -> Result<()> {
+        *argument = place::parse_bucket_name(self.strip_alias(argument)?.unwrap_or(argument))?;
+        if let EndpointOrigin::Environment { has_bucket, .. } = &mut self.origin {
             *has_bucket = true;
         }
         Ok(())
@@ -134,10 +142,12 @@ impl Endpoint {
     /// Splits `s3://BUCKET[/KEY]` or `ALIAS/BUCKET[/KEY]` into the bucket and the key, and selects the alias.
     ///
     /// # Errors
-    /// As for [`Self::locate_bucket`], or the key is missing although `needs_key` is set.
-    pub fn locate_object<'a>(&mut self, argument: &'a str, needs_key: bool) -> Result<(&'a str, &'a str)> {
+    /// As for [`Self::resolve_bucket_argument`], or the key is missing although `needs_key` is set.
+    pub fn resolve_object_argument<'a>(&mut self, argument: &'a str, needs_key: bool) -> Result<(&'a str, &'a str)> {
         let path = self.strip_alias(argument)?.or_else(|| argument.strip_prefix("s3://"));
-        let parts = path.and_then(|path| place::split(path).ok()).filter(|(_, key)| !(needs_key && key.is_empty()));
+        let parts = path
+            .and_then(|path| place::split_bucket_and_path(path).ok())
+            .filter(|(_, key)| !(needs_key && key.is_empty()));
         parts.with_context(|| format!("{argument} is not of the form s3://BUCKET/KEY or ALIAS/BUCKET/KEY"))
     }
 
@@ -148,37 +158,39 @@ impl Endpoint {
     ///
     /// # Errors
     /// Both forms fit, and that cluster does not respond.
-    pub async fn locate_path<'a>(&mut self, argument: &'a str) -> Result<&'a str> {
+    pub async fn resolve_path_argument<'a>(&mut self, argument: &'a str) -> Result<&'a str> {
         let Some((name, rest)) = place::split_alias(argument).filter(|(name, _)| alias::find(name).is_ok()) else {
             return Ok(argument);
         };
         let remedy = format!(
             "write {} for the bucket, or {} --alias {name} for the alias",
-            quoted(&format!("s3://{argument}")),
-            quoted(&format!("s3://{rest}"))
+            shell_quote(&format!("s3://{argument}")),
+            shell_quote(&format!("s3://{rest}"))
         );
         let is_bucket = match &self.origin {
-            Origin::Flag => return Ok(argument),
-            Origin::Alias { .. } => false,
-            Origin::Environment { .. } => {
+            EndpointOrigin::Flag => return Ok(argument),
+            EndpointOrigin::Alias { .. } => false,
+            EndpointOrigin::Environment { .. } => {
                 self.has_bucket(name).await.with_context(|| format!("{name} may be a bucket or an alias; {remedy}"))?
             }
         };
         if is_bucket {
-            errln!("cairn: using the bucket {name} at {}, not the alias {name}; {remedy}", self.endpoint);
+            errln!("cairn: using the bucket {name} at {}, not the alias {name}; {remedy}", self.url);
             return Ok(argument);
         }
         self.select_alias(name).map(|()| rest)
     }
 
     async fn has_bucket(&self, name: &str) -> Result<bool> {
-        let quiet = Self { origin: Origin::Flag, store: SharedStore::default(), ..self.clone() };
+        let probe_endpoint = Self { origin: EndpointOrigin::Flag, store: SharedStore::default(), ..self.clone() };
         // Without keys or a valid URL, the environment names no cluster.
-        if quiet.connect().is_err() {
+        if probe_endpoint.connect().is_err() {
             return Ok(false);
         }
-        let Err(error) = quiet.send(routes::overview(name).request, LOOKUP_TIMEOUT).await else { return Ok(true) };
-        match code_of(&error) {
+        let Err(error) = probe_endpoint.send(routes::overview(name).request, BUCKET_LOOKUP_TIMEOUT).await else {
+            return Ok(true);
+        };
+        match s3_error_code(&error) {
             Some("NoSuchBucket" | "InvalidBucketName") => Ok(false),
             Some("AccessDenied") => Ok(true),
             _ => Err(error),
@@ -195,14 +207,14 @@ impl Endpoint {
 
     fn select_alias(&mut self, name: &str) -> Result<()> {
         match &self.origin {
-            Origin::Flag => bail!("the alias {name} cannot be combined with --endpoint"),
-            Origin::Alias { name: own, .. } => {
-                ensure!(own == name, "this command acts on one cluster, but names {own} and {name}")
+            EndpointOrigin::Flag => bail!("the alias {name} cannot be combined with --endpoint"),
+            EndpointOrigin::Alias { name: selected_name, .. } => {
+                ensure!(selected_name == name, "this command acts on one cluster, but names {selected_name} and {name}")
             }
-            Origin::Environment { has_bucket: true, .. } => {
+            EndpointOrigin::Environment { has_bucket: true, .. } => {
                 bail!("this command acts on one cluster, but its first bucket lacks the alias {name}")
             }
-            Origin::Environment { .. } => *self = self.other_by_alias(name)?,
+            EndpointOrigin::Environment { .. } => *self = self.for_other_alias(name)?,
         }
         Ok(())
     }

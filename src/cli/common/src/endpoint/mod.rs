@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use bytes::Bytes;
-use cairn_gateway_admin_types::call::{self, Call};
-use cairn_gateway_outbound::{CONNECT_TIMEOUT, Certificates, Timeout, client_builder};
-use cairn_gateway_remote::{ErrorResponse, IDLE_TIMEOUT, RawRequest, Store};
+use cairn_gateway_admin_types::call::{self, AdminCall};
+use cairn_gateway_outbound::{CONNECT_TIMEOUT, OutboundCertificates, RequestTimeout, client_builder};
+use cairn_gateway_remote::{ErrorResponse, IDLE_TIMEOUT, RawRequest, RemoteStore};
 use cairn_storage_base::text_file;
 use cairn_storage_base::x509::VERSION_1_ADVICE;
 use clap::Args;
@@ -22,18 +22,18 @@ use http::header::CONTENT_TYPE;
 use reqwest::{Client, Url};
 use serde::de::DeserializeOwned;
 
-use self::environment::own_server;
+use self::environment::container_server;
 pub use self::environment::{
-    Choice, CommandKind, LOCAL_URL, choose, credentials, import_credentials, is_same_url, root_keys_for_objects,
-    session_token, uses_aws_keys,
+    CommandKind, EndpointChoice, LOCAL_URL, admin_credentials, choose_from_environment, import_credentials,
+    is_same_url, root_keys_for_objects, session_token, uses_aws_keys,
 };
-use crate::alias::Keys;
-use crate::confirm::quoted;
+use crate::alias::ClientCredentials;
+use crate::confirm::shell_quote;
 use crate::errln;
+use crate::terminal::escape_for_terminal;
 use crate::terminal::print;
-use crate::terminal::printable;
 pub use cairn_gateway_outbound::is_loopback;
-pub use cairn_gateway_remote::status_of;
+pub use cairn_gateway_remote::error_status;
 
 /// Default timeout for admin requests that read no chunk data, and only exchange messages within the cluster.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,7 +42,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const LONG_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Region to try first if none is configured.
-const REGION: &str = "us-east-1";
+const DEFAULT_REGION: &str = "us-east-1";
 
 /// TLS and timeout options for connecting to an endpoint.
 #[derive(Debug, Clone, Default, Args)]
@@ -58,62 +58,62 @@ pub struct ConnectOptions {
 
 /// Connection to the admin API of the cluster that an alias, `--endpoint` or the environment selects.
 #[derive(Debug, Clone)]
-pub struct Endpoint {
+pub struct AdminEndpoint {
     /// The URL.
-    pub endpoint: String,
+    pub url: String,
     /// Region to sign requests for. Defaults to the region that the endpoint reports.
     pub region: Option<String>,
     pub connection: ConnectOptions,
     /// Whether to print JSON.
     pub json: bool,
-    origin: Origin,
+    origin: EndpointOrigin,
     /// Created by the first request. It remembers the region that the endpoint requires.
     store: SharedStore,
     /// Replaces the keys from the environment.
-    keys: Option<Keys>,
+    keys: Option<ClientCredentials>,
 }
 
 /// How an endpoint was selected.
 #[derive(Debug, Clone)]
-enum Origin {
+enum EndpointOrigin {
     Flag,
     Alias {
         name: String,
         /// The connection options before the alias's CA was applied.
-        given: ConnectOptions,
+        explicit_options: ConnectOptions,
     },
     Environment {
-        /// See [`Choice::notice`].
+        /// See [`EndpointChoice::notice`].
         notice: Option<String>,
         /// An argument has named a bucket here, so a later one cannot select another cluster.
         has_bucket: bool,
     },
 }
 
-/// Prints a [`Choice::notice`], once per process.
-pub fn announce(notice: Option<&str>) {
+/// Prints a [`EndpointChoice::notice`], once per process.
+pub fn print_notice_once(notice: Option<&str>) {
     static ANNOUNCED: Once = Once::new();
     if let Some(notice) = notice {
         ANNOUNCED.call_once(|| errln!("cairn: {notice}"));
     }
 }
 
-/// Like [`Endpoint::flags`]. The URL is always named, because a variable may have been set for one command only.
-pub fn flags(url: &str, ca: Option<&Path>) -> String {
-    format!(" --endpoint {}{}", quoted(url), ca_flag(ca))
+/// Like [`AdminEndpoint::command_flags`]. The URL is always named, because a variable may have been set for one command only.
+pub fn url_flags(url: &str, ca: Option<&Path>) -> String {
+    format!(" --endpoint {}{}", shell_quote(url), ca_flag(ca))
 }
 
 /// Like [`flags`], for an alias.
 pub fn alias_flags(name: &str, ca: Option<&Path>) -> String {
-    format!(" --alias {}{}", quoted(name), ca_flag(ca))
+    format!(" --alias {}{}", shell_quote(name), ca_flag(ca))
 }
 
 fn ca_flag(ca: Option<&Path>) -> String {
-    ca.map(|file| format!(" --ca {}", quoted(&file.to_string_lossy()))).unwrap_or_default()
+    ca.map(|file| format!(" --ca {}", shell_quote(&file.to_string_lossy()))).unwrap_or_default()
 }
 
 #[derive(Clone, Default)]
-struct SharedStore(Arc<OnceLock<Store>>);
+struct SharedStore(Arc<OnceLock<RemoteStore>>);
 
 impl fmt::Debug for SharedStore {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -121,7 +121,7 @@ impl fmt::Debug for SharedStore {
     }
 }
 
-impl Endpoint {
+impl AdminEndpoint {
     /// Returns an endpoint whose [calls](Self::call) use these credentials instead of those in the environment.
     ///
     /// # Errors
@@ -132,24 +132,31 @@ impl Endpoint {
         session_token: Option<String>,
         connection: ConnectOptions,
     ) -> Result<Self> {
-        let (keys, store) = (Some(Keys { pair, session_token }), SharedStore::default());
-        let endpoint =
-            Self { endpoint: url.to_owned(), region: None, connection, json: false, origin: Origin::Flag, store, keys };
+        let (keys, store) = (Some(ClientCredentials { pair, session_token }), SharedStore::default());
+        let endpoint = Self {
+            url: url.to_owned(),
+            region: None,
+            connection,
+            json: false,
+            origin: EndpointOrigin::Flag,
+            store,
+            keys,
+        };
         let store = endpoint.connect()?;
         Ok(Self { store: SharedStore(Arc::new(store.into())), ..endpoint })
     }
 
     /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::connect) use these keys.
     #[must_use]
-    pub fn other(&self, url: &str, pair: (String, String), ca: Option<PathBuf>) -> Self {
+    pub fn for_other_cluster(&self, url: &str, pair: (String, String), ca: Option<PathBuf>) -> Self {
         Self {
-            endpoint: url.to_owned(),
+            url: url.to_owned(),
             region: None,
             connection: ConnectOptions { ca, ..self.connection.clone() },
             json: self.json,
             store: SharedStore::default(),
-            origin: Origin::Flag,
-            keys: Some(Keys { pair, session_token: None }),
+            origin: EndpointOrigin::Flag,
+            keys: Some(ClientCredentials { pair, session_token: None }),
         }
     }
 
@@ -158,14 +165,14 @@ impl Endpoint {
     /// # Errors
     /// The environment has no credentials, the endpoint is unreachable or untrusted, the API returns an error, or the
     /// response lacks a required field.
-    pub async fn call<R: DeserializeOwned>(&self, call: Call<R>) -> Result<R> {
-        decode(&self.send(call.request, RESPONSE_TIMEOUT).await?.1)
+    pub async fn call<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R> {
+        decode_response(&self.send(call.request, RESPONSE_TIMEOUT).await?.1)
     }
 
     /// Returns the flags, each after a space, that a suggested command needs to reach this endpoint and no other.
-    pub fn flags(&self) -> String {
-        let ca = self.given_options().ca.as_deref();
-        self.alias().map_or_else(|| flags(&self.endpoint, ca), |name| alias_flags(name, ca))
+    pub fn command_flags(&self) -> String {
+        let ca = self.explicit_options().ca.as_deref();
+        self.alias().map_or_else(|| url_flags(&self.url, ca), |name| alias_flags(name, ca))
     }
 
     /// Returns the session token that belongs to the keys. [`Self::connect`] leaves out one from the environment.
@@ -177,18 +184,22 @@ impl Endpoint {
     }
 
     /// Like [`Self::call`], with a longer timeout for requests that read chunk copies.
-    pub async fn call_long<R: DeserializeOwned>(&self, call: Call<R>) -> Result<R> {
-        decode(&self.send(call.request, LONG_RESPONSE_TIMEOUT).await?.1)
+    pub async fn call_with_long_timeout<R: DeserializeOwned>(&self, call: AdminCall<R>) -> Result<R> {
+        decode_response(&self.send(call.request, LONG_RESPONSE_TIMEOUT).await?.1)
     }
 
-    /// Like [`Self::call`], and prints the response: with `--json` as the server sent it, and otherwise as `text`.
-    pub async fn show<R: DeserializeOwned>(&self, call: Call<R>, text: impl FnOnce(&R) -> String) -> Result<R> {
+    /// Like [`Self::call`], and prints the response: with `--json` as the server sent it, and otherwise as `render`.
+    pub async fn call_and_print<R: DeserializeOwned>(
+        &self,
+        call: AdminCall<R>,
+        render: impl FnOnce(&R) -> String,
+    ) -> Result<R> {
         let (_, body) = self.send(call.request, RESPONSE_TIMEOUT).await?;
-        let response = decode(&body)?;
+        let response = decode_response(&body)?;
         if self.json {
             print(&format!("{}\n", String::from_utf8_lossy(&body)));
         } else {
-            self.print_report(&text(&response));
+            self.print_report(&render(&response));
         }
         Ok(response)
     }
@@ -202,39 +213,39 @@ impl Endpoint {
     }
 
     /// Like [`Self::call`], but returns the status and the body as they are.
-    pub async fn fetch<R>(&self, call: Call<R>) -> Result<(StatusCode, Bytes)> {
+    pub async fn call_raw<R>(&self, call: AdminCall<R>) -> Result<(StatusCode, Bytes)> {
         self.send(call.request, RESPONSE_TIMEOUT).await
     }
 
     /// Like [`Self::call`], but returns the response as soon as it begins. Its body may go on for any time.
-    pub async fn stream<R>(&self, call: Call<R>) -> Result<reqwest::Response> {
-        const ENDLESS: Duration = Duration::from_secs(10 * 365 * 86_400);
+    pub async fn call_streaming<R>(&self, call: AdminCall<R>) -> Result<reqwest::Response> {
+        const UNLIMITED_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
         let (store, request) = (self.connect()?, RawRequest::from(call.request));
-        let within = self.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into);
-        let response = tokio::time::timeout(within, store.send_raw(&request, ENDLESS, self.region.is_none())).await;
-        let late = |_| anyhow!("{} did not respond within {}", self.endpoint, humantime::format_duration(within));
-        response.map_err(late)?.map_err(|error| explain(error, &self.endpoint, within))
+        let timeout = self.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into);
+        let response =
+            tokio::time::timeout(timeout, store.send_raw(&request, UNLIMITED_TIMEOUT, self.region.is_none())).await;
+        let timeout_error = |_| anyhow!("{} did not respond within {}", self.url, humantime::format_duration(timeout));
+        response.map_err(timeout_error)?.map_err(|error| explain_request_error(error, &self.url, timeout))
     }
 
     /// Creates a client for the endpoint. Sends no request.
     ///
     /// # Errors
     /// The environment has no credentials, the URL is not valid, or the CA certificates cannot be read.
-    pub fn connect(&self) -> Result<Store> {
-        let name = &self.endpoint;
+    pub fn connect(&self) -> Result<RemoteStore> {
+        let name = &self.url;
         let mut connection = self.connection.clone();
-        let keys = match (self.keys.clone(), own_server()) {
+        let keys = match (self.keys.clone(), container_server()) {
             (Some(keys), _) => keys.pair,
-            (None, Some(server)) if server.is_at(&parse(name)?) => {
+            (None, Some(server)) if server.is_at(&parse_url(name)?) => {
                 connection.ca = connection.ca.or_else(|| server.certificate.clone());
                 (server.keys)()?
             }
-            (None, Some(server)) => {
-                credentials().with_context(|| format!("this container's keys are used only for {}", server.url))?
-            }
-            (None, None) => credentials()?,
+            (None, Some(server)) => admin_credentials()
+                .with_context(|| format!("this container's keys are used only for {}", server.url))?,
+            (None, None) => admin_credentials()?,
         };
-        let base = parse(name)?;
+        let base = parse_url(name)?;
         ensure!(
             base.username().is_empty() && base.password().is_none(),
             "invalid endpoint: it must not include credentials"
@@ -243,18 +254,19 @@ impl Endpoint {
             base.query().is_none() && base.fragment().is_none(),
             "invalid endpoint {name}: it must not have a query or fragment"
         );
-        let region = self.region.as_deref().unwrap_or(REGION).to_owned();
-        if let Origin::Environment { notice, .. } = &self.origin {
-            announce(notice.as_deref());
+        let region = self.region.as_deref().unwrap_or(DEFAULT_REGION).to_owned();
+        if let EndpointOrigin::Environment { notice, .. } = &self.origin {
+            print_notice_once(notice.as_deref());
         }
         let session_token = self.keys.as_ref().and_then(|keys| keys.session_token.clone());
-        Ok(Store::with_client(client(&base, &connection)?, base, keys, region).with_session_token(session_token))
+        Ok(RemoteStore::with_client(build_http_client(&base, &connection)?, base, keys, region)
+            .with_session_token(session_token))
     }
 
     #[inline(never)]
-    fn send(&self, request: call::Request, within: Duration) -> BoxFuture<'_, Result<(StatusCode, Bytes)>> {
+    fn send(&self, request: call::AdminRequestParts, timeout: Duration) -> BoxFuture<'_, Result<(StatusCode, Bytes)>> {
         let has_empty_name = request.segments.iter().any(String::is_empty);
-        let (request, within) = (RawRequest::from(request), self.connection.timeout.map_or(within, Into::into));
+        let (request, timeout) = (RawRequest::from(request), self.connection.timeout.map_or(timeout, Into::into));
         Box::pin(async move {
             ensure!(!has_empty_name, "a name or id is empty");
             let store = match self.store.0.get() {
@@ -262,16 +274,16 @@ impl Endpoint {
                 None => self.connect().map(|store| self.store.0.get_or_init(|| store))?,
             };
             let exchange = async {
-                let response = store.send_raw(&request, within, self.region.is_none()).await?;
+                let response = store.send_raw(&request, timeout, self.region.is_none()).await?;
                 anyhow::Ok((response.status(), response.bytes().await?))
             };
-            exchange.await.map_err(|error| explain(error, &self.endpoint, within))
+            exchange.await.map_err(|error| explain_request_error(error, &self.url, timeout))
         })
     }
 }
 
-fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R> {
-    call::decode(body)
+fn decode_response<R: DeserializeOwned>(body: &[u8]) -> Result<R> {
+    call::decode_body(body)
         .context("the response is not the expected JSON: is the endpoint a Cairn gateway of a compatible release?")
 }
 
@@ -286,12 +298,12 @@ pub fn is_response_timeout(error: &Error) -> bool {
 ///
 /// # Errors
 /// The endpoint does not respond in time (five seconds by default), is untrusted, or reports that it is unhealthy.
-pub async fn health(url: &str, connection: &ConnectOptions) -> Result<()> {
-    let url = parse(url)?;
-    let within = connection.timeout.map_or(HEALTH_TIMEOUT, Into::into);
-    let client = client(&url, connection)?;
-    let response = client.get(url.clone()).timeout(within).send().await;
-    let response = response.map_err(|error| explain_transport_error(error, url.as_str(), within))?;
+pub async fn check_health(url: &str, connection: &ConnectOptions) -> Result<()> {
+    let url = parse_url(url)?;
+    let timeout = connection.timeout.map_or(HEALTH_TIMEOUT, Into::into);
+    let client = build_http_client(&url, connection)?;
+    let response = client.get(url.clone()).timeout(timeout).send().await;
+    let response = response.map_err(|error| explain_transport_error(error, url.as_str(), timeout))?;
     ensure_healthy(url.as_str(), response).await
 }
 
@@ -308,7 +320,7 @@ pub async fn ensure_healthy(url: &str, mut response: reqwest::Response) -> Resul
     let is_text = response.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
     let body = if is_text { response.chunk().await.ok().flatten().unwrap_or_default() } else { Bytes::new() };
     let reason = String::from_utf8_lossy(&body[..body.len().min(MAX_REASON_LEN)]);
-    let reason: String = reason.lines().map(|line| format!(": {}", printable(line))).collect();
+    let reason: String = reason.lines().map(|line| format!(": {}", escape_for_terminal(line))).collect();
     Err(anyhow!("{url} returned {status}{reason}"))
 }
 
@@ -316,10 +328,10 @@ pub async fn ensure_healthy(url: &str, mut response: reqwest::Response) -> Resul
 ///
 /// # Errors
 /// `text` is not an HTTP or HTTPS URL.
-pub fn parse(text: &str) -> Result<Url> {
+pub fn parse_url(text: &str) -> Result<Url> {
     let url: Url = text.parse().with_context(|| format!("{text} is not a URL"))?;
-    let fits = matches!(url.scheme(), "http" | "https") && url.has_host();
-    ensure!(fits, "{text} is not a URL that begins with http:// or https://");
+    let is_http_url = matches!(url.scheme(), "http" | "https") && url.has_host();
+    ensure!(is_http_url, "{text} is not a URL that begins with http:// or https://");
     Ok(url)
 }
 
@@ -327,22 +339,22 @@ pub fn parse(text: &str) -> Result<Url> {
 ///
 /// # Errors
 /// The CA certificates cannot be read.
-pub fn client(url: &Url, connection: &ConnectOptions) -> Result<Client> {
+pub fn build_http_client(url: &Url, connection: &ConnectOptions) -> Result<Client> {
     let ca = connection.ca.as_deref().filter(|_| url.scheme() != "http");
-    let trusted = ca.map(text_file::read_pem).transpose()?;
-    let certificates = Certificates { trusted: trusted.as_ref().map(|pem| pem.as_bytes()), identity: None };
-    let builder = client_builder(url, Timeout::Stalled(IDLE_TIMEOUT), || certificates.tls_config());
+    let ca_pem = ca.map(text_file::read_pem).transpose()?;
+    let certificates = OutboundCertificates { trusted: ca_pem.as_ref().map(|pem| pem.as_bytes()), identity: None };
+    let builder = client_builder(url, RequestTimeout::Idle(IDLE_TIMEOUT), || certificates.tls_config());
     let builder = builder.with_context(|| match ca {
         Some(file) => format!("failed to set up HTTPS with {}", file.display()),
         None => "failed to set up HTTPS; if the system has no trust store, pass `--ca FILE`".to_owned(),
     })?;
-    let builder = if own_server().is_some_and(|server| server.is_at(url)) { builder.no_proxy() } else { builder };
+    let builder = if container_server().is_some_and(|server| server.is_at(url)) { builder.no_proxy() } else { builder };
     builder.build().context("failed to set up an HTTP client")
 }
 
 /// Adds the likely cause and a remedy to a transport error.
-fn explain_transport_error(error: reqwest::Error, address: &str, within: Duration) -> Error {
-    let within = humantime::format_duration(within);
+fn explain_transport_error(error: reqwest::Error, address: &str, timeout: Duration) -> Error {
+    let timeout = humantime::format_duration(timeout);
     let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source())
         .map(ToString::to_string)
         .last()
@@ -350,7 +362,7 @@ fn explain_transport_error(error: reqwest::Error, address: &str, within: Duratio
     let message = if error.is_timeout() && error.is_connect() {
         format!("cannot reach {address}: no connection within {}", humantime::format_duration(CONNECT_TIMEOUT))
     } else if error.is_timeout() {
-        format!("{address} did not respond within {within} (raise `--timeout` to wait longer)")
+        format!("{address} did not respond within {timeout} (raise `--timeout` to wait longer)")
     } else if cause.contains("UnsupportedCertVersion") {
         format!("the certificate of {address} has X.509 version 1, so {VERSION_1_ADVICE}")
     } else if cause.contains("invalid peer certificate") {
@@ -366,9 +378,9 @@ fn explain_transport_error(error: reqwest::Error, address: &str, within: Duratio
 }
 
 /// Adds the likely cause to a transport error, or to an error response that did not come from Cairn's admin API.
-pub fn explain(error: Error, address: &str, within: Duration) -> Error {
+pub fn explain_request_error(error: Error, address: &str, timeout: Duration) -> Error {
     let error = match error.downcast::<ErrorResponse>() {
-        Ok(mut response) if !response.is_of_admin_api => {
+        Ok(mut response) if !response.is_admin_api_error => {
             let status = response.status;
             response.message.clear();
             response.code = match &response.location {
@@ -382,7 +394,7 @@ pub fn explain(error: Error, address: &str, within: Duration) -> Error {
         Ok(response) => return response.into(),
         Err(error) => error,
     };
-    error.downcast().map_or_else(|error| error, |error| explain_transport_error(error, address, within))
+    error.downcast().map_or_else(|error| error, |error| explain_transport_error(error, address, timeout))
 }
 
 #[cfg(test)]
@@ -392,7 +404,7 @@ mod tests {
     #[test]
     fn an_endpoint_must_be_an_http_url() {
         for text in ["127.0.0.1:9000", "localhost:9000", "ftp://host/", "http://", ""] {
-            assert!(parse(text).is_err(), "{text}");
+            assert!(parse_url(text).is_err(), "{text}");
         }
     }
 }

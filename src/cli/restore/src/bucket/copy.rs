@@ -4,42 +4,45 @@ use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_backup::contents::version_name;
-use cairn_cli_backup::progress::Progress;
-use cairn_cli_backup::repository::{Fault, Repository};
-use cairn_cli_common::endpoint::{Endpoint, status_of};
+use cairn_cli_backup::contents::s3_version_id;
+use cairn_cli_backup::progress::ByteProgress;
+use cairn_cli_backup::repository::{Repository, RepositoryFault};
+use cairn_cli_common::endpoint::{AdminEndpoint, error_status};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_maintenance::restore::wire::{Begun, Content, Data, Existing, NewVersion, Step, StepOfRun};
+use cairn_gateway_maintenance::restore::wire::{
+    BeginRestoreResponse, BucketRestoreStep, ExistingVersions, RestoreContent, RestoreData, RestoreStepRequest,
+    RestoreVersion,
+};
 use cairn_storage::types::{ChunkId, VersionId};
-use cairn_storage_api::meta::command::NamedPart;
+use cairn_storage_api::meta::command::CompletedPartRef;
 use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::query::ObjectPart;
-use cairn_storage_api::meta::record::{AnnotationSet, Body, VersionRecord, VersionSelector, Versioning};
+use cairn_storage_api::meta::record::{AnnotationSet, StoredBody, VersionRecord, VersionSelector, Versioning};
 use futures::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
-use super::batch::{Batch, MAX_VERSIONS_OF_KEY};
-use super::plan::Phase;
+use super::batch::{MAX_VERSIONS_PER_KEY, RestoreVersionBatch};
+use super::plan::VersionWritePhase;
 use crate::api;
-use crate::arguments::Restore;
-use crate::faults::Faults;
-use crate::source::{Key, Source};
+use crate::arguments::RestoreArgs;
+use crate::faults::RestoreProblemList;
+use crate::source::{BackupBucket, BackupKeyVersions};
 
 const CONCURRENT_KEYS: usize = 32;
 const CONCURRENT_PARTS: usize = 8;
 
 /// What all runs of this process have written.
-pub struct Totals {
+pub struct BucketRestoreTotals {
     versions: AtomicU64,
     bytes: AtomicU64,
-    progress: Progress,
+    progress: ByteProgress,
 }
 
-impl Totals {
+impl BucketRestoreTotals {
     pub fn new() -> Self {
-        Self { versions: AtomicU64::new(0), bytes: AtomicU64::new(0), progress: Progress::new("Restoring", None) }
+        Self { versions: AtomicU64::new(0), bytes: AtomicU64::new(0), progress: ByteProgress::new("Restoring", None) }
     }
 
     fn add(&self, versions: u64, bytes: u64) {
@@ -48,34 +51,34 @@ impl Totals {
     }
 
     /// Returns the number of versions and delete markers, and their size.
-    pub fn get(&self) -> (u64, u64) {
+    pub fn versions_and_bytes(&self) -> (u64, u64) {
         (self.versions.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed))
     }
 }
 
-pub struct Copier<'a> {
-    endpoint: &'a Endpoint,
+pub struct BucketRestorer<'a> {
+    endpoint: &'a AdminEndpoint,
     bucket: String,
-    begun: Begun,
+    restore_run: BeginRestoreResponse,
     repository: &'a Repository,
-    source: &'a Source,
-    totals: &'a Totals,
+    source: &'a BackupBucket,
+    totals: &'a BucketRestoreTotals,
     /// The most chunks in memory, for all keys together.
     workers: usize,
     chunk_permits: Semaphore,
     allows_missing: bool,
-    /// Whether the gateway knows `Step::PutMany`.
+    /// Whether the gateway knows `BucketRestoreStep::PutMany`.
     has_batches: bool,
-    faults: RefCell<Faults>,
+    faults: RefCell<RestoreProblemList>,
 }
 
-impl<'a> Copier<'a> {
+impl<'a> BucketRestorer<'a> {
     pub fn new(
-        arguments: &'a Restore,
+        arguments: &'a RestoreArgs,
         bucket: &str,
-        begun: Begun,
-        (repository, source): (&'a Repository, &'a Source),
-        totals: &'a Totals,
+        restore_run: BeginRestoreResponse,
+        (repository, source): (&'a Repository, &'a BackupBucket),
+        totals: &'a BucketRestoreTotals,
         workers: usize,
     ) -> Self {
         let (bucket, chunk_permits) = (bucket.to_owned(), Semaphore::new(workers));
@@ -83,7 +86,7 @@ impl<'a> Copier<'a> {
         Self {
             endpoint,
             bucket,
-            begun,
+            restore_run,
             repository,
             source,
             totals,
@@ -95,122 +98,125 @@ impl<'a> Copier<'a> {
         }
     }
 
-    pub async fn step<T: DeserializeOwned>(&self, step: Step) -> Result<T> {
-        api::post(
+    pub async fn send_step<T: DeserializeOwned>(&self, step: BucketRestoreStep) -> Result<T> {
+        api::post_restore_request(
             self.endpoint,
             |body| routes::restore_step(&self.bucket, body),
-            &StepOfRun { run: self.begun.run, step },
+            &RestoreStepRequest { run: self.restore_run.run, step },
         )
         .await
     }
 
     /// Writes all keys, and returns those whose data the repository lacks.
-    pub async fn copy_all(&mut self) -> Result<Faults> {
-        self.has_batches = match self.step::<()>(Step::PutMany { versions: Vec::new() }).await {
-            Err(error) if status_of(&error) == Some(StatusCode::BAD_REQUEST) => false,
+    pub async fn copy_all(&mut self) -> Result<RestoreProblemList> {
+        self.has_batches = match self.send_step::<()>(BucketRestoreStep::PutMany { versions: Vec::new() }).await {
+            Err(error) if error_status(&error) == Some(StatusCode::BAD_REQUEST) => false,
             result => result.map(|()| true)?,
         };
-        let (mut after, mut is_enabled) = (self.begun.after.clone(), None);
+        let (mut after, mut versioning_state) = (self.restore_run.after.clone(), None);
         loop {
-            let keys = self.source.keys_after(after.as_deref())?;
+            let keys = self.source.list_keys_after(after.as_deref())?;
             let Some(last) = keys.last().map(|key| key.name.clone()) else { break };
-            self.copy_page(&keys, &mut is_enabled).await?;
+            self.copy_page(&keys, &mut versioning_state).await?;
             if self.faults.borrow().count() == 0 {
-                self.step::<()>(Step::Checkpoint { after: last.clone() }).await?;
+                self.send_step::<()>(BucketRestoreStep::Checkpoint { after: last.clone() }).await?;
             }
             after = Some(last);
         }
-        self.set_versioning(self.source.versioning == Versioning::Enabled, &mut is_enabled).await?;
+        self.set_versioning(self.source.versioning == Versioning::Enabled, &mut versioning_state).await?;
         Ok(self.faults.take())
     }
 
-    /// `is_enabled` is the state that this run has set, if any.
-    async fn set_versioning(&self, enabled: bool, is_enabled: &mut Option<bool>) -> Result<()> {
-        if self.source.versioning != Versioning::Unversioned && is_enabled.replace(enabled) != Some(enabled) {
-            self.step::<()>(Step::SetVersioning { enabled }).await?;
+    /// `versioning_state` is the state that this run has set, if any.
+    async fn set_versioning(&self, enabled: bool, versioning_state: &mut Option<bool>) -> Result<()> {
+        if self.source.versioning != Versioning::Unversioned && versioning_state.replace(enabled) != Some(enabled) {
+            self.send_step::<()>(BucketRestoreStep::SetVersioning { enabled }).await?;
         }
         Ok(())
     }
 
-    async fn copy_page(&self, keys: &[Key], is_enabled: &mut Option<bool>) -> Result<()> {
-        let existing: Vec<Existing> = match self.begun.is_resumed {
-            true => self.step(Step::Count { keys: keys.iter().map(|key| key.name.clone()).collect() }).await?,
-            false => vec![Existing::default(); keys.len()],
+    async fn copy_page(&self, keys: &[BackupKeyVersions], versioning_state: &mut Option<bool>) -> Result<()> {
+        let existing: Vec<ExistingVersions> = match self.restore_run.is_resumed {
+            true => {
+                self.send_step(BucketRestoreStep::Count { keys: keys.iter().map(|key| key.name.clone()).collect() })
+                    .await?
+            }
+            false => vec![ExistingVersions::default(); keys.len()],
         };
         ensure!(existing.len() == keys.len(), "the server did not count the versions of all keys");
-        let completions = keys
-            .iter()
-            .zip(existing)
-            .map(|(key, existing)| async move { (key, existing.count, self.complete_newest(key, existing).await) });
-        let mut intact = run_all(completions, &self.faults).await?;
-        for phase in Phase::ALL {
-            if intact.iter().all(|(key, existing)| key.versions_in(phase, *existing).is_empty()) {
+        let completions = keys.iter().zip(existing).map(|(key, existing)| async move {
+            (key, existing.count, self.complete_newest_version(key, existing).await)
+        });
+        let mut intact_keys = run_for_keys(completions, &self.faults).await?;
+        for phase in VersionWritePhase::ALL {
+            if intact_keys.iter().all(|(key, existing)| key.versions_to_write(phase, *existing).is_empty()) {
                 continue;
             }
-            self.set_versioning(phase != Phase::Null, is_enabled).await?;
-            let (mut batch, mut large) = (Batch::default(), Vec::new());
-            for (key, existing) in std::mem::take(&mut intact) {
-                let Some(versions) = self.small_versions(&key.name, key.versions_in(phase, existing))? else {
-                    large.push((key, existing));
+            self.set_versioning(phase != VersionWritePhase::Null, versioning_state).await?;
+            let (mut batch, mut large_keys) = (RestoreVersionBatch::default(), Vec::new());
+            for (key, existing) in std::mem::take(&mut intact_keys) {
+                let Some(versions) = self.batchable_versions(&key.name, key.versions_to_write(phase, existing))? else {
+                    large_keys.push((key, existing));
                     continue;
                 };
-                if let Some(full) = batch.push(versions)? {
-                    self.send(full).await?;
+                if let Some(full_batch) = batch.push(versions)? {
+                    self.send_batch(full_batch).await?;
                 }
-                intact.push((key, existing));
+                intact_keys.push((key, existing));
             }
-            self.send(batch).await?;
-            let copies = large.into_iter().map(|(key, existing)| async move {
-                (key, existing, self.copy_versions(&key.name, key.versions_in(phase, existing)).await)
+            self.send_batch(batch).await?;
+            let copies = large_keys.into_iter().map(|(key, existing)| async move {
+                (key, existing, self.copy_versions(&key.name, key.versions_to_write(phase, existing)).await)
             });
-            intact.extend(run_all(copies, &self.faults).await?);
+            intact_keys.extend(run_for_keys(copies, &self.faults).await?);
         }
         Ok(())
     }
 
     /// Returns a key's versions for a batch, or `None` if they need steps of their own.
-    fn small_versions(&self, key: &str, listed: &[VersionRecord]) -> Result<Option<Vec<NewVersion>>> {
-        let is_large = |record: &VersionRecord| matches!(record.body, Body::Manifest(_)) || record.etag.parts.is_some();
-        if !self.has_batches || listed.len() > MAX_VERSIONS_OF_KEY || listed.iter().any(is_large) {
+    fn batchable_versions(&self, key: &str, listed: &[VersionRecord]) -> Result<Option<Vec<RestoreVersion>>> {
+        let is_large =
+            |record: &VersionRecord| matches!(record.body, StoredBody::Manifest(_)) || record.etag.parts.is_some();
+        if !self.has_batches || listed.len() > MAX_VERSIONS_PER_KEY || listed.iter().any(is_large) {
             return Ok(None);
         }
         let mut versions = Vec::new();
         for listed in listed {
             let (record, content) = if listed.is_delete_marker() {
-                (listed.clone(), Content::DeleteMarker)
+                (listed.clone(), RestoreContent::DeleteMarker)
             } else {
-                let object = self.source.object(key, VersionSelector::Id(listed.version))?;
+                let object = self.source.find_object(key, VersionSelector::Id(listed.version))?;
                 let object = object.context("the backup lacks a version that it lists")?;
-                (object.record.clone(), Content::Whole(self.source.data_of(object)?))
+                (object.record.clone(), RestoreContent::Whole(self.source.resolve_stored_data(object)?))
             };
-            if AnnotationSet::of(&record.attributes).is_some() {
+            if AnnotationSet::from_attributes(&record.attributes).is_some() {
                 return Ok(None);
             }
-            versions.push(NewVersion { key: key.to_owned(), record: self.with_new_owner(record), content });
+            versions.push(RestoreVersion { key: key.to_owned(), record: self.with_new_owner(record), content });
         }
         Ok(Some(versions))
     }
 
-    async fn send(&self, Batch { versions, .. }: Batch) -> Result<()> {
+    async fn send_batch(&self, RestoreVersionBatch { versions, .. }: RestoreVersionBatch) -> Result<()> {
         let (count, bytes) = (versions.len() as u64, versions.iter().map(|version| version.record.size).sum());
         if count > 0 {
-            self.step::<()>(Step::PutMany { versions }).await?;
+            self.send_step::<()>(BucketRestoreStep::PutMany { versions }).await?;
             self.totals.add(count, bytes);
-            self.totals.progress.add(bytes);
+            self.totals.progress.add_bytes(bytes);
         }
         Ok(())
     }
 
     fn with_new_owner(&self, record: VersionRecord) -> VersionRecord {
-        let owner = if record.owner == self.source.entry.owner { self.begun.owner } else { record.owner };
+        let owner = if record.owner == self.source.entry.owner { self.restore_run.owner } else { record.owner };
         VersionRecord { owner, ..record }
     }
 
-    /// With `--allow-missing`, records that the repository lacks the data of `what`, and returns `None`.
-    fn unless_missing<T>(&self, result: Result<T>, what: impl FnOnce() -> String) -> Result<Option<T>> {
+    /// With `--allow-missing`, records that the repository lacks the data of `describe`, and returns `None`.
+    fn tolerate_missing_data<T>(&self, result: Result<T>, describe: impl FnOnce() -> String) -> Result<Option<T>> {
         match result {
-            Err(error) if self.allows_missing && error.is::<Fault>() => {
-                self.faults.borrow_mut().add(&format!("{}: {error:#}", what()));
+            Err(error) if self.allows_missing && error.is::<RepositoryFault>() => {
+                self.faults.borrow_mut().add(&format!("{}: {error:#}", describe()));
                 Ok(None)
             }
             result => result.map(Some),
@@ -218,30 +224,41 @@ impl<'a> Copier<'a> {
     }
 
     /// Repeats what follows the creation of the key's newest version, in case an earlier run was interrupted there.
-    async fn complete_newest(&self, key: &Key, existing: Existing) -> Result<()> {
-        let Existing { count, newest, markers, is_newest_marker } = existing;
+    async fn complete_newest_version(&self, key: &BackupKeyVersions, existing: ExistingVersions) -> Result<()> {
+        let ExistingVersions { count, newest, markers, is_newest_marker } = existing;
         let Some(version) = newest else { return Ok(()) };
-        let old = count.checked_sub(1).and_then(|at| key.versions.get(at));
-        let old = old.context("the bucket has more versions than the backup")?;
-        let (modified_ms, lineage) = (old.modified_ms, Lineage::of(old));
-        if self.step::<()>(Step::SetLineage { key: key.name.clone(), version, modified_ms, lineage }).await.is_err() {
+        let backup_version = count.checked_sub(1).and_then(|at| key.versions.get(at));
+        let backup_version = backup_version.context("the bucket has more versions than the backup")?;
+        let (modified_ms, lineage) = (backup_version.modified_ms, Lineage::from_record(backup_version));
+        if self
+            .send_step::<()>(BucketRestoreStep::SetLineage { key: key.name.clone(), version, modified_ms, lineage })
+            .await
+            .is_err()
+        {
             // The gateway may be of an older release. Any other failure repeats here.
-            self.step::<()>(Step::SetModified { key: key.name.clone(), version, modified_ms }).await?;
+            self.send_step::<()>(BucketRestoreStep::SetModified { key: key.name.clone(), version, modified_ms })
+                .await?;
         }
-        for _ in key.versions.iter().take(count).filter(|old| old.is_delete_marker()).count()..markers {
+        for _ in
+            key.versions.iter().take(count).filter(|backup_version| backup_version.is_delete_marker()).count()..markers
+        {
             self.faults.borrow_mut().add(&format!("key {:?}: an earlier run left out a version", key.name));
         }
-        if is_newest_marker { Ok(()) } else { self.copy_annotations(&key.name, old.version, version).await }
+        if is_newest_marker { Ok(()) } else { self.copy_annotations(&key.name, backup_version.version, version).await }
     }
 
     async fn copy_versions(&self, key: &str, versions: &[VersionRecord]) -> Result<()> {
         for listed in versions {
-            let copied = Box::pin(self.copy_version(key, listed)).await;
-            if self.unless_missing(copied, || format!("key {key:?}, version {}", version_name(listed)))?.is_some() {
+            let result = Box::pin(self.copy_version(key, listed)).await;
+            if self
+                .tolerate_missing_data(result, || format!("key {key:?}, version {}", s3_version_id(listed)))?
+                .is_some()
+            {
                 self.totals.add(1, listed.size);
             } else if self.source.versioning != Versioning::Unversioned {
                 // Without a marker, an older version could pass for the current one, and a later run would miscount.
-                Box::pin(self.copy_version(key, &VersionRecord { body: Body::DeleteMarker, ..listed.clone() })).await?;
+                Box::pin(self.copy_version(key, &VersionRecord { body: StoredBody::DeleteMarker, ..listed.clone() }))
+                    .await?;
             }
         }
         Ok(())
@@ -250,50 +267,55 @@ impl<'a> Copier<'a> {
     async fn copy_version(&self, key: &str, listed: &VersionRecord) -> Result<()> {
         let (record, parts) = match listed.is_delete_marker() {
             true => (listed.clone(), Vec::new()),
-            false => self.source.version(key, listed.version)?,
+            false => self.source.record_and_parts(key, listed.version)?,
         };
         let record = self.with_new_owner(record);
         let content = if record.is_delete_marker() {
-            Content::DeleteMarker
+            RestoreContent::DeleteMarker
         } else if parts.is_empty() {
-            Content::Whole(self.upload(self.source.data(key, record.version, None)?).await?)
+            RestoreContent::Whole(self.upload_chunks(self.source.read_stored_data(key, record.version, None)?).await?)
         } else {
             self.copy_parts(key, &record, parts).await?
         };
-        let has_annotations = AnnotationSet::of(&record.attributes).is_some();
-        let version = self.step(Step::Put { key: key.to_owned(), record: Box::new(record), content }).await?;
+        let has_annotations = AnnotationSet::from_attributes(&record.attributes).is_some();
+        let version =
+            self.send_step(BucketRestoreStep::Put { key: key.to_owned(), record: Box::new(record), content }).await?;
         if has_annotations { self.copy_annotations(key, listed.version, version).await } else { Ok(()) }
     }
 
-    async fn copy_parts(&self, key: &str, record: &VersionRecord, parts: Vec<ObjectPart>) -> Result<Content> {
+    async fn copy_parts(&self, key: &str, record: &VersionRecord, parts: Vec<ObjectPart>) -> Result<RestoreContent> {
         let (owner, attributes) = (record.owner, Box::new(record.attributes.clone()));
-        let upload = self.step(Step::CreateUpload { key: key.to_owned(), owner, attributes }).await?;
+        let upload = self.send_step(BucketRestoreStep::CreateUpload { key: key.to_owned(), owner, attributes }).await?;
         let parts = stream::iter(parts).map(|part| async move {
-            let data = self.upload(self.source.data(key, record.version, Some(part.number))?).await?;
-            self.step::<NamedPart>(Step::PutPart { key: key.to_owned(), upload, part, data }).await
+            let data =
+                self.upload_chunks(self.source.read_stored_data(key, record.version, Some(part.number))?).await?;
+            self.send_step::<CompletedPartRef>(BucketRestoreStep::PutPart { key: key.to_owned(), upload, part, data })
+                .await
         });
-        Ok(Content::Parts { upload, parts: parts.buffered(CONCURRENT_PARTS).try_collect().await? })
+        Ok(RestoreContent::Parts { upload, parts: parts.buffered(CONCURRENT_PARTS).try_collect().await? })
     }
 
-    async fn copy_annotations(&self, key: &str, old: VersionId, version: VersionId) -> Result<()> {
+    async fn copy_annotations(&self, key: &str, backup_version: VersionId, version: VersionId) -> Result<()> {
         let mut after = String::new();
-        while let Some((name, record, data)) = self.source.annotation_after(key, old, after)? {
+        while let Some((name, record, data)) = self.source.annotation_after(key, backup_version, after)? {
             after = name.clone();
-            let data = self.unless_missing(self.upload(data).await, || format!("key {key:?}, annotation {name:?}"))?;
+            let data = self.tolerate_missing_data(self.upload_chunks(data).await, || {
+                format!("key {key:?}, annotation {name:?}")
+            })?;
             let Some(data) = data else { continue };
             let (key, record) = (key.to_owned(), Box::new(record));
-            self.step::<()>(Step::Annotate { key, version, name, record, data }).await?;
+            self.send_step::<()>(BucketRestoreStep::Annotate { key, version, name, record, data }).await?;
         }
         Ok(())
     }
 
     /// Stores the chunks that `data` lists in the cluster, and returns it.
-    async fn upload(&self, data: Data) -> Result<Data> {
+    async fn upload_chunks(&self, data: RestoreData) -> Result<RestoreData> {
         match &data {
-            Data::Empty => {}
-            Data::Inline(bytes) => self.totals.progress.add(bytes.len() as u64),
-            Data::Chunks(chunks) => {
-                let ids = chunks.iter().map(|chunk| Ok(ChunkId { group: self.begun.group, hash: chunk.hash }));
+            RestoreData::Empty => {}
+            RestoreData::Inline(bytes) => self.totals.progress.add_bytes(bytes.len() as u64),
+            RestoreData::Chunks(chunks) => {
+                let ids = chunks.iter().map(|chunk| Ok(ChunkId { group: self.restore_run.group, hash: chunk.hash }));
                 stream::iter(ids).try_for_each_concurrent(self.workers, |id| self.upload_chunk(id)).await?;
             }
         }
@@ -304,23 +326,23 @@ impl<'a> Copier<'a> {
         let _permit = self.chunk_permits.acquire().await?;
         let bytes = self.repository.read_chunk(&id.hash).await?;
         api::put_chunk(self.endpoint, id, bytes.clone()).await?;
-        self.totals.progress.add(bytes.len() as u64);
+        self.totals.progress.add_bytes(bytes.len() as u64);
         Ok(())
     }
 }
 
 /// Runs the work of many keys, each of which passes on the number of versions that existed before this run. Returns the
 /// keys that succeeded. The others must get no newer version, which would take the place of the missing one.
-async fn run_all<'k>(
-    work: impl Iterator<Item = impl Future<Output = (&'k Key, usize, Result<()>)>>,
-    faults: &RefCell<Faults>,
-) -> Result<Vec<(&'k Key, usize)>> {
-    let (mut results, mut intact) = (stream::iter(work).buffer_unordered(CONCURRENT_KEYS), Vec::new());
+async fn run_for_keys<'k>(
+    work: impl Iterator<Item = impl Future<Output = (&'k BackupKeyVersions, usize, Result<()>)>>,
+    faults: &RefCell<RestoreProblemList>,
+) -> Result<Vec<(&'k BackupKeyVersions, usize)>> {
+    let (mut results, mut intact_keys) = (stream::iter(work).buffer_unordered(CONCURRENT_KEYS), Vec::new());
     while let Some((key, existing, result)) = results.next().await {
         match result.with_context(|| format!("key {:?}", key.name)) {
-            Ok(()) => intact.push((key, existing)),
-            Err(error) => faults.borrow_mut().add_if_of_repository(error)?,
+            Ok(()) => intact_keys.push((key, existing)),
+            Err(error) => faults.borrow_mut().add_if_repository_fault(error)?,
         }
     }
-    Ok(intact)
+    Ok(intact_keys)
 }

@@ -10,74 +10,79 @@ mod plan;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use bytesize::ByteSize;
-use cairn_cli_backup::repository::{Index, Repository};
-use cairn_cli_backup::task::retry;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{json::show, outln};
+use cairn_cli_backup::repository::{BackupIndex, Repository};
+use cairn_cli_backup::task::retry_transient;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{json::print_json_or_text, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_maintenance::restore::key;
-use cairn_gateway_maintenance::restore::wire::{Begin, KeyRequest, Owner, Restored, Step, WrappedKey};
+use cairn_gateway_maintenance::restore::wire::{
+    BeginRestoreRequest, BucketRestoreStep, KeyAgreementRequest, RestoreOwner, SealedBackupKey, SettingRestorePhase,
+};
 use cairn_storage::seal::PortableKey;
-use cairn_storage::seal::transport::Receiver;
-use cairn_storage_api::meta::record::Setting;
+use cairn_storage::seal::transport::EphemeralKeyPair;
+use cairn_storage_api::meta::record::BucketSetting;
 use serde_json::json;
 
-use self::copy::{Copier, Totals};
-use crate::arguments::Restore;
-use crate::source::Source;
+use self::copy::{BucketRestoreTotals, BucketRestorer};
+use crate::arguments::RestoreArgs;
+use crate::source::BackupBucket;
 use crate::{api, rules};
 
 /// The settings of the new bucket.
 #[derive(Default)]
-struct Settings {
-    at_begin: Vec<(Setting, Bytes)>,
-    at_finish: Vec<(Setting, Bytes)>,
+struct RestoredBucketSettings {
+    at_begin: Vec<(BucketSetting, Bytes)>,
+    at_finish: Vec<(BucketSetting, Bytes)>,
     is_lifecycle_disabled: bool,
     /// The kinds of rules that the bucket had, and does not get.
     left_out: Vec<&'static str>,
 }
 
-pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &str) -> Result<()> {
-    let (endpoint, name) = (&arguments.endpoint, arguments.target_name(old_name)?);
+pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name: &str) -> Result<()> {
+    let (endpoint, name) = (&arguments.endpoint, arguments.target_bucket_name(old_name)?);
     // Not retried, so that a wrong endpoint or key is reported at once.
-    let workers = arguments.workers(endpoint.call(routes::status()).await?.disks.len());
+    let workers = arguments.worker_count(endpoint.call(routes::status()).await?.disks.len());
     let index = arguments.choose_backup(repository).await?;
-    let source = Source::open(repository, &index, old_name).await?;
-    let settings = settings(&source, name, arguments.keep_lifecycle)?;
-    let totals = Totals::new();
-    let incomplete = format!("keys whose data is damaged or missing in backup {}", index.name);
-    let run = || async {
-        let begin = begin(arguments, &index, &source, &settings).await?;
-        let begun = api::post(endpoint, |body| routes::begin_restore(name, body), &begin).await?;
-        let mut copier = Copier::new(arguments, name, begun, (repository, &source), &totals, workers);
-        let faults = Box::pin(copier.copy_all()).await?;
+    let source = BackupBucket::open(repository, &index, old_name).await?;
+    let settings = plan_settings(&source, name, arguments.keep_lifecycle)?;
+    let totals = BucketRestoreTotals::new();
+    let fault_heading = format!("keys whose data is damaged or missing in backup {}", index.name);
+    let attempt = || async {
+        let begin_request = build_begin_request(arguments, &index, &source, &settings).await?;
+        let restore_run =
+            api::post_restore_request(endpoint, |body| routes::begin_restore(name, body), &begin_request).await?;
+        let mut restorer = BucketRestorer::new(arguments, name, restore_run, (repository, &source), &totals, workers);
+        let faults = Box::pin(restorer.copy_all()).await?;
         if !arguments.allow_missing {
             faults.ensure_none(
-                &incomplete,
+                &fault_heading,
                 "All other keys are restored, and the bucket is still closed. Repair the repository and repeat the \
                  restore, or repeat it with --allow-missing to finish without that data.",
             )?;
         }
-        copier.step::<()>(Step::Finish { settings: settings.at_finish.clone(), quota: source.quota }).await?;
+        restorer
+            .send_step::<()>(BucketRestoreStep::Finish { settings: settings.at_finish.clone(), quota: source.quota })
+            .await?;
         anyhow::Ok(faults)
     };
-    let faults = retry(api::retry_status, || Box::pin(run())).await;
+    let faults = retry_transient(api::status_for_retry, || Box::pin(attempt())).await;
     let faults = faults.with_context(|| format!("bucket {name} was not restored"))?;
-    faults.warn(&incomplete, "In a versioned bucket, a delete marker takes the place of each lost version.");
+    faults.warn_if_any(&fault_heading, "In a versioned bucket, a delete marker takes the place of each lost version.");
 
-    let (versions, bytes) = totals.get();
+    let (versions, bytes) = totals.versions_and_bytes();
     let report = json!({
         "bucket": name,
         "backup": index.name,
-        "time": index.time(),
+        "time": index.formatted_time(),
         "versions_written": versions,
         "bytes_written": bytes,
         "not_restored": faults.count(),
         "lifecycle_disabled": settings.is_lifecycle_disabled,
         "left_out": settings.left_out,
     });
-    show(endpoint, &report, || {
-        outln!("Restored bucket {name} from backup {} of {}.", index.name, index.time());
+    print_json_or_text(endpoint, &report, || {
+        outln!("Restored bucket {name} from backup {} of {}.", index.name, index.formatted_time());
         outln!("This run wrote {versions} versions and delete markers ({}).", ByteSize(bytes));
         if faults.count() > 0 {
             outln!("The restore is partial: it lacks {} of the backup's versions or annotations.", faults.count());
@@ -92,10 +97,10 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
     Ok(())
 }
 
-pub async fn abandon(arguments: &Restore, old_name: &str) -> Result<()> {
-    let name = arguments.target_name(old_name)?;
+pub async fn abandon(arguments: &RestoreArgs, old_name: &str) -> Result<()> {
+    let name = arguments.target_bucket_name(old_name)?;
     arguments.endpoint.call(routes::abandon_restore(name)).await?;
-    show(&arguments.endpoint, &json!({ "bucket": name, "abandoned": true }), || {
+    print_json_or_text(&arguments.endpoint, &json!({ "bucket": name, "abandoned": true }), || {
         outln!(
             "Bucket {name} is open, and incomplete. It may lack versions, its quota, and its versioning, Object Lock, \
              lifecycle and inventory settings."
@@ -104,49 +109,61 @@ pub async fn abandon(arguments: &Restore, old_name: &str) -> Result<()> {
     Ok(())
 }
 
-fn settings(source: &Source, name: &str, keeps_lifecycle: bool) -> Result<Settings> {
-    let (mut settings, old_name) = (Settings::default(), &source.entry.name);
+fn plan_settings(source: &BackupBucket, name: &str, keeps_lifecycle: bool) -> Result<RestoredBucketSettings> {
+    let (mut settings, old_name) = (RestoredBucketSettings::default(), &source.entry.name);
     for (setting, value) in &source.settings {
         let mut value = value.clone();
         match setting {
-            Setting::Policy if name != old_name => {
+            BucketSetting::Policy if name != old_name => {
                 value = rules::rename_in_policy(&value, old_name, name).with_context(|| {
                     format!("the policy of {old_name} cannot be given to another bucket, so restore it without --as")
                 })?;
             }
-            Setting::Lifecycle if !keeps_lifecycle => {
+            BucketSetting::Lifecycle if !keeps_lifecycle => {
                 if let Some(disabled) = rules::disable_lifecycle(&value)? {
                     (value, settings.is_lifecycle_disabled) = (disabled, true);
                 }
             }
             _ => {}
         }
-        match Restored::of(*setting) {
-            Restored::AtBegin => settings.at_begin.push((*setting, value)),
-            Restored::AtFinish => settings.at_finish.push((*setting, value)),
-            Restored::Never => settings.left_out.extend(Restored::left_out(*setting)),
+        match SettingRestorePhase::for_setting(*setting) {
+            SettingRestorePhase::AtBegin => settings.at_begin.push((*setting, value)),
+            SettingRestorePhase::AtFinish => settings.at_finish.push((*setting, value)),
+            SettingRestorePhase::Never => settings.left_out.extend(SettingRestorePhase::omitted_setting_name(*setting)),
         }
     }
     Ok(settings)
 }
 
-async fn begin(arguments: &Restore, index: &Index, source: &Source, settings: &Settings) -> Result<Begin> {
+async fn build_begin_request(
+    arguments: &RestoreArgs,
+    index: &BackupIndex,
+    source: &BackupBucket,
+    settings: &RestoredBucketSettings,
+) -> Result<BeginRestoreRequest> {
     let entry = &source.entry;
-    let is_encrypted = settings.at_begin.iter().any(|(setting, _)| *setting == Setting::Keys);
-    Ok(Begin {
+    let is_encrypted = settings.at_begin.iter().any(|(setting, _)| *setting == BucketSetting::Keys);
+    Ok(BeginRestoreRequest {
         source: format!("bucket {} in backup {} of cluster {}", entry.name, index.name, index.cluster),
         id: entry.id,
         group: entry.group,
-        owner: arguments.owner.clone().map_or_else(|| source.owner.clone(), Owner::Named),
+        owner: arguments.owner.clone().map_or_else(|| source.owner.clone(), RestoreOwner::Named),
         region: entry.region.clone(),
         settings: settings.at_begin.clone(),
-        key: if is_encrypted { Some(wrap_key(&arguments.endpoint, index).await?) } else { None },
+        key: if is_encrypted { Some(wrap_backup_key(&arguments.endpoint, index).await?) } else { None },
     })
 }
 
-async fn wrap_key(endpoint: &Endpoint, index: &Index) -> Result<WrappedKey> {
-    let old = PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
-    let receiver = Receiver::new()?;
-    let agreed = api::post(endpoint, routes::restore_key, &KeyRequest { public_key: receiver.public_key() }).await?;
-    key::wrap(receiver, agreed, &old).context("failed to encrypt the backup's master key for the cluster")
+async fn wrap_backup_key(endpoint: &AdminEndpoint, index: &BackupIndex) -> Result<SealedBackupKey> {
+    let backup_key =
+        PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
+    let receiver = EphemeralKeyPair::new()?;
+    let key_response = api::post_restore_request(
+        endpoint,
+        routes::restore_key,
+        &KeyAgreementRequest { public_key: receiver.public_key() },
+    )
+    .await?;
+    key::wrap_master_key(receiver, key_response, &backup_key)
+        .context("failed to encrypt the backup's master key for the cluster")
 }

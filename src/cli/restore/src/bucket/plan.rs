@@ -5,58 +5,63 @@
 
 use cairn_storage_api::meta::record::VersionRecord;
 
-use crate::source::Key;
+use crate::source::BackupKeyVersions;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
+pub enum VersionWritePhase {
     BeforeNull,
     Null,
     /// Also all versions of the keys that have no null version.
     AfterNull,
 }
 
-impl Phase {
+impl VersionWritePhase {
     pub const ALL: [Self; 3] = [Self::BeforeNull, Self::Null, Self::AfterNull];
 }
 
-impl Key {
-    /// Returns the versions to write in `phase`, if the oldest `existing` are there already.
-    pub fn versions_in(&self, phase: Phase, existing: usize) -> &[VersionRecord] {
+impl BackupKeyVersions {
+    /// Returns the versions to write in `phase`, if the oldest `existing_count` are there already.
+    pub fn versions_to_write(&self, phase: VersionWritePhase, existing_count: usize) -> &[VersionRecord] {
         let null = self.versions.iter().position(|version| version.null).map_or(0..0, |at| at..at + 1);
         let range = match phase {
-            Phase::BeforeNull => 0..null.start,
-            Phase::Null => null,
-            Phase::AfterNull => null.end..self.versions.len(),
+            VersionWritePhase::BeforeNull => 0..null.start,
+            VersionWritePhase::Null => null,
+            VersionWritePhase::AfterNull => null.end..self.versions.len(),
         };
-        self.versions.get(range.start.max(existing)..range.end).unwrap_or_default()
+        self.versions.get(range.start.max(existing_count)..range.end).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use cairn_storage::types::VersionId;
-    use cairn_storage_api::meta::record::Body;
+    use cairn_storage_api::meta::record::StoredBody;
 
     use super::*;
 
     fn version(number: usize, null: bool) -> VersionRecord {
         let version = VersionId { log_index: number as u64, position: 0 };
-        VersionRecord { version, null, ..cairn_storage_testing::fixtures::version(0, Body::Empty) }
+        VersionRecord { version, null, ..cairn_storage_testing::fixtures::null_version(0, StoredBody::Empty) }
     }
 
     #[test]
     fn the_phases_write_each_missing_version_once_in_order_and_in_the_right_state() {
         for count in 0..5 {
             // With `null == count`, the key has no null version.
-            for (null, existing) in (0..=count).flat_map(|null| (0..=count).map(move |existing| (null, existing))) {
-                let key = Key { name: String::new(), versions: (0..count).map(|at| version(at, at == null)).collect() };
+            for (null, existing_count) in
+                (0..=count).flat_map(|null| (0..=count).map(move |existing_count| (null, existing_count)))
+            {
+                let key = BackupKeyVersions {
+                    name: String::new(),
+                    versions: (0..count).map(|at| version(at, at == null)).collect(),
+                };
                 let mut written = Vec::new();
-                for phase in Phase::ALL {
-                    let versions = key.versions_in(phase, existing);
-                    assert!(versions.iter().all(|version| version.null == (phase == Phase::Null)));
+                for phase in VersionWritePhase::ALL {
+                    let versions = key.versions_to_write(phase, existing_count);
+                    assert!(versions.iter().all(|version| version.null == (phase == VersionWritePhase::Null)));
                     written.extend_from_slice(versions);
                 }
-                assert_eq!(written, key.versions[existing..]);
+                assert_eq!(written, key.versions[existing_count..]);
             }
         }
     }

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use bytes::Bytes;
-use cairn_cli_backup::contents::Damage;
-use cairn_cli_backup::progress::Progress;
-use cairn_cli_backup::repository::{ChunkQueue, Fault, Index, Repository};
-use cairn_cli_backup::task::{is_transient, retry, spawned};
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_backup::contents::BackupDamage;
+use cairn_cli_backup::progress::ByteProgress;
+use cairn_cli_backup::repository::{BackupIndex, Repository, RepositoryFault, RestoreChunkQueue};
+use cairn_cli_backup::task::{is_transient, retry_transient, run_as_task};
+use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::errln;
-use cairn_gateway_admin_types::backup::ChunkPage;
+use cairn_gateway_admin_types::backup::RestoreCheckPage;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_data::{DataPath, DataSettings};
 use cairn_gateway_maintenance::restore::cluster::{check_chunks, end_restore};
-use cairn_gateway_maintenance::restore::offline::status_of;
+use cairn_gateway_maintenance::restore::offline::http_status_of_error;
 use cairn_storage::client::Client;
 use cairn_storage::types::{ChunkId, GroupId};
 use futures::{Stream, StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -29,19 +29,19 @@ const CONCURRENT_GROUPS: usize = 4;
 /// A write gives up on a slow disk once it has a quorum, so more than one pass may store chunks.
 const MAX_PASSES: u32 = 6;
 /// The pause after a pass that found nothing to store, but could not reach a disk.
-const UNCHECKED_PAUSE: Duration = Duration::from_secs(3);
+const UNCHECKED_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// How long a request to a running cluster is repeated. This outlasts the reboot of a node.
 const OUTAGE_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// The cluster that receives the chunks.
-pub enum Target<'a> {
+pub enum ChunkRestoreTarget<'a> {
     /// A node in this process.
     Local(&'a Client, DataPath),
-    Remote(&'a Endpoint),
+    Remote(&'a AdminEndpoint),
 }
 
 #[derive(Default)]
-pub struct Totals {
+pub struct ChunkRestoreTotals {
     /// The chunks that the last pass found complete on their assigned disks.
     pub complete: u64,
     /// The chunks that this run stored, and their size.
@@ -51,66 +51,67 @@ pub struct Totals {
     pub needs_audit: bool,
 }
 
-impl<'a> Target<'a> {
-    pub fn local(client: &'a Client) -> Self {
+impl<'a> ChunkRestoreTarget<'a> {
+    pub fn for_local_node(client: &'a Client) -> Self {
         let defaults = DataSettings::default();
         let settings = DataSettings { background_bytes: defaults.pool_bytes, ..defaults };
         Self::Local(client, DataPath::new(client.clone(), settings))
     }
 
     /// Stores all chunks of `groups`, and adds those that the repository cannot supply to `damage`.
-    pub async fn fill(
+    pub async fn restore_chunks(
         &self,
         groups: &[GroupId],
-        (repository, index): (&Repository, &Index),
+        (repository, index): (&Repository, &BackupIndex),
         workers: usize,
-        damage: &mut Damage,
-    ) -> Result<Totals> {
+        damage: &mut BackupDamage,
+    ) -> Result<ChunkRestoreTotals> {
         // The check does not return lengths, so its progress is an estimate.
         let estimate = |chunks: u64| chunks.saturating_mul(index.chunk_bytes / index.chunks.max(1));
-        let (mut totals, mut was_stalled) = (Totals::default(), false);
+        let (mut totals, mut was_stalled) = (ChunkRestoreTotals::default(), false);
         for _ in 0..MAX_PASSES {
-            let (mut queue, mut complete, mut incomplete, mut unchecked) = (ChunkQueue::default(), 0, 0, 0);
-            let progress = Progress::new("Checking the disks", Some(index.chunk_bytes));
-            let (mut degraded, epoch) = (ChunkQueue::default(), self.epoch().await?);
-            let mut pages = self.check(groups, false);
+            let (mut queue, mut complete, mut incomplete, mut unchecked) = (RestoreChunkQueue::default(), 0, 0, 0);
+            let progress = ByteProgress::new("Checking the disks", Some(index.chunk_bytes));
+            let (mut degraded, epoch) = (RestoreChunkQueue::default(), self.fetch_map_epoch().await?);
+            let mut pages = self.stream_check_pages(groups, false);
             while let Some(page) = pages.try_next().await? {
                 page.incomplete.iter().try_for_each(|id| queue.push(repository, id.parse()?))?;
                 page.degraded.iter().try_for_each(|id| degraded.push(repository, id.parse()?))?;
-                let listed = (page.incomplete.len() + page.degraded.len()) as u64;
+                let listed_count = (page.incomplete.len() + page.degraded.len()) as u64;
                 complete += page.complete;
-                incomplete += listed;
+                incomplete += listed_count;
                 unchecked += page.unchecked;
-                progress.add(estimate(page.complete + page.unchecked + listed));
+                progress.add_bytes(estimate(page.complete + page.unchecked + listed_count));
             }
             drop(progress);
 
             let (progress, stored_before) =
-                (Progress::new("Storing chunks", Some(estimate(incomplete))), totals.stored);
-            let copy =
-                |(id, is_recoverable)| async move { anyhow::Ok((id, is_recoverable, self.copy(repository, id).await)) };
-            let missing = stream::iter(queue.ordered()?).map_ok(|id| (id, false));
-            let recoverable = stream::iter(degraded.ordered()?).map_ok(|id| (id, true));
+                (ByteProgress::new("Storing chunks", Some(estimate(incomplete))), totals.stored);
+            let copy = |(id, is_recoverable)| async move {
+                anyhow::Ok((id, is_recoverable, self.copy_chunk(repository, id).await))
+            };
+            let missing = stream::iter(queue.iter_in_name_order()?).map_ok(|id| (id, false));
+            let recoverable = stream::iter(degraded.iter_in_name_order()?).map_ok(|id| (id, true));
             let mut copies = missing.chain(recoverable).map_ok(copy).try_buffer_unordered(workers);
-            while let Some((id, is_recoverable, copied)) = copies.try_next().await? {
-                match copied {
+            while let Some((id, is_recoverable, result)) = copies.try_next().await? {
+                match result {
                     Ok(len) => {
-                        progress.add(len);
+                        progress.add_bytes(len);
                         totals.stored += 1;
                         totals.bytes += len;
                     }
                     // A client may have written the chunk since the backup.
-                    Err(error) if is_recoverable && error.is::<Fault>() => {}
-                    Err(error) => damage.add_chunk(id.group, id.hash, error.downcast::<Fault>()?)?,
+                    Err(error) if is_recoverable && error.is::<RepositoryFault>() => {}
+                    Err(error) => damage.add_faulty_chunk(id.group, id.hash, error.downcast::<RepositoryFault>()?)?,
                 }
             }
             match (totals.stored - stored_before, unchecked) {
                 (0, 0) => {
-                    let needs_audit = incomplete > 0 || self.epoch().await? != epoch;
-                    return Ok(Totals { complete, needs_audit, ..totals });
+                    let needs_audit = incomplete > 0 || self.fetch_map_epoch().await? != epoch;
+                    return Ok(ChunkRestoreTotals { complete, needs_audit, ..totals });
                 }
                 (0, _) if was_stalled => break,
-                (0, _) => tokio::time::sleep(UNCHECKED_PAUSE).await,
+                (0, _) => tokio::time::sleep(UNCHECKED_RETRY_DELAY).await,
                 _ => {}
             }
             was_stalled = totals.stored == stored_before;
@@ -122,20 +123,20 @@ impl<'a> Target<'a> {
         )
     }
 
-    async fn epoch(&self) -> Result<u64> {
+    async fn fetch_map_epoch(&self) -> Result<u64> {
         match self {
             Self::Local(client, _) => Ok(client.map().epoch.0),
             Self::Remote(endpoint) => {
-                let status = || retry(api::retry_status, || endpoint.call(routes::status()));
-                Ok(outlast_outage(status).await?.epoch)
+                let status = || retry_transient(api::status_for_retry, || endpoint.call(routes::status()));
+                Ok(retry_through_outage(status).await?.epoch)
             }
         }
     }
 
     /// Ends the restore. Unless it `is_complete`, first queues the missing chunks for repair, and returns their number.
     /// Without `accepts_loss`, a chunk that is missing or cannot be checked leaves the restore unfinished.
-    pub async fn end(&self, groups: &[GroupId], is_complete: bool, accepts_loss: bool) -> Result<u64> {
-        let (mut pages, mut missing) = (self.check(if is_complete { &[] } else { groups }, true), 0);
+    pub async fn finish_restore(&self, groups: &[GroupId], is_complete: bool, accepts_loss: bool) -> Result<u64> {
+        let (mut pages, mut missing) = (self.stream_check_pages(if is_complete { &[] } else { groups }, true), 0);
         while let Some(page) = pages.try_next().await? {
             missing += page.incomplete.len() as u64;
             ensure!(
@@ -143,20 +144,30 @@ impl<'a> Target<'a> {
                 "a disk failed during the final check; repeat the restore"
             );
         }
-        let ended = match self {
-            Self::Local(client, _) => retry(retry_status, || end_restore(client).err_into::<Error>()).await,
-            Self::Remote(endpoint) => retry(api::retry_status, || endpoint.call(routes::end_restore())).await.map(drop),
+        let result = match self {
+            Self::Local(client, _) => {
+                retry_transient(local_status_for_retry, || end_restore(client).err_into::<Error>()).await
+            }
+            Self::Remote(endpoint) => {
+                retry_transient(api::status_for_retry, || endpoint.call(routes::end_restore())).await.map(drop)
+            }
         };
-        ended.map(|()| missing).context("failed to record the end of the restore; repeat the command")
+        result.map(|()| missing).context("failed to record the end of the restore; repeat the command")
     }
 
     /// Checks all chunks of `groups`. With `repair`, queues the incomplete ones for repair.
-    fn check(&self, groups: &[GroupId], repair: bool) -> impl Stream<Item = Result<ChunkPage>> + Unpin {
+    fn stream_check_pages(
+        &self,
+        groups: &[GroupId],
+        repair: bool,
+    ) -> impl Stream<Item = Result<RestoreCheckPage>> + Unpin {
         let pages = move |group: GroupId| {
             let pages = stream::try_unfold(Some(None), move |cursor: Option<Option<String>>| async move {
                 let Some(after) = cursor else { return anyhow::Ok(None) };
-                let page =
-                    self.page(group, after.as_deref(), repair).await.context("failed to check the stored chunks")?;
+                let page = self
+                    .fetch_check_page(group, after.as_deref(), repair)
+                    .await
+                    .context("failed to check the stored chunks")?;
                 let next = page.next.clone().map(Some);
                 Ok(Some((page, next)))
             });
@@ -165,37 +176,48 @@ impl<'a> Target<'a> {
         stream::iter(groups.iter().copied()).map(pages).flatten_unordered(CONCURRENT_GROUPS)
     }
 
-    async fn page(&self, group: GroupId, after: Option<&str>, repair: bool) -> Result<ChunkPage> {
+    async fn fetch_check_page(&self, group: GroupId, after: Option<&str>, repair: bool) -> Result<RestoreCheckPage> {
         match self {
             Self::Local(client, _) => {
-                retry(retry_status, || check_chunks(client, group, after, repair).err_into::<Error>()).await
+                retry_transient(local_status_for_retry, || {
+                    check_chunks(client, group, after, repair).err_into::<Error>()
+                })
+                .await
             }
             Self::Remote(endpoint) => {
-                let call =
-                    || routes::check_restore(&group.to_string()).with_some("after", after).flag("repair", repair);
-                outlast_outage(|| retry(api::retry_status, || endpoint.call_long(call()))).await
+                let call = || {
+                    routes::check_restore(&group.to_string())
+                        .with_optional_query("after", after)
+                        .with_flag("repair", repair)
+                };
+                retry_through_outage(|| {
+                    retry_transient(api::status_for_retry, || endpoint.call_with_long_timeout(call()))
+                })
+                .await
             }
         }
     }
 
     /// Copies a chunk from the repository to its disks, and returns its length.
-    async fn copy(&self, repository: &Repository, id: ChunkId) -> Result<u64> {
+    async fn copy_chunk(&self, repository: &Repository, id: ChunkId) -> Result<u64> {
         let bytes = repository.read_chunk(&id.hash).await.with_context(|| format!("chunk {id}"))?;
         let len = bytes.len() as u64;
         match self {
-            Self::Local(_, data) => spawned(Box::pin(store_locally(data.clone(), id, bytes))).await?,
-            Self::Remote(endpoint) => outlast_outage(|| api::put_chunk(endpoint, id, bytes.clone())).await?,
+            Self::Local(_, data) => run_as_task(Box::pin(store_locally(data.clone(), id, bytes))).await?,
+            Self::Remote(endpoint) => retry_through_outage(|| api::put_chunk(endpoint, id, bytes.clone())).await?,
         }
         Ok(len)
     }
 }
 
 /// Repeats `request`, which has its own backoff, after transient errors until [`OUTAGE_TIMEOUT`].
-async fn outlast_outage<T, F: Future<Output = Result<T>>>(request: impl Fn() -> F) -> Result<T> {
-    let begun = Instant::now();
+async fn retry_through_outage<T, F: Future<Output = Result<T>>>(request: impl Fn() -> F) -> Result<T> {
+    let started_at = Instant::now();
     loop {
         match Box::pin(request()).await {
-            Err(error) if api::retry_status(&error).is_none_or(is_transient) && begun.elapsed() < OUTAGE_TIMEOUT => {
+            Err(error)
+                if api::status_for_retry(&error).is_none_or(is_transient) && started_at.elapsed() < OUTAGE_TIMEOUT =>
+            {
                 errln!("warning: {error:#}; retrying");
             }
             result => return result,
@@ -205,10 +227,13 @@ async fn outlast_outage<T, F: Future<Output = Result<T>>>(request: impl Fn() -> 
 
 async fn store_locally(data: DataPath, id: ChunkId, bytes: Bytes) -> Result<()> {
     let store = || data.restore_chunk(id, bytes.len(), stream::iter([Ok(bytes.clone())])).err_into::<Error>();
-    retry(retry_status, store).await.map(drop).with_context(|| format!("failed to store chunk {id}"))
+    retry_transient(local_status_for_retry, store)
+        .await
+        .map(drop)
+        .with_context(|| format!("failed to store chunk {id}"))
 }
 
-/// Classifies an error for [`retry`], so that a disk or a group that is busy for a moment does not end the restore.
-fn retry_status(error: &Error) -> Option<StatusCode> {
-    status_of(error.as_ref()).or(Some(StatusCode::BAD_REQUEST))
+/// Classifies an error for [`retry_transient`], so that a disk or a group that is busy for a moment does not end the restore.
+fn local_status_for_retry(error: &Error) -> Option<StatusCode> {
+    http_status_of_error(error.as_ref()).or(Some(StatusCode::BAD_REQUEST))
 }

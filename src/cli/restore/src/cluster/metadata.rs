@@ -2,38 +2,43 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use cairn_cli_backup::contents::Damage;
-use cairn_cli_backup::progress::Progress;
-use cairn_cli_backup::repository::{Index, Repository};
+use cairn_cli_backup::contents::BackupDamage;
+use cairn_cli_backup::progress::ByteProgress;
+use cairn_cli_backup::repository::{BackupIndex, Repository};
 use cairn_storage::client::{Client, ServiceError};
 use cairn_storage::types::{BucketId, ClusterMap, GroupId, ROOT_GROUP};
 use cairn_storage_api::meta::backup::{BackupCommand, UnfinishedRestore};
-use cairn_storage_api::meta::record::Setting;
-use cairn_storage_api::meta::replication::MAX_ENTRIES;
+use cairn_storage_api::meta::record::BucketSetting;
+use cairn_storage_api::meta::replication::MAX_QUEUE_ENTRIES;
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, TypedCommand, commands, queries};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::summary::Summary;
-use crate::arguments::Restore;
+use super::summary::ClusterRestoreSummary;
+use crate::arguments::RestoreArgs;
 use crate::rules;
 
 /// The number of groups that are loaded concurrently.
 const CONCURRENT_GROUPS: usize = 4;
 /// How often a command is sent to a group that is slow to respond. Each attempt waits for about five seconds.
-const ATTEMPTS: u32 = 24;
+const MAX_ATTEMPTS: u32 = 24;
 const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// Loads all groups but those that `damage` names, which stay empty.
-pub async fn load(client: &Client, repository: &Repository, index: &Index, damage: &Damage) -> Result<()> {
-    let progress = &Progress::new("Loading metadata", Some(index.metadata_bytes()));
+pub async fn load_groups(
+    client: &Client,
+    repository: &Repository,
+    index: &BackupIndex,
+    damage: &BackupDamage,
+) -> Result<()> {
+    let progress = &ByteProgress::new("Loading metadata", Some(index.metadata_bytes()));
     let load_group = |group: GroupId| async move {
-        let step = |step| send(client, group, Command::Backup(Box::new(step)));
+        let step = |step| submit_with_retries(client, group, Command::Backup(Box::new(step)));
         step(BackupCommand::BeginLoad).await?;
-        let mut frames = repository.frames(index, group);
+        let mut frames = repository.stream_frames(index, group);
         while let Some(frame) = frames.try_next().await? {
             let len = frame.len() as u64;
             step(BackupCommand::Load { frame }).await?;
-            progress.add(len);
+            progress.add_bytes(len);
         }
         step(BackupCommand::FinishLoad).await.map(drop)
     };
@@ -42,23 +47,23 @@ pub async fn load(client: &Client, repository: &Repository, index: &Index, damag
     let load = |group| async move { load_group(group).await.with_context(|| format!("failed to load group {group}")) };
     groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await?;
     free_lost_buckets(client, damage).await?;
-    set_defaults(client, index).await
+    restore_cluster_defaults(client, index).await
 }
 
-/// Records that the cluster lacks the backup's chunks. This must precede [`load`], or the new disks would queue all
+/// Records that the cluster lacks the backup's chunks. This must precede [`load_groups`], or the new disks would queue all
 /// chunks for repair. A cluster that `serves_meanwhile` also lists them, to tell them from chunks that it loses.
-pub async fn await_chunks(client: &Client, index: &Index, serves_meanwhile: bool) -> Result<()> {
+pub async fn mark_chunks_awaited(client: &Client, index: &BackupIndex, serves_meanwhile: bool) -> Result<()> {
     if serves_meanwhile {
         for group in client.map().metadata_groups() {
-            send(client, group, Command::Backup(Box::new(BackupCommand::TrackAwaitedChunks))).await?;
+            submit_with_retries(client, group, Command::Backup(Box::new(BackupCommand::TrackAwaitedChunks))).await?;
         }
     }
     let command = BackupCommand::SetRestore(Some(UnfinishedRestore { backup: index.name.clone() }));
-    send(client, ROOT_GROUP, Command::Backup(Box::new(command))).await.map(drop)
+    submit_with_retries(client, ROOT_GROUP, Command::Backup(Box::new(command))).await.map(drop)
 }
 
 /// Frees the names of the buckets whose group is lost, so that they can be restored from another backup.
-async fn free_lost_buckets(client: &Client, damage: &Damage) -> Result<()> {
+async fn free_lost_buckets(client: &Client, damage: &BackupDamage) -> Result<()> {
     let mut after = None;
     loop {
         let query = queries::DirectoryList { owner: None, prefix: String::new(), after, limit: 1_000 };
@@ -66,16 +71,16 @@ async fn free_lost_buckets(client: &Client, damage: &Damage) -> Result<()> {
         let Some(last) = entries.last() else { return Ok(()) };
         after = Some(last.name.clone());
         for entry in entries.into_iter().filter(|entry| damage.lacks_group(entry.group)) {
-            let free = RootCommand::FreeBucket { name: entry.name, bucket: entry.id };
-            send(client, ROOT_GROUP, Command::Root(free)).await?;
+            let command = RootCommand::FreeBucket { name: entry.name, bucket: entry.id };
+            submit_with_retries(client, ROOT_GROUP, Command::Root(command)).await?;
         }
     }
 }
 
 /// Gives the new cluster's map the default storage rule, `minio-defaults` and `own-buckets` of the old one.
-async fn set_defaults(client: &Client, index: &Index) -> Result<()> {
-    let Index { storage_rule, minio_defaults, new_buckets_need_policy, .. } = *index;
-    for _ in 0..ATTEMPTS {
+async fn restore_cluster_defaults(client: &Client, index: &BackupIndex) -> Result<()> {
+    let BackupIndex { storage_rule, minio_defaults, new_buckets_need_policy, .. } = *index;
+    for _ in 0..MAX_ATTEMPTS {
         let map = client.read(ROOT_GROUP, queries::Map {}).await?.context("the new cluster has no map")?;
         let restored = ClusterMap { storage_rule, minio_defaults, new_buckets_need_policy, ..map.clone() };
         if restored == map {
@@ -87,16 +92,16 @@ async fn set_defaults(client: &Client, index: &Index) -> Result<()> {
             Ok(Err(Rejection::MapChanged)) | Err(ServiceError::Unavailable | ServiceError::Busy) => {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            failed => drop(failed??),
+            failure => drop(failure??),
         }
     }
     bail!("failed to restore the cluster's defaults, because the cluster map keeps changing")
 }
 
 /// Disables lifecycle and replication rules unless the operator keeps them, and describes the loaded metadata.
-pub async fn prepare(client: &Client, arguments: &Restore) -> Result<Summary> {
+pub async fn disable_rules_and_summarize(client: &Client, arguments: &RestoreArgs) -> Result<ClusterRestoreSummary> {
     let users = client.read(ROOT_GROUP, queries::Users {}).await?;
-    let mut summary = Summary { users: users.len() as u64, ..Summary::default() };
+    let mut summary = ClusterRestoreSummary { users: users.len() as u64, ..ClusterRestoreSummary::default() };
     for group in client.map().metadata_groups() {
         if !arguments.keep_lifecycle {
             disable_lifecycle(client, group, &mut summary).await?;
@@ -109,7 +114,7 @@ pub async fn prepare(client: &Client, arguments: &Restore) -> Result<Summary> {
         summary.versions = summary.versions.saturating_add(counts.objects);
         summary.bytes = summary.bytes.saturating_add(counts.object_bytes);
         let queues = client.read(group, queries::EventQueues {}).await?;
-        let queued = queues.iter().map(|(_, queue)| queue.waiting());
+        let queued = queues.iter().map(|(_, queue)| queue.waiting_count());
         summary.queued_events = queued.fold(summary.queued_events, u64::saturating_add);
     }
     summary.lifecycle_disabled.sort();
@@ -117,57 +122,74 @@ pub async fn prepare(client: &Client, arguments: &Restore) -> Result<Summary> {
     Ok(summary)
 }
 
-async fn disable_lifecycle(client: &Client, group: GroupId, summary: &mut Summary) -> Result<()> {
-    for bucket in client.read(group, queries::BucketsWith { setting: Setting::Lifecycle }).await? {
-        if let Some((name, value)) = setting_of(client, group, bucket, Setting::Lifecycle).await?
+async fn disable_lifecycle(client: &Client, group: GroupId, summary: &mut ClusterRestoreSummary) -> Result<()> {
+    for bucket in client.read(group, queries::BucketsWith { setting: BucketSetting::Lifecycle }).await? {
+        if let Some((name, value)) = read_bucket_setting(client, group, bucket, BucketSetting::Lifecycle).await?
             && let value @ Some(_) = rules::disable_lifecycle(&value)?
         {
-            send(client, group, Command::SetBucketSetting { bucket, setting: Setting::Lifecycle, value }).await?;
+            submit_with_retries(
+                client,
+                group,
+                Command::SetBucketSetting { bucket, setting: BucketSetting::Lifecycle, value },
+            )
+            .await?;
             summary.lifecycle_disabled.push(name);
         }
     }
     Ok(())
 }
 
-async fn disable_replication(client: &Client, group: GroupId, summary: &mut Summary) -> Result<()> {
-    summary.replication_dropped = summary.replication_dropped.saturating_add(queued(client, group).await?);
-    for bucket in client.read(group, queries::BucketsWith { setting: Setting::Replication }).await? {
-        let Some((name, value)) = setting_of(client, group, bucket, Setting::Replication).await? else { continue };
+async fn disable_replication(client: &Client, group: GroupId, summary: &mut ClusterRestoreSummary) -> Result<()> {
+    summary.replication_dropped =
+        summary.replication_dropped.saturating_add(count_queued_replications(client, group).await?);
+    for bucket in client.read(group, queries::BucketsWith { setting: BucketSetting::Replication }).await? {
+        let Some((name, value)) = read_bucket_setting(client, group, bucket, BucketSetting::Replication).await? else {
+            continue;
+        };
         let disabled = rules::disable_replication(&value).with_context(|| format!("bucket {name}"))?;
-        let set =
-            |value| send(client, group, Command::SetBucketSetting { bucket, setting: Setting::Replication, value });
+        let set_rules = |value| {
+            submit_with_retries(
+                client,
+                group,
+                Command::SetBucketSetting { bucket, setting: BucketSetting::Replication, value },
+            )
+        };
         // A queue is dropped only when no rule names its destination.
-        set(None).await?;
-        let scan = commands::Scan { bucket, limit: MAX_ENTRIES as u32 };
-        while send(client, group, scan.clone()).await?.more {}
-        set(Some(disabled)).await?;
+        set_rules(None).await?;
+        let scan = commands::Scan { bucket, limit: MAX_QUEUE_ENTRIES as u32 };
+        while submit_with_retries(client, group, scan.clone()).await?.more {}
+        set_rules(Some(disabled)).await?;
         summary.replication_disabled.push(name);
     }
     Ok(())
 }
 
 /// Returns the number of entries in the group's replication queues.
-async fn queued(client: &Client, group: GroupId) -> Result<u64> {
+async fn count_queued_replications(client: &Client, group: GroupId) -> Result<u64> {
     let backlogs = client.read(group, queries::Backlogs {}).await?;
     Ok(backlogs.iter().map(|backlog| backlog.entries).fold(0, u64::saturating_add))
 }
 
 /// Returns a bucket's name and the value of one of its settings; `None` if the bucket was deleted.
-async fn setting_of(
+async fn read_bucket_setting(
     client: &Client,
     group: GroupId,
     bucket: BucketId,
-    wanted: Setting,
+    setting: BucketSetting,
 ) -> Result<Option<(String, Bytes)>> {
     let record = client.read(group, queries::Bucket { bucket }).await?;
     let settings = client.read(group, queries::BucketSettings { bucket }).await?;
 
-    Ok(record.map(|(record, _)| record.name).zip(settings.get(wanted).cloned()))
+    Ok(record.map(|(record, _)| record.name).zip(settings.get(setting).cloned()))
 }
 
 /// Sends an idempotent command, and repeats it while the group is busy.
-async fn send<C: TypedCommand + Clone>(client: &Client, group: GroupId, command: C) -> Result<C::Response> {
-    for _ in 1..ATTEMPTS {
+async fn submit_with_retries<C: TypedCommand + Clone>(
+    client: &Client,
+    group: GroupId,
+    command: C,
+) -> Result<C::Response> {
+    for _ in 1..MAX_ATTEMPTS {
         match client.submit(group, command.clone()).await {
             Err(ServiceError::Unavailable | ServiceError::Busy) => tokio::time::sleep(RETRY_DELAY).await,
             result => return Ok(result??),

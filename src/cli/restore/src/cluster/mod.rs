@@ -13,82 +13,88 @@ mod summary;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_backup::contents::Damage;
-use cairn_cli_backup::repository::{Depth, Index, Repository};
-use cairn_cli_backup::task::blocking;
+use cairn_cli_backup::contents::BackupDamage;
+use cairn_cli_backup::repository::{BackupIndex, CheckDepth, Repository};
+use cairn_cli_backup::task::run_blocking;
 use cairn_cli_common::errln;
-use cairn_storage::cluster::{Secret, secret};
+use cairn_storage::cluster::{ClusterSecret, secret};
 use cairn_storage::node::{Node, NodeOptions};
 use cairn_storage::seal::Keyring;
-use cairn_storage::types::Level;
+use cairn_storage::types::ClusterLevel;
 
-use self::chunks::Target;
-use self::directories::{Directories, Stage};
-use self::summary::Summary;
-use crate::arguments::Restore;
-use crate::faults::Faults;
+use self::chunks::ChunkRestoreTarget;
+use self::directories::{RestoreDirectories, RestoreStage};
+use self::summary::ClusterRestoreSummary;
+use crate::arguments::RestoreArgs;
+use crate::faults::RestoreProblemList;
 
 /// The settings of the new cluster's node that come from the environment, as those of a server do.
-pub struct NewNode {
+pub struct NewNodeSettings {
     pub directories: Vec<PathBuf>,
     /// The operator's master keys, if any.
     pub master_keys: Keyring,
     /// The cluster secret. By default it is generated, and saved in the directories.
-    pub secret: Option<Secret>,
+    pub secret: Option<ClusterSecret>,
     /// Whether the environment has root's keys, which then are not saved in the directories.
     pub has_root_keys: bool,
 }
 
-pub(crate) async fn restore(repository: &Repository, arguments: &Restore, new: NewNode) -> Result<()> {
+pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, new_node: NewNodeSettings) -> Result<()> {
     let index = arguments.choose_backup(repository).await?;
-    let options = node_options(&index, arguments, &new)?;
-    let paths = new.directories.clone();
-    blocking(move || directories::check_usable(&paths)).await?;
-    let damage = Box::pin(Damage::find(repository, &index, Depth::Presence)).await?;
+    let options = node_options(&index, arguments, &new_node)?;
+    let paths = new_node.directories.clone();
+    run_blocking(move || directories::check_usable(&paths)).await?;
+    let damage = Box::pin(BackupDamage::find(repository, &index, CheckDepth::Presence)).await?;
     if !arguments.allow_missing {
         report_losses(repository, &index, &damage, arguments).await?;
     }
 
-    let (paths, plan) = (new.directories.clone(), plan(&index, arguments, &damage));
-    let (directories, stage) = blocking(move || Directories::claim(paths, &plan)).await?;
+    let (paths, plan) = (new_node.directories.clone(), describe_plan(&index, arguments, &damage));
+    let (directories, stage) = run_blocking(move || RestoreDirectories::claim(paths, &plan)).await?;
     let summary = match stage {
-        Stage::Complete(summary) => summary,
+        RestoreStage::Complete(summary) => summary,
         stage => {
             let node = Node::start_with_reserve(options, arguments.reserve.map(|size| size.as_u64())).await?;
-            let filled =
-                Box::pin(fill(&node, (repository, &index, damage), arguments, &new, (&directories, stage))).await;
+            let result = Box::pin(restore_into_node(
+                &node,
+                (repository, &index, damage),
+                arguments,
+                &new_node,
+                (&directories, stage),
+            ))
+            .await;
             node.shutdown().await;
-            filled?
+            result?
         }
     };
-    let complete = Stage::Complete(summary.clone());
-    blocking(move || directories.mark(complete).and_then(|()| directories.release())).await?;
-    summary.print(&arguments.endpoint, &index, &new.directories, new.secret.is_some());
+    let complete = RestoreStage::Complete(summary.clone());
+    run_blocking(move || directories.record_stage(complete).and_then(|()| directories.remove_markers())).await?;
+    summary.print(&arguments.endpoint, &index, &new_node.directories, new_node.secret.is_some());
     Ok(())
 }
 
-fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<NodeOptions> {
+fn node_options(index: &BackupIndex, arguments: &RestoreArgs, new_node: &NewNodeSettings) -> Result<NodeOptions> {
     ensure!(
-        index.level <= Level::NEWEST,
+        index.level <= ClusterLevel::NEWEST,
         "backup {} is of cluster level {}, and this release supports levels up to {}; install a newer release",
         index.name,
         index.level,
-        Level::NEWEST
+        ClusterLevel::NEWEST
     );
     let mut groups: Vec<u32> = index.groups.iter().map(|group| group.group.0).collect();
     groups.sort_unstable();
     let last = groups.last().copied().context("the backup has no metadata groups")?;
     ensure!(groups.into_iter().eq(0..=last), "backup {} lacks some of the metadata groups 0 to {last}", index.name);
     let options = NodeOptions {
-        directories: new.directories.clone(),
+        directories: new_node.directories.clone(),
         rpc: "127.0.0.1:0".to_owned(),
         // A node that expects peers accepts a scheme that is too wide for its own disks.
         advertise: arguments.metadata_only.then(|| "127.0.0.1:0".to_owned()),
         failures: arguments.failures,
         redundancy: arguments.redundancy,
         rack: "default".to_owned(),
-        secret: new.secret.clone(),
-        master_keys: new.master_keys.clone(),
+        secret: new_node.secret.clone(),
+        master_keys: new_node.master_keys.clone(),
         metadata_groups: last,
         is_restoring: true,
         ..NodeOptions::default()
@@ -99,34 +105,39 @@ fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<Nod
 
 /// Names the data that cannot be restored, in a warning with `--allow-missing` and otherwise in an error. Returns the
 /// number of entries.
-async fn report_losses(repository: &Repository, index: &Index, damage: &Damage, arguments: &Restore) -> Result<u64> {
-    let mut losses = Faults::default();
+async fn report_losses(
+    repository: &Repository,
+    index: &BackupIndex,
+    damage: &BackupDamage,
+    arguments: &RestoreArgs,
+) -> Result<u64> {
+    let mut losses = RestoreProblemList::default();
     let mut has_unlisted = false;
-    Box::pin(damage.name(repository, index, |loss| {
+    Box::pin(damage.for_each_loss(repository, index, |loss| {
         has_unlisted |= loss.bucket.is_none();
         losses.add(&loss.to_string());
     }))
     .await?;
-    let what = format!("objects of backup {} whose data is missing or damaged", index.name);
-    let mut list = "`cairn backup ls --damaged --read-data` lists them all.".to_owned();
+    let heading = format!("objects of backup {} whose data is missing or damaged", index.name);
+    let mut list_advice = "`cairn backup ls --damaged --read-data` lists them all.".to_owned();
     if has_unlisted && arguments.chunks {
-        list += "\nA chunk without a listed object may belong to one that was written after the backup, so that no \
+        list_advice += "\nA chunk without a listed object may belong to one that was written after the backup, so that no \
                  repository has it. First run `cairn status` and `cairn fsck`, and bring back any disks that are down.";
     }
     if arguments.allow_missing {
         let advice = "Such objects are listed in the new cluster, but cannot be read. Delete them, or heal them from \
                       another repository with --damaged. Restore a lost bucket from another backup with --bucket.";
-        losses.warn(&what, &format!("{list}\n{advice}"));
+        losses.warn_if_any(&heading, &format!("{list_advice}\n{advice}"));
     } else {
         let advice = "To restore all the rest, add --allow-missing. Otherwise repair the repository from a copy, or \
                       choose another backup with --backup.";
-        losses.ensure_none(&what, &format!("{list}\n{advice}"))?;
+        losses.ensure_none(&heading, &format!("{list_advice}\n{advice}"))?;
     }
     Ok(losses.count())
 }
 
 /// Describes everything that must be the same for a repeated restore to continue an interrupted one.
-fn plan(index: &Index, arguments: &Restore, damage: &Damage) -> String {
+fn describe_plan(index: &BackupIndex, arguments: &RestoreArgs, damage: &BackupDamage) -> String {
     let lost = index.groups.iter().filter(|group| damage.lacks_group(group.group));
     let lost: String = lost.map(|group| format!(", without group {}", group.group)).collect();
     let extent = if arguments.metadata_only { ", metadata only" } else { "" };
@@ -141,29 +152,29 @@ fn plan(index: &Index, arguments: &Restore, damage: &Damage) -> String {
     )
 }
 
-async fn fill(
+async fn restore_into_node(
     node: &Node,
-    (repository, index, mut damage): (&Repository, &Index, Damage),
-    arguments: &Restore,
-    new: &NewNode,
-    (directories, stage): (&Directories, Stage),
-) -> Result<Summary> {
+    (repository, index, mut damage): (&Repository, &BackupIndex, BackupDamage),
+    arguments: &RestoreArgs,
+    new_node: &NewNodeSettings,
+    (directories, stage): (&RestoreDirectories, RestoreStage),
+) -> Result<ClusterRestoreSummary> {
     let client = node.client();
     let (mut summary, locked_before) = match stage {
-        Stage::Loaded(summary) => {
+        RestoreStage::Loaded(summary) => {
             errln!("Resuming the restore of backup {}.", index.name);
             let locked = summary.locked_keys;
             (summary, Some(locked))
         }
         _ => {
-            metadata::await_chunks(&client, index, arguments.metadata_only).await?;
-            metadata::load(&client, repository, index, &damage).await?;
-            (metadata::prepare(&client, arguments).await?, None)
+            metadata::mark_chunks_awaited(&client, index, arguments.metadata_only).await?;
+            metadata::load_groups(&client, repository, index, &damage).await?;
+            (metadata::disable_rules_and_summarize(&client, arguments).await?, None)
         }
     };
     summary.locked_keys = secrets::reseal(node, index, arguments.allow_locked_keys, locked_before).await?;
-    let (directories, loaded) = (directories.clone(), Stage::Loaded(summary.clone()));
-    blocking(move || directories.mark(loaded)).await?;
+    let (directories, loaded) = (directories.clone(), RestoreStage::Loaded(summary.clone()));
+    run_blocking(move || directories.record_stage(loaded)).await?;
 
     // From here on, a repeat continues with the same cluster.
     let cluster = client.map().cluster.to_string();
@@ -173,23 +184,24 @@ async fn fill(
     };
 
     summary.metadata_only = arguments.metadata_only;
-    let (target, groups) = (Target::local(&client), Vec::from_iter(client.map().metadata_groups()));
+    let (target, groups) =
+        (ChunkRestoreTarget::for_local_node(&client), Vec::from_iter(client.map().metadata_groups()));
     let mut needs_audit = false;
     if !summary.metadata_only {
-        let workers = arguments.workers(new.directories.len());
-        let totals = Box::pin(target.fill(&groups, (repository, index), workers, &mut damage)).await?;
+        let workers = arguments.worker_count(new_node.directories.len());
+        let totals = Box::pin(target.restore_chunks(&groups, (repository, index), workers, &mut damage)).await?;
         (summary.chunks, needs_audit) = (totals.complete, totals.needs_audit);
     }
     summary.not_restored = report_losses(repository, index, &damage, arguments).await?;
     if !summary.metadata_only {
-        target.end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
+        target.finish_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
     }
-    let (root, is_new) = secrets::root_credentials(node).await?;
+    let (root, is_new) = secrets::recover_root_credentials(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);
-    summary.is_root_saved = !new.has_root_keys;
+    summary.is_root_saved = !new_node.has_root_keys;
     if summary.is_root_saved {
-        let paths = new.directories.clone();
-        blocking(move || Ok(secret::save_root_credentials(&paths, &root)?)).await?;
+        let paths = new_node.directories.clone();
+        run_blocking(move || Ok(secret::save_root_credentials(&paths, &root)?)).await?;
     }
     if summary.metadata_only {
         summary.is_backup_held = is_held;
@@ -199,8 +211,8 @@ async fn fill(
     Ok(summary)
 }
 
-fn warn_if_still_held(released: Result<()>, cluster: &str) {
-    if let Err(error) = released {
+fn warn_if_still_held(release_result: Result<()>, cluster: &str) {
+    if let Err(error) = release_result {
         errln!(
             "warning: {error:#}; if the repository still keeps a backup for this restore, run `cairn backup prune \
              REPOSITORY --abandon-restore {cluster}`"

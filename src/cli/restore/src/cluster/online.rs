@@ -6,30 +6,30 @@
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_backup::contents::Damage;
+use cairn_cli_backup::contents::BackupDamage;
 use cairn_cli_backup::repository::Repository;
-use cairn_cli_common::confirm::{confirm_async, count, must_ask};
-use cairn_cli_common::{errln, json::show, outln};
+use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
+use cairn_cli_common::{errln, json::print_json_or_text, outln};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_admin_types::status::Status;
-use cairn_storage::types::Form;
+use cairn_gateway_admin_types::status::HealthReport;
+use cairn_storage::types::StorageForm;
 use serde_json::json;
 
-use super::chunks::{Target, Totals};
+use super::chunks::{ChunkRestoreTarget, ChunkRestoreTotals};
 use super::{report_losses, warn_if_still_held};
 use crate::api;
-use crate::arguments::Restore;
+use crate::arguments::RestoreArgs;
 
-pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()> {
+pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result<()> {
     let endpoint = &arguments.endpoint;
     let status = endpoint.call(routes::status()).await?;
-    let backup = awaited_backup(arguments, &status).await?;
+    let backup = fetch_awaited_backup(arguments, &status).await?;
     ensure!(
-        arguments.backup.is_some() || repository.names().await?.contains(&backup),
+        arguments.backup.is_some() || repository.list_backup_names().await?.contains(&backup),
         "the cluster awaits the chunks of backup {backup}, which is not in {repository}; to take them from there \
          anyway, name one of its backups with --backup"
     );
-    let index = repository.select(Some(arguments.backup.as_deref().unwrap_or(&backup))).await?;
+    let index = repository.read_index_or_newest(Some(arguments.backup.as_deref().unwrap_or(&backup))).await?;
     if index.name != backup {
         errln!(
             "warning: the cluster keeps the objects of backup {backup}; only their chunks are sought in {repository}"
@@ -46,47 +46,54 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         status.redundancy,
         status.failures
     );
-    ensure_fits(&status, index.chunk_bytes, &endpoint.flags())?;
+    ensure_chunks_fit(&status, index.chunk_bytes, &endpoint.command_flags())?;
 
-    let (workers, mut damage) = (arguments.workers(status.disks.len()), Damage::default());
-    let Totals { complete, stored, bytes, needs_audit } =
-        Box::pin(Target::Remote(endpoint).fill(&groups, (repository, &index), workers, &mut damage)).await?;
+    let (workers, mut damage) = (arguments.worker_count(status.disks.len()), BackupDamage::default());
+    let ChunkRestoreTotals { complete, stored, bytes, needs_audit } = Box::pin(
+        ChunkRestoreTarget::Remote(endpoint).restore_chunks(&groups, (repository, &index), workers, &mut damage),
+    )
+    .await?;
     report_losses(repository, &index, &damage, arguments).await?;
-    let lost = Target::Remote(endpoint).end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
+    let lost = ChunkRestoreTarget::Remote(endpoint)
+        .finish_restore(&groups, damage.is_empty() && !needs_audit, !damage.is_empty())
+        .await?;
     warn_if_still_held(repository.release_holds(&status.cluster).await, &status.cluster);
     let report =
         json!({ "backup": backup, "chunks": complete, "restored": stored, "bytes": bytes, "lost_chunks": lost });
-    show(endpoint, &report, || {
-        outln!("Restored {} ({}) of backup {backup}.", count(stored, "chunk"), ByteSize(bytes));
+    print_json_or_text(endpoint, &report, || {
+        outln!("Restored {} ({}) of backup {backup}.", format_count(stored, "chunk"), ByteSize(bytes));
         match lost {
             0 => outln!("All {complete} chunks are on their disks."),
-            lost => outln!("The restore is partial: it lacks {}.", count(lost, "chunk")),
+            lost => outln!("The restore is partial: it lacks {}.", format_count(lost, "chunk")),
         }
     });
     Ok(())
 }
 
 /// Ends the restore, even if the repository is gone. Deletes nothing, so `--damaged` can still supply the chunks.
-pub async fn abandon(arguments: &Restore) -> Result<()> {
+pub async fn abandon(arguments: &RestoreArgs) -> Result<()> {
     let endpoint = &arguments.endpoint;
     let status = endpoint.call(routes::status()).await?;
-    let backup = awaited_backup(arguments, &status).await?;
-    if must_ask(arguments.objects.yes) {
+    let backup = fetch_awaited_backup(arguments, &status).await?;
+    if needs_confirmation(arguments.objects.yes) {
         confirm_async(format!("This ends the restore of backup {backup} for good. Missing chunks count as lost."))
             .await?;
     }
     let groups = api::metadata_groups(endpoint, &status)?;
-    let lost = Target::Remote(endpoint).end(&groups, false, true).await?;
-    show(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {
-        outln!("Abandoned the restore of backup {backup}, with {} missing.", count(lost, "chunk"));
-        outln!("`cairn fsck{}` names their objects. Delete those, or heal them with --damaged.", endpoint.flags());
+    let lost = ChunkRestoreTarget::Remote(endpoint).finish_restore(&groups, false, true).await?;
+    print_json_or_text(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {
+        outln!("Abandoned the restore of backup {backup}, with {} missing.", format_count(lost, "chunk"));
+        outln!(
+            "`cairn fsck{}` names their objects. Delete those, or heal them with --damaged.",
+            endpoint.command_flags()
+        );
     });
     release_hold(arguments, &status).await;
     Ok(())
 }
 
 /// Lets the repository prune the backup that the cluster has awaited. A failure is only a warning.
-async fn release_hold(arguments: &Restore, status: &Status) {
+async fn release_hold(arguments: &RestoreArgs, status: &HealthReport) {
     let release = async {
         Repository::open(&arguments.source, &arguments.repository).await?.release_holds(&status.cluster).await
     };
@@ -95,7 +102,7 @@ async fn release_hold(arguments: &Restore, status: &Status) {
 
 /// Returns the name of the backup that the cluster awaits. If there is none, releases the hold that an interrupted run
 /// may have left, and fails.
-async fn awaited_backup(arguments: &Restore, status: &Status) -> Result<String> {
+async fn fetch_awaited_backup(arguments: &RestoreArgs, status: &HealthReport) -> Result<String> {
     let endpoint = &arguments.endpoint;
     let backup = endpoint.call(routes::backups()).await?.restoring;
     if backup.is_none() {
@@ -105,13 +112,13 @@ async fn awaited_backup(arguments: &Restore, status: &Status) -> Result<String> 
         format!(
             "the cluster at {} awaits no chunks: its restore has ended, or it was not formed with --metadata-only; to \
              put back lost chunks, use --damaged",
-            endpoint.endpoint
+            endpoint.url
         )
     })
 }
 
 /// Refuses a cluster that evidently lacks some of its nodes, or its redundancy setting.
-fn ensure_fits(status: &Status, chunk_bytes: u64, flags: &str) -> Result<()> {
+fn ensure_chunks_fit(status: &HealthReport, chunk_bytes: u64, flags: &str) -> Result<()> {
     let advice = format!("add nodes, or change the scheme with `cairn config set redundancy SCHEME{flags}`");
     let redundancy = &status.redundancy;
     ensure!(
@@ -121,7 +128,9 @@ fn ensure_fits(status: &Status, chunk_bytes: u64, flags: &str) -> Result<()> {
     // While too few disks are up for the scheme, chunks are stored as copies.
     let up = || status.disks.iter().filter(|disk| disk.up);
     let (stored, data) = match redundancy.parse() {
-        Ok(Form::Shards(scheme)) if up().count() >= scheme.width() => (scheme.width() as u64, scheme.data() as u64),
+        Ok(StorageForm::Shards(scheme)) if up().count() >= scheme.width() => {
+            (scheme.width() as u64, scheme.data_shards() as u64)
+        }
         _ => (status.copies, 1),
     };
     // Objects may have been deleted to make the rest fit.
@@ -138,18 +147,20 @@ fn ensure_fits(status: &Status, chunk_bytes: u64, flags: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_gateway_admin_types::status::Disk;
+    use cairn_gateway_admin_types::status::ReportedDisk;
 
     use super::*;
 
     #[test]
     fn the_disks_must_hold_the_remaining_objects_with_their_redundancy() {
         let fits = |redundancy: &str, up, chunk_bytes, logical_bytes| {
-            let disks = (0..6).map(|at| Disk { capacity: Some(100), up: at < up, ..Disk::default() }).collect();
+            let disks =
+                (0..6).map(|at| ReportedDisk { capacity: Some(100), up: at < up, ..ReportedDisk::default() }).collect();
             let (redundancy, redundancy_in_effect) = (redundancy.to_owned(), redundancy.to_owned());
-            let mut status = Status { copies: 3, redundancy, redundancy_in_effect, disks, ..Status::default() };
+            let mut status =
+                HealthReport { copies: 3, redundancy, redundancy_in_effect, disks, ..HealthReport::default() };
             status.space.logical_bytes = logical_bytes;
-            ensure_fits(&status, chunk_bytes, "").is_ok()
+            ensure_chunks_fit(&status, chunk_bytes, "").is_ok()
         };
         assert!(fits("4+2", 6, 400, None) && !fits("4+2", 6, 401, None));
         assert!(fits("copies", 6, 400, Some(200)) && !fits("copies", 6, 400, Some(201)));

@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use bytesize::ByteSize;
-use cairn_cli_backup::repository::Index;
-use cairn_cli_common::confirm::{count, quoted};
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{json::show, outln};
-use cairn_storage::cluster::secret::{ROOT_FILE, SECRET_FILE};
+use cairn_cli_backup::repository::BackupIndex;
+use cairn_cli_common::confirm::{format_count, shell_quote};
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::{json::print_json_or_text, outln};
+use cairn_storage::cluster::secret::{ROOT_CREDENTIALS_FILE, SECRET_FILE};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 /// The most bucket names in one line of text. The JSON has all.
-const MAX_NAMES: usize = 20;
+const MAX_LISTED_BUCKETS: usize = 20;
 
 /// Also the output of `--json`, and stored in the markers of an unfinished restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Summary {
+pub struct ClusterRestoreSummary {
     pub users: u64,
     pub buckets: u64,
     pub versions: u64,
@@ -46,24 +46,24 @@ pub struct Summary {
     pub is_root_saved: bool,
 }
 
-impl Summary {
-    pub fn print(&self, output: &Endpoint, index: &Index, directories: &[PathBuf], has_secret: bool) {
+impl ClusterRestoreSummary {
+    pub fn print(&self, endpoint: &AdminEndpoint, index: &BackupIndex, directories: &[PathBuf], has_secret: bool) {
         let mut report = json!(self);
-        (report["backup"], report["time"]) = (json!(index.name), json!(index.time()));
+        (report["backup"], report["time"]) = (json!(index.name), json!(index.formatted_time()));
         if !self.is_root_saved {
             // The server will give root the keys in the environment.
             report["root_access_key"] = json!(null);
         }
-        show(output, &report, || {
+        print_json_or_text(endpoint, &report, || {
             let Self { users, buckets, versions, bytes, chunks, .. } = self;
             outln!(
                 "Restored {}backup {} of {}: {}, {}, {} ({}).",
                 if self.metadata_only { "the metadata of " } else { "" },
                 index.name,
-                index.time(),
-                count(*users, "user"),
-                count(*buckets, "bucket"),
-                count(*versions, "object version"),
+                index.formatted_time(),
+                format_count(*users, "user"),
+                format_count(*buckets, "bucket"),
+                format_count(*versions, "object version"),
                 ByteSize(*bytes)
             );
             match self.not_restored {
@@ -79,11 +79,11 @@ impl Summary {
     fn print_warnings(&self) {
         outln!("Cluster settings such as out-after and gc-grace were reset. Review them with `cairn config show`.");
         if !self.lifecycle_disabled.is_empty() {
-            let buckets = names(&self.lifecycle_disabled);
+            let buckets = format_bucket_list(&self.lifecycle_disabled);
             outln!("Lifecycle rules were disabled, so that nothing expires before you enable them, in: {buckets}");
         }
         if !self.replication_disabled.is_empty() {
-            let (buckets, dropped) = (names(&self.replication_disabled), self.replication_dropped);
+            let (buckets, dropped) = (format_bucket_list(&self.replication_disabled), self.replication_dropped);
             outln!("Replication rules were disabled, and {dropped} queued entries were dropped, in: {buckets}");
         }
         if self.queued_events > 0 {
@@ -103,8 +103,8 @@ impl Summary {
     fn print_next_steps(&self, directories: &[PathBuf], has_secret: bool) {
         let file = |name| directories.first().map(|first| first.join(name).display().to_string()).unwrap_or_default();
         match (self.is_root_saved, self.is_root_new) {
-            (true, false) => outln!("Root has its old keys, which are in {}.", file(ROOT_FILE)),
-            (true, true) => outln!("Root has new keys, which are in {}.", file(ROOT_FILE)),
+            (true, false) => outln!("Root has its old keys, which are in {}.", file(ROOT_CREDENTIALS_FILE)),
+            (true, true) => outln!("Root has new keys, which are in {}.", file(ROOT_CREDENTIALS_FILE)),
             (false, false) => outln!("Root has its old keys, until a server starts with others in its environment."),
             (false, true) => outln!("Root's old keys cannot be decrypted. Start the server with a new access key."),
         }
@@ -116,7 +116,7 @@ impl Summary {
                 file(SECRET_FILE)
             ),
         }
-        let directories: Vec<String> = directories.iter().map(|path| quoted(&path.to_string_lossy())).collect();
+        let directories: Vec<String> = directories.iter().map(|path| shell_quote(&path.to_string_lossy())).collect();
         outln!("  cairn server {}", directories.join(" "));
         if self.metadata_only {
             outln!("Then start the other nodes with empty directories. Once all have joined, restore the chunks:");
@@ -129,8 +129,8 @@ impl Summary {
     }
 }
 
-fn names(buckets: &[String]) -> String {
-    match buckets.split_at_checked(MAX_NAMES) {
+fn format_bucket_list(buckets: &[String]) -> String {
+    match buckets.split_at_checked(MAX_LISTED_BUCKETS) {
         Some((listed, rest)) if !rest.is_empty() => {
             format!("{} and {} more with such rules", listed.join(", "), rest.len())
         }

@@ -10,81 +10,98 @@ mod upload;
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_backup::progress::Progress;
-use cairn_cli_backup::repository::{Index, Repository};
-use cairn_cli_common::confirm::{confirm_async, count, must_ask};
-use cairn_cli_common::scope::Scope;
-use cairn_cli_common::terminal::printable;
-use cairn_cli_common::{errln, json::show, outln};
-use cairn_gateway_sse::offline::{NamedKeys, ObjectKeys};
+use cairn_cli_backup::progress::ByteProgress;
+use cairn_cli_backup::repository::{BackupIndex, Repository};
+use cairn_cli_common::confirm::{confirm_async, format_count, needs_confirmation};
+use cairn_cli_common::scope::KeyOrFolder;
+use cairn_cli_common::terminal::escape_for_terminal;
+use cairn_cli_common::{errln, json::print_json_or_text, outln};
+use cairn_gateway_sse::offline::{KmsKeys, OfflineObjectKeys};
 use cairn_storage::seal::{Keyring, PortableKey};
-use cairn_storage_api::meta::record::{Setting, VersionSelector};
+use cairn_storage_api::meta::record::{BucketSetting, VersionSelector};
 use serde_json::json;
 
-use self::pass::{Pass, Target, Totals};
-use self::reader::Reader;
-use crate::arguments::Restore;
-use crate::source::Source;
+use self::pass::{ObjectRestorePass, ObjectRestoreTarget, ObjectRestoreTotals};
+use self::reader::BackupObjectReader;
+use crate::arguments::RestoreArgs;
+use crate::source::BackupBucket;
 
 /// The operator's keys of the cluster that was backed up. A default installation has none.
 pub struct OperatorKeys {
     pub master: Keyring,
-    pub kms: NamedKeys,
+    pub kms: KmsKeys,
 }
 
-pub(crate) async fn restore(repository: &Repository, arguments: &Restore, keys: OperatorKeys) -> Result<()> {
+pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, keys: OperatorKeys) -> Result<()> {
     let (name, options) = (arguments.bucket.as_deref().context("--bucket is required")?, &arguments.objects);
-    let which = match options.version_id.as_deref() {
+    let selector = match options.version_id.as_deref() {
         None => VersionSelector::Current,
         Some("null") => VersionSelector::Null,
         Some(id) => VersionSelector::Id(id.parse().ok().with_context(|| format!("{id} is not a version id"))?),
     };
     let index = arguments.choose_backup(repository).await?;
-    let source = Source::open(repository, &index, name).await?;
-    let scope = scope(&source, &index, arguments, which)?;
-    let (keys, progress) = (object_keys(&source, &index, keys)?, Progress::new("Restoring", None));
-    let reader = Reader { repository, source: &source, keys, which, progress };
+    let source = BackupBucket::open(repository, &index, name).await?;
+    let scope = resolve_scope(&source, &index, arguments, selector)?;
+    let (keys, progress) = (build_object_keys(&source, &index, keys)?, ByteProgress::new("Restoring", None));
+    let reader = BackupObjectReader { repository, source: &source, keys, selector, progress };
     let target = match &options.to {
         Some(path) if path.as_os_str() == "-" => return print_object(&reader, &scope, arguments).await,
-        Some(path) => Target::Directory(path.clone()),
+        Some(path) => ObjectRestoreTarget::Directory(path.clone()),
         None => {
             let owner = arguments.new_name.is_none().then_some(source.entry.owner);
-            let bucket = upload::Bucket::connect(&arguments.endpoint, arguments.target_name(name)?, owner);
-            Target::Bucket(Box::new(Box::pin(bucket).await?))
+            let bucket =
+                upload::RestoreBucketClient::connect(&arguments.endpoint, arguments.target_bucket_name(name)?, owner);
+            ObjectRestoreTarget::Bucket(Box::new(Box::pin(bucket).await?))
         }
     };
 
     let (skips_existing, scope) = (options.skip_existing, &scope);
-    let check = Pass { reader: &reader, target: &target, scope, skips_existing, may_replace: false, writes: false };
-    let mut totals = check.run().await?;
+    let check_pass = ObjectRestorePass {
+        reader: &reader,
+        target: &target,
+        scope,
+        skips_existing,
+        may_replace: false,
+        writes: false,
+    };
+    let mut totals = check_pass.run().await?;
     ensure_possible(&totals, &target, arguments)?;
     if !options.dry_run {
         let may_replace = totals.replaced.count() > 0;
-        if may_replace && must_ask(options.yes) {
-            confirm_async(format!("This restores {}.", describe(&totals, &target, &index))).await?;
+        if may_replace && needs_confirmation(options.yes) {
+            confirm_async(format!("This restores {}.", describe_totals(&totals, &target, &index))).await?;
         }
-        let written = Pass { may_replace, writes: true, ..check }.run().await;
-        totals = written.context("the restore stopped; repeat it with --skip-existing or --overwrite")?;
+        let result = ObjectRestorePass { may_replace, writes: true, ..check_pass }.run().await;
+        totals = result.context("the restore stopped; repeat it with --skip-existing or --overwrite")?;
     }
     // Output to a closed pipe ends the process, so remove the unpacked metadata first.
     drop(reader);
     drop(source);
-    report(&totals, &target, &index, arguments)
+    report_totals(&totals, &target, &index, arguments)
 }
 
-fn scope(source: &Source, index: &Index, arguments: &Restore, which: VersionSelector) -> Result<Scope> {
+fn resolve_scope(
+    source: &BackupBucket,
+    index: &BackupIndex,
+    arguments: &RestoreArgs,
+    selector: VersionSelector,
+) -> Result<KeyOrFolder> {
     let options = &arguments.objects;
     let prefix = options.prefix.as_deref().filter(|prefix| *prefix != "/");
     let path = options.key.as_deref().or(prefix).unwrap_or_default();
     let (scope, kind) = if options.key.is_some() {
         let kind = if options.version_id.is_some() { "such version of" } else { "object" };
-        (source.object(path, which)?.map(|_| Scope::Key(path.to_owned())), kind)
+        (source.find_object(path, selector)?.map(|_| KeyOrFolder::Key(path.to_owned())), kind)
     } else {
-        let found = source.find(path)?;
-        (Scope::resolve(path, found, "use --key")?.filter(|_| found.key || found.folder), "objects in")
+        let path_matches = source.match_path(path)?;
+        (
+            KeyOrFolder::resolve(path, path_matches, "use --key")?
+                .filter(|_| path_matches.is_key || path_matches.is_folder),
+            "objects in",
+        )
     };
     scope.with_context(|| {
-        let (backup, bucket, path) = (&index.name, &source.entry.name, printable(path));
+        let (backup, bucket, path) = (&index.name, &source.entry.name, escape_for_terminal(path));
         format!(
             "backup {backup} has no {kind} s3://{bucket}/{path}; look for it with `cairn backup ls --versions`, or \
              choose an earlier backup with --backup"
@@ -92,22 +109,23 @@ fn scope(source: &Source, index: &Index, arguments: &Restore, which: VersionSele
     })
 }
 
-fn object_keys(source: &Source, index: &Index, keys: OperatorKeys) -> Result<ObjectKeys> {
-    let old = PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
-    let setting = source.settings.iter().find(|(setting, _)| *setting == Setting::Keys).map(|(_, value)| value);
-    Ok(ObjectKeys::new(&keys.master.with_portable_key(&old)?, source.entry.id, setting, keys.kms))
+fn build_object_keys(source: &BackupBucket, index: &BackupIndex, keys: OperatorKeys) -> Result<OfflineObjectKeys> {
+    let backup_key =
+        PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
+    let setting = source.settings.iter().find(|(setting, _)| *setting == BucketSetting::Keys).map(|(_, value)| value);
+    Ok(OfflineObjectKeys::new(&keys.master.with_portable_key(&backup_key)?, source.entry.id, setting, keys.kms))
 }
 
-async fn print_object(reader: &Reader<'_>, scope: &Scope, arguments: &Restore) -> Result<()> {
-    ensure!(matches!(scope, Scope::Key(_)), "`--to -` prints one object; name it with --key");
+async fn print_object(reader: &BackupObjectReader<'_>, scope: &KeyOrFolder, arguments: &RestoreArgs) -> Result<()> {
+    ensure!(matches!(scope, KeyOrFolder::Key(_)), "`--to -` prints one object; name it with --key");
     ensure!(!arguments.endpoint.json && !arguments.objects.dry_run, "`--to -` cannot be used with --json or --dry-run");
-    let failed = || format!("failed to restore key {:?}", scope.path());
-    let object = reader.open(scope.path()).with_context(failed)?;
-    files::copy(reader, &object, std::io::stdout()).await.map(drop).with_context(failed)
+    let error_context = || format!("failed to restore key {:?}", scope.path());
+    let object = reader.open_object(scope.path()).with_context(error_context)?;
+    files::copy_to_writer(reader, &object, std::io::stdout()).await.map(drop).with_context(error_context)
 }
 
 /// Refuses a restore whose first pass found anything that the operator has not agreed to.
-fn ensure_possible(totals: &Totals, target: &Target, arguments: &Restore) -> Result<()> {
+fn ensure_possible(totals: &ObjectRestoreTotals, target: &ObjectRestoreTarget, arguments: &RestoreArgs) -> Result<()> {
     totals.failed.ensure_none(&format!("objects that cannot be checked in {target}"), "Nothing was changed.")?;
     if !arguments.allow_missing {
         let advice = "Nothing was changed. To restore all the rest, add --allow-missing.";
@@ -120,14 +138,14 @@ fn ensure_possible(totals: &Totals, target: &Target, arguments: &Restore) -> Res
     Ok(())
 }
 
-fn describe(totals: &Totals, target: &Target, index: &Index) -> String {
+fn describe_totals(totals: &ObjectRestoreTotals, target: &ObjectRestoreTarget, index: &BackupIndex) -> String {
     let left_out = match totals.missing.count() + totals.failed.count() {
         0 => String::new(),
-        number => format!(", without {} that cannot be restored", count(number, "object")),
+        number => format!(", without {} that cannot be restored", format_count(number, "object")),
     };
     format!(
         "{} ({}) from backup {} to {target}, replacing {} and skipping {} that exist{left_out}",
-        count(totals.restored, "object"),
+        format_count(totals.restored, "object"),
         ByteSize(totals.bytes),
         index.name,
         totals.replaced.count(),
@@ -135,11 +153,16 @@ fn describe(totals: &Totals, target: &Target, index: &Index) -> String {
     )
 }
 
-fn report(totals: &Totals, target: &Target, index: &Index, arguments: &Restore) -> Result<()> {
+fn report_totals(
+    totals: &ObjectRestoreTotals,
+    target: &ObjectRestoreTarget,
+    index: &BackupIndex,
+    arguments: &RestoreArgs,
+) -> Result<()> {
     let is_dry_run = arguments.objects.dry_run;
     let report = json!({
         "backup": index.name,
-        "time": index.time(),
+        "time": index.formatted_time(),
         "target": target.to_string(),
         "dry_run": is_dry_run,
         "restored": totals.restored,
@@ -149,15 +172,17 @@ fn report(totals: &Totals, target: &Target, index: &Index, arguments: &Restore) 
         "not_restored": totals.missing.count() + totals.failed.count(),
         "attributes_left_out": totals.attributes_left_out,
     });
-    show(&arguments.endpoint, &report, || match is_dry_run {
-        true => outln!("Would restore {}. The data was not read.", describe(totals, target, index)),
-        false => outln!("Restored {}.", describe(totals, target, index)),
+    print_json_or_text(&arguments.endpoint, &report, || match is_dry_run {
+        true => outln!("Would restore {}. The data was not read.", describe_totals(totals, target, index)),
+        false => outln!("Restored {}.", describe_totals(totals, target, index)),
     });
     if totals.attributes_left_out > 0 {
-        let objects = count(totals.attributes_left_out, "object");
+        let objects = format_count(totals.attributes_left_out, "object");
         errln!("warning: {objects} had an ACL, a lock or annotations, which only the restore of a whole bucket keeps");
     }
-    totals.missing.warn("objects that cannot be restored", "An earlier backup may have them; choose it with --backup.");
+    totals
+        .missing
+        .warn_if_any("objects that cannot be restored", "An earlier backup may have them; choose it with --backup.");
     let advice = "Remove the cause, and repeat the restore with --skip-existing or --overwrite.";
     totals.failed.ensure_none("objects that could not be written", advice)?;
     if totals.missing.count() > 0 {

@@ -2,60 +2,68 @@
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use cairn_cli_backup::progress::Progress;
+use cairn_cli_backup::progress::ByteProgress;
 use cairn_cli_backup::repository::Repository;
-use cairn_cli_backup::task::blocking;
+use cairn_cli_backup::task::run_blocking;
 use cairn_gateway_data::{DataKey, decode_chunk};
-use cairn_gateway_maintenance::restore::wire::Data;
-use cairn_gateway_sse::offline::ObjectKeys;
-use cairn_storage_api::meta::query::ObjectAnswer;
+use cairn_gateway_maintenance::restore::wire::RestoreData;
+use cairn_gateway_sse::offline::OfflineObjectKeys;
+use cairn_storage_api::meta::query::LocatedObject;
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
 use futures::StreamExt;
 use futures::stream::{self, LocalBoxStream};
 
-use crate::source::Source;
+use crate::source::BackupBucket;
 
 /// The chunks of one object that are read concurrently.
-const READ_AHEAD: usize = 2;
+const READ_AHEAD_CHUNKS: usize = 2;
 
 /// An object with its metadata, and any inline body, decrypted.
-pub struct Object {
+pub struct BackupObject {
     pub key: String,
     pub record: VersionRecord,
-    pub data: Data,
+    pub data: RestoreData,
     data_key: Option<DataKey>,
 }
 
-pub struct Reader<'a> {
+pub struct BackupObjectReader<'a> {
     pub repository: &'a Repository,
-    pub source: &'a Source,
-    pub keys: ObjectKeys,
-    pub which: VersionSelector,
-    pub progress: Progress,
+    pub source: &'a BackupBucket,
+    pub keys: OfflineObjectKeys,
+    pub selector: VersionSelector,
+    pub progress: ByteProgress,
 }
 
-impl Reader<'_> {
-    pub fn open(&self, key: &str) -> Result<Object> {
-        let opened = self.keys.open(self.source.object(key, self.which)?.context("the backup has no such object")?)?;
-        let data = self.source.data_of(ObjectAnswer { record: opened.record.clone(), bytes: opened.bytes })?;
-        Ok(Object { key: key.to_owned(), record: opened.record, data, data_key: opened.key })
+impl BackupObjectReader<'_> {
+    pub fn open_object(&self, key: &str) -> Result<BackupObject> {
+        let decrypted = self
+            .keys
+            .decrypt_object(self.source.find_object(key, self.selector)?.context("the backup has no such object")?)?;
+        let data = self
+            .source
+            .resolve_stored_data(LocatedObject { record: decrypted.record.clone(), bytes: decrypted.bytes })?;
+        Ok(BackupObject { key: key.to_owned(), record: decrypted.record, data, data_key: decrypted.key })
     }
 
     /// Streams `data`, which is all or part of `object`. Each chunk is verified before any of it is returned.
-    pub fn read<'s>(&'s self, object: &'s Object, data: &'s Data) -> LocalBoxStream<'s, Result<Vec<Bytes>>> {
+    pub fn stream_plaintext<'s>(
+        &'s self,
+        object: &'s BackupObject,
+        data: &'s RestoreData,
+    ) -> LocalBoxStream<'s, Result<Vec<Bytes>>> {
         let chunks = match data {
-            Data::Empty => return stream::empty().boxed_local(),
-            Data::Inline(bytes) => {
-                self.progress.add(bytes.len() as u64);
+            RestoreData::Empty => return stream::empty().boxed_local(),
+            RestoreData::Inline(bytes) => {
+                self.progress.add_bytes(bytes.len() as u64);
                 return stream::iter([Ok(vec![bytes.clone()])]).boxed_local();
             }
-            Data::Chunks(chunks) => stream::iter(chunks.iter().cloned()),
+            RestoreData::Chunks(chunks) => stream::iter(chunks.iter().cloned()),
         };
         let reads = chunks.map(move |chunk| async move {
             let (stored, key) = (self.repository.read_chunk(&chunk.hash).await?, object.data_key.clone());
-            self.progress.add(chunk.len.into());
-            blocking(move || Ok(decode_chunk(&chunk, stored, key.as_ref())?)).await
+            self.progress.add_bytes(chunk.len.into());
+            run_blocking(move || Ok(decode_chunk(&chunk, stored, key.as_ref())?)).await
         });
-        reads.buffered(READ_AHEAD).boxed_local()
+        reads.buffered(READ_AHEAD_CHUNKS).boxed_local()
     }
 }

@@ -6,26 +6,27 @@ use anyhow::{Context, Result};
 
 /// Clock ticks per second, the unit of CPU times in `/proc`. It is the same on every architecture that Cairn builds
 /// for.
-const TICKS_A_SECOND: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 #[derive(Debug, Default)]
-pub struct Cost {
+pub struct ResourceUsage {
     pub cpu_seconds: f64,
     /// Resident memory, in bytes.
-    pub resident: u64,
+    pub resident_bytes: u64,
     /// Bytes that the processes submitted to the kernel's block layer for writing.
-    pub written: u64,
+    pub written_bytes: u64,
     /// Cache flushes of all disks on the machine. These result from fsyncs by any process.
     pub flushes: u64,
 }
 
-impl Cost {
+impl ResourceUsage {
     /// Returns the combined usage of these processes since they started, or `None` if `pids` is empty.
-    pub fn of(pids: &[u32]) -> Result<Option<Self>> {
+    pub fn measure(pids: &[u32]) -> Result<Option<Self>> {
         if pids.is_empty() {
             return Ok(None);
         }
-        let flushes = read_to_string("/proc/diskstats").unwrap_or_default().lines().map(|line| field(line, 18)).sum();
+        let flushes =
+            read_to_string("/proc/diskstats").unwrap_or_default().lines().map(|line| nth_number(line, 18)).sum();
         let mut cost = Self { flushes, ..Self::default() };
         for pid in pids {
             let read = |file| {
@@ -35,9 +36,9 @@ impl Cost {
             let stat = read("stat")?;
             // Skip the process name, which may contain spaces.
             let stat = stat.rsplit(')').next().unwrap_or_default();
-            cost.cpu_seconds += (field(stat, 11) + field(stat, 12)) as f64 / TICKS_A_SECOND;
-            cost.resident += named(&read("status")?, "VmRSS:") << 10;
-            cost.written += named(&read("io")?, "write_bytes:");
+            cost.cpu_seconds += (nth_number(stat, 11) + nth_number(stat, 12)) as f64 / TICKS_PER_SECOND;
+            cost.resident_bytes += number_after_label(&read("status")?, "VmRSS:") << 10;
+            cost.written_bytes += number_after_label(&read("io")?, "write_bytes:");
         }
         Ok(Some(cost))
     }
@@ -45,17 +46,17 @@ impl Cost {
     pub fn since(&self, before: &Self) -> Self {
         Self {
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
-            resident: self.resident,
-            written: self.written.saturating_sub(before.written),
+            resident_bytes: self.resident_bytes,
+            written_bytes: self.written_bytes.saturating_sub(before.written_bytes),
             flushes: self.flushes.saturating_sub(before.flushes),
         }
     }
 }
 
-fn field(line: &str, at: usize) -> u64 {
-    line.split_whitespace().nth(at).and_then(|field| field.parse().ok()).unwrap_or(0)
+fn nth_number(line: &str, index: usize) -> u64 {
+    line.split_whitespace().nth(index).and_then(|field| field.parse().ok()).unwrap_or(0)
 }
 
-fn named(text: &str, name: &str) -> u64 {
-    text.lines().find_map(|line| line.strip_prefix(name)).map_or(0, |rest| field(rest, 0))
+fn number_after_label(text: &str, name: &str) -> u64 {
+    text.lines().find_map(|line| line.strip_prefix(name)).map_or(0, |rest| nth_number(rest, 0))
 }

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::endpoint::AdminEndpoint;
 use cairn_cli_common::errln;
-use cairn_cli_common::place::bucket_name;
-use cairn_cli_common::store::{S3Request, Store};
+use cairn_cli_common::place::parse_bucket_name;
+use cairn_cli_common::store::{RemoteRequest, RemoteStore};
 use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
@@ -23,12 +23,12 @@ use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use self::cost::Cost;
-use self::report::{Case, Run, Tally};
-use self::workload::{Objects, Workload};
+use self::cost::ResourceUsage;
+use self::report::{BenchCase, BenchMeasurement, BenchRecorder};
+use self::workload::{BenchObjects, Workload};
 
 #[derive(Debug, Args)]
-pub struct Bench {
+pub struct BenchArgs {
     /// Workloads to run, in order.
     #[arg(value_enum, value_delimiter = ',', default_values = ["put", "get"])]
     workloads: Vec<Workload>,
@@ -48,7 +48,7 @@ pub struct Bench {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     objects: Option<u64>,
     /// Use a new prefix in this bucket, which should not be versioned [default: a temporary bucket]
-    #[arg(long, value_parser = bucket_name)]
+    #[arg(long, value_parser = parse_bucket_name)]
     bucket: Option<String>,
     /// IDs of local server processes whose CPU, memory and writes to report, separated by commas.
     #[arg(long, value_delimiter = ',')]
@@ -57,7 +57,7 @@ pub struct Bench {
     #[arg(long, num_args = 2, value_names = ["BEFORE", "AFTER"])]
     compare: Vec<PathBuf>,
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
 /// Runs `cairn bench`. Deletes its objects afterwards, even after an error or Ctrl-C.
@@ -65,13 +65,16 @@ pub struct Bench {
 /// # Errors
 /// The endpoint is unreachable or rejects the setup, or any measured request failed.
 #[inline(never)]
-pub fn run(args: Bench) -> BoxFuture<'static, Result<()>> {
+pub fn run(args: BenchArgs) -> BoxFuture<'static, Result<()>> {
     Box::pin(run_unboxed(args))
 }
 
-async fn run_unboxed(args: Bench) -> Result<()> {
+async fn run_unboxed(args: BenchArgs) -> Result<()> {
     if let [before, after] = &args.compare[..] {
-        return print_line(&report::comparison(&report::read(before)?, &report::read(after)?)?);
+        return print_line(&report::render_comparison(
+            &report::read_measurements(before)?,
+            &report::read_measurements(after)?,
+        )?);
     }
     ensure!(args.size.iter().all(|size| *size <= ByteSize::gib(5)), "--size must be at most 5GiB");
     let store = Arc::new(args.endpoint.connect()?.with_session_token(args.endpoint.session_token()));
@@ -81,75 +84,82 @@ async fn run_unboxed(args: Bench) -> Result<()> {
     if let Some(bucket) = &args.bucket {
         return measure_all(&args, &store, (bucket, &name)).await;
     }
-    let of_bucket = |method| S3Request { method, bucket: &name, ..S3Request::default() };
+    let bucket_request = |method| RemoteRequest { method, bucket: &name, ..RemoteRequest::default() };
     store
-        .send(&of_bucket(Method::PUT), b"")
+        .send(&bucket_request(Method::PUT), b"")
         .await
         .context("cannot create a bucket; use --bucket to name an existing one")?;
-    let measured = measure_all(&args, &store, (&name, "bench")).await;
-    let removed = store.send(&of_bucket(Method::DELETE), b"").await;
-    if let Err(error) = removed {
+    let bench_result = measure_all(&args, &store, (&name, "bench")).await;
+    let delete_result = store.send(&bucket_request(Method::DELETE), b"").await;
+    if let Err(error) = delete_result {
         errln!("cairn: failed to remove the bucket {name}: {error}");
     }
-    measured
+    bench_result
 }
 
-async fn measure_all(args: &Bench, store: &Arc<Store>, (bucket, prefix): (&str, &str)) -> Result<()> {
+async fn measure_all(args: &BenchArgs, store: &Arc<RemoteStore>, (bucket, prefix): (&str, &str)) -> Result<()> {
     if !args.endpoint.json {
         print_line(&report::heading(!args.pid.is_empty()))?;
     }
     let mut failure = None;
     for size in args.size.iter().map(ByteSize::as_u64) {
         let count = args.objects.unwrap_or(((512 << 20) / size.max(1)).clamp(1, 2_500));
-        let objects = Arc::new(Objects::new(store.clone(), (bucket, prefix), size, count));
+        let objects = Arc::new(BenchObjects::new(store.clone(), (bucket, prefix), size, count));
         let cases = async {
             for &workload in &args.workloads {
                 for &connections in &args.connections {
-                    let case = Case { workload, size, connections };
+                    let case = BenchCase { workload, size, connections };
                     if let Some(warm_up) = args.warm_up {
-                        let run = measure(&objects, case, warm_up, &[]).await?;
+                        let run = measure_case(&objects, case, warm_up, &[]).await?;
                         failure = failure.take().or(run.first_error);
                     }
-                    let run = measure(&objects, case, args.duration, &args.pid).await?;
+                    let run = measure_case(&objects, case, args.duration, &args.pid).await?;
                     ensure!(!objects.is_stopped(), "interrupted");
-                    print_line(&if args.endpoint.json { serde_json::to_string(&run)? } else { run.line() })?;
+                    print_line(&if args.endpoint.json { serde_json::to_string(&run)? } else { run.to_table_row() })?;
                     failure = failure.take().or(run.first_error);
                 }
             }
             Ok(())
         };
-        let left = || format!("benchmark objects were left behind in {bucket}/{prefix}");
-        let work = async { cases.await.and(objects.clear().await.with_context(left)) };
+        let leftover_message = || format!("benchmark objects were left behind in {bucket}/{prefix}");
+        let work = async { cases.await.and(objects.clean_up().await.with_context(leftover_message)) };
         let interrupted_twice = async {
             tokio::signal::ctrl_c().await?;
             objects.stop();
             tokio::signal::ctrl_c().await
         };
         tokio::select! {
-            ended = work => ended?,
-            _ = interrupted_twice => return Err(anyhow!(left())),
+            result = work => result?,
+            _ = interrupted_twice => return Err(anyhow!(leftover_message())),
         }
         ensure!(!objects.is_stopped(), "interrupted");
     }
     failure.map_or(Ok(()), |error| Err(anyhow!("requests have failed; first error: {error}")))
 }
 
-async fn measure(objects: &Arc<Objects>, case: Case, duration: Duration, pids: &[u32]) -> Result<Run> {
-    let live = ProgressBar::new_spinner().with_style(indicatif::ProgressStyle::with_template("{msg}")?);
-    live.set_message("Uploading test objects");
-    objects.prepare(case.workload).await?;
-    let tally = Arc::new(Mutex::new(Tally::new()?));
-    let (before, begun) = (Cost::of(pids)?, Instant::now());
+async fn measure_case(
+    objects: &Arc<BenchObjects>,
+    case: BenchCase,
+    duration: Duration,
+    pids: &[u32],
+) -> Result<BenchMeasurement> {
+    let spinner = ProgressBar::new_spinner().with_style(indicatif::ProgressStyle::with_template("{msg}")?);
+    spinner.set_message("Uploading test objects");
+    objects.upload_missing(case.workload).await?;
+    let tally = Arc::new(Mutex::new(BenchRecorder::new()?));
+    let (before, started_at) = (ResourceUsage::measure(pids)?, Instant::now());
     let mut connections = JoinSet::new();
     for _ in 0..case.connections {
         let (objects, tally) = (objects.clone(), tally.clone());
         connections.spawn(async move {
-            let mut state = workload::Connection::default();
+            let mut state = workload::BenchConnectionState::default();
             loop {
-                let sent = Instant::now();
-                let Some(done) = Box::pin(objects.step(case.workload, &mut state)).await.transpose() else { break };
-                tally.lock().note(done, sent.elapsed());
-                if begun.elapsed() >= duration || objects.is_stopped() {
+                let sent_at = Instant::now();
+                let Some(outcome) = Box::pin(objects.run_operation(case.workload, &mut state)).await.transpose() else {
+                    break;
+                };
+                tally.lock().record(outcome, sent_at.elapsed());
+                if started_at.elapsed() >= duration || objects.is_stopped() {
                     break;
                 }
             }
@@ -157,14 +167,14 @@ async fn measure(objects: &Arc<Objects>, case: Case, duration: Duration, pids: &
     }
     while !connections.is_empty() {
         match tokio::time::timeout(Duration::from_millis(250), connections.join_next()).await {
-            Ok(ended) => drop(ended.transpose()?),
-            Err(_) => live.set_message(tally.lock().run(case, begun.elapsed(), None).line()),
+            Ok(result) => drop(result.transpose()?),
+            Err(_) => spinner.set_message(tally.lock().to_measurement(case, started_at.elapsed(), None).to_table_row()),
         }
     }
-    let took = begun.elapsed();
-    live.finish_and_clear();
-    let cost = Cost::of(pids)?.zip(before).map(|(after, before)| after.since(&before));
-    Ok(tally.lock().run(case, took, cost))
+    let elapsed = started_at.elapsed();
+    spinner.finish_and_clear();
+    let usage = ResourceUsage::measure(pids)?.zip(before).map(|(after, before)| after.since(&before));
+    Ok(tally.lock().to_measurement(case, elapsed, usage))
 }
 
 fn print_line(text: &str) -> Result<()> {

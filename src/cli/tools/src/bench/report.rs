@@ -12,21 +12,21 @@ use clap::ValueEnum;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::cost::Cost;
-use super::workload::{Done, Workload};
+use super::cost::ResourceUsage;
+use super::workload::{OperationCounts, Workload};
 
 const MIB: f64 = (1 << 20) as f64;
-const CASE: &str = "workload          size  conns";
+const CASE_HEADING: &str = "workload          size  conns";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Case {
+pub struct BenchCase {
     pub workload: Workload,
     /// Object size in bytes.
     pub size: u64,
     pub connections: u16,
 }
 
-impl fmt::Display for Case {
+impl fmt::Display for BenchCase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let workload = self.workload.to_possible_value().unwrap_or_default();
         write!(f, "{:<12}{:>10}{:>7}", workload.get_name(), ByteSize(self.size).to_string(), self.connections)
@@ -35,9 +35,9 @@ impl fmt::Display for Case {
 
 /// One measurement, which `--json` prints as one line. Rates and latencies cover only the operations that succeeded.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Run {
+pub struct BenchMeasurement {
     #[serde(flatten)]
-    case: Case,
+    case: BenchCase,
     seconds: f64,
     operations: u64,
     errors: u64,
@@ -48,11 +48,11 @@ pub struct Run {
     p50_ms: f64,
     p99_ms: f64,
     p999_ms: f64,
-    server: Option<Server>,
+    server: Option<ServerUsage>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Server {
+struct ServerUsage {
     cpu_us_per_operation: f64,
     cpu_seconds_per_gib: Option<f64>,
     resident_mib: f64,
@@ -60,27 +60,27 @@ struct Server {
     flushes_per_operation: f64,
 }
 
-pub struct Tally {
+pub struct BenchRecorder {
     /// Latencies of the successful operations, in microseconds.
     latencies: Histogram<u64>,
-    done: Done,
+    totals: OperationCounts,
     errors: u64,
     first_error: Option<String>,
 }
 
-impl Tally {
+impl BenchRecorder {
     pub fn new() -> Result<Self> {
         let latencies = Histogram::new_with_max(86_400_000_000, 3)?;
-        Ok(Self { latencies, done: Done::default(), errors: 0, first_error: None })
+        Ok(Self { latencies, totals: OperationCounts::default(), errors: 0, first_error: None })
     }
 
-    pub fn note(&mut self, done: Result<Done>, took: Duration) {
-        match done {
-            Ok(done) => {
-                self.latencies.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-                self.done.keys += done.keys;
-                self.done.read += done.read;
-                self.done.stored += done.stored;
+    pub fn record(&mut self, outcome: Result<OperationCounts>, elapsed: Duration) {
+        match outcome {
+            Ok(outcome) => {
+                self.latencies.saturating_record(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX));
+                self.totals.keys += outcome.keys;
+                self.totals.bytes_read += outcome.bytes_read;
+                self.totals.bytes_stored += outcome.bytes_stored;
             }
             Err(error) => {
                 self.errors += 1;
@@ -89,25 +89,26 @@ impl Tally {
         }
     }
 
-    pub fn run(&self, case: Case, took: Duration, cost: Option<Cost>) -> Run {
-        let (seconds, operations) = (took.as_secs_f64(), self.latencies.len());
-        let mib = (self.done.read + self.done.stored) as f64 / MIB;
+    pub fn to_measurement(&self, case: BenchCase, elapsed: Duration, usage: Option<ResourceUsage>) -> BenchMeasurement {
+        let (seconds, operations) = (elapsed.as_secs_f64(), self.latencies.len());
+        let mib = (self.totals.bytes_read + self.totals.bytes_stored) as f64 / MIB;
         let latency = |quantile| self.latencies.value_at_quantile(quantile) as f64 / 1e3;
-        let server = cost.map(|cost| Server {
-            cpu_us_per_operation: cost.cpu_seconds * 1e6 / operations.max(1) as f64,
-            cpu_seconds_per_gib: (mib > 0.0).then(|| cost.cpu_seconds * 1024.0 / mib),
-            resident_mib: cost.resident as f64 / MIB,
-            written_per_byte: (self.done.stored > 0).then(|| cost.written as f64 / self.done.stored as f64),
-            flushes_per_operation: cost.flushes as f64 / operations.max(1) as f64,
+        let server = usage.map(|usage| ServerUsage {
+            cpu_us_per_operation: usage.cpu_seconds * 1e6 / operations.max(1) as f64,
+            cpu_seconds_per_gib: (mib > 0.0).then(|| usage.cpu_seconds * 1024.0 / mib),
+            resident_mib: usage.resident_bytes as f64 / MIB,
+            written_per_byte: (self.totals.bytes_stored > 0)
+                .then(|| usage.written_bytes as f64 / self.totals.bytes_stored as f64),
+            flushes_per_operation: usage.flushes as f64 / operations.max(1) as f64,
         });
-        Run {
+        BenchMeasurement {
             case,
             seconds,
             operations,
             errors: self.errors,
             first_error: self.first_error.clone(),
             operations_per_second: operations as f64 / seconds,
-            keys_per_second: self.done.keys as f64 / seconds,
+            keys_per_second: self.totals.keys as f64 / seconds,
             mib_per_second: mib / seconds,
             p50_ms: latency(0.5),
             p99_ms: latency(0.99),
@@ -118,18 +119,19 @@ impl Tally {
 }
 
 pub fn heading(with_server: bool) -> String {
-    let own = ["ops/s", "keys/s", "MiB/s", "p50 ms", "p99 ms", "p99.9 ms", "errors"];
+    let client_columns = ["ops/s", "keys/s", "MiB/s", "p50 ms", "p99 ms", "p99.9 ms", "errors"];
     let server = ["CPU us/op", "CPU s/GiB", "RSS MiB", "written/B", "flush/op"].into_iter().filter(|_| with_server);
-    own.into_iter().chain(server).fold(CASE.to_owned(), |line, name| format!("{line}{name:>10}"))
+    client_columns.into_iter().chain(server).fold(CASE_HEADING.to_owned(), |line, name| format!("{line}{name:>10}"))
 }
 
-impl Run {
+impl BenchMeasurement {
     /// Formats the run as a table row under [`heading`].
-    pub fn line(&self) -> String {
+    pub fn to_table_row(&self) -> String {
         let Self { operations_per_second, keys_per_second, mib_per_second, p50_ms, p99_ms, p999_ms, .. } = *self;
-        let own = cells([operations_per_second, keys_per_second, mib_per_second, p50_ms, p99_ms, p999_ms].map(Some));
+        let client_columns =
+            format_cells([operations_per_second, keys_per_second, mib_per_second, p50_ms, p99_ms, p999_ms].map(Some));
         let server = self.server.as_ref().map(|server| {
-            cells([
+            format_cells([
                 Some(server.cpu_us_per_operation),
                 server.cpu_seconds_per_gib,
                 Some(server.resident_mib),
@@ -137,11 +139,11 @@ impl Run {
                 Some(server.flushes_per_operation),
             ])
         });
-        format!("{}{own}{:>10}{}", self.case, self.errors, server.unwrap_or_default())
+        format!("{}{client_columns}{:>10}{}", self.case, self.errors, server.unwrap_or_default())
     }
 }
 
-fn cells(values: impl IntoIterator<Item = Option<f64>>) -> String {
+fn format_cells(values: impl IntoIterator<Item = Option<f64>>) -> String {
     let cell = |value: Option<f64>| match value {
         Some(value) if value >= 100.0 => format!("{value:>10.0}"),
         Some(value) => format!("{value:>10.2}"),
@@ -151,28 +153,29 @@ fn cells(values: impl IntoIterator<Item = Option<f64>>) -> String {
 }
 
 /// Reads runs from a file of JSON lines.
-pub fn read(file: &Path) -> Result<Vec<Run>> {
+pub fn read_measurements(file: &Path) -> Result<Vec<BenchMeasurement>> {
     let text = text_file::read(file)?;
     let runs: Result<_, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
     runs.with_context(|| format!("{} is not output of `cairn bench --json`", file.display()))
 }
 
 /// Formats a table of the cases in both sets: median rates, and the after/before ratios of rate, p99 and CPU.
-pub fn comparison(before: &[Run], after: &[Run]) -> Result<String> {
-    let cases = |runs: &[Run]| runs.iter().map(|run| run.case).collect::<BTreeSet<_>>();
+pub fn render_comparison(before: &[BenchMeasurement], after: &[BenchMeasurement]) -> Result<String> {
+    let cases = |runs: &[BenchMeasurement]| runs.iter().map(|run| run.case).collect::<BTreeSet<_>>();
     let common = &cases(before) & &cases(after);
     ensure!(!common.is_empty(), "the files have no workload of the same size and connections in common");
-    let mut table = format!("{CASE}    before     after   x ops/s     x p99  x CPU/op    errors");
+    let mut table = format!("{CASE_HEADING}    before     after   x ops/s     x p99  x CPU/op    errors");
     for case in common {
-        let medians = |of: fn(&Run) -> Option<f64>| {
-            [before, after].map(|runs| median(runs.iter().filter(|run| run.case == case).filter_map(of).collect()))
+        let medians = |metric: fn(&BenchMeasurement) -> Option<f64>| {
+            [before, after].map(|runs| median(runs.iter().filter(|run| run.case == case).filter_map(metric).collect()))
         };
         let ratio = |[before, after]: [Option<f64>; 2]| Some(after? / before.filter(|before| *before > 0.0)?);
         let rates = medians(|run| Some(run.operations_per_second));
         let cpu = medians(|run| Some(run.server.as_ref()?.cpu_us_per_operation));
-        let figures = cells([rates[0], rates[1], ratio(rates), ratio(medians(|run| Some(run.p99_ms))), ratio(cpu)]);
+        let columns =
+            format_cells([rates[0], rates[1], ratio(rates), ratio(medians(|run| Some(run.p99_ms))), ratio(cpu)]);
         let runs = before.iter().chain(after).filter(|run| run.case == case);
-        table += &format!("\n{case}{figures}{:>10}", runs.map(|run| run.errors).fold(0, u64::saturating_add));
+        table += &format!("\n{case}{columns}{:>10}", runs.map(|run| run.errors).fold(0, u64::saturating_add));
     }
     Ok(table)
 }
@@ -187,13 +190,20 @@ mod tests {
     use super::*;
 
     /// Returns a one-second run whose operations took 1 ms, 2 ms, and so on.
-    fn run(operations: u64) -> Run {
-        let mut tally = Tally::new().unwrap();
+    fn run(operations: u64) -> BenchMeasurement {
+        let mut tally = BenchRecorder::new().unwrap();
         for ms in 1..=operations {
-            tally.note(Ok(Done { keys: 1, read: 1 << 20, stored: 0 }), Duration::from_millis(ms));
+            tally.record(
+                Ok(OperationCounts { keys: 1, bytes_read: 1 << 20, bytes_stored: 0 }),
+                Duration::from_millis(ms),
+            );
         }
-        tally.note(Err(anyhow::anyhow!("no")), Duration::from_secs(9));
-        tally.run(Case { workload: Workload::Get, size: 1 << 20, connections: 1 }, Duration::from_secs(1), None)
+        tally.record(Err(anyhow::anyhow!("no")), Duration::from_secs(9));
+        tally.to_measurement(
+            BenchCase { workload: Workload::Get, size: 1 << 20, connections: 1 },
+            Duration::from_secs(1),
+            None,
+        )
     }
 
     #[test]
@@ -205,8 +215,8 @@ mod tests {
 
     #[test]
     fn runs_are_compared_by_their_medians() {
-        let table = comparison(&[run(10), run(900), run(20)], &[run(30), run(50)]).unwrap();
+        let table = render_comparison(&[run(10), run(900), run(20)], &[run(30), run(50)]).unwrap();
         assert!(table.ends_with("20.00     40.00      2.00      2.00         -         5"), "{table}");
-        assert!(comparison(&[run(1)], &[]).is_err());
+        assert!(render_comparison(&[run(1)], &[]).is_err());
     }
 }

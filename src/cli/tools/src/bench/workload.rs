@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use cairn_cli_common::store::{S3Request, Store, code_of, elements, with_md5};
-use cairn_gateway_protocol::xml::Document;
+use cairn_cli_common::store::{RemoteRequest, RemoteStore, content_md5_headers, for_each_xml_child, s3_error_code};
+use cairn_gateway_protocol::xml::XmlDocument;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, Method, header};
 use memchr::memmem;
@@ -20,14 +20,14 @@ use serde::{Deserialize, Serialize};
 
 /// Size of the random buffer. Bodies are assembled from random slices of it, so they do not compress, and share no
 /// chunks unless a storage rule splits them by content.
-const NOISE: usize = 64 << 20;
+const RANDOM_BUFFER_LEN: usize = 64 << 20;
 /// Size in bytes of each slice of the random buffer, and of a range request.
-const PIECE: u64 = 1 << 20;
-const PART: u64 = 8 << 20;
+const SLICE_LEN: u64 = 1 << 20;
+const PART_LEN: u64 = 8 << 20;
 /// Number of keys in each measured DeleteObjects request.
-const BATCH: u64 = 100;
+const DELETE_BATCH_KEYS: u64 = 100;
 /// Number of prefixes over which the objects uploaded before a measurement are spread.
-const FOLDERS: u64 = 10;
+const FOLDER_COUNT: u64 = 10;
 /// Maximum attempts to delete the benchmark's objects while the store responds with `SlowDown`.
 const CLEANUP_ATTEMPTS: u32 = 30;
 
@@ -66,42 +66,42 @@ pub enum Workload {
 
 /// The keys and bytes that one operation processed.
 #[derive(Debug, Default)]
-pub struct Done {
+pub struct OperationCounts {
     pub keys: u64,
     /// Object bytes downloaded.
-    pub read: u64,
-    pub stored: u64,
+    pub bytes_read: u64,
+    pub bytes_stored: u64,
 }
 
 /// Per-connection state that persists between requests.
 #[derive(Default)]
-pub struct Connection {
+pub struct BenchConnectionState {
     /// Continuation token of the listing in progress.
-    token: Option<String>,
+    continuation_token: Option<String>,
     /// Keys that this connection uploaded in the mixed workload. They are never read, so it can delete them.
-    own: Vec<String>,
+    uploaded_keys: Vec<String>,
 }
 
 /// The benchmark's objects of one size under one prefix, and the operations on them.
-pub struct Objects {
-    store: Arc<Store>,
+pub struct BenchObjects {
+    store: Arc<RemoteStore>,
     bucket: String,
     prefix: String,
     size: u64,
     count: u64,
-    /// The objects that [`Self::prepare`] uploads are numbered from 0. Those below this number do not exist, because
+    /// The objects that [`Self::upload_missing`] uploads are numbered from 0. Those below this number do not exist, because
     /// they are not yet uploaded or were claimed for deletion.
-    missing: AtomicU64,
-    noise: Bytes,
+    first_existing: AtomicU64,
+    random_bytes: Bytes,
     /// IDs of incomplete multipart uploads, by key.
     uploads: Mutex<HashMap<String, String>>,
     is_stopped: AtomicBool,
 }
 
-impl Objects {
-    pub fn new(store: Arc<Store>, (bucket, prefix): (&str, &str), size: u64, count: u64) -> Self {
-        let mut noise = vec![0; NOISE];
-        rand::rng().fill_bytes(&mut noise);
+impl BenchObjects {
+    pub fn new(store: Arc<RemoteStore>, (bucket, prefix): (&str, &str), size: u64, count: u64) -> Self {
+        let mut random_bytes = vec![0; RANDOM_BUFFER_LEN];
+        rand::rng().fill_bytes(&mut random_bytes);
         let (bucket, prefix) = (bucket.to_owned(), format!("{prefix}/"));
         Self {
             store,
@@ -109,22 +109,22 @@ impl Objects {
             prefix,
             size,
             count,
-            missing: count.into(),
-            noise: noise.into(),
+            first_existing: count.into(),
+            random_bytes: random_bytes.into(),
             uploads: Mutex::default(),
             is_stopped: false.into(),
         }
     }
 
     /// Uploads the objects that the workload needs and that do not exist yet.
-    pub async fn prepare(&self, workload: Workload) -> Result<()> {
+    pub async fn upload_missing(&self, workload: Workload) -> Result<()> {
         if matches!(workload, Workload::Put | Workload::Multipart) {
             return Ok(());
         }
-        let put = |number| async move { self.put(&self.prepared(number)).await.map(drop) };
-        let at_once = if self.size > PART { 4 } else { 32 };
-        let missing = 0..self.missing.swap(0, Relaxed).min(self.count);
-        stream::iter(missing.take_while(|_| !self.is_stopped())).map(Ok).try_for_each_concurrent(at_once, put).await
+        let put = |number| async move { self.put(&self.prepared_key(number)).await.map(drop) };
+        let concurrency = if self.size > PART_LEN { 4 } else { 32 };
+        let missing = 0..self.first_existing.swap(0, Relaxed).min(self.count);
+        stream::iter(missing.take_while(|_| !self.is_stopped())).map(Ok).try_for_each_concurrent(concurrency, put).await
     }
 
     /// Stops all connections after their current operation.
@@ -137,20 +137,25 @@ impl Objects {
     }
 
     /// Deletes all objects under the prefix and aborts incomplete uploads. Retries after `SlowDown`.
-    pub async fn clear(&self) -> Result<()> {
+    pub async fn clean_up(&self) -> Result<()> {
         let uploads = std::mem::take(&mut *self.uploads.lock());
         for (key, id) in uploads {
             // Ignore errors, because the upload may have been completed after all.
             drop(
                 self.store
-                    .send(&S3Request { query: vec![("uploadId", id)], ..self.request(Method::DELETE, &key) }, b"")
+                    .send(
+                        &RemoteRequest { query: vec![("uploadId", id)], ..self.build_request(Method::DELETE, &key) },
+                        b"",
+                    )
                     .await,
             );
         }
         for _ in 1..CLEANUP_ATTEMPTS {
             match self.delete_all().await {
-                Err(error) if code_of(&error) == Some("SlowDown") => tokio::time::sleep(Duration::from_secs(1)).await,
-                ended => return ended,
+                Err(error) if s3_error_code(&error) == Some("SlowDown") => {
+                    tokio::time::sleep(Duration::from_secs(1)).await
+                }
+                result => return result,
             }
         }
         self.delete_all().await
@@ -159,8 +164,8 @@ impl Objects {
     async fn delete_all(&self) -> Result<()> {
         let mut token = None;
         loop {
-            let page = self.page(vec![("prefix", self.prefix.clone())], &mut token).await?;
-            let keys: Vec<String> = texts(&page, "<Key>").collect();
+            let page = self.fetch_list_page(vec![("prefix", self.prefix.clone())], &mut token).await?;
+            let keys: Vec<String> = texts_after_tag(&page, "<Key>").collect();
             ensure!(
                 keys.iter().all(|key| key.starts_with(&self.prefix)),
                 "the listing contains keys outside the requested prefix"
@@ -175,157 +180,182 @@ impl Objects {
     }
 
     /// Performs one operation. Returns `None` if the workload has nothing left to do.
-    pub async fn step(&self, workload: Workload, connection: &mut Connection) -> Result<Option<Done>> {
+    pub async fn run_operation(
+        &self,
+        workload: Workload,
+        connection: &mut BenchConnectionState,
+    ) -> Result<Option<OperationCounts>> {
         let is_skewed = matches!(workload, Workload::Zipf | Workload::ZipfMixed);
-        let any = self.prepared(if is_skewed { zipf(self.count) } else { random_range(0..self.count) });
-        let new = || format!("{}new/{:016x}", self.prefix, rand::random::<u64>());
-        let mut get = self.request(Method::GET, &any);
+        let existing_key =
+            self.prepared_key(if is_skewed { sample_zipf(self.count) } else { random_range(0..self.count) });
+        let new_key = || format!("{}new/{:016x}", self.prefix, rand::random::<u64>());
+        let mut get = self.build_request(Method::GET, &existing_key);
         Ok(Some(match workload {
-            Workload::Put => self.put(&new()).await?,
-            Workload::Multipart => Box::pin(self.multipart(&new())).await?,
-            Workload::ZipfMixed if rand::random_ratio(1, 100) => self.put(&any).await?,
+            Workload::Put => self.put(&new_key()).await?,
+            Workload::Multipart => Box::pin(self.put_multipart(&new_key())).await?,
+            Workload::ZipfMixed if rand::random_ratio(1, 100) => self.put(&existing_key).await?,
             Workload::Get | Workload::Zipf | Workload::ZipfMixed => {
-                drain(self.store.once(&get).await?, self.size).await?
+                drain_body(self.store.send_bodiless_once(&get).await?, self.size).await?
             }
-            Workload::Presigned => drain(self.store.presigned(&get).await?, self.size).await?,
+            Workload::Presigned => drain_body(self.store.send_presigned(&get).await?, self.size).await?,
             Workload::Range => {
-                let len = self.size.min(PIECE);
+                let len = self.size.min(SLICE_LEN);
                 let first = random_range(0..=self.size - len);
                 let range = format!("bytes={first}-{}", (first + len).saturating_sub(1));
                 get.headers.insert(header::RANGE, HeaderValue::try_from(range)?);
-                drain(self.store.once(&get).await?, len).await?
+                drain_body(self.store.send_bodiless_once(&get).await?, len).await?
             }
-            Workload::Head => self.bare(Method::HEAD, &any).await?,
-            Workload::Copy => self.copy(&any, &new()).await?,
+            Workload::Head => self.send_without_body(Method::HEAD, &existing_key).await?,
+            Workload::Copy => self.copy(&existing_key, &new_key()).await?,
             Workload::List | Workload::Browse => {
                 let mut query = vec![("prefix", format!("{}old/", self.prefix))];
                 query.extend((workload == Workload::Browse).then(|| ("delimiter", "/".to_owned())));
-                let page = self.page(query, &mut connection.token).await?;
+                let page = self.fetch_list_page(query, &mut connection.continuation_token).await?;
                 let tag = if workload == Workload::Browse { "<CommonPrefixes>" } else { "<Key>" };
-                Done { keys: memmem::find_iter(&page, tag).count() as u64, ..Done::default() }
+                OperationCounts { keys: memmem::find_iter(&page, tag).count() as u64, ..OperationCounts::default() }
             }
             Workload::Mixed => match random_range(0..100) {
-                0..45 => drain(self.store.once(&get).await?, self.size).await?,
-                45..75 => self.bare(Method::HEAD, &any).await?,
-                90.. if let Some(key) = connection.own.pop() => self.bare(Method::DELETE, &key).await?,
+                0..45 => drain_body(self.store.send_bodiless_once(&get).await?, self.size).await?,
+                45..75 => self.send_without_body(Method::HEAD, &existing_key).await?,
+                90.. if let Some(key) = connection.uploaded_keys.pop() => {
+                    self.send_without_body(Method::DELETE, &key).await?
+                }
                 _ => {
-                    let key = new();
-                    self.put(&key).await.inspect(|_| connection.own.push(key.clone()))?
+                    let key = new_key();
+                    self.put(&key).await.inspect(|_| connection.uploaded_keys.push(key.clone()))?
                 }
             },
-            Workload::Delete => match self.take(1).first() {
-                Some(key) => self.bare(Method::DELETE, key).await?,
+            Workload::Delete => match self.claim_for_deletion(1).first() {
+                Some(key) => self.send_without_body(Method::DELETE, key).await?,
                 None => return Ok(None),
             },
-            Workload::DeleteMany => match &self.take(BATCH)[..] {
+            Workload::DeleteMany => match &self.claim_for_deletion(DELETE_BATCH_KEYS)[..] {
                 [] => return Ok(None),
                 keys => self.delete_many(keys).await?,
             },
         }))
     }
 
-    fn prepared(&self, number: u64) -> String {
-        format!("{}old/{}/{number:010}", self.prefix, number % FOLDERS)
+    fn prepared_key(&self, number: u64) -> String {
+        format!("{}old/{}/{number:010}", self.prefix, number % FOLDER_COUNT)
     }
 
-    /// Claims up to `most` prepared objects for deletion by one connection.
-    fn take(&self, most: u64) -> Vec<String> {
-        let first = self.missing.fetch_add(most, Relaxed);
-        (first..self.count.min(first + most)).map(|number| self.prepared(number)).collect()
+    /// Claims up to `max_keys` prepared objects for deletion by one connection.
+    fn claim_for_deletion(&self, max_keys: u64) -> Vec<String> {
+        let first = self.first_existing.fetch_add(max_keys, Relaxed);
+        (first..self.count.min(first + max_keys)).map(|number| self.prepared_key(number)).collect()
     }
 
-    fn request<'a>(&'a self, method: Method, key: &'a str) -> S3Request<'a> {
-        S3Request { method, bucket: &self.bucket, key, ..S3Request::default() }
+    fn build_request<'a>(&'a self, method: Method, key: &'a str) -> RemoteRequest<'a> {
+        RemoteRequest { method, bucket: &self.bucket, key, ..RemoteRequest::default() }
     }
 
-    fn body(&self, len: u64) -> Body {
-        let piece = |at: u64| {
-            let start = random_range(0..NOISE - PIECE as usize);
-            self.noise.slice(start..start + (len - at).min(PIECE) as usize)
+    fn random_body(&self, len: u64) -> Body {
+        let slice = |at: u64| {
+            let start = random_range(0..RANDOM_BUFFER_LEN - SLICE_LEN as usize);
+            self.random_bytes.slice(start..start + (len - at).min(SLICE_LEN) as usize)
         };
-        if len <= PIECE {
-            return piece(0).into();
+        if len <= SLICE_LEN {
+            return slice(0).into();
         }
-        let pieces: Vec<Result<Bytes, Infallible>> = (0..len).step_by(PIECE as usize).map(piece).map(Ok).collect();
-        Body::wrap_stream(stream::iter(pieces))
+        let slices: Vec<Result<Bytes, Infallible>> = (0..len).step_by(SLICE_LEN as usize).map(slice).map(Ok).collect();
+        Body::wrap_stream(stream::iter(slices))
     }
 
-    async fn bare(&self, method: Method, key: &str) -> Result<Done> {
-        drain(self.store.once(&self.request(method, key)).await?, 0).await
+    async fn send_without_body(&self, method: Method, key: &str) -> Result<OperationCounts> {
+        drain_body(self.store.send_bodiless_once(&self.build_request(method, key)).await?, 0).await
     }
 
-    async fn put(&self, key: &str) -> Result<Done> {
-        self.store.put(self.request(Method::PUT, key), self.size, self.body(self.size)).await?.bytes().await?;
-        Ok(Done { keys: 1, read: 0, stored: self.size })
+    async fn put(&self, key: &str) -> Result<OperationCounts> {
+        self.store
+            .send_streaming(self.build_request(Method::PUT, key), self.size, self.random_body(self.size))
+            .await?
+            .bytes()
+            .await?;
+        Ok(OperationCounts { keys: 1, bytes_read: 0, bytes_stored: self.size })
     }
 
-    async fn copy(&self, source: &str, key: &str) -> Result<Done> {
-        let mut ask = self.request(Method::PUT, key);
-        ask.headers.insert("x-amz-copy-source", HeaderValue::try_from(format!("/{}/{source}", self.bucket))?);
-        self.exchange(ask, String::new(), ("CopyObjectResult", "ETag")).await?;
-        Ok(Done { keys: 1, read: 0, stored: self.size })
+    async fn copy(&self, source: &str, key: &str) -> Result<OperationCounts> {
+        let mut request = self.build_request(Method::PUT, key);
+        request.headers.insert("x-amz-copy-source", HeaderValue::try_from(format!("/{}/{source}", self.bucket))?);
+        self.send_xml(request, String::new(), ("CopyObjectResult", "ETag")).await?;
+        Ok(OperationCounts { keys: 1, bytes_read: 0, bytes_stored: self.size })
     }
 
-    async fn multipart(&self, key: &str) -> Result<Done> {
-        let with = |method, query| S3Request { query, ..self.request(method, key) };
-        let create = with(Method::POST, vec![("uploads", String::new())]);
-        let upload = self.exchange(create, String::new(), ("InitiateMultipartUploadResult", "UploadId")).await?;
+    async fn put_multipart(&self, key: &str) -> Result<OperationCounts> {
+        let request_with = |method, query| RemoteRequest { query, ..self.build_request(method, key) };
+        let create = request_with(Method::POST, vec![("uploads", String::new())]);
+        let upload = self.send_xml(create, String::new(), ("InitiateMultipartUploadResult", "UploadId")).await?;
         let upload = ("uploadId", upload.context("the response has no upload ID")?);
         self.uploads.lock().insert(key.to_owned(), upload.1.clone());
-        let mut parts = Document::new("CompleteMultipartUpload");
-        for number in 1..=self.size.div_ceil(PART).max(1) {
-            let len = (self.size - (number - 1) * PART).min(PART);
-            let part = with(Method::PUT, vec![("partNumber", number.to_string()), upload.clone()]);
-            let response = self.store.put(part, len, self.body(len)).await?;
+        let mut parts = XmlDocument::new("CompleteMultipartUpload");
+        for number in 1..=self.size.div_ceil(PART_LEN).max(1) {
+            let len = (self.size - (number - 1) * PART_LEN).min(PART_LEN);
+            let part = request_with(Method::PUT, vec![("partNumber", number.to_string()), upload.clone()]);
+            let response = self.store.send_streaming(part, len, self.random_body(len)).await?;
             let etag = response.headers().get(header::ETAG).context("a part has no ETag")?.to_str()?;
             parts.open("Part").display("PartNumber", number).text("ETag", etag).close();
         }
-        self.exchange(with(Method::POST, vec![upload]), parts.finish(), ("CompleteMultipartUploadResult", "ETag"))
-            .await?;
+        self.send_xml(
+            request_with(Method::POST, vec![upload]),
+            parts.finish(),
+            ("CompleteMultipartUploadResult", "ETag"),
+        )
+        .await?;
         self.uploads.lock().remove(key);
-        Ok(Done { keys: 1, read: 0, stored: self.size })
+        Ok(OperationCounts { keys: 1, bytes_read: 0, bytes_stored: self.size })
     }
 
-    async fn delete_many(&self, keys: &[String]) -> Result<Done> {
-        let mut document = Document::new("Delete");
+    async fn delete_many(&self, keys: &[String]) -> Result<OperationCounts> {
+        let mut document = XmlDocument::new("Delete");
         for key in keys {
             document.open("Object").text("Key", key).close();
         }
         document.text("Quiet", "true");
         let text = document.finish();
-        let (query, headers) = (vec![("delete", String::new())], with_md5(text.as_bytes())?);
-        let ask = S3Request { query, headers, ..self.request(Method::POST, "") };
-        let response = self.store.put(ask, text.len() as u64, text.into()).await?.text().await?;
+        let (query, headers) = (vec![("delete", String::new())], content_md5_headers(text.as_bytes())?);
+        let request = RemoteRequest { query, headers, ..self.build_request(Method::POST, "") };
+        let response = self.store.send_streaming(request, text.len() as u64, text.into()).await?.text().await?;
         ensure!(!response.contains("<Error>"), "some keys were not deleted: DeleteObjects reported errors");
-        Ok(Done { keys: keys.len() as u64, ..Done::default() })
+        Ok(OperationCounts { keys: keys.len() as u64, ..OperationCounts::default() })
     }
 
-    /// Sends an XML document, and returns the text of the response's element `wanted`. Fails unless the response's root
+    /// Sends an XML document, and returns the text of the response's element `element`. Fails unless the response's root
     /// element is `root`, because S3 may send an error with a success status.
-    async fn exchange(&self, ask: S3Request<'_>, text: String, (root, wanted): (&str, &str)) -> Result<Option<String>> {
-        let response = self.store.put(ask, text.len() as u64, text.into()).await?.bytes().await?;
-        let mut found = None;
-        elements(response.trim_ascii_start(), root, |name, reader| match name == wanted {
-            true => reader.text().map(|text| found = Some(text)),
-            false => reader.skip(),
+    async fn send_xml(
+        &self,
+        request: RemoteRequest<'_>,
+        text: String,
+        (root, element): (&str, &str),
+    ) -> Result<Option<String>> {
+        let response = self.store.send_streaming(request, text.len() as u64, text.into()).await?.bytes().await?;
+        let mut value = None;
+        for_each_xml_child(response.trim_ascii_start(), root, |name, reader| match name == element {
+            true => reader.read_text().map(|text| value = Some(text)),
+            false => reader.skip_element(),
         })?;
-        Ok(found)
+        Ok(value)
     }
 
     /// Returns the next listing page unparsed, because parsing would cost more than most servers spend on the listing.
-    async fn page(&self, mut query: Vec<(&str, String)>, token: &mut Option<String>) -> Result<Bytes> {
+    async fn fetch_list_page(&self, mut query: Vec<(&str, String)>, token: &mut Option<String>) -> Result<Bytes> {
         query.push(("list-type", "2".to_owned()));
         query.extend(token.take().map(|token| ("continuation-token", token)));
         query.sort();
-        let page = self.store.once(&S3Request { query, ..self.request(Method::GET, "") }).await?.bytes().await?;
+        let page = self
+            .store
+            .send_bodiless_once(&RemoteRequest { query, ..self.build_request(Method::GET, "") })
+            .await?
+            .bytes()
+            .await?;
         ensure!(memmem::find(&page, b"<ListBucketResult").is_some(), "the response is not an object listing");
-        *token = texts(&page, "<NextContinuationToken>").next().filter(|token| !token.is_empty());
+        *token = texts_after_tag(&page, "<NextContinuationToken>").next().filter(|token| !token.is_empty());
         Ok(page)
     }
 }
 
 /// Returns the text after each occurrence of `tag`. Benchmark keys need no unescaping.
-fn texts(page: &[u8], tag: &str) -> impl Iterator<Item = String> {
+fn texts_after_tag(page: &[u8], tag: &str) -> impl Iterator<Item = String> {
     memmem::find_iter(page, tag).filter_map(move |at| {
         let rest = &page[at + tag.len()..];
         Some(String::from_utf8_lossy(&rest[..memchr::memchr(b'<', rest)?]).into_owned())
@@ -334,7 +364,7 @@ fn texts(page: &[u8], tag: &str) -> impl Iterator<Item = String> {
 
 /// Returns a random number below `count`, by Zipf's law with the exponent 1. Uses rejection sampling: rank n is drawn
 /// in proportion to ln(1 + 1/n), and accepted with the probability that makes its share proportional to 1/n.
-fn zipf(count: u64) -> u64 {
+fn sample_zipf(count: u64) -> u64 {
     loop {
         let rank = (count as f64 + 1.0).powf(rand::random()).floor();
         if rand::random::<f64>() * rank * rank.recip().ln_1p() <= std::f64::consts::LN_2 {
@@ -344,11 +374,11 @@ fn zipf(count: u64) -> u64 {
 }
 
 /// Reads and discards a response body, and checks that it has `len` bytes.
-async fn drain(mut response: Response, len: u64) -> Result<Done> {
-    let mut read = 0;
-    while let Some(piece) = response.chunk().await? {
-        read += piece.len() as u64;
+async fn drain_body(mut response: Response, len: u64) -> Result<OperationCounts> {
+    let mut bytes_read = 0;
+    while let Some(slice) = response.chunk().await? {
+        bytes_read += slice.len() as u64;
     }
-    ensure!(read == len, "the response has {read} bytes; expected {len}");
-    Ok(Done { keys: 1, read, stored: 0 })
+    ensure!(bytes_read == len, "the response has {bytes_read} bytes; expected {len}");
+    Ok(OperationCounts { keys: 1, bytes_read, bytes_stored: 0 })
 }

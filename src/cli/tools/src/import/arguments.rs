@@ -2,22 +2,22 @@
 
 use std::path::PathBuf;
 
-use cairn_cli_common::endpoint::{Endpoint, LOCAL_URL};
-use cairn_cli_common::place::bucket_name;
+use cairn_cli_common::endpoint::{AdminEndpoint, LOCAL_URL};
+use cairn_cli_common::place::parse_bucket_name;
 use clap::{Arg, Args, Subcommand};
 
 /// The source kind defaults to `s3`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub struct Import {
+pub struct ImportArgs {
     #[command(subcommand)]
-    pub kind: Option<Kind>,
+    pub kind: Option<ImportKind>,
     #[command(flatten)]
-    pub options: Options,
+    pub options: ImportOptions,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Kind {
+pub enum ImportKind {
     /// Import buckets with their settings and objects (the default).
     ///
     /// The source keys must be allowed to read each bucket's settings, and every version with its tags. Object Lock
@@ -28,7 +28,7 @@ pub enum Kind {
     ///
     /// Copies that an earlier run wrote without their times are not written again. To correct them, delete all their
     /// versions in Cairn and repeat the import.
-    S3(Options),
+    S3(ImportOptions),
     /// Import buckets, and also MinIO's users, groups, service accounts and policies.
     ///
     /// All identities are imported, even if you name buckets, except root's own keys, sessions, expired keys, and LDAP
@@ -37,18 +37,18 @@ pub enum Kind {
     ///
     /// If a policy or group is rejected, its users are skipped. Those from an earlier run keep their old permissions,
     /// unless --overwrite is given, which disables them.
-    Minio(Options),
+    Minio(ImportOptions),
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(mut_arg("endpoint", target_endpoint))]
-pub struct Options {
+#[command(mut_arg("endpoint", describe_target_endpoint))]
+pub struct ImportOptions {
     /// Alias or URL of the source store. For a URL, set its credentials in CAIRN_SOURCE_ACCESS_KEY and CAIRN_SOURCE_SECRET_KEY, and for
     /// temporary credentials also CAIRN_SOURCE_SESSION_TOKEN.
     #[arg(value_name = "URL", required = true)]
     pub url: Option<String>,
     /// Buckets to import [default: all that the source credentials can list]
-    #[arg(value_name = "BUCKET", value_parser = bucket_name)]
+    #[arg(value_name = "BUCKET", value_parser = parse_bucket_name)]
     pub buckets: Vec<String>,
     /// Region to sign source requests for, unless the source reports its own.
     #[arg(long, value_name = "NAME", default_value = "us-east-1")]
@@ -113,22 +113,22 @@ pub struct Options {
     #[arg(long, requires = "report")]
     pub read_all: bool,
     #[command(flatten)]
-    pub endpoint: Endpoint,
+    pub endpoint: AdminEndpoint,
 }
 
-/// Describes `--endpoint` as [`Endpoint::as_import_target`] resolves it.
-fn target_endpoint(argument: Arg) -> Arg {
+/// Describes `--endpoint` as [`AdminEndpoint::to_import_target`] resolves it.
+fn describe_target_endpoint(argument: Arg) -> Arg {
     argument.default_value(LOCAL_URL).help("URL of the Cairn server or gateway to import into")
 }
 
-impl Options {
+impl ImportOptions {
     /// Whether the target should end up as an exact mirror of the source.
-    pub fn mirrors(&self) -> bool {
+    pub fn is_exact_mirror(&self) -> bool {
         self.delete && self.overwrite
     }
 
     /// Whether success claims that the stores match, so that access which only the target grants is a failure.
     pub(super) fn is_strict(&self) -> bool {
-        self.mirrors() || self.report.is_some()
+        self.is_exact_mirror() || self.report.is_some()
     }
 }

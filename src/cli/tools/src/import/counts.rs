@@ -6,80 +6,80 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::dry_run::{Action, Planned};
-use super::omissions::Omissions;
+use super::dry_run::{DryRunPlan, ImportAction};
+use super::omissions::ImportOmissions;
 
 /// Maximum number of problems that are reported individually.
-const MAX_REPORTED: usize = 100;
+const MAX_REPORTED_PROBLEMS: usize = 100;
 
 #[derive(Default)]
-pub struct Counts {
+pub struct ImportTotals {
     pub buckets: AtomicU64,
     pub keys: AtomicU64,
-    pub same: AtomicU64,
+    pub unchanged: AtomicU64,
     pub copied: AtomicU64,
     pub bytes: AtomicU64,
     pub updated: AtomicU64,
     pub repaired: AtomicU64,
     pub identities: AtomicU64,
-    pub newer: AtomicU64,
+    pub newer_in_target: AtomicU64,
     pub deleted: AtomicU64,
     /// Number of current objects that the source lacks, and that remain because `--delete` is not set.
     pub only_in_target: AtomicU64,
     pub failed: AtomicU64,
-    /// Number of problems counted against [`MAX_REPORTED`].
-    pub capped: AtomicUsize,
+    /// Number of problems counted against [`MAX_REPORTED_PROBLEMS`].
+    pub problem_count: AtomicUsize,
     pub problems: Mutex<Vec<String>>,
     /// The identities and bucket settings that `--overwrite` has replaced.
     pub replaced: Mutex<Vec<String>>,
     /// Whether the source has turned out to be MinIO.
     pub is_from_minio: AtomicBool,
-    pub omissions: Arc<Omissions>,
+    pub omissions: Arc<ImportOmissions>,
     /// The changes that were skipped; `None` unless this is a dry run.
-    pub planned: Option<Planned>,
+    pub dry_run_plan: Option<DryRunPlan>,
 }
 
-impl Counts {
+impl ImportTotals {
     /// In a dry run, records a change and returns true: the caller must then skip it.
-    pub fn plan(&self, action: Action, subject: impl FnOnce() -> String) -> bool {
-        self.planned.as_ref().map(|planned| planned.add(action, subject())).is_some()
+    pub fn record_if_dry_run(&self, action: ImportAction, subject: impl FnOnce() -> String) -> bool {
+        self.dry_run_plan.as_ref().map(|planned| planned.add(action, subject())).is_some()
     }
 
-    pub fn problem(&self, what: String) {
+    pub fn record_problem(&self, description: String) {
         let mut problems = self.problems.lock();
-        match self.capped.fetch_add(1, Relaxed) {
-            ..MAX_REPORTED => problems.push(what),
-            MAX_REPORTED => problems.push("and more problems, which are not listed".to_owned()),
+        match self.problem_count.fetch_add(1, Relaxed) {
+            ..MAX_REPORTED_PROBLEMS => problems.push(description),
+            MAX_REPORTED_PROBLEMS => problems.push("and more problems, which are not listed".to_owned()),
             _ => {}
         }
     }
 
     /// Records a failure. Failures have their own limit, so that lesser problems cannot crowd them out.
-    pub fn failed(&self, what: String) {
-        match self.failed.fetch_add(1, Relaxed) < MAX_REPORTED as u64 {
-            true => self.problems.lock().push(what),
-            false => self.problem(what),
+    pub fn record_failure(&self, description: String) {
+        match self.failed.fetch_add(1, Relaxed) < MAX_REPORTED_PROBLEMS as u64 {
+            true => self.problems.lock().push(description),
+            false => self.record_problem(description),
         }
     }
 
     /// Records a remaining difference in buckets, settings or identities. Always reported, because the target may grant
     /// access that the source has revoked.
-    pub fn leftover(&self, what: String, fails: bool) {
-        self.failed.fetch_add(u64::from(fails), Relaxed);
-        self.problems.lock().push(what);
+    pub fn record_difference(&self, description: String, is_failure: bool) {
+        self.failed.fetch_add(u64::from(is_failure), Relaxed);
+        self.problems.lock().push(description);
     }
 
     pub fn to_json(&self) -> Value {
         json!({
             "buckets": self.buckets.load(Relaxed),
             "keys": self.keys.load(Relaxed),
-            "there_already": self.same.load(Relaxed),
+            "there_already": self.unchanged.load(Relaxed),
             "versions_copied": self.copied.load(Relaxed),
             "bytes_copied": self.bytes.load(Relaxed),
             "versions_updated": self.updated.load(Relaxed),
             "versions_repaired": self.repaired.load(Relaxed),
             "identities_copied": self.identities.load(Relaxed),
-            "newer_in_target": self.newer.load(Relaxed),
+            "newer_in_target": self.newer_in_target.load(Relaxed),
             "deleted": self.deleted.load(Relaxed),
             "objects_only_in_target": self.only_in_target.load(Relaxed),
             "replaced": *self.replaced.lock(),

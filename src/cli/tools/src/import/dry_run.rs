@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use cairn_cli_common::store::{S3Request, Store};
+use cairn_cli_common::store::{RemoteRequest, RemoteStore};
 use http::Method;
 use parking_lot::Mutex;
 
 /// Maximum number of changes of each kind that are listed individually.
-const MAX_LISTED: usize = 100;
+const MAX_LISTED_CHANGES: usize = 100;
 
 /// A kind of change, in the order of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Action {
+pub enum ImportAction {
     ImportIdentity,
     DisableUser,
     CreateBucket,
@@ -22,7 +22,7 @@ pub enum Action {
     Delete,
 }
 
-impl Action {
+impl ImportAction {
     fn verb(self) -> &'static str {
         match self {
             Self::ImportIdentity => "import",
@@ -38,14 +38,14 @@ impl Action {
 
 /// For each kind of change, its first subjects in byte order and the number of further ones.
 #[derive(Default)]
-pub struct Planned(Mutex<BTreeMap<Action, (BTreeSet<String>, u64)>>);
+pub struct DryRunPlan(Mutex<BTreeMap<ImportAction, (BTreeSet<String>, u64)>>);
 
-impl Planned {
-    pub fn add(&self, action: Action, subject: String) {
-        let mut all = self.0.lock();
-        let (listed, more) = all.entry(action).or_default();
+impl DryRunPlan {
+    pub fn add(&self, action: ImportAction, subject: String) {
+        let mut changes = self.0.lock();
+        let (listed, more) = changes.entry(action).or_default();
         listed.insert(subject);
-        if listed.len() > MAX_LISTED {
+        if listed.len() > MAX_LISTED_CHANGES {
             listed.pop_last();
             *more += 1;
         }
@@ -63,15 +63,15 @@ impl Planned {
 
 /// Returns whether an existing bucket is known to belong to another user than the caller. A real import learns this by
 /// trying to create the bucket.
-pub async fn belongs_to_other(store: &Store, bucket: &str) -> bool {
-    let acl = S3Request { bucket, query: vec![("acl", String::new())], ..S3Request::default() };
-    let list = S3Request { query: vec![("max-buckets", "1".to_owned())], ..S3Request::default() };
-    matches!((owner(store, acl).await, owner(store, list).await), (Ok(Some(owner)), Ok(Some(caller))) if owner != caller)
+pub async fn has_other_owner(store: &RemoteStore, bucket: &str) -> bool {
+    let acl = RemoteRequest { bucket, query: vec![("acl", String::new())], ..RemoteRequest::default() };
+    let list = RemoteRequest { query: vec![("max-buckets", "1".to_owned())], ..RemoteRequest::default() };
+    matches!((fetch_owner_id(store, acl).await, fetch_owner_id(store, list).await), (Ok(Some(owner)), Ok(Some(caller))) if owner != caller)
 }
 
 /// Returns the owner's ID in the response to a GET request.
-async fn owner(store: &Store, request: S3Request<'_>) -> Result<Option<String>> {
-    let document = store.document(&S3Request { method: Method::GET, ..request }).await?;
+async fn fetch_owner_id(store: &RemoteStore, request: RemoteRequest<'_>) -> Result<Option<String>> {
+    let document = store.fetch_document(&RemoteRequest { method: Method::GET, ..request }).await?;
     let document = String::from_utf8_lossy(&document);
     let id = document.split_once("<Owner>").and_then(|(_, rest)| rest.split_once("<ID>")?.1.split_once("</ID>"));
     Ok(id.map(|(id, _)| id.to_owned()))

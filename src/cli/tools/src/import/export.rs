@@ -10,33 +10,33 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Maximum size in bytes of the archive, and of each file in it.
-const MAX_LEN: usize = 64 << 20;
+const MAX_EXPORT_LEN: usize = 64 << 20;
 
-pub struct Export {
+pub struct MinioIamExport {
     pub policies: BTreeMap<String, Value>,
-    pub users: BTreeMap<String, User>,
-    pub groups: BTreeMap<String, Group>,
-    pub service_accounts: BTreeMap<String, ServiceAccount>,
-    pub user_mappings: BTreeMap<String, Mapping>,
-    pub group_mappings: BTreeMap<String, Mapping>,
+    pub users: BTreeMap<String, MinioExportedUser>,
+    pub groups: BTreeMap<String, MinioExportedGroup>,
+    pub service_accounts: BTreeMap<String, MinioExportedServiceAccount>,
+    pub user_mappings: BTreeMap<String, MinioPolicyMapping>,
+    pub group_mappings: BTreeMap<String, MinioPolicyMapping>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct User {
+pub struct MinioExportedUser {
     pub secret_key: String,
     pub status: String,
 }
 
 #[derive(Deserialize)]
-pub struct Group {
+pub struct MinioExportedGroup {
     pub status: String,
     pub members: Option<BTreeSet<String>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ServiceAccount {
+pub struct MinioExportedServiceAccount {
     pub parent: String,
     pub secret_key: String,
     pub status: String,
@@ -49,38 +49,38 @@ pub struct ServiceAccount {
 }
 
 #[derive(Deserialize)]
-pub struct Mapping {
+pub struct MinioPolicyMapping {
     /// Comma-separated policy names.
     pub policy: String,
 }
 
-impl Export {
+impl MinioIamExport {
     /// Downloads and parses the archive in the response to an export request.
     ///
     /// # Errors
     /// The response is truncated, too large, or not an IAM export.
-    pub async fn read(mut response: reqwest::Response) -> Result<Self> {
+    pub async fn from_response(mut response: reqwest::Response) -> Result<Self> {
         let mut zip = Vec::new();
         while let Some(bytes) = response.chunk().await? {
             zip.extend_from_slice(&bytes);
-            ensure!(zip.len() <= MAX_LEN, "the export is longer than {MAX_LEN} bytes");
+            ensure!(zip.len() <= MAX_EXPORT_LEN, "the export is longer than {MAX_EXPORT_LEN} bytes");
         }
         Ok(Self {
-            policies: file(&zip, "policies")?,
-            users: file(&zip, "users")?,
-            groups: file(&zip, "groups")?,
-            service_accounts: file(&zip, "svcaccts")?,
-            user_mappings: file(&zip, "user_mappings")?,
-            group_mappings: file(&zip, "group_mappings")?,
+            policies: read_zipped_json(&zip, "policies")?,
+            users: read_zipped_json(&zip, "users")?,
+            groups: read_zipped_json(&zip, "groups")?,
+            service_accounts: read_zipped_json(&zip, "svcaccts")?,
+            user_mappings: read_zipped_json(&zip, "user_mappings")?,
+            group_mappings: read_zipped_json(&zip, "group_mappings")?,
         })
     }
 }
 
-fn file<T: DeserializeOwned>(zip: &[u8], name: &str) -> Result<T> {
+fn read_zipped_json<T: DeserializeOwned>(zip: &[u8], name: &str) -> Result<T> {
     let path = format!("iam-assets/{name}.json");
     let (mut archive, mut text) = (zip::ZipArchive::new(std::io::Cursor::new(zip))?, Vec::new());
     let entry = archive.by_name(&path).with_context(|| format!("the export has no {path}"))?;
-    entry.take(MAX_LEN as u64).read_to_end(&mut text)?;
+    entry.take(MAX_EXPORT_LEN as u64).read_to_end(&mut text)?;
     // Drop the parser's message, because it could quote a secret.
     serde_json::from_slice(&text).ok().with_context(|| format!("cannot parse {path} in the export"))
 }
@@ -88,31 +88,33 @@ fn file<T: DeserializeOwned>(zip: &[u8], name: &str) -> Result<T> {
 /// Normalizes a policy for comparison. MinIO returns actions and resources in a different order each time.
 pub fn normalize_policy(policy: &Value) -> BTreeSet<String> {
     let mut rules = BTreeSet::new();
-    for statement in items(&policy["Statement"]) {
+    for statement in as_json_slice(&policy["Statement"]) {
         let mut rest = statement.as_object().cloned().unwrap_or_default();
         rest.remove("Sid");
-        for action in items(&statement["Action"]) {
+        for action in as_json_slice(&statement["Action"]) {
             let mut rule = rest.clone();
             if action.as_str().is_some_and(|action| action.starts_with("admin:") || action == "kms:*") {
                 rule.retain(|name, value| {
-                    name != "Resource" || !matches!(&*sorted(value), "\"*\"" | "\"arn:aws:s3:::*\"")
+                    name != "Resource" || !matches!(&*canonical_text(value), "\"*\"" | "\"arn:aws:s3:::*\"")
                 });
             }
             rule.insert("Action".to_owned(), action.clone());
-            rules.insert(sorted(&rule.into()));
+            rules.insert(canonical_text(&rule.into()));
         }
     }
     rules
 }
 
-fn items(value: &Value) -> &[Value] {
+fn as_json_slice(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
-fn sorted(value: &Value) -> String {
+fn canonical_text(value: &Value) -> String {
     let parts: BTreeSet<String> = match value {
-        Value::Array(values) => values.iter().map(sorted).collect(),
-        Value::Object(fields) => fields.iter().map(|(name, value)| format!("{name:?}({})", sorted(value))).collect(),
+        Value::Array(values) => values.iter().map(canonical_text).collect(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, value)| format!("{name:?}({})", canonical_text(value))).collect()
+        }
         _ => return value.to_string(),
     };
     Vec::from_iter(parts).join(",")

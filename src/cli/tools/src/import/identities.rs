@@ -7,69 +7,88 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::store::{S3Request, Store, code_of};
+use cairn_cli_common::store::{RemoteRequest, RemoteStore, s3_error_code};
 
-use cairn_gateway_policy::{Kind, builtin};
-use cairn_gateway_protocol::sealed;
+use cairn_gateway_policy::{PolicyKind, builtin};
+use cairn_gateway_protocol::minio_encryption;
 use http::Method;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::Counts;
-use super::arguments::Options;
-use super::dry_run::Action;
-use super::export::{Export, Group, Mapping, ServiceAccount, User, normalize_policy};
-use super::policy::{lost_rights, translate, with_buckets};
+use super::ImportTotals;
+use super::arguments::ImportOptions;
+use super::dry_run::ImportAction;
+use super::export::{
+    MinioExportedGroup, MinioExportedServiceAccount, MinioExportedUser, MinioIamExport, MinioPolicyMapping,
+    normalize_policy,
+};
+use super::policy::{describe_lost_rights, translate_minio_policy, with_bucket_statements};
 
 /// Client for a store's MinIO admin API.
-struct Admin {
-    store: Store,
+struct MinioAdminClient {
+    store: RemoteStore,
     /// Whether to skip the calls that change something.
     is_dry_run: bool,
 }
 
-impl Admin {
-    fn of(store: &Store, is_dry_run: bool) -> Self {
-        let store = store.signing_as(store.credentials().access_key, store.credentials().secret_key, Some(""));
+impl MinioAdminClient {
+    fn new(store: &RemoteStore, is_dry_run: bool) -> Self {
+        let store = store.with_credentials(store.credentials().access_key, store.credentials().secret_key, Some(""));
         Self { store, is_dry_run }
     }
 
-    async fn call(&self, method: Method, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<reqwest::Response> {
-        let key = format!("admin/v3/{call}");
+    async fn call(
+        &self,
+        method: Method,
+        route: &str,
+        query: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<reqwest::Response> {
+        let key = format!("admin/v3/{route}");
         let query = query.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        self.store.send(&S3Request { method, bucket: "minio", key: &key, query, ..S3Request::default() }, body).await
+        self.store
+            .send(&RemoteRequest { method, bucket: "minio", key: &key, query, ..RemoteRequest::default() }, body)
+            .await
     }
 
     /// Fetches a policy, IAM group, user or service account, or a list of them. Returns `None` if it does not exist.
-    async fn get(&self, call: &str, query: &[(&str, &str)]) -> Result<Option<Value>> {
+    async fn get(&self, route: &str, query: &[(&str, &str)]) -> Result<Option<Value>> {
         let is_missing = |code: &str| code.starts_with("XMinioAdminNoSuch") || code == "XMinioInvalidIAMCredentials";
-        let body = match self.call(Method::GET, call, query, b"").await {
-            Err(error) if code_of(&error).is_some_and(is_missing) => return Ok(None),
+        let body = match self.call(Method::GET, route, query, b"").await {
+            Err(error) if s3_error_code(&error).is_some_and(is_missing) => return Ok(None),
             response => response?.bytes().await?,
         };
-        let opened = || serde_json::from_slice(&sealed::open(self.store.credentials().secret_key, &body)?).ok();
-        serde_json::from_slice(&body).ok().or_else(opened).map(Some).context("cannot parse the admin API's response")
+        let decrypt = || {
+            serde_json::from_slice(&minio_encryption::decrypt_payload(self.store.credentials().secret_key, &body)?).ok()
+        };
+        serde_json::from_slice(&body).ok().or_else(decrypt).map(Some).context("cannot parse the admin API's response")
     }
 
-    async fn put(&self, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
-        self.change(Method::PUT, call, query, body).await
+    async fn put(&self, route: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
+        self.call_unless_dry_run(Method::PUT, route, query, body).await
     }
 
-    async fn change(&self, method: Method, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
-        if self.is_dry_run { Ok(()) } else { self.call(method, call, query, body).await.map(drop) }
+    async fn call_unless_dry_run(
+        &self,
+        method: Method,
+        route: &str,
+        query: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<()> {
+        if self.is_dry_run { Ok(()) } else { self.call(method, route, query, body).await.map(drop) }
     }
 
-    async fn put_sealed(&self, call: &str, query: &[(&str, &str)], body: Value) -> Result<()> {
+    async fn put_sealed(&self, route: &str, query: &[(&str, &str)], body: Value) -> Result<()> {
         // Skip the slow key derivation.
         if self.is_dry_run {
             return Ok(());
         }
-        let body = sealed::seal(self.store.credentials().secret_key, body.to_string().as_bytes());
-        self.put(call, query, &body.context("failed to encrypt the request")?).await
+        let body = minio_encryption::encrypt_payload(self.store.credentials().secret_key, body.to_string().as_bytes());
+        self.put(route, query, &body.context("failed to encrypt the request")?).await
     }
 
-    async fn attach(&self, name: &str, is_group: bool, policies: &BTreeSet<&str>) -> Result<()> {
+    async fn set_policies(&self, name: &str, is_group: bool, policies: &BTreeSet<&str>) -> Result<()> {
         let (is_group, policies) = (is_group.to_string(), Vec::from_iter(policies.iter().copied()).join(","));
         let query = [("isGroup", &*is_group), ("policyName", &policies), ("userOrGroup", name)];
         self.put("set-user-or-group-policy", &query, b"").await
@@ -82,96 +101,109 @@ impl Admin {
 }
 
 /// The result of importing one identity.
-enum Outcome {
+enum IdentityImportOutcome {
     Unchanged,
     Created,
     /// Holds a suffix for messages that names what only the target had attached; may be empty.
     Replaced(String),
 }
 
-struct Identities<'a> {
-    export: &'a Export,
-    target: &'a Store,
-    admin: Admin,
+struct IdentityImporter<'a> {
+    export: &'a MinioIamExport,
+    target: &'a RemoteStore,
+    admin: MinioAdminClient,
     overwrite: bool,
     /// Whether a difference in access is a failure.
     is_strict: bool,
-    counts: &'a Counts,
-    /// The policies that now match the source, each mapped to its name in the target. `groups` and `users` likewise
+    counts: &'a ImportTotals,
+    /// The policies that now match the source, each mapped to its name in the target. `imported_groups` and `imported_users` likewise
     /// hold the IAM groups and users that match.
-    policies: BTreeMap<&'a str, String>,
-    groups: BTreeSet<&'a str>,
-    users: BTreeSet<&'a str>,
+    imported_policies: BTreeMap<&'a str, String>,
+    imported_groups: BTreeSet<&'a str>,
+    imported_users: BTreeSet<&'a str>,
 }
 
 /// Imports all identities. A failure is counted, and stops only the identities that depend on the failed one.
 ///
 /// # Errors
 /// The source does not provide an IAM export, or the target does not list its users and access keys.
-pub(super) async fn import(source: &Store, target: &Store, options: &Options, counts: &Counts) -> Result<()> {
+pub(super) async fn import(
+    source: &RemoteStore,
+    target: &RemoteStore,
+    options: &ImportOptions,
+    counts: &ImportTotals,
+) -> Result<()> {
     let overwrite = options.overwrite;
-    let response = Admin::of(source, options.dry_run).call(Method::GET, "export-iam", &[], b"").await;
-    let mut export =
-        Export::read(response.context("the export needs MinIO as the source, and its root user's keys")?).await?;
+    let response = MinioAdminClient::new(source, options.dry_run).call(Method::GET, "export-iam", &[], b"").await;
+    let mut export = MinioIamExport::from_response(
+        response.context("the export needs MinIO as the source, and its root user's keys")?,
+    )
+    .await?;
     // MinIO denies everything to the members of a disabled group; Cairn only ignores the group's policies.
     for (name, group) in export.groups.iter().filter(|(_, group)| group.status != "enabled") {
         for member in group.members.iter().flatten() {
             if let Some(user) = export.users.get_mut(member).filter(|user| user.status == "enabled") {
                 "disabled".clone_into(&mut user.status);
-                counts.problem(format!("user {member}: imported as disabled, because its group {name} is disabled"));
+                counts.record_problem(format!(
+                    "user {member}: imported as disabled, because its group {name} is disabled"
+                ));
             }
         }
     }
     let export = &export;
     let (policies, groups, users) = Default::default();
-    let admin = Admin::of(target, options.dry_run);
-    let mut all = Identities {
+    let admin = MinioAdminClient::new(target, options.dry_run);
+    let mut importer = IdentityImporter {
         export,
         target,
         admin,
         overwrite,
         is_strict: options.is_strict(),
         counts,
-        policies,
-        groups,
-        users,
+        imported_policies: policies,
+        imported_groups: groups,
+        imported_users: users,
     };
     for (name, policy) in &export.policies {
-        let here = name_in_target(export, name, policy);
-        if all.count("policy", name, all.policy(&here, policy).await) {
-            if builtin::find(&here).is_none() {
-                all.report_lost_rights(&format!("policy {here}"), policy);
+        let target_name = name_in_target(export, name, policy);
+        if importer.record_outcome("policy", name, importer.import_policy(&target_name, policy).await) {
+            if builtin::find_builtin_policy(&target_name).is_none() {
+                importer.report_lost_rights(&format!("policy {target_name}"), policy);
             }
-            all.policies.insert(name, here);
+            importer.imported_policies.insert(name, target_name);
         }
     }
     for (name, group) in &export.groups {
-        if all.count("group", name, all.group(name, group).await) {
-            all.groups.insert(name);
+        if importer.record_outcome("group", name, importer.import_group(name, group).await) {
+            importer.imported_groups.insert(name);
         }
     }
     for (name, user) in &export.users {
-        if all.count("user", name, all.user(name, user).await) {
-            all.users.insert(name);
-        } else if overwrite && let Err(error) = all.disable(name).await {
-            counts.failed(format!("user {name}: failed to disable it: {error:#}"));
+        if importer.record_outcome("user", name, importer.import_user(name, user).await) {
+            importer.imported_users.insert(name);
+        } else if overwrite && let Err(error) = importer.disable_user(name).await {
+            counts.record_failure(format!("user {name}: failed to disable it: {error:#}"));
         }
     }
     for (name, account) in &export.service_accounts {
-        let is_roots = account.parent == source.credentials().access_key && !export.users.contains_key(&account.parent);
-        if all.count("service account", name, all.service_account(name, account, is_roots).await)
-            && let Some(policy) = &account.session_policy
+        let belongs_to_root =
+            account.parent == source.credentials().access_key && !export.users.contains_key(&account.parent);
+        if importer.record_outcome(
+            "service account",
+            name,
+            importer.import_service_account(name, account, belongs_to_root).await,
+        ) && let Some(policy) = &account.session_policy
         {
-            all.report_lost_rights(&format!("service account {name}"), policy);
+            importer.report_lost_rights(&format!("service account {name}"), policy);
         }
     }
-    all.report_target_only().await
+    importer.report_target_only().await
 }
 
 /// Returns a policy's name in the target. Built-in policies cannot be replaced, so a different policy of the same name
 /// gets the prefix `minio-`.
-fn name_in_target(export: &Export, name: &str, policy: &Value) -> String {
-    let built_in = builtin::find(name).and_then(|text| serde_json::from_str::<Value>(text).ok());
+fn name_in_target(export: &MinioIamExport, name: &str, policy: &Value) -> String {
+    let built_in = builtin::find_builtin_policy(name).and_then(|text| serde_json::from_str::<Value>(text).ok());
     let is_taken = built_in.is_some_and(|built_in| normalize_policy(&built_in) != normalize_policy(policy));
     let mut name = name.to_owned();
     while is_taken && export.policies.contains_key(&name) {
@@ -180,73 +212,79 @@ fn name_in_target(export: &Export, name: &str, policy: &Value) -> String {
     name
 }
 
-impl Identities<'_> {
+impl IdentityImporter<'_> {
     /// Counts the outcome of importing one identity, and returns whether it succeeded.
-    fn count(&self, kind: &str, name: &str, done: Result<Outcome>) -> bool {
-        match &done {
-            Ok(Outcome::Unchanged) => {}
+    fn record_outcome(&self, kind: &str, name: &str, result: Result<IdentityImportOutcome>) -> bool {
+        match &result {
+            Ok(IdentityImportOutcome::Unchanged) => {}
             Ok(outcome) => {
                 self.counts.identities.fetch_add(1, Relaxed);
-                if !self.counts.plan(Action::ImportIdentity, || format!("{kind} {name}"))
-                    && let Outcome::Replaced(detail) = outcome
+                if !self.counts.record_if_dry_run(ImportAction::ImportIdentity, || format!("{kind} {name}"))
+                    && let IdentityImportOutcome::Replaced(detail) = outcome
                 {
                     self.counts.replaced.lock().push(format!("{kind} {name}{detail}"));
                 }
             }
-            Err(error) => self.counts.failed(format!("{kind} {name}: {error:#}")),
+            Err(error) => self.counts.record_failure(format!("{kind} {name}: {error:#}")),
         }
-        done.is_ok()
+        result.is_ok()
     }
 
     fn report_lost_rights(&self, holder: &str, policy: &Value) {
-        for right in lost_rights(policy) {
+        for right in describe_lost_rights(policy) {
             self.counts.omissions.add(format!("{holder}: {right}"));
         }
     }
 
-    /// Checks that an identity may be replaced. `extra` lists the policies and groups that it has only in the target.
-    fn may_replace(&self, extra: &[String]) -> Result<Outcome> {
-        let detail =
-            if extra.is_empty() { String::new() } else { format!(" (not in the source: {})", extra.join(", ")) };
+    /// Checks that an identity may be replaced. `target_only` lists the policies and groups that it has only in the target.
+    fn ensure_replaceable(&self, target_only: &[String]) -> Result<IdentityImportOutcome> {
+        let detail = if target_only.is_empty() {
+            String::new()
+        } else {
+            format!(" (not in the source: {})", target_only.join(", "))
+        };
         ensure!(self.overwrite, "it already exists in the target and differs{detail}; see --overwrite");
-        Ok(Outcome::Replaced(detail))
+        Ok(IdentityImportOutcome::Replaced(detail))
     }
 
-    /// Returns whether the policy that is `present` in the target can stay. Earlier releases stored the `translated`
+    /// Returns whether the policy that is `current` in the target can stay. Earlier releases stored the `translated`
     /// policy without its buckets, which is reported but is no conflict.
-    fn can_keep(&self, holder: &str, present: &Value, translated: &Value) -> bool {
-        let present = normalize_policy(present);
-        if present == normalize_policy(&with_buckets(translated)) {
+    fn can_keep_policy(&self, holder: &str, current: &Value, translated: &Value) -> bool {
+        let current = normalize_policy(current);
+        if current == normalize_policy(&with_bucket_statements(translated)) {
             return true;
         }
-        let is_kept = !self.overwrite && present == normalize_policy(translated);
-        if is_kept {
+        let is_legacy_form = !self.overwrite && current == normalize_policy(translated);
+        if is_legacy_form {
             let line = format!("{holder}: BUCKET/* does not allow listing in the target; see --overwrite");
-            self.counts.leftover(line, self.is_strict);
+            self.counts.record_difference(line, self.is_strict);
         }
-        is_kept
+        is_legacy_form
     }
 
-    async fn policy(&self, name: &str, policy: &Value) -> Result<Outcome> {
-        let policy = &translate(policy, Kind::Identity)?;
+    async fn import_policy(&self, name: &str, policy: &Value) -> Result<IdentityImportOutcome> {
+        let policy = &translate_minio_policy(policy, PolicyKind::Identity)?;
         let outcome = match self.admin.get("info-canned-policy", &[("name", name)]).await? {
-            Some(present) if self.can_keep(&format!("policy {name}"), &present, policy) => {
-                return Ok(Outcome::Unchanged);
+            Some(current) if self.can_keep_policy(&format!("policy {name}"), &current, policy) => {
+                return Ok(IdentityImportOutcome::Unchanged);
             }
-            Some(_) => self.may_replace(&[])?,
-            None => Outcome::Created,
+            Some(_) => self.ensure_replaceable(&[])?,
+            None => IdentityImportOutcome::Created,
         };
-        self.admin.put("add-canned-policy", &[("name", name)], with_buckets(policy).to_string().as_bytes()).await?;
+        self.admin
+            .put("add-canned-policy", &[("name", name)], with_bucket_statements(policy).to_string().as_bytes())
+            .await?;
         Ok(outcome)
     }
 
     /// Returns the target's names for the policies that `mapping` attaches to a user or IAM group. Like MinIO, skips
     /// policies that do not exist.
-    fn attached(&self, mapping: Option<&Mapping>) -> Result<BTreeSet<&str>> {
-        let all = names(mapping.map_or("", |mapping| &mapping.policy)).into_iter();
-        all.filter(|name| self.export.policies.contains_key(*name))
+    fn attached_policy_names(&self, mapping: Option<&MinioPolicyMapping>) -> Result<BTreeSet<&str>> {
+        let policy_names = split_names(mapping.map_or("", |mapping| &mapping.policy)).into_iter();
+        policy_names
+            .filter(|name| self.export.policies.contains_key(*name))
             .map(|name| {
-                self.policies
+                self.imported_policies
                     .get(name)
                     .map(String::as_str)
                     .with_context(|| format!("skipped, because the attached policy {name} was not imported"))
@@ -254,51 +292,60 @@ impl Identities<'_> {
             .collect()
     }
 
-    async fn group(&self, name: &str, group: &Group) -> Result<Outcome> {
-        let policies = self.attached(self.export.group_mappings.get(name))?;
-        let outcome = if let Some(present) = self.admin.get("group", &[("group", name)]).await? {
-            let attached = names(present["policy"].as_str().unwrap_or_default());
-            if present["status"] == group.status && attached == policies {
-                return Ok(Outcome::Unchanged);
+    async fn import_group(&self, name: &str, group: &MinioExportedGroup) -> Result<IdentityImportOutcome> {
+        let policies = self.attached_policy_names(self.export.group_mappings.get(name))?;
+        let outcome = if let Some(current) = self.admin.get("group", &[("group", name)]).await? {
+            let attached = split_names(current["policy"].as_str().unwrap_or_default());
+            if current["status"] == group.status && attached == policies {
+                return Ok(IdentityImportOutcome::Unchanged);
             }
-            self.may_replace(&extra("policy", &attached, &policies))?
+            self.ensure_replaceable(&describe_target_only("policy", &attached, &policies))?
         } else {
             self.admin.set_members(name, &[], false).await?;
-            Outcome::Created
+            IdentityImportOutcome::Created
         };
-        self.admin.attach(name, true, &policies).await?;
+        self.admin.set_policies(name, true, &policies).await?;
         self.admin.put("set-group-status", &[("group", name), ("status", &group.status)], b"").await?;
         Ok(outcome)
     }
 
-    async fn user(&self, name: &str, user: &User) -> Result<Outcome> {
-        let policies = self.attached(self.export.user_mappings.get(name))?;
+    async fn import_user(&self, name: &str, user: &MinioExportedUser) -> Result<IdentityImportOutcome> {
+        let policies = self.attached_policy_names(self.export.user_mappings.get(name))?;
         let mut groups = BTreeSet::new();
-        for (group, Group { members, .. }) in &self.export.groups {
+        for (group, MinioExportedGroup { members, .. }) in &self.export.groups {
             if members.as_ref().is_some_and(|members| members.contains(name)) {
-                ensure!(self.groups.contains(group.as_str()), "skipped, as the user's group {group} was not imported");
+                ensure!(
+                    self.imported_groups.contains(group.as_str()),
+                    "skipped, as the user's group {group} was not imported"
+                );
                 groups.insert(group.as_str());
             }
         }
-        let present = self.admin.get("user-info", &[("accessKey", name)]).await?.unwrap_or_default();
+        let current = self.admin.get("user-info", &[("accessKey", name)]).await?.unwrap_or_default();
         let member_of: BTreeSet<&str> =
-            present["memberOf"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        let outcome = if present.is_null() {
-            Outcome::Created
+            current["memberOf"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let outcome = if current.is_null() {
+            IdentityImportOutcome::Created
         } else {
-            let attached = names(present["policyName"].as_str().unwrap_or_default());
-            if present["status"] == user.status
+            let attached = split_names(current["policyName"].as_str().unwrap_or_default());
+            if current["status"] == user.status
                 && attached == policies
                 && member_of == groups
                 && self.has_secret(name, &user.secret_key, user.status == "enabled").await?
             {
-                return Ok(Outcome::Unchanged);
+                return Ok(IdentityImportOutcome::Unchanged);
             }
-            self.may_replace(&[extra("policy", &attached, &policies), extra("group", &member_of, &groups)].concat())?
+            self.ensure_replaceable(
+                &[
+                    describe_target_only("policy", &attached, &policies),
+                    describe_target_only("group", &member_of, &groups),
+                ]
+                .concat(),
+            )?
         };
         let disabled = json!({ "secretKey": user.secret_key, "status": "disabled" });
         self.admin.put_sealed("add-user", &[("accessKey", name)], disabled).await?;
-        self.admin.attach(name, false, &policies).await?;
+        self.admin.set_policies(name, false, &policies).await?;
         for group in groups.symmetric_difference(&member_of) {
             self.admin.set_members(group, &[name], !groups.contains(group)).await?;
         }
@@ -308,67 +355,76 @@ impl Identities<'_> {
 
     /// Disables a user that an earlier run imported and this run could not update, so that the user and their service
     /// accounts do not keep rights that the source has revoked.
-    async fn disable(&self, name: &str) -> Result<()> {
+    async fn disable_user(&self, name: &str) -> Result<()> {
         if self.admin.get("user-info", &[("accessKey", name)]).await?.is_some() {
-            self.counts.plan(Action::DisableUser, || name.to_owned());
+            self.counts.record_if_dry_run(ImportAction::DisableUser, || name.to_owned());
             self.admin.put("set-user-status", &[("accessKey", name), ("status", "disabled")], b"").await?;
         }
         Ok(())
     }
 
-    async fn service_account(&self, name: &str, account: &ServiceAccount, is_roots: bool) -> Result<Outcome> {
-        let ServiceAccount { parent, secret_key, status, .. } = account;
-        let expires = expiry(account.expiration.as_deref())?;
+    async fn import_service_account(
+        &self,
+        name: &str,
+        account: &MinioExportedServiceAccount,
+        belongs_to_root: bool,
+    ) -> Result<IdentityImportOutcome> {
+        let MinioExportedServiceAccount { parent, secret_key, status, .. } = account;
+        let expires = parse_expiry(account.expiration.as_deref())?;
         let has_expired = expires.is_some_and(|at| at <= OffsetDateTime::now_utc().unix_timestamp());
-        let present = self.admin.get("info-service-account", &[("accessKey", name)]).await?;
-        if has_expired && present.is_none() {
-            return Ok(Outcome::Unchanged);
+        let current = self.admin.get("info-service-account", &[("accessKey", name)]).await?;
+        if has_expired && current.is_none() {
+            return Ok(IdentityImportOutcome::Unchanged);
         }
         ensure!(
-            is_roots || self.users.contains(parent.as_str()),
+            belongs_to_root || self.imported_users.contains(parent.as_str()),
             "skipped, because the service account's parent user {parent} was not imported"
         );
         // MinIO treats a policy without a version and statements as no policy.
         let policy = account.session_policy.as_ref();
         let policy = policy.filter(|policy| policy["Version"] != "" || !policy["Statement"].is_null());
         // Defer a translation error until the service account from an earlier run has been removed.
-        let policy = policy.map(|policy| translate(policy, Kind::Session)).transpose();
-        let mut outcome = Outcome::Created;
-        if let Some(present) = present {
-            let narrowed: Option<Value> = serde_json::from_str(present["policy"].as_str().unwrap_or_default())
+        let policy = policy.map(|policy| translate_minio_policy(policy, PolicyKind::Session)).transpose();
+        let mut outcome = IdentityImportOutcome::Created;
+        if let Some(current) = current {
+            let current_policy: Option<Value> = serde_json::from_str(current["policy"].as_str().unwrap_or_default())
                 .ok()
-                .filter(|_| present["impliedPolicy"] == false);
+                .filter(|_| current["impliedPolicy"] == false);
             let is_enabled = self.export.users.get(parent).is_none_or(|user| user.status == "enabled");
-            if present["accountStatus"] == *status
-                && (is_roots || present["parentUser"] == *parent)
-                && policy.as_ref().is_ok_and(|policy| match (&narrowed, policy) {
-                    (Some(present), Some(policy)) => self.can_keep(&format!("service account {name}"), present, policy),
-                    (present, policy) => present.is_none() && policy.is_none(),
+            if current["accountStatus"] == *status
+                && (belongs_to_root || current["parentUser"] == *parent)
+                && policy.as_ref().is_ok_and(|policy| match (&current_policy, policy) {
+                    (Some(current), Some(policy)) => {
+                        self.can_keep_policy(&format!("service account {name}"), current, policy)
+                    }
+                    (current, policy) => current.is_none() && policy.is_none(),
                 })
-                && expiry(present["expiration"].as_str())? == expires
+                && parse_expiry(current["expiration"].as_str())? == expires
                 && self.has_secret(name, secret_key, is_enabled && status == "on" && !has_expired).await?
             {
-                return Ok(Outcome::Unchanged);
+                return Ok(IdentityImportOutcome::Unchanged);
             }
-            outcome = self.may_replace(&[])?;
+            outcome = self.ensure_replaceable(&[])?;
             ensure!(
                 name != self.target.credentials().access_key,
                 "the access key cannot be replaced, because the import is using it; run the import with other keys"
             );
-            self.admin.change(Method::DELETE, "delete-service-account", &[("accessKey", name)], b"").await?;
+            self.admin
+                .call_unless_dry_run(Method::DELETE, "delete-service-account", &[("accessKey", name)], b"")
+                .await?;
         }
         if !has_expired {
-            let wanted = json!({
-                "targetUser": if is_roots { "" } else { parent },
+            let desired = json!({
+                "targetUser": if belongs_to_root { "" } else { parent },
                 "accessKey": name,
                 "secretKey": secret_key,
                 "status": status,
-                "policy": policy?.as_ref().map(with_buckets),
+                "policy": policy?.as_ref().map(with_bucket_statements),
                 "expiration": account.expiration,
                 "name": account.name,
                 "description": account.description,
             });
-            self.admin.put_sealed("add-service-account", &[], wanted).await?;
+            self.admin.put_sealed("add-service-account", &[], desired).await?;
         }
         Ok(outcome)
     }
@@ -376,14 +432,14 @@ impl Identities<'_> {
     /// Returns whether an access key has this secret key in the target. Checks by signing a request, because Cairn
     /// never reveals secret keys. A disabled access key cannot be checked, so it counts as different exactly with
     /// `--overwrite`.
-    async fn has_secret(&self, access_key: &str, secret_key: &str, is_on: bool) -> Result<bool> {
-        if !is_on {
+    async fn has_secret(&self, access_key: &str, secret_key: &str, is_key_enabled: bool) -> Result<bool> {
+        if !is_key_enabled {
             return Ok(!self.overwrite);
         }
-        let Err(error) = self.target.signing_as(access_key, secret_key, None).list_bucket_names().await else {
+        let Err(error) = self.target.with_credentials(access_key, secret_key, None).list_bucket_names().await else {
             return Ok(true);
         };
-        match code_of(&error) {
+        match s3_error_code(&error) {
             Some("AccessDenied") => Ok(true),
             Some("SignatureDoesNotMatch" | "InvalidAccessKeyId") => Ok(false),
             _ => Err(error),
@@ -395,7 +451,7 @@ impl Identities<'_> {
     async fn report_target_only(&self) -> Result<()> {
         let report = |kind: &str, name: &str, grants_access: bool| {
             let line = format!("{kind} {name}: it is in the target, but not in the source");
-            self.counts.leftover(line, self.is_strict && grants_access);
+            self.counts.record_difference(line, self.is_strict && grants_access);
         };
         let users = self.admin.get("list-users", &[]).await?.unwrap_or_default();
         for (name, user) in users.as_object().into_iter().flatten() {
@@ -426,7 +482,7 @@ impl Identities<'_> {
             self.export.policies.iter().map(|(name, policy)| name_in_target(self.export, name, policy)).collect();
         let policies = self.admin.get("list-canned-policies", &[]).await?.unwrap_or_default();
         for (name, _) in policies.as_object().into_iter().flatten() {
-            if !expected.contains(name) && builtin::find(name).is_none() {
+            if !expected.contains(name) && builtin::find_builtin_policy(name).is_none() {
                 report("policy", name, false);
             }
         }
@@ -434,18 +490,18 @@ impl Identities<'_> {
     }
 }
 
-/// Returns `KIND NAME` for each name that is `present` but not `wanted`.
-fn extra(kind: &str, present: &BTreeSet<&str>, wanted: &BTreeSet<&str>) -> Vec<String> {
-    present.difference(wanted).map(|name| format!("{kind} {name}")).collect()
+/// Returns `KIND NAME` for each name that is `current` but not `desired`.
+fn describe_target_only(kind: &str, current: &BTreeSet<&str>, desired: &BTreeSet<&str>) -> Vec<String> {
+    current.difference(desired).map(|name| format!("{kind} {name}")).collect()
 }
 
-fn names(list: &str) -> BTreeSet<&str> {
+fn split_names(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
 }
 
 /// Parses an RFC 3339 expiry into seconds since 1970. Returns `None` if the access key never expires, which the epoch
 /// and any earlier time also mean.
-fn expiry(text: Option<&str>) -> Result<Option<i64>> {
+fn parse_expiry(text: Option<&str>) -> Result<Option<i64>> {
     let at = text.map(|text| OffsetDateTime::parse(text, &Rfc3339)).transpose()?;
     Ok(at.map(OffsetDateTime::unix_timestamp).filter(|seconds| *seconds > 0))
 }

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use cairn_cli_common::store::Store;
-use cairn_gateway_remote::list::take_lowest;
-pub use cairn_gateway_remote::list::{Listed, Lister, Version};
+use cairn_cli_common::store::RemoteStore;
+use cairn_gateway_remote::list::take_lowest_key;
+pub use cairn_gateway_remote::list::{BucketLister, RemoteKeyVersions, RemoteVersion};
 use futures::Stream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -22,15 +22,15 @@ const BATCHES_AHEAD: usize = 8;
 
 /// Selects the contents of a listing. The default is every version, without metadata.
 #[derive(Clone, Copy, Default)]
-pub struct Scan {
+pub struct ImportListOptions {
     pub with_metadata: bool,
     /// Whether to list only current objects, which is complete for a bucket that never had versioning.
     pub only_current: bool,
 }
 
 #[derive(Default)]
-struct Batch {
-    keys: std::vec::IntoIter<Listed>,
+struct ListedKeyBatch {
+    keys: std::vec::IntoIter<RemoteKeyVersions>,
     has_versions: bool,
     is_last: bool,
     /// The error that ended the listing after these keys.
@@ -38,20 +38,23 @@ struct Batch {
 }
 
 /// A listing that reads ahead. Dropping it stops its task.
-struct ReadAhead {
-    batch: Batch,
-    batches: mpsc::Receiver<Batch>,
+struct ReadAheadListing {
+    batch: ListedKeyBatch,
+    batches: mpsc::Receiver<ListedKeyBatch>,
     _task: JoinSet<()>,
 }
 
-impl ReadAhead {
-    fn start(store: &Arc<Store>, bucket: &str, scan: Scan) -> Self {
+impl ReadAheadListing {
+    fn start(store: &Arc<RemoteStore>, bucket: &str, list_options: ImportListOptions) -> Self {
         let (store, bucket) = (store.clone(), bucket.to_owned());
         let ((sender, batches), mut task) = (mpsc::channel(BATCHES_AHEAD), JoinSet::new());
         task.spawn(async move {
-            let lister =
-                if scan.only_current { Lister::of_current(&store, &bucket) } else { Lister::new(&store, &bucket) };
-            let mut lister = lister.with_metadata(scan.with_metadata);
+            let lister = if list_options.only_current {
+                BucketLister::for_current_objects(&store, &bucket)
+            } else {
+                BucketLister::new(&store, &bucket)
+            };
+            let mut lister = lister.with_metadata(list_options.with_metadata);
             loop {
                 let batch = read_batch(&mut lister).await;
                 let is_last = batch.is_last;
@@ -60,10 +63,10 @@ impl ReadAhead {
                 }
             }
         });
-        Self { batch: Batch::default(), batches, _task: task }
+        Self { batch: ListedKeyBatch::default(), batches, _task: task }
     }
 
-    async fn next(&mut self) -> Result<Option<Listed>> {
+    async fn next(&mut self) -> Result<Option<RemoteKeyVersions>> {
         if self.batch.keys.as_slice().is_empty() && !self.batch.is_last {
             // A task that panicked must not pass for the end of the bucket.
             self.batch = self.batches.recv().await.context("the listing stopped before its end")?;
@@ -72,10 +75,10 @@ impl ReadAhead {
     }
 }
 
-async fn read_batch(lister: &mut Lister<'_>) -> Batch {
+async fn read_batch(lister: &mut BucketLister<'_>) -> ListedKeyBatch {
     let (mut keys, mut versions, mut error) = (Vec::new(), 0, None);
     while versions < BATCH_VERSIONS && error.is_none() {
-        match lister.next().await {
+        match lister.next_key().await {
             Ok(Some(listed)) => {
                 versions += listed.1.len();
                 keys.push(listed);
@@ -84,52 +87,69 @@ async fn read_batch(lister: &mut Lister<'_>) -> Batch {
             Err(cause) => error = Some(cause),
         }
     }
-    Batch { keys: keys.into_iter(), has_versions: lister.has_versions(), is_last: versions < BATCH_VERSIONS, error }
+    ListedKeyBatch {
+        keys: keys.into_iter(),
+        has_versions: lister.has_versions(),
+        is_last: versions < BATCH_VERSIONS,
+        error,
+    }
 }
 
 /// Cross-checks a source's version listing with its object listing, because some stores silently skip keys between two
 /// pages of versions.
-struct Checked<'a> {
+struct CrossCheckedListing<'a> {
     pair: &'a BucketPair,
-    versions: ReadAhead,
+    versions: ReadAheadListing,
     /// Started only once the first listing has turned out to be one of versions.
-    current: Option<ReadAhead>,
+    current: Option<ReadAheadListing>,
     /// The next entry of each listing.
-    held: (Option<Listed>, Option<Listed>),
+    next_entries: (Option<RemoteKeyVersions>, Option<RemoteKeyVersions>),
 }
 
-impl<'a> Checked<'a> {
-    fn start(pair: &'a BucketPair, scan: Scan) -> Self {
-        Self { pair, versions: ReadAhead::start(&pair.source, &pair.bucket, scan), current: None, held: (None, None) }
+impl<'a> CrossCheckedListing<'a> {
+    fn start(pair: &'a BucketPair, list_options: ImportListOptions) -> Self {
+        Self {
+            pair,
+            versions: ReadAheadListing::start(&pair.source, &pair.bucket, list_options),
+            current: None,
+            next_entries: (None, None),
+        }
     }
 
-    /// Like [`Lister::next`], but also returns the keys that only the object listing shows.
-    async fn next(&mut self) -> Result<Option<Listed>> {
+    /// Like [`BucketLister::next`], but also returns the keys that only the object listing shows.
+    async fn next(&mut self) -> Result<Option<RemoteKeyVersions>> {
         let BucketPair { source, bucket, .. } = self.pair;
-        let (of_versions, of_current) = &mut self.held;
-        if of_versions.is_none() {
-            *of_versions = self.versions.next().await?;
+        let (next_versioned, next_current) = &mut self.next_entries;
+        if next_versioned.is_none() {
+            *next_versioned = self.versions.next().await?;
         }
-        if of_current.is_none() && self.versions.batch.has_versions {
-            let scan = Scan { only_current: true, with_metadata: false };
-            *of_current = self.current.get_or_insert_with(|| ReadAhead::start(source, bucket, scan)).next().await?;
+        if next_current.is_none() && self.versions.batch.has_versions {
+            let list_options = ImportListOptions { only_current: true, with_metadata: false };
+            *next_current = self
+                .current
+                .get_or_insert_with(|| ReadAheadListing::start(source, bucket, list_options))
+                .next()
+                .await?;
         }
-        let listed = of_versions.as_ref().map(|(key, _)| key);
-        match of_current.take_if(|(key, _)| listed.is_none_or(|listed| *key <= *listed)) {
+        let listed = next_versioned.as_ref().map(|(key, _)| key);
+        match next_current.take_if(|(key, _)| listed.is_none_or(|listed| *key <= *listed)) {
             // The version listing skipped this key, or the key was created after that page was fetched.
             Some((key, current)) if listed != Some(&key) => {
-                let found = Lister::below(source, bucket, key.clone()).next().await?.filter(|(first, _)| *first == key);
-                Ok(found.or(Some((key, current))))
+                let relisted = BucketLister::for_prefix(source, bucket, key.clone())
+                    .next_key()
+                    .await?
+                    .filter(|(first, _)| *first == key);
+                Ok(relisted.or(Some((key, current))))
             }
-            _ => Ok(of_versions.take()),
+            _ => Ok(next_versioned.take()),
         }
     }
 }
 
 /// Returns whether the source still lists a version, which distinguishes an unreadable one from one that was deleted.
-pub async fn is_listed(pair: &BucketPair, key: &str, version: &Version) -> Result<bool> {
-    let first = Lister::below(&pair.source, &pair.bucket, key.to_owned()).next().await?;
-    let is_same = |listed: &Version| {
+pub async fn source_still_lists(pair: &BucketPair, key: &str, version: &RemoteVersion) -> Result<bool> {
+    let first = BucketLister::for_prefix(&pair.source, &pair.bucket, key.to_owned()).next_key().await?;
+    let is_same = |listed: &RemoteVersion| {
         (version.id.is_empty() || listed.id == version.id)
             && listed.etag == version.etag
             && listed.modified_ms == version.modified_ms
@@ -137,36 +157,39 @@ pub async fn is_listed(pair: &BucketPair, key: &str, version: &Version) -> Resul
     Ok(first.is_some_and(|(first, versions)| first == key && versions.iter().any(is_same)))
 }
 
-enum Source<'a> {
-    Ordered(Box<Checked<'a>>),
-    Seaweedfs(seaweedfs::Keys<'a>),
+enum SourceListing<'a> {
+    Ordered(Box<CrossCheckedListing<'a>>),
+    Seaweedfs(seaweedfs::SeaweedfsListing<'a>),
 }
 
 /// Streams each key of either store, with its versions in the source and in the target. The target is always listed with
 /// all its versions.
-pub async fn list_both(
+pub async fn list_source_and_target(
     pair: &BucketPair,
-    scan: Scan,
-) -> Result<impl Stream<Item = Result<(String, Vec<Version>, Vec<Version>)>>> {
+    list_options: ImportListOptions,
+) -> Result<impl Stream<Item = Result<(String, Vec<RemoteVersion>, Vec<RemoteVersion>)>>> {
     let source = match pair.is_seaweedfs {
-        true => Source::Seaweedfs(Box::pin(seaweedfs::Keys::list(pair)).await?),
-        false => Source::Ordered(Box::new(Checked::start(pair, scan))),
+        true => SourceListing::Seaweedfs(Box::pin(seaweedfs::SeaweedfsListing::fetch_all(pair)).await?),
+        false => SourceListing::Ordered(Box::new(CrossCheckedListing::start(pair, list_options))),
     };
-    let scan = Scan { only_current: false, ..scan };
-    let target = pair.target_exists.then(|| ReadAhead::start(&pair.target, &pair.bucket, scan));
-    let start = (source, target, None::<Listed>, None::<Listed>);
-    Ok(futures::stream::try_unfold(start, |(mut source, mut target, mut from, mut to)| async move {
-        if from.is_none() {
-            from = match &mut source {
-                Source::Ordered(keys) => keys.next().await?,
-                Source::Seaweedfs(keys) => keys.next().await?,
+    let list_options = ImportListOptions { only_current: false, ..list_options };
+    let target = pair.target_exists.then(|| ReadAheadListing::start(&pair.target, &pair.bucket, list_options));
+    let start = (source, target, None::<RemoteKeyVersions>, None::<RemoteKeyVersions>);
+    Ok(futures::stream::try_unfold(start, |(mut source, mut target, mut source_entry, mut target_entry)| async move {
+        if source_entry.is_none() {
+            source_entry = match &mut source {
+                SourceListing::Ordered(keys) => keys.next().await?,
+                SourceListing::Seaweedfs(keys) => keys.next().await?,
             };
         }
-        if to.is_none()
+        if target_entry.is_none()
             && let Some(target) = &mut target
         {
-            to = target.next().await?;
+            target_entry = target.next().await?;
         }
-        anyhow::Ok(take_lowest(&mut from, &mut to).map(|merged| (merged, (source, target, from, to))))
+        anyhow::Ok(
+            take_lowest_key(&mut source_entry, &mut target_entry)
+                .map(|merged| (merged, (source, target, source_entry, target_entry))),
+        )
     }))
 }

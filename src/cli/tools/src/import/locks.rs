@@ -4,24 +4,24 @@
 //! `s3:GetObjectLegalHold`. A missing header therefore proves nothing, and the subresource is requested instead.
 
 use anyhow::{Context, Result, bail};
-use cairn_cli_common::store::{ErrorResponse, elements};
+use cairn_cli_common::store::{ErrorResponse, for_each_xml_child};
 use http::{HeaderMap, Method};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::attributes::VersionRef;
 
-pub const MODE: &str = "x-amz-object-lock-mode";
-pub const UNTIL: &str = "x-amz-object-lock-retain-until-date";
-pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub const LOCK_MODE_HEADER: &str = "x-amz-object-lock-mode";
+pub const RETAIN_UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
+pub const LEGAL_HOLD_HEADER: &str = "x-amz-object-lock-legal-hold";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Retention {
+pub struct ImportedRetention {
     pub is_compliance: bool,
     pub until: OffsetDateTime,
 }
 
-impl Retention {
+impl ImportedRetention {
     /// Parses a mode and a retain-until date. Returns `None` if both are empty, or if the date has passed: a store
     /// still shows such a retention, but none accepts it in a write.
     fn parse(mode: &str, until: &str) -> Result<Option<Self>> {
@@ -47,15 +47,15 @@ impl Retention {
 ///
 /// # Errors
 /// The store refuses to show the retention, or shows an invalid one.
-pub async fn retention(place: VersionRef<'_>, headers: &HeaderMap) -> Result<Option<Retention>> {
-    let [mode, until] = [MODE, UNTIL].map(|name| text(headers, name));
-    match Retention::parse(mode, until) {
+pub async fn read_retention(version: VersionRef<'_>, headers: &HeaderMap) -> Result<Option<ImportedRetention>> {
+    let [mode, until] = [LOCK_MODE_HEADER, RETAIN_UNTIL_HEADER].map(|name| header_text(headers, name));
+    match ImportedRetention::parse(mode, until) {
         Ok(retention) if !mode.is_empty() => Ok(retention),
-        parsed if !place.may_hide_locks => parsed,
+        parsed if !version.may_hide_locks => parsed,
         _ => {
-            let fields = request(place, "retention", "Retention", ["Mode", "RetainUntilDate"]).await;
+            let fields = fetch_lock_fields(version, "retention", "Retention", ["Mode", "RetainUntilDate"]).await;
             let [mode, until] = fields.context("cannot read the retention, which needs s3:GetObjectRetention")?;
-            Retention::parse(&mode, &until)
+            ImportedRetention::parse(&mode, &until)
         }
     }
 }
@@ -64,37 +64,37 @@ pub async fn retention(place: VersionRef<'_>, headers: &HeaderMap) -> Result<Opt
 ///
 /// # Errors
 /// The store refuses to show the legal hold.
-pub async fn legal_hold(place: VersionRef<'_>, headers: &HeaderMap) -> Result<bool> {
-    let mut status = text(headers, LEGAL_HOLD).to_owned();
-    if status.is_empty() && place.may_hide_locks {
-        let fields = request(place, "legal-hold", "LegalHold", ["Status"]).await;
+pub async fn read_legal_hold(version: VersionRef<'_>, headers: &HeaderMap) -> Result<bool> {
+    let mut status = header_text(headers, LEGAL_HOLD_HEADER).to_owned();
+    if status.is_empty() && version.may_hide_locks {
+        let fields = fetch_lock_fields(version, "legal-hold", "LegalHold", ["Status"]).await;
         [status] = fields.context("cannot read the legal hold, which needs s3:GetObjectLegalHold")?;
     }
     Ok(status.eq_ignore_ascii_case("ON"))
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 /// Fetches a version's `retention` or `legal-hold` subresource, and returns the text of the elements in `names`. The
 /// texts are empty if the version has no such lock.
-async fn request<'a, const N: usize>(
-    place: VersionRef<'a>,
+async fn fetch_lock_fields<'a, const N: usize>(
+    version: VersionRef<'a>,
     subresource: &'a str,
     root: &str,
     names: [&str; N],
 ) -> Result<[String; N]> {
     let mut values = names.map(|_| String::new());
-    let document = match place.store.document(&place.request(Method::GET, Some(subresource))).await {
+    let document = match version.store.fetch_document(&version.build_request(Method::GET, Some(subresource))).await {
         Err(error) if means_no_lock(&error) => return Ok(values),
         document => document?,
     };
     let mut read = |root: &str| {
-        elements(&document, root, |name, reader| {
-            match names.iter().zip(&mut values).find(|(wanted, _)| **wanted == name) {
-                Some((_, value)) => *value = reader.text()?,
-                None => reader.skip()?,
+        for_each_xml_child(&document, root, |name, reader| {
+            match names.iter().zip(&mut values).find(|(element, _)| **element == name) {
+                Some((_, value)) => *value = reader.read_text()?,
+                None => reader.skip_element()?,
             }
             Ok(())
         })
@@ -105,11 +105,11 @@ async fn request<'a, const N: usize>(
 }
 
 fn means_no_lock(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<ErrorResponse>().is_some_and(|refusal| match refusal.code.as_str() {
+    error.downcast_ref::<ErrorResponse>().is_some_and(|response| match response.code.as_str() {
         // The code of S3 and MinIO, and the variants of other stores.
         "NoSuchObjectLockConfiguration" | "ObjectLockConfigurationNotFoundError" | "NoSuchObjectLegalHold" => true,
         // The bucket has no Object Lock.
-        "InvalidRequest" => refusal.message.contains("missing"),
+        "InvalidRequest" => response.message.contains("missing"),
         _ => false,
     })
 }
@@ -120,11 +120,11 @@ mod tests {
 
     #[test]
     fn a_retention_that_cannot_be_parsed_is_an_error_and_not_absent() {
-        assert_eq!(Retention::parse("", "").unwrap(), None);
-        assert_eq!(Retention::parse("COMPLIANCE", "2001-01-01T00:00:00Z").unwrap(), None);
-        assert!(Retention::parse("compliance", "2999-01-01T00:00:00.000Z").unwrap().unwrap().is_compliance);
+        assert_eq!(ImportedRetention::parse("", "").unwrap(), None);
+        assert_eq!(ImportedRetention::parse("COMPLIANCE", "2001-01-01T00:00:00Z").unwrap(), None);
+        assert!(ImportedRetention::parse("compliance", "2999-01-01T00:00:00.000Z").unwrap().unwrap().is_compliance);
         for (mode, until) in [("COMPLIANCE", "tomorrow"), ("COMPLIANCE", ""), ("STRICT", "2999-01-01T00:00:00Z")] {
-            assert!(Retention::parse(mode, until).is_err(), "{mode} {until}");
+            assert!(ImportedRetention::parse(mode, until).is_err(), "{mode} {until}");
         }
     }
 }

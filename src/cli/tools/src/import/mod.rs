@@ -37,11 +37,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::confirm::must_ask;
-use cairn_cli_common::json::show;
-use cairn_cli_common::store::{Product, S3Request, Store, code_of, is_throttled, status_of};
-use cairn_gateway_protocol::lineage::LINEAGE;
-use cairn_gateway_remote::plan::{Plan, copies, is_same, plan};
+use cairn_cli_common::confirm::needs_confirmation;
+use cairn_cli_common::json::print_json_or_text;
+use cairn_cli_common::store::{RemoteRequest, RemoteStore, StoreProduct, error_status, is_throttled, s3_error_code};
+use cairn_gateway_protocol::lineage::LINEAGE_HEADER;
+use cairn_gateway_remote::plan::{KeyCopyPlan, is_copy_of_version, pair_with_copies, plan_key_copy};
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode, header};
@@ -50,28 +50,28 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
-pub use self::arguments::Import;
-use self::arguments::{Kind, Options};
-use self::copy::{BucketPair, Guard};
-use self::counts::Counts;
-use self::dry_run::{Action, Planned};
-use self::list::{Scan, Version, is_listed, list_both};
-use self::preserve::{Preservation, on_top};
-use self::repair::Damage;
-use self::report::Report;
-use self::settings::Settings;
+pub use self::arguments::ImportArgs;
+use self::arguments::{ImportKind, ImportOptions};
+use self::copy::{BucketPair, OverwriteGuard};
+use self::counts::ImportTotals;
+use self::dry_run::{DryRunPlan, ImportAction};
+use self::list::{ImportListOptions, RemoteVersion, list_source_and_target, source_still_lists};
+use self::preserve::{PreservationSupport, prepare_to_write_on_top};
+use self::repair::DamagedCopies;
+use self::report::SignedImportReport;
+use self::settings::BucketSettingsImporter;
 
 /// Maximum attempts to copy a version that fails, or is replaced while it is read.
-const ATTEMPTS: u32 = 4;
+const MAX_COPY_ATTEMPTS: u32 = 4;
 
 /// After this many failures, a scan checks that both stores still respond. Otherwise every key that is already listed
 /// would use up its retries against a store that is down.
 const FAILURES_PER_PROBE: u64 = 16;
 
 /// Describes, for the summary, what no import copies: S3 offers no way to write it, or the import does not read it.
-const NEVER_COPIED: &str = "the owners of buckets, and the version ids, owners, ACLs and annotations of objects";
+const NEVER_COPIED_NOTE: &str = "the owners of buckets, and the version ids, owners, ACLs and annotations of objects";
 
-const HIDDEN_BY_MINIO: &str = "any objects that MinIO hides from listings: while an object `data` exists, it does not list \
+const HIDDEN_BY_MINIO_NOTE: &str = "any objects that MinIO hides from listings: while an object `data` exists, it does not list \
                                `data/part-1`; see docs/guide/migration.md";
 
 /// Runs `cairn import`.
@@ -79,248 +79,265 @@ const HIDDEN_BY_MINIO: &str = "any objects that MinIO hides from listings: while
 /// # Errors
 /// A store is unreachable or rejects the credentials, or anything could not be imported.
 #[inline(never)]
-pub fn run(args: Import) -> BoxFuture<'static, Result<()>> {
+pub fn run(args: ImportArgs) -> BoxFuture<'static, Result<()>> {
     Box::pin(run_unboxed(args))
 }
 
-async fn run_unboxed(args: Import) -> Result<()> {
+async fn run_unboxed(args: ImportArgs) -> Result<()> {
     let (options, is_minio) = match args.kind {
-        Some(Kind::Minio(options)) => (options, true),
-        Some(Kind::S3(options)) => (options, false),
+        Some(ImportKind::Minio(options)) => (options, true),
+        Some(ImportKind::S3(options)) => (options, false),
         None => (args.options, false),
     };
-    let Options { buckets, endpoint, .. } = &options;
+    let ImportOptions { buckets, endpoint, .. } = &options;
     let report = options.report.as_ref().zip(options.signing_key.as_ref());
-    let report = report.map(|(path, key)| Report::create(path, key, options.read_all)).transpose()?;
-    let (source, target) = stores::connect(&options)?;
-    let buckets = &buckets::select(&source, buckets).await?;
-    check_distinct(&source, &target)?;
+    let report = report.map(|(path, key)| SignedImportReport::create(path, key, options.read_all)).transpose()?;
+    let (source, target) = stores::connect_source_and_target(&options)?;
+    let buckets = &buckets::select_for_import(&source, buckets).await?;
+    ensure_distinct_stores(&source, &target)?;
     match target.list_bucket_names().await {
-        Err(error) if code_of(&error) != Some("AccessDenied") => return Err(error.context(target.name())),
+        Err(error) if s3_error_code(&error) != Some("AccessDenied") => return Err(error.context(target.endpoint())),
         _ => {}
     }
-    let counts = Arc::new(Counts { planned: options.dry_run.then(Planned::default), ..Counts::default() });
-    counts.omissions.add(NEVER_COPIED);
+    let counts =
+        Arc::new(ImportTotals { dry_run_plan: options.dry_run.then(DryRunPlan::default), ..ImportTotals::default() });
+    counts.omissions.add(NEVER_COPIED_NOTE);
     if !is_minio {
         counts.omissions.add("users, their keys and their policies");
     }
     if options.without_settings {
         counts.omissions.add("the settings of buckets");
     }
-    if (options.delete || options.overwrite) && !options.dry_run && must_ask(options.yes) {
-        let preview = Arc::new(Counts { planned: Some(Planned::default()), ..Counts::default() });
-        let dry_run = Options { dry_run: true, ..options.clone() };
+    if (options.delete || options.overwrite) && !options.dry_run && needs_confirmation(options.yes) {
+        let preview = Arc::new(ImportTotals { dry_run_plan: Some(DryRunPlan::default()), ..ImportTotals::default() });
+        let dry_run = ImportOptions { dry_run: true, ..options.clone() };
         import_all(&source, &target, buckets, &dry_run, is_minio, &preview).await?.1.finish_and_clear();
-        consent::ask(&preview, &target.name(), options.overwrite)?;
+        consent::confirm_if_destructive(&preview, &target.endpoint(), options.overwrite)?;
     }
-    let (ways, bar) = import_all(&source, &target, buckets, &options, is_minio, &counts).await?;
-    buckets::compare(&target, buckets, &options, is_minio, &counts).await;
+    let (pairs, bar) = import_all(&source, &target, buckets, &options, is_minio, &counts).await?;
+    buckets::report_target_only(&target, buckets, &options, is_minio, &counts).await;
     if is_minio || counts.is_from_minio.load(Relaxed) {
         counts.omissions.add_minio_defaults(&target).await;
     }
-    let mut compared = None;
+    let mut report_totals = None;
     if let Some(mut report) = report {
-        for way in &ways {
-            if let Err(error) = report.compare(way, options.workers.into(), &counts, &bar).await {
-                counts.failed(format!("{}: {error:#}", way.bucket));
+        for pair in &pairs {
+            if let Err(error) = report.compare_bucket(pair, options.workers.into(), &counts, &bar).await {
+                counts.record_failure(format!("{}: {error:#}", pair.bucket));
             }
         }
-        let summary = json!({ "source": source.name(), "target": target.name(), "buckets": buckets, "with_identities": is_minio });
-        compared = Some(report.sign(summary, &counts)?);
+        let summary = json!({ "source": source.endpoint(), "target": target.endpoint(), "buckets": buckets, "with_identities": is_minio });
+        report_totals = Some(report.sign_and_save(summary, &counts)?);
     }
     bar.finish_and_clear();
     let mut output = counts.to_json();
-    output["compared"] = json!(compared);
+    output["compared"] = json!(report_totals);
     output["dry_run"] = json!(options.dry_run);
-    if let Some(planned) = &counts.planned {
+    if let Some(planned) = &counts.dry_run_plan {
         output["planned"] = json!(planned.lines());
     }
-    show(endpoint, &output, || summary::print(&counts, is_minio, options.repair, compared.as_ref()));
+    print_json_or_text(endpoint, &output, || summary::print(&counts, is_minio, options.repair, report_totals.as_ref()));
     let failed = counts.failed.load(Relaxed);
     let verb = if options.dry_run { "would" } else { "could" };
     ensure!(
         failed == 0,
         "{failed} keys, settings, buckets or identities {verb} not be imported, or exist only in the target"
     );
-    ensure!(compared.is_none_or(|compared| compared.differences == 0), "the stores differ; see the report");
+    ensure!(
+        report_totals.is_none_or(|report_totals| report_totals.differences == 0),
+        "the stores differ; see the report"
+    );
     Ok(())
 }
 
 /// Imports the identities and buckets. Returns the buckets that did not fail, and the progress line.
 async fn import_all(
-    source: &Arc<Store>,
-    target: &Arc<Store>,
+    source: &Arc<RemoteStore>,
+    target: &Arc<RemoteStore>,
     buckets: &[String],
-    options: &Options,
+    options: &ImportOptions,
     is_minio: bool,
-    counts: &Arc<Counts>,
+    counts: &Arc<ImportTotals>,
 ) -> Result<(Vec<BucketPair>, ProgressBar)> {
     let bar = if options.endpoint.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
     bar.set_style(ProgressStyle::with_template("{spinner} {elapsed_precise} {msg}")?);
     bar.enable_steady_tick(Duration::from_millis(200));
     // Import identities first, because bucket policies may name users.
     if is_minio && let Err(error) = identities::import(source, target, options, counts).await {
-        counts.failed(format!("identities: {error:#}"));
+        counts.record_failure(format!("identities: {error:#}"));
     }
-    let mut ways = Vec::new();
+    let mut pairs = Vec::new();
     for bucket in buckets {
         counts.buckets.fetch_add(1, Relaxed);
         // A failed bucket does not stop the others.
-        match import(source, target, bucket, options, is_minio, counts, &bar).await {
-            Ok(way) => ways.push(way),
-            Err(error) => counts.failed(format!("{bucket}: {error:#}")),
+        match import_bucket(source, target, bucket, options, is_minio, counts, &bar).await {
+            Ok(pair) => pairs.push(pair),
+            Err(error) => counts.record_failure(format!("{bucket}: {error:#}")),
         }
     }
-    Ok((ways, bar))
+    Ok((pairs, bar))
 }
 
 /// Refuses to import a store into itself, which would report every object as already present.
-fn check_distinct(source: &Store, target: &Store) -> Result<()> {
-    let address = |store: &Store| store.name().replace("//localhost", "//127.0.0.1");
+fn ensure_distinct_stores(source: &RemoteStore, target: &RemoteStore) -> Result<()> {
+    let address = |store: &RemoteStore| store.endpoint().replace("//localhost", "//127.0.0.1");
     ensure!(
         address(source) != address(target),
         "the source and the target are both {}; name the target with --alias or --endpoint",
-        target.name()
+        target.endpoint()
     );
     Ok(())
 }
 
 /// Imports one bucket with its settings.
-async fn import(
-    source: &Arc<Store>,
-    target: &Arc<Store>,
+async fn import_bucket(
+    source: &Arc<RemoteStore>,
+    target: &Arc<RemoteStore>,
     bucket: &str,
-    options: &Options,
+    options: &ImportOptions,
     is_minio: bool,
-    counts: &Arc<Counts>,
+    counts: &Arc<ImportTotals>,
     bar: &ProgressBar,
 ) -> Result<BucketPair> {
-    let Options { workers, delete, overwrite, without_settings, quick, repair, .. } = *options;
-    let product = source.probe(bucket).await.context("cannot list the bucket in the source")?;
-    let product = if is_minio { Product::Minio } else { product };
-    if product == Product::Minio {
-        counts.omissions.add(HIDDEN_BY_MINIO);
+    let ImportOptions { workers, delete, overwrite, without_settings, quick, repair, .. } = *options;
+    let product = source.probe_bucket(bucket).await.context("cannot list the bucket in the source")?;
+    let product = if is_minio { StoreProduct::Minio } else { product };
+    if product == StoreProduct::Minio {
+        counts.omissions.add(HIDDEN_BY_MINIO_NOTE);
         counts.is_from_minio.store(true, Relaxed);
     }
-    let mut settings = Settings::new(source, target, bucket, overwrite, is_minio);
-    settings.planned = counts.planned.as_ref();
+    let mut settings = BucketSettingsImporter::new(source, target, bucket, overwrite, is_minio);
+    settings.dry_run_plan = counts.dry_run_plan.as_ref();
     if !without_settings {
-        settings.begin(options.any_owner).await?;
+        settings.apply_before_objects(options.any_owner).await?;
     }
     let target_exists = settings.target_exists;
     // A bucket that a dry run has not created would have the settings of the source's.
-    let configured = if target_exists { target } else { source };
-    let has_locks = settings::has_locks(configured, bucket).await?;
-    let source_has_locks = match settings::has_locks(source, bucket).await {
+    let settings_store = if target_exists { target } else { source };
+    let target_has_locks = settings::has_object_lock(settings_store, bucket).await?;
+    let source_has_locks = match settings::has_object_lock(source, bucket).await {
         // This happens only with `--without-settings`. Assume Object Lock: each version's locks are then requested, and
         // the version fails if that is denied too.
-        Err(error) if status_of(&error) == Some(StatusCode::FORBIDDEN) => true,
-        found => found?,
+        Err(error) if error_status(&error) == Some(StatusCode::FORBIDDEN) => true,
+        result => result?,
     };
-    let preservation = if target_exists { Preservation::of(target, bucket).await? } else { Preservation::Unknown };
-    if let Some(line) = preservation.omission() {
+    let preservation =
+        if target_exists { PreservationSupport::probe(target, bucket).await? } else { PreservationSupport::Unknown };
+    if let Some(line) = preservation.omission_note() {
         counts.omissions.add(line);
     }
-    if preservation == Preservation::Allowed {
-        settings.note_own_expirations().await;
+    if preservation == PreservationSupport::Allowed {
+        settings.warn_about_target_expirations().await;
     }
-    let way = BucketPair {
+    let pair = BucketPair {
         source: source.clone(),
         target: target.clone(),
         bucket: bucket.to_owned(),
         target_exists,
-        is_seaweedfs: options.seaweedfs || product == Product::Seaweedfs,
-        has_locks,
+        is_seaweedfs: options.seaweedfs || product == StoreProduct::Seaweedfs,
+        target_has_locks,
         source_has_locks,
-        avoids_default: !without_settings
-            && settings::has_default_retention(configured, bucket).await?
+        avoids_default_retention: !without_settings
+            && settings::has_default_retention(settings_store, bucket).await?
             && settings::has_default_retention(source, bucket).await?,
-        encrypts: settings::encrypts(configured, bucket).await?,
+        target_encrypts: settings::has_default_encryption(settings_store, bucket).await?,
         preservation,
         rejected_classes: Arc::default(),
         omissions: counts.omissions.clone(),
     };
-    let is_hidden = settings::hides_etags(source, bucket).await? || settings::hides_etags(configured, bucket).await?;
-    let turns = Arc::new(Semaphore::new(workers.into()));
-    let scan = if is_minio { unchanged::scan_of_minio(&way, quick).await } else { Scan::default() };
-    let run = Run { way, scan, counts: counts.clone(), overwrite, delete, quick, repair, is_hidden, turns };
-    let copied = run.objects(bar).await;
+    let has_opaque_etags =
+        settings::uses_sse_kms(source, bucket).await? || settings::uses_sse_kms(settings_store, bucket).await?;
+    let worker_permits = Arc::new(Semaphore::new(workers.into()));
+    let list_options =
+        if is_minio { unchanged::list_options_for_minio(&pair, quick).await } else { ImportListOptions::default() };
+    let bucket_import = BucketImport {
+        pair,
+        list_options,
+        counts: counts.clone(),
+        overwrite,
+        delete,
+        quick,
+        repair,
+        has_opaque_etags,
+        worker_permits,
+    };
+    let copy_result = bucket_import.import_objects(bar).await;
     if !without_settings {
-        settings.end().await;
-        counts.omissions.add_settings(source, target, bucket, product).await;
+        settings.apply_after_objects().await;
+        counts.omissions.add_uncopied_settings(source, target, bucket, product).await;
     }
-    settings.problems.iter().for_each(|what| counts.failed(format!("{bucket}: {what}")));
-    settings.notes.iter().for_each(|what| counts.problem(format!("{bucket}: {what}")));
+    settings.problems.iter().for_each(|description| counts.record_failure(format!("{bucket}: {description}")));
+    settings.notes.iter().for_each(|description| counts.record_problem(format!("{bucket}: {description}")));
     for (setting, difference) in settings.differences {
-        let fails = if setting == "policy" { options.is_strict() } else { options.mirrors() };
-        counts.leftover(format!("{bucket}: {setting}: {difference}"), fails);
+        let is_failure = if setting == "policy" { options.is_strict() } else { options.is_exact_mirror() };
+        counts.record_difference(format!("{bucket}: {setting}: {difference}"), is_failure);
     }
     counts.replaced.lock().extend(settings.replaced.iter().map(|setting| format!("{bucket}: {setting}")));
-    copied.map(|()| run.way)
+    copy_result.map(|()| bucket_import.pair)
 }
 
 /// The import of one bucket's objects.
 #[derive(Clone)]
-struct Run {
-    way: BucketPair,
-    scan: Scan,
-    counts: Arc<Counts>,
+struct BucketImport {
+    pair: BucketPair,
+    list_options: ImportListOptions,
+    counts: Arc<ImportTotals>,
     overwrite: bool,
     delete: bool,
     quick: bool,
     repair: bool,
     /// Whether either bucket uses SSE-KMS, whose ETags are not MD5 hashes and cannot be compared.
-    is_hidden: bool,
-    turns: Arc<Semaphore>,
+    has_opaque_etags: bool,
+    worker_permits: Arc<Semaphore>,
 }
 
-impl Run {
+impl BucketImport {
     /// Scans the source and the target together, in key order, and waits for all copies to finish.
-    async fn objects(&self, bar: &ProgressBar) -> Result<()> {
-        let mut under_way = JoinSet::new();
-        let walked = self.walk(bar, &mut under_way).await;
-        while let Some(ended) = under_way.join_next().await {
-            self.note(ended);
+    async fn import_objects(&self, bar: &ProgressBar) -> Result<()> {
+        let mut copy_tasks = JoinSet::new();
+        let scan_result = self.scan_and_spawn_copies(bar, &mut copy_tasks).await;
+        while let Some(join_result) = copy_tasks.join_next().await {
+            self.record_if_panicked(join_result);
         }
-        walked
+        scan_result
     }
 
-    /// Calls [`Counts::plan`] for an object of this bucket.
-    fn plan(&self, action: Action, key: &str) -> bool {
-        self.counts.plan(action, || format!("{}/{key}", self.way.bucket))
+    /// Calls [`ImportTotals::record_if_dry_run`] for an object of this bucket.
+    fn record_if_dry_run(&self, action: ImportAction, key: &str) -> bool {
+        self.counts.record_if_dry_run(action, || format!("{}/{key}", self.pair.bucket))
     }
 
     /// Counts a copy task that panicked as a failure.
-    fn note(&self, ended: Result<(), JoinError>) {
-        if let Err(error) = ended {
-            self.counts.failed(format!("{}: {error}", self.way.bucket));
+    fn record_if_panicked(&self, join_result: Result<(), JoinError>) {
+        if let Err(error) = join_result {
+            self.counts.record_failure(format!("{}: {error}", self.pair.bucket));
         }
     }
 
-    async fn walk(&self, bar: &ProgressBar, under_way: &mut JoinSet<()>) -> Result<()> {
-        let bucket = &self.way.bucket;
+    async fn scan_and_spawn_copies(&self, bar: &ProgressBar, copy_tasks: &mut JoinSet<()>) -> Result<()> {
+        let bucket = &self.pair.bucket;
         bar.set_message(format!("{bucket}: listing"));
-        let mut listed = pin!(list_both(&self.way, self.scan).await?);
+        let mut listing = pin!(list_source_and_target(&self.pair, self.list_options).await?);
         let mut failed_at_probe = self.counts.failed.load(Relaxed);
-        while let Some((key, versions, known)) = listed.try_next().await? {
+        while let Some((key, versions, target_versions)) = listing.try_next().await? {
             let failed = self.counts.failed.load(Relaxed);
             if failed >= failed_at_probe + FAILURES_PER_PROBE {
-                self.way.check_reachable().await?;
+                self.pair.check_reachable().await?;
                 failed_at_probe = failed;
             }
-            if !self.repair && unchanged::is_key_unchanged(&versions, &known, self.quick) {
+            if !self.repair && unchanged::is_key_unchanged(&versions, &target_versions, self.quick) {
                 self.counts.keys.fetch_add(1, Relaxed);
-                self.counts.same.fetch_add(1, Relaxed);
+                self.counts.unchanged.fetch_add(1, Relaxed);
             } else {
-                let turn = self.turns.clone().acquire_owned().await?;
-                let run = self.clone();
-                under_way.spawn(async move {
-                    Box::pin(run.key(&key, &versions, &known)).await;
-                    drop(turn);
+                let permit = self.worker_permits.clone().acquire_owned().await?;
+                let bucket_import = self.clone();
+                copy_tasks.spawn(async move {
+                    Box::pin(bucket_import.import_key(&key, &versions, &target_versions)).await;
+                    drop(permit);
                 });
             }
-            while let Some(ended) = under_way.try_join_next() {
-                self.note(ended);
+            while let Some(join_result) = copy_tasks.try_join_next() {
+                self.record_if_panicked(join_result);
             }
             let (keys, bytes) = (self.counts.keys.load(Relaxed), self.counts.bytes.load(Relaxed));
             bar.set_message(format!("{bucket}: {} keys, {} copied", HumanCount(keys), HumanBytes(bytes)));
@@ -328,80 +345,86 @@ impl Run {
         Ok(())
     }
 
-    async fn key(&self, key: &str, versions: &[Version], known: &[Version]) {
+    async fn import_key(&self, key: &str, versions: &[RemoteVersion], target_versions: &[RemoteVersion]) {
         let counts = &self.counts;
         if versions.is_empty() {
-            if known.last().is_none_or(|newest| newest.is_marker) {
+            if target_versions.last().is_none_or(|newest| newest.is_marker) {
                 return;
             }
             if !self.delete {
                 counts.only_in_target.fetch_add(1, Relaxed);
-            } else if let Err(error) = self.remove(key, known).await {
-                counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
+            } else if let Err(error) = self.delete_from_target(key, target_versions).await {
+                counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket));
             }
             return;
         }
         counts.keys.fetch_add(1, Relaxed);
-        let compared = &Box::pin(self.comparable(key, versions, known)).await;
-        let first = match plan(versions, compared, self.overwrite) {
-            Plan::Nothing => versions.len(),
-            Plan::From(first) if self.overwrite || !preserve::is_newer_in_target(versions, known) => first,
-            Plan::From(_) | Plan::IsNewer => {
-                counts.newer.fetch_add(1, Relaxed);
+        let comparable_copies = &Box::pin(self.with_comparable_etags(key, versions, target_versions)).await;
+        let first = match plan_key_copy(versions, comparable_copies, self.overwrite) {
+            KeyCopyPlan::UpToDate => versions.len(),
+            KeyCopyPlan::CopyFrom(first)
+                if self.overwrite || !preserve::is_newer_in_target(versions, target_versions) =>
+            {
+                first
+            }
+            KeyCopyPlan::CopyFrom(_) | KeyCopyPlan::TargetIsNewer => {
+                counts.newer_in_target.fetch_add(1, Relaxed);
                 return counts
-                    .problem(format!("{}/{key}: it is newer in the target; see --overwrite", self.way.bucket));
+                    .record_problem(format!("{}/{key}: it is newer in the target; see --overwrite", self.pair.bucket));
             }
         };
         let damage = match self.repair {
-            true => self.find_damage(key, &versions[..first], compared).await,
-            false => Damage::default(),
+            true => self.find_damage(key, &versions[..first], comparable_copies).await,
+            false => DamagedCopies::default(),
         };
-        if first == versions.len() && !damage.is_found {
-            counts.same.fetch_add(1, Relaxed);
+        if first == versions.len() && !damage.has_damage {
+            counts.unchanged.fetch_add(1, Relaxed);
         }
-        let here_already = &versions[..if self.quick { 0 } else { first }];
-        let first = damage.first().unwrap_or(first);
-        let listed: HashMap<_, _> = known.iter().map(|copy| (&copy.id, copy)).collect();
-        for (number, (version, copy)) in (1..=first).zip(here_already.iter().zip(copies(here_already, compared))) {
-            if let Some(copy) = copy.filter(|copy| !version.is_marker && is_same(version, copy))
-                && let Some(copy) = listed.get(&copy.id)
-                && !unchanged::is_unchanged(version, copy)
-                && let Err(error) = self.update(key, version, copy, number == versions.len()).await
+        let already_copied = &versions[..if self.quick { 0 } else { first }];
+        let first = damage.first_index_to_recopy().unwrap_or(first);
+        let copies_by_id: HashMap<_, _> = target_versions.iter().map(|copy| (&copy.id, copy)).collect();
+        for (number, (version, copy)) in
+            (1..=first).zip(already_copied.iter().zip(pair_with_copies(already_copied, comparable_copies)))
+        {
+            if let Some(copy) = copy.filter(|copy| !version.is_marker && is_copy_of_version(version, copy))
+                && let Some(copy) = copies_by_id.get(&copy.id)
+                && !unchanged::is_version_unchanged(version, copy)
+                && let Err(error) = self.update_attributes(key, version, copy, number == versions.len()).await
             {
-                counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
+                counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket));
             }
         }
         if first < versions.len() {
-            self.plan(Action::Copy, key);
+            self.record_if_dry_run(ImportAction::Copy, key);
         }
-        let mut guard = if self.overwrite { None } else { Guard::of(known) };
-        for version in &on_top(&versions[first..], known) {
-            let copied = match counts.planned {
+        let mut guard = if self.overwrite { None } else { OverwriteGuard::for_target_versions(target_versions) };
+        for version in &prepare_to_write_on_top(&versions[first..], target_versions) {
+            let copy_result = match counts.dry_run_plan {
                 Some(_) => Ok(Some(version.size)),
-                None => self.version(key, version, &mut guard).await,
+                None => self.copy_with_retries(key, version, &mut guard).await,
             };
-            match copied {
+            match copy_result {
                 Ok(None) => {}
                 Ok(Some(size)) => {
                     counts.copied.fetch_add(1, Relaxed);
                     counts.bytes.fetch_add(size, Relaxed);
                 }
-                Err(error) => return counts.failed(format!("{}/{key}: {error:#}", self.way.bucket)),
+                Err(error) => return counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket)),
             }
         }
         if let Err(error) = self.confirm_repair(key, versions, &damage).await {
-            counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
+            counts.record_failure(format!("{}/{key}: {error:#}", self.pair.bucket));
         }
     }
 
     /// Deletes from the target an object key that the source did not list. First checks that the source lacks the
     /// object, because an out-of-order listing may still include the key later.
-    async fn remove(&self, key: &str, known: &[Version]) -> Result<()> {
-        ensure!(!self.way.is_in_source(key).await?, "the source has it but did not list it, so it is not deleted");
+    async fn delete_from_target(&self, key: &str, target_versions: &[RemoteVersion]) -> Result<()> {
+        ensure!(!self.pair.is_in_source(key).await?, "the source has it but did not list it, so it is not deleted");
         // This marker has no original, so it gets the time of the deletion.
-        let marker = Version { is_marker: true, ..Version::default() };
-        if !self.plan(Action::Delete, key) {
-            self.way.copy(key, &marker, Guard::of(known).as_ref()).await?;
+        let marker = RemoteVersion { is_marker: true, ..RemoteVersion::default() };
+        if !self.record_if_dry_run(ImportAction::Delete, key) {
+            self.pair.copy_version(key, &marker, OverwriteGuard::for_target_versions(target_versions).as_ref()).await?;
         }
         self.counts.deleted.fetch_add(1, Relaxed);
         Ok(())
@@ -409,42 +432,51 @@ impl Run {
 
     /// Brings the metadata, tags and locks of `copy` in line with the source's `version`. Without `--overwrite`, only
     /// reports a difference, because it may come from a change in either store.
-    async fn update(&self, key: &str, version: &Version, copy: &Version, is_newest: bool) -> Result<()> {
-        let place = self.way.in_target(key, &copy.id);
-        let (mut wanted, present) = match self.way.in_source(key, &version.id).attributes_with_copy(place).await {
-            // Deleted since it was listed.
-            Err(error) if matches!(code_of(&error), Some("NoSuchKey" | "NoSuchVersion" | "404 Not Found")) => {
-                return Ok(());
-            }
-            both => both?,
-        };
-        let mut missing = if self.way.has_locks { Vec::new() } else { wanted.drop_locks() };
-        missing.extend(wanted.extras.missing_from(&present.extras));
-        missing.extend(self.way.preservation.missing(version, copy));
+    async fn update_attributes(
+        &self,
+        key: &str,
+        version: &RemoteVersion,
+        copy: &RemoteVersion,
+        is_newest: bool,
+    ) -> Result<()> {
+        let target_version = self.pair.target_version(key, &copy.id);
+        let (mut desired, current) =
+            match self.pair.source_version(key, &version.id).fetch_both_attributes(target_version).await {
+                // Deleted since it was listed.
+                Err(error)
+                    if matches!(s3_error_code(&error), Some("NoSuchKey" | "NoSuchVersion" | "404 Not Found")) =>
+                {
+                    return Ok(());
+                }
+                result => result?,
+            };
+        let mut missing = if self.pair.target_has_locks { Vec::new() } else { desired.drop_locks() };
+        missing.extend(desired.extras.missing_from(&current.extras));
+        missing.extend(self.pair.preservation.missing_from_copy(version, copy));
         // The source was written again with the same bytes. With its old time, the copy would expire too early.
         let is_outdated =
-            is_newest && self.way.preservation == Preservation::Allowed && copy.modified < version.modified;
-        let has_metadata = wanted.has_metadata_of(&present) && !is_outdated;
+            is_newest && self.pair.preservation == PreservationSupport::Allowed && copy.modified < version.modified;
+        let has_metadata = desired.has_same_metadata(&current) && !is_outdated;
         // If the metadata differs, the version is copied again, and that copy records what is missing.
         if !self.overwrite || has_metadata {
-            self.way.omissions.add_version(&self.way.bucket, key, missing);
+            self.pair.omissions.add_missing_attributes(&self.pair.bucket, key, missing);
         }
         if !self.delete {
-            wanted.keep_locks_of(&present);
+            desired.merge_locks_from(&current);
         }
-        let difference = wanted.difference(&present).or(is_outdated.then_some("the source has a later time"));
+        let difference = desired.first_difference(&current).or(is_outdated.then_some("the source has a later time"));
         let Some(difference) = difference else { return Ok(()) };
         if !self.overwrite {
-            self.counts.problem(format!("{}/{key}: {difference}; see --overwrite", self.way.bucket));
+            self.counts.record_problem(format!("{}/{key}: {difference}; see --overwrite", self.pair.bucket));
             return Ok(());
         }
         ensure!(has_metadata || is_newest, "the metadata of an earlier version differs, and cannot be changed");
-        match (self.plan(Action::Update, key), has_metadata) {
+        match (self.record_if_dry_run(ImportAction::Update, key), has_metadata) {
             (true, _) => {}
-            (false, true) => place.update(&present, &wanted).await?,
+            (false, true) => target_version.update_tags_and_locks(&current, &desired).await?,
             (false, false) => {
-                for version in on_top(std::slice::from_ref(version), std::slice::from_ref(copy)) {
-                    if self.version(key, &version, &mut None).await?.is_none() {
+                for version in prepare_to_write_on_top(std::slice::from_ref(version), std::slice::from_ref(copy)) {
+                    if self.copy_with_retries(key, &version, &mut None).await?.is_none() {
                         return Ok(());
                     }
                 }
@@ -457,42 +489,48 @@ impl Run {
     /// Copies a version and returns its size, or `None` if the source no longer has it. If the source object is
     /// replaced during the read, it is copied again. Otherwise the copy could have the new bytes under the old time,
     /// or the old bytes under a later time and pass as current.
-    async fn version(&self, key: &str, version: &Version, guard: &mut Option<Guard>) -> Result<Option<u64>> {
+    async fn copy_with_retries(
+        &self,
+        key: &str,
+        version: &RemoteVersion,
+        guard: &mut Option<OverwriteGuard>,
+    ) -> Result<Option<u64>> {
         let mut version = version.clone();
-        for attempt in 1..=ATTEMPTS {
-            let is_copied = match self.way.copy(key, &version, guard.as_ref()).await {
-                Ok(now) => {
-                    *guard = now.filter(|_| guard.is_some());
+        for attempt in 1..=MAX_COPY_ATTEMPTS {
+            let is_copied = match self.pair.copy_version(key, &version, guard.as_ref()).await {
+                Ok(updated) => {
+                    *guard = updated.filter(|_| guard.is_some());
                     true
                 }
-                Err(error) => match code_of(&error) {
+                Err(error) => match s3_error_code(&error) {
                     // A HEAD response has no error code.
                     Some("NoSuchKey" | "NoSuchVersion" | "404 Not Found") => {
-                        if Box::pin(is_listed(&self.way, key, &version)).await? {
+                        if Box::pin(source_still_lists(&self.pair, key, &version)).await? {
                             return Err(error.context("the source lists this object, but it could not be copied"));
                         }
                         return Ok(None);
                     }
                     // The response to an earlier write may have been lost. A DELETE is retried within one attempt.
                     Some("PreconditionFailed")
-                        if (attempt > 1 || version.is_marker) && self.way.has(key, &version).await =>
+                        if (attempt > 1 || version.is_marker)
+                            && self.pair.is_current_in_target(key, &version).await =>
                     {
-                        *guard = Guard::of(std::slice::from_ref(&version));
+                        *guard = OverwriteGuard::for_target_versions(std::slice::from_ref(&version));
                         true
                     }
                     Some("PreconditionFailed") => {
                         return Err(error.context("the target object was modified during the import"));
                     }
                     Some("AccessDenied") => return Err(error),
-                    _ if attempt == ATTEMPTS || is_throttled(&error) => return Err(error),
+                    _ if attempt == MAX_COPY_ATTEMPTS || is_throttled(&error) => return Err(error),
                     _ => false,
                 },
             };
-            match (is_copied, self.current(key, &version).await?) {
+            match (is_copied, self.find_replacement(key, &version).await?) {
                 (true, None) => return Ok(Some(version.size)),
-                (true, Some(now)) => version = now,
-                (false, now) => {
-                    version = now.unwrap_or(version);
+                (true, Some(updated)) => version = updated,
+                (false, updated) => {
+                    version = updated.unwrap_or(version);
                     tokio::time::sleep(Duration::from_millis(500) * attempt).await;
                 }
             }
@@ -502,19 +540,19 @@ impl Run {
 
     /// Checks whether an unversioned object or null version was overwritten in the source, and returns its replacement.
     /// Returns `None` if the version is unchanged or gone, or has a version ID of its own.
-    async fn current(&self, key: &str, version: &Version) -> Result<Option<Version>> {
+    async fn find_replacement(&self, key: &str, version: &RemoteVersion) -> Result<Option<RemoteVersion>> {
         if version.is_marker || !matches!(version.id.as_str(), "" | "null") {
             return Ok(None);
         }
         let query = if version.id.is_empty() { Vec::new() } else { vec![("versionId", version.id.clone())] };
-        let headers = preserve::read_lineage();
-        let request = S3Request { method: Method::HEAD, bucket: &self.way.bucket, key, query, headers };
-        let head = match self.way.source.send(&request, b"").await {
+        let headers = preserve::lineage_request_headers();
+        let request = RemoteRequest { method: Method::HEAD, bucket: &self.pair.bucket, key, query, headers };
+        let head = match self.pair.source.send(&request, b"").await {
             Ok(head) => head,
-            Err(error) => match status_of(&error).map(|status| status.as_u16()) {
+            Err(error) => match error_status(&error).map(|status| status.as_u16()) {
                 Some(404) => return Ok(None),
                 // It has become a delete marker.
-                Some(405) => return Ok(Some(Version { is_marker: true, ..Version::default() })),
+                Some(405) => return Ok(Some(RemoteVersion { is_marker: true, ..RemoteVersion::default() })),
                 _ => return Err(error),
             },
         };
@@ -524,10 +562,10 @@ impl Run {
             return Ok(None);
         }
         let size = text("content-length").parse().unwrap_or(version.size);
-        let modified = preserve::seconds(head.headers(), &header::LAST_MODIFIED).unwrap_or_default();
+        let modified = preserve::parse_date_header(head.headers(), &header::LAST_MODIFIED).unwrap_or_default();
         let modified_ms = u64::try_from(modified).unwrap_or_default() * 1000;
         // The replacement is on top by its lineage only if the version that it replaces was.
-        let lineage = version.lineage.as_ref().map(|_| text(LINEAGE).to_owned());
-        Ok(Some(Version { etag, size, modified, modified_ms, lineage, ..version.clone() }))
+        let lineage = version.lineage.as_ref().map(|_| text(LINEAGE_HEADER).to_owned());
+        Ok(Some(RemoteVersion { etag, size, modified, modified_ms, lineage, ..version.clone() }))
     }
 }

@@ -3,28 +3,28 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use cairn_cli_common::store::{Product, S3Request, Store, code_of};
+use cairn_cli_common::store::{RemoteRequest, RemoteStore, StoreProduct, s3_error_code};
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::settings;
-use super::treatment::{self, Extension};
+use super::treatment::{self, CairnOnlySetting};
 
 /// Maximum number of (bucket, attribute) pairs that are counted separately. The rest count as "further attributes".
-const MAX_ATTRIBUTES: usize = 10_000;
+const MAX_TRACKED_ATTRIBUTES: usize = 10_000;
 
-const MINIO_DEFAULTS: &str = "MinIO's defaults, which allow browser requests from every origin and ignore ACLs such as \
+const MINIO_DEFAULTS_NOTE: &str = "MinIO's defaults, which allow browser requests from every origin and ignore ACLs such as \
                               public-read; if your applications rely on them, run `cairn config set minio-defaults on`";
 
 #[derive(Default)]
-pub struct Omissions {
+pub struct ImportOmissions {
     lines: Mutex<Vec<String>>,
     /// For each bucket and attribute that was not copied: the number of versions affected, and their smallest key.
     attributes: Mutex<BTreeMap<(String, String), (u64, String)>>,
 }
 
-impl Omissions {
+impl ImportOmissions {
     /// Records a description of something that was not copied, unless it is a duplicate.
     pub fn add(&self, line: impl Into<String>) {
         let (line, mut lines) = (line.into(), self.lines.lock());
@@ -34,14 +34,14 @@ impl Omissions {
     }
 
     /// Counts a version whose copy lacks these attributes.
-    pub fn add_version(&self, bucket: &str, key: &str, missing: Vec<String>) {
+    pub fn add_missing_attributes(&self, bucket: &str, key: &str, missing: Vec<String>) {
         for attribute in missing {
             let mut attributes = self.attributes.lock();
-            let mut slot = (bucket.to_owned(), attribute);
-            if attributes.len() >= MAX_ATTRIBUTES && !attributes.contains_key(&slot) {
-                "further attributes".clone_into(&mut slot.1);
+            let mut map_key = (bucket.to_owned(), attribute);
+            if attributes.len() >= MAX_TRACKED_ATTRIBUTES && !attributes.contains_key(&map_key) {
+                "further attributes".clone_into(&mut map_key.1);
             }
-            let (count, first) = attributes.entry(slot).or_insert_with(|| (0, key.to_owned()));
+            let (count, first) = attributes.entry(map_key).or_insert_with(|| (0, key.to_owned()));
             *count += 1;
             if key < first.as_str() {
                 key.clone_into(first);
@@ -51,21 +51,29 @@ impl Omissions {
 
     /// Records the never-copied bucket settings that the source has and the target lacks, and those that cannot be
     /// read.
-    pub async fn add_settings(&self, source: &Store, target: &Store, bucket: &str, product: Product) {
-        let named = treatment::named();
-        let checks = named.iter().map(|(setting, _)| async move {
-            let is_set = settings::read(source, bucket, *setting).await?.is_some();
-            anyhow::Ok(is_set && !matches!(settings::read(target, bucket, *setting).await, Ok(Some(_))))
+    pub async fn add_uncopied_settings(
+        &self,
+        source: &RemoteStore,
+        target: &RemoteStore,
+        bucket: &str,
+        product: StoreProduct,
+    ) {
+        let uncopied = treatment::uncopied_settings();
+        let checks = uncopied.iter().map(|(setting, _)| async move {
+            let is_set = settings::read_setting(source, bucket, *setting).await?.is_some();
+            anyhow::Ok(is_set && !matches!(settings::read_setting(target, bucket, *setting).await, Ok(Some(_))))
         });
         let mut unreadable = Vec::new();
-        for (((subresource, _), description), is_missing) in named.iter().zip(futures::future::join_all(checks).await) {
+        for (((subresource, _), description), is_missing) in
+            uncopied.iter().zip(futures::future::join_all(checks).await)
+        {
             match is_missing {
                 Ok(true) => self.add(format!("{bucket}: {description}")),
                 Ok(false) => {}
                 Err(_) => unreadable.push(*subresource),
             }
         }
-        for extension in if product == Product::Cairn { treatment::extensions() } else { Vec::new() } {
+        for extension in if product == StoreProduct::Cairn { treatment::cairn_only_settings() } else { Vec::new() } {
             match has_extension(source, bucket, extension).await {
                 Ok(true) if !matches!(has_extension(target, bucket, extension).await, Ok(true)) => {
                     self.add(format!("{bucket}: {}", extension.description));
@@ -74,9 +82,12 @@ impl Omissions {
                 Err(_) => unreadable.push(extension.description),
             }
         }
-        match quota(source, bucket, product).await {
+        match fetch_quota_flags(source, bucket, product).await {
             Ok(flags) if flags.is_empty() => {}
-            Ok(flags) if quota(target, bucket, Product::Cairn).await.is_ok_and(|own| own == flags) => {}
+            Ok(flags)
+                if fetch_quota_flags(target, bucket, StoreProduct::Cairn)
+                    .await
+                    .is_ok_and(|target_flags| target_flags == flags) => {}
             Ok(flags) => self.add(format!("{bucket}: the quota; set it with `cairn quota {bucket}{flags}`")),
             Err(_) => unreadable.push("quota"),
         }
@@ -87,12 +98,13 @@ impl Omissions {
     }
 
     /// Recommends the setting for MinIO's defaults, unless the target reports that it is on.
-    pub async fn add_minio_defaults(&self, target: &Store) {
+    pub async fn add_minio_defaults(&self, target: &RemoteStore) {
         let request =
-            S3Request { method: Method::GET, bucket: "_cairn", key: "admin/v1/config", ..S3Request::default() };
-        let config = target.document(&request).await.ok().and_then(|body| serde_json::from_slice::<Value>(&body).ok());
+            RemoteRequest { method: Method::GET, bucket: "_cairn", key: "admin/v1/config", ..RemoteRequest::default() };
+        let config =
+            target.fetch_document(&request).await.ok().and_then(|body| serde_json::from_slice::<Value>(&body).ok());
         if config.and_then(|config| config["minio_defaults"].as_bool()) != Some(true) {
-            self.add(MINIO_DEFAULTS);
+            self.add(MINIO_DEFAULTS_NOTE);
         }
     }
 
@@ -108,10 +120,14 @@ impl Omissions {
     }
 }
 
-async fn has_extension(store: &Store, bucket: &str, Extension { route, field, .. }: Extension) -> Result<bool> {
+async fn has_extension(
+    store: &RemoteStore,
+    bucket: &str,
+    CairnOnlySetting { route, field, .. }: CairnOnlySetting,
+) -> Result<bool> {
     let key = format!("{route}/{bucket}");
-    let request = S3Request { method: Method::GET, bucket: "_cairn", key: &key, ..S3Request::default() };
-    let response: Value = serde_json::from_slice(&store.document(&request).await?)?;
+    let request = RemoteRequest { method: Method::GET, bucket: "_cairn", key: &key, ..RemoteRequest::default() };
+    let response: Value = serde_json::from_slice(&store.fetch_document(&request).await?)?;
     Ok(response[field].as_array().is_some_and(|entries| !entries.is_empty()))
 }
 
@@ -119,29 +135,40 @@ async fn has_extension(store: &Store, bucket: &str, Extension { route, field, ..
 ///
 /// Quotas are not copied, because Cairn counts all versions exactly, so the source's limit could reject the import
 /// itself.
-async fn quota(store: &Store, bucket: &str, product: Product) -> Result<String> {
+async fn fetch_quota_flags(store: &RemoteStore, bucket: &str, product: StoreProduct) -> Result<String> {
     let document = match product {
-        Product::Cairn => {
+        StoreProduct::Cairn => {
             let key = format!("admin/v1/quota/{bucket}");
             store
-                .document(&S3Request { method: Method::GET, bucket: "_cairn", key: &key, ..S3Request::default() })
+                .fetch_document(&RemoteRequest {
+                    method: Method::GET,
+                    bucket: "_cairn",
+                    key: &key,
+                    ..RemoteRequest::default()
+                })
                 .await?
         }
-        Product::Minio => {
+        StoreProduct::Minio => {
             let (key, query) = ("admin/v3/get-bucket-quota", vec![("bucket", bucket.to_owned())]);
             match store
-                .document(&S3Request { method: Method::GET, bucket: "minio", key, query, ..S3Request::default() })
+                .fetch_document(&RemoteRequest {
+                    method: Method::GET,
+                    bucket: "minio",
+                    key,
+                    query,
+                    ..RemoteRequest::default()
+                })
                 .await
             {
-                Err(error) if code_of(&error) == Some("XMinioAdminNoSuchQuotaConfiguration") => "{}".into(),
+                Err(error) if s3_error_code(&error) == Some("XMinioAdminNoSuchQuotaConfiguration") => "{}".into(),
                 document => document?,
             }
         }
         // S3 has no API for quotas.
-        Product::Seaweedfs | Product::Other => return Ok(String::new()),
+        StoreProduct::Seaweedfs | StoreProduct::Other => return Ok(String::new()),
     };
     let quota: Value = serde_json::from_slice(&document)?;
-    let limit = |name: &str| quota[name].as_u64().filter(|limit| *limit > 0 || product == Product::Cairn);
+    let limit = |name: &str| quota[name].as_u64().filter(|limit| *limit > 0 || product == StoreProduct::Cairn);
     let bytes = ["bytes", "size", "quota"].into_iter().find_map(limit).map(|bytes| format!(" --bytes {bytes}"));
     let objects = limit("objects").map(|objects| format!(" --objects {objects}"));
     Ok(bytes.into_iter().chain(objects).collect())

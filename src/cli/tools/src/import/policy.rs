@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use cairn_gateway_policy::{Kind, minio};
+use cairn_gateway_policy::{PolicyKind, minio};
 use globset::{Glob, GlobSet};
 use serde_json::{Value, json};
 
 /// Actions that, in MinIO, also cover requests that name a version. AWS has a separate `ObjectVersion` action for each.
-const VERSIONED: &[&str] = &[
+const VERSIONED_ACTIONS: &[&str] = &[
     "s3:DeleteObject",
     "s3:DeleteObjectTagging",
     "s3:GetObject",
@@ -50,13 +50,13 @@ const BUCKET_ACTIONS: &[&str] = &[
     "s3:PutReplicationConfiguration",
 ];
 
-const IN_MINIO: &str = "in MinIO, and import with --overwrite";
+const FIX_IN_MINIO_ADVICE: &str = "in MinIO, and import with --overwrite";
 
 /// Translates a policy in the form that MinIO returns, where statements, actions and resources are always arrays.
 ///
 /// # Errors
 /// One condition operator has both `aws:userid` and `aws:username`, which become the same condition key.
-pub fn translate(policy: &Value, kind: Kind) -> Result<Value> {
+pub fn translate_minio_policy(policy: &Value, kind: PolicyKind) -> Result<Value> {
     // In MinIO, a user's ID is its name.
     let mut policy: Value = serde_json::from_str(&policy.to_string().replace("${aws:userid}", "${aws:username}"))?;
     if let Some(fields) = policy.as_object_mut()
@@ -64,20 +64,20 @@ pub fn translate(policy: &Value, kind: Kind) -> Result<Value> {
     {
         fields.insert("Id".to_owned(), id);
     }
-    if kind != Kind::Bucket {
-        minio::standardize(&mut policy);
+    if kind != PolicyKind::Bucket {
+        minio::standardize_policy(&mut policy);
     }
     for statement in policy.get_mut("Statement").and_then(Value::as_array_mut).into_iter().flatten() {
         // Extend only the lists that restrict access.
         let (actions, resources) =
             if statement["Effect"] == "Deny" { ("Action", "Resource") } else { ("NotAction", "NotResource") };
         // In MinIO, `s3:GetObjectVersion` also covers the current version, but a pattern that matches it does not.
-        extend(statement.get_mut(actions), |action| {
+        append_implied(statement.get_mut(actions), |action| {
             (action == "s3:GetObjectVersion").then(|| "s3:GetObject".to_owned())
         });
-        extend(statement.get_mut(actions), version_actions);
-        if kind != Kind::Bucket {
-            extend(statement.get_mut(resources), bucket_of);
+        append_implied(statement.get_mut(actions), implied_version_actions);
+        if kind != PolicyKind::Bucket {
+            append_implied(statement.get_mut(resources), implied_bucket_resource);
         }
         let operators = statement.get_mut("Condition").and_then(Value::as_object_mut).into_iter().flatten();
         for keys in operators.filter_map(|(_, keys)| keys.as_object_mut()) {
@@ -91,23 +91,23 @@ pub fn translate(policy: &Value, kind: Kind) -> Result<Value> {
 }
 
 /// Adds to an identity or session policy the bucket actions that an Allow on `BUCKET/*` gives in MinIO.
-pub fn with_buckets(policy: &Value) -> Value {
+pub fn with_bucket_statements(policy: &Value) -> Value {
     let mut policy = policy.clone();
     if let Some(statements) = policy.get_mut("Statement").and_then(Value::as_array_mut) {
-        let added: Vec<_> = statements.iter().filter_map(bucket_statement).collect();
+        let added: Vec<_> = statements.iter().filter_map(implied_bucket_statement).collect();
         statements.extend(added);
     }
     policy
 }
 
-fn bucket_statement(statement: &Value) -> Option<Value> {
+fn implied_bucket_statement(statement: &Value) -> Option<Value> {
     let is_named = |action: &&str| match statement.get("NotAction") {
-        Some(_) => !covers(statement, "NotAction", action),
-        None => covers(statement, "Action", action),
+        Some(_) => !element_matches(statement, "NotAction", action),
+        None => element_matches(statement, "Action", action),
     };
     let actions: Vec<_> = BUCKET_ACTIONS.iter().copied().filter(is_named).collect();
-    let buckets = texts(statement, "Resource").filter_map(bucket_of);
-    let buckets: BTreeSet<_> = buckets.filter(|bucket| !covers(statement, "Resource", bucket)).collect();
+    let buckets = element_strings(statement, "Resource").filter_map(implied_bucket_resource);
+    let buckets: BTreeSet<_> = buckets.filter(|bucket| !element_matches(statement, "Resource", bucket)).collect();
     if statement["Effect"] != "Allow" || actions.is_empty() || buckets.is_empty() {
         return None;
     }
@@ -120,28 +120,30 @@ fn bucket_statement(statement: &Value) -> Option<Value> {
 
 /// Describes the rights that an identity policy gives in MinIO but not after its import, and how to restore each. The
 /// change belongs in MinIO, because `--overwrite` replaces the policy in the target.
-pub fn lost_rights(policy: &Value) -> BTreeSet<String> {
-    let policy = with_buckets(policy);
+pub fn describe_lost_rights(policy: &Value) -> BTreeSet<String> {
+    let policy = with_bucket_statements(policy);
     let statements = policy["Statement"].as_array().into_iter().flatten();
     let allows: Vec<_> = statements.filter(|statement| statement["Effect"] == "Allow").collect();
     let is_allowed = |action: &str, resource: &str| {
-        allows.iter().any(|statement| covers(statement, "Action", action) && covers(statement, "Resource", resource))
+        allows.iter().any(|statement| {
+            element_matches(statement, "Action", action) && element_matches(statement, "Resource", resource)
+        })
     };
     let mut lost = BTreeSet::new();
     for statement in &allows {
-        for resource in texts(statement, "Resource") {
+        for resource in element_strings(statement, "Resource") {
             if !resource.contains('/')
-                && covers(statement, "Action", "s3:ListBucket")
+                && element_matches(statement, "Action", "s3:ListBucket")
                 && !is_allowed("s3:ListBucketVersions", resource)
             {
                 lost.insert(format!(
-                    "listing versions, which MinIO allows without s3:ListBucketVersions (add that action {IN_MINIO})"
+                    "listing versions, which MinIO allows without s3:ListBucketVersions (add that action {FIX_IN_MINIO_ADVICE})"
                 ));
             }
-            for action in texts(statement, "Action").flat_map(version_actions) {
+            for action in element_strings(statement, "Action").flat_map(implied_version_actions) {
                 if resource.contains(['/', '*']) && !is_allowed(&action, resource) {
                     lost.insert(format!(
-                        "access by version ID, which MinIO allows without {action} (add that action {IN_MINIO})"
+                        "access by version ID, which MinIO allows without {action} (add that action {FIX_IN_MINIO_ADVICE})"
                     ));
                 }
             }
@@ -150,20 +152,20 @@ pub fn lost_rights(policy: &Value) -> BTreeSet<String> {
     lost
 }
 
-fn texts<'a>(statement: &'a Value, element: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+fn element_strings<'a>(statement: &'a Value, element: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     statement[element].as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// Whether a pattern of a statement's element matches `name`. Variables are compared as text.
-fn covers(statement: &Value, element: &str, name: &str) -> bool {
-    texts(statement, element).any(|pattern| {
+fn element_matches(statement: &Value, element: &str, name: &str) -> bool {
+    element_strings(statement, element).any(|pattern| {
         let glob = Glob::new(&pattern.replace('{', "[{]").replace('}', "[}]"));
         pattern == name || glob.is_ok_and(|glob| glob.compile_matcher().is_match(name))
     })
 }
 
 /// Appends to a JSON array the items that `implied` returns for its existing items, skipping duplicates.
-fn extend<I: IntoIterator<Item = String>>(list: Option<&mut Value>, implied: impl Fn(&str) -> I) {
+fn append_implied<I: IntoIterator<Item = String>>(list: Option<&mut Value>, implied: impl Fn(&str) -> I) {
     let Some(Value::Array(list)) = list else { return };
     let more: Vec<_> = list.iter().filter_map(Value::as_str).flat_map(implied).map(Value::from).collect();
     for item in more {
@@ -175,17 +177,17 @@ fn extend<I: IntoIterator<Item = String>>(list: Option<&mut Value>, implied: imp
 
 /// Returns the `ObjectVersion` actions that an action pattern covers in MinIO but not in AWS. Returns none for a
 /// pattern that is not a valid glob, which Cairn rejects anyway.
-fn version_actions(pattern: &str) -> Vec<String> {
+fn implied_version_actions(pattern: &str) -> Vec<String> {
     let Ok(glob) = Glob::new(pattern).and_then(|glob| GlobSet::builder().add(glob).build()) else {
         return Vec::new();
     };
-    let covered = VERSIONED.iter().filter(|action| glob.is_match(action));
+    let covered = VERSIONED_ACTIONS.iter().filter(|action| glob.is_match(action));
     covered.map(|action| action.replace("Object", "ObjectVersion")).filter(|action| !glob.is_match(action)).collect()
 }
 
 /// Returns `BUCKET` if the resource is `BUCKET/*`. In MinIO such a resource also covers the bucket itself, because a
 /// user's request for a bucket is matched as `BUCKET/`.
-fn bucket_of(resource: &str) -> Option<String> {
+fn implied_bucket_resource(resource: &str) -> Option<String> {
     let (bucket, key) = resource.split_once('/')?;
     key.bytes().all(|byte| byte == b'*').then(|| bucket.to_owned())
 }
@@ -195,15 +197,16 @@ mod tests {
     use super::*;
 
     /// Translates a statement with one list, checks that it gains no other field, and returns the list.
-    fn translated(effect: &str, field: &str, items: &[&str], kind: Kind) -> Value {
-        let policy = translate(&json!({ "Statement": [{ "Effect": effect, field: items }] }), kind).unwrap();
+    fn translate_list(effect: &str, field: &str, items: &[&str], kind: PolicyKind) -> Value {
+        let policy =
+            translate_minio_policy(&json!({ "Statement": [{ "Effect": effect, field: items }] }), kind).unwrap();
         assert_eq!(policy["Statement"][0].as_object().unwrap().len(), 2);
         policy["Statement"][0][field].clone()
     }
 
     #[test]
     fn only_actions_that_are_withheld_grow() {
-        for (given, added) in [
+        for (original, added) in [
             (vec!["s3:DeleteObject"], vec!["s3:DeleteObjectVersion"]),
             (vec!["s3:*Object"], vec!["s3:DeleteObjectVersion", "s3:GetObjectVersion"]),
             (vec!["s3:GetObjectT*"], vec!["s3:GetObjectVersionTagging"]),
@@ -211,12 +214,12 @@ mod tests {
             (vec!["s3:GetObject", "s3:GetObjectVersion"], vec![]),
             (vec!["s3:Get*", "s3:PutObject"], vec![]),
         ] {
-            let grown = [given.clone(), added].concat();
-            for kind in [Kind::Identity, Kind::Session, Kind::Bucket] {
-                assert_eq!(translated("Allow", "NotAction", &given, kind), json!(grown));
-                assert_eq!(translated("Deny", "Action", &given, kind), json!(grown));
-                assert_eq!(translated("Deny", "NotAction", &given, kind), json!(given));
-                assert_eq!(translated("Allow", "Action", &given, kind), json!(given));
+            let extended = [original.clone(), added].concat();
+            for kind in [PolicyKind::Identity, PolicyKind::Session, PolicyKind::Bucket] {
+                assert_eq!(translate_list("Allow", "NotAction", &original, kind), json!(extended));
+                assert_eq!(translate_list("Deny", "Action", &original, kind), json!(extended));
+                assert_eq!(translate_list("Deny", "NotAction", &original, kind), json!(original));
+                assert_eq!(translate_list("Allow", "Action", &original, kind), json!(original));
             }
         }
     }
@@ -231,20 +234,20 @@ mod tests {
         ] {
             let allow = |actions: &[&str], on: &str| json!({ "Effect": "Allow", "Action": actions, "Resource": [on], "Condition": 1 });
             let expected = added.map(|(actions, bucket)| allow(actions, bucket));
-            assert_eq!(bucket_statement(&allow(&[action], resource)), expected);
+            assert_eq!(implied_bucket_statement(&allow(&[action], resource)), expected);
         }
     }
 
     #[test]
     fn only_resources_that_are_withheld_gain_their_bucket() {
-        let given = ["arn:aws:s3:::a/*", "arn:aws:s3:::b/x/*", "arn:aws:s3:::c"];
-        let grown = [given[0], given[1], given[2], "arn:aws:s3:::a"];
-        for kind in [Kind::Identity, Kind::Session] {
-            assert_eq!(translated("Allow", "NotResource", &given, kind), json!(grown));
-            assert_eq!(translated("Deny", "Resource", &given, kind), json!(grown));
-            assert_eq!(translated("Deny", "NotResource", &given, kind), json!(given));
-            assert_eq!(translated("Allow", "Resource", &given, kind), json!(given));
+        let original = ["arn:aws:s3:::a/*", "arn:aws:s3:::b/x/*", "arn:aws:s3:::c"];
+        let extended = [original[0], original[1], original[2], "arn:aws:s3:::a"];
+        for kind in [PolicyKind::Identity, PolicyKind::Session] {
+            assert_eq!(translate_list("Allow", "NotResource", &original, kind), json!(extended));
+            assert_eq!(translate_list("Deny", "Resource", &original, kind), json!(extended));
+            assert_eq!(translate_list("Deny", "NotResource", &original, kind), json!(original));
+            assert_eq!(translate_list("Allow", "Resource", &original, kind), json!(original));
         }
-        assert_eq!(translated("Allow", "NotResource", &given, Kind::Bucket), json!(given));
+        assert_eq!(translate_list("Allow", "NotResource", &original, PolicyKind::Bucket), json!(original));
     }
 }

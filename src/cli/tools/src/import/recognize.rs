@@ -5,49 +5,59 @@
 
 use std::collections::HashMap;
 
-use cairn_gateway_remote::plan::is_same;
+use cairn_gateway_remote::plan::is_copy_of_version;
 
-use super::Run;
-use super::list::Version;
-use super::preserve::lineage_of;
-use super::report::sha256;
+use super::BucketImport;
+use super::list::RemoteVersion;
+use super::preserve::parse_lineage;
+use super::report::download_sha256;
 
-impl Run {
-    /// Returns the target's `known` versions with the ETags to compare: the original's for a recognized copy, and none
+impl BucketImport {
+    /// Returns the target's `target_versions` versions with the ETags to compare: the original's for a recognized copy, and none
     /// where SSE-KMS leaves only sizes and times to compare.
     ///
     /// A copy that kept its time but not its ETag is listed like another write of the same second and size. Its lineage,
     /// or else its content, tells the two apart.
-    pub(super) async fn comparable(&self, key: &str, versions: &[Version], known: &[Version]) -> Vec<Version> {
-        let mut unmatched: HashMap<_, Vec<&Version>> = HashMap::new();
+    pub(super) async fn with_comparable_etags(
+        &self,
+        key: &str,
+        versions: &[RemoteVersion],
+        target_versions: &[RemoteVersion],
+    ) -> Vec<RemoteVersion> {
+        let mut unmatched: HashMap<_, Vec<&RemoteVersion>> = HashMap::new();
         for version in versions.iter().filter(|version| !version.is_marker) {
             unmatched.entry((version.modified, version.size)).or_default().push(version);
         }
-        let mut compared = known.to_vec();
+        let mut comparable = target_versions.to_vec();
         // Newest first, because a version that was copied twice must be recognized in its later copy.
-        for copy in compared.iter_mut().rev().filter(|copy| !copy.is_marker) {
+        for copy in comparable.iter_mut().rev().filter(|copy| !copy.is_marker) {
             let candidates = unmatched.entry((copy.modified, copy.size)).or_default();
-            if let Some(index) = self.original(key, candidates, copy).await {
+            if let Some(index) = self.find_original(key, candidates, copy).await {
                 copy.etag.clone_from(&candidates.remove(index).etag);
-            } else if self.is_hidden && !candidates.iter().any(|version| same_lineage(version, copy).is_some()) {
+            } else if self.has_opaque_etags && !candidates.iter().any(|version| same_lineage(version, copy).is_some()) {
                 copy.etag.clear();
             }
         }
-        compared
+        comparable
     }
 
     /// Returns the index of the candidate that `copy` was copied from.
-    async fn original(&self, key: &str, candidates: &[&Version], copy: &Version) -> Option<usize> {
-        let is_listed = |version: &&Version| version.etag == copy.etag || same_lineage(version, copy) == Some(true);
-        let listed = candidates.iter().rposition(is_listed);
-        let is_decided = |version: &&Version| same_lineage(version, copy).is_some() || is_same(version, copy);
-        if listed.is_some() || self.is_hidden || candidates.iter().all(is_decided) {
-            return listed;
+    async fn find_original(&self, key: &str, candidates: &[&RemoteVersion], copy: &RemoteVersion) -> Option<usize> {
+        let is_listed =
+            |version: &&RemoteVersion| version.etag == copy.etag || same_lineage(version, copy) == Some(true);
+        let listed_match = candidates.iter().rposition(is_listed);
+        let is_decided =
+            |version: &&RemoteVersion| same_lineage(version, copy).is_some() || is_copy_of_version(version, copy);
+        if listed_match.is_some() || self.has_opaque_etags || candidates.iter().all(is_decided) {
+            return listed_match;
         }
         // A version that cannot be read is not recognized, and so is copied again.
-        let hash = sha256(self.way.in_target(key, &copy.id), copy.size).await.ok()?;
+        let hash = download_sha256(self.pair.target_version(key, &copy.id), copy.size).await.ok()?;
         for (index, version) in candidates.iter().enumerate().rev() {
-            if sha256(self.way.in_source(key, &version.id), version.size).await.is_ok_and(|own| own == hash) {
+            if download_sha256(self.pair.source_version(key, &version.id), version.size)
+                .await
+                .is_ok_and(|source_hash| source_hash == hash)
+            {
                 return Some(index);
             }
         }
@@ -56,7 +66,7 @@ impl Run {
 }
 
 /// Returns whether both are the same write, or `None` unless their lineages name the same site.
-fn same_lineage(version: &Version, copy: &Version) -> Option<bool> {
-    let (own, other) = (lineage_of(version)?, lineage_of(copy)?);
-    (own.site == other.site).then(|| own.is_same_version(&other))
+fn same_lineage(version: &RemoteVersion, copy: &RemoteVersion) -> Option<bool> {
+    let (original, other) = (parse_lineage(version)?, parse_lineage(copy)?);
+    (original.site == other.site).then(|| original.is_same_version(&other))
 }

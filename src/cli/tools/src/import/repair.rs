@@ -3,55 +3,62 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::store::{Backoff, status_of};
-use cairn_gateway_remote::plan::{copies, is_same};
+use cairn_cli_common::store::{ThrottleBackoff, error_status};
+use cairn_gateway_remote::plan::{is_copy_of_version, pair_with_copies};
 use http::Method;
 
-use super::Run;
+use super::BucketImport;
 use super::attributes::VersionRef;
-use super::list::{Lister, Version};
+use super::list::{BucketLister, RemoteVersion};
 
 /// A version is damaged if this many reads fail. One failure may be a dropped connection.
-const READ_ATTEMPTS: u32 = 2;
+const MAX_READ_ATTEMPTS: u32 = 2;
 
 /// The damaged versions that the target has of one object key.
 #[derive(Default)]
-pub(super) struct Damage {
+pub(super) struct DamagedCopies {
     /// The damaged copies to replace, oldest first, as (index among the source's versions, the copy's version ID).
     replaceable: Vec<(usize, String)>,
     /// Whether a copy is damaged or could not be checked.
-    pub is_found: bool,
+    pub has_damage: bool,
 }
 
-impl Damage {
+impl DamagedCopies {
     /// The index of the first version that must be copied again.
-    pub fn first(&self) -> Option<usize> {
+    pub fn first_index_to_recopy(&self) -> Option<usize> {
         self.replaceable.first().map(|(index, _)| *index)
     }
 }
 
-impl Run {
+impl BucketImport {
     /// Reads the target's copies of `versions` and returns the damaged ones. A damaged copy that this run may not
     /// replace is counted as a failure.
-    pub(super) async fn find_damage(&self, key: &str, versions: &[Version], known: &[Version]) -> Damage {
-        let (bucket, mut damage) = (&self.way.bucket, Damage::default());
-        for (index, (version, copy)) in versions.iter().zip(copies(versions, known)).enumerate() {
-            let Some(copy) = copy.filter(|copy| !version.is_marker && is_same(version, copy)) else { continue };
-            match read_failure(self.way.in_target(key, &copy.id), copy.size).await {
+    pub(super) async fn find_damage(
+        &self,
+        key: &str,
+        versions: &[RemoteVersion],
+        target_versions: &[RemoteVersion],
+    ) -> DamagedCopies {
+        let (bucket, mut damage) = (&self.pair.bucket, DamagedCopies::default());
+        for (index, (version, copy)) in versions.iter().zip(pair_with_copies(versions, target_versions)).enumerate() {
+            let Some(copy) = copy.filter(|copy| !version.is_marker && is_copy_of_version(version, copy)) else {
+                continue;
+            };
+            match find_read_failure(self.pair.target_version(key, &copy.id), copy.size).await {
                 Ok(None) => continue,
                 // A new version always goes on top, so a recopied older version is the current object until the later
                 // ones are copied again too. That needs `--overwrite`.
                 Ok(Some(_)) if index + 1 == versions.len() || self.overwrite => {
                     damage.replaceable.push((index, copy.id.clone()));
                 }
-                Ok(Some(cause)) => self.counts.failed(format!(
+                Ok(Some(cause)) => self.counts.record_failure(format!(
                     "{bucket}/{key}: the earlier version {} is damaged ({cause:#}); \
                      --overwrite copies it and all later versions again",
                     copy.id
                 )),
-                Err(error) => self.counts.failed(format!("{bucket}/{key}: cannot check the copy: {error:#}")),
+                Err(error) => self.counts.record_failure(format!("{bucket}/{key}: cannot check the copy: {error:#}")),
             }
-            damage.is_found = true;
+            damage.has_damage = true;
         }
         damage
     }
@@ -60,26 +67,31 @@ impl Run {
     ///
     /// # Errors
     /// A replacement is missing or unreadable.
-    pub(super) async fn confirm_repair(&self, key: &str, versions: &[Version], damage: &Damage) -> Result<()> {
+    pub(super) async fn confirm_repair(
+        &self,
+        key: &str,
+        versions: &[RemoteVersion],
+        damage: &DamagedCopies,
+    ) -> Result<()> {
         if damage.replaceable.is_empty() {
             return Ok(());
         }
-        if self.counts.planned.is_some() {
+        if self.counts.dry_run_plan.is_some() {
             self.counts.repaired.fetch_add(damage.replaceable.len() as u64, Relaxed);
             return Ok(());
         }
-        let bucket = &self.way.bucket;
-        let listed = Lister::below(&self.way.target, bucket, key.to_owned()).next().await?;
-        let known = listed.filter(|(first, _)| first == key).unwrap_or_default().1;
-        let copies = copies(versions, &known);
+        let bucket = &self.pair.bucket;
+        let listed = BucketLister::for_prefix(&self.pair.target, bucket, key.to_owned()).next_key().await?;
+        let target_versions = listed.filter(|(first, _)| first == key).unwrap_or_default().1;
+        let copies = pair_with_copies(versions, &target_versions);
         for (index, damaged_id) in &damage.replaceable {
             let copy = copies.get(*index).copied().flatten().context("the damaged copy was not replaced")?;
-            if let Some(cause) = read_failure(self.way.in_target(key, &copy.id), copy.size).await? {
+            if let Some(cause) = find_read_failure(self.pair.target_version(key, &copy.id), copy.size).await? {
                 bail!("the object was copied again, and still cannot be read: {cause:#}");
             }
             self.counts.repaired.fetch_add(1, Relaxed);
             if copy.id != *damaged_id {
-                self.counts.problem(format!(
+                self.counts.record_problem(format!(
                     "{bucket}/{key}: version {} replaces the damaged version {damaged_id}, which you can delete",
                     copy.id
                 ));
@@ -93,27 +105,27 @@ impl Run {
 ///
 /// # Errors
 /// The store rejects or throttles the request, which does not show whether the version is damaged.
-async fn read_failure(place: VersionRef<'_>, size: u64) -> Result<Option<anyhow::Error>> {
-    let (mut failures, mut backoff) = (0, Backoff::default());
+async fn find_read_failure(version: VersionRef<'_>, size: u64) -> Result<Option<anyhow::Error>> {
+    let (mut failures, mut backoff) = (0, ThrottleBackoff::default());
     loop {
-        let Err(error) = read(place, size).await else { return Ok(None) };
+        let Err(error) = read_to_end(version, size).await else { return Ok(None) };
         if backoff.wait_if_throttled(&error).await {
             continue;
         }
-        if status_of(&error).is_some_and(|status| !status.is_server_error())
+        if error_status(&error).is_some_and(|status| !status.is_server_error())
             || cairn_cli_common::store::is_throttled(&error)
         {
             return Err(error);
         }
         failures += 1;
-        if failures == READ_ATTEMPTS {
+        if failures == MAX_READ_ATTEMPTS {
             return Ok(Some(error));
         }
     }
 }
 
-async fn read(place: VersionRef<'_>, size: u64) -> Result<()> {
-    let mut response = place.store.read_once(&place.request(Method::GET, None), size).await?;
+async fn read_to_end(version: VersionRef<'_>, size: u64) -> Result<()> {
+    let mut response = version.store.get_once(&version.build_request(Method::GET, None), size).await?;
     let mut len = 0;
     while let Some(bytes) = response.chunk().await? {
         len += bytes.len() as u64;

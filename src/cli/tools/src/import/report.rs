@@ -16,7 +16,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use aws_lc_rs::digest::{self, SHA256};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
-use cairn_gateway_remote::plan::copies;
+use cairn_gateway_remote::plan::pair_with_copies;
 use cairn_storage_base::text_file;
 use futures::TryStreamExt;
 use http::Method;
@@ -27,13 +27,13 @@ use tempfile::NamedTempFile;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
-use super::Counts;
+use super::ImportTotals;
 use super::attributes::VersionRef;
 use super::copy::BucketPair;
-use super::list::{Scan, Version, list_both};
+use super::list::{ImportListOptions, RemoteVersion, list_source_and_target};
 
 #[derive(Default, Serialize)]
-pub struct Totals {
+pub struct ImportReportTotals {
     /// Number of versions in the source, including delete markers.
     pub versions: u64,
     pub bytes: u64,
@@ -42,17 +42,17 @@ pub struct Totals {
     only_in_target: u64,
 }
 
-pub struct Report {
+pub struct SignedImportReport {
     path: PathBuf,
     key: EcdsaKeyPair,
     file: BufWriter<NamedTempFile>,
     signature: NamedTempFile,
     hash: digest::Context,
     read_all: bool,
-    totals: Totals,
+    totals: ImportReportTotals,
 }
 
-impl Report {
+impl SignedImportReport {
     /// Loads the signing key, and creates the temporary files for the report and its signature.
     ///
     /// # Errors
@@ -74,11 +74,11 @@ impl Report {
             signature,
             hash: digest::Context::new(&SHA256),
             read_all,
-            totals: Totals::default(),
+            totals: ImportReportTotals::default(),
         })
     }
 
-    fn write(&mut self, line: &Value) -> Result<()> {
+    fn write_line(&mut self, line: &Value) -> Result<()> {
         let line = format!("{line}\n");
         self.hash.update(line.as_bytes());
         self.file.write_all(line.as_bytes()).context("cannot write the report")
@@ -88,19 +88,19 @@ impl Report {
     ///
     /// # Errors
     /// A listing fails, or the report cannot be written.
-    pub(super) async fn compare(
+    pub(super) async fn compare_bucket(
         &mut self,
-        way: &BucketPair,
+        pair: &BucketPair,
         workers: usize,
-        counts: &Counts,
+        counts: &ImportTotals,
         bar: &ProgressBar,
     ) -> Result<()> {
         let read_all = self.read_all;
-        let keys = list_both(way, Scan::default()).await?;
+        let keys = list_source_and_target(pair, ImportListOptions::default()).await?;
         // Spawn tasks, so that hashing uses all cores.
-        let keys = keys.map_ok(|(key, versions, known)| {
-            let way = way.clone();
-            async move { anyhow::Ok(tokio::spawn(lines(way, key, versions, known, read_all)).await?) }
+        let keys = keys.map_ok(|(key, versions, target_versions)| {
+            let pair = pair.clone();
+            async move { anyhow::Ok(tokio::spawn(compare_key(pair, key, versions, target_versions, read_all)).await?) }
         });
         let mut keys = pin!(keys.try_buffered(workers));
         while let Some((lines, totals)) = keys.try_next().await? {
@@ -110,24 +110,24 @@ impl Report {
             for line in lines {
                 if let (Some(key), Some(difference)) = (line["key"].as_str(), line["difference"].as_str()) {
                     self.totals.differences += 1;
-                    counts.problem(format!("{}/{key}: {difference}", way.bucket));
+                    counts.record_problem(format!("{}/{key}: {difference}", pair.bucket));
                 }
-                self.write(&line)?;
+                self.write_line(&line)?;
             }
-            bar.set_message(format!("{}: {} versions compared", way.bucket, HumanCount(self.totals.versions)));
+            bar.set_message(format!("{}: {} versions compared", pair.bucket, HumanCount(self.totals.versions)));
         }
         Ok(())
     }
 
     /// Appends `summary` with the totals and whether the import is complete, signs the report, and renames the report
     /// and its signature into place.
-    pub(super) fn sign(mut self, mut summary: Value, counts: &Counts) -> Result<Totals> {
+    pub(super) fn sign_and_save(mut self, mut summary: Value, counts: &ImportTotals) -> Result<ImportReportTotals> {
         summary["time"] = json!(humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
         summary["read_all"] = json!(self.read_all);
         summary["import"] = counts.to_json();
         summary["compared"] = json!(self.totals);
         summary["complete"] = json!(self.totals.differences == 0 && summary["import"]["failed"] == 0);
-        self.write(&summary)?;
+        self.write_line(&summary)?;
         let signature = self.key.sign_digest(&self.hash.finish()).ok().context("failed to sign the report")?;
         self.signature.write_all(signature.as_ref())?;
         self.file.into_inner()?.persist(&self.path)?;
@@ -138,22 +138,23 @@ impl Report {
 
 /// Compares the versions of one object key, and returns their report lines and totals. The caller counts the
 /// differences.
-async fn lines(
-    way: BucketPair,
+async fn compare_key(
+    pair: BucketPair,
     key: String,
-    versions: Vec<Version>,
-    known: Vec<Version>,
+    versions: Vec<RemoteVersion>,
+    target_versions: Vec<RemoteVersion>,
     read_all: bool,
-) -> (Vec<Value>, Totals) {
-    let line = |version: Option<&Version>, copy: Option<&Version>| json!({ "bucket": way.bucket, "key": key, "source": version.map(shown), "target": copy.map(shown) });
-    let mut totals = Totals { only_in_target: known.len() as u64, ..Totals::default() };
+) -> (Vec<Value>, ImportReportTotals) {
+    let line = |version: Option<&RemoteVersion>, copy: Option<&RemoteVersion>| json!({ "bucket": pair.bucket, "key": key, "source": version.map(version_to_json), "target": copy.map(version_to_json) });
+    let mut totals =
+        ImportReportTotals { only_in_target: target_versions.len() as u64, ..ImportReportTotals::default() };
     let mut lines = Vec::new();
-    if let Some(current) = known.last().filter(|newest| versions.is_empty() && !newest.is_marker) {
+    if let Some(current) = target_versions.last().filter(|newest| versions.is_empty() && !newest.is_marker) {
         let mut line = line(None, Some(current));
         line["difference"] = json!("it is not in the source");
         lines.push(line);
     }
-    for (version, copy) in versions.iter().zip(copies(&versions, &known)) {
+    for (version, copy) in versions.iter().zip(pair_with_copies(&versions, &target_versions)) {
         totals.versions += 1;
         totals.bytes = totals.bytes.saturating_add(version.size);
         totals.only_in_target -= u64::from(copy.is_some());
@@ -165,20 +166,24 @@ async fn lines(
                 return Ok(());
             }
             ensure!(version.size == copy.size, "the size differs");
-            let (from, to) = (way.in_source(&key, &version.id), way.in_target(&key, &copy.id));
+            let (from, to) = (pair.source_version(&key, &version.id), pair.target_version(&key, &copy.id));
             if read_all || version.etag != copy.etag {
-                let (one, other) = tokio::try_join!(sha256(from, version.size), sha256(to, copy.size))?;
-                line["source"]["sha256"] = json!(one);
-                line["target"]["sha256"] = json!(other);
-                ensure!(one == other, "the content differs");
+                let (source_hash, target_hash) =
+                    tokio::try_join!(download_sha256(from, version.size), download_sha256(to, copy.size))?;
+                line["source"]["sha256"] = json!(source_hash);
+                line["target"]["sha256"] = json!(target_hash);
+                ensure!(source_hash == target_hash, "the content differs");
             }
-            let (wanted, present) = from.attributes_with_copy(to).await?;
-            let missing =
-                [wanted.extras.missing_from(&present.extras), way.preservation.missing(version, copy)].concat();
+            let (source_attributes, target_attributes) = from.fetch_both_attributes(to).await?;
+            let missing = [
+                source_attributes.extras.missing_from(&target_attributes.extras),
+                pair.preservation.missing_from_copy(version, copy),
+            ]
+            .concat();
             if !missing.is_empty() {
                 line["not_copied"] = json!(missing);
             }
-            match wanted.difference(&present) {
+            match source_attributes.first_difference(&target_attributes) {
                 Some(difference) => bail!(difference),
                 None => Ok(()),
             }
@@ -191,15 +196,15 @@ async fn lines(
     (lines, totals)
 }
 
-fn shown(version: &Version) -> Value {
+fn version_to_json(version: &RemoteVersion) -> Value {
     match version.is_marker {
         true => json!({ "version_id": version.id, "delete_marker": true }),
         false => json!({ "version_id": version.id, "size": version.size, "etag": version.etag }),
     }
 }
 
-pub(super) async fn sha256(place: VersionRef<'_>, size: u64) -> Result<String> {
-    let mut response = place.store.read(&place.request(Method::GET, None), size).await?;
+pub(super) async fn download_sha256(version: VersionRef<'_>, size: u64) -> Result<String> {
+    let mut response = version.store.get_with_len(&version.build_request(Method::GET, None), size).await?;
     let mut hash = digest::Context::new(&SHA256);
     while let Some(bytes) = response.chunk().await? {
         hash.update(&bytes);

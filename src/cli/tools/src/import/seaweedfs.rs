@@ -11,21 +11,21 @@
 use std::collections::HashSet;
 
 use anyhow::{Result, ensure};
-use cairn_cli_common::store::Store;
+use cairn_cli_common::store::RemoteStore;
 use serde::{Deserialize, Serialize};
 
 use super::copy::BucketPair;
-use super::list::{Listed, Lister, Version};
-use super::settings::has_versions;
-use super::sort::{Sorted, Sorter};
+use super::list::{BucketLister, RemoteKeyVersions, RemoteVersion};
+use super::settings::has_versioning;
+use super::sort::{JsonRunMerger, JsonSpillSorter};
 
 /// How many entries are sorted in memory: about 70 MB with keys of 100 bytes.
-const RUN_LEN: usize = 250_000;
+const ENTRIES_PER_RUN: usize = 250_000;
 
 /// The listing that an entry came from: the versions of one key, the versions in a folder, or the current objects. If
 /// two listings have the same version, the earlier variant has the more reliable order.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Origin {
+enum SeaweedfsListingKind {
     Key,
     Folder,
     Current,
@@ -33,46 +33,46 @@ enum Origin {
 
 /// A listed version, as (key, listing, sequence number, version). The number keeps the versions of a key in the order
 /// in which they were listed.
-type Entry = (String, Origin, u64, Version);
+type SeaweedfsEntry = (String, SeaweedfsListingKind, u64, RemoteVersion);
 
-pub struct Keys<'a> {
-    way: &'a BucketPair,
-    sorted: Sorted<Entry>,
+pub struct SeaweedfsListing<'a> {
+    pair: &'a BucketPair,
+    sorted: JsonRunMerger<SeaweedfsEntry>,
     is_versioned: bool,
 }
 
-impl<'a> Keys<'a> {
+impl<'a> SeaweedfsListing<'a> {
     /// Fetches and sorts all keys and versions of the source bucket.
     ///
     /// # Errors
     /// A listing fails, or there is no space for temporary files.
-    pub async fn list(way: &'a BucketPair) -> Result<Self> {
-        let (mut sorter, mut count) = (Sorter::<Entry>::new(RUN_LEN), 0_u64);
-        let mut add = |key: String, origin: Origin, version: Version| {
+    pub async fn fetch_all(pair: &'a BucketPair) -> Result<Self> {
+        let (mut sorter, mut count) = (JsonSpillSorter::<SeaweedfsEntry>::new(ENTRIES_PER_RUN), 0_u64);
+        let mut add = |key: String, origin: SeaweedfsListingKind, version: RemoteVersion| {
             count += 1;
             sorter.push((key, origin, count, version))
         };
-        let mut current = Lister::of_current(&way.source, &way.bucket);
-        while let Some((key, version)) = current.take(None).await? {
-            add(key, Origin::Current, version)?;
+        let mut current = BucketLister::for_current_objects(&pair.source, &pair.bucket);
+        while let Some((key, version)) = current.next_version(None).await? {
+            add(key, SeaweedfsListingKind::Current, version)?;
         }
-        let is_versioned = has_versions(&way.source, &way.bucket).await?;
+        let is_versioned = has_versioning(&pair.source, &pair.bucket).await?;
         if is_versioned {
-            walk(&way.source, &way.bucket, add).await?;
+            list_versions_by_folder(&pair.source, &pair.bucket, add).await?;
         }
-        Ok(Self { way, sorted: sorter.finish()?, is_versioned })
+        Ok(Self { pair, sorted: sorter.finish()?, is_versioned })
     }
 
     /// Returns the next object key with its versions, or `None` at the end.
     ///
     /// # Errors
     /// An object's versions were not listed, so its history would be lost silently.
-    pub async fn next(&mut self) -> Result<Option<Listed>> {
+    pub async fn next(&mut self) -> Result<Option<RemoteKeyVersions>> {
         let Some(key) = self.sorted.peek().map(|entry| entry.0.clone()) else { return Ok(None) };
         let (mut versions, mut current, mut seen) = (Vec::new(), None, HashSet::new());
         while self.sorted.peek().is_some_and(|entry| entry.0 == key) {
             let Some((_, origin, _, version)) = self.sorted.pop()? else { break };
-            if origin == Origin::Current {
+            if origin == SeaweedfsListingKind::Current {
                 current = Some(version);
             } else if seen.insert(version.id.clone()) {
                 versions.push(version);
@@ -80,22 +80,27 @@ impl<'a> Keys<'a> {
         }
         if versions.is_empty() {
             // Folders have no versions in SeaweedFS.
-            let is_lost = self.is_versioned && !key.ends_with('/') && self.way.is_in_source(&key).await?;
+            let is_lost = self.is_versioned && !key.ends_with('/') && self.pair.is_in_source(&key).await?;
             ensure!(!is_lost, "the source has {key}, but lists no version of it");
             return Ok(Some((key, Vec::from_iter(current))));
         }
         versions.reverse();
-        place_null(&mut versions, current);
+        reposition_null_version(&mut versions, current);
         Ok(Some((key, versions)))
     }
 }
 
 /// Passes every version to `add` at least once, listing folder by folder. Holds one page in memory for each level of
 /// folders.
-async fn walk(store: &Store, bucket: &str, mut add: impl FnMut(String, Origin, Version) -> Result<()>) -> Result<()> {
+async fn list_versions_by_folder(
+    store: &RemoteStore,
+    bucket: &str,
+    mut add: impl FnMut(String, SeaweedfsListingKind, RemoteVersion) -> Result<()>,
+) -> Result<()> {
     let mut pending = vec![(String::new(), (String::new(), String::new()))];
     while let Some((folder, after)) = pending.pop() {
-        let (mut entries, is_truncated) = Lister::below(store, bucket, folder.clone()).folder_page(&after).await?;
+        let (mut entries, is_truncated) =
+            BucketLister::for_prefix(store, bucket, folder.clone()).fetch_folder_page(&after).await?;
         if is_truncated {
             // Keep only the first half of the page. The page may end with the folder `a/` although the smaller key
             // `a-1` was not reached, and its first half has no such folder.
@@ -109,10 +114,10 @@ async fn walk(store: &Store, bucket: &str, mut add: impl FnMut(String, Origin, V
                     continue;
                 }
                 // SeaweedFS matches the prefix against the name in its directory, which is `KEY.versions`.
-                let mut alone = Lister::below(store, bucket, format!("{key}.versions"));
-                while let Some((listed, version)) = alone.take(None).await? {
-                    if listed == key {
-                        add(listed, Origin::Key, version)?;
+                let mut key_lister = BucketLister::for_prefix(store, bucket, format!("{key}.versions"));
+                while let Some((listed_key, version)) = key_lister.next_version(None).await? {
+                    if listed_key == key {
+                        add(listed_key, SeaweedfsListingKind::Key, version)?;
                     }
                 }
             }
@@ -120,7 +125,7 @@ async fn walk(store: &Store, bucket: &str, mut add: impl FnMut(String, Origin, V
         }
         for (key, version) in entries {
             match version {
-                Some(version) => add(key, Origin::Folder, version)?,
+                Some(version) => add(key, SeaweedfsListingKind::Folder, version)?,
                 None if key.len() > folder.len() => pending.push((key, Default::default())),
                 None => {}
             }
@@ -138,7 +143,7 @@ fn keys_sorting_later(last: &str, folder_len: usize) -> Vec<String> {
 
 /// Moves the null version to its correct position. SeaweedFS lists it as the oldest regardless of when it was written,
 /// and with a wrong ETag if it is large.
-fn place_null(versions: &mut Vec<Version>, current: Option<Version>) {
+fn reposition_null_version(versions: &mut Vec<RemoteVersion>, current: Option<RemoteVersion>) {
     let Some(at) = versions.iter().position(|version| version.id == "null") else { return };
     let null = versions.remove(at);
     let current = current.filter(|current| {
@@ -146,7 +151,7 @@ fn place_null(versions: &mut Vec<Version>, current: Option<Version>) {
         !is_other && !null.is_marker && (current.size, current.modified) == (null.size, null.modified)
     });
     match current {
-        Some(current) => versions.push(Version { etag: current.etag, ..null }),
+        Some(current) => versions.push(RemoteVersion { etag: current.etag, ..null }),
         None => {
             let at = versions.iter().take_while(|version| version.modified < null.modified).count();
             versions.insert(at, null);
@@ -160,15 +165,15 @@ mod tests {
 
     #[test]
     fn the_null_version_is_placed_by_its_time_or_as_the_current_one() {
-        let version = |id: &str, etag: &str, modified: i64| Version {
+        let version = |id: &str, etag: &str, modified: i64| RemoteVersion {
             id: id.to_owned(),
             etag: etag.to_owned(),
             modified,
-            ..Version::default()
+            ..RemoteVersion::default()
         };
         for (written, current, expected) in [(1, "b", "nab"), (2, "b", "anb"), (3, "b", "anb"), (3, "N", "abN")] {
             let mut versions = vec![version("null", "n", written), version("1", "a", 1), version("2", "b", 3)];
-            place_null(&mut versions, Some(version("", current, 3)));
+            reposition_null_version(&mut versions, Some(version("", current, 3)));
             assert_eq!(versions.into_iter().map(|version| version.etag).collect::<String>(), expected);
         }
     }

@@ -10,37 +10,37 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Collects items in any order. Each run of `run_len` items is sorted into a temporary file that stays open.
-pub struct Sorter<T> {
+pub struct JsonSpillSorter<T> {
     run_len: usize,
-    held: Vec<T>,
-    sorted: Sorted<T>,
+    buffer: Vec<T>,
+    merger: JsonRunMerger<T>,
 }
 
-impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
+impl<T: Ord + Serialize + DeserializeOwned> JsonSpillSorter<T> {
     pub fn new(run_len: usize) -> Self {
-        Self { run_len, held: Vec::new(), sorted: Sorted { runs: Vec::new(), heads: BinaryHeap::new() } }
+        Self { run_len, buffer: Vec::new(), merger: JsonRunMerger { runs: Vec::new(), heads: BinaryHeap::new() } }
     }
 
     pub fn push(&mut self, item: T) -> Result<()> {
-        self.held.push(item);
-        if self.held.len() < self.run_len { Ok(()) } else { self.spill() }
+        self.buffer.push(item);
+        if self.buffer.len() < self.run_len { Ok(()) } else { self.spill() }
     }
 
-    pub fn finish(mut self) -> Result<Sorted<T>> {
+    pub fn finish(mut self) -> Result<JsonRunMerger<T>> {
         self.spill()?;
-        Ok(self.sorted)
+        Ok(self.merger)
     }
 
     fn spill(&mut self) -> Result<()> {
-        let file = self.write().context("cannot sort the listing in a temporary file; check TMPDIR")?;
-        self.sorted.runs.push(BufReader::new(file).lines());
-        self.sorted.advance(self.sorted.runs.len() - 1)
+        let file = self.write_sorted_run().context("cannot sort the listing in a temporary file; check TMPDIR")?;
+        self.merger.runs.push(BufReader::new(file).lines());
+        self.merger.advance(self.merger.runs.len() - 1)
     }
 
-    fn write(&mut self) -> Result<File> {
-        self.held.sort_unstable();
+    fn write_sorted_run(&mut self) -> Result<File> {
+        self.buffer.sort_unstable();
         let mut out = BufWriter::new(tempfile::tempfile()?);
-        for item in self.held.drain(..) {
+        for item in self.buffer.drain(..) {
             writeln!(out, "{}", serde_json::to_string(&item)?)?;
         }
         let mut file = out.into_inner()?;
@@ -49,14 +49,14 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
     }
 }
 
-/// Merges the sorted runs of a [`Sorter`], and yields the items in ascending order.
-pub struct Sorted<T> {
+/// Merges the sorted runs of a [`JsonSpillSorter`], and yields the items in ascending order.
+pub struct JsonRunMerger<T> {
     runs: Vec<Lines<BufReader<File>>>,
     /// The smallest remaining item of each run, with the run's index in `runs`.
     heads: BinaryHeap<Reverse<(T, usize)>>,
 }
 
-impl<T: Ord + DeserializeOwned> Sorted<T> {
+impl<T: Ord + DeserializeOwned> JsonRunMerger<T> {
     pub fn peek(&self) -> Option<&T> {
         self.heads.peek().map(|Reverse((item, _))| item)
     }
@@ -82,10 +82,10 @@ mod tests {
     #[test]
     fn runs_of_any_length_are_merged_in_byte_order() {
         for run_len in 1..8 {
-            let mut sorter = Sorter::<String>::new(run_len);
+            let mut sorter = JsonSpillSorter::<String>::new(run_len);
             for key in ["a/b", "ä", "a-b", "a\n", "a.txt", "a-b"] {
                 sorter.push(key.to_owned()).unwrap();
-                assert!(sorter.held.len() < run_len);
+                assert!(sorter.buffer.len() < run_len);
             }
             let mut sorted = sorter.finish().unwrap();
             let keys: Vec<String> = std::iter::from_fn(|| sorted.pop().unwrap()).collect();

@@ -5,12 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use indicatif::{HumanBytes, HumanCount};
 
-use super::Counts;
-use super::report::Totals;
+use super::ImportTotals;
+use super::report::ImportReportTotals;
 
-pub(super) fn print(counts: &Counts, is_minio: bool, has_read: bool, compared: Option<&Totals>) {
+pub(super) fn print(
+    counts: &ImportTotals,
+    is_minio: bool,
+    checked_for_damage: bool,
+    report_totals: Option<&ImportReportTotals>,
+) {
     let count = |count: &AtomicU64| HumanCount(count.load(Relaxed));
-    if let Some(planned) = &counts.planned {
+    if let Some(planned) = &counts.dry_run_plan {
         let lines = planned.lines();
         outln!(
             "Dry run: nothing was changed. An import would{}",
@@ -26,21 +31,21 @@ pub(super) fn print(counts: &Counts, is_minio: bool, has_read: bool, compared: O
     }
     outln!("Buckets          {}", count(&counts.buckets));
     outln!("Keys             {}", count(&counts.keys));
-    outln!("Already present  {}", count(&counts.same));
+    outln!("Already present  {}", count(&counts.unchanged));
     outln!("Copied           {} versions, {}", count(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
     outln!("Updated          {} versions", count(&counts.updated));
-    if has_read {
+    if checked_for_damage {
         outln!("Repaired         {} versions", count(&counts.repaired));
     }
-    outln!("Newer in target  {}", count(&counts.newer));
+    outln!("Newer in target  {}", count(&counts.newer_in_target));
     if counts.only_in_target.load(Relaxed) > 0 {
         outln!("Only in target   {} objects; --delete --dry-run lists them", count(&counts.only_in_target));
     }
     outln!("Deleted          {}", count(&counts.deleted));
     outln!("Failed           {}", count(&counts.failed));
-    if let Some(compared) = compared {
-        outln!("Compared         {} versions, {}", HumanCount(compared.versions), HumanBytes(compared.bytes));
-        outln!("Differences      {}", HumanCount(compared.differences));
+    if let Some(report_totals) = report_totals {
+        outln!("Compared         {} versions, {}", HumanCount(report_totals.versions), HumanBytes(report_totals.bytes));
+        outln!("Differences      {}", HumanCount(report_totals.differences));
     }
     for problem in &*counts.problems.lock() {
         outln!("  {problem}");
@@ -56,7 +61,7 @@ pub(super) fn print(counts: &Counts, is_minio: bool, has_read: bool, compared: O
     for omission in counts.omissions.lines() {
         outln!("  {omission}");
     }
-    if !has_read && counts.same.load(Relaxed) > 0 {
+    if !checked_for_damage && counts.unchanged.load(Relaxed) > 0 {
         outln!("Objects that were already present were not checked for damage; --repair does that.");
     }
 }

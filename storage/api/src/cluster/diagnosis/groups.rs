@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, GroupId, NodeId, ReplicaId};
 
-use super::{Facts, Problem, join};
-use crate::cluster::controller::Observed;
+use super::{ClusterFacts, ClusterProblem, join_with_commas};
+use crate::cluster::controller::ObservedHealth;
 use crate::cluster::report::{DiskReport, LaggingVoter, StalledLeader};
 
-const RESTORE: &str = "restore the cluster from a backup (see \"Back up and restore\" in the documentation)";
+const RESTORE_ADVICE: &str = "restore the cluster from a backup (see \"Back up and restore\" in the documentation)";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Voter {
+enum VoterState {
     Running,
     /// The voter's disk is down, and may return.
     Absent,
@@ -25,7 +25,7 @@ enum Voter {
 
 /// Why a group does not respond, the most serious first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Outage {
+enum OutageKind {
     AllLost,
     NoSurvivorUp,
     MajorityLost,
@@ -37,126 +37,146 @@ enum Outage {
     NoLeader,
 }
 
-fn voter(facts: &Facts<'_>, group: GroupId, (replica, disk): (ReplicaId, DiskId)) -> Voter {
-    match facts.ended(group, replica, disk) {
-        Some(ended) if ended.broken => Voter::Broken,
-        Some(ended) if facts.report_of_owner(disk).is_some_and(|report| report.has_lost(ended)) => Voter::Lost,
-        Some(_) => Voter::Stopped,
-        None if facts.is_up(disk) => Voter::Running,
-        None if facts.map().disk(disk).is_some_and(|entry| entry.state == DiskState::Removed) => Voter::Lost,
-        None if facts.report(disk).is_some_and(DiskReport::has_damaged_metadata) => Voter::Lost,
-        None => Voter::Absent,
+fn voter_state(facts: &ClusterFacts<'_>, group: GroupId, (replica, disk): (ReplicaId, DiskId)) -> VoterState {
+    match facts.stopped_replica(group, replica, disk) {
+        Some(stopped_replica) if stopped_replica.broken => VoterState::Broken,
+        Some(stopped_replica)
+            if facts.owning_node_report(disk).is_some_and(|report| report.has_lost_replica(stopped_replica)) =>
+        {
+            VoterState::Lost
+        }
+        Some(_) => VoterState::Stopped,
+        None if facts.is_up(disk) => VoterState::Running,
+        None if facts.map().disk(disk).is_some_and(|entry| entry.state == DiskState::Removed) => VoterState::Lost,
+        None if facts.disk_report(disk).is_some_and(DiskReport::has_damaged_metadata) => VoterState::Lost,
+        None => VoterState::Absent,
     }
 }
 
 /// The disks of the group's voters that are in `state`.
-fn disks_in(facts: &Facts<'_>, group: &GroupEntry, state: Voter) -> Vec<DiskId> {
-    group.replicas.iter().filter(|one| voter(facts, group.id, **one) == state).map(|(_, disk)| *disk).collect()
+fn voter_disks_in_state(facts: &ClusterFacts<'_>, group: &GroupEntry, state: VoterState) -> Vec<DiskId> {
+    group
+        .replicas
+        .iter()
+        .filter(|member| voter_state(facts, group.id, **member) == state)
+        .map(|(_, disk)| *disk)
+        .collect()
 }
 
 /// The disks of the group's running voters that lack the space to catch up.
-fn full_disks(facts: &Facts<'_>, group: &GroupEntry) -> Vec<DiskId> {
-    let running = group.replicas.iter().filter(|one| voter(facts, group.id, **one) == Voter::Running);
+fn full_voter_disks(facts: &ClusterFacts<'_>, group: &GroupEntry) -> Vec<DiskId> {
+    let running = group.replicas.iter().filter(|member| voter_state(facts, group.id, **member) == VoterState::Running);
     running.filter(|(replica, _)| facts.lacks_space(group.id, *replica)).map(|(_, disk)| *disk).collect()
 }
 
-fn outage(facts: &Facts<'_>, group: &GroupEntry) -> Outage {
+fn classify_outage(facts: &ClusterFacts<'_>, group: &GroupEntry) -> OutageKind {
     let [running, absent, stopped, broken] =
-        [Voter::Running, Voter::Absent, Voter::Stopped, Voter::Broken].map(|state| disks_in(facts, group, state).len());
+        [VoterState::Running, VoterState::Absent, VoterState::Stopped, VoterState::Broken]
+            .map(|state| voter_disks_in_state(facts, group, state).len());
     let majority = group.replicas.len() / 2 + 1;
     match running {
-        _ if running >= majority + full_disks(facts, group).len() => Outage::NoLeader,
-        _ if running >= majority => Outage::MajorityNeedsSpace,
-        _ if broken > 0 => Outage::Broken,
-        _ if stopped > 0 => Outage::Stopped,
-        0 if absent == 0 => Outage::AllLost,
-        0 => Outage::NoSurvivorUp,
-        _ if running + absent < majority => Outage::MajorityLost,
-        _ => Outage::MajorityAbsent,
+        _ if running >= majority + full_voter_disks(facts, group).len() => OutageKind::NoLeader,
+        _ if running >= majority => OutageKind::MajorityNeedsSpace,
+        _ if broken > 0 => OutageKind::Broken,
+        _ if stopped > 0 => OutageKind::Stopped,
+        0 if absent == 0 => OutageKind::AllLost,
+        0 => OutageKind::NoSurvivorUp,
+        _ if running + absent < majority => OutageKind::MajorityLost,
+        _ => OutageKind::MajorityAbsent,
     }
 }
 
 /// Whether a group does not respond, or commits nothing because a voter is missing and another is full.
-pub(super) fn is_out_of_service(facts: &Facts<'_>, id: GroupId) -> bool {
+pub(super) fn is_out_of_service(facts: &ClusterFacts<'_>, id: GroupId) -> bool {
     let is_blocked = |group: &GroupEntry| {
-        outage(facts, group) == Outage::MajorityNeedsSpace
-            && disks_in(facts, group, Voter::Running).len() < group.replicas.len()
+        classify_outage(facts, group) == OutageKind::MajorityNeedsSpace
+            && voter_disks_in_state(facts, group, VoterState::Running).len() < group.replicas.len()
     };
     facts.unavailable.contains(&id) || facts.map().group(id).is_some_and(is_blocked)
 }
 
 /// Returns the problems of the Raft groups that are out of service, one for each kind of outage.
-pub(super) fn unavailable(facts: &Facts<'_>) -> Vec<Problem> {
-    let mut outages: BTreeMap<Outage, Vec<&GroupEntry>> = BTreeMap::new();
+pub(super) fn diagnose_outages(facts: &ClusterFacts<'_>) -> Vec<ClusterProblem> {
+    let mut outages: BTreeMap<OutageKind, Vec<&GroupEntry>> = BTreeMap::new();
     for group in facts.map().groups.iter().filter(|group| is_out_of_service(facts, group.id)) {
-        outages.entry(outage(facts, group)).or_default().push(group);
+        outages.entry(classify_outage(facts, group)).or_default().push(group);
     }
-    outages.into_iter().map(|(outage, groups)| explain(facts, outage, &groups)).collect()
+    outages.into_iter().map(|(outage, groups)| explain_outage(facts, outage, &groups)).collect()
 }
 
-fn explain(facts: &Facts<'_>, outage: Outage, groups: &[&GroupEntry]) -> Problem {
-    let names = name(groups.iter().map(|group| group.id));
+fn explain_outage(facts: &ClusterFacts<'_>, outage: OutageKind, groups: &[&GroupEntry]) -> ClusterProblem {
+    let names = format_group_names(groups.iter().map(|group| group.id));
     let disks = |state| {
-        let disks: BTreeSet<DiskId> = groups.iter().flat_map(|group| disks_in(facts, group, state)).collect();
-        join(disks.into_iter().map(|disk| facts.describe(disk)))
+        let disks: BTreeSet<DiskId> =
+            groups.iter().flat_map(|group| voter_disks_in_state(facts, group, state)).collect();
+        join_with_commas(disks.into_iter().map(|disk| facts.describe_disk(disk)))
     };
-    let (lost, absent) = (disks(Voter::Lost), disks(Voter::Absent));
+    let (lost, absent) = (disks(VoterState::Lost), disks(VoterState::Absent));
     let list = |label: &str, disks: &str| if disks.is_empty() { String::new() } else { format!(" {label}: {disks}.") };
     let missing = list("Disks that are down", &absent) + &list("Disks whose metadata is missing or damaged", &lost);
     let no_majority = format!("There is no majority of voters for {names}, so reads and writes fail.{missing}");
     match outage {
-        Outage::AllLost => Problem::new(
+        OutageKind::AllLost => ClusterProblem::new(
             "metadata-lost",
             format!("All metadata of {names} is lost.{missing}"),
-            format!("Recovery needs a surviving replica, and chunks do not name their objects: {RESTORE}."),
+            format!("Recovery needs a surviving replica, and chunks do not name their objects: {RESTORE_ADVICE}."),
         ),
-        Outage::NoSurvivorUp => Problem::new(
+        OutageKind::NoSurvivorUp => ClusterProblem::new(
             "no-majority",
             no_majority,
-            format!("No voter is running. Bring the disks that are down back. If all are lost, {RESTORE}."),
+            format!("No voter is running. Bring the disks that are down back. If all are lost, {RESTORE_ADVICE}."),
         ),
-        Outage::MajorityLost => Problem::new(
+        OutageKind::MajorityLost => ClusterProblem::new(
             "no-majority",
             no_majority,
-            format!("To continue from the survivors, {}", recover(facts, groups)),
+            format!("To continue from the survivors, {}", recovery_instructions(facts, groups)),
         ),
-        Outage::MajorityAbsent => Problem::new(
+        OutageKind::MajorityAbsent => ClusterProblem::new(
             "no-majority",
             no_majority,
-            format!("Bring the disks that are down back. Only if they are lost for good, {}", recover(facts, groups)),
+            format!(
+                "Bring the disks that are down back. Only if they are lost for good, {}",
+                recovery_instructions(facts, groups)
+            ),
         ),
-        Outage::MajorityNeedsSpace => {
-            let full: BTreeSet<DiskId> = groups.iter().flat_map(|group| full_disks(facts, group)).collect();
-            let full = list("Disks that are too full to vote", &join(full.iter().map(|disk| facts.describe(*disk))));
+        OutageKind::MajorityNeedsSpace => {
+            let full: BTreeSet<DiskId> = groups.iter().flat_map(|group| full_voter_disks(facts, group)).collect();
+            let full = list(
+                "Disks that are too full to vote",
+                &join_with_commas(full.iter().map(|disk| facts.describe_disk(*disk))),
+            );
             let mut action = "Enlarge the full disks".to_owned();
             if !absent.is_empty() {
                 action += ", or bring the disks that are down back";
             }
             let can_recover = |group: &&GroupEntry| {
-                let running = disks_in(facts, group, Voter::Running).len();
+                let running = voter_disks_in_state(facts, group, VoterState::Running).len();
                 let is_bare_majority = running == group.replicas.len() / 2 + 1 && running < group.replicas.len();
-                is_bare_majority && full_disks(facts, group).len() < running
+                is_bare_majority && full_voter_disks(facts, group).len() < running
             };
             if groups.iter().all(can_recover) {
-                action += &format!(". Only if the missing voters are lost for good, {}", recover(facts, groups));
+                action += &format!(
+                    ". Only if the missing voters are lost for good, {}",
+                    recovery_instructions(facts, groups)
+                );
             } else {
                 action += ".";
             }
             let cause = format!("There is no majority of voters for {names}, so writes fail, and reads may.");
-            Problem::new("no-majority", cause + &missing + &full, action)
+            ClusterProblem::new("no-majority", cause + &missing + &full, action)
         }
-        Outage::Stopped => Problem::new(
+        OutageKind::Stopped => ClusterProblem::new(
             "no-majority",
-            no_majority + &list("Disks whose voters have stopped", &disks(Voter::Stopped)),
+            no_majority + &list("Disks whose voters have stopped", &disks(VoterState::Stopped)),
             "Restart the nodes of the stopped voters. Their logs have the cause. If they stop again, see \
              docs/guide/runbooks.md#lose-a-majority.",
         ),
-        Outage::Broken => Problem::new(
+        OutageKind::Broken => ClusterProblem::new(
             "broken-group",
-            format!("The state of {names} cannot be read or applied on {}.", disks(Voter::Broken)),
+            format!("The state of {names} cannot be read or applied on {}.", disks(VoterState::Broken)),
             "Keep the directories and the logs, and report this as a bug.",
         ),
-        Outage::NoLeader => Problem::new(
+        OutageKind::NoLeader => ClusterProblem::new(
             "no-leader",
             format!("No leader responds for {names}, although a majority of voters was running moments ago."),
             "An election takes a few seconds: run `cairn status` again. If this lasts, check the network between the \
@@ -167,12 +187,12 @@ fn explain(facts: &Facts<'_>, outage: Outage, groups: &[&GroupEntry]) -> Problem
 
 /// Returns instructions for running `cairn recover` on the nodes with surviving voters. The root group is first in the
 /// cluster map, so the node of its survivor comes first.
-fn recover(facts: &Facts<'_>, groups: &[&GroupEntry]) -> String {
+fn recovery_instructions(facts: &ClusterFacts<'_>, groups: &[&GroupEntry]) -> String {
     let mut nodes: Vec<NodeId> = Vec::new();
     let (mut is_spread, mut may_lose) = (false, false);
     for group in groups {
-        let disks = disks_in(facts, group, Voter::Running);
-        let full = full_disks(facts, group);
+        let disks = voter_disks_in_state(facts, group, VoterState::Running);
+        let full = full_voter_disks(facts, group);
         let candidates = disks.iter().filter(|disk| full.len() == disks.len() || !full.contains(disk));
         let survivors: BTreeSet<NodeId> = candidates.filter_map(|disk| Some(facts.map().disk(*disk)?.node)).collect();
         is_spread |= survivors.len() > 1;
@@ -186,68 +206,76 @@ fn recover(facts: &Facts<'_>, groups: &[&GroupEntry]) -> String {
     }
     let steps = nodes.iter().map(|node| {
         let disks = facts.reports.iter().filter(|report| report.node == *node).flat_map(|report| &report.disks);
-        let present = disks.filter(|disk| disk.down.is_none() || disk.has_damaged_metadata());
-        let paths = present.map(|disk| shell_word(&disk.path)).collect::<Vec<_>>().join(" ");
+        let usable_disks = disks.filter(|disk| disk.down.is_none() || disk.has_damaged_metadata());
+        let paths = usable_disks.map(|disk| shell_quote(&disk.path)).collect::<Vec<_>>().join(" ");
         let paths = if paths.is_empty() { "DIR..." } else { &paths };
-        format!("stop the node at {}, run `cairn recover {paths}` there, and start it", facts.address(*node))
+        format!("stop the node at {}, run `cairn recover {paths}` there, and start it", facts.node_address(*node))
     });
     let steps = steps.collect::<Vec<_>>().join("; then ");
-    let others = if facts.map().nodes.len() > 1 { " Leave the other nodes running meanwhile." } else { "" };
-    let spread = match is_spread {
+    let others_note = if facts.map().nodes.len() > 1 { " Leave the other nodes running meanwhile." } else { "" };
+    let spread_note = match is_spread {
         true => " Each run recovers the groups whose most complete log is on its node; stop when all are available.",
         false => "",
     };
-    let loss = if may_lose { "This can lose the latest writes." } else { "This loses no acknowledged metadata." };
-    let mut failures = facts.reports.iter().flat_map(|report| &report.disks).filter_map(DiskReport::failure);
+    let loss_note = if may_lose { "This can lose the latest writes." } else { "This loses no acknowledged metadata." };
+    let mut failures = facts.reports.iter().flat_map(|report| &report.disks).filter_map(DiskReport::failure_kind);
     // Recovery would exclude these disks with their intact chunks.
-    let first = match failures.any(|kind| kind.is_of_metadata_directory()) {
+    let first_step = match failures.any(|kind| kind.concerns_metadata_directory()) {
         true => "replace each lost metadata directory with `cairn move-metadata --lost`; then ",
         false => "",
     };
-    format!("{first}{steps}.{others}{spread} {loss}")
+    format!("{first_step}{steps}.{others_note}{spread_note} {loss_note}")
 }
 
-pub(super) fn shell_word(path: &str) -> String {
+pub(super) fn shell_quote(path: &str) -> String {
     let is_plain = path.chars().all(|char| char.is_alphanumeric() || "/._-+:@".contains(char));
     if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
-pub(super) fn name(groups: impl ExactSizeIterator<Item = GroupId>) -> String {
+pub(super) fn format_group_names(groups: impl ExactSizeIterator<Item = GroupId>) -> String {
     let noun = if groups.len() == 1 { "group" } else { "groups" };
-    format!("metadata {noun} {}", join(groups))
+    format!("metadata {noun} {}", join_with_commas(groups))
 }
 
 /// Returns the problems of voters that have stopped although their disks are up. Lost voters of a group that does not
-/// respond are omitted, because [`unavailable`] reports them. So are those whose replacement is reported to lack space.
-pub(super) fn voters(facts: &Facts<'_>) -> Vec<Problem> {
+/// respond are omitted, because [`diagnose_outages`] reports them. So are those whose replacement is reported to lack space.
+pub(super) fn diagnose_stopped_voters(facts: &ClusterFacts<'_>) -> Vec<ClusterProblem> {
     let mut stopped: BTreeMap<(DiskId, bool, &str), Vec<GroupId>> = BTreeMap::new();
     for group in &facts.map().groups {
         let is_reported = facts.unavailable.contains(&group.id)
             || group.joining.iter().any(|learner| facts.lacks_space(group.id, learner.replica));
-        for (replica, disk) in group.all() {
-            if let Some(ended) = facts.ended(group.id, replica, disk)
-                && (ended.broken || !is_reported)
+        for (replica, disk) in group.all_replicas() {
+            if let Some(stopped_replica) = facts.stopped_replica(group.id, replica, disk)
+                && (stopped_replica.broken || !is_reported)
             {
-                stopped.entry((disk, ended.broken, &ended.why)).or_default().push(group.id);
+                stopped.entry((disk, stopped_replica.broken, &stopped_replica.why)).or_default().push(group.id);
             }
         }
     }
-    let explain = |((disk, broken, why), groups): ((DiskId, bool, &str), Vec<GroupId>)| {
-        let cause = format!("Disk {} runs no voter of {}: {why}.", facts.describe(disk), name(groups.into_iter()));
+    let explain = |((disk, broken, reason), groups): ((DiskId, bool, &str), Vec<GroupId>)| {
+        let cause = format!(
+            "Disk {} runs no voter of {}: {reason}.",
+            facts.describe_disk(disk),
+            format_group_names(groups.into_iter())
+        );
         match broken {
-            true => {
-                Problem::new("broken-group", cause, "A replacement would fail on the same data: report this as a bug.")
-            }
-            false => {
-                Problem::new("voter-lost", cause, "The replica is rebuilt from the other voters. No action needed.")
-            }
+            true => ClusterProblem::new(
+                "broken-group",
+                cause,
+                "A replacement would fail on the same data: report this as a bug.",
+            ),
+            false => ClusterProblem::new(
+                "voter-lost",
+                cause,
+                "The replica is rebuilt from the other voters. No action needed.",
+            ),
         }
     };
     stopped.into_iter().map(explain).collect()
 }
 
 /// Returns a problem for each node that leads groups which respond to queries, but commit nothing.
-pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Problem> {
+pub(super) fn diagnose_stalled_leaders(facts: &ClusterFacts<'_>) -> Vec<ClusterProblem> {
     let is_current = |stalled: &&StalledLeader| {
         !is_out_of_service(facts, stalled.group)
             && facts.overview.leaders.iter().any(|leader| (leader.0, leader.1) == (stalled.group, stalled.replica))
@@ -255,8 +283,9 @@ pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Problem> {
     let problems = facts.reports.iter().filter(|report| facts.is_node_up(report.node)).filter_map(|report| {
         let stalled: Vec<_> = report.stalled.iter().filter(is_current).collect();
         let seconds = stalled.iter().map(|leader| leader.seconds).min()?;
-        let (names, address) = (name(stalled.iter().map(|leader| leader.group)), facts.address(report.node));
-        Some(Problem::new(
+        let (names, address) =
+            (format_group_names(stalled.iter().map(|leader| leader.group)), facts.node_address(report.node));
+        Some(ClusterProblem::new(
             "no-commits",
             format!("Writes to {names} fail: the leader on {address} has committed nothing for {seconds} s."),
             "Check the voters' disks and free space, and that the network passes large packets. If they are sound, \
@@ -267,24 +296,25 @@ pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Problem> {
 }
 
 /// Returns a problem for each disk that is up and has voters that lag, unless they are reported to lack space.
-pub(super) fn lagging(facts: &Facts<'_>) -> Vec<Problem> {
+pub(super) fn diagnose_lagging_voters(facts: &ClusterFacts<'_>) -> Vec<ClusterProblem> {
     let mut disks: BTreeMap<DiskId, Vec<&LaggingVoter>> = BTreeMap::new();
-    for lag in facts.lagging().filter(|lag| !facts.lacks_space(lag.group, lag.replica)) {
+    for lag in facts.lagging_voters().filter(|lag| !facts.lacks_space(lag.group, lag.replica)) {
         let mut voters = facts.map().group(lag.group).into_iter().flat_map(|group| &group.replicas);
-        let found = voters.find(|one| one.0 == lag.replica && voter(facts, lag.group, **one) == Voter::Running);
-        if let Some((_, disk)) = found {
+        let running_voter = voters
+            .find(|member| member.0 == lag.replica && voter_state(facts, lag.group, **member) == VoterState::Running);
+        if let Some((_, disk)) = running_voter {
             disks.entry(*disk).or_default().push(lag);
         }
     }
     let explain = |(disk, lags): (DiskId, Vec<&LaggingVoter>)| {
         let entries: u64 = lags.iter().map(|lag| lag.entries).sum();
         let seconds = lags.iter().map(|lag| lag.seconds).max().unwrap_or(0);
-        Problem::new(
+        ClusterProblem::new(
             "voter-lagging",
             format!(
                 "Disk {} has been behind in {} for {seconds} s, and lacks {entries} log entries.",
-                facts.describe(disk),
-                name(lags.iter().map(|lag| lag.group))
+                facts.describe_disk(disk),
+                format_group_names(lags.iter().map(|lag| lag.group))
             ),
             "If that number does not fall, check the disk's free space and speed, and the network to its node.",
         )

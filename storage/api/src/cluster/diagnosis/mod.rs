@@ -12,19 +12,19 @@ use std::fmt;
 
 use cairn_storage_base::supervisor::TaskProblem;
 use cairn_storage_base::types::{
-    ClusterMap, DiskId, DiskState, GroupEntry, GroupId, Level, NodeId, ROOT_GROUP, ReplicaId,
+    ClusterLevel, ClusterMap, DiskId, DiskState, GroupEntry, GroupId, NodeId, ROOT_GROUP, ReplicaId,
 };
 use serde::Serialize;
 
-use super::controller::{self, Observed, Standing};
-use super::space::Spaces;
-use super::tolerance::{self, Evidence, Reached};
+use super::controller::{self, ObservedHealth, ReplicaHealth};
+use super::space::SpaceByDisk;
+use super::tolerance::{self, ChunkEvidence, CurrentTolerance};
 use crate::cluster::report::{AddressConflict, CommittedVoters, DiskReport, LaggingVoter, NodeReport, SpaceShortage};
-use crate::status::{DiskNews, EndedNews, NodeNews, Overview};
+use crate::status::{ClusterOverview, DiskHeartbeatState, NodeHeartbeatState, StoppedReplicaReport};
 
 /// Something that makes reads or writes fail, or puts them at risk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Problem {
+pub struct ClusterProblem {
     /// A stable name for scripts, listed in `docs/reference/status.md`.
     pub kind: &'static str,
     pub cause: String,
@@ -32,13 +32,13 @@ pub struct Problem {
     pub action: String,
 }
 
-impl Problem {
+impl ClusterProblem {
     pub fn new(kind: &'static str, cause: impl Into<String>, action: impl Into<String>) -> Self {
         Self { kind, cause: cause.into(), action: action.into() }
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for ClusterProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.cause, self.action)
     }
@@ -46,51 +46,50 @@ impl fmt::Display for Problem {
 
 /// The input of a diagnosis.
 #[derive(Clone, Copy)]
-pub struct Facts<'a> {
-    pub overview: &'a Overview,
+pub struct ClusterFacts<'a> {
+    pub overview: &'a ClusterOverview,
     /// The nodes' diagnostic reports. Nodes of older releases send none.
     pub reports: &'a [NodeReport],
     /// The Raft groups that do not respond.
     pub unavailable: &'a [GroupId],
 }
 
-impl<'a> Facts<'a> {
+impl<'a> ClusterFacts<'a> {
     /// All problems of the cluster, the most serious first.
-    pub fn problems(&self) -> Vec<Problem> {
-        self.problems_given(false)
+    pub fn problems(&self) -> Vec<ClusterProblem> {
+        self.problems_with_removal_guard(false)
     }
 
     /// Like [`Self::problems`], but advises no removal if the caller has found that chunks `may_need_down_disks`.
-    pub fn problems_given(&self, may_need_down_disks: bool) -> Vec<Problem> {
-        let conflicts = self
-            .reports
-            .iter()
-            .filter_map(|report| Some(address_conflict(&self.address(report.node), report.conflict.as_ref()?)));
-        let mut problems: Vec<Problem> = conflicts.collect();
-        problems.extend(groups::unavailable(self));
-        problems.extend(groups::stalled(self));
-        problems.extend(members::unreachable(self));
-        let may_remove = !may_need_down_disks && self.may_remove();
-        problems.extend(members::nodes(self, may_remove));
-        problems.extend(members::disks(self, may_remove));
+    pub fn problems_with_removal_guard(&self, may_need_down_disks: bool) -> Vec<ClusterProblem> {
+        let conflicts = self.reports.iter().filter_map(|report| {
+            Some(address_conflict_problem(&self.node_address(report.node), report.conflict.as_ref()?))
+        });
+        let mut problems: Vec<ClusterProblem> = conflicts.collect();
+        problems.extend(groups::diagnose_outages(self));
+        problems.extend(groups::diagnose_stalled_leaders(self));
+        problems.extend(members::diagnose_unreachable_nodes(self));
+        let may_remove = !may_need_down_disks && self.may_advise_removal();
+        problems.extend(members::diagnose_down_nodes(self, may_remove));
+        problems.extend(members::diagnose_disks(self, may_remove));
         for report in self.reports.iter().filter(|report| self.is_node_up(report.node)) {
-            let process = || format!("node {}", self.address(report.node));
+            let process = || format!("node {}", self.node_address(report.node));
             problems.extend(report.tasks.iter().map(|task| task_problem(&process(), task)));
         }
-        problems.extend(shortages::replicas(self));
-        problems.extend(groups::voters(self));
-        problems.extend(groups::lagging(self));
-        problems.extend(members::not_joined(self));
-        problems.extend(members::redundancy(self));
+        problems.extend(shortages::diagnose_space_shortages(self));
+        problems.extend(groups::diagnose_stopped_voters(self));
+        problems.extend(groups::diagnose_lagging_voters(self));
+        problems.extend(members::diagnose_missing_nodes(self));
+        problems.extend(members::diagnose_low_redundancy(self));
         problems
     }
 
     /// Returns the report on a disk from the node that owns the disk in the cluster map.
-    pub fn report(&self, disk: DiskId) -> Option<&'a DiskReport> {
-        self.report_of_owner(disk)?.disks.iter().find(|entry| entry.disk == Some(disk))
+    pub fn disk_report(&self, disk: DiskId) -> Option<&'a DiskReport> {
+        self.owning_node_report(disk)?.disks.iter().find(|entry| entry.disk == Some(disk))
     }
 
-    fn report_of_owner(&self, disk: DiskId) -> Option<&'a NodeReport> {
+    fn owning_node_report(&self, disk: DiskId) -> Option<&'a NodeReport> {
         let node = self.map().disk(disk)?.node;
         self.reports.iter().find(|report| report.node == node)
     }
@@ -103,21 +102,23 @@ impl<'a> Facts<'a> {
         if !self.is_node_up(self.map().disk(disk)?.node) {
             return Some("its node is down");
         }
-        Some(self.report(disk).and_then(|report| report.down.as_deref()).unwrap_or("the node's log has the reason"))
+        Some(
+            self.disk_report(disk).and_then(|report| report.down.as_deref()).unwrap_or("the node's log has the reason"),
+        )
     }
 
     /// Whether the controller has yet to add, move or drop a voter.
     pub fn has_pending_changes(&self) -> bool {
-        controller::plan_with_space(self.map(), self, &Spaces::new(self.overview, self.reports)).is_some()
+        controller::plan_next_map_with_space(self.map(), self, &SpaceByDisk::new(self.overview, self.reports)).is_some()
     }
 
     /// Whether the group's voters are being added or removed, in the cluster map or in the group itself.
-    pub fn is_changing(&self, group: &GroupEntry) -> bool {
-        !group.joining.is_empty() || !group.leaving.is_empty() || !self.future_voters(group).is_empty()
+    pub fn is_membership_changing(&self, group: &GroupEntry) -> bool {
+        !group.joining.is_empty() || !group.leaving.is_empty() || !self.uncommitted_voters(group).is_empty()
     }
 
     /// Returns the group's voters in the cluster map that its newest leader has not committed yet.
-    fn future_voters(&self, group: &GroupEntry) -> Vec<ReplicaId> {
+    fn uncommitted_voters(&self, group: &GroupEntry) -> Vec<ReplicaId> {
         let mut newest: Option<&CommittedVoters> = None;
         for report in self.reports {
             for voters in report.voters.iter().filter(|voters| voters.group == group.id) {
@@ -131,17 +132,18 @@ impl<'a> Facts<'a> {
     }
 
     /// The failures that the cluster survives now, if all chunks are complete.
-    pub fn tolerance(&self) -> Reached {
-        self.tolerance_given(&Evidence::default())
+    pub fn tolerance(&self) -> CurrentTolerance {
+        self.tolerance_with_evidence(&ChunkEvidence::default())
     }
 
     /// The failures that the cluster survives now. Voters count only if they are committed, run and keep up.
-    pub fn tolerance_given(&self, evidence: &Evidence) -> Reached {
-        let votes =
-            |group, replica| self.map().group(group).is_some_and(|entry| !self.future_voters(entry).contains(&replica));
-        let runs = |group, replica| self.keeps_up(group, replica) && votes(group, replica);
-        let spaces = Spaces::new(self.overview, self.reports);
-        tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs, evidence, &spaces)
+    pub fn tolerance_with_evidence(&self, evidence: &ChunkEvidence) -> CurrentTolerance {
+        let is_voter = |group, replica| {
+            self.map().group(group).is_some_and(|entry| !self.uncommitted_voters(entry).contains(&replica))
+        };
+        let is_running = |group, replica| self.is_caught_up(group, replica) && is_voter(group, replica);
+        let spaces = SpaceByDisk::new(self.overview, self.reports);
+        tolerance::current_tolerance_with_voters(self.map(), |disk| self.is_up(disk), is_running, evidence, &spaces)
     }
 
     /// Whether some ranges of chunks cannot be read from the disks that are up.
@@ -155,31 +157,32 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the disks with a voter that is down, has stopped or lags, in any group that holds buckets.
-    pub fn late_voters(&self) -> Vec<DiskId> {
-        self.late_voters_except(|_, _| false)
+    pub fn late_voter_disks(&self) -> Vec<DiskId> {
+        self.late_voter_disks_except(|_, _| false)
     }
 
     /// Returns the problem of the voters for which early garbage collection waits at this cluster level, if any.
-    pub fn blocked_collection(&self, level: Level) -> Option<Problem> {
-        shortages::blocked_collection(self, level)
+    pub fn diagnose_blocked_collection(&self, level: ClusterLevel) -> Option<ClusterProblem> {
+        shortages::diagnose_blocked_collection(self, level)
     }
 
-    fn late_voters_except(&self, is_exempt: impl Fn(GroupId, ReplicaId) -> bool) -> Vec<DiskId> {
+    fn late_voter_disks_except(&self, is_exempt: impl Fn(GroupId, ReplicaId) -> bool) -> Vec<DiskId> {
         let mut disks = BTreeSet::new();
         for group in self.map().groups.iter().filter(|group| group.id != ROOT_GROUP) {
-            let late = group.replicas.iter().filter(|(id, disk)| !self.is_up(*disk) || !self.keeps_up(group.id, *id));
+            let late =
+                group.replicas.iter().filter(|(id, disk)| !self.is_up(*disk) || !self.is_caught_up(group.id, *id));
             disks.extend(late.filter(|(id, _)| !is_exempt(group.id, *id)).map(|(_, disk)| *disk));
         }
         disks.into_iter().collect()
     }
 
-    fn keeps_up(&self, group: GroupId, replica: ReplicaId) -> bool {
-        self.standing(group, replica) == Standing::Runs
+    fn is_caught_up(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.standing(group, replica) == ReplicaHealth::Runs
             && !self.lacks_space(group, replica)
-            && !self.lagging().any(|it| (it.group, it.replica) == (group, replica))
+            && !self.lagging_voters().any(|lag| (lag.group, lag.replica) == (group, replica))
     }
 
-    fn lagging(&self) -> impl Iterator<Item = &'a LaggingVoter> {
+    fn lagging_voters(&self) -> impl Iterator<Item = &'a LaggingVoter> {
         self.reports
             .iter()
             .filter(|report| !report.lagging.is_empty() && self.is_node_up(report.node))
@@ -194,7 +197,7 @@ impl<'a> Facts<'a> {
     }
 
     fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
-        self.space_shortages().any(|it| (it.group, it.replica) == (group, replica))
+        self.space_shortages().any(|shortage| (shortage.group, shortage.replica) == (group, replica))
     }
 
     fn map(&self) -> &'a ClusterMap {
@@ -202,27 +205,27 @@ impl<'a> Facts<'a> {
     }
 
     fn is_node_up(&self, node: NodeId) -> bool {
-        self.overview.nodes.iter().any(|news| news.id == node && news.up)
+        self.overview.nodes.iter().any(|status| status.id == node && status.up)
     }
 
     /// Returns the last heartbeat data of a disk and of its node, if both are up.
-    fn news(&self, disk: DiskId) -> Option<(&'a NodeNews, &'a DiskNews)> {
+    fn heartbeat_status(&self, disk: DiskId) -> Option<(&'a NodeHeartbeatState, &'a DiskHeartbeatState)> {
         let mut nodes = self.overview.nodes.iter().filter(|node| node.up);
-        nodes.find_map(|node| Some((node, node.disks.iter().find(|news| news.id == disk && news.up)?)))
+        nodes.find_map(|node| Some((node, node.disks.iter().find(|status| status.id == disk && status.up)?)))
     }
 
-    fn ended(&self, group: GroupId, replica: ReplicaId, disk: DiskId) -> Option<&'a EndedNews> {
-        self.news(disk)?.1.ended.iter().find(|ended| (ended.group, ended.replica) == (group, replica))
+    fn stopped_replica(&self, group: GroupId, replica: ReplicaId, disk: DiskId) -> Option<&'a StoppedReplicaReport> {
+        self.heartbeat_status(disk)?.1.ended.iter().find(|stopped| (stopped.group, stopped.replica) == (group, replica))
     }
 
-    fn address(&self, node: NodeId) -> String {
+    fn node_address(&self, node: NodeId) -> String {
         self.map().node(node).map_or_else(|| format!("node {node}"), |node| node.address.clone())
     }
 
     /// Describes a disk for the operator, as `ID (PATH on ADDRESS)`.
-    pub fn describe(&self, disk: DiskId) -> String {
-        let address = self.map().disk(disk).map(|entry| self.address(entry.node)).unwrap_or_default();
-        match self.report(disk) {
+    pub fn describe_disk(&self, disk: DiskId) -> String {
+        let address = self.map().disk(disk).map(|entry| self.node_address(entry.node)).unwrap_or_default();
+        match self.disk_report(disk) {
             Some(report) => format!("{disk} ({} on {address})", report.path),
             None => format!("{disk} (on {address})"),
         }
@@ -230,7 +233,7 @@ impl<'a> Facts<'a> {
 
     /// Whether status may advise removing a lost node or disk. While a Raft group or some data is unavailable, a removal
     /// would lose data.
-    fn may_remove(&self) -> bool {
+    fn may_advise_removal(&self) -> bool {
         let is_any_group_down = self.map().groups.iter().any(|group| groups::is_out_of_service(self, group.id));
         self.unavailable.is_empty() && !is_any_group_down && !self.is_data_unavailable()
     }
@@ -241,29 +244,29 @@ fn advice_if_lost(may_remove: bool, command: &str) -> String {
     if may_remove { format!(" If it is lost for good, run `{command}`.") } else { String::new() }
 }
 
-impl Observed for Facts<'_> {
+impl ObservedHealth for ClusterFacts<'_> {
     fn is_up(&self, disk: DiskId) -> bool {
-        self.news(disk).is_some()
+        self.heartbeat_status(disk).is_some()
     }
 
     fn is_out(&self, _: DiskId) -> bool {
         false
     }
 
-    fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing {
-        let member = self.map().group(group).and_then(|entry| entry.all().find(|(id, _)| *id == replica));
-        match member.and_then(|(_, disk)| self.ended(group, replica, disk)) {
-            Some(ended) if ended.broken => Standing::Broken,
-            Some(_) => Standing::Lost,
-            None => Standing::Runs,
+    fn standing(&self, group: GroupId, replica: ReplicaId) -> ReplicaHealth {
+        let member = self.map().group(group).and_then(|entry| entry.all_replicas().find(|(id, _)| *id == replica));
+        match member.and_then(|(_, disk)| self.stopped_replica(group, replica, disk)) {
+            Some(stopped) if stopped.broken => ReplicaHealth::Broken,
+            Some(_) => ReplicaHealth::Lost,
+            None => ReplicaHealth::Runs,
         }
     }
 }
 
 /// Builds the problem for the node at `address`, which reported that another cluster lists its address.
-pub fn address_conflict(address: &str, conflict: &AddressConflict) -> Problem {
+pub fn address_conflict_problem(address: &str, conflict: &AddressConflict) -> ClusterProblem {
     let AddressConflict { cluster, caller, expected } = conflict;
-    Problem::new(
+    ClusterProblem::new(
         "wrong-cluster",
         format!(
             "The node at {address} is a separate cluster of its own, but cluster {cluster} expects its node {expected} \
@@ -279,16 +282,16 @@ pub fn address_conflict(address: &str, conflict: &AddressConflict) -> Problem {
 }
 
 /// Builds the problem for a background task of `process`.
-pub fn task_problem(process: &str, TaskProblem { task, disk, panic, seconds }: &TaskProblem) -> Problem {
+pub fn task_problem(process: &str, TaskProblem { task, disk, panic, seconds }: &TaskProblem) -> ClusterProblem {
     let disk = disk.as_ref().map(|disk| format!(" of disk {disk}")).unwrap_or_default();
     let name = format!("The background task {task}{disk} on {process}");
     match panic {
-        Some(message) => Problem::new(
+        Some(message) => ClusterProblem::new(
             "task-failing",
             format!("{name} keeps panicking: {message}."),
             "It is restarted automatically. Keep the log, and report this as a bug.",
         ),
-        None => Problem::new(
+        None => ClusterProblem::new(
             "task-stuck",
             format!("{name} has made no progress for {seconds} s."),
             "Check that machine for a hung disk or mount. If there is none, restart the process, and report this as a bug.",
@@ -296,6 +299,6 @@ pub fn task_problem(process: &str, TaskProblem { task, disk, panic, seconds }: &
     }
 }
 
-fn join<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+fn join_with_commas<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -2,29 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use cairn_storage_base::types::{DiskId, Level};
+use cairn_storage_base::types::{ClusterLevel, DiskId};
 
-use super::groups::{is_out_of_service, name};
-use super::{Facts, Problem, join};
-use crate::cluster::controller::{Observed, Standing};
+use super::groups::{format_group_names, is_out_of_service};
+use super::{ClusterFacts, ClusterProblem, join_with_commas};
+use crate::cluster::controller::{ObservedHealth, ReplicaHealth};
 use crate::cluster::report::SpaceShortage;
 
 const MIB: u64 = 1 << 20;
 
 /// Returns a problem for each disk on which replicas cannot catch up for lack of space.
-pub(super) fn replicas(facts: &Facts<'_>) -> Vec<Problem> {
+pub(super) fn diagnose_space_shortages(facts: &ClusterFacts<'_>) -> Vec<ClusterProblem> {
     let mut disks: BTreeMap<DiskId, Vec<&SpaceShortage>> = BTreeMap::new();
     for shortage in facts.space_shortages() {
         disks.entry(shortage.disk).or_default().push(shortage);
     }
-    disks.into_iter().map(|(disk, shortages)| explain(facts, disk, &shortages)).collect()
+    disks.into_iter().map(|(disk, shortages)| explain_shortages(facts, disk, &shortages)).collect()
 }
 
-fn explain(facts: &Facts<'_>, disk: DiskId, shortages: &[&SpaceShortage]) -> Problem {
-    let groups = name(shortages.iter().map(|shortage| shortage.group));
-    let mut cause = format!("Disk {} has too little space to catch up with {groups}.", facts.describe(disk));
+fn explain_shortages(facts: &ClusterFacts<'_>, disk: DiskId, shortages: &[&SpaceShortage]) -> ClusterProblem {
+    let groups = format_group_names(shortages.iter().map(|shortage| shortage.group));
+    let mut cause = format!("Disk {} has too little space to catch up with {groups}.", facts.describe_disk(disk));
     if let Some(snapshot) = shortages.iter().filter_map(|it| it.snapshot).max_by_key(|it| it.missing_bytes) {
-        let metadata = facts.report(disk).and_then(|report| report.metadata.as_ref());
+        let metadata = facts.disk_report(disk).and_then(|report| report.metadata.as_ref());
         cause += &format!(
             " A snapshot of {} MiB needs {} MiB more{}.",
             snapshot.bytes.div_ceil(MIB),
@@ -39,16 +39,17 @@ fn explain(facts: &Facts<'_>, disk: DiskId, shortages: &[&SpaceShortage]) -> Pro
     } else {
         "Free space on that disk, enlarge it, or add a larger one. After deleting objects, run `cairn gc run --now`."
     };
-    Problem::new("voter-needs-space", cause, action)
+    ClusterProblem::new("voter-needs-space", cause, action)
 }
 
-/// Implements [`Facts::blocked_collection`].
-pub(super) fn blocked_collection(facts: &Facts<'_>, level: Level) -> Option<Problem> {
-    let has_recovery_floors = level >= Level::V7;
-    let disks = facts.late_voters_except(|group, replica| {
-        has_recovery_floors && (facts.lacks_space(group, replica) || facts.standing(group, replica) != Standing::Runs)
+/// Implements [`ClusterFacts::diagnose_blocked_collection`].
+pub(super) fn diagnose_blocked_collection(facts: &ClusterFacts<'_>, level: ClusterLevel) -> Option<ClusterProblem> {
+    let has_recovery_floors = level >= ClusterLevel::V7;
+    let disks = facts.late_voter_disks_except(|group, replica| {
+        has_recovery_floors
+            && (facts.lacks_space(group, replica) || facts.standing(group, replica) != ReplicaHealth::Runs)
     });
-    if level < Level::V6 || disks.is_empty() {
+    if level < ClusterLevel::V6 || disks.is_empty() {
         return None;
     }
     let mut steps = Vec::new();
@@ -59,7 +60,7 @@ pub(super) fn blocked_collection(facts: &Facts<'_>, level: Level) -> Option<Prob
         steps.push("Run `cairn upgrade finish`, after which collection does not wait for full disks.");
     }
     steps.push("Until the voters catch up or are replaced, deleted data keeps its space for the grace time.");
-    let disks = join(disks.iter().map(|disk| facts.describe(*disk)));
+    let disks = join_with_commas(disks.iter().map(|disk| facts.describe_disk(*disk)));
     let cause = format!("Early garbage collection waits for voters that are down or lag, on {disks}.");
-    Some(Problem::new("collection-blocked", cause, steps.join(" ")))
+    Some(ClusterProblem::new("collection-blocked", cause, steps.join(" ")))
 }

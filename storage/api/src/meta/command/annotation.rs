@@ -3,7 +3,7 @@
 use cairn_storage_base::types::{BucketId, UserId, VersionId};
 use serde::{Deserialize, Serialize};
 
-use super::super::record::{AnnotationSet, Attributes, Checksum, ETag};
+use super::super::record::{AnnotationSet, Checksum, ETag, ObjectAttributes};
 use super::{NewBody, WriteCondition};
 
 /// The content of a new annotation, or of a new object that has annotations.
@@ -13,7 +13,7 @@ pub struct NewContent {
     pub size: u64,
     pub etag: ETag,
     pub checksum: Option<Checksum>,
-    pub attributes: Attributes,
+    pub attributes: ObjectAttributes,
     pub body: NewBody,
 }
 

@@ -62,7 +62,7 @@ impl Command {
 
 /// Chunks of round 0 keep the encoding of cluster level 1.
 #[derive(Serialize, Deserialize)]
-enum Encoded<'a> {
+enum EncodedBody<'a> {
     Empty,
     Inline { id: ManifestId, bytes: Cow<'a, Bytes> },
     Chunks(EncodedChunks<'a>),
@@ -83,8 +83,8 @@ struct EncodedChunks<'a> {
 impl Serialize for NewBody {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let encoded = match self {
-            Self::Empty => Encoded::Empty,
-            Self::Inline { id, bytes } => Encoded::Inline { id: *id, bytes: Cow::Borrowed(bytes) },
+            Self::Empty => EncodedBody::Empty,
+            Self::Inline { id, bytes } => EncodedBody::Inline { id: *id, bytes: Cow::Borrowed(bytes) },
             Self::Chunks { id, chunks, disks, acknowledged, homes, oldest_touch_age_ms, round, is_pending } => {
                 let fields = EncodedChunks {
                     id: *id,
@@ -95,9 +95,9 @@ impl Serialize for NewBody {
                     oldest_touch_age_ms: *oldest_touch_age_ms,
                 };
                 match (*round, is_pending) {
-                    (0, false) => Encoded::Chunks(fields),
-                    (round, false) => Encoded::ChunksOfRound(fields, round),
-                    (round, true) => Encoded::PendingChunks(fields, round),
+                    (0, false) => EncodedBody::Chunks(fields),
+                    (round, false) => EncodedBody::ChunksOfRound(fields, round),
+                    (round, true) => EncodedBody::PendingChunks(fields, round),
                 }
             }
         };
@@ -107,12 +107,12 @@ impl Serialize for NewBody {
 
 impl<'de> Deserialize<'de> for NewBody {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (fields, round, is_pending) = match Encoded::deserialize(deserializer)? {
-            Encoded::Empty => return Ok(Self::Empty),
-            Encoded::Inline { id, bytes } => return Ok(Self::Inline { id, bytes: bytes.into_owned() }),
-            Encoded::Chunks(fields) => (fields, 0, false),
-            Encoded::ChunksOfRound(fields, round) => (fields, round, false),
-            Encoded::PendingChunks(fields, round) => (fields, round, true),
+        let (fields, round, is_pending) = match EncodedBody::deserialize(deserializer)? {
+            EncodedBody::Empty => return Ok(Self::Empty),
+            EncodedBody::Inline { id, bytes } => return Ok(Self::Inline { id, bytes: bytes.into_owned() }),
+            EncodedBody::Chunks(fields) => (fields, 0, false),
+            EncodedBody::ChunksOfRound(fields, round) => (fields, round, false),
+            EncodedBody::PendingChunks(fields, round) => (fields, round, true),
         };
         Ok(Self::Chunks {
             id: fields.id,

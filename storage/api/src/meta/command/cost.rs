@@ -1,7 +1,7 @@
 //! Identifies the commands that may read many rows, each of which can cost a seek.
 //!
 //! A group applies its commands in order, and its reads wait for them. So a leader prefetches the rows of such a command
-//! before it proposes the command. If that takes longer than [`PREFETCH_WAIT`], it responds `ServiceError::Busy` and
+//! before it proposes the command. If that takes longer than [`PREFETCH_TIMEOUT`], it responds `ServiceError::Busy` and
 //! continues for as long as the sender repeats the operation.
 
 use std::time::Duration;
@@ -12,24 +12,24 @@ use crate::meta::history::HistoryCommand;
 use crate::meta::replication::ReplicationCommand;
 
 /// How long one request waits for a prefetch. The commit must still fit into a gateway's timeout for the leader.
-pub const PREFETCH_WAIT: Duration = Duration::from_millis(700);
+pub const PREFETCH_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The most versions that a sender should delete in one command. Followers read their rows only when they apply it, and
 /// must finish that before they can take over.
 pub const MAX_PROPOSED_DELETES: usize = 250;
 
 /// A command with at most this many keys or chunks is not worth a prefetch.
-const FEW: usize = 8;
+const MAX_ROWS_WITHOUT_PREFETCH: usize = 8;
 
 impl Command {
     /// Whether a leader prefetches the command's rows. The match is exhaustive so that each new command must choose.
     pub fn needs_prefetch(&self) -> bool {
         match self {
-            Self::DeleteObjects { targets, .. } => targets.len() > FEW,
-            Self::DeleteVersions { targets, .. } => targets.len() > FEW,
-            Self::ExpireVersions { targets, .. } => targets.len() > FEW,
-            Self::QueueRepair { hashes, .. } => hashes.len() > FEW,
-            Self::FinishRepair { done } => done.len() > FEW,
+            Self::DeleteObjects { targets, .. } => targets.len() > MAX_ROWS_WITHOUT_PREFETCH,
+            Self::DeleteVersions { targets, .. } => targets.len() > MAX_ROWS_WITHOUT_PREFETCH,
+            Self::ExpireVersions { targets, .. } => targets.len() > MAX_ROWS_WITHOUT_PREFETCH,
+            Self::QueueRepair { hashes, .. } => hashes.len() > MAX_ROWS_WITHOUT_PREFETCH,
+            Self::FinishRepair { done } => done.len() > MAX_ROWS_WITHOUT_PREFETCH,
             Self::CompleteUpload { .. }
             | Self::AbortUpload { .. }
             | Self::SealBucket { .. }

@@ -3,43 +3,45 @@
 //! A new variant of a type inside an existing command, such as a new `Setting`, raises that command's level too.
 
 use bytes::Bytes;
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 
-use super::super::record::Label;
+use super::super::record::VersionLabel;
 use super::annotation::NewContent;
 use super::{Command, NewBody, RootCommand};
 
 impl Command {
     /// The lowest cluster level at which the command may be sent and applied.
-    pub fn level(&self) -> Level {
+    pub fn required_level(&self) -> ClusterLevel {
         match self {
-            Self::Root(command) | Self::Iam { command, .. } => command.level(),
+            Self::Root(command) | Self::Iam { command, .. } => command.required_level(),
             // `SetLevel` raises the level, so it cannot require the new one. Senders first check that every disk
             // requires that level.
-            Self::SetLevel { .. } => Level::V1,
-            Self::RemoveEvents(_) => Level::V7,
-            Self::Garbage(_) | Self::CopyChunks(_) | Self::StorePart(_) | Self::Pending(_) => Level::V6,
-            Self::Backup(command) => command.level(),
-            Self::History(command) => command.level(),
-            Self::Replication(command) => command.level(),
-            Self::SetBucketSetting { setting, .. } => setting.level(),
+            Self::SetLevel { .. } => ClusterLevel::V1,
+            Self::RemoveEvents(_) => ClusterLevel::V7,
+            Self::Garbage(_) | Self::CopyChunks(_) | Self::StorePart(_) | Self::Pending(_) => ClusterLevel::V6,
+            Self::Backup(command) => command.required_level(),
+            Self::History(command) => command.required_level(),
+            Self::Replication(command) => command.required_level(),
+            Self::SetBucketSetting { setting, .. } => setting.required_level(),
             Self::CreateBucketWith { settings, .. } => {
-                settings.iter().map(|(setting, _)| setting.level()).max().unwrap_or(Level::V1)
+                settings.iter().map(|(setting, _)| setting.required_level()).max().unwrap_or(ClusterLevel::V1)
             }
-            Self::PutObject { attributes, body, .. } => level_of(&attributes.labels).max(body.level()),
-            Self::PutObjectV1 { body, .. } | Self::PutPart { body, .. } => body.level(),
-            Self::AppendObject { moved, body, .. } => moved.iter().map(NewBody::level).fold(body.level(), Level::max),
+            Self::PutObject { attributes, body, .. } => level_for_labels(&attributes.labels).max(body.required_level()),
+            Self::PutObjectV1 { body, .. } | Self::PutPart { body, .. } => body.required_level(),
+            Self::AppendObject { moved, body, .. } => {
+                moved.iter().map(NewBody::required_level).fold(body.required_level(), ClusterLevel::max)
+            }
             Self::CreateUpload { attributes, .. }
             | Self::CreateUploadWithin { attributes, .. }
-            | Self::CreateUploadBy { attributes, .. } => level_of(&attributes.labels),
+            | Self::CreateUploadBy { attributes, .. } => level_for_labels(&attributes.labels),
             Self::CopyObject { attributes, labels, .. } => {
-                level_of(attributes.iter().flat_map(|attributes| &attributes.labels).chain(labels))
+                level_for_labels(attributes.iter().flat_map(|attributes| &attributes.labels).chain(labels))
             }
-            Self::SetLabel { label, .. } => label.level(),
-            Self::SetAnnotation(set) => set.content.as_ref().map_or(Level::V1, level_of_content),
+            Self::SetLabel { label, .. } => label.required_level(),
+            Self::SetAnnotation(set) => set.content.as_ref().map_or(ClusterLevel::V1, level_for_content),
             Self::PutAnnotated(put) => {
                 let contents = put.annotations.iter().map(|(_, content)| content).chain([&put.object]);
-                contents.map(level_of_content).fold(Level::V1, Level::max)
+                contents.map(level_for_content).fold(ClusterLevel::V1, ClusterLevel::max)
             }
             Self::Nothing
             | Self::CreateBucket { .. }
@@ -63,54 +65,56 @@ impl Command {
             | Self::ServeEvents { .. }
             | Self::Share { .. }
             | Self::SetBookmark { .. }
-            | Self::Listen { .. } => Level::V1,
+            | Self::Listen { .. } => ClusterLevel::V1,
         }
     }
 }
 
-impl Label {
+impl VersionLabel {
     /// The lowest cluster level at which the label may be sent or stored.
-    pub fn level(self) -> Level {
+    pub fn required_level(self) -> ClusterLevel {
         match self {
-            Self::Condition => Level::V7,
-            Self::Lineage => Level::V5,
-            Self::Replication => Level::V4,
+            Self::Condition => ClusterLevel::V7,
+            Self::Lineage => ClusterLevel::V5,
+            Self::Replication => ClusterLevel::V4,
             Self::Acl
             | Self::Lock
             | Self::Tags
             | Self::Initiator
             | Self::Encryption
             | Self::StorageClass
-            | Self::Annotations => Level::V1,
+            | Self::Annotations => ClusterLevel::V1,
         }
     }
 }
 
 impl NewBody {
     /// The lowest cluster level at which the body may be sent or stored.
-    fn level(&self) -> Level {
+    fn required_level(&self) -> ClusterLevel {
         match self {
-            Self::Chunks { round: 1.., .. } | Self::Chunks { is_pending: true, .. } => Level::V6,
-            Self::Chunks { chunks, .. } if chunks.iter().any(|chunk| chunk.compressed_len.is_some()) => Level::V4,
-            _ => Level::V1,
+            Self::Chunks { round: 1.., .. } | Self::Chunks { is_pending: true, .. } => ClusterLevel::V6,
+            Self::Chunks { chunks, .. } if chunks.iter().any(|chunk| chunk.compressed_len.is_some()) => {
+                ClusterLevel::V4
+            }
+            _ => ClusterLevel::V1,
         }
     }
 }
 
-fn level_of_content(content: &NewContent) -> Level {
-    level_of(&content.attributes.labels).max(content.body.level())
+fn level_for_content(content: &NewContent) -> ClusterLevel {
+    level_for_labels(&content.attributes.labels).max(content.body.required_level())
 }
 
-fn level_of<'a>(labels: impl IntoIterator<Item = &'a (Label, Bytes)>) -> Level {
-    labels.into_iter().map(|(label, _)| label.level()).max().unwrap_or(Level::V1)
+fn level_for_labels<'a>(labels: impl IntoIterator<Item = &'a (VersionLabel, Bytes)>) -> ClusterLevel {
+    labels.into_iter().map(|(label, _)| label.required_level()).max().unwrap_or(ClusterLevel::V1)
 }
 
 impl RootCommand {
-    /// The lowest cluster level at which the command may be sent and applied; see [`Command::level`].
-    pub fn level(&self) -> Level {
+    /// The lowest cluster level at which the command may be sent and applied; see [`Command::required_level`].
+    pub fn required_level(&self) -> ClusterLevel {
         match self {
-            Self::FormCluster { map } | Self::ReplaceMap { map, .. } => map.level(),
-            Self::ReclaimBucket { .. } | Self::SettleBucket { .. } => Level::V5,
+            Self::FormCluster { map } | Self::ReplaceMap { map, .. } => map.required_level(),
+            Self::ReclaimBucket { .. } | Self::SettleBucket { .. } => ClusterLevel::V5,
             Self::FormClusterV1 { .. }
             | Self::ReplaceMapV1 { .. }
             | Self::AddUser { .. }
@@ -150,7 +154,7 @@ impl RootCommand {
             | Self::RemoveBarePolicy { .. }
             | Self::ChangeProvider { .. }
             | Self::RemoveProvider { .. }
-            | Self::ChangePressure(_) => Level::V1,
+            | Self::ChangePressure(_) => ClusterLevel::V1,
         }
     }
 }

@@ -11,34 +11,35 @@ mod sharing;
 
 use bytes::Bytes;
 use cairn_storage_base::types::{
-    BucketId, ClusterMap, ClusterMapV1, DiskId, Level, ManifestId, OperationId, UnixMillis, UploadId, UserId, VersionId,
+    BucketId, ClusterLevel, ClusterMap, ClusterMapV1, DiskId, ManifestId, OperationId, UnixMillis, UploadId, UserId,
+    VersionId,
 };
 use serde::{Deserialize, Serialize};
 
 pub use self::annotation::{NewContent, PutAnnotated, SetAnnotation};
 pub use self::body::NewBody;
-pub use self::cost::{MAX_PROPOSED_DELETES, PREFETCH_WAIT};
+pub use self::cost::{MAX_PROPOSED_DELETES, PREFETCH_TIMEOUT};
 pub use self::events::RemoveEvents;
 pub use self::rejection::Rejection;
-pub use self::root::{AuthorizedEntity, Holder, NewEntity, ResealedSecret, RootCommand};
+pub use self::root::{AuthorizedEntity, NewEntity, PolicyHolderName, ResealedSecret, RootCommand};
 pub use self::sharing::{CopyChunks, SharedChunks, StorePart};
 use super::backup::BackupCommand;
 use super::garbage::GarbageCommand;
 use super::history::{HistoryCommand, HistoryOutcome};
-use super::lifecycle::Bookmark;
+use super::lifecycle::LifecycleBookmark;
 use super::record::{
-    Attributes, AttributesV1, Author, BucketRecord, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag,
-    Label, PartRecord, Quota, Retention, Setting, Share, ShareChange, UserRecord, VersionRecord, VersionRecordV1,
-    VersionRecordV2, VersionSelector,
+    BucketRecord, BucketSetting, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag, EventAuthor,
+    ObjectAttributes, ObjectAttributesV1, PartRecord, Quota, QuotaShare, QuotaShareChange, Retention, UserRecord,
+    VersionLabel, VersionRecord, VersionRecordV1, VersionRecordV2, VersionSelector,
 };
 use super::replication::ReplicationCommand;
 
 /// The payload of one Raft log entry: the commands that the leader batched while the previous entry was in flight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Batch {
+pub struct CommandBatch {
     /// The leader's clock when it created the entry. The state machine decides how far to trust that clock.
     pub stamped_ms: UnixMillis,
-    pub envelopes: Vec<Envelope>,
+    pub envelopes: Vec<CommandEnvelope>,
 }
 
 /// The maximum number of buckets whose settings authorize one command: its own, and the source of a copy.
@@ -46,7 +47,7 @@ pub const MAX_AUTHORIZING_BUCKETS: usize = 2;
 
 /// A command and its operation id. If applied twice, it takes effect once and returns the same result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Envelope {
+pub struct CommandEnvelope {
     pub operation: OperationId,
     pub command: Command,
     /// The buckets of this group whose settings authorized the command, with their settings epochs. If an epoch has
@@ -54,7 +55,7 @@ pub struct Envelope {
     pub judged: Vec<(BucketId, u64)>,
     /// The requester, if the bucket has notification rules or listeners. Without it the command emits no events. A
     /// lifecycle also sets it in replicated buckets, where its deletes are treated differently.
-    pub author: Option<Box<Author>>,
+    pub author: Option<Box<EventAuthor>>,
 }
 
 /// A condition on the current version of an object, evaluated when the command is applied.
@@ -76,7 +77,7 @@ impl WriteCondition {
     ///
     /// # Errors
     /// `Rejection::PreconditionFailed`, or `Rejection::NoSuchKey` if it requires a version and none exists.
-    pub fn judge(&self, current: Option<&ETag>) -> Result<(), Rejection> {
+    pub fn check(&self, current: Option<&ETag>) -> Result<(), Rejection> {
         match (self, current) {
             (Self::Always, _) | (Self::Absent, None) | (Self::Exists, Some(_)) => Ok(()),
             (Self::Absent, Some(_)) => Err(Rejection::PreconditionFailed),
@@ -90,7 +91,7 @@ impl WriteCondition {
 
 /// A part listed in a `CompleteUpload`: its number, and the id that the gateway saw for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamedPart {
+pub struct CompletedPartRef {
     pub number: u16,
     pub id: ManifestId,
 }
@@ -110,14 +111,14 @@ pub struct DeleteTarget {
 
 impl DeleteTarget {
     /// Whether the delete has any precondition.
-    pub fn demands(&self) -> bool {
+    pub fn has_precondition(&self) -> bool {
         self.condition != WriteCondition::Always || self.modified_ms.is_some() || self.size.is_some()
     }
 }
 
 /// The longest setting value accepted while disks are full, in bytes: the maximum size of a bucket policy. Source: the
 /// S3 user guide, "Bucket policies for Amazon S3".
-pub const SMALL_SETTING_LEN: usize = 20 << 10;
+pub const MAX_SETTING_LEN_WHEN_FULL: usize = 20 << 10;
 
 /// A change to a Raft group's state. `Root` and `Iam` are for the root group, and the others for the groups that hold
 /// buckets unless noted. Logs encode variants by position, so add new ones at the end.
@@ -135,7 +136,7 @@ pub enum Command {
     SealBucket {
         bucket: BucketId,
     },
-    /// Removes at most `limit` records of a sealed (deleted) bucket. Returns `Outcome::Progress`.
+    /// Removes at most `limit` records of a sealed (deleted) bucket. Returns `CommandOutcome::Progress`.
     PurgeBucket {
         bucket: BucketId,
         limit: u32,
@@ -149,7 +150,7 @@ pub enum Command {
         size: u64,
         etag: ETag,
         checksum: Option<Checksum>,
-        attributes: AttributesV1,
+        attributes: ObjectAttributesV1,
         body: NewBody,
     },
     /// `CopyObject` as release 0.1.0 wrote it to the Raft log.
@@ -161,11 +162,11 @@ pub enum Command {
         key: String,
         condition: WriteCondition,
         owner: UserId,
-        attributes: Option<AttributesV1>,
+        attributes: Option<ObjectAttributesV1>,
         inline_id: ManifestId,
         checksum: Option<Checksum>,
     },
-    /// `DeleteVersions` for current versions, as release 0.1.0 wrote it to the Raft log. Returns `Outcome::Deleted`.
+    /// `DeleteVersions` for current versions, as release 0.1.0 wrote it to the Raft log. Returns `CommandOutcome::Deleted`.
     DeleteObjects {
         bucket: BucketId,
         targets: Vec<DeleteTarget>,
@@ -176,7 +177,7 @@ pub enum Command {
         key: String,
         upload: UploadId,
         owner: UserId,
-        attributes: AttributesV1,
+        attributes: ObjectAttributesV1,
         checksum: Option<(ChecksumAlgorithm, ChecksumKind)>,
     },
     PutPart {
@@ -199,7 +200,7 @@ pub enum Command {
         key: String,
         upload: UploadId,
         condition: WriteCondition,
-        parts: Vec<NamedPart>,
+        parts: Vec<CompletedPartRef>,
         /// The id for the new manifest, which lists the parts' manifests.
         manifest: ManifestId,
         size: u64,
@@ -214,7 +215,7 @@ pub enum Command {
     },
     /// Removes at most `limit` chunk references of manifests that have been unreferenced for `grace_ms`, expires
     /// operation results after ten minutes and completed uploads after a day, and counts the usage of buckets with a
-    /// new quota. Returns `Outcome::Progress`.
+    /// new quota. Returns `CommandOutcome::Progress`.
     CollectGarbage {
         limit: u32,
         grace_ms: u64,
@@ -228,7 +229,7 @@ pub enum Command {
     FinishRepair {
         done: Vec<([u8; 32], UnixMillis)>,
     },
-    /// Sets how long a chunk stays marked as garbage before deletion (`Grace::chunks_ms`). Half of this grace period
+    /// Sets how long a chunk stays marked as garbage before deletion (`GcGrace::chunk_grace_ms`). Half of this grace period
     /// limits `oldest_touch_age_ms`. Default: 24 hours.
     SetGrace {
         grace_ms: u64,
@@ -236,11 +237,11 @@ pub enum Command {
     /// Sets the group's time to the leader's clock, however far apart they are. For an operator who has corrected the
     /// clocks. Valid for any group.
     ResetClock,
-    /// Sets or removes a bucket setting. Returns `Outcome::Settings`; the bucket's settings epoch increases by one
+    /// Sets or removes a bucket setting. Returns `CommandOutcome::Settings`; the bucket's settings epoch increases by one
     /// unless nothing changed. A value longer than [`super::record::MAX_SETTING_LEN`] is `Rejection::Invalid`.
     SetBucketSetting {
         bucket: BucketId,
-        setting: Setting,
+        setting: BucketSetting,
         value: Option<Bytes>,
     },
     PutObject {
@@ -251,7 +252,7 @@ pub enum Command {
         size: u64,
         etag: ETag,
         checksum: Option<Checksum>,
-        attributes: Attributes,
+        attributes: ObjectAttributes,
         body: NewBody,
     },
     /// Creates a version that shares the body of an existing one in the same group (an inline body is copied).
@@ -265,9 +266,9 @@ pub enum Command {
         condition: WriteCondition,
         owner: UserId,
         /// `None` copies the source's attributes, except its labels.
-        attributes: Option<Attributes>,
+        attributes: Option<ObjectAttributes>,
         /// The new version's labels if `attributes` is `None`.
-        labels: Vec<(Label, Bytes)>,
+        labels: Vec<(VersionLabel, Bytes)>,
         /// The id for the copy of the body, if the source's body is inline.
         inline_id: ManifestId,
         /// `None` copies the source's checksum.
@@ -278,14 +279,14 @@ pub enum Command {
         key: String,
         upload: UploadId,
         owner: UserId,
-        attributes: Attributes,
+        attributes: ObjectAttributes,
         checksum: Option<(ChecksumAlgorithm, ChecksumKind)>,
     },
     /// `CreateBucket` with initial settings. If the bucket exists the settings are ignored, and the sender must check
     /// them.
     CreateBucketWith {
         bucket: BucketRecord,
-        settings: Vec<(Setting, Bytes)>,
+        settings: Vec<(BucketSetting, Bytes)>,
     },
     /// Sets or removes a label of a version. If the version is gone: `Rejection::SourceChanged`, or
     /// `Rejection::NoSuchKey` if the key has no current version. `Rejection::Invalid` above `MAX_LABELS_LEN`.
@@ -293,7 +294,7 @@ pub enum Command {
         bucket: BucketId,
         key: String,
         version: VersionId,
-        label: Label,
+        label: VersionLabel,
         /// The label's value when the change was authorized; `Rejection::SourceChanged` if it differs.
         expected: Option<Bytes>,
         value: Option<Bytes>,
@@ -324,12 +325,12 @@ pub enum Command {
         key: String,
         upload: UploadId,
         owner: UserId,
-        attributes: Attributes,
+        attributes: ObjectAttributes,
         checksum: Option<(ChecksumAlgorithm, ChecksumKind)>,
         most: u32,
     },
     /// `DeleteVersions` for lifecycle expiration, which never bypasses a lock. A target gets
-    /// `Rejection::PreconditionFailed` if its version's tags differ from the given `Label::Tags` value.
+    /// `Rejection::PreconditionFailed` if its version's tags differ from the given `VersionLabel::Tags` value.
     ExpireVersions {
         bucket: BucketId,
         owner: UserId,
@@ -343,7 +344,7 @@ pub enum Command {
         source_key: String,
         source_version: VersionId,
         key: String,
-        replaces: Replaces,
+        replaces: RenameOverwrite,
         /// An idempotency id and request digest, remembered for a day so that a retry is recognized. They are stored as
         /// a completed upload of the empty object key, which no object has. `Rejection::Exists` if the id is already
         /// recorded.
@@ -392,24 +393,24 @@ pub enum Command {
         key: String,
         upload: UploadId,
         owner: UserId,
-        attributes: Attributes,
+        attributes: ObjectAttributes,
         checksum: Option<(ChecksumAlgorithm, ChecksumKind)>,
         most: u32,
         user: UserId,
         most_of_user: u32,
     },
-    /// Sets or deletes an annotation. Returns `Outcome::Version` with the annotated version.
+    /// Sets or deletes an annotation. Returns `CommandOutcome::Version` with the annotated version.
     SetAnnotation(Box<SetAnnotation>),
     PutAnnotated(Box<PutAnnotated>),
-    /// Changes this group's share of a user's quota. Returns `Outcome::Share`.
+    /// Changes this group's share of a user's quota. Returns `CommandOutcome::Share`.
     Share {
         user: UserId,
-        change: ShareChange,
+        change: QuotaShareChange,
     },
     /// Records the progress of a bucket's lifecycle scan.
     SetBookmark {
         bucket: BucketId,
-        bookmark: Bookmark,
+        bookmark: LifecycleBookmark,
     },
     /// Starts or renews the lease on the event feeds of at most `MAX_FEEDS` buckets. Skips deleted buckets.
     Listen {
@@ -423,7 +424,7 @@ pub enum Command {
     },
     /// Raises the group's cluster level, up to which it accepts commands; see [`Command::level`]. Valid for any group.
     SetLevel {
-        level: Level,
+        level: ClusterLevel,
     },
     Backup(Box<BackupCommand>),
     History(Box<HistoryCommand>),
@@ -437,7 +438,7 @@ pub enum Command {
 
 /// Which object a rename may overwrite at the destination key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Replaces {
+pub enum RenameOverwrite {
     Anything,
     Nothing,
     Version(VersionId),
@@ -452,20 +453,20 @@ pub enum LockChange {
 
 impl Command {
     /// Whether a client sends the command to delete data. Such commands may use a full disk's ballast.
-    pub fn deletes(&self) -> bool {
+    pub fn is_client_delete(&self) -> bool {
         matches!(
             self,
             Self::DeleteObjects { .. }
                 | Self::DeleteVersions { .. }
                 | Self::AbortUpload { .. }
                 | Self::SealBucket { .. }
-        ) || matches!(self, Self::History(command) if command.deletes())
+        ) || matches!(self, Self::History(command) if command.is_client_delete())
     }
 
     /// Whether the command consumes space, and so is rejected while disks are full. Deletes, aborts, garbage
     /// collection, repair and cluster changes stay allowed because they free space. The match is exhaustive so that
     /// each new command must choose.
-    pub fn grows(&self) -> bool {
+    pub fn consumes_space(&self) -> bool {
         match self {
             Self::CreateBucket { .. }
             | Self::CreateBucketWith { .. }
@@ -488,14 +489,14 @@ impl Command {
             // A deny policy must be settable on a full disk. The space that settings take is bounded by the number of
             // buckets, which cannot grow while disks are full, and such a small command costs the log no more than a
             // delete.
-            Self::SetBucketSetting { value, .. } => value.as_ref().is_some_and(|value| value.len() > SMALL_SETTING_LEN),
+            Self::SetBucketSetting { value, .. } => value.as_ref().is_some_and(|value| value.len() > MAX_SETTING_LEN_WHEN_FULL),
             // Removing a label is always allowed: without an ACL, only the owner has access.
             Self::SetLabel { value, .. } => value.is_some(),
             Self::SetAnnotation(command) => command.content.is_some(),
-            Self::Root(command) | Self::Iam { command, .. } => command.grows(),
-            Self::Backup(command) => command.grows(),
-            Self::History(command) => command.grows(),
-            Self::Replication(command) => command.grows(),
+            Self::Root(command) | Self::Iam { command, .. } => command.consumes_space(),
+            Self::Backup(command) => command.consumes_space(),
+            Self::History(command) => command.consumes_space(),
+            Self::Replication(command) => command.consumes_space(),
             Self::Nothing
             | Self::SealBucket { .. }
             | Self::PurgeBucket { .. }
@@ -524,7 +525,7 @@ impl Command {
 
 /// The result of a command that was applied and took effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum CommandOutcome {
     Done,
     /// The bucket that `CreateBucket` created or `SealBucket` sealed.
     Bucket(BucketRecord),
@@ -553,14 +554,14 @@ pub enum Outcome {
     /// `PutObject`, `CopyObject`, `CompleteUpload`, `RenameObject`, `AppendObject`: the version that became current.
     Version(Box<VersionRecord>),
     /// The result of `DeleteVersions` or `ExpireVersions` for each target, in order.
-    Deletions(Vec<Result<Deletion, Rejection>>),
+    Deletions(Vec<Result<DeleteOutcome, Rejection>>),
     /// The creation time of an IAM entity or access key and, for a policy, its version number.
     Created {
         at_ms: UnixMillis,
         version: u32,
     },
-    /// `Share`: this group's updated share of the user's quota, or `None` if the user has no quota.
-    Share(Option<Box<Share>>),
+    /// `QuotaShare`: this group's updated share of the user's quota, or `None` if the user has no quota.
+    Share(Option<Box<QuotaShare>>),
     History(Box<HistoryOutcome>),
     /// The key already has this replica or a later version, so its current state is unchanged. Holds the version of this
     /// replica, if it is there.
@@ -571,7 +572,7 @@ pub enum Outcome {
 
 /// The result for one target of a `DeleteVersions`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Deletion {
+pub enum DeleteOutcome {
     /// There was nothing to delete.
     Nothing,
     /// A version or delete marker was removed.

@@ -6,8 +6,8 @@ use cairn_storage_base::types::{
 use serde::{Deserialize, Serialize};
 
 use super::super::record::{
-    AccessKey, BucketRecord, DirectoryEntry, Entity, KeyChange, OidcProvider, ProviderChange, Role, RoleChange,
-    UserRecord,
+    AccessKey, AccessKeyChange, BucketRecord, DirectoryEntry, IamEntityKind, IamRole, OidcProvider, ProviderChange,
+    RoleChange, UserRecord,
 };
 
 /// A change to the root group's state. As with [`Outcome`], variants are encoded by position, so add new ones at the
@@ -65,7 +65,7 @@ pub enum RootCommand {
     /// `Rejection::NoSuchPolicy`; `Rejection::Invalid` for the policy's name; `Rejection::LimitExceeded` past
     /// `MAX_ATTACHED_POLICIES`.
     Attach {
-        holder: Holder,
+        holder: PolicyHolderName,
         policy: String,
         attached: bool,
         /// The policy is built into the gateway, so it need not be stored.
@@ -73,7 +73,7 @@ pub enum RootCommand {
     },
     /// Sets or removes an inline policy. `Rejection::NoSuchUser`, `NoSuchGroup` or `NoSuchRole`; `Rejection::Invalid`
     /// for a bad name or empty text; `Rejection::LimitExceeded` above `MAX_INLINE_POLICIES_LEN`.
-    SetInline { holder: Holder, name: String, text: Option<String> },
+    SetInline { holder: PolicyHolderName, name: String, text: Option<String> },
     /// Disables or enables a user. `Rejection::NoSuchUser`; `Rejection::Invalid` for the root user.
     SetUserDisabled {
         /// The user's name.
@@ -111,7 +111,7 @@ pub enum RootCommand {
     /// Creates a role, with the current time as its creation time. `Rejection::Exists`; `Rejection::Invalid` for a bad
     /// name (as in `PutPolicy`), an empty trust policy, or a role that already has policies; `Rejection::LimitExceeded`
     /// if a text is too long.
-    AddRole { role: Role },
+    AddRole { role: IamRole },
     /// Changes a role. `Rejection::NoSuchRole`; otherwise validated like `AddRole`.
     SetRole { name: String, change: RoleChange },
     /// Removes a role. `Rejection::NoSuchRole`; `Rejection::InUse` while it has attached or inline policies.
@@ -124,7 +124,7 @@ pub enum RootCommand {
     /// Changes an additional access key. `Rejection::NoSuchAccessKey`; `Rejection::Invalid` for a user's primary key or
     /// a description above `MAX_DESCRIPTION_LEN`; `Rejection::LimitExceeded` for a policy above
     /// `MAX_INLINE_POLICIES_LEN`.
-    ChangeKey { access_key: String, change: KeyChange },
+    ChangeKey { access_key: String, change: AccessKeyChange },
     /// `AddUser`, `PutGroup`, `AddRole` or `CreatePolicy`, atomically with a path and tags. Returns `Outcome::Created`.
     /// Validated like those commands, and like `Tag` and `Rename`.
     Create { new: NewEntity, path: String, tags: Vec<(String, String)> },
@@ -133,12 +133,12 @@ pub enum RootCommand {
     /// Sets and removes the tags of an IAM entity. `Rejection::NoSuchUser` or its equivalent for the entity;
     /// `Rejection::Invalid` above `MAX_TAG_KEY_LEN` or `MAX_TAG_VALUE_LEN`; `Rejection::LimitExceeded` above
     /// `MAX_ENTITY_TAGS`.
-    Tag { entity: Entity, name: String, set: Vec<(String, String)>, remove: Vec<String> },
+    Tag { entity: IamEntityKind, name: String, set: Vec<(String, String)>, remove: Vec<String> },
     /// Changes the name or path of a user or IAM group, and nothing else; `None` keeps the old value.
     /// `Rejection::NoSuchUser`, `Rejection::NoSuchGroup`; `Rejection::Exists` if the name is taken;
     /// `Rejection::Invalid` for the root user, roles and policies, and for a path above `MAX_PATH_LEN` or without a `/`
     /// at both ends.
-    Rename { entity: Entity, name: String, new_name: Option<String>, new_path: Option<String> },
+    Rename { entity: IamEntityKind, name: String, new_name: Option<String>, new_path: Option<String> },
     /// Adds a version to a policy. Returns `Outcome::Created`. `Rejection::NoSuchPolicy`; `Rejection::LimitExceeded`
     /// above `MAX_POLICY_VERSIONS`. The text is validated as in `PutPolicy`.
     AddPolicyVersion { name: String, text: String, as_default: bool },
@@ -155,7 +155,7 @@ pub enum RootCommand {
     /// Removes an OpenID Connect provider. `Rejection::NoSuchProvider`.
     RemoveProvider { name: String },
     /// Changes a setting or the state of disk space pressure (whether a disk is nearly full). `Rejection::Invalid` for
-    /// a change that `Pressure::changed` rejects.
+    /// a change that `Pressure::with_change` rejects.
     ChangePressure(PressureChange),
     /// Reserves a name for the undelete of a bucket, which keeps its id. Otherwise like `ReserveBucket`.
     ReclaimBucket { bucket: BucketRecord, group: GroupId, incarnation: u32 },
@@ -167,7 +167,7 @@ pub enum RootCommand {
 /// The state of an IAM entity at the time a command was authorized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorizedEntity {
-    pub entity: Entity,
+    pub entity: IamEntityKind,
     pub name: String,
     pub path: String,
     /// The entity's tags; `None` if no policy evaluated them.
@@ -181,26 +181,26 @@ pub struct AuthorizedEntity {
 pub enum NewEntity {
     User(UserRecord),
     Group(String),
-    Role(Role),
+    Role(IamRole),
     Policy { name: String, text: String, description: String },
     Provider(OidcProvider),
 }
 
 impl NewEntity {
     /// Returns the entity's kind and name.
-    pub fn named(&self) -> (Entity, &str) {
+    pub fn kind_and_name(&self) -> (IamEntityKind, &str) {
         match self {
-            Self::User(user) => (Entity::User, &user.name),
-            Self::Group(name) => (Entity::Group, name),
-            Self::Role(role) => (Entity::Role, &role.name),
-            Self::Policy { name, .. } => (Entity::Policy, name),
-            Self::Provider(provider) => (Entity::Provider, &provider.name),
+            Self::User(user) => (IamEntityKind::User, &user.name),
+            Self::Group(name) => (IamEntityKind::Group, name),
+            Self::Role(role) => (IamEntityKind::Role, &role.name),
+            Self::Policy { name, .. } => (IamEntityKind::Policy, name),
+            Self::Provider(provider) => (IamEntityKind::Provider, &provider.name),
         }
     }
 }
 
 impl RootCommand {
-    pub(super) fn grows(&self) -> bool {
+    pub(super) fn consumes_space(&self) -> bool {
         match self {
             Self::AddUser { .. }
             | Self::ReserveBucket { .. }
@@ -216,7 +216,7 @@ impl RootCommand {
             | Self::AddRole { .. } => true,
             Self::ChangeProvider { change, .. } => matches!(change, ProviderChange::AddClientId(_)),
             Self::Tag { set, .. } => !set.is_empty(),
-            Self::SetMember { member: grows, .. } | Self::Attach { attached: grows, .. } => *grows,
+            Self::SetMember { member: is_added, .. } | Self::Attach { attached: is_added, .. } => *is_added,
             Self::SetInline { text, .. } => text.is_some(),
             Self::SetKey { disabled, .. } => !disabled,
             Self::ChangeKey { change, .. } => change.disabled != Some(true),
@@ -262,7 +262,7 @@ pub struct ResealedSecret {
 
 /// A user, IAM group or role that can have policies, identified by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Holder {
+pub enum PolicyHolderName {
     User(String),
     Group(String),
     Role(String),

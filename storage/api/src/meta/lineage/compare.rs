@@ -4,12 +4,12 @@ use std::collections::HashMap;
 
 use cairn_storage_base::types::{UnixMillis, VersionId};
 
-use super::{Lineage, Provenance, SiteId};
-use crate::meta::record::{Label, Lock, Retention, VersionRecord};
+use super::{Lineage, SiteId, StampProvenance};
+use crate::meta::record::{Retention, VersionLabel, VersionLock, VersionRecord};
 
-/// A version or a delete marker, reduced for [`compare`].
+/// A version or a delete marker, reduced for [`compare_versions`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Summary {
+pub struct LineageSummary {
     pub lineage: Lineage,
     pub is_marker: bool,
     pub retention: Option<Retention>,
@@ -17,23 +17,23 @@ pub struct Summary {
     pub is_covered: bool,
 }
 
-impl Summary {
+impl LineageSummary {
     /// Describes a version of the source, whose id is `site`. `is_covered` tells whether a rule selects it.
-    pub fn of_source(record: &VersionRecord, site: SiteId, is_covered: bool, now_ms: UnixMillis) -> Self {
-        let lineage = Lineage::of(record);
-        let retention = Lock::decode(record.attributes.label(Label::Lock)).retention;
+    pub fn from_source_version(record: &VersionRecord, site: SiteId, is_covered: bool, now_ms: UnixMillis) -> Self {
+        let lineage = Lineage::from_record(record);
+        let retention = VersionLock::decode(record.attributes.label(VersionLabel::Lock)).retention;
         Self {
-            lineage: lineage.at(site),
+            lineage: lineage.with_default_site(site),
             is_marker: record.is_delete_marker(),
             retention: lineage.shared_retention(retention).filter(|retention| retention.until_ms > now_ms),
-            is_covered: is_covered && lineage.provenance != Provenance::Expiration,
+            is_covered: is_covered && lineage.provenance != StampProvenance::Expiration,
         }
     }
 }
 
 /// One way in which the target differs from the source. The fields are indexes into their lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Difference {
+pub enum LineageDifference {
     /// The target lacks the version. `Resend` mends it.
     Missing { source: usize },
     /// The copy has older tags, an older legal hold or a weaker retention. `Resend` of the metadata mends it.
@@ -49,47 +49,60 @@ pub enum Difference {
 
 /// Compares all versions of a key, newest first in both lists. Noncurrent versions that only the target has are no
 /// difference, and neither are delete markers that hide nothing.
-pub fn compare(source: &[Summary], target: &[Summary], target_site: SiteId) -> Vec<Difference> {
+pub fn compare_versions(
+    source: &[LineageSummary],
+    target: &[LineageSummary],
+    target_site: SiteId,
+) -> Vec<LineageDifference> {
     let mut by_id: HashMap<VersionId, Vec<usize>> = HashMap::new();
     for (index, copy) in target.iter().enumerate() {
         by_id.entry(copy.lineage.stamp.version).or_default().push(index);
     }
-    let find = |own: &Summary| {
-        let candidates = by_id.get(&own.lineage.stamp.version)?;
-        candidates.iter().copied().find(|index| target[*index].lineage.is_same_version(&own.lineage))
+    let find_copy = |source_version: &LineageSummary| {
+        let candidates = by_id.get(&source_version.lineage.stamp.version)?;
+        candidates.iter().copied().find(|index| target[*index].lineage.is_same_version(&source_version.lineage))
     };
-    let shows_object = |side: &[Summary]| side.first().is_some_and(|newest| !newest.is_marker);
+    let shows_object = |side: &[LineageSummary]| side.first().is_some_and(|newest| !newest.is_marker);
     let is_visible = shows_object(source) || shows_object(target);
     let is_extra = match (source.first(), target.first()) {
-        (Some(own), Some(theirs)) => find(own).map_or(theirs.lineage.stamp > own.lineage.stamp, |index| index > 0),
-        (_, theirs) => theirs.is_some(),
+        (Some(source_version), Some(at_target)) => {
+            find_copy(source_version).map_or(at_target.lineage.stamp > source_version.lineage.stamp, |index| index > 0)
+        }
+        (_, at_target) => at_target.is_some(),
     };
 
-    let mut differences = Vec::from_iter((is_extra && is_visible).then_some(Difference::Extra));
+    let mut differences = Vec::from_iter((is_extra && is_visible).then_some(LineageDifference::Extra));
     // If the target has deleted the newest version on purpose, an older one would take its place there.
-    let is_purged = source.first().is_some_and(|own| own.lineage.site == Some(target_site) && find(own).is_none());
+    let is_purged = source.first().is_some_and(|source_version| {
+        source_version.lineage.site == Some(target_site) && find_copy(source_version).is_none()
+    });
     let mut lacks_object = false;
-    for (index, own) in source.iter().enumerate().rev().filter(|(_, own)| own.is_covered) {
+    for (index, source_version) in
+        source.iter().enumerate().rev().filter(|(_, source_version)| source_version.is_covered)
+    {
         let decides_state = index == 0 && is_visible && !is_extra;
-        match find(own) {
-            Some(found) => {
-                let copy = &target[found];
-                let is_weaker = own.retention.is_some_and(|wanted| wanted.strengthen(copy.retention).is_some());
-                let revisions =
-                    [(own.lineage.tags, copy.lineage.tags), (own.lineage.legal_hold, copy.lineage.legal_hold)];
-                if is_weaker || revisions.iter().any(|(ours, theirs)| ours.replaces(*theirs)) {
-                    differences.push(Difference::Stale { source: index });
+        match find_copy(source_version) {
+            Some(target_index) => {
+                let copy = &target[target_index];
+                let is_weaker =
+                    source_version.retention.is_some_and(|required| required.strengthen_copy(copy.retention).is_some());
+                let revisions = [
+                    (source_version.lineage.tags, copy.lineage.tags),
+                    (source_version.lineage.legal_hold, copy.lineage.legal_hold),
+                ];
+                if is_weaker || revisions.iter().any(|(at_source, at_target)| at_source.supersedes(*at_target)) {
+                    differences.push(LineageDifference::Stale { source: index });
                 }
-                if revisions.iter().any(|(ours, theirs)| theirs.changes(*ours)) {
-                    differences.push(Difference::ChangedAtTarget { source: index, target: found });
+                if revisions.iter().any(|(at_source, at_target)| at_target.is_later_change_than(*at_source)) {
+                    differences.push(LineageDifference::ChangedAtTarget { source: index, target: target_index });
                 }
             }
-            None if is_purged || own.lineage.site == Some(target_site) => {
-                differences.extend(decides_state.then_some(Difference::DeletedAtTarget));
+            None if is_purged || source_version.lineage.site == Some(target_site) => {
+                differences.extend(decides_state.then_some(LineageDifference::DeletedAtTarget));
             }
-            None if !own.is_marker || lacks_object || decides_state => {
+            None if !source_version.is_marker || lacks_object || decides_state => {
                 lacks_object = true;
-                differences.push(Difference::Missing { source: index });
+                differences.push(LineageDifference::Missing { source: index });
             }
             None => {}
         }

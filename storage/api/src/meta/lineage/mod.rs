@@ -3,11 +3,11 @@
 //! A version id is a position in one cluster's log, and means nothing elsewhere. A [`Lineage`] stays the same through
 //! replication, import, backup and restore. Two sites converge because each of its parts merges in any order:
 //!
-//! - A key's versions form a set, ordered by [`Stamp`]. A write gets a later stamp than the version that it covers.
-//! - The tags and the legal hold each keep the value with the later [`Revision`].
+//! - A key's versions form a set, ordered by [`VersionStamp`]. A write gets a later stamp than the version that it covers.
+//! - The tags and the legal hold each keep the value with the later [`LabelRevision`].
 //! - A retention keeps the later date and the stricter mode.
 //!
-//! Most versions store no lineage, because it follows from their record; see [`Lineage::of`].
+//! Most versions store no lineage, because it follows from their record; see [`Lineage::from_record`].
 //!
 //! After a resync in both directions, two sites agree and hold every write that either had.
 
@@ -22,20 +22,20 @@ use bytes::Bytes;
 use cairn_storage_base::types::{BucketId, ClusterMap, UnixMillis, VersionId, now_ms};
 use serde::{Deserialize, Serialize};
 
-pub use self::compare::{Difference, Summary, compare};
+pub use self::compare::{LineageDifference, LineageSummary, compare_versions};
 use super::label::{decode, encode};
-use super::record::{Attributes, Label, Lock, Retention, VersionRecord};
+use super::record::{ObjectAttributes, Retention, VersionLabel, VersionLock, VersionRecord};
 
-/// The first byte of an encoded [`Lineage`], and of an [`Arrival`], which shares its label.
-const FORMAT: u8 = 1;
+/// The first byte of an encoded [`Lineage`], and of an [`ReplicaArrival`], which shares its label.
+const LINEAGE_FORMAT: u8 = 1;
 const ARRIVAL_FORMAT: u8 = 0x81;
 /// How far ahead another site's times may be: a century. The bound moves, so that every accepted time can be surpassed.
-const MAX_AHEAD_MS: u64 = 100 * 365 * 24 * 60 * 60 * 1000;
+const MAX_FUTURE_SKEW_MS: u64 = 100 * 365 * 24 * 60 * 60 * 1000;
 
 /// The text is not a lineage, a site id or a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a value that Cairn returned")]
-pub struct Malformed;
+pub struct MalformedLineage;
 
 /// Identifies one incarnation of a bucket. It changes whenever the bucket may have lost versions without a delete: when
 /// it is created again, and when its cluster is restored or recovered.
@@ -43,12 +43,12 @@ pub struct Malformed;
 pub struct SiteId(pub u64);
 
 impl SiteId {
-    pub fn of(map: &ClusterMap, bucket: BucketId) -> Self {
-        Self::named(&site_name(map, bucket))
+    pub fn for_bucket(map: &ClusterMap, bucket: BucketId) -> Self {
+        Self::from_name(&site_name(map, bucket))
     }
 
     /// Returns the id for a [`site_name`].
-    pub fn named(name: &str) -> Self {
+    pub fn from_name(name: &str) -> Self {
         Self(short_hash(name.as_bytes()))
     }
 }
@@ -56,7 +56,7 @@ impl SiteId {
 /// Returns the name of a bucket's incarnation, as it appears in the origin of its replicas.
 pub fn site_name(map: &ClusterMap, bucket: BucketId) -> String {
     // After `cairn recover`, log positions and therefore version ids may be used again.
-    let generation = map.generation.last().map(|recovered| format!(".{:x}", recovered.id)).unwrap_or_default();
+    let generation = map.generation.last_recovery().map(|recovered| format!(".{:x}", recovered.id)).unwrap_or_default();
     format!("{}{generation}/{bucket}", map.cluster)
 }
 
@@ -66,7 +66,7 @@ fn short_hash(bytes: &[u8]) -> u64 {
 
 /// The identity of a version among those of its key, at every site. A later version compares greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct VersionStamp {
     /// The time of the write, or just after that of the version that it covered.
     pub time_ms: UnixMillis,
     /// The version's id where it was written.
@@ -77,7 +77,7 @@ pub struct Stamp {
     pub digest: u64,
 }
 
-impl Stamp {
+impl VersionStamp {
     /// Returns a stamp that follows this one and precedes every later write. Each site computes the same one.
     #[must_use]
     pub fn successor(self, digest: u64) -> Self {
@@ -88,18 +88,21 @@ impl Stamp {
 /// Orders the changes of a version's tags or legal hold: a time in milliseconds, then 20 bits of the value's hash.
 /// The times 0 and 1 mean that no change was recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Revision(u64);
+pub struct LabelRevision(u64);
 
-impl Revision {
+impl LabelRevision {
     const HASH_BITS: u32 = 20;
     const HASH_MASK: u64 = (1 << Self::HASH_BITS) - 1;
 
-    pub fn of_tags(time_ms: UnixMillis, attributes: &Attributes) -> Self {
-        Self::new(time_ms, attributes.label(Label::Tags).map_or(0, |tags| short_hash(tags)))
+    pub fn for_tags(time_ms: UnixMillis, attributes: &ObjectAttributes) -> Self {
+        Self::new(time_ms, attributes.label(VersionLabel::Tags).map_or(0, |tags| short_hash(tags)))
     }
 
-    pub fn of_legal_hold(time_ms: UnixMillis, attributes: &Attributes) -> Self {
-        Self::new(time_ms, u64::from(Lock::decode(attributes.label(Label::Lock)).legal_hold == Some(true)))
+    pub fn for_legal_hold(time_ms: UnixMillis, attributes: &ObjectAttributes) -> Self {
+        Self::new(
+            time_ms,
+            u64::from(VersionLock::decode(attributes.label(VersionLabel::Lock)).legal_hold == Some(true)),
+        )
     }
 
     fn new(time_ms: UnixMillis, hash: u64) -> Self {
@@ -116,19 +119,19 @@ impl Revision {
     }
 
     /// Whether the value with this revision has to replace the one with `other`.
-    pub fn replaces(self, other: Self) -> bool {
-        self > other && self.is_change() || self.changes(other)
+    pub fn supersedes(self, other: Self) -> bool {
+        self > other && self.is_change() || self.is_later_change_than(other)
     }
 
     /// Whether this revision is later than `other`, and has another value.
-    fn changes(self, other: Self) -> bool {
+    fn is_later_change_than(self, other: Self) -> bool {
         self > other && (self.0 ^ other.0) & Self::HASH_MASK != 0
     }
 }
 
 /// How a version got its stamp. Encoded by position: add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Provenance {
+pub enum StampProvenance {
     Written,
     /// A delete marker that a lifecycle added. As in S3, it is not replicated.
     Expiration,
@@ -137,52 +140,54 @@ pub enum Provenance {
     Estimated,
 }
 
-/// The origin and order of a version or a delete marker. It is the value of `Label::Lineage`.
+/// The origin and order of a version or a delete marker. It is the value of `VersionLabel::Lineage`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    pub stamp: Stamp,
-    /// Where the version was written. `None` means the bucket that stores this value; see [`Self::at`].
+    pub stamp: VersionStamp,
+    /// Where the version was written. `None` means the bucket that stores this value; see [`Self::with_default_site`].
     pub site: Option<SiteId>,
-    pub provenance: Provenance,
-    pub tags: Revision,
-    pub legal_hold: Revision,
+    pub provenance: StampProvenance,
+    pub tags: LabelRevision,
+    pub legal_hold: LabelRevision,
     /// Whether the retention was set after the version was written.
     pub retention_changed: bool,
 }
 
 impl Lineage {
     /// Returns a version's lineage. `record` must have its labels, which ordinary listings omit.
-    pub fn of(record: &VersionRecord) -> Self {
+    pub fn from_record(record: &VersionRecord) -> Self {
         let attributes = &record.attributes;
-        if let Some(stored) = attributes.label(Label::Lineage).and_then(|label| decode(FORMAT, label)) {
+        if let Some(stored) = attributes.label(VersionLabel::Lineage).and_then(|label| decode(LINEAGE_FORMAT, label)) {
             return stored;
         }
-        let origin = super::label::origin(attributes).map(|(source, version)| (SiteId::named(&source), version));
+        let origin =
+            super::label::replica_origin(attributes).map(|(source, version)| (SiteId::from_name(&source), version));
         let version = origin.map_or(record.version, |(_, version)| version);
         let digest = (u128::from_be_bytes(record.etag.md5) >> 64) as u64;
         // Changes from before level 5 have no time. The original's values win, unless it never had a legal hold.
         let is_original = origin.is_none();
-        let had_hold = Lock::decode(attributes.label(Label::Lock)).legal_hold.is_some();
+        let had_hold = VersionLock::decode(attributes.label(VersionLabel::Lock)).legal_hold.is_some();
         Self {
-            stamp: Stamp { time_ms: record.modified_ms, version, step: 0, digest },
+            stamp: VersionStamp { time_ms: record.modified_ms, version, step: 0, digest },
             site: origin.map(|(site, _)| site),
-            provenance: if is_original { Provenance::Written } else { Provenance::Estimated },
-            tags: Revision::of_tags(is_original.into(), attributes),
-            legal_hold: Revision::of_legal_hold((is_original && had_hold).into(), attributes),
+            provenance: if is_original { StampProvenance::Written } else { StampProvenance::Estimated },
+            tags: LabelRevision::for_tags(is_original.into(), attributes),
+            legal_hold: LabelRevision::for_legal_hold((is_original && had_hold).into(), attributes),
             retention_changed: false,
         }
     }
 
     /// Returns the lineage as other sites see it, given the site that stores it.
     #[must_use]
-    pub fn at(self, own: SiteId) -> Self {
-        Self { site: self.site.or(Some(own)), ..self }
+    pub fn with_default_site(self, local_site: SiteId) -> Self {
+        Self { site: self.site.or(Some(local_site)), ..self }
     }
 
     /// Whether both describe the same version of a key.
     pub fn is_same_version(&self, other: &Self) -> bool {
         let (one, two) = (self.stamp, other.stamp);
-        let is_estimated = self.provenance == Provenance::Estimated || other.provenance == Provenance::Estimated;
+        let is_estimated =
+            self.provenance == StampProvenance::Estimated || other.provenance == StampProvenance::Estimated;
         one == two
             || is_estimated
                 && (one.version, one.step) == (two.version, two.step)
@@ -196,50 +201,50 @@ impl Lineage {
     }
 
     /// Stores this lineage in a version's labels.
-    pub fn store(&self, record: &mut VersionRecord) {
-        record.attributes.set_label(Label::Lineage, Some(encode(FORMAT, self)));
+    pub fn write_to_record(&self, record: &mut VersionRecord) {
+        record.attributes.set_label(VersionLabel::Lineage, Some(encode(LINEAGE_FORMAT, self)));
     }
 }
 
-/// Marks a write as the copy of a version from elsewhere. It is the value of `Label::Lineage` in `PutObject` and in a
+/// Marks a write as the copy of a version from elsewhere. It is the value of `VersionLabel::Lineage` in `PutObject` and in a
 /// multipart upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Arrival {
+pub struct ReplicaArrival {
     /// The original's modification time, which the copy keeps unless it is in the future.
     pub modified_ms: UnixMillis,
     /// Places the copy among its key's versions, if versioning is enabled. Otherwise the copy becomes the newest.
     pub lineage: Option<Lineage>,
 }
 
-impl Arrival {
+impl ReplicaArrival {
     pub fn encode(&self) -> Bytes {
         encode(ARRIVAL_FORMAT, self)
     }
 
-    pub fn of(attributes: &Attributes) -> Option<Self> {
-        decode(ARRIVAL_FORMAT, attributes.label(Label::Lineage)?)
+    pub fn from_attributes(attributes: &ObjectAttributes) -> Option<Self> {
+        decode(ARRIVAL_FORMAT, attributes.label(VersionLabel::Lineage)?)
     }
 }
 
 impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&BASE64.encode(encode(FORMAT, self)))
+        f.write_str(&BASE64.encode(encode(LINEAGE_FORMAT, self)))
     }
 }
 
 impl FromStr for Lineage {
-    type Err = Malformed;
+    type Err = MalformedLineage;
 
     /// Accepts only a lineage that names its site.
-    fn from_str(text: &str) -> Result<Self, Malformed> {
+    fn from_str(text: &str) -> Result<Self, MalformedLineage> {
         let mut bytes = [0; 96];
-        let len = BASE64.decode_slice(text, &mut bytes).map_err(|_| Malformed)?;
-        let lineage: Self = decode(FORMAT, &bytes[..len]).ok_or(Malformed)?;
+        let len = BASE64.decode_slice(text, &mut bytes).map_err(|_| MalformedLineage)?;
+        let lineage: Self = decode(LINEAGE_FORMAT, &bytes[..len]).ok_or(MalformedLineage)?;
         let latest_ms = lineage.stamp.time_ms.max(lineage.tags.time_ms()).max(lineage.legal_hold.time_ms());
         let is_valid = lineage.site.is_some()
-            && latest_ms.saturating_sub(now_ms()) <= MAX_AHEAD_MS
+            && latest_ms.saturating_sub(now_ms()) <= MAX_FUTURE_SKEW_MS
             && lineage.stamp.step <= u32::MAX / 2;
-        is_valid.then_some(lineage).ok_or(Malformed)
+        is_valid.then_some(lineage).ok_or(MalformedLineage)
     }
 }
 
@@ -250,9 +255,9 @@ impl fmt::Display for SiteId {
 }
 
 impl FromStr for SiteId {
-    type Err = Malformed;
+    type Err = MalformedLineage;
 
-    fn from_str(text: &str) -> Result<Self, Malformed> {
-        u64::from_str_radix(text, 16).map(Self).map_err(|_| Malformed)
+    fn from_str(text: &str) -> Result<Self, MalformedLineage> {
+        u64::from_str_radix(text, 16).map(Self).map_err(|_| MalformedLineage)
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// One chunk of a body, in the order of the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Encoded", into = "Encoded")]
+#[serde(from = "EncodedChunkEntry", into = "EncodedChunkEntry")]
 pub struct ChunkEntry {
     /// The BLAKE3 hash of the stored bytes, after any compression or encryption.
     pub hash: [u8; 32],
@@ -38,49 +38,49 @@ impl ChunkEntry {
 
     /// Returns an entry for the chunk's bytes without decompression, for code that only copies chunks.
     #[must_use]
-    pub fn opaque(&self) -> Self {
+    pub fn as_stored_bytes(&self) -> Self {
         Self::new(self.hash, self.compressed_len.map_or(self.len, NonZeroU32::get))
     }
 
-    pub fn at(&self, offset: u64) -> ChunkSpan {
+    pub fn to_span(&self, offset: u64) -> ChunkSpan {
         ChunkSpan { offset, hash: self.hash, len: self.len, compressed_len: self.compressed_len }
     }
 }
 
 impl ChunkSpan {
-    pub fn entry(&self) -> ChunkEntry {
+    pub fn to_entry(&self) -> ChunkEntry {
         ChunkEntry { hash: self.hash, len: self.len, compressed_len: self.compressed_len }
     }
 }
 
 #[derive(Serialize, Deserialize)]
-struct Encoded {
+struct EncodedChunkEntry {
     hash: [u8; 32],
     len: u64,
 }
 
-impl From<ChunkEntry> for Encoded {
+impl From<ChunkEntry> for EncodedChunkEntry {
     fn from(entry: ChunkEntry) -> Self {
         let compressed_len = entry.compressed_len.map_or(0, NonZeroU32::get);
         Self { hash: entry.hash, len: (u64::from(compressed_len) << 32) | u64::from(entry.len) }
     }
 }
 
-impl From<Encoded> for ChunkEntry {
-    fn from(Encoded { hash, len }: Encoded) -> Self {
+impl From<EncodedChunkEntry> for ChunkEntry {
+    fn from(EncodedChunkEntry { hash, len }: EncodedChunkEntry) -> Self {
         Self { hash, len: len as u32, compressed_len: NonZeroU32::new((len >> 32) as u32) }
     }
 }
 
 impl From<ChunkSpan> for (u64, ChunkEntry) {
     fn from(span: ChunkSpan) -> Self {
-        (span.offset, span.entry())
+        (span.offset, span.to_entry())
     }
 }
 
 impl From<(u64, ChunkEntry)> for ChunkSpan {
     fn from((offset, entry): (u64, ChunkEntry)) -> Self {
-        entry.at(offset)
+        entry.to_span(offset)
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn an_uncompressed_chunk_keeps_the_encoding_of_level_1() {
         for len in [1, 128, 8 << 20, u32::MAX] {
-            let (span, old) = (ChunkEntry::new([7; 32], len).at(5), encode(&(5u64, [7u8; 32], len)));
+            let (span, old) = (ChunkEntry::new([7; 32], len).to_span(5), encode(&(5u64, [7u8; 32], len)));
             assert_eq!(encode(&span), old);
             assert_eq!(postcard::from_bytes(&old), Ok(span));
         }
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_compressed_chunk_has_a_frozen_encoding_that_older_releases_reject() {
-        let span = ChunkEntry { hash: [7; 32], len: 300, compressed_len: NonZeroU32::new(1) }.at(5);
+        let span = ChunkEntry { hash: [7; 32], len: 300, compressed_len: NonZeroU32::new(1) }.to_span(5);
         let bytes = encode(&span);
         assert_eq!(bytes[33..], [0xac, 0x82, 0x80, 0x80, 0x10]);
         assert!(postcard::from_bytes::<Level1Span>(&bytes).is_err());

@@ -9,7 +9,7 @@ use cairn_storage_base::types::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 /// The longest path, in bytes.
-pub const MAX_PATH_LEN: usize = 512;
+pub const MAX_IAM_PATH_LEN: usize = 512;
 /// The maximum number of tags per entity.
 pub const MAX_ENTITY_TAGS: usize = 50;
 /// The longest key of a tag, in characters.
@@ -22,7 +22,7 @@ pub const MAX_POLICY_VERSIONS: usize = 5;
 /// A kind of IAM entity with a name and an ARN. Encoded by position: add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
-pub enum Entity {
+pub enum IamEntityKind {
     User,
     Group,
     Role,
@@ -30,7 +30,7 @@ pub enum Entity {
     Provider,
 }
 
-impl Entity {
+impl IamEntityKind {
     /// Returns the resource type used in ARNs.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -43,14 +43,14 @@ impl Entity {
     }
 
     /// Whether two tag keys name the same tag. ASCII case is ignored, except for policies and providers.
-    pub fn is_same_tag(self, one: &str, other: &str) -> bool {
+    pub fn is_same_tag_key(self, one: &str, other: &str) -> bool {
         one == other || !matches!(self, Self::Policy | Self::Provider) && one.eq_ignore_ascii_case(other)
     }
 }
 
-/// The path, tags and policy versions of one IAM entity. Not stored if they equal [`Details::NONE`].
+/// The path, tags and policy versions of one IAM entity. Not stored if they equal [`EntityDetails::NONE`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Details {
+pub struct EntityDetails {
     /// The entity's IAM path, which begins and ends with `/` and is part of its ARN.
     pub path: Cow<'static, str>,
     /// A policy's description. A role's description is in its record.
@@ -67,7 +67,7 @@ pub struct Details {
     pub other_versions: Vec<PolicyVersion>,
 }
 
-impl Details {
+impl EntityDetails {
     /// The default details.
     pub const NONE: Self = Self {
         path: Cow::Borrowed("/"),
@@ -80,15 +80,15 @@ impl Details {
     };
 
     /// Finds an entity's details in a list sorted by kind and name, falling back to the defaults.
-    pub fn among<'a>(all: &'a [NamedDetails], entity: Entity, name: &str) -> &'a Self {
-        static NONE: Details = Details::NONE;
-        let place = all.binary_search_by_key(&(entity, name), |(entity, name, _)| (*entity, name.as_str()));
-        place.ok().and_then(|place| all.get(place)).map_or(&NONE, |(.., details)| details)
+    pub fn find_or_default<'a>(all: &'a [NamedEntityDetails], entity: IamEntityKind, name: &str) -> &'a Self {
+        static NONE: EntityDetails = EntityDetails::NONE;
+        let index = all.binary_search_by_key(&(entity, name), |(entity, name, _)| (*entity, name.as_str()));
+        index.ok().and_then(|index| all.get(index)).map_or(&NONE, |(.., details)| details)
     }
 }
 
 /// An entity's kind, name and details.
-pub type NamedDetails = (Entity, String, Details);
+pub type NamedEntityDetails = (IamEntityKind, String, EntityDetails);
 
 /// A non-default version of a policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,18 +38,18 @@ kinds! {
     Test "s3:TestEvent",
     PutAnnotation(ChangedAnnotation) "s3:ObjectAnnotation:Put",
     DeleteAnnotation(ChangedAnnotation) "s3:ObjectAnnotation:Delete",
-    Transition(Destination) "s3:LifecycleTransition",
+    Transition(TransitionTarget) "s3:LifecycleTransition",
     PutRetention "s3:ObjectRetention:Put",
 }
 
 /// The destination of a lifecycle transition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Destination {
+pub struct TransitionTarget {
     /// The name of a storage class.
     pub class: String,
 }
 
-impl Destination {
+impl TransitionTarget {
     const NONE: Self = Self { class: String::new() };
 }
 
@@ -67,7 +67,7 @@ impl ChangedAnnotation {
 
 /// How a command originated, which selects the event type where the command alone does not.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Origin {
+pub enum EventOrigin {
     #[default]
     Request,
     /// An HTML form.
@@ -80,8 +80,8 @@ pub enum Origin {
 
 /// The requester, as reported in events. Filled in by the gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Author {
-    pub way: Origin,
+pub struct EventAuthor {
+    pub way: EventOrigin,
     pub user: String,
     pub address: String,
     /// The id of the request.
@@ -90,7 +90,7 @@ pub struct Author {
 
 /// One bucket event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
+pub struct BucketEvent {
     pub kind: EventKind,
     pub at_ms: UnixMillis,
     /// The Raft log position of the command that caused the event. Together with `ordinal`, the index within the
@@ -109,10 +109,10 @@ pub struct Event {
     pub version: Option<VersionId>,
     /// The id of the notification rule that matched.
     pub rule: String,
-    pub author: Author,
+    pub author: EventAuthor,
 }
 
-impl Event {
+impl BucketEvent {
     pub fn id(&self) -> EventId {
         EventId { place: self.place, ordinal: self.ordinal, at_ms: self.at_ms }
     }
@@ -141,12 +141,12 @@ pub struct EventQueue {
 }
 
 impl EventQueue {
-    pub fn waiting(&self) -> u64 {
+    pub fn waiting_count(&self) -> u64 {
         self.next.saturating_sub(self.first)
     }
 }
 
-/// How long a bucket's [`Feed`] of recent events is kept after `Command::Listen`, in milliseconds of the state
+/// How long a bucket's [`EventFeed`] of recent events is kept after `Command::Listen`, in milliseconds of the state
 /// machine's time.
 pub const FEED_LEASE_MS: u64 = 2 * 60 * 1000;
 
@@ -155,7 +155,7 @@ pub const MAX_FEEDS: usize = 1_000;
 
 /// The recent events of a bucket that has listeners. Events are numbered consecutively.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Feed {
+pub struct EventFeed {
     pub bucket: BucketId,
     /// The log index at which the feed's current, uninterrupted lease began. A cursor with another value is stale.
     pub began: u64,
@@ -165,9 +165,9 @@ pub struct Feed {
     pub until_ms: UnixMillis,
 }
 
-/// How far a listener has read a [`Feed`].
+/// How far a listener has read a [`EventFeed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cursor {
+pub struct FeedCursor {
     pub began: u64,
     pub next: u64,
 }

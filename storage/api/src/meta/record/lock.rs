@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Source: the S3 User Guide, "Locking objects with Object Lock".
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Lock {
+pub struct VersionLock {
     /// Whether the legal hold is on; `None` if it was never set.
     pub legal_hold: Option<bool>,
     pub retention: Option<Retention>,
@@ -31,7 +31,7 @@ pub enum LockMode {
 
 /// A bucket's Object Lock configuration, stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectLock {
+pub struct BucketObjectLock {
     /// The retention for versions that are created without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default: Option<DefaultRetention>,
@@ -40,19 +40,19 @@ pub struct ObjectLock {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultRetention {
     pub mode: LockMode,
-    pub period: Period,
+    pub period: RetentionPeriod,
 }
 
 /// A retention period, greater than zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Period {
+pub enum RetentionPeriod {
     Days(u32),
     Years(u32),
 }
 
-impl Period {
+impl RetentionPeriod {
     /// Returns the period in milliseconds. A year counts as 365 days.
-    pub fn ms(self) -> u64 {
+    pub fn as_millis(self) -> u64 {
         let days = match self {
             Self::Days(days) => days,
             Self::Years(years) => years.saturating_mul(365),
@@ -61,7 +61,7 @@ impl Period {
     }
 }
 
-impl ObjectLock {
+impl BucketObjectLock {
     /// Decodes the bucket setting. An unreadable one still enables Object Lock, without a default retention.
     pub fn decode(setting: &[u8]) -> Self {
         serde_json::from_slice(setting).unwrap_or_default()
@@ -73,23 +73,23 @@ impl ObjectLock {
 }
 
 impl DefaultRetention {
-    /// Returns the retention for a version created at `made_ms`. Rounds up to a whole second, because responses show
+    /// Returns the retention for a version created at `created_ms`. Rounds up to a whole second, because responses show
     /// whole seconds and must be exact.
-    pub fn since(self, made_ms: UnixMillis) -> Retention {
-        let until_ms = made_ms.saturating_add(self.period.ms()).div_ceil(1000).saturating_mul(1000);
+    pub fn starting_at(self, created_ms: UnixMillis) -> Retention {
+        let until_ms = created_ms.saturating_add(self.period.as_millis()).div_ceil(1000).saturating_mul(1000);
         Retention { mode: self.mode, until_ms }
     }
 }
 
-impl Lock {
-    const VERSION: u8 = 1;
+impl VersionLock {
+    const FORMAT_VERSION: u8 = 1;
 
     /// Decodes the label (metadata entry) that holds a version's Object Lock state. An unreadable label locks the
     /// version forever.
     pub fn decode(label: Option<&Bytes>) -> Self {
         let Some(label) = label else { return Self::default() };
-        let read = match &label[..] {
-            [Self::VERSION, hold @ 0..=2, mode @ 0..=2, until @ ..] => {
+        let decoded = match &label[..] {
+            [Self::FORMAT_VERSION, hold @ 0..=2, mode @ 0..=2, until @ ..] => {
                 let until_ms = until.try_into().ok().map(u64::from_be_bytes);
                 let mode = [None, Some(LockMode::Governance), Some(LockMode::Compliance)][usize::from(*mode)];
                 until_ms.map(|until_ms| Self {
@@ -99,8 +99,8 @@ impl Lock {
             }
             _ => None,
         };
-        let for_ever = Retention { mode: LockMode::Compliance, until_ms: UnixMillis::MAX };
-        read.unwrap_or(Self { legal_hold: Some(true), retention: Some(for_ever) })
+        let forever = Retention { mode: LockMode::Compliance, until_ms: UnixMillis::MAX };
+        decoded.unwrap_or(Self { legal_hold: Some(true), retention: Some(forever) })
     }
 
     /// Encodes the Object Lock state as a version's label (metadata entry). Returns `None` if neither a legal hold nor
@@ -113,35 +113,36 @@ impl Lock {
             Some(Retention { mode: LockMode::Compliance, until_ms }) => (2, until_ms),
         };
         let hold = self.legal_hold.map_or(0, |is_on| if is_on { 1 } else { 2 });
-        let head = [Self::VERSION, hold, mode];
+        let head = [Self::FORMAT_VERSION, hold, mode];
         Some([&head[..], &until_ms.to_be_bytes()].concat().into())
     }
 
     /// Whether the version may be deleted at `now_ms`. `bypass` overrides `Governance` retention.
-    pub fn lets_delete(&self, now_ms: UnixMillis, bypass: bool) -> bool {
-        self.legal_hold != Some(true) && self.retention.is_none_or(|retention| retention.lets_go(now_ms, bypass))
+    pub fn allows_delete(&self, now_ms: UnixMillis, bypass: bool) -> bool {
+        self.legal_hold != Some(true)
+            && self.retention.is_none_or(|retention| retention.is_expired_or_bypassed(now_ms, bypass))
     }
 }
 
 impl Retention {
     /// Returns the later date and the stricter mode of this retention and a copy's, or `None` if the copy has both.
     /// Replication never weakens a retention, so that whoever may bypass it at one site cannot do so at the other.
-    pub fn strengthen(self, of_copy: Option<Self>) -> Option<Self> {
-        let Some(own) = of_copy else { return Some(self) };
-        let mode = if own.mode == LockMode::Compliance { own.mode } else { self.mode };
+    pub fn strengthen_copy(self, copy_retention: Option<Self>) -> Option<Self> {
+        let Some(existing) = copy_retention else { return Some(self) };
+        let mode = if existing.mode == LockMode::Compliance { existing.mode } else { self.mode };
         // Some stores keep only whole seconds.
-        let is_longer = self.until_ms / 1000 > own.until_ms / 1000;
-        (is_longer || mode != own.mode).then_some(Self { mode, until_ms: own.until_ms.max(self.until_ms) })
+        let is_longer = self.until_ms / 1000 > existing.until_ms / 1000;
+        (is_longer || mode != existing.mode).then_some(Self { mode, until_ms: existing.until_ms.max(self.until_ms) })
     }
 
-    fn lets_go(&self, now_ms: UnixMillis, bypass: bool) -> bool {
+    fn is_expired_or_bypassed(&self, now_ms: UnixMillis, bypass: bool) -> bool {
         self.until_ms <= now_ms || bypass && self.mode == LockMode::Governance
     }
 
     /// Whether `new` may replace this retention: `new` has the same mode and is no shorter, or this one is expired or
     /// bypassed.
-    pub fn lets_change(&self, new: Option<Retention>, now_ms: UnixMillis, bypass: bool) -> bool {
-        let holds_on = |new: Retention| new.until_ms >= self.until_ms && new.mode == self.mode;
-        self.lets_go(now_ms, bypass) || new.is_some_and(holds_on)
+    pub fn allows_change_to(&self, new: Option<Retention>, now_ms: UnixMillis, bypass: bool) -> bool {
+        let is_extension = |new: Retention| new.until_ms >= self.until_ms && new.mode == self.mode;
+        self.is_expired_or_bypassed(now_ms, bypass) || new.is_some_and(is_extension)
     }
 }

@@ -19,21 +19,21 @@ use serde::{Deserialize, Serialize};
 pub use self::annotation::{AnnotationSet, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS};
 pub use self::chunk::{ChunkEntry, ChunkSpan};
 pub use self::details::{
-    Details, Entity, MAX_ENTITY_TAGS, MAX_PATH_LEN, MAX_POLICY_VERSIONS, MAX_TAG_KEY_LEN, MAX_TAG_VALUE_LEN,
-    NamedDetails, PolicyVersion,
+    EntityDetails, IamEntityKind, MAX_ENTITY_TAGS, MAX_IAM_PATH_LEN, MAX_POLICY_VERSIONS, MAX_TAG_KEY_LEN,
+    MAX_TAG_VALUE_LEN, NamedEntityDetails, PolicyVersion,
 };
 pub use self::event::{
-    Author, ChangedAnnotation, Cursor, Destination, Event, EventId, EventKind, EventQueue, FEED_LEASE_MS, Feed,
-    MAX_FEEDS, Origin,
+    BucketEvent, ChangedAnnotation, EventAuthor, EventFeed, EventId, EventKind, EventOrigin, EventQueue, FEED_LEASE_MS,
+    FeedCursor, MAX_FEEDS, TransitionTarget,
 };
-pub use self::lock::{DefaultRetention, Lock, LockMode, ObjectLock, Period, Retention};
+pub use self::lock::{BucketObjectLock, DefaultRetention, LockMode, Retention, RetentionPeriod, VersionLock};
 pub use self::provider::{
     MAX_CLIENT_IDS, MAX_PROVIDER_TEXT_LEN, MAX_PROVIDERS, MAX_THUMBPRINTS, OidcProvider, ProviderChange,
 };
-pub use self::quota::{Amount, Quota, Share, ShareChange, Usage, growth};
-pub use self::setting::{MAX_SETTING_LEN, Setting};
-pub use self::sharing::{PartDigests, Shareable};
-use super::query::MAX_TABLE_LEN;
+pub use self::quota::{BucketUsage, Quota, QuotaShare, QuotaShareChange, UsageAmount, net_growth};
+pub use self::setting::{BucketSetting, MAX_SETTING_LEN};
+pub use self::sharing::{PartDigests, ShareableChunks};
+use super::query::MAX_USER_TABLE_LEN;
 
 /// An MD5 and, for a multipart object, the number of parts. S3 shows it as `md5` or `md5-count`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ pub struct Checksum {
 
 /// Client-supplied object metadata. Stored as given; the gateway enforces the limits.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Attributes {
+pub struct ObjectAttributes {
     pub content_type: Option<String>,
     pub cache_control: Option<String>,
     pub content_disposition: Option<String>,
@@ -97,12 +97,12 @@ pub struct Attributes {
     /// The `x-amz-meta-` headers as name and value. Names are in lower case, without the prefix.
     pub user: Vec<(String, String)>,
     /// Additional metadata: sorted, without duplicates, at most [`MAX_LABELS_LEN`] bytes in total.
-    pub labels: Vec<(Label, Bytes)>,
+    pub labels: Vec<(VersionLabel, Bytes)>,
 }
 
-/// `Attributes` of release 0.1.0, without labels.
+/// `ObjectAttributes` of release 0.1.0, without labels.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct AttributesV1 {
+pub struct ObjectAttributesV1 {
     pub content_type: Option<String>,
     pub cache_control: Option<String>,
     pub content_disposition: Option<String>,
@@ -113,9 +113,9 @@ pub struct AttributesV1 {
     pub user: Vec<(String, String)>,
 }
 
-impl From<AttributesV1> for Attributes {
-    fn from(old: AttributesV1) -> Self {
-        let AttributesV1 { content_type, cache_control, content_disposition, content_encoding, .. } = old;
+impl From<ObjectAttributesV1> for ObjectAttributes {
+    fn from(old: ObjectAttributesV1) -> Self {
+        let ObjectAttributesV1 { content_type, cache_control, content_disposition, content_encoding, .. } = old;
         Self {
             content_type,
             cache_control,
@@ -132,9 +132,9 @@ impl From<AttributesV1> for Attributes {
 
 /// A kind of version metadata other than its headers. Encoded by position: add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Label {
+pub enum VersionLabel {
     Acl,
-    /// Object Lock state, which the state machine enforces: see [`Lock`].
+    /// Object Lock state, which the state machine enforces: see [`VersionLock`].
     Lock,
     Tags,
     /// An upload's initiator, if different from its owner. Never set on a version.
@@ -157,38 +157,37 @@ pub enum Label {
 /// The maximum total size of a version's labels, in bytes. The gateway defines their contents.
 pub const MAX_LABELS_LEN: usize = 32 << 10;
 
-impl Attributes {
+impl ObjectAttributes {
     /// The label's value, if it is set.
-    pub fn label(&self, label: Label) -> Option<&Bytes> {
-        self.labels.iter().find(|(own, _)| *own == label).map(|(_, value)| value)
+    pub fn label(&self, label: VersionLabel) -> Option<&Bytes> {
+        self.labels.iter().find(|(existing, _)| *existing == label).map(|(_, value)| value)
     }
 
     /// Sets a label, or removes it.
-    pub fn set_label(&mut self, label: Label, value: Option<Bytes>) {
-        self.labels.retain(|(own, _)| *own != label);
+    pub fn set_label(&mut self, label: VersionLabel, value: Option<Bytes>) {
+        self.labels.retain(|(existing, _)| *existing != label);
         self.labels.extend(value.map(|value| (label, value)));
-        self.labels.sort_unstable_by_key(|(own, _)| *own);
+        self.labels.sort_unstable_by_key(|(existing, _)| *existing);
     }
 
     /// Removes the replication status and the lineage, which a new version never inherits.
     pub fn clear_replication(&mut self) {
-        self.labels.retain(|(label, _)| !matches!(label, Label::Replication | Label::Lineage));
+        self.labels.retain(|(label, _)| !matches!(label, VersionLabel::Replication | VersionLabel::Lineage));
     }
 
     /// Whether the labels are sorted, unique, and within [`MAX_LABELS_LEN`].
-    pub fn has_good_labels(&self) -> bool {
-        let given = self
-            .labels
-            .iter()
-            .filter(|(label, _)| !matches!(label, Label::Annotations | Label::Replication | Label::Lineage));
+    pub fn has_valid_labels(&self) -> bool {
+        let counted_labels = self.labels.iter().filter(|(label, _)| {
+            !matches!(label, VersionLabel::Annotations | VersionLabel::Replication | VersionLabel::Lineage)
+        });
         self.labels.is_sorted_by(|(one, _), (next, _)| one < next)
-            && given.map(|(_, value)| value.len()).sum::<usize>() <= MAX_LABELS_LEN
+            && counted_labels.map(|(_, value)| value.len()).sum::<usize>() <= MAX_LABELS_LEN
     }
 }
 
 /// Where the bytes of a version or part are stored. Encoded by position: add new variants at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Body {
+pub enum StoredBody {
     /// No bytes at all.
     Empty,
     /// At most 16 KiB, stored in the Raft group's database under this id.
@@ -209,15 +208,15 @@ pub struct VersionRecord {
     pub etag: ETag,
     pub checksum: Option<Checksum>,
     pub owner: UserId,
-    pub attributes: Attributes,
-    pub body: Body,
+    pub attributes: ObjectAttributes,
+    pub body: StoredBody,
     /// Whether this is the null version: created while versioning was not enabled. At most one per key.
     pub null: bool,
 }
 
 impl VersionRecord {
     pub fn is_delete_marker(&self) -> bool {
-        self.body == Body::DeleteMarker
+        self.body == StoredBody::DeleteMarker
     }
 }
 
@@ -241,8 +240,8 @@ pub struct VersionRecordV2 {
     pub etag: ETag,
     pub checksum: Option<Checksum>,
     pub owner: UserId,
-    pub attributes: Attributes,
-    pub body: Body,
+    pub attributes: ObjectAttributes,
+    pub body: StoredBody,
 }
 
 impl From<VersionRecordV2> for VersionRecord {
@@ -261,8 +260,8 @@ pub struct VersionRecordV1 {
     pub etag: ETag,
     pub checksum: Option<Checksum>,
     pub owner: UserId,
-    pub attributes: AttributesV1,
-    pub body: Body,
+    pub attributes: ObjectAttributesV1,
+    pub body: StoredBody,
 }
 
 impl From<VersionRecordV1> for VersionRecord {
@@ -296,8 +295,8 @@ pub enum Versioning {
 }
 
 impl Versioning {
-    /// Parses the value of [`Setting::Versioning`], which uses S3's names.
-    pub fn named(value: &[u8]) -> Option<Self> {
+    /// Parses the value of [`BucketSetting::Versioning`], which uses S3's names.
+    pub fn from_setting(value: &[u8]) -> Option<Self> {
         match value {
             b"Enabled" => Some(Self::Enabled),
             b"Suspended" => Some(Self::Suspended),
@@ -313,7 +312,7 @@ pub struct UploadRecord {
     pub key: String,
     pub owner: UserId,
     pub initiated_ms: UnixMillis,
-    pub attributes: Attributes,
+    pub attributes: ObjectAttributes,
     /// The checksum algorithm and type that the client requested at creation, if any.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumKind)>,
 }
@@ -329,7 +328,7 @@ pub struct PartRecord {
     pub size: u64,
     pub md5: [u8; 16],
     pub checksum: Option<Checksum>,
-    pub body: Body,
+    pub body: StoredBody,
 }
 
 /// A completed upload, remembered for a day so that a repeated Complete gets the same response. Renames are remembered
@@ -391,26 +390,26 @@ pub const MAX_INLINE_POLICIES_LEN: usize = 10_240;
 /// The maximum number of policies attached to one user, IAM group or role.
 pub const MAX_ATTACHED_POLICIES: usize = 20;
 /// The maximum number of IAM groups per user, as in IAM.
-pub const MAX_GROUPS_OF_USER: usize = 10;
+pub const MAX_GROUPS_PER_USER: usize = 10;
 /// The maximum number of access keys per user, besides the primary one in the user's record.
-pub const MAX_KEYS_OF_USER: usize = 50;
+pub const MAX_KEYS_PER_USER: usize = 50;
 /// The longest description of an access key, in bytes.
-pub const MAX_DESCRIPTION_LEN: usize = 256;
+pub const MAX_KEY_DESCRIPTION_LEN: usize = 256;
 /// The longest description of a role or a policy, in bytes.
 pub const MAX_ROLE_DESCRIPTION_LEN: usize = 4_000;
-/// The maximum number of policies. `MAX_GROUPS` is the same for IAM groups.
+/// The maximum number of policies. `MAX_IAM_GROUPS` is the same for IAM groups.
 pub const MAX_POLICIES: u64 = 10_000;
-pub const MAX_GROUPS: u64 = 10_000;
+pub const MAX_IAM_GROUPS: u64 = 10_000;
 /// The maximum total bytes of [`UserRights`], access keys, IAM groups, roles and policies: gateways fetch all at once.
 pub const MAX_IDENTITIES_LEN: u64 = 16 << 20;
 
 /// The maximum total bytes of all user records: about 100,000 users.
 pub const MAX_USERS_LEN: u64 = 18 << 20;
 
-/// The maximum total bytes of users and identities after re-encrypting secrets. The rest of [`MAX_TABLE_LEN`] is
+/// The maximum total bytes of users and identities after re-encrypting secrets. The rest of [`MAX_USER_TABLE_LEN`] is
 /// reserved for disabling users, which ignores all limits but adds less per user than the user's record.
-pub const MAX_SEALED_LEN: u64 = MAX_TABLE_LEN as u64 - MAX_USERS_LEN;
-const _: () = assert!(MAX_USERS_LEN + MAX_IDENTITIES_LEN <= MAX_SEALED_LEN);
+pub const MAX_RESEALED_TABLE_LEN: u64 = MAX_USER_TABLE_LEN as u64 - MAX_USERS_LEN;
+const _: () = assert!(MAX_USERS_LEN + MAX_IDENTITIES_LEN <= MAX_RESEALED_TABLE_LEN);
 
 /// A user's status and policies, stored apart from [`UserRecord`], whose encoding is fixed. Not stored if all unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -464,7 +463,7 @@ impl std::fmt::Debug for AccessKey {
 
 /// Changes to an access key. `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyChange {
+pub struct AccessKeyChange {
     pub disabled: Option<bool>,
     /// `Some(None)` removes the expiry.
     pub expires_ms: Option<Option<UnixMillis>>,
@@ -475,7 +474,7 @@ pub struct KeyChange {
 
 /// An IAM group of users.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Group {
+pub struct IamGroup {
     pub name: String,
     pub created_ms: UnixMillis,
     /// The members' ids, sorted and unique.
@@ -487,7 +486,7 @@ pub struct Group {
     pub disabled: bool,
 }
 
-/// A managed policy with the text of its default version. The other versions are in its [`Details`].
+/// A managed policy with the text of its default version. The other versions are in its [`EntityDetails`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedPolicy {
     pub name: String,
@@ -498,7 +497,7 @@ pub struct NamedPolicy {
 
 /// An IAM role: an identity that others assume temporarily. It has policies, but no access keys, and owns nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Role {
+pub struct IamRole {
     /// Never reused, even by a later role with the same name.
     pub id: UserId,
     pub name: String,

@@ -12,67 +12,67 @@ pub struct Quota {
 
 /// A number of objects and of bytes. Stored records and commands hold it as the pair (objects, bytes).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Amount {
+pub struct UsageAmount {
     pub objects: u64,
     pub bytes: u64,
 }
 
-impl Amount {
-    pub fn object(bytes: u64) -> Self {
+impl UsageAmount {
+    pub fn one_object(bytes: u64) -> Self {
         Self { objects: 1, bytes }
     }
 
-    pub fn bytes(bytes: u64) -> Self {
+    pub fn from_bytes(bytes: u64) -> Self {
         Self { objects: 0, bytes }
     }
 
     /// Combines the objects, and the bytes, of two amounts.
-    pub fn zip(self, other: impl Into<Self>, combine: impl Fn(u64, u64) -> u64) -> Self {
+    pub fn combine_with(self, other: impl Into<Self>, combine: impl Fn(u64, u64) -> u64) -> Self {
         let other = other.into();
         Self { objects: combine(self.objects, other.objects), bytes: combine(self.bytes, other.bytes) }
     }
 
     /// Returns what exceeds `other`.
-    pub fn minus(self, other: impl Into<Self>) -> Self {
-        self.zip(other, u64::saturating_sub)
+    pub fn saturating_sub(self, other: impl Into<Self>) -> Self {
+        self.combine_with(other, u64::saturating_sub)
     }
 }
 
-impl From<(u64, u64)> for Amount {
+impl From<(u64, u64)> for UsageAmount {
     fn from((objects, bytes): (u64, u64)) -> Self {
         Self { objects, bytes }
     }
 }
 
-impl From<Amount> for (u64, u64) {
-    fn from(amount: Amount) -> Self {
+impl From<UsageAmount> for (u64, u64) {
+    fn from(amount: UsageAmount) -> Self {
         (amount.objects, amount.bytes)
     }
 }
 
 impl Quota {
-    /// Whether the usage `held` stays within the quota if it grows by `growth`. Zero growth always fits.
-    pub fn allows(&self, held: Amount, growth: Amount) -> bool {
-        let fits = |quota: Option<u64>, held: u64, growth: u64| {
-            growth == 0 || quota.is_none_or(|quota| held.saturating_add(growth) <= quota)
+    /// Whether the usage `used` stays within the quota if it grows by `growth`. Zero growth always fits.
+    pub fn allows(&self, used: UsageAmount, growth: UsageAmount) -> bool {
+        let fits = |quota: Option<u64>, used: u64, growth: u64| {
+            growth == 0 || quota.is_none_or(|quota| used.saturating_add(growth) <= quota)
         };
-        fits(self.objects, held.objects, growth.objects) && fits(self.bytes, held.bytes, growth.bytes)
+        fits(self.objects, used.objects, growth.objects) && fits(self.bytes, used.bytes, growth.bytes)
     }
 
     #[deprecated(note = "use `allows`, which takes an `Amount`")]
-    pub fn has_room(&self, held: (u64, u64), growth: (u64, u64)) -> bool {
-        self.allows(held.into(), growth.into())
+    pub fn has_room(&self, used: (u64, u64), growth: (u64, u64)) -> bool {
+        self.allows(used.into(), growth.into())
     }
 }
 
-/// [`Amount::minus`] for pairs.
-pub fn growth(comes: (u64, u64), goes: (u64, u64)) -> (u64, u64) {
-    Amount::from(comes).minus(goes).into()
+/// [`UsageAmount::saturating_sub`] for pairs.
+pub fn net_growth(added: (u64, u64), removed: (u64, u64)) -> (u64, u64) {
+    UsageAmount::from(added).saturating_sub(removed).into()
 }
 
 /// The usage of a bucket. Tracked only if the bucket or its owner has a quota.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
+pub struct BucketUsage {
     pub quota: Quota,
     /// The size of all versions, their annotations, and the parts of open uploads.
     pub bytes: u64,
@@ -83,11 +83,11 @@ pub struct Usage {
     pub counts_from: Option<String>,
 }
 
-impl Usage {
+impl BucketUsage {
     /// Whether the bucket stays within its quota after a change. One that does not grow it is allowed even over quota.
-    pub fn allows(&self, added: Amount, removed: Amount) -> bool {
-        let held = Amount { objects: self.objects, bytes: self.bytes };
-        self.counts_from.is_some() || self.quota.allows(held, added.minus(removed))
+    pub fn allows(&self, added: UsageAmount, removed: UsageAmount) -> bool {
+        let used = UsageAmount { objects: self.objects, bytes: self.bytes };
+        self.counts_from.is_some() || self.quota.allows(used, added.saturating_sub(removed))
     }
 
     #[deprecated(note = "use `allows`, which takes an `Amount`")]
@@ -99,10 +99,10 @@ impl Usage {
 /// One Raft group's share of a user's quota. A user's buckets are spread over groups that cannot see each other, so
 /// each group enforces its own allotment, and their sum never exceeds the quota. `Command::Share` rebalances them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Share {
+pub struct QuotaShare {
     /// The user's quota across all groups.
     pub quota: Quota,
-    /// Objects and bytes that the user's buckets hold in this Raft group, as [`Usage`] counts them.
+    /// Objects and bytes that the user's buckets hold in this Raft group, as [`BucketUsage`] counts them.
     pub held: (u64, u64),
     /// The objects and bytes that the user's buckets in this Raft group may grow to.
     pub allotted: (u64, u64),
@@ -114,17 +114,18 @@ pub struct Share {
     pub ticket: Option<u64>,
 }
 
-impl Share {
+impl QuotaShare {
     /// How long `allotted` lasts if it was set before all groups had counted the user's usage, in milliseconds.
-    pub const PROVISIONAL_MS: u64 = 2_000;
+    pub const PROVISIONAL_LIFETIME_MS: u64 = 2_000;
 
     /// Whether the buckets may grow by `growth` at `now_ms`.
-    pub fn allows(&self, growth: Amount, now_ms: UnixMillis) -> bool {
+    pub fn allows(&self, growth: UsageAmount, now_ms: UnixMillis) -> bool {
         // The allotment also lapses if the clock was set back.
-        let has_lapsed = |end: UnixMillis| !(1..=Self::PROVISIONAL_MS).contains(&end.saturating_sub(now_ms));
+        let has_lapsed = |end: UnixMillis| !(1..=Self::PROVISIONAL_LIFETIME_MS).contains(&end.saturating_sub(now_ms));
         let (objects, bytes) = if self.lapses_ms.is_some_and(has_lapsed) { (0, 0) } else { self.allotted };
-        let part = Quota { objects: self.quota.objects.and(Some(objects)), bytes: self.quota.bytes.and(Some(bytes)) };
-        part.allows(self.held.into(), growth)
+        let allotment =
+            Quota { objects: self.quota.objects.and(Some(objects)), bytes: self.quota.bytes.and(Some(bytes)) };
+        allotment.allows(self.held.into(), growth)
     }
 
     #[deprecated(note = "use `allows`, which takes an `Amount`")]
@@ -133,9 +134,9 @@ impl Share {
     }
 }
 
-/// A change to a [`Share`].
+/// A change to a [`QuotaShare`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ShareChange {
+pub enum QuotaShareChange {
     /// Sets or removes the user's quota. Under a new quota, this group's allotment (its part of the quota) starts at
     /// zero.
     Quota(Option<Quota>),

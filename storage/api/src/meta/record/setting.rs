@@ -1,12 +1,12 @@
 //! The kinds of bucket configuration.
 
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 use serde::{Deserialize, Serialize};
 
 /// A kind of bucket configuration. Encoded by position: add new variants at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
-pub enum Setting {
+pub enum BucketSetting {
     Policy,
     PublicAccessBlock,
     OwnershipControls,
@@ -44,7 +44,7 @@ pub enum Setting {
     StorageRules,
 }
 
-impl Setting {
+impl BucketSetting {
     pub const ALL: [Self; 23] = [
         Self::Policy,
         Self::PublicAccessBlock,
@@ -72,8 +72,8 @@ impl Setting {
     ];
 
     /// The lowest cluster level at which the setting may be stored or named in a query.
-    pub fn level(self) -> Level {
-        if self > Self::Abac { Level::V4 } else { Level::V1 }
+    pub fn required_level(self) -> ClusterLevel {
+        if self > Self::Abac { ClusterLevel::V4 } else { ClusterLevel::V1 }
     }
 
     /// The byte that identifies this setting in stored keys.

@@ -16,7 +16,7 @@ pub struct PartDigests {
 
 /// The whole chunks within a requested range of a body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shareable {
+pub struct ShareableChunks {
     /// Their byte offsets in the body. Never empty.
     pub range: Range<u64>,
     /// Their number, at most `MAX_CHUNKS_PER_BODY`.

@@ -6,24 +6,24 @@
 
 use cairn_storage_base::types::{BucketId, UserId};
 
-use super::{Configuration, Destination};
+use super::{ReplicationConfig, ReplicationDestination};
 
 /// Returns the stored name and value of an approval. The owner is included because an undelete can change it.
-fn entry((bucket, owner): (BucketId, UserId)) -> (String, String) {
+fn approval_entry((bucket, owner): (BucketId, UserId)) -> (String, String) {
     ("cairn:approved".to_owned(), format!("{}/{owner}", bucket.0))
 }
 
-impl Configuration {
+impl ReplicationConfig {
     /// Whether root has approved `destination` for the bucket with this id and owner.
-    pub fn is_approved(&self, source: (BucketId, UserId), destination: &Destination) -> bool {
-        let entry = entry(source);
+    pub fn is_approved(&self, source: (BucketId, UserId), destination: &ReplicationDestination) -> bool {
+        let entry = approval_entry(source);
         self.rules.iter().any(|rule| rule.destination == *destination && rule.extras.contains(&entry))
     }
 
     /// Records root's approval of `destination`. Does nothing unless a rule names it.
-    pub fn approve(&mut self, source: (BucketId, UserId), destination: &Destination) {
+    pub fn approve(&mut self, source: (BucketId, UserId), destination: &ReplicationDestination) {
         if let Some(rule) = self.rules.iter_mut().find(|rule| rule.destination == *destination) {
-            let entry = entry(source);
+            let entry = approval_entry(source);
             rule.extras.retain(|(name, _)| *name != entry.0);
             rule.extras.push(entry);
         }

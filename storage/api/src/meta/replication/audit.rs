@@ -3,13 +3,13 @@
 use cairn_storage_base::types::{BucketId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
-use super::Destination;
+use super::ReplicationDestination;
 use crate::meta::lineage::SiteId;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Audit {
+pub struct ReplicationAudit {
     pub bucket: BucketId,
-    pub destination: Destination,
+    pub destination: ReplicationDestination,
     /// The changes that a rule selects but that were not queued: those under a disabled rule, versions with a customer
     /// key, and permanent deletes that changed a key's current state.
     pub skipped: u64,
@@ -27,12 +27,12 @@ pub struct Audit {
     pub target_site: Option<SiteId>,
     /// Whether the destination's site id has changed since the last verification.
     pub target_replaced: bool,
-    pub verified: Option<Verification>,
+    pub verified: Option<ReplicationVerification>,
 }
 
 /// The result of the last complete comparison with a destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verification {
+pub struct ReplicationVerification {
     pub at_ms: UnixMillis,
     pub differences: u64,
 }

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
-use cairn_storage_api::cluster::controller::{self, Observed, Standing};
-use cairn_storage_api::cluster::fill_order::fill_order;
+use cairn_storage_api::cluster::controller::{self, ObservedHealth, ReplicaHealth};
+use cairn_storage_api::cluster::fill_order::rows_in_fill_order;
 use cairn_storage_api::status::{RangeReport, RowVersion};
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, GroupEntry, GroupId, ReplicaId, Table};
+use cairn_storage_base::types::{
+    ClusterMap, DiskId, DiskState, GroupEntry, GroupId, PlacementTable, ReplicaId, StorageForm,
+};
 use rand::Rng;
 
-use super::contents::{Contents, Piece, piece};
-use super::{DISKS_PER_NODE, Setup};
-use crate::tests::{add_disk, commit, formed, hardware, needed};
-use crate::{disks_with_work, plan, refill_returned, step_interval};
+use super::contents::{DiskContents, ModelPiece, piece_at};
+use super::{DISKS_PER_NODE, ModelSetup};
+use crate::tests::{add_disk, commit_map, pieces_needed, uniform_cluster, with_tables};
+use crate::{disks_with_pending_moves, placement_step_interval, plan_placement_step, refill_returned_disks};
 
 pub const HOUR_MS: u64 = 3_600_000;
 /// The planners run this often. Disks work through their rows without waiting for them.
@@ -22,21 +24,21 @@ const OBJECT_BYTES: u64 = 1 << 20;
 /// What one disk can fetch, and what it can serve, for repair: 100 MB/s.
 const BYTES_PER_MS: u64 = 100_000;
 /// The root group and four metadata groups.
-const GROUPS: u32 = 5;
+const GROUP_COUNT: u32 = 5;
 
 /// The row that a disk is filling.
 #[derive(Clone, Copy)]
-struct Job {
-    number: usize,
-    piece: Piece,
+struct FillJob {
+    row_number: usize,
+    piece: ModelPiece,
     end_ms: u64,
     /// Whether the row lacks a piece until the job ends.
     is_rebuild: bool,
 }
 
-pub struct Cluster {
+pub struct ModelCluster {
     pub map: ClusterMap,
-    pub contents: Contents,
+    pub contents: DiskContents,
     pub now_ms: u64,
     pub moved_bytes: u64,
     /// The bytes on the disks that went out, and the shares of those that were added.
@@ -45,36 +47,36 @@ pub struct Cluster {
     pub largest_map_bytes: usize,
     pub map_changes: u64,
     /// The disks that are down, each with the time at which it stopped.
-    down: BTreeMap<DiskId, u64>,
+    down_since_ms: BTreeMap<DiskId, u64>,
     destroyed: BTreeSet<DiskId>,
-    jobs: BTreeMap<DiskId, Job>,
+    jobs: BTreeMap<DiskId, FillJob>,
     /// When each disk will have served the reads that are queued on it.
     reading_until_ms: BTreeMap<DiskId, u64>,
     trace: DefaultHasher,
 }
 
-impl Observed for Cluster {
+impl ObservedHealth for ModelCluster {
     fn is_up(&self, disk: DiskId) -> bool {
-        !self.down.contains_key(&disk)
+        !self.down_since_ms.contains_key(&disk)
     }
 
     fn is_out(&self, disk: DiskId) -> bool {
-        self.down.get(&disk).is_some_and(|since_ms| self.now_ms - since_ms >= self.map.settings.out_after_ms())
+        self.down_since_ms.get(&disk).is_some_and(|since_ms| self.now_ms - since_ms >= self.map.settings.out_after_ms())
     }
 
-    fn standing(&self, _: GroupId, _: ReplicaId) -> Standing {
-        Standing::Runs
+    fn standing(&self, _: GroupId, _: ReplicaId) -> ReplicaHealth {
+        ReplicaHealth::Runs
     }
 }
 
-impl Cluster {
-    pub fn new(setup: Setup, rng: &mut impl Rng) -> Self {
-        let mut map = formed(hardware(setup.racks, setup.nodes, DISKS_PER_NODE), setup.redundancy);
+impl ModelCluster {
+    pub fn new(setup: ModelSetup, rng: &mut impl Rng) -> Self {
+        let mut map = with_tables(uniform_cluster(setup.racks, setup.nodes, DISKS_PER_NODE), setup.redundancy);
         let founder = |group| GroupEntry::new(GroupId(group), vec![(ReplicaId(group.into()), map.disks[0].id)]);
-        map.groups = (0..GROUPS).map(founder).collect();
+        map.groups = (0..GROUP_COUNT).map(founder).collect();
         let form = map.layout.redundancy;
         let mut cluster = Self {
-            contents: Contents::new(form, map.layout.table(form).unwrap(), setup.objects, setup.samples, rng),
+            contents: DiskContents::new(form, map.layout.table(form).unwrap(), setup.objects, setup.samples, rng),
             map,
             now_ms: 0,
             moved_bytes: 0,
@@ -82,46 +84,46 @@ impl Cluster {
             last_rebuild_ms: 0,
             largest_map_bytes: 0,
             map_changes: 0,
-            down: BTreeMap::new(),
+            down_since_ms: BTreeMap::new(),
             destroyed: BTreeSet::new(),
             jobs: BTreeMap::new(),
             reading_until_ms: BTreeMap::new(),
             trace: DefaultHasher::new(),
         };
-        cluster.control();
+        cluster.run_controller();
         cluster
     }
 
     /// The table of the chosen form, which has all objects.
-    pub fn table(&self) -> &Table {
+    pub fn table(&self) -> &PlacementTable {
         self.map.layout.table(self.map.layout.redundancy).unwrap()
     }
 
-    pub fn trace(&self) -> u64 {
+    pub fn trace_hash(&self) -> u64 {
         self.trace.finish()
     }
 
     /// The bytes in one slot of one row.
     fn slot_bytes(&self) -> u64 {
-        self.contents.objects_per_row() * OBJECT_BYTES / needed(self.map.layout.redundancy) as u64
+        self.contents.objects_per_row() * OBJECT_BYTES / pieces_needed(self.map.layout.redundancy) as u64
     }
 
     /// Stops disks, which lose the work that they had in progress.
-    pub fn stop(&mut self, disks: &[DiskId]) {
+    pub fn stop_disks(&mut self, disks: &[DiskId]) {
         let disks: BTreeSet<DiskId> = disks.iter().copied().collect();
-        self.minimum_bytes += self.contents.count_on(|disk| disks.contains(disk)) * self.slot_bytes();
-        self.down.extend(disks.iter().map(|disk| (*disk, self.now_ms)));
+        self.minimum_bytes += self.contents.count_pieces_on(|disk| disks.contains(disk)) * self.slot_bytes();
+        self.down_since_ms.extend(disks.iter().map(|disk| (*disk, self.now_ms)));
         self.jobs.retain(|disk, _| !disks.contains(disk));
     }
 
-    pub fn start(&mut self, disks: &[DiskId]) {
-        self.down.retain(|disk, _| !disks.contains(disk));
+    pub fn start_disks(&mut self, disks: &[DiskId]) {
+        self.down_since_ms.retain(|disk, _| !disks.contains(disk));
     }
 
-    pub fn destroy(&mut self, disks: &[DiskId]) {
-        self.stop(disks);
+    pub fn destroy_disks(&mut self, disks: &[DiskId]) {
+        self.stop_disks(disks);
         self.destroyed.extend(disks);
-        self.contents.erase(|disk| self.destroyed.contains(disk));
+        self.contents.erase_disks(|disk| self.destroyed.contains(disk));
     }
 
     pub fn remove_destroyed(&mut self) {
@@ -129,39 +131,39 @@ impl Cluster {
         for disk in new.disks.iter_mut().filter(|disk| self.destroyed.contains(&disk.id)) {
             disk.state = DiskState::Removed;
         }
-        self.commit(new);
+        self.commit_map(new);
     }
 
-    pub fn grow(&mut self, nodes: Range<u64>, racks: u64) {
+    pub fn add_nodes(&mut self, nodes: Range<u64>, racks: u64) {
         let mut new = self.map.clone();
         for node in nodes {
             (0..DISKS_PER_NODE).for_each(|_| _ = add_disk(&mut new, node % racks, node, 16_000));
         }
         let added = (new.disks.len() - self.map.disks.len()) as u64;
-        let all = new.disks.iter().filter(|disk| disk.accepts_chunks()).count() as u64;
-        self.minimum_bytes += self.contents.count_on(|_| true) * self.slot_bytes() / all * added;
-        self.commit(new);
-        self.control();
+        let total_disks = new.disks.iter().filter(|disk| disk.accepts_chunks()).count() as u64;
+        self.minimum_bytes += self.contents.count_pieces_on(|_| true) * self.slot_bytes() / total_disks * added;
+        self.commit_map(new);
+        self.run_controller();
     }
 
-    fn commit(&mut self, new: ClusterMap) {
-        commit(&mut self.map, new);
+    fn commit_map(&mut self, new: ClusterMap) {
+        commit_map(&mut self.map, new);
         let encoded = postcard::to_stdvec(&self.map).unwrap();
         self.largest_map_bytes = self.largest_map_bytes.max(encoded.len());
         (self.now_ms, encoded).hash(&mut self.trace);
         self.map_changes += 1;
-        if self.contents.follow(self.map.layout.table(self.map.layout.redundancy).unwrap()) {
+        if self.contents.split_rows_like(self.map.layout.table(self.map.layout.redundancy).unwrap()) {
             self.jobs.clear();
         }
     }
 
     /// Runs the controller until it is content. Raft is a majority rule: a group that has one changes its members at
     /// once, and the root group commits nothing without one.
-    fn control(&mut self) {
+    fn run_controller(&mut self) {
         while self.has_majority(&self.map.groups[0])
-            && let Some(mut new) = controller::plan(&self.map, self)
+            && let Some(mut new) = controller::plan_next_map(&self.map, self)
         {
-            refill_returned(&self.map, &mut new);
+            refill_returned_disks(&self.map, &mut new);
             for group in new.groups.iter_mut().filter(|group| self.has_majority(group)) {
                 for joining in std::mem::take(&mut group.joining) {
                     group.replicas.retain(|(replica, _)| Some(*replica) != joining.replaces);
@@ -169,7 +171,7 @@ impl Cluster {
                 }
                 group.leaving.clear();
             }
-            self.commit(new);
+            self.commit_map(new);
         }
     }
 
@@ -185,14 +187,14 @@ impl Cluster {
                 state => state == DiskState::Out && self.is_up(disk),
             };
             if self.map.disks.iter().any(|disk| is_due(disk.id, disk.state)) {
-                self.control();
+                self.run_controller();
             }
             let reports = self.release_and_report();
-            let new = plan(&self.map, &reports).filter(|_| self.has_majority(&self.map.groups[0]));
+            let new = plan_placement_step(&self.map, &reports).filter(|_| self.has_majority(&self.map.groups[0]));
             let is_changed = new.is_some();
-            new.into_iter().for_each(|new| self.commit(new));
+            new.into_iter().for_each(|new| self.commit_map(new));
             let is_filling = self.fill_rows();
-            let is_waiting = self.down.keys().any(|disk| !self.is_out(*disk));
+            let is_waiting = self.down_since_ms.keys().any(|disk| !self.is_out(*disk));
             self.now_ms = if is_changed || is_filling || is_waiting { self.now_ms + TICK_MS } else { end_ms };
         }
     }
@@ -200,21 +202,21 @@ impl Cluster {
     /// Has the leavers delete what the slots confirm, and returns the reports of all disks that are up.
     fn release_and_report(&mut self) -> Vec<(DiskId, RangeReport)> {
         let mut reports: BTreeMap<DiskId, RangeReport> = BTreeMap::new();
-        let is_up = |disk: DiskId| !self.down.contains_key(&disk);
+        let is_up = |disk: DiskId| !self.down_since_ms.contains_key(&disk);
         for (form, table) in self.map.layout.current_tables() {
             let is_empty = form != self.map.layout.redundancy;
-            for (number, row) in table.rows().iter().enumerate() {
+            for (row_number, row) in table.rows().iter().enumerate() {
                 let version =
-                    RowVersion { form, rows: table.rows().len() as u32, number: number as u32, epoch: row.epoch };
+                    RowVersion { form, rows: table.rows().len() as u32, number: row_number as u32, epoch: row.epoch };
                 for (position, slot) in
                     row.slots.iter().enumerate().filter(|(_, slot)| slot.filling && is_up(slot.disk))
                 {
-                    if is_empty || self.contents.of_row(number).contains(&piece(form, slot.disk, position)) {
+                    if is_empty || self.contents.row_pieces(row_number).contains(&piece_at(form, slot.disk, position)) {
                         reports.entry(slot.disk).or_default().filled.push(version);
                     }
                 }
                 for leaver in row.leaving.iter().filter(|leaver| is_up(leaver.disk)) {
-                    if is_empty || self.contents.release(table, number, leaver.disk, is_up) {
+                    if is_empty || self.contents.release_leaver(table, row_number, leaver.disk, is_up) {
                         reports.entry(leaver.disk).or_default().released.push(version);
                     }
                 }
@@ -226,53 +228,63 @@ impl Cluster {
     /// Lets each disk fill its rows, one after the other, for one tick. Returns whether any disk worked.
     fn fill_rows(&mut self) -> bool {
         let (map, tick_end_ms) = (self.map.clone(), self.now_ms + TICK_MS);
-        let (form, interval_ms) = (map.layout.redundancy, step_interval(&map).as_millis() as u64);
+        let (form, interval_ms) = (map.layout.redundancy, placement_step_interval(&map).as_millis() as u64);
         let table = map.layout.table(form).unwrap();
-        let wanted = |disk, number: usize| Some(piece(form, disk, table.rows()[number].position(disk)?));
-        self.jobs.retain(|disk, job| wanted(*disk, job.number) == Some(job.piece));
-        let mut steps = BTreeSet::new();
-        for disk in disks_with_work(&map) {
+        let assigned_piece =
+            |disk, row_number: usize| Some(piece_at(form, disk, table.rows()[row_number].slot_of(disk)?));
+        self.jobs.retain(|disk, job| assigned_piece(*disk, job.row_number) == Some(job.piece));
+        let mut finished_intervals = BTreeSet::new();
+        for disk in disks_with_pending_moves(&map) {
             if !self.is_up(disk) || self.jobs.get(&disk).is_some_and(|job| job.end_ms > tick_end_ms) {
                 continue;
             }
-            let mut order = fill_order(&map, disk, |disk| self.is_up(disk)).into_iter().filter(|(of, _)| *of == form);
+            let mut order = rows_in_fill_order(&map, disk, |disk| self.is_up(disk))
+                .into_iter()
+                .filter(|(row_form, _)| *row_form == form);
             let (mut current, mut free_ms) = (self.jobs.remove(&disk), self.now_ms);
-            while let Some(job) = current
-                .take()
-                .or_else(|| order.find_map(|(_, number)| self.begin(number, wanted(disk, number)?, free_ms)))
-            {
+            while let Some(job) = current.take().or_else(|| {
+                order.find_map(|(_, row_number)| {
+                    self.start_fill_job(row_number, assigned_piece(disk, row_number)?, free_ms)
+                })
+            }) {
                 if job.end_ms > tick_end_ms {
                     self.jobs.insert(disk, job);
                     break;
                 }
-                self.contents.fill(table, job.number, job.piece, |disk| !self.down.contains_key(&disk));
+                self.contents
+                    .fill_piece(table, job.row_number, job.piece, |disk| !self.down_since_ms.contains_key(&disk));
                 if job.is_rebuild {
                     self.last_rebuild_ms = self.last_rebuild_ms.max(job.end_ms);
                 }
-                steps.insert(job.end_ms / interval_ms);
+                finished_intervals.insert(job.end_ms / interval_ms);
                 free_ms = job.end_ms;
             }
         }
         // The real leader commits in each of its intervals in which a row was finished; the next tick counts one.
-        self.map_changes += (steps.len() as u64).saturating_sub(1);
-        !steps.is_empty() || !self.jobs.is_empty()
+        self.map_changes += (finished_intervals.len() as u64).saturating_sub(1);
+        !finished_intervals.is_empty() || !self.jobs.is_empty()
     }
 
     /// Starts to copy a piece of a row from the least busy disk that has it, or to decode it from k others. Returns
     /// `None` if the disk has the piece already, or the sources are not up.
-    fn begin(&mut self, number: usize, piece: Piece, start_ms: u64) -> Option<Job> {
+    fn start_fill_job(&mut self, row_number: usize, piece: ModelPiece, start_ms: u64) -> Option<FillJob> {
         let (form, bytes) = (self.map.layout.redundancy, self.slot_bytes());
-        let mut sources: Vec<Piece> = self.contents.of_row(number).to_vec();
+        let mut sources: Vec<ModelPiece> = self.contents.row_pieces(row_number).to_vec();
         if sources.contains(&piece) {
             return None;
         }
         sources.retain(|(disk, _)| self.is_up(*disk));
         sources.sort_by_key(|(disk, _)| self.reading_until_ms.get(disk));
-        let same = sources.iter().copied().find(|(_, index)| *index == piece.1);
-        let is_rebuild = same.is_none() || form == Form::Copies && sources.len() < self.map.copies();
+        let identical_piece = sources.iter().copied().find(|(_, index)| *index == piece.1);
+        let is_rebuild =
+            identical_piece.is_none() || form == StorageForm::Copies && sources.len() < self.map.copy_count();
         let mut indexes = BTreeSet::new();
         sources.retain(|(_, index)| indexes.insert(*index));
-        let sources = if let Some(same) = same { vec![same] } else { sources.get(..needed(form))?.to_vec() };
+        let sources = if let Some(identical_piece) = identical_piece {
+            vec![identical_piece]
+        } else {
+            sources.get(..pieces_needed(form))?.to_vec()
+        };
         let mut end_ms = start_ms + bytes * sources.len() as u64 / BYTES_PER_MS;
         for (disk, _) in sources {
             let until_ms = self.reading_until_ms.entry(disk).or_default();
@@ -280,6 +292,6 @@ impl Cluster {
             end_ms = end_ms.max(*until_ms);
         }
         self.moved_bytes += bytes;
-        Some(Job { number, piece, end_ms, is_rebuild })
+        Some(FillJob { row_number, piece, end_ms, is_rebuild })
     }
 }

@@ -33,20 +33,20 @@ mod cluster;
 mod contents;
 
 use cairn_storage_api::cluster::heartbeat_plan;
-use cairn_storage_base::placement::Tolerance;
-use cairn_storage_base::types::{DiskId, Level, MAX_COMMAND_LEN, NodeId};
+use cairn_storage_base::placement::FailureTolerance;
+use cairn_storage_base::types::{ClusterLevel, DiskId, MAX_COMMAND_LEN, NodeId};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
-use self::cluster::{Cluster, HOUR_MS};
-use super::{assert_balanced, feasible_shares, needed, slots};
+use self::cluster::{HOUR_MS, ModelCluster};
+use super::{assert_balanced, count_slots, feasible_shares, pieces_needed};
 
 const DAY_MS: u64 = 24 * HOUR_MS;
 const DISKS_PER_NODE: u64 = 4;
 
 #[derive(Clone, Copy)]
-struct Setup {
+struct ModelSetup {
     nodes: u64,
     racks: u64,
     objects: u64,
@@ -56,44 +56,45 @@ struct Setup {
     seed: u64,
 }
 
-fn small(redundancy: &'static str, seed: u64) -> Setup {
-    Setup { nodes: 10, racks: 10, objects: 1_000_000, samples: 1_000, redundancy, seed }
+fn small_setup(redundancy: &'static str, seed: u64) -> ModelSetup {
+    ModelSetup { nodes: 10, racks: 10, objects: 1_000_000, samples: 1_000, redundancy, seed }
 }
 
 /// The results of one run.
 #[derive(Debug, PartialEq)]
-struct Figures {
+struct ModelMetrics {
     lost_objects: u64,
     lost_samples: usize,
     /// Bytes stored by repair and rebalancing, as a multiple of the least that the events require.
-    moved: f64,
+    moved_ratio: f64,
     /// The time from the loss of one disk, and of one rack, until every chunk has all its pieces again.
     disk_repair_ms: u64,
     rack_repair_ms: u64,
     /// The slots of the fullest disk, as a multiple of its share.
-    fullest: f64,
+    fullest_ratio: f64,
     largest_map_bytes: usize,
     map_changes: u64,
     /// The heartbeats that all nodes together send in one round.
     heartbeats: usize,
     /// A hash of every map change and its time.
-    trace: u64,
+    trace_hash: u64,
 }
 
-fn random_disk(cluster: &Cluster, rng: &mut StdRng) -> DiskId {
+fn random_disk(cluster: &ModelCluster, rng: &mut StdRng) -> DiskId {
     cluster.map.disks.iter().filter(|disk| disk.accepts_chunks()).choose(rng).unwrap().id
 }
 
-/// Destroys disks that all hold pieces of one chunk: as many as it tolerates, and `beyond` more.
-fn destroy_holders(cluster: &mut Cluster, beyond: usize, rng: &mut StdRng) {
-    let chunk = cluster.contents.any_sample(rng);
+/// Destroys disks that all hold pieces of one chunk: as many as it tolerates, and `extra_disks` more.
+fn destroy_holders(cluster: &mut ModelCluster, extra_disks: usize, rng: &mut StdRng) {
+    let chunk = cluster.contents.random_sample(rng);
     let holders: Vec<DiskId> = cluster.table().row_of(&chunk).slots.iter().map(|slot| slot.disk).collect();
-    let tolerance = Tolerance::of(&cluster.map, &holders, needed(cluster.map.layout.redundancy)).unwrap();
-    cluster.destroy(&holders[..tolerance.disks + beyond]);
+    let tolerance =
+        FailureTolerance::for_disks(&cluster.map, &holders, pieces_needed(cluster.map.layout.redundancy)).unwrap();
+    cluster.destroy_disks(&holders[..tolerance.disks + extra_disks]);
 }
 
 /// Runs the cluster until `day`, removes the destroyed disks, and returns how long the repair took.
-fn recover(cluster: &mut Cluster, day: u64) -> u64 {
+fn run_repair_until_day(cluster: &mut ModelCluster, day: u64) -> u64 {
     let start_ms = cluster.now_ms;
     cluster.run_until(day * DAY_MS);
     cluster.remove_destroyed();
@@ -101,69 +102,72 @@ fn recover(cluster: &mut Cluster, day: u64) -> u64 {
     cluster.last_rebuild_ms.saturating_sub(start_ms)
 }
 
-fn simulate(setup: Setup) -> Figures {
+fn simulate(setup: ModelSetup) -> ModelMetrics {
     let mut rng = StdRng::seed_from_u64(setup.seed);
-    let mut cluster = Cluster::new(setup, &mut rng);
-    let disks_of = |cluster: &Cluster, nodes: &[NodeId]| -> Vec<DiskId> {
+    let mut cluster = ModelCluster::new(setup, &mut rng);
+    let disks_of = |cluster: &ModelCluster, nodes: &[NodeId]| -> Vec<DiskId> {
         let disks = cluster.map.disks.iter().filter(|disk| disk.accepts_chunks() && nodes.contains(&disk.node));
         disks.map(|disk| disk.id).collect()
     };
 
     let mut disk_repair_ms = 0;
     for day in [2, 4] {
-        cluster.destroy(&[random_disk(&cluster, &mut rng)]);
-        disk_repair_ms = disk_repair_ms.max(recover(&mut cluster, day));
+        cluster.destroy_disks(&[random_disk(&cluster, &mut rng)]);
+        disk_repair_ms = disk_repair_ms.max(run_repair_until_day(&mut cluster, day));
     }
     destroy_holders(&mut cluster, 0, &mut rng);
-    recover(&mut cluster, 8);
+    run_repair_until_day(&mut cluster, 8);
 
     let rack = format!("rack-{}", rng.random_range(0..setup.racks));
     let nodes: Vec<NodeId> = cluster.map.nodes.iter().filter(|node| node.rack == rack).map(|node| node.id).collect();
-    cluster.destroy(&disks_of(&cluster, &nodes));
-    let rack_repair_ms = recover(&mut cluster, 14);
+    cluster.destroy_disks(&disks_of(&cluster, &nodes));
+    let rack_repair_ms = run_repair_until_day(&mut cluster, 14);
 
     // A disk fails while the data moves to new nodes.
-    cluster.grow(setup.nodes..setup.nodes + setup.nodes / 10, setup.racks);
+    cluster.add_nodes(setup.nodes..setup.nodes + setup.nodes / 10, setup.racks);
     cluster.run_until(cluster.now_ms + 1);
-    cluster.destroy(&[random_disk(&cluster, &mut rng)]);
-    recover(&mut cluster, 24);
+    cluster.destroy_disks(&[random_disk(&cluster, &mut rng)]);
+    run_repair_until_day(&mut cluster, 24);
 
     let node = cluster.map.disk(random_disk(&cluster, &mut rng)).unwrap().node;
-    let away = disks_of(&cluster, &[node]);
-    cluster.stop(&away);
+    let stopped_disks = disks_of(&cluster, &[node]);
+    cluster.stop_disks(&stopped_disks);
     cluster.run_until(cluster.now_ms + 2 * HOUR_MS);
-    cluster.start(&away);
-    recover(&mut cluster, 30);
+    cluster.start_disks(&stopped_disks);
+    run_repair_until_day(&mut cluster, 30);
 
     let (map, table) = (&cluster.map, cluster.table());
     assert_balanced(map);
     assert!(cluster.largest_map_bytes < MAX_COMMAND_LEN);
     assert!(cluster.contents.has_only_assigned_pieces(table));
     let (shares, rows) = (feasible_shares(map, map.layout.redundancy), table.rows().len() as f64);
-    let fullness = slots(table, 0..16).into_iter().map(|(disk, slots)| slots as f64 / rows / shares[&disk]);
+    let fullness = count_slots(table, 0..16).into_iter().map(|(disk, slots)| slots as f64 / rows / shares[&disk]);
     let running = map.nodes.iter().filter(|node| !nodes.contains(&node.id));
-    let (lost_objects, lost_samples) = cluster.contents.lost();
-    Figures {
+    let (lost_objects, lost_samples) = cluster.contents.count_lost();
+    ModelMetrics {
         lost_objects,
         lost_samples,
-        moved: cluster.moved_bytes as f64 / cluster.minimum_bytes as f64,
+        moved_ratio: cluster.moved_bytes as f64 / cluster.minimum_bytes as f64,
         disk_repair_ms,
         rack_repair_ms,
-        fullest: fullness.fold(0.0, f64::max),
+        fullest_ratio: fullness.fold(0.0, f64::max),
         largest_map_bytes: cluster.largest_map_bytes,
         map_changes: cluster.map_changes,
-        heartbeats: running.map(|node| heartbeat_plan::targets(map, Level::V3, node.id, &mut rng).len()).sum(),
-        trace: cluster.trace(),
+        heartbeats: running
+            .map(|node| heartbeat_plan::heartbeat_targets(map, ClusterLevel::V3, node.id, &mut rng).len())
+            .sum(),
+        trace_hash: cluster.trace_hash(),
     }
 }
 
 #[test]
 fn nothing_is_lost_within_the_tolerance() {
-    let mut setups = vec![small("copies", 1), small("4+2", 2)];
+    let mut setups = vec![small_setup("copies", 1), small_setup("4+2", 2)];
     if std::env::var_os("CAIRN_SIMULATE_FULL").is_some() {
         let sizes = [100, 1_000].into_iter().flat_map(|nodes| ["copies", "4+2", "8+3"].map(|form| (nodes, form)));
         let (racks, objects, samples, seed) = (20, 1_000_000_000, 100_000, 1);
-        setups = sizes.map(|(nodes, redundancy)| Setup { nodes, racks, objects, samples, redundancy, seed }).collect();
+        setups =
+            sizes.map(|(nodes, redundancy)| ModelSetup { nodes, racks, objects, samples, redundancy, seed }).collect();
     }
     println!(
         "| Nodes | Redundancy | Objects lost | Moved / minimum | Disk repair | Rack repair | Fullest disk / share \
@@ -171,22 +175,22 @@ fn nothing_is_lost_within_the_tolerance() {
         " --- |".repeat(10)
     );
     for setup in setups {
-        let figures = simulate(setup);
+        let metrics = simulate(setup);
         println!(
             "| {} | {} | {} | {:.2} | {} min | {} min | {:.3} | {} KiB | {} | {} |",
             setup.nodes,
             setup.redundancy,
-            figures.lost_objects,
-            figures.moved,
-            figures.disk_repair_ms.div_ceil(60_000),
-            figures.rack_repair_ms.div_ceil(60_000),
-            figures.fullest,
-            figures.largest_map_bytes >> 10,
-            figures.map_changes,
-            figures.heartbeats,
+            metrics.lost_objects,
+            metrics.moved_ratio,
+            metrics.disk_repair_ms.div_ceil(60_000),
+            metrics.rack_repair_ms.div_ceil(60_000),
+            metrics.fullest_ratio,
+            metrics.largest_map_bytes >> 10,
+            metrics.map_changes,
+            metrics.heartbeats,
         );
-        assert_eq!((figures.lost_objects, figures.lost_samples), (0, 0));
-        assert!(figures.moved < 1.5, "{figures:?}");
+        assert_eq!((metrics.lost_objects, metrics.lost_samples), (0, 0));
+        assert!(metrics.moved_ratio < 1.5, "{metrics:?}");
     }
 }
 
@@ -194,17 +198,17 @@ fn nothing_is_lost_within_the_tolerance() {
 fn one_failure_beyond_the_tolerance_is_reported_as_loss() {
     for redundancy in ["copies", "4+2"] {
         let mut rng = StdRng::seed_from_u64(3);
-        let mut cluster = Cluster::new(small(redundancy, 3), &mut rng);
+        let mut cluster = ModelCluster::new(small_setup(redundancy, 3), &mut rng);
         destroy_holders(&mut cluster, 1, &mut rng);
         cluster.run_until(DAY_MS);
-        let (objects, samples) = cluster.contents.lost();
+        let (objects, samples) = cluster.contents.count_lost();
         assert!(objects > 0 && samples > 0 && !cluster.contents.is_fully_redundant(cluster.table()));
     }
 }
 
 #[test]
 fn one_seed_gives_one_trace() {
-    let first = simulate(small("copies", 4));
-    assert_eq!(simulate(small("copies", 4)), first);
-    assert_ne!(simulate(small("copies", 5)).trace, first.trace);
+    let first = simulate(small_setup("copies", 4));
+    assert_eq!(simulate(small_setup("copies", 4)), first);
+    assert_ne!(simulate(small_setup("copies", 5)).trace_hash, first.trace_hash);
 }

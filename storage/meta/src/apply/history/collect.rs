@@ -5,14 +5,14 @@
 
 use cairn_storage_base::types::BucketId;
 
-use crate::apply::Applier;
-use crate::apply::objects::Place;
+use crate::apply::CommandApplier;
+use crate::apply::objects::ObjectRef;
 use crate::error::MetaError;
-use crate::history::timeline::Timeline;
-use crate::overlay::Read;
-use crate::schema::history::{Mark, indexed};
-use crate::schema::sealed_id;
-use crate::stored::history::{DefaultWindow, EncodedRow, History, Pass};
+use crate::history::timeline::BucketTimeline;
+use crate::overlay::StateReader;
+use crate::schema::history::{HistoryMark, parse_row_index_entry};
+use crate::schema::parse_bucket_id;
+use crate::stored::history::{BucketHistory, DefaultWindow, EncodedRow, HistorySweepPass};
 use crate::stored::{self, VersionHead};
 
 /// The most buckets and snapshots that one command examines before it leaves the rest of the pass to the next. Lower in
@@ -20,112 +20,118 @@ use crate::stored::{self, VersionHead};
 const MAX_VISITS: usize = if cfg!(test) { 8 } else { 2_000 };
 
 /// The number of index entries read at a time.
-const SCAN: u32 = 64;
+const SCAN_BATCH_LEN: u32 = 64;
 
-impl Applier<'_> {
-    /// Takes scheduled snapshots, and releases rows that no snapshot or window needs. Uses at most half of `left`, so
+impl CommandApplier<'_> {
+    /// Takes scheduled snapshots, and releases rows that no snapshot or window needs. Uses at most half of `remaining`, so
     /// that the collection of manifests keeps up. Returns whether more work is ready.
-    pub(in crate::apply) fn collect_history(&mut self, left: &mut u32) -> Result<bool, MetaError> {
-        let mut default = self.default_window()?;
-        if default.window_ms > 0 && default.since_s > self.next_second() {
+    pub(in crate::apply) fn collect_history(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
+        let mut default_window = self.load_default_window()?;
+        if default_window.window_ms > 0 && default_window.since_s > self.next_second() {
             // It was turned on while the clock was ahead.
-            default.since_s = self.next_second();
-            self.overlay.put(self.keys.default_window(), &default)?;
+            default_window.since_s = self.next_second();
+            self.overlay.put(self.keys.default_window(), &default_window)?;
         }
-        let resumed: Option<Pass> = self.overlay.load(&self.keys.history_pass())?;
-        let from = resumed.map(|pass| self.keys.history(pass.next).bytes).unwrap_or_default();
-        let mut is_behind = resumed.is_some_and(|pass| pass.is_behind);
-        let allowed = left.div_ceil(2);
-        let (mut rows, mut visits, mut next) = (allowed, 0, None);
+        let saved_pass: Option<HistorySweepPass> = self.overlay.load(&self.keys.history_sweep_pass())?;
+        let from = saved_pass.map(|pass| self.keys.history(pass.next).bytes).unwrap_or_default();
+        let mut is_behind = saved_pass.is_some_and(|pass| pass.is_behind);
+        let row_limit = remaining.div_ceil(2);
+        let (mut rows_left, mut visits, mut next) = (row_limit, 0, None);
         for (raw, value) in self.overlay.scan(&self.keys.all_histories().starting_at(from), MAX_VISITS + 1)? {
-            let bucket = sealed_id(&raw).ok_or_else(|| MetaError::corrupt("bucket history", &raw))?;
+            let bucket = parse_bucket_id(&raw).ok_or_else(|| MetaError::corrupt("bucket history", &raw))?;
             if visits >= MAX_VISITS {
                 next = Some(bucket);
                 break;
             }
             let history = stored::decode(&value, &raw)?;
-            is_behind |= self.visit_history((bucket, &history), default, &mut rows, &mut visits)?;
+            is_behind |=
+                self.collect_bucket_history((bucket, &history), default_window, &mut rows_left, &mut visits)?;
         }
-        *left -= allowed - rows;
+        *remaining -= row_limit - rows_left;
         match next {
-            Some(next) => self.overlay.put(self.keys.history_pass(), &Pass { next, is_behind })?,
-            None if resumed.is_some() => self.overlay.delete(self.keys.history_pass()),
+            Some(next) => self.overlay.put(self.keys.history_sweep_pass(), &HistorySweepPass { next, is_behind })?,
+            None if saved_pass.is_some() => self.overlay.delete(self.keys.history_sweep_pass()),
             None => {}
         }
         Ok(is_behind || next.is_some())
     }
 
     /// Does what is due in one bucket, and returns whether more rows are ready to be swept.
-    fn visit_history(
+    fn collect_bucket_history(
         &mut self,
-        (bucket, before): (BucketId, &History),
-        default: DefaultWindow,
-        left: &mut u32,
+        (bucket, old_history): (BucketId, &BucketHistory),
+        default_window: DefaultWindow,
+        remaining: &mut u32,
         visits: &mut usize,
     ) -> Result<bool, MetaError> {
-        let mut timeline = Timeline::new(bucket, before.clone(), default, self.history_time());
-        if timeline.is_ahead() {
-            timeline.advance();
+        let mut timeline = BucketTimeline::new(bucket, old_history.clone(), default_window, self.history_time());
+        if timeline.has_clock_gone_back() {
+            timeline.advance_clock();
         }
         *visits += 1;
-        let has_new = before.has_schedules && self.run_schedules(&mut timeline)?;
-        if has_new || before.next_expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.state.expiry_time_ms()) {
+        let has_new = old_history.has_schedules && self.run_schedules(&mut timeline)?;
+        if has_new || old_history.next_expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.state.expiry_time_ms()) {
             *visits += self.prune_snapshots(&mut timeline)?;
         }
-        let more = self.sweep_rows(&mut timeline, left)?;
-        if timeline.history != *before || timeline.is_blank() {
+        let more = self.sweep_history_rows(&mut timeline, remaining)?;
+        if timeline.history != *old_history || timeline.needs_no_record() {
             self.put_timeline(&timeline)?;
         }
         Ok(more)
     }
 
-    /// Sweeps up to `left` rows that are before the window and not under a snapshot's mark. Returns whether more
-    /// remain, in which case `left` is zero.
-    pub(super) fn sweep_rows(&mut self, timeline: &mut Timeline, left: &mut u32) -> Result<bool, MetaError> {
-        let (bucket, horizon) = (timeline.bucket, timeline.horizon());
-        let is_expired = |mark: Mark| horizon.is_none_or(|horizon| mark < horizon);
+    /// Sweeps up to `remaining` rows that are before the window and not under a snapshot's mark. Returns whether more
+    /// remain, in which case `remaining` is zero.
+    pub(super) fn sweep_history_rows(
+        &mut self,
+        timeline: &mut BucketTimeline,
+        remaining: &mut u32,
+    ) -> Result<bool, MetaError> {
+        let (bucket, horizon) = (timeline.bucket, timeline.oldest_window_mark());
+        let is_expired = |mark: HistoryMark| horizon.is_none_or(|horizon| mark < horizon);
         if timeline.history.sweep.as_ref().is_some_and(|(mark, _)| is_expired(*mark))
-            && self.sweep_activity(bucket, horizon, left)?
+            && self.sweep_activity(bucket, horizon, remaining)?
         {
             return Ok(true);
         }
         // The last mark seen, and the newest snapshot at or before it.
-        let mut known: Option<(Mark, Option<Mark>)> = None;
+        let mut last_lookup: Option<(HistoryMark, Option<HistoryMark>)> = None;
         while let Some((mark, key)) = timeline.history.sweep.as_ref().filter(|(mark, _)| is_expired(*mark)) {
-            if *left == 0 {
+            if *remaining == 0 {
                 return Ok(true);
             }
-            let from = self.keys.row_index(bucket, *mark, key.as_bytes()).bytes;
-            let page =
-                self.overlay.scan(&self.keys.row_index_of(bucket).starting_at(from), SCAN.min(*left) as usize)?;
-            timeline.forget_expired();
+            let from = self.keys.row_index_entry(bucket, *mark, key.as_bytes()).bytes;
+            let page = self
+                .overlay
+                .scan(&self.keys.row_index_range(bucket).starting_at(from), SCAN_BATCH_LEN.min(*remaining) as usize)?;
+            timeline.raise_floor_to_window();
             let history = &mut timeline.history;
             if page.is_empty() {
                 // The window has no rows, so any counts that remain are of purged keys.
-                if self.sweep_activity(bucket, None, left)? {
+                if self.sweep_activity(bucket, None, remaining)? {
                     return Ok(true);
                 }
                 history.sweep = None;
                 history.top = history.top.min(history.newest_snapshot.unwrap_or_default());
             }
             for (raw, _) in page {
-                let (mark, key) = indexed(&raw).ok_or_else(|| MetaError::corrupt("row index", &raw))?;
+                let (mark, key) = parse_row_index_entry(&raw).ok_or_else(|| MetaError::corrupt("row index", &raw))?;
                 history.sweep = Some((mark, key.to_owned()));
                 if !is_expired(mark) {
                     break;
                 }
-                let snapshot = match known {
-                    Some((seen, snapshot)) if seen == mark => snapshot,
+                let snapshot = match last_lookup {
+                    Some((seen_mark, snapshot)) if seen_mark == mark => snapshot,
                     _ if history.newest_snapshot <= Some(mark) => history.newest_snapshot,
-                    _ => self.snapshot_until(bucket, mark)?,
+                    _ => self.newest_snapshot_until(bucket, mark)?,
                 };
-                known = Some((mark, snapshot));
-                *left = left.saturating_sub(1);
+                last_lookup = Some((mark, snapshot));
+                *remaining = remaining.saturating_sub(1);
                 if snapshot == Some(mark) {
                     history.sweep = Some((mark.next(), String::new()));
                     break;
                 }
-                self.sweep_row(history, (bucket, key), mark, snapshot)?;
+                self.sweep_history_row(history, (bucket, key), mark, snapshot)?;
             }
         }
         Ok(false)
@@ -133,25 +139,28 @@ impl Applier<'_> {
 
     /// Moves the row at the dead `mark` to the preceding `snapshot` if that reads it, and otherwise releases it. The
     /// rows between the two marks were swept earlier.
-    fn sweep_row(
+    fn sweep_history_row(
         &mut self,
-        history: &mut History,
-        place: Place<'_>,
-        mark: Mark,
-        snapshot: Option<Mark>,
+        history: &mut BucketHistory,
+        object: ObjectRef<'_>,
+        mark: HistoryMark,
+        snapshot: Option<HistoryMark>,
     ) -> Result<(), MetaError> {
-        let slot = self.keys.row(place.0, place.1.as_bytes(), mark);
-        let row: EncodedRow = self.overlay.load(&slot)?.ok_or_else(|| MetaError::corrupt("row index", &slot.bytes))?;
-        self.delete_row(place, mark);
-        self.release_last_tags(place, mark, snapshot)?;
+        let db_key = self.keys.history_row(object.0, object.1.as_bytes(), mark);
+        let row: EncodedRow =
+            self.overlay.load(&db_key)?.ok_or_else(|| MetaError::corrupt("row index", &db_key.bytes))?;
+        self.delete_history_row(object, mark);
+        self.release_last_tags(object, mark, snapshot)?;
         // Only a key's first row has a gap, and that row moves if there is a snapshot.
-        self.move_gap(place, mark, snapshot)?;
+        self.move_gap(object, mark, snapshot)?;
         match snapshot {
-            Some(snapshot) if !self.overlay.contains(&self.keys.row(place.0, place.1.as_bytes(), snapshot))? => {
-                self.put_row(place, snapshot, &row)
+            Some(snapshot)
+                if !self.overlay.contains(&self.keys.history_row(object.0, object.1.as_bytes(), snapshot))? =>
+            {
+                self.put_history_row(object, snapshot, &row)
             }
             _ if row.0.is_empty() => Ok(()),
-            _ => self.release_row(history, place, &stored::decode::<VersionHead>(&row.0, &slot.bytes)?),
+            _ => self.release_history_row(history, object, &stored::decode::<VersionHead>(&row.0, &db_key.bytes)?),
         }
     }
 }

@@ -9,13 +9,13 @@
 
 use cairn_storage_api::meta::command::Command;
 use cairn_storage_api::meta::history::HistoryCommand;
-use cairn_storage_api::meta::record::Label;
-use cairn_storage_base::types::{BucketId, Level};
+use cairn_storage_api::meta::record::VersionLabel;
+use cairn_storage_base::types::{BucketId, ClusterLevel};
 
-use crate::apply::{Applier, increase};
+use crate::apply::{CommandApplier, increase};
 use crate::error::MetaError;
-use crate::history::timeline::Timeline;
-use crate::overlay::Read;
+use crate::history::timeline::BucketTimeline;
+use crate::overlay::StateReader;
 use crate::stored::undelete::DeleteRun;
 
 /// A delete after a longer pause starts a new run, unless the bucket has no current objects left.
@@ -28,10 +28,10 @@ const MAX_PAUSE_WITH_WRITES_MS: u64 = 60 * 1000;
 const DELETES_PER_WRITE: u64 = 10;
 
 /// A bucket with its new run, or with `None` if its run ends.
-type RunChange = (BucketId, Option<DeleteRun>);
+type DeleteRunChange = (BucketId, Option<DeleteRun>);
 
 /// Returns the bucket in which a client's command changes objects, and its numbers of deletes and of writes.
-fn effect(command: &Command) -> Option<(BucketId, usize, usize)> {
+fn count_deletes_and_writes(command: &Command) -> Option<(BucketId, usize, usize)> {
     Some(match command {
         Command::DeleteObjects { bucket, targets } => (*bucket, targets.len(), 0),
         Command::DeleteVersions { bucket, targets, .. } => (*bucket, targets.len(), 0),
@@ -39,7 +39,7 @@ fn effect(command: &Command) -> Option<(BucketId, usize, usize)> {
         | Command::CopyObject { bucket, .. }
         | Command::CompleteUpload { bucket, .. }
         | Command::AppendObject { bucket, .. }
-        | Command::SetLabel { bucket, label: Label::Tags | Label::Acl, .. }
+        | Command::SetLabel { bucket, label: VersionLabel::Tags | VersionLabel::Acl, .. }
         | Command::RenameObject { bucket, .. } => (*bucket, 0, 1),
         Command::PutAnnotated(put) => (put.bucket, 0, 1),
         Command::CopyChunks(copy) => (copy.put.bucket, 0, 1),
@@ -53,25 +53,28 @@ fn effect(command: &Command) -> Option<(BucketId, usize, usize)> {
     })
 }
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Returns how `command`, which has not been applied yet, changes its bucket's run if it succeeds.
-    pub(in crate::apply) fn plan_delete_run(&self, command: &Command) -> Result<Option<RunChange>, MetaError> {
-        let Some((bucket, deletes, writes)) = effect(command) else { return Ok(None) };
-        if self.level()? < Level::V5 {
+    pub(in crate::apply) fn plan_delete_run(&self, command: &Command) -> Result<Option<DeleteRunChange>, MetaError> {
+        let Some((bucket, deletes, writes)) = count_deletes_and_writes(command) else { return Ok(None) };
+        if self.committed_level()? < ClusterLevel::V5 {
             return Ok(None);
         }
         let old: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run(bucket))?;
         if old.is_none() && deletes == 0 {
             return Ok(None);
         }
-        if Timeline::load(&self.overlay, &self.keys, bucket, self.history_time())?.horizon().is_none() {
+        if BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?.oldest_window_mark().is_none()
+        {
             return Ok(old.map(|_| (bucket, None)));
         }
         let now_ms = self.timestamp_ms;
         let max_pause_ms = if old.is_some_and(|run| run.writes > 0) { MAX_PAUSE_WITH_WRITES_MS } else { MAX_PAUSE_MS };
         let mut run = match old {
             Some(run) if now_ms.abs_diff(run.last_ms) <= max_pause_ms => run,
-            Some(run) if deletes > 0 && self.overlay.is_empty(&self.keys.current_of(bucket, b""))? => run,
+            Some(run) if deletes > 0 && self.overlay.is_range_empty(&self.keys.current_with_prefix(bucket, b""))? => {
+                run
+            }
             _ => DeleteRun { first_ms: now_ms, last_ms: now_ms, deletes: 0, writes: 0 },
         };
         if deletes > 0 {
@@ -82,7 +85,7 @@ impl Applier<'_> {
         Ok(Some((bucket, (run.writes.saturating_mul(DELETES_PER_WRITE) < run.deletes).then_some(run))))
     }
 
-    pub(in crate::apply) fn change_delete_run(&mut self, change: Option<RunChange>) -> Result<(), MetaError> {
+    pub(in crate::apply) fn store_delete_run(&mut self, change: Option<DeleteRunChange>) -> Result<(), MetaError> {
         match change {
             Some((bucket, Some(run))) => self.overlay.put(self.keys.delete_run(bucket), &run)?,
             Some((bucket, None)) => self.overlay.delete(self.keys.delete_run(bucket)),

@@ -1,65 +1,69 @@
 //! Maintains the gaps that `history/gaps` reads, from cluster level 5 on. A gap belongs to the first row of its anchor,
 //! and is moved and deleted with that row.
 
-use cairn_storage_base::types::Level;
+use cairn_storage_base::types::ClusterLevel;
 
-use crate::apply::Applier;
-use crate::apply::objects::Place;
+use crate::apply::CommandApplier;
+use crate::apply::objects::ObjectRef;
 use crate::error::MetaError;
 use crate::history::gaps::is_anchor;
-use crate::list::text;
-use crate::schema::history::{Mark, row_key, row_mark};
-use crate::schema::{KeyRange, current_key};
+use crate::list::decode_key_text;
+use crate::schema::history::{HistoryMark, parse_row_key, parse_row_mark};
+use crate::schema::{KeyRange, parse_current_key};
 use crate::stored;
-use crate::stored::history::{EncodedRow, Gap};
+use crate::stored::history::{EncodedRow, HistoryGap};
 
 /// The most rows that are read for one gap.
-const MAX_ROWS: usize = 256;
+const MAX_ROWS_PER_GAP: usize = 256;
 /// The most ranges in one gap.
-const MAX_RANGES: usize = 4;
+const MAX_RANGES_PER_GAP: usize = 4;
 
 /// Keys in descending order, each with the last mark before it was first created.
-type NewKeys = Vec<(String, Mark)>;
+type NewKeys = Vec<(String, HistoryMark)>;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Stores the gap of a key that has just got a row of absence, if it is an anchor.
     ///
     /// Both scans go backward. Keys are mostly created in ascending order, and a forward scan would cross the same
     /// tombstones for every anchor.
-    pub(super) fn record_gap(&mut self, (bucket, anchor): Place<'_>) -> Result<(), MetaError> {
-        if !is_anchor(anchor.as_bytes()) || self.level()? < Level::V5 {
+    pub(super) fn record_gap(&mut self, (bucket, anchor): ObjectRef<'_>) -> Result<(), MetaError> {
+        if !is_anchor(anchor.as_bytes()) || self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
-        let (mut new_keys, mut after) = self.new_keys_until((bucket, anchor))?;
+        let (mut new_keys, mut after) = self.find_new_keys_until((bucket, anchor))?;
         let Some(&(_, mark)) = new_keys.first() else { return Ok(()) };
-        let (from, to) = (self.key_of((bucket, &after)), self.key_of((bucket, anchor)));
+        let (from, to) = (self.current_version_key((bucket, &after)), self.current_version_key((bucket, anchor)));
         self.overlay.scan_back(&KeyRange { cf: from.cf, from: from.bytes, to: to.bytes }, |raw, _| {
-            let key = current_key(raw).ok_or_else(|| MetaError::corrupt("key", raw))?;
+            let key = parse_current_key(raw).ok_or_else(|| MetaError::corrupt("key", raw))?;
             let is_new = new_keys.binary_search_by(|(new, _)| key[..].cmp(new.as_bytes())).is_ok();
             if !is_new {
                 // An object without rows existed at every mark.
-                after = text(&key, raw)?;
+                after = decode_key_text(&key, raw)?;
             }
             Ok(is_new)
         })?;
         new_keys.retain(|(key, _)| *key > after);
-        self.overlay.put(self.keys.gap(bucket, anchor.as_bytes(), mark), &gap_of(new_keys, after, mark))
+        self.overlay.put(self.keys.history_gap(bucket, anchor.as_bytes(), mark), &build_gap(new_keys, after, mark))
     }
 
     /// Returns the consecutive keys up to `anchor` whose first row is one of absence, and the key before them, which
     /// is empty at the start of the bucket. Stops at the previous anchor.
-    fn new_keys_until(&self, (bucket, anchor): Place<'_>) -> Result<(NewKeys, String), MetaError> {
-        let range = KeyRange { to: self.keys.rows_to(bucket, anchor.as_bytes()).to, ..self.keys.rows_of(bucket, b"") };
+    fn find_new_keys_until(&self, (bucket, anchor): ObjectRef<'_>) -> Result<(NewKeys, String), MetaError> {
+        let range = KeyRange {
+            to: self.keys.rows_for_key(bucket, anchor.as_bytes()).to,
+            ..self.keys.rows_with_prefix(bucket, b"")
+        };
         let (mut keys, mut is_last_new, mut examined) = (NewKeys::new(), true, 0);
         self.overlay.scan_back(&range, |raw, value| {
-            let (key, mark) = row_key(raw).zip(row_mark(raw)).ok_or_else(|| MetaError::corrupt("history row", raw))?;
+            let (key, mark) =
+                parse_row_key(raw).zip(parse_row_mark(raw)).ok_or_else(|| MetaError::corrupt("history row", raw))?;
             match keys.last_mut() {
                 Some((last, first_mark)) if *last.as_bytes() == *key => *first_mark = mark,
-                _ if is_last_new => keys.push((text(&key, raw)?, mark)),
+                _ if is_last_new => keys.push((decode_key_text(&key, raw)?, mark)),
                 _ => return Ok(false),
             }
             examined += 1;
-            let is_end = examined == MAX_ROWS || keys.len() > 1 && is_anchor(&key);
+            let is_end = examined == MAX_ROWS_PER_GAP || keys.len() > 1 && is_anchor(&key);
             is_last_new = !is_end && stored::decode::<EncodedRow>(value, raw)?.0.is_empty();
             Ok(!is_end)
         })?;
@@ -68,13 +72,18 @@ impl Applier<'_> {
     }
 
     /// Moves the gap of the row at `mark`, if it has one, to the row at `to`, or deletes it.
-    pub(super) fn move_gap(&mut self, place: Place<'_>, mark: Mark, to: Option<Mark>) -> Result<(), MetaError> {
-        let (keys, key) = (self.keys, place.1.as_bytes());
-        let slot = |mark| keys.gap(place.0, key, mark);
-        if is_anchor(key) && self.overlay.contains(&slot(mark))? {
+    pub(super) fn move_gap(
+        &mut self,
+        object: ObjectRef<'_>,
+        mark: HistoryMark,
+        to: Option<HistoryMark>,
+    ) -> Result<(), MetaError> {
+        let (keys, key) = (self.keys, object.1.as_bytes());
+        let gap_key = |mark| keys.history_gap(object.0, key, mark);
+        if is_anchor(key) && self.overlay.contains(&gap_key(mark))? {
             match to {
-                Some(to) => self.overlay.rename(slot(mark), slot(to))?,
-                None => self.overlay.delete(slot(mark)),
+                Some(to) => self.overlay.move_value(gap_key(mark), gap_key(to))?,
+                None => self.overlay.delete(gap_key(mark)),
             }
         }
         Ok(())
@@ -83,14 +92,14 @@ impl Applier<'_> {
 
 /// Builds the gap over `new_keys`, which are all the keys after `after`. A range ends before each older key, so that
 /// the gap also serves the marks at which that key existed.
-fn gap_of(new_keys: NewKeys, after: String, mut until: Mark) -> Gap {
+fn build_gap(new_keys: NewKeys, after: String, mut until: HistoryMark) -> HistoryGap {
     let mut ranges = Vec::new();
     for (key, mark) in new_keys {
-        if mark < until && ranges.len() + 1 < MAX_RANGES {
+        if mark < until && ranges.len() + 1 < MAX_RANGES_PER_GAP {
             ranges.push((key, until));
         }
         until = until.min(mark);
     }
     ranges.push((after, until));
-    Gap(ranges)
+    HistoryGap(ranges)
 }

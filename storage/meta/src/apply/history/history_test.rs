@@ -1,23 +1,27 @@
 use bytes::Bytes;
-use cairn_storage_api::meta::command::{Command, Envelope, NewBody, NewContent, SetAnnotation, WriteCondition};
+use cairn_storage_api::meta::command::{Command, CommandEnvelope, NewBody, NewContent, SetAnnotation, WriteCondition};
 use cairn_storage_api::meta::history::{
-    Copied, CopyKey, Difference, HistoryAnswer, HistoryOutcome, HistoryQuery, MAX_SNAPSHOTS, Overview, Point, Schedule,
-    Snapshot, SnapshotKind,
+    BucketHistoryOverview, BucketSnapshot, CopyKey, HistoryOutcome, HistoryPoint, HistoryQuery, HistoryResponse,
+    KeyCopyOutcome, MAX_SNAPSHOTS, SnapshotKind, SnapshotSchedule, VersionDifference,
 };
-use cairn_storage_api::meta::query::{Answer, ListFrom, Query, VersionEntry, Wanted, WantedBytes};
+use cairn_storage_api::meta::query::{ByteSelection, ListFrom, LocatedBytes, Query, QueryResponse, VersionEntry};
 use cairn_storage_api::meta::record::{
-    Attributes, Author, EventKind, Label, Lock, Quota, Setting, VersionRecord, VersionSelector,
+    BucketSetting, EventAuthor, EventKind, ObjectAttributes, Quota, VersionLabel, VersionLock, VersionRecord,
+    VersionSelector,
 };
-use cairn_storage_api::meta::replication::{ReplicaOf, Status};
-use cairn_storage_base::types::{Level, ManifestId, UserId, VersionId};
+use cairn_storage_api::meta::replication::{ReplicaProvenance, ReplicationStatus};
+use cairn_storage_base::types::{ClusterLevel, ManifestId, UserId, VersionId};
 
 use super::*;
-use crate::check::check;
-use crate::schema::history::Mark;
-use crate::schema::{Cf, Keys, PREFIX_LEN, Table};
-use crate::stored::history::{Count, EncodedRow, Pass, Schedules, StoredSnapshot};
-use crate::stored::{Stored, decode, encode};
-use crate::testing::{BUCKET, Rig, START_MS, comparisons, create_bucket, dump, etag, hash, put};
+use crate::check::check_invariants;
+use crate::schema::history::HistoryMark;
+use crate::schema::{KEY_PREFIX_LEN, KeyBuilder, MetaCf, MetaTable};
+use crate::stored::history::{EncodedRow, HistorySweepPass, HolderCount, StoredSchedules, StoredSnapshot};
+use crate::stored::{StoredValue, decode, encode};
+use crate::testing::{
+    BUCKET, GroupRig, START_MS, chunk_hash, count_key_comparisons, create_bucket_command, dump_records, etag,
+    put_command,
+};
 
 #[path = "last_tags_test.rs"]
 mod last_tags;
@@ -25,90 +29,98 @@ mod last_tags;
 const FORK: BucketId = BucketId(8);
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-fn rig() -> Rig {
-    let mut rig = Rig::with_bucket();
-    rig.run(Command::SetLevel { level: Level::V4 }).unwrap();
+fn history_group() -> GroupRig {
+    let mut rig = GroupRig::with_bucket();
+    rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
     rig
 }
 
-fn run(rig: &mut Rig, command: HistoryCommand) -> Result<Outcome, Rejection> {
+fn run_history(rig: &mut GroupRig, command: HistoryCommand) -> Result<CommandOutcome, Rejection> {
     rig.run(Command::History(Box::new(command)))
 }
 
-fn create(name: &str, lifetime_ms: Option<u64>) -> HistoryCommand {
+fn create_snapshot_command(name: &str, lifetime_ms: Option<u64>) -> HistoryCommand {
     let (name, kind) = (name.to_owned(), SnapshotKind::Manual);
-    HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: Point::Now, kind, lifetime_ms }
+    HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: HistoryPoint::Now, kind, lifetime_ms }
 }
 
-fn snapshot(rig: &mut Rig, name: &str) -> Point {
-    run(rig, create(name, None)).unwrap();
-    Point::Snapshot(name.to_owned())
+fn take_snapshot(rig: &mut GroupRig, name: &str) -> HistoryPoint {
+    run_history(rig, create_snapshot_command(name, None)).unwrap();
+    HistoryPoint::Snapshot(name.to_owned())
 }
 
-fn forget(rig: &mut Rig, name: &str) {
-    run(rig, HistoryCommand::DeleteSnapshot { bucket: BUCKET, name: name.to_owned() }).unwrap();
+fn delete_snapshot(rig: &mut GroupRig, name: &str) {
+    run_history(rig, HistoryCommand::DeleteSnapshot { bucket: BUCKET, name: name.to_owned() }).unwrap();
 }
 
 /// Sets the window, and advances to the first second that it covers.
-fn window(rig: &mut Rig, window_ms: u64) {
-    run(rig, HistoryCommand::SetWindow { bucket: BUCKET, window_ms: Some(window_ms) }).unwrap();
+fn set_window(rig: &mut GroupRig, window_ms: u64) {
+    run_history(rig, HistoryCommand::SetWindow { bucket: BUCKET, window_ms: Some(window_ms) }).unwrap();
     rig.now += 1000;
 }
 
-fn schedule(name: &str, every_ms: u64, keep: u32) -> HistoryCommand {
-    HistoryCommand::PutSchedule { bucket: BUCKET, schedule: Schedule { name: name.to_owned(), every_ms, keep } }
+fn schedule_command(name: &str, every_ms: u64, keep: u32) -> HistoryCommand {
+    HistoryCommand::PutSchedule { bucket: BUCKET, schedule: SnapshotSchedule { name: name.to_owned(), every_ms, keep } }
 }
 
-fn ask(rig: &Rig, query: HistoryQuery) -> HistoryAnswer {
-    let Answer::History(answer) = rig.ask(Query::History(Box::new(query))) else { panic!() };
-    *answer
+fn query_history(rig: &GroupRig, query: HistoryQuery) -> HistoryResponse {
+    let QueryResponse::History(response) = rig.query(Query::History(Box::new(query))) else { panic!() };
+    *response
 }
 
-fn overview(rig: &Rig) -> Overview {
-    let HistoryAnswer::Overview { overview, .. } = ask(rig, HistoryQuery::Overview { bucket: BUCKET }) else {
+fn overview(rig: &GroupRig) -> BucketHistoryOverview {
+    let HistoryResponse::Overview { overview, .. } = query_history(rig, HistoryQuery::Overview { bucket: BUCKET })
+    else {
         panic!()
     };
     overview
 }
 
-fn names(rig: &Rig) -> Vec<String> {
+fn snapshot_names(rig: &GroupRig) -> Vec<String> {
     overview(rig).snapshots.into_iter().map(|snapshot| snapshot.name).collect()
 }
 
 /// Reads an inline object at a point.
-fn read(rig: &Rig, key: &str, point: &Point) -> Result<Option<Bytes>, HistoryError> {
+fn read_at(rig: &GroupRig, key: &str, point: &HistoryPoint) -> Result<Option<Bytes>, HistoryError> {
     let (key, which) = (key.to_owned(), VersionSelector::Current);
-    match rig
-        .ask(Query::Object { bucket: BUCKET, key, which, wanted: Wanted::All, limit: 9 }.at(point.clone()).unwrap())
-    {
-        Answer::Object { object, .. } => Ok(object.map(|object| inline(object.bytes))),
-        Answer::History(answer) => match *answer {
-            HistoryAnswer::Failed { error, .. } => Err(error),
+    match rig.query(
+        Query::Object { bucket: BUCKET, key, which, wanted: ByteSelection::All, limit: 9 }
+            .at_point(point.clone())
+            .unwrap(),
+    ) {
+        QueryResponse::Object { object, .. } => Ok(object.map(|object| inline_bytes(object.bytes))),
+        QueryResponse::History(response) => match *response {
+            HistoryResponse::Failed { error, .. } => Err(error),
             other => panic!("{other:?}"),
         },
         other => panic!("{other:?}"),
     }
 }
 
-fn inline(bytes: WantedBytes) -> Bytes {
-    let WantedBytes::Inline { bytes, .. } = bytes else { panic!("{bytes:?}") };
+fn inline_bytes(bytes: LocatedBytes) -> Bytes {
+    let LocatedBytes::Inline { bytes, .. } = bytes else { panic!("{bytes:?}") };
     bytes
 }
 
-fn found(text: &'static str) -> Result<Option<Bytes>, HistoryError> {
+fn ok_text(text: &'static str) -> Result<Option<Bytes>, HistoryError> {
     Ok(Some(Bytes::from_static(text.as_bytes())))
 }
 
-fn current(rig: &Rig, key: &str) -> VersionRecord {
-    rig.read(key, Wanted::Nothing, 1).unwrap().0
+fn current_record(rig: &GroupRig, key: &str) -> VersionRecord {
+    rig.read_object(key, ByteSelection::Nothing, 1).unwrap().0
 }
 
 /// Returns the command that copies the next page of `at` into `bucket`, and the key after which the next page starts.
-fn copy(rig: &Rig, at: &Point, bucket: BucketId, after: Option<String>) -> (Command, Option<String>) {
-    let from = (bucket == BUCKET).then_some(Point::Now);
+fn copy_page_command(
+    rig: &GroupRig,
+    at: &HistoryPoint,
+    bucket: BucketId,
+    after: Option<String>,
+) -> (Command, Option<String>) {
+    let from = (bucket == BUCKET).then_some(HistoryPoint::Now);
     let query = HistoryQuery::Diff { bucket: BUCKET, from, to: at.clone(), prefix: String::new(), after, limit: 1000 };
-    let HistoryAnswer::Diff { entries, next, .. } = ask(rig, query) else { panic!() };
-    let key = |Difference { key, from, to }| CopyKey {
+    let HistoryResponse::Diff { entries, next, .. } = query_history(rig, query) else { panic!() };
+    let key = |VersionDifference { key, from, to }| CopyKey {
         key,
         source: to.map(|record| record.version),
         replaces: from.map(|record| record.version),
@@ -119,11 +131,11 @@ fn copy(rig: &Rig, at: &Point, bucket: BucketId, after: Option<String>) -> (Comm
 }
 
 /// Restores [`BUCKET`] or forks it, and returns the result for each key.
-fn copy_all(rig: &mut Rig, at: &Point, bucket: BucketId) -> Vec<Result<Copied, Rejection>> {
+fn copy_all(rig: &mut GroupRig, at: &HistoryPoint, bucket: BucketId) -> Vec<Result<KeyCopyOutcome, Rejection>> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
-        let (command, next) = copy(rig, at, bucket, after);
-        let Ok(Outcome::History(outcome)) = rig.run(command) else { panic!() };
+        let (command, next) = copy_page_command(rig, at, bucket, after);
+        let Ok(CommandOutcome::History(outcome)) = rig.run(command) else { panic!() };
         let HistoryOutcome::Copied(results) = *outcome else { panic!() };
         all.extend(results);
         after = next;
@@ -134,21 +146,21 @@ fn copy_all(rig: &mut Rig, at: &Point, bucket: BucketId) -> Vec<Result<Copied, R
 }
 
 /// Writes `count` objects of `size` bytes, a hundred to a log entry.
-fn fill(rig: &mut Rig, count: usize, size: usize) {
+fn put_many(rig: &mut GroupRig, count: usize, size: usize) {
     let bytes = Bytes::from(vec![7; size]);
     for first in (0..count).step_by(100) {
         let envelopes = (first..count.min(first + 100)).map(|number| {
-            let body = NewBody::Inline { id: rig.id(), bytes: bytes.clone() };
-            rig.envelope(put(&format!("key-{number:07}"), body, size as u64))
+            let body = NewBody::Inline { id: rig.next_manifest_id(), bytes: bytes.clone() };
+            rig.envelope(put_command(&format!("key-{number:07}"), body, size as u64))
         });
         let envelopes = envelopes.collect();
         assert!(rig.apply(envelopes).iter().all(Result::is_ok));
     }
 }
 
-fn history_records(rig: &Rig) -> usize {
-    let tables = Table::History as u8..=Table::HistoryWork as u8;
-    dump(&rig.store).keys().filter(|(cf, key)| *cf == Cf::General as u8 && tables.contains(&key[0])).count()
+fn count_history_records(rig: &GroupRig) -> usize {
+    let tables = MetaTable::History as u8..=MetaTable::HistoryWork as u8;
+    dump_records(&rig.store).keys().filter(|(cf, key)| *cf == MetaCf::General as u8 && tables.contains(&key[0])).count()
 }
 
 #[path = "content_test.rs"]
@@ -156,34 +168,40 @@ mod content;
 
 #[test]
 fn a_bucket_without_history_stores_nothing_for_it() {
-    let mut rig = rig();
+    let mut rig = history_group();
     rig.put_bytes("k", b"one");
     rig.put_bytes("k", b"two");
-    rig.delete("k").unwrap();
-    rig.collect_all(10, 0);
-    assert_eq!(history_records(&rig), 0);
+    rig.delete_object("k").unwrap();
+    rig.collect_all_garbage(10, 0);
+    assert_eq!(count_history_records(&rig), 0);
 }
 
 #[test]
 fn invalid_commands_are_rejected_and_write_nothing() {
-    let mut rig = rig();
+    let mut rig = history_group();
     let twice = vec![CopyKey { key: "k".to_owned(), source: None, replaces: None }; 2];
     let invalid = [
-        create("now", None),
-        create("Upper", None),
-        schedule("fast", 999, 1),
-        schedule("none", 1000, 0),
-        HistoryCommand::SetWindow { bucket: BUCKET, window_ms: Some(MAX_WINDOW_MS + 1) },
+        create_snapshot_command("now", None),
+        create_snapshot_command("Upper", None),
+        schedule_command("fast", 999, 1),
+        schedule_command("none", 1000, 0),
+        HistoryCommand::SetWindow { bucket: BUCKET, window_ms: Some(MAX_HISTORY_WINDOW_MS + 1) },
         HistoryCommand::SetDefaultWindow { window_ms: u64::MAX },
-        HistoryCommand::Copy { source: BUCKET, at: Point::Now, bucket: BUCKET, owner: UserId::default(), keys: twice },
+        HistoryCommand::Copy {
+            source: BUCKET,
+            at: HistoryPoint::Now,
+            bucket: BUCKET,
+            owner: UserId::default(),
+            keys: twice,
+        },
     ];
     for command in invalid {
-        assert_eq!(run(&mut rig, command.clone()), Err(Rejection::Invalid), "{command:?}");
+        assert_eq!(run_history(&mut rig, command.clone()), Err(Rejection::Invalid), "{command:?}");
     }
     let missing = HistoryCommand::DeleteSchedule { bucket: BUCKET, name: "daily".to_owned() };
-    assert_eq!(run(&mut rig, missing), Err(HistoryError::NoSuchSchedule.into()));
-    assert_eq!(run(&mut rig, schedule("many", 1000, u32::MAX)), Err(Rejection::LimitExceeded));
-    assert_eq!(history_records(&rig), 0);
+    assert_eq!(run_history(&mut rig, missing), Err(HistoryError::NoSuchSchedule.into()));
+    assert_eq!(run_history(&mut rig, schedule_command("many", 1000, u32::MAX)), Err(Rejection::LimitExceeded));
+    assert_eq!(count_history_records(&rig), 0);
 }
 
 #[test]
@@ -191,13 +209,13 @@ fn a_snapshot_and_a_small_diff_cost_the_same_in_a_large_bucket() {
     let costs = [20, 4000].map(|count| {
         let dir = tempfile::tempdir().unwrap();
         let store = crate::GroupStore::open(crate::testing::open_db(dir.path()), cairn_storage_base::types::GroupId(1));
-        let mut rig = Rig::over(store.unwrap());
-        rig.run(create_bucket(BUCKET)).unwrap();
-        rig.run(Command::SetLevel { level: Level::V4 }).unwrap();
-        window(&mut rig, HOUR_MS);
-        fill(&mut rig, count, 1);
-        comparisons(|| {
-            let before = snapshot(&mut rig, "before");
+        let mut rig = GroupRig::from_store(store.unwrap());
+        rig.run(create_bucket_command(BUCKET)).unwrap();
+        rig.run(Command::SetLevel { level: ClusterLevel::V4 }).unwrap();
+        set_window(&mut rig, HOUR_MS);
+        put_many(&mut rig, count, 1);
+        count_key_comparisons(|| {
+            let before = take_snapshot(&mut rig, "before");
             rig.put_bytes("key-0000010", b"changed");
             assert_eq!(copy_all(&mut rig, &before, BUCKET).len(), 1);
         })
@@ -207,176 +225,181 @@ fn a_snapshot_and_a_small_diff_cost_the_same_in_a_large_bucket() {
 
 #[test]
 fn only_times_within_the_window_can_be_read() {
-    let mut rig = rig();
+    let mut rig = history_group();
     rig.put_bytes("k", b"one");
-    assert_eq!(read(&rig, "k", &Point::Time(START_MS)), Err(HistoryError::OutsideWindow { oldest_ms: None }));
-    window(&mut rig, 10_000);
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS)), Err(HistoryError::OutsideWindow { oldest_ms: None }));
+    set_window(&mut rig, 10_000);
     rig.put_bytes("k", b"two");
     let outside = |oldest_ms| Err(HistoryError::OutsideWindow { oldest_ms: Some(oldest_ms) });
-    assert_eq!(read(&rig, "k", &Point::Time(START_MS + 999)), outside(START_MS + 1000));
-    assert_eq!(read(&rig, "k", &Point::Time(START_MS + 1999)), found("one"));
-    assert_eq!(read(&rig, "k", &Point::Time(START_MS + 2000)), found("two"));
-    assert_eq!(read(&rig, "k", &Point::Time(START_MS + HOUR_MS)), outside(START_MS + 1000));
-    let (name, at) = ("future".to_owned(), Point::Time(rig.now + 1000));
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + 999)), outside(START_MS + 1000));
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + 1999)), ok_text("one"));
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + 2000)), ok_text("two"));
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + HOUR_MS)), outside(START_MS + 1000));
+    let (name, at) = ("future".to_owned(), HistoryPoint::Time(rig.now + 1000));
     let early = HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at, kind: SnapshotKind::Job, lifetime_ms: None };
-    assert!(matches!(run(&mut rig, early), Err(Rejection::History(HistoryError::OutsideWindow { .. }))));
+    assert!(matches!(run_history(&mut rig, early), Err(Rejection::History(HistoryError::OutsideWindow { .. }))));
 
     rig.now += 11_000;
-    rig.collect_all(10, 0);
-    assert_eq!((overview(&rig).objects, check(&rig.store)), (0, 0));
+    rig.collect_all_garbage(10, 0);
+    assert_eq!((overview(&rig).objects, check_invariants(&rig.store)), (0, 0));
     // A longer window does not reach what was collected.
-    window(&mut rig, HOUR_MS);
-    assert_eq!(read(&rig, "k", &Point::Time(START_MS + 1000)), outside(START_MS + 2000));
+    set_window(&mut rig, HOUR_MS);
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + 1000)), outside(START_MS + 2000));
 }
 
 #[test]
 fn a_clock_that_jumps_ahead_and_back_neither_erases_history_nor_stops_recording() {
-    let mut rig = rig();
+    let mut rig = history_group();
     // A new group accepts any clock.
     rig.now += 2 * HOUR_MS;
-    window(&mut rig, HOUR_MS);
-    run(&mut rig, create("undo", Some(HOUR_MS))).unwrap();
+    set_window(&mut rig, HOUR_MS);
+    run_history(&mut rig, create_snapshot_command("undo", Some(HOUR_MS))).unwrap();
     rig.put_bytes("k", b"one");
     let (start, year_ms) = (rig.now, 365 * 24 * HOUR_MS);
-    let body = NewBody::Inline { id: rig.id(), bytes: Bytes::from_static(b"two") };
+    let body = NewBody::Inline { id: rig.next_manifest_id(), bytes: Bytes::from_static(b"two") };
     rig.now += year_ms;
-    let commands = [put("k", body, 3), Command::CollectGarbage { limit: 100, grace_ms: HOUR_MS }];
+    let commands = [put_command("k", body, 3), Command::CollectGarbage { limit: 100, grace_ms: HOUR_MS }];
     let envelopes = commands.map(|command| rig.envelope(command)).to_vec();
     assert!(rig.apply_stamped(rig.now, envelopes).iter().all(Result::is_ok));
 
     // The steady time moved by two minutes, so timestamps are right again after that.
     rig.now = start + 5 * 60_000;
     rig.apply_stamped(rig.now, Vec::new());
-    rig.collect_all(100, HOUR_MS);
+    rig.collect_all_garbage(100, HOUR_MS);
     for text in [b"333", b"444"] {
         rig.now += 1000;
         rig.put_bytes("k", text);
     }
-    rig.collect_all(100, HOUR_MS);
-    assert_eq!(read(&rig, "k", &Point::Time(start)), Ok(None));
-    assert_eq!(read(&rig, "k", &Point::Time(start + 1000)), found("one"));
-    assert_eq!(read(&rig, "k", &Point::Time(rig.now - 1000)), found("two"));
-    assert_eq!(read(&rig, "k", &Point::Time(rig.now)), found("333"));
-    assert_eq!(names(&rig), ["undo"]);
+    rig.collect_all_garbage(100, HOUR_MS);
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(start)), Ok(None));
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(start + 1000)), ok_text("one"));
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(rig.now - 1000)), ok_text("two"));
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(rig.now)), ok_text("333"));
+    assert_eq!(snapshot_names(&rig), ["undo"]);
 
     rig.now += 2 * HOUR_MS;
-    rig.collect_all(100, 0);
-    check(&rig.store);
-    assert_eq!((names(&rig), overview(&rig).objects), (Vec::new(), 0));
+    rig.collect_all_garbage(100, 0);
+    check_invariants(&rig.store);
+    assert_eq!((snapshot_names(&rig), overview(&rig).objects), (Vec::new(), 0));
 }
 
 #[test]
 fn a_schedule_takes_one_snapshot_in_each_period_and_keeps_the_newest() {
-    let mut rig = rig();
-    run(&mut rig, schedule("often", 10_000, 2)).unwrap();
+    let mut rig = history_group();
+    run_history(&mut rig, schedule_command("often", 10_000, 2)).unwrap();
     for text in [b"one", b"two", b"six"] {
         rig.put_bytes("k", text);
         for _ in 0..2 {
-            rig.collect_all(10, 0);
+            rig.collect_all_garbage(10, 0);
             rig.now += 5_000;
         }
     }
-    assert_eq!(names(&rig), ["often-20231114-221330", "often-20231114-221340"]);
-    assert_eq!(read(&rig, "k", &Point::Snapshot(names(&rig).remove(0))), found("two"));
+    assert_eq!(snapshot_names(&rig), ["often-20231114-221330", "often-20231114-221340"]);
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Snapshot(snapshot_names(&rig).remove(0))), ok_text("two"));
     assert_eq!(overview(&rig).objects, 1);
 
-    run(&mut rig, schedule("often", 10_000, 1)).unwrap();
-    run(&mut rig, HistoryCommand::DeleteSchedule { bucket: BUCKET, name: "often".to_owned() }).unwrap();
-    rig.collect_all(10, 0);
-    assert_eq!(names(&rig), ["often-20231114-221340"]);
-    forget(&mut rig, "often-20231114-221340");
-    rig.collect_all(10, 0);
-    assert_eq!((check(&rig.store), history_records(&rig)), (0, 0));
+    run_history(&mut rig, schedule_command("often", 10_000, 1)).unwrap();
+    run_history(&mut rig, HistoryCommand::DeleteSchedule { bucket: BUCKET, name: "often".to_owned() }).unwrap();
+    rig.collect_all_garbage(10, 0);
+    assert_eq!(snapshot_names(&rig), ["often-20231114-221340"]);
+    delete_snapshot(&mut rig, "often-20231114-221340");
+    rig.collect_all_garbage(10, 0);
+    assert_eq!((check_invariants(&rig.store), count_history_records(&rig)), (0, 0));
 }
 
 #[test]
-fn the_snapshot_limit_leaves_room_for_schedules() {
-    let mut rig = rig();
-    run(&mut rig, schedule("daily", 24 * HOUR_MS, MAX_SNAPSHOTS as u32 - 1)).unwrap();
-    snapshot(&mut rig, "first");
-    assert_eq!(run(&mut rig, create("second", None)), Err(Rejection::LimitExceeded));
-    assert_eq!(run(&mut rig, schedule("hourly", HOUR_MS, 1)), Err(Rejection::LimitExceeded));
-    rig.collect_all(10, 0);
-    assert_eq!(names(&rig), ["first", "daily-20231114-221320"]);
-    forget(&mut rig, "daily-20231114-221320");
-    assert_eq!(run(&mut rig, create("second", None)), Err(Rejection::LimitExceeded));
-    check(&rig.store);
+fn the_snapshot_limit_reserves_capacity_for_schedules() {
+    let mut rig = history_group();
+    run_history(&mut rig, schedule_command("daily", 24 * HOUR_MS, MAX_SNAPSHOTS as u32 - 1)).unwrap();
+    take_snapshot(&mut rig, "first");
+    assert_eq!(run_history(&mut rig, create_snapshot_command("second", None)), Err(Rejection::LimitExceeded));
+    assert_eq!(run_history(&mut rig, schedule_command("hourly", HOUR_MS, 1)), Err(Rejection::LimitExceeded));
+    rig.collect_all_garbage(10, 0);
+    assert_eq!(snapshot_names(&rig), ["first", "daily-20231114-221320"]);
+    delete_snapshot(&mut rig, "daily-20231114-221320");
+    assert_eq!(run_history(&mut rig, create_snapshot_command("second", None)), Err(Rejection::LimitExceeded));
+    check_invariants(&rig.store);
 }
 
 #[test]
 fn collection_reaches_every_bucket_in_bounded_steps() {
-    let mut rig = rig();
-    run(&mut rig, HistoryCommand::SetDefaultWindow { window_ms: 5_000 }).unwrap();
+    let mut rig = history_group();
+    run_history(&mut rig, HistoryCommand::SetDefaultWindow { window_ms: 5_000 }).unwrap();
     rig.now += 1000;
     for id in (100..130).map(BucketId) {
-        rig.run(create_bucket(id)).unwrap();
-        let mut command = put("k", NewBody::Empty, 0);
+        rig.run(create_bucket_command(id)).unwrap();
+        let mut command = put_command("k", NewBody::Empty, 0);
         let Command::PutObject { bucket, .. } = &mut command else { panic!() };
         *bucket = id;
         rig.run(command).unwrap();
     }
-    assert_eq!(ask(&rig, HistoryQuery::DefaultWindow), HistoryAnswer::DefaultWindow(5_000));
-    rig.collect_all(4, 0);
-    assert_eq!(history_records(&rig), 1 + 30 * 3, "the default, and a record, a row and its index for each bucket");
-    run(&mut rig, HistoryCommand::SetDefaultWindow { window_ms: 0 }).unwrap();
-    assert!(rig.collect_all(4, 0) >= 15);
-    assert_eq!((check(&rig.store), history_records(&rig)), (0, 1));
+    assert_eq!(query_history(&rig, HistoryQuery::DefaultWindow), HistoryResponse::DefaultWindow(5_000));
+    rig.collect_all_garbage(4, 0);
+    assert_eq!(
+        count_history_records(&rig),
+        1 + 30 * 3,
+        "the default, and a record, a row and its index for each bucket"
+    );
+    run_history(&mut rig, HistoryCommand::SetDefaultWindow { window_ms: 0 }).unwrap();
+    assert!(rig.collect_all_garbage(4, 0) >= 15);
+    assert_eq!((check_invariants(&rig.store), count_history_records(&rig)), (0, 1));
 }
 
 #[test]
 fn snapshots_prevent_the_deletion_of_a_bucket_but_the_window_does_not() {
-    let mut rig = rig();
-    window(&mut rig, HOUR_MS);
+    let mut rig = history_group();
+    set_window(&mut rig, HOUR_MS);
     for _ in 0..5 {
         rig.put_chunks("k", &[5]);
         rig.now += 1000;
     }
-    snapshot(&mut rig, "kept");
-    rig.delete("k").unwrap();
+    take_snapshot(&mut rig, "kept");
+    rig.delete_object("k").unwrap();
     assert_eq!(rig.run(Command::SealBucket { bucket: BUCKET }), Err(HistoryError::HasSnapshots { count: 1 }.into()));
-    forget(&mut rig, "kept");
-    run(&mut rig, schedule("often", 1000, 1)).unwrap();
+    delete_snapshot(&mut rig, "kept");
+    run_history(&mut rig, schedule_command("often", 1000, 1)).unwrap();
     rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
     rig.run(Command::CollectGarbage { limit: 1, grace_ms: 0 }).unwrap();
-    while let Outcome::Progress { more: true, .. } = rig.run(Command::PurgeBucket { bucket: BUCKET, limit: 2 }).unwrap()
+    while let CommandOutcome::Progress { more: true, .. } =
+        rig.run(Command::PurgeBucket { bucket: BUCKET, limit: 2 }).unwrap()
     {
-        check(&rig.store);
+        check_invariants(&rig.store);
     }
-    assert_eq!(history_records(&rig), 0);
-    rig.collect_all(10, 0);
-    assert_eq!(check(&rig.store), 0);
+    assert_eq!(count_history_records(&rig), 0);
+    rig.collect_all_garbage(10, 0);
+    assert_eq!(check_invariants(&rig.store), 0);
 }
 
 #[test]
 fn a_purge_in_steps_never_shows_a_later_version_and_spares_the_current_one() {
-    let mut rig = rig();
+    let mut rig = history_group();
     let texts = ["one", "two", "six", "ten"];
     let points = texts.map(|text| {
         rig.put_bytes("k", text.as_bytes());
-        snapshot(&mut rig, text)
+        take_snapshot(&mut rig, text)
     });
     for step in 1..=3 {
-        let outcome = run(&mut rig, HistoryCommand::Purge { bucket: BUCKET, key: "k".to_owned(), limit: 1 });
-        assert_eq!(outcome, Ok(Outcome::Progress { taken: 1, more: step < 3 }));
+        let outcome = run_history(&mut rig, HistoryCommand::Purge { bucket: BUCKET, key: "k".to_owned(), limit: 1 });
+        assert_eq!(outcome, Ok(CommandOutcome::Progress { taken: 1, more: step < 3 }));
         for (place, (point, text)) in points.iter().zip(texts).enumerate() {
-            assert_eq!(read(&rig, "k", point), if place < step || step == 3 { Ok(None) } else { found(text) });
+            assert_eq!(read_at(&rig, "k", point), if place < step || step == 3 { Ok(None) } else { ok_text(text) });
         }
-        check(&rig.store);
+        check_invariants(&rig.store);
     }
-    assert_eq!(read(&rig, "k", &Point::Now), found("ten"));
-    rig.delete("k").unwrap();
+    assert_eq!(read_at(&rig, "k", &HistoryPoint::Now), ok_text("ten"));
+    rig.delete_object("k").unwrap();
     assert_eq!(overview(&rig).bytes, 0);
 }
 
 #[test]
 fn stored_records_and_keys_keep_their_bytes() {
-    fn pinned<T: Stored + PartialEq + std::fmt::Debug>(value: T, expected: &str) {
+    fn assert_encoding<T: StoredValue + PartialEq + std::fmt::Debug>(value: T, expected: &str) {
         let bytes = encode(&value).unwrap();
         assert_eq!(hex::encode(&bytes), expected.replace(' ', ""));
         assert_eq!(decode::<T>(&bytes, &[]).unwrap(), value);
     }
-    let mark = |tick| Mark { tick, serial: tick + 1 };
-    let history = History {
+    let mark = |tick| HistoryMark { tick, serial: tick + 1 };
+    let history = BucketHistory {
         window_ms: Some(1),
         floor_s: 2,
         default_seen: 3,
@@ -393,35 +416,35 @@ fn stored_records_and_keys_keep_their_bytes() {
         objects: 17,
         bytes: 18,
     };
-    pinned(history, "01 0101 02 03 04 010506 07 010809 0a0b 010c0d016b 0e 0f 01 0110 11 12");
-    pinned(DefaultWindow { window_ms: 2, since_s: 3, generation: 4 }, "01 02 03 04");
+    assert_encoding(history, "01 0101 02 03 04 010506 07 010809 0a0b 010c0d016b 0e 0f 01 0110 11 12");
+    assert_encoding(DefaultWindow { window_ms: 2, since_s: 3, generation: 4 }, "01 02 03 04");
     let (id, kind) = (VersionId { log_index: 5, position: 6 }, SnapshotKind::Scheduled("b".to_owned()));
-    let snapshot = Snapshot { name: "a".to_owned(), at_ms: 4, id, kind, expires_ms: Some(7) };
-    pinned(StoredSnapshot { mark: mark(2), snapshot }, "01 0203 0161 04 0506 010162 0107");
-    pinned(
-        Schedules(vec![(Schedule { name: "a".to_owned(), every_ms: 2, keep: 3 }, Some(4))]),
+    let snapshot = BucketSnapshot { name: "a".to_owned(), at_ms: 4, id, kind, expires_ms: Some(7) };
+    assert_encoding(StoredSnapshot { mark: mark(2), snapshot }, "01 0203 0161 04 0506 010162 0107");
+    assert_encoding(
+        StoredSchedules(vec![(SnapshotSchedule { name: "a".to_owned(), every_ms: 2, keep: 3 }, Some(4))]),
         "01 01 0161 02 03 0104",
     );
-    pinned(Count(2), "01 02");
-    pinned(Pass { next: BucketId(2), is_behind: true }, "01 02 01");
+    assert_encoding(HolderCount(2), "01 02");
+    assert_encoding(HistorySweepPass { next: BucketId(2), is_behind: true }, "01 02 01");
     assert_eq!(encode(&EncodedRow(vec![3, 9])).unwrap(), [1, 3, 9]);
 
-    let (keys, bucket) = (Keys::new(cairn_storage_base::types::GroupId(1), 1), "0000000000000007");
+    let (keys, bucket) = (KeyBuilder::new(cairn_storage_base::types::GroupId(1), 1), "0000000000000007");
     let at = "0000000000000002 0000000000000003";
     for (key, expected) in [
         (keys.history(BUCKET), format!("80 {bucket}")),
         (keys.default_window(), "81".to_owned()),
         (keys.shared_count(), "81 01".to_owned()),
-        (keys.row(BUCKET, b"k\0", mark(2)), format!("82 01 {bucket} 6b00ff 0001 {at}")),
-        (keys.row_index(BUCKET, mark(2), b"k\0"), format!("82 02 {bucket} {at} 6b00")),
+        (keys.history_row(BUCKET, b"k\0", mark(2)), format!("82 01 {bucket} 6b00ff 0001 {at}")),
+        (keys.row_index_entry(BUCKET, mark(2), b"k\0"), format!("82 02 {bucket} {at} 6b00")),
         (keys.snapshot(BUCKET, "a"), format!("82 03 {bucket} 61")),
         (keys.snapshot_order(BUCKET, mark(2), "a"), format!("82 04 {bucket} fffffffffffffffd fffffffffffffffc 61")),
         (keys.schedules(BUCKET), format!("82 05 {bucket}")),
-        (keys.shared_body(ManifestId([0xab; 16])), format!("82 06 {}", "ab".repeat(16))),
-        (keys.shared_set(id), "82 07 0000000000000005 00000006".to_owned()),
-        (keys.history_pass(), "83".to_owned()),
+        (keys.body_holder_count(ManifestId([0xab; 16])), format!("82 06 {}", "ab".repeat(16))),
+        (keys.annotation_holder_count(id), "82 07 0000000000000005 00000006".to_owned()),
+        (keys.history_sweep_pass(), "83".to_owned()),
     ] {
-        assert_eq!(hex::encode(&key.bytes[PREFIX_LEN..]), expected.replace(' ', ""));
+        assert_eq!(hex::encode(&key.bytes[KEY_PREFIX_LEN..]), expected.replace(' ', ""));
     }
 }
 

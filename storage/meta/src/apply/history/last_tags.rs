@@ -6,70 +6,73 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::lineage::Lineage;
-use cairn_storage_api::meta::record::{Label, VersionRecord};
-use cairn_storage_base::types::Level;
+use cairn_storage_api::meta::record::{VersionLabel, VersionRecord};
+use cairn_storage_base::types::ClusterLevel;
 
-use crate::apply::Applier;
-use crate::apply::objects::Place;
+use crate::apply::CommandApplier;
+use crate::apply::objects::ObjectRef;
 use crate::error::MetaError;
-use crate::history::timeline::Timeline;
-use crate::overlay::Read;
-use crate::schema::history::{Mark, row_mark};
+use crate::history::timeline::BucketTimeline;
+use crate::overlay::StateReader;
+use crate::schema::history::{HistoryMark, parse_row_mark};
 use crate::stored;
-use crate::stored::history::{LastTags, Row};
+use crate::stored::history::{HistoryRow, LastTags};
 
 /// The most tag sets in a record. Beyond that it keeps the oldest ones, which later writes cannot displace, and the newest.
 const MAX_TAG_SETS: usize = 8;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Records the tags of a current version that is about to be removed or replaced. Its row must have been saved.
-    pub(in crate::apply) fn save_last_tags(&mut self, place: Place<'_>) -> Result<(), MetaError> {
-        let (bucket, key) = (place.0, place.1.as_bytes());
-        let mut timeline = Timeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
-        timeline.advance();
-        let Some(live) = timeline.newest_live() else { return Ok(()) };
-        if self.level()? < Level::V5 {
+    pub(in crate::apply) fn save_last_tags(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
+        let (bucket, key) = (object.0, object.1.as_bytes());
+        let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
+        timeline.advance_clock();
+        let Some(live_mark) = timeline.newest_live_mark() else { return Ok(()) };
+        if self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
-        let Some(record) = self.overlay.load::<VersionRecord>(&self.key_of(place))? else { return Ok(()) };
-        if !self.has_new_tags(place, &record)? {
+        let Some(record) = self.overlay.load::<VersionRecord>(&self.current_version_key(object))? else {
+            return Ok(());
+        };
+        if !self.has_new_tags(object, &record)? {
             return Ok(());
         }
-        let rows = self.keys.rows_to(bucket, key).starting_at(self.keys.row(bucket, key, live).bytes);
+        let rows = self.keys.rows_for_key(bucket, key).starting_at(self.keys.history_row(bucket, key, live_mark).bytes);
         let Some((raw, _)) = self.overlay.scan(&rows, 1)?.pop() else { return Ok(()) };
-        let mark = row_mark(&raw).ok_or_else(|| MetaError::corrupt("history row", &raw))?;
-        self.add_last_tags(place, mark, vec![record.attributes.label(Label::Tags).cloned()])
+        let mark = parse_row_mark(&raw).ok_or_else(|| MetaError::corrupt("history row", &raw))?;
+        self.add_last_tags(object, mark, vec![record.attributes.label(VersionLabel::Tags).cloned()])
     }
 
     fn add_last_tags(
         &mut self,
-        (bucket, key): Place<'_>,
-        mark: Mark,
-        new: Vec<Option<Bytes>>,
+        (bucket, key): ObjectRef<'_>,
+        mark: HistoryMark,
+        new_sets: Vec<Option<Bytes>>,
     ) -> Result<(), MetaError> {
-        let slot = self.keys.last_tags(bucket, key.as_bytes(), mark);
-        let mut all = self.overlay.load::<LastTags>(&slot)?.map(|LastTags(all)| all).unwrap_or_default();
-        for tags in new {
-            if !all.contains(&tags) {
-                all.truncate(MAX_TAG_SETS - 1);
-                all.push(tags);
+        let db_key = self.keys.last_tags(bucket, key.as_bytes(), mark);
+        let mut tag_sets =
+            self.overlay.load::<LastTags>(&db_key)?.map(|LastTags(tag_sets)| tag_sets).unwrap_or_default();
+        for tags in new_sets {
+            if !tag_sets.contains(&tags) {
+                tag_sets.truncate(MAX_TAG_SETS - 1);
+                tag_sets.push(tags);
             }
         }
-        self.overlay.put(slot, &LastTags(all))
+        self.overlay.put(db_key, &LastTags(tag_sets))
     }
 
     /// Whether a version's tags were changed in place, or it has tags that the key's oldest saved version lacks.
-    fn has_new_tags(&self, (bucket, key): Place<'_>, record: &VersionRecord) -> Result<bool, MetaError> {
+    fn has_new_tags(&self, (bucket, key): ObjectRef<'_>, record: &VersionRecord) -> Result<bool, MetaError> {
         // The removal of all tags counts too, because a Deny may match the absence of a tag.
-        if Lineage::of(record).tags.is_change() {
+        if Lineage::from_record(record).tags.is_change() {
             return Ok(true);
         }
-        let Some(tags) = record.attributes.label(Label::Tags) else { return Ok(false) };
+        let Some(tags) = record.attributes.label(VersionLabel::Tags) else { return Ok(false) };
         // The first row may be from before the key existed.
-        let rows = self.overlay.scan(&self.keys.rows_to(bucket, key.as_bytes()), 2)?;
+        let rows = self.overlay.scan(&self.keys.rows_for_key(bucket, key.as_bytes()), 2)?;
         for (raw, value) in &rows {
-            if let Row(Some(oldest)) = stored::decode::<Row<VersionRecord>>(value, raw)? {
-                return Ok(oldest.attributes.label(Label::Tags) != Some(tags));
+            if let HistoryRow(Some(oldest)) = stored::decode::<HistoryRow<VersionRecord>>(value, raw)? {
+                return Ok(oldest.attributes.label(VersionLabel::Tags) != Some(tags));
             }
         }
         Ok(rows.len() > 1)
@@ -78,13 +81,13 @@ impl Applier<'_> {
     /// Removes the record of the row at `mark`. The preceding `snapshot`, if any, gets its tags.
     pub(super) fn release_last_tags(
         &mut self,
-        (bucket, key): Place<'_>,
-        mark: Mark,
-        snapshot: Option<Mark>,
+        (bucket, key): ObjectRef<'_>,
+        mark: HistoryMark,
+        snapshot: Option<HistoryMark>,
     ) -> Result<(), MetaError> {
-        let slot = self.keys.last_tags(bucket, key.as_bytes(), mark);
-        let Some(tags) = self.overlay.load::<LastTags>(&slot)? else { return Ok(()) };
-        self.overlay.delete(slot);
+        let db_key = self.keys.last_tags(bucket, key.as_bytes(), mark);
+        let Some(tags) = self.overlay.load::<LastTags>(&db_key)? else { return Ok(()) };
+        self.overlay.delete(db_key);
         snapshot.map_or(Ok(()), |snapshot| self.add_last_tags((bucket, key), snapshot, tags.0))
     }
 }

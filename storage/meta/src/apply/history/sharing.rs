@@ -1,85 +1,92 @@
 //! Reference counts of inline bodies and annotation sets, which rows, restored versions and forks share instead of
 //! copying. One with a single holder has no count, so a group without history or forks stores none and looks none up.
 
-use cairn_storage_api::meta::record::{AnnotationSet, Body, VersionRecord};
+use cairn_storage_api::meta::record::{AnnotationSet, StoredBody, VersionRecord};
 use cairn_storage_base::types::VersionId;
 
-use crate::apply::Applier;
+use crate::apply::CommandApplier;
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::{Key, Keys};
+use crate::overlay::StateReader;
+use crate::schema::{DbKey, KeyBuilder};
 use crate::stored;
-use crate::stored::history::Count;
+use crate::stored::history::HolderCount;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Adds a reference to a version's body and annotations.
-    pub(in crate::apply) fn hold_content(&mut self, body: &Body, set: Option<AnnotationSet>) -> Result<(), MetaError> {
+    pub(in crate::apply) fn add_content_reference(
+        &mut self,
+        body: &StoredBody,
+        set: Option<AnnotationSet>,
+    ) -> Result<(), MetaError> {
         if let Some(set) = set {
-            self.add_holder(self.keys.shared_set(set.id))?;
+            self.add_holder(self.keys.annotation_holder_count(set.id))?;
         }
         match body {
-            Body::Empty | Body::DeleteMarker => Ok(()),
-            Body::Inline(id) => self.add_holder(self.keys.shared_body(*id)),
-            Body::Manifest(id) => self.share(body, *id).map(drop),
+            StoredBody::Empty | StoredBody::DeleteMarker => Ok(()),
+            StoredBody::Inline(id) => self.add_holder(self.keys.body_holder_count(*id)),
+            StoredBody::Manifest(id) => self.share_body(body, *id).map(drop),
         }
     }
 
     /// Releases a reference to a version's body and annotations.
-    pub(in crate::apply) fn release_content(
+    pub(in crate::apply) fn release_content_reference(
         &mut self,
-        body: &Body,
+        body: &StoredBody,
         set: Option<AnnotationSet>,
     ) -> Result<(), MetaError> {
         if let Some(set) = set
-            && !self.remove_holder(|keys| keys.shared_set(set.id))?
+            && !self.remove_holder(|keys| keys.annotation_holder_count(set.id))?
         {
             self.overlay.put(self.keys.dead_annotations(set.id), &set.id)?;
         }
-        self.release(body)
+        self.release_body(body)
     }
 
     /// Returns the id of a set with the annotations of `set` that the caller may change: `set` itself if the caller is
     /// its only holder, or else a copy, which replaces the caller's reference.
     pub(in crate::apply) fn unshare_annotations(&mut self, set: VersionId) -> Result<VersionId, MetaError> {
-        if !self.remove_holder(|keys| keys.shared_set(set))? {
+        if !self.remove_holder(|keys| keys.annotation_holder_count(set))? {
             return Ok(set);
         }
-        let range = self.keys.annotations_of(set, "");
+        let range = self.keys.annotations_with_prefix(set, "");
         for (raw, value) in self.overlay.scan(&range, usize::MAX)? {
             let name = raw.get(range.from.len()..).and_then(|name| std::str::from_utf8(name).ok());
             let name = name.ok_or_else(|| MetaError::corrupt("annotation", &raw))?;
             let annotation: VersionRecord = stored::decode(&value, &raw)?;
-            self.hold_content(&annotation.body, None)?;
-            self.overlay.put(self.keys.annotation(self.place, name), &annotation)?;
+            self.add_content_reference(&annotation.body, None)?;
+            self.overlay.put(self.keys.annotation(self.log_position, name), &annotation)?;
         }
-        Ok(self.place)
+        Ok(self.log_position)
     }
 
-    fn add_holder(&mut self, slot: Key) -> Result<(), MetaError> {
-        let holders = match self.overlay.load(&slot)? {
-            Some(Count(holders)) => holders,
+    fn add_holder(&mut self, count_key: DbKey) -> Result<(), MetaError> {
+        let holders = match self.overlay.load(&count_key)? {
+            Some(HolderCount(holders)) => holders,
             None => {
-                let shared = self.overlay.load(&self.keys.shared_count())?.map_or(0, |Count(shared)| shared);
-                self.overlay.put(self.keys.shared_count(), &Count(shared.saturating_add(1)))?;
+                let shared = self.overlay.load(&self.keys.shared_count())?.map_or(0, |HolderCount(shared)| shared);
+                self.overlay.put(self.keys.shared_count(), &HolderCount(shared.saturating_add(1)))?;
                 1
             }
         };
-        self.overlay.put(slot, &Count(holders.saturating_add(1)))
+        self.overlay.put(count_key, &HolderCount(holders.saturating_add(1)))
     }
 
-    /// Removes a holder from the count at `slot`, and returns whether another holder remains.
-    pub(in crate::apply) fn remove_holder(&mut self, slot: impl FnOnce(&Keys) -> Key) -> Result<bool, MetaError> {
-        let total = self.keys.shared_count();
-        let Some(Count(shared)) = self.overlay.load(&total)? else { return Ok(false) };
-        let slot = slot(&self.keys);
-        match self.overlay.load(&slot)? {
+    /// Removes a holder from the count at `count_key`, and returns whether another holder remains.
+    pub(in crate::apply) fn remove_holder(
+        &mut self,
+        count_key: impl FnOnce(&KeyBuilder) -> DbKey,
+    ) -> Result<bool, MetaError> {
+        let total_key = self.keys.shared_count();
+        let Some(HolderCount(shared)) = self.overlay.load(&total_key)? else { return Ok(false) };
+        let count_key = count_key(&self.keys);
+        match self.overlay.load(&count_key)? {
             None => return Ok(false),
-            Some(Count(holders @ 3..)) => self.overlay.put(slot, &Count(holders - 1))?,
+            Some(HolderCount(holders @ 3..)) => self.overlay.put(count_key, &HolderCount(holders - 1))?,
             Some(_) => {
-                self.overlay.delete(slot);
+                self.overlay.delete(count_key);
                 match shared {
-                    0 | 1 => self.overlay.delete(total),
-                    _ => self.overlay.put(total, &Count(shared - 1))?,
+                    0 | 1 => self.overlay.delete(total_key),
+                    _ => self.overlay.put(total_key, &HolderCount(shared - 1))?,
                 }
             }
         }

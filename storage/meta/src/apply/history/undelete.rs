@@ -6,63 +6,69 @@
 //! A new owner of the bucket's name inherits nothing, because the retained bucket keeps its id.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_api::meta::history::{Point, Snapshot, SnapshotKind};
-use cairn_storage_api::meta::record::{BucketRecord, MAX_SETTING_LEN, Quota, Setting, Usage};
-use cairn_storage_api::meta::undelete::{self, SNAPSHOT};
-use cairn_storage_base::types::{BucketId, Level, UnixMillis, UserId};
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
+use cairn_storage_api::meta::history::{BucketSnapshot, HistoryPoint, SnapshotKind};
+use cairn_storage_api::meta::record::{BucketRecord, BucketSetting, BucketUsage, MAX_SETTING_LEN, Quota};
+use cairn_storage_api::meta::undelete::{self, BEFORE_DELETE_SNAPSHOT};
+use cairn_storage_base::types::{BucketId, ClusterLevel, UnixMillis, UserId};
 
-use crate::apply::{Applied, Applier, increase, require};
+use crate::apply::{ApplyResult, CommandApplier, increase, require_valid};
 use crate::error::MetaError;
-use crate::history::timeline::Timeline;
-use crate::overlay::Read;
-use crate::schema::timed;
-use crate::stored::history::{Schedules, StoredSnapshot};
-use crate::stored::undelete::{DeleteRun, Retained};
-use crate::stored::{Flag, StoredBucket, StoredSetting};
+use crate::history::timeline::BucketTimeline;
+use crate::overlay::StateReader;
+use crate::schema::parse_time_and_id;
+use crate::stored::history::{StoredSchedules, StoredSnapshot};
+use crate::stored::undelete::{DeleteRun, RetainedBucket};
+use crate::stored::{PresenceFlag, StoredBucket, StoredSetting};
 
 /// After an undelete, the snapshot lasts for the window, but at least this long.
-const MIN_SNAPSHOT_MS: u64 = 24 * 60 * 60 * 1000;
+const MIN_SNAPSHOT_LIFETIME_MS: u64 = 24 * 60 * 60 * 1000;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Retains a bucket that is about to be sealed, if it has a window. Returns whether it did.
-    pub(in crate::apply) fn retain_bucket(&mut self, bucket: BucketId) -> Applied<bool> {
-        if self.level()? < Level::V5 {
+    pub(in crate::apply) fn retain_deleted_bucket(&mut self, bucket: BucketId) -> ApplyResult<bool> {
+        if self.committed_level()? < ClusterLevel::V5 {
             return Ok(false);
         }
-        let mut timeline = self.timeline(bucket)?;
+        let mut timeline = self.load_timeline(bucket)?;
         let run: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run(bucket))?;
         self.overlay.delete(self.keys.delete_run(bucket));
         let Some(oldest_ms) = timeline.oldest_ms() else { return Ok(false) };
         let emptied_ms = match run.filter(|run| run.last_ms >= oldest_ms) {
-            Some(run) => self.pin_second(&mut timeline, run.first_ms.max(oldest_ms))?,
+            Some(run) => self.snapshot_before_deletes(&mut timeline, run.first_ms.max(oldest_ms))?,
             None => None,
         };
-        let window_ms = timeline.history.window_ms.unwrap_or(timeline.default.window_ms);
-        let retained = Retained {
+        let window_ms = timeline.history.window_ms.unwrap_or(timeline.default_window.window_ms);
+        let retained = RetainedBucket {
             deleted_ms: self.timestamp_ms,
             expires_ms: self.timestamp_ms.saturating_add(window_ms),
             emptied_ms,
             later_writes: emptied_ms.and(run).map_or(0, |run| run.writes),
             schedules: self.overlay.load(&self.keys.schedules(bucket))?.unwrap_or_default(),
-            version_base: self.origin.version_base,
+            version_base: self.restore_state.version_base,
         };
-        self.replace_schedules(timeline, &Schedules::default())?;
+        self.replace_schedules(timeline, &StoredSchedules::default())?;
         // Queued deletes must not reach the other site after an undelete.
         self.purge_replication(bucket, &mut 1)?;
         // The expiry of a feed cannot change the settings of a sealed bucket.
-        self.overlay.delete(self.keys.setting(bucket, Setting::Listened));
-        self.overlay.put(self.keys.retained_order(retained.expires_ms, bucket), &Flag)?;
-        self.overlay.put(self.keys.retained(bucket), &retained)?;
+        self.overlay.delete(self.keys.setting(bucket, BucketSetting::Listened));
+        self.overlay.put(self.keys.retained_order(retained.expires_ms, bucket), &PresenceFlag)?;
+        self.overlay.put(self.keys.retained_bucket(bucket), &retained)?;
         Ok(true)
     }
 
     /// Takes the snapshot at the start of the second of `time_ms`, and returns that time if it is within the window.
-    fn pin_second(&mut self, timeline: &mut Timeline, time_ms: UnixMillis) -> Result<Option<UnixMillis>, MetaError> {
+    fn snapshot_before_deletes(
+        &mut self,
+        timeline: &mut BucketTimeline,
+        time_ms: UnixMillis,
+    ) -> Result<Option<UnixMillis>, MetaError> {
         let at_ms = time_ms - time_ms % 1000;
-        let Ok(Some(mark)) = timeline.resolve(&self.overlay, &self.keys, &Point::Time(at_ms))? else { return Ok(None) };
-        let (name, kind) = (SNAPSHOT.to_owned(), SnapshotKind::Undo);
-        let snapshot = Snapshot { name, at_ms, id: self.place, kind, expires_ms: None };
+        let Ok(Some(mark)) = timeline.resolve_point(&self.overlay, &self.keys, &HistoryPoint::Time(at_ms))? else {
+            return Ok(None);
+        };
+        let (name, kind) = (BEFORE_DELETE_SNAPSHOT.to_owned(), SnapshotKind::Undo);
+        let snapshot = BucketSnapshot { name, at_ms, id: self.log_position, kind, expires_ms: None };
         self.add_snapshot(timeline, &StoredSnapshot { mark, snapshot })?;
         Ok(Some(at_ms))
     }
@@ -73,115 +79,125 @@ impl Applier<'_> {
         (bucket, incarnation): (BucketId, u32),
         name: &str,
         owner: UserId,
-    ) -> Applied<Outcome> {
+    ) -> ApplyResult<CommandOutcome> {
         let Some(StoredBucket::Kept { record: old, epoch, versioning }) =
             self.overlay.load(&self.keys.bucket(bucket))?
         else {
             return Err(Rejection::UnknownBucket.into());
         };
-        let next = incarnation.checked_add(1).ok_or(Rejection::UnknownBucket)?;
+        let next_incarnation = incarnation.checked_add(1).ok_or(Rejection::UnknownBucket)?;
         let is_same = old.name == name && old.owner == owner;
-        if !old.sealed && is_same && undelete::incarnation(epoch) == next {
-            return Ok(Outcome::Done);
+        if !old.sealed && is_same && undelete::bucket_incarnation(epoch) == next_incarnation {
+            return Ok(CommandOutcome::Done);
         }
-        let retained = self.load_retained(bucket, incarnation)?;
+        let retained = self.load_retained_bucket(bucket, incarnation)?;
 
         self.end_retention(bucket, &retained);
         // The usage moves from the old owner's share to the new owner's.
-        let usage: Option<Usage> = self.overlay.load(&self.keys.usage(bucket))?;
-        self.adjust_share(bucket, usage.as_ref(), None)?;
+        let usage: Option<BucketUsage> = self.overlay.load(&self.keys.bucket_usage(bucket))?;
+        self.adjust_quota_share(bucket, usage.as_ref(), None)?;
         let record = BucketRecord { name: name.to_owned(), owner, sealed: false, ..old.clone() };
-        self.put_bucket(bucket, &StoredBucket::Kept { record, epoch: undelete::first_epoch(next), versioning })?;
-        self.adjust_share(bucket, None, usage.as_ref())?;
+        self.put_bucket(
+            bucket,
+            &StoredBucket::Kept { record, epoch: undelete::first_settings_epoch(next_incarnation), versioning },
+        )?;
+        self.adjust_quota_share(bucket, None, usage.as_ref())?;
         if old.owner != owner {
             self.set_quota(bucket, usage.map(|usage| usage.quota).filter(|quota| *quota != Quota::default()))?;
         }
         increase(&mut self.state.statistics.buckets, 1);
 
-        let slot = self.keys.setting(bucket, Setting::Policy);
+        let db_key = self.keys.setting(bucket, BucketSetting::Policy);
         if old.name != name
-            && let Some(StoredSetting(policy)) = self.overlay.load(&slot)?
+            && let Some(StoredSetting(policy)) = self.overlay.load(&db_key)?
         {
-            self.overlay.put(slot, &StoredSetting(undelete::rename_in_policy(&policy, &old.name, name)))?;
+            self.overlay.put(db_key, &StoredSetting(undelete::rename_bucket_in_policy(&policy, &old.name, name)))?;
         }
-        self.resume_replication(bucket, is_same && retained.version_base == self.origin.version_base)?;
+        self.resume_replication(bucket, is_same && retained.version_base == self.restore_state.version_base)?;
 
-        let slot = self.keys.snapshot(bucket, SNAPSHOT);
-        if let Some(mut stored) = self.overlay.load::<StoredSnapshot>(&slot)? {
-            let lifetime_ms = retained.expires_ms.saturating_sub(retained.deleted_ms).max(MIN_SNAPSHOT_MS);
+        let db_key = self.keys.snapshot(bucket, BEFORE_DELETE_SNAPSHOT);
+        if let Some(mut stored) = self.overlay.load::<StoredSnapshot>(&db_key)? {
+            let lifetime_ms = retained.expires_ms.saturating_sub(retained.deleted_ms).max(MIN_SNAPSHOT_LIFETIME_MS);
             stored.snapshot.expires_ms = Some(self.timestamp_ms.saturating_add(lifetime_ms));
-            self.overlay.put(slot, &stored)?;
+            self.overlay.put(db_key, &stored)?;
         }
         // This also notes the snapshot's expiry in the history record.
-        self.replace_schedules(self.timeline(bucket)?, &retained.schedules)
+        self.replace_schedules(self.load_timeline(bucket)?, &retained.schedules)
     }
 
     /// Creates new queues for the bucket's replication rules. Unless `is_original`, it disables the rules: the bucket
     /// that has the old name, or the cluster from which the backup came, may write to the same destination.
-    fn resume_replication(&mut self, bucket: BucketId, is_original: bool) -> Applied<()> {
-        let mut rules = crate::replication::rules(&self.overlay, &self.keys, bucket)?;
+    fn resume_replication(&mut self, bucket: BucketId, is_original: bool) -> ApplyResult<()> {
+        let mut rules = crate::replication::load_replication_config(&self.overlay, &self.keys, bucket)?;
         if rules.rules.is_empty() {
             return Ok(());
         }
         rules.rules.iter_mut().for_each(|rule| rule.enabled &= is_original);
         let value = rules.encode();
         self.change_replication_rules(bucket, Some(&value))?;
-        Ok(self.overlay.put(self.keys.setting(bucket, Setting::Replication), &StoredSetting(value))?)
+        Ok(self.overlay.put(self.keys.setting(bucket, BucketSetting::Replication), &StoredSetting(value))?)
     }
 
     /// Applies `HistoryCommand::DiscardDeleted`.
-    pub(super) fn discard_deleted(&mut self, bucket: BucketId, incarnation: u32) -> Applied<Outcome> {
-        let retained = self.load_retained(bucket, incarnation)?;
-        self.discard(bucket, &retained)?;
-        Ok(Outcome::Done)
+    pub(super) fn discard_deleted_bucket(&mut self, bucket: BucketId, incarnation: u32) -> ApplyResult<CommandOutcome> {
+        let retained = self.load_retained_bucket(bucket, incarnation)?;
+        self.discard_retained_bucket(bucket, &retained)?;
+        Ok(CommandOutcome::Done)
     }
 
     /// Applies `HistoryCommand::ResealDeleted`.
-    pub(super) fn reseal_deleted(&mut self, bucket: BucketId, old: &Bytes, new: &Bytes) -> Applied<Outcome> {
-        require(new.len() <= MAX_SETTING_LEN)?;
-        let slot = self.keys.setting(bucket, Setting::Keys);
-        let is_unchanged = self.overlay.load::<StoredSetting>(&slot)?.is_some_and(|stored| stored.0 == *old);
-        if !is_unchanged || !self.overlay.contains(&self.keys.retained(bucket))? {
+    pub(super) fn reseal_deleted_bucket_keys(
+        &mut self,
+        bucket: BucketId,
+        old: &Bytes,
+        new: &Bytes,
+    ) -> ApplyResult<CommandOutcome> {
+        require_valid(new.len() <= MAX_SETTING_LEN)?;
+        let db_key = self.keys.setting(bucket, BucketSetting::Keys);
+        let is_unchanged = self.overlay.load::<StoredSetting>(&db_key)?.is_some_and(|stored| stored.0 == *old);
+        if !is_unchanged || !self.overlay.contains(&self.keys.retained_bucket(bucket))? {
             return Err(Rejection::SettingsChanged.into());
         }
-        self.overlay.put(slot, &StoredSetting(new.clone()))?;
-        Ok(Outcome::Done)
+        self.overlay.put(db_key, &StoredSetting(new.clone()))?;
+        Ok(CommandOutcome::Done)
     }
 
-    /// Discards up to `left` retained buckets that have expired. Returns whether more remain.
-    pub(in crate::apply) fn expire_retained(&mut self, left: &mut u32) -> Result<bool, MetaError> {
-        let due = self.keys.retained_expiring_before(self.state.expiry_time_ms());
-        for (key, _) in self.overlay.scan(&due, *left as usize)? {
+    /// Discards up to `remaining` retained buckets that have expired. Returns whether more remain.
+    pub(in crate::apply) fn expire_retained_buckets(&mut self, remaining: &mut u32) -> Result<bool, MetaError> {
+        let due_range = self.keys.retained_expiring_before(self.state.expiry_time_ms());
+        for (key, _) in self.overlay.scan(&due_range, *remaining as usize)? {
             let corrupt = || MetaError::corrupt("expiry of a retained bucket", &key);
-            let bucket = BucketId(u64::from_be_bytes(timed(&key).ok_or_else(corrupt)?.1));
-            let retained = self.overlay.load(&self.keys.retained(bucket))?.ok_or_else(corrupt)?;
-            self.discard(bucket, &retained)?;
-            *left -= 1;
+            let bucket = BucketId(u64::from_be_bytes(parse_time_and_id(&key).ok_or_else(corrupt)?.1));
+            let retained = self.overlay.load(&self.keys.retained_bucket(bucket))?.ok_or_else(corrupt)?;
+            self.discard_retained_bucket(bucket, &retained)?;
+            *remaining -= 1;
         }
-        Ok(!self.overlay.is_empty(&due)?)
+        Ok(!self.overlay.is_range_empty(&due_range)?)
     }
 
-    fn load_retained(&self, bucket: BucketId, incarnation: u32) -> Applied<Retained> {
-        match (self.overlay.load(&self.keys.bucket(bucket))?, self.overlay.load(&self.keys.retained(bucket))?) {
-            (Some(StoredBucket::Kept { epoch, .. }), Some(retained)) if undelete::incarnation(epoch) == incarnation => {
+    fn load_retained_bucket(&self, bucket: BucketId, incarnation: u32) -> ApplyResult<RetainedBucket> {
+        match (self.overlay.load(&self.keys.bucket(bucket))?, self.overlay.load(&self.keys.retained_bucket(bucket))?) {
+            (Some(StoredBucket::Kept { epoch, .. }), Some(retained))
+                if undelete::bucket_incarnation(epoch) == incarnation =>
+            {
                 Ok(retained)
             }
             _ => Err(Rejection::UnknownBucket.into()),
         }
     }
 
-    fn discard(&mut self, bucket: BucketId, retained: &Retained) -> Result<(), MetaError> {
+    fn discard_retained_bucket(&mut self, bucket: BucketId, retained: &RetainedBucket) -> Result<(), MetaError> {
         self.end_retention(bucket, retained);
-        if let Some(stored) = self.overlay.load(&self.keys.snapshot(bucket, SNAPSHOT))? {
-            let mut timeline = Timeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
+        if let Some(stored) = self.overlay.load(&self.keys.snapshot(bucket, BEFORE_DELETE_SNAPSHOT))? {
+            let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
             self.remove_snapshot(&mut timeline, &stored)?;
             self.put_timeline(&timeline)?;
         }
-        self.queue_purge(bucket)
+        self.queue_bucket_purge(bucket)
     }
 
-    fn end_retention(&mut self, bucket: BucketId, retained: &Retained) {
-        self.overlay.delete(self.keys.retained(bucket));
+    fn end_retention(&mut self, bucket: BucketId, retained: &RetainedBucket) {
+        self.overlay.delete(self.keys.retained_bucket(bucket));
         self.overlay.delete(self.keys.retained_order(retained.expires_ms, bucket));
     }
 }

@@ -1,16 +1,16 @@
 //! OpenID Connect provider commands. The gateway decides what their tokens grant.
 
-use cairn_storage_api::meta::command::{Outcome, Rejection};
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
 use cairn_storage_api::meta::record::{
-    Entity, MAX_CLIENT_IDS, MAX_PROVIDER_TEXT_LEN, MAX_PROVIDERS, MAX_THUMBPRINTS, OidcProvider, ProviderChange,
+    IamEntityKind, MAX_CLIENT_IDS, MAX_PROVIDER_TEXT_LEN, MAX_PROVIDERS, MAX_THUMBPRINTS, OidcProvider, ProviderChange,
 };
 
-use super::super::{Applied, Applier, require};
+use super::super::{ApplyResult, CommandApplier, require_valid};
 use super::check_limit;
-use crate::overlay::Read;
+use crate::overlay::StateReader;
 
-impl Applier<'_> {
-    pub(super) fn add_provider(&mut self, provider: &OidcProvider) -> Applied<Outcome> {
+impl CommandApplier<'_> {
+    pub(super) fn add_provider(&mut self, provider: &OidcProvider) -> ApplyResult<CommandOutcome> {
         if self.overlay.contains(&self.keys.provider(&provider.name))? {
             return Err(Rejection::Exists.into());
         }
@@ -19,8 +19,12 @@ impl Applier<'_> {
     }
 
     /// Applies `RootCommand::ChangeProvider`: changes a provider's client ids or thumbprints.
-    pub(in super::super) fn change_provider(&mut self, name: &str, change: &ProviderChange) -> Applied<Outcome> {
-        let mut provider = self.provider_of_name(name)?;
+    pub(in super::super) fn change_provider(
+        &mut self,
+        name: &str,
+        change: &ProviderChange,
+    ) -> ApplyResult<CommandOutcome> {
+        let mut provider = self.load_provider(name)?;
         match change {
             ProviderChange::AddClientId(id) if provider.client_ids.contains(id) => {}
             ProviderChange::AddClientId(id) => provider.client_ids.push(id.clone()),
@@ -31,21 +35,21 @@ impl Applier<'_> {
     }
 
     /// Applies `RootCommand::RemoveProvider`: removes a provider and its details.
-    pub(in super::super) fn remove_provider(&mut self, name: &str) -> Applied<Outcome> {
-        self.provider_of_name(name)?;
-        self.delete_details(Entity::Provider, name)?;
-        self.put_identity::<OidcProvider>(self.keys.provider(name), None)
+    pub(in super::super) fn remove_provider(&mut self, name: &str) -> ApplyResult<CommandOutcome> {
+        self.load_provider(name)?;
+        self.delete_entity_details(IamEntityKind::Provider, name)?;
+        self.put_identity_record::<OidcProvider>(self.keys.provider(name), None)
     }
 
-    pub(super) fn provider_of_name(&self, name: &str) -> Applied<OidcProvider> {
+    pub(super) fn load_provider(&self, name: &str) -> ApplyResult<OidcProvider> {
         Ok(self.overlay.load(&self.keys.provider(name))?.ok_or(Rejection::NoSuchProvider)?)
     }
 
-    fn put_provider(&mut self, provider: &OidcProvider) -> Applied<Outcome> {
+    fn put_provider(&mut self, provider: &OidcProvider) -> ApplyResult<CommandOutcome> {
         let OidcProvider { name, client_ids, thumbprints, .. } = provider;
         let mut texts = client_ids.iter().chain(thumbprints).chain([name]);
-        require(texts.all(|text| (1..=MAX_PROVIDER_TEXT_LEN).contains(&text.len())))?;
+        require_valid(texts.all(|text| (1..=MAX_PROVIDER_TEXT_LEN).contains(&text.len())))?;
         check_limit(client_ids.len() <= MAX_CLIENT_IDS && thumbprints.len() <= MAX_THUMBPRINTS)?;
-        self.put_identity(self.keys.provider(name), Some(provider))
+        self.put_identity_record(self.keys.provider(name), Some(provider))
     }
 }

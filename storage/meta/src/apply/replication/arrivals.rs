@@ -1,97 +1,105 @@
 //! Receives versions and changes of metadata that carry a lineage or an imported time. Needs cluster level 5.
 
-use cairn_storage_api::meta::command::{Command, Deletion, LockChange, Outcome, Rejection, WriteCondition};
-use cairn_storage_api::meta::lineage::{Arrival, Lineage, Revision};
-use cairn_storage_api::meta::record::{Label, VersionRecord, Versioning};
-use cairn_storage_api::meta::replication::{Metadata, ReplicaOf, Status, split_origin};
+use cairn_storage_api::meta::command::{Command, CommandOutcome, DeleteOutcome, LockChange, Rejection, WriteCondition};
+use cairn_storage_api::meta::lineage::{LabelRevision, Lineage, ReplicaArrival};
+use cairn_storage_api::meta::record::{VersionLabel, VersionRecord, Versioning};
+use cairn_storage_api::meta::replication::{ReplicaProvenance, ReplicatedMetadata, ReplicationStatus, split_origin};
 use cairn_storage_base::types::{UnixMillis, UserId, VersionId};
 
-use super::super::lineage::Field;
-use super::super::objects::Place;
-use super::super::{Applied, Applier, check_key, require};
-use super::replicas::delete;
+use super::super::lineage::ReplicatedField;
+use super::super::objects::ObjectRef;
+use super::super::{ApplyResult, CommandApplier, check_object_key, require_valid};
+use super::replicas::delete_marker_command;
 use crate::error::MetaError;
-use crate::order::Position;
+use crate::order::VersionPosition;
 
 /// Returns the command that gives a version this value.
-pub(super) fn set_metadata((bucket, key): Place<'_>, version: VersionId, value: &Metadata) -> Command {
+pub(super) fn set_metadata_command(
+    (bucket, key): ObjectRef<'_>,
+    version: VersionId,
+    value: &ReplicatedMetadata,
+) -> Command {
     let key = key.to_owned();
     match value.clone() {
-        Metadata::Tags { expected, value } => {
-            Command::SetLabel { bucket, key, version, label: Label::Tags, expected, value }
+        ReplicatedMetadata::Tags { expected, value } => {
+            Command::SetLabel { bucket, key, version, label: VersionLabel::Tags, expected, value }
         }
-        Metadata::LegalHold(is_on) => {
+        ReplicatedMetadata::LegalHold(is_on) => {
             Command::SetLock { bucket, key, version, change: LockChange::LegalHold(is_on), bypass: false }
         }
     }
 }
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `Command::PutObject` or `Command::CompleteUpload` for an arrival. The upload of a repeat is aborted.
-    pub(super) fn receive_object(
+    pub(super) fn receive_arriving_object(
         &mut self,
         command: &Command,
-        place: Place<'_>,
-        (replica, arrival): (Option<&ReplicaOf>, &Arrival),
-    ) -> Applied<Outcome> {
-        self.check_level(command.level())?;
-        if let (_, Position::Present(record)) = self.admit_arrival(place, replica, arrival)? {
+        object: ObjectRef<'_>,
+        (replica, arrival): (Option<&ReplicaProvenance>, &ReplicaArrival),
+    ) -> ApplyResult<CommandOutcome> {
+        self.check_level(command.required_level())?;
+        if let (_, VersionPosition::Present(record)) = self.validate_arrival(object, replica, arrival)? {
             if let Command::CompleteUpload { upload, .. } = command {
-                self.abort_upload(place, *upload)?;
+                self.abort_upload(object, *upload)?;
             }
-            return Ok(Outcome::AlreadyReplicated(Some(record.version)));
+            return Ok(CommandOutcome::AlreadyReplicated(Some(record.version)));
         }
-        let mut outcome = self.command(command)?;
-        let Outcome::Version(record) = &mut outcome else { return Ok(outcome) };
-        Ok(self.finish_arrival(place, record, replica)?.unwrap_or(outcome))
+        let mut outcome = self.apply_command(command)?;
+        let CommandOutcome::Version(record) = &mut outcome else { return Ok(outcome) };
+        Ok(self.finish_arrival(object, record, replica)?.unwrap_or(outcome))
     }
 
     /// Applies `ReplicationCommand::ReceiveMarker`.
     pub(super) fn receive_dated_marker(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         owner: UserId,
         condition: &WriteCondition,
-        (replica, arrival): (Option<&ReplicaOf>, &Arrival),
-    ) -> Applied<Outcome> {
-        let (versioning, position) = self.admit_arrival(place, replica, arrival)?;
-        let old = self.current(place)?;
+        (replica, arrival): (Option<&ReplicaProvenance>, &ReplicaArrival),
+    ) -> ApplyResult<CommandOutcome> {
+        let (versioning, position) = self.validate_arrival(object, replica, arrival)?;
+        let old = self.load_current_head(object)?;
         // A repeat finds the object hidden by its own marker.
-        if !matches!(position, Position::Present(_)) {
-            let is_hidden = old.is_none() && self.versions_of(place).newest()?.is_some();
+        if !matches!(position, VersionPosition::Present(_)) {
+            let is_hidden = old.is_none() && self.key_versions(object).load_newest()?.is_some();
             condition
-                .judge(old.as_ref().map(|old| &old.etag))
+                .check(old.as_ref().map(|old| &old.etag))
                 .map_err(|rejection| if is_hidden { Rejection::PreconditionFailed } else { rejection })?;
         }
-        let mut marker = self.new_marker(owner, versioning);
-        self.adopt(&mut marker, arrival);
+        let mut marker = self.new_delete_marker(owner, versioning);
+        self.adopt_arrival_lineage(&mut marker, arrival);
         match position {
-            _ if versioning == Versioning::Unversioned => return self.command(&delete(place, owner)),
-            Position::Present(record) => return Ok(Outcome::AlreadyReplicated(Some(record.version))),
-            Position::Beneath(version) => {
-                marker.version = version;
-                self.overlay.put(self.version_key(place, version), &marker)?;
+            _ if versioning == Versioning::Unversioned => {
+                return self.apply_command(&delete_marker_command(object, owner));
             }
-            Position::Newest | Position::Crowded => self.add_marker(place, versioning, old.as_ref(), &mut marker)?,
+            VersionPosition::Present(record) => return Ok(CommandOutcome::AlreadyReplicated(Some(record.version))),
+            VersionPosition::Beneath(version) => {
+                marker.version = version;
+                self.overlay.put(self.noncurrent_version_key(object, version), &marker)?;
+            }
+            VersionPosition::Newest | VersionPosition::NoFreeId => {
+                self.add_delete_marker(object, versioning, old.as_ref(), &mut marker)?
+            }
         }
-        let marked = Deletion::Marked { version: marker.version, null: marker.null };
-        Ok(self.finish_arrival(place, &mut marker, replica)?.unwrap_or(Outcome::Deletions(vec![Ok(marked)])))
+        let deletion = DeleteOutcome::Marked { version: marker.version, null: marker.null };
+        Ok(self.finish_arrival(object, &mut marker, replica)?.unwrap_or(CommandOutcome::Deletions(vec![Ok(deletion)])))
     }
 
     /// `Rejection::Invalid` for a replica whose origin is malformed, or whose bucket's versioning is not enabled.
-    fn admit_arrival(
+    fn validate_arrival(
         &self,
-        place: Place<'_>,
-        replica: Option<&ReplicaOf>,
-        arrival: &Arrival,
-    ) -> Applied<(Versioning, Position)> {
-        check_key(place.1)?;
-        let versioning = self.check_bucket(place.0)?;
-        require(
+        object: ObjectRef<'_>,
+        replica: Option<&ReplicaProvenance>,
+        arrival: &ReplicaArrival,
+    ) -> ApplyResult<(Versioning, VersionPosition)> {
+        check_object_key(object.1)?;
+        let versioning = self.require_live_bucket(object.0)?;
+        require_valid(
             replica.is_none_or(|replica| versioning == Versioning::Enabled && split_origin(&replica.origin).is_some()),
         )?;
-        match self.position_of(place, versioning, arrival)? {
-            Position::Crowded => Err(Rejection::LimitExceeded.into()),
+        match self.find_arrival_position(object, versioning, arrival)? {
+            VersionPosition::NoFreeId => Err(Rejection::LimitExceeded.into()),
             position => Ok((versioning, position)),
         }
     }
@@ -100,57 +108,71 @@ impl Applier<'_> {
     /// outcome that emits no event, because the key's state has not changed.
     fn finish_arrival(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         record: &mut VersionRecord,
-        replica: Option<&ReplicaOf>,
-    ) -> Result<Option<Outcome>, MetaError> {
-        let is_newest = record.version == self.place;
-        if let Some(ReplicaOf { origin, .. }) = replica {
-            record.attributes.set_label(Label::Replication, Some(Status::Replica { origin: origin.clone() }.encode()));
+        replica: Option<&ReplicaProvenance>,
+    ) -> Result<Option<CommandOutcome>, MetaError> {
+        let is_newest = record.version == self.log_position;
+        if let Some(ReplicaProvenance { origin, .. }) = replica {
+            record.attributes.set_label(
+                VersionLabel::Replication,
+                Some(ReplicationStatus::Replica { origin: origin.clone() }.encode()),
+            );
             let is_current = is_newest && !record.is_delete_marker();
-            self.overlay
-                .put(if is_current { self.key_of(place) } else { self.version_key(place, record.version) }, record)?;
+            self.overlay.put(
+                if is_current {
+                    self.current_version_key(object)
+                } else {
+                    self.noncurrent_version_key(object, record.version)
+                },
+                record,
+            )?;
         } else if is_newest {
-            self.queue_added(place, record.version)?;
+            self.queue_added_version(object, record.version)?;
         } else {
-            self.queue_metadata(place, record.version)?;
+            self.queue_metadata_change(object, record.version)?;
         }
-        Ok((!is_newest).then_some(Outcome::AlreadyReplicated(Some(record.version))))
+        Ok((!is_newest).then_some(CommandOutcome::AlreadyReplicated(Some(record.version))))
     }
 
     /// Applies `ReplicationCommand::Merge`.
     pub(super) fn merge_metadata(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         version: VersionId,
-        revision: Revision,
-        value: &Metadata,
-    ) -> Applied<Outcome> {
-        self.check_bucket(place.0)?;
-        let lineage = Lineage::of(&self.load_version(place, version)?.ok_or(Rejection::SourceChanged)?.1);
-        let (field, own) = match value {
-            Metadata::Tags { .. } => (Field::Tags, lineage.tags),
-            Metadata::LegalHold(_) => (Field::LegalHold, lineage.legal_hold),
+        revision: LabelRevision,
+        value: &ReplicatedMetadata,
+    ) -> ApplyResult<CommandOutcome> {
+        self.require_live_bucket(object.0)?;
+        let lineage = Lineage::from_record(&self.load_version(object, version)?.ok_or(Rejection::SourceChanged)?.1);
+        let (field, stored_revision) = match value {
+            ReplicatedMetadata::Tags { .. } => (ReplicatedField::Tags, lineage.tags),
+            ReplicatedMetadata::LegalHold(_) => (ReplicatedField::LegalHold, lineage.legal_hold),
         };
-        if !revision.replaces(own) {
-            return Ok(Outcome::AlreadyReplicated(Some(version)));
+        if !revision.supersedes(stored_revision) {
+            return Ok(CommandOutcome::AlreadyReplicated(Some(version)));
         }
-        self.change_metadata(&set_metadata(place, version, value), (place, version), field, Some(revision.time_ms()))
+        self.change_and_replicate_metadata(
+            &set_metadata_command(object, version, value),
+            (object, version),
+            field,
+            Some(revision.time_ms()),
+        )
     }
 
     /// Applies `ReplicationCommand::RestoreLineage`.
     pub(super) fn restore_lineage(
         &mut self,
-        place: Place<'_>,
+        object: ObjectRef<'_>,
         version: VersionId,
         modified_ms: UnixMillis,
         lineage: &Lineage,
-    ) -> Applied<Outcome> {
-        self.set_modified(place, version, modified_ms)?;
-        if let Some((slot, mut record)) = self.load_by_id(place, version)? {
-            lineage.store(&mut record);
-            self.overlay.put(slot, &record)?;
+    ) -> ApplyResult<CommandOutcome> {
+        self.set_modified_time(object, version, modified_ms)?;
+        if let Some((db_key, mut record)) = self.load_version_or_marker_by_id(object, version)? {
+            lineage.write_to_record(&mut record);
+            self.overlay.put(db_key, &record)?;
         }
-        Ok(Outcome::Done)
+        Ok(CommandOutcome::Done)
     }
 }

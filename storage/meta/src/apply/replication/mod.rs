@@ -14,78 +14,93 @@ mod rules;
 mod scan;
 mod serve;
 
-use cairn_storage_api::meta::command::{Command, Envelope, LockChange, Outcome, Rejection};
-use cairn_storage_api::meta::record::{Attributes, Author, Label, Origin, Setting, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::command::{Command, CommandEnvelope, CommandOutcome, LockChange, Rejection};
+use cairn_storage_api::meta::record::{
+    BucketSetting, EventAuthor, EventOrigin, ObjectAttributes, VersionLabel, VersionRecord, VersionSelector,
+};
 use cairn_storage_api::meta::replication::ReplicationCommand;
 use cairn_storage_base::types::{BucketId, VersionId};
 
-use super::lineage::Field;
-use super::objects::Place;
-use super::{Applied, Applier};
+use super::lineage::ReplicatedField;
+use super::objects::ObjectRef;
+use super::{ApplyResult, CommandApplier};
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::Key;
-use crate::stored::replication::Replicated;
+use crate::overlay::StateReader;
+use crate::schema::DbKey;
+use crate::stored::replication::BucketReplication;
 use crate::versions;
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies an envelope's command, and queues what it changed for replication.
-    pub(super) fn command_with_replication(&mut self, envelope: &Envelope) -> Applied<Outcome> {
+    pub(super) fn apply_and_replicate(&mut self, envelope: &CommandEnvelope) -> ApplyResult<CommandOutcome> {
         let (command, author) = (&envelope.command, envelope.author.as_deref());
         match command {
             // Only this module sets the status, and only `SetBucketSetting` creates the queues.
-            Command::SetLabel { label: Label::Replication | Label::Lineage, .. } => Err(Rejection::Invalid.into()),
+            Command::SetLabel { label: VersionLabel::Replication | VersionLabel::Lineage, .. } => {
+                Err(Rejection::Invalid.into())
+            }
             Command::CreateBucketWith { settings, .. }
-                if settings.iter().any(|(setting, _)| *setting == Setting::Replication) =>
+                if settings.iter().any(|(setting, _)| *setting == BucketSetting::Replication) =>
             {
                 Err(Rejection::Invalid.into())
             }
             Command::PutObject { bucket, key, attributes, .. } => {
-                self.write_version(command, (*bucket, key), attributes)
+                self.write_and_replicate_version(command, (*bucket, key), attributes)
             }
             Command::CompleteUpload { bucket, key, upload, .. } => {
-                let attributes = self.attributes_of_upload((*bucket, key), *upload)?;
-                self.write_version(command, (*bucket, key), &attributes)
+                let attributes = self.load_upload_attributes((*bucket, key), *upload)?;
+                self.write_and_replicate_version(command, (*bucket, key), &attributes)
             }
             Command::PutObjectV1 { bucket, key, .. }
             | Command::CopyObjectV1 { bucket, key, .. }
             | Command::CopyObject { bucket, key, .. } => {
-                self.write_version(command, (*bucket, key), &Attributes::default())
+                self.write_and_replicate_version(command, (*bucket, key), &ObjectAttributes::default())
             }
-            Command::PutAnnotated(put) => self.write_version(command, (put.bucket, &put.key), &Attributes::default()),
-            Command::CopyChunks(copy) => {
-                self.write_version(command, (copy.put.bucket, &copy.put.key), &Attributes::default())
+            Command::PutAnnotated(put) => {
+                self.write_and_replicate_version(command, (put.bucket, &put.key), &ObjectAttributes::default())
             }
-            Command::SetLabel { bucket, key, version, label: Label::Tags, .. } => {
-                self.change_metadata(command, ((*bucket, key), *version), Field::Tags, None)
+            Command::CopyChunks(copy) => self.write_and_replicate_version(
+                command,
+                (copy.put.bucket, &copy.put.key),
+                &ObjectAttributes::default(),
+            ),
+            Command::SetLabel { bucket, key, version, label: VersionLabel::Tags, .. } => {
+                self.change_and_replicate_metadata(command, ((*bucket, key), *version), ReplicatedField::Tags, None)
             }
             Command::SetLock { bucket, key, version, change, .. } => {
-                let field =
-                    if matches!(change, LockChange::LegalHold(_)) { Field::LegalHold } else { Field::Retention };
-                self.change_metadata(command, ((*bucket, key), *version), field, None)
+                let field = if matches!(change, LockChange::LegalHold(_)) {
+                    ReplicatedField::LegalHold
+                } else {
+                    ReplicatedField::Retention
+                };
+                self.change_and_replicate_metadata(command, ((*bucket, key), *version), field, None)
             }
-            Command::DeleteVersions { bucket, .. } if author.is_some_and(|author| author.way == Origin::Lifecycle) => {
+            Command::DeleteVersions { bucket, .. }
+                if author.is_some_and(|author| author.way == EventOrigin::Lifecycle) =>
+            {
                 self.expire_unless_queued(*bucket, command)
             }
             Command::ExpireVersions { bucket, .. } => self.expire_unless_queued(*bucket, command),
-            Command::DeleteVersions { bucket, targets, .. } => self.delete_for_client(command, *bucket, targets),
+            Command::DeleteVersions { bucket, targets, .. } => self.apply_client_delete(command, *bucket, targets),
             _ => {
-                let outcome = self.command(command)?;
+                let outcome = self.apply_command(command)?;
                 self.queue_key_changes(command, &outcome)?;
                 if let Some(author) = author {
-                    self.emit_events_of_replica(command, &outcome, author)?;
+                    self.emit_replica_events(command, &outcome, author)?;
                 }
                 Ok(outcome)
             }
         }
     }
 
-    pub(super) fn replication(&mut self, command: &ReplicationCommand) -> Applied<Outcome> {
+    pub(super) fn apply_replication_command(&mut self, command: &ReplicationCommand) -> ApplyResult<CommandOutcome> {
         match command {
-            ReplicationCommand::Serve { bucket, server, reports } => self.serve_replication(*bucket, *server, reports),
+            ReplicationCommand::Serve { bucket, server, reports } => {
+                self.lease_queue_and_record_reports(*bucket, *server, reports)
+            }
             ReplicationCommand::Scan { bucket, limit } => self.scan_for_replication(*bucket, *limit),
             ReplicationCommand::Mark { bucket, key, owner, replica } => {
-                self.receive_marker((*bucket, key), *owner, replica)
+                self.receive_replica_marker((*bucket, key), *owner, replica)
             }
             ReplicationCommand::ReceiveMarker { bucket, key, owner, condition, replica, arrival } => {
                 self.receive_dated_marker((*bucket, key), *owner, condition, (replica.as_ref(), arrival))
@@ -97,72 +112,82 @@ impl Applier<'_> {
                 self.restore_lineage((*bucket, key), *version, *modified_ms, lineage)
             }
             ReplicationCommand::Resend { bucket, destination, versions } => {
-                self.resend((*bucket, destination), versions)
+                self.resend_versions((*bucket, destination), versions)
             }
             ReplicationCommand::Supersede { bucket, destination, owner, conflicts } => {
-                self.supersede((*bucket, destination), *owner, conflicts)
+                self.supersede_conflicts((*bucket, destination), *owner, conflicts)
             }
             ReplicationCommand::Verified { bucket, destination, site, differences, skips } => {
                 self.record_verification((*bucket, destination), *site, (*differences, *skips))
             }
-            ReplicationCommand::Observe { bucket, destination, site } => self.observe_site(*bucket, destination, *site),
+            ReplicationCommand::Observe { bucket, destination, site } => {
+                self.record_destination_site(*bucket, destination, *site)
+            }
         }
     }
 
     /// Emits the event of a delete marker or of tags that came from another site, as if a client had made the change.
-    fn emit_events_of_replica(
+    fn emit_replica_events(
         &mut self,
         command: &Command,
-        outcome: &Outcome,
-        author: &Author,
+        outcome: &CommandOutcome,
+        author: &EventAuthor,
     ) -> Result<(), MetaError> {
         let Command::Replication(command) = command else { return Ok(()) };
         let equivalent = match &**command {
             ReplicationCommand::Mark { bucket, key, owner, .. }
-            | ReplicationCommand::ReceiveMarker { bucket, key, owner, .. } => replicas::delete((*bucket, key), *owner),
-            ReplicationCommand::Merge { bucket, key, version, value, .. } if *outcome == Outcome::Done => {
-                arrivals::set_metadata((*bucket, key), *version, value)
+            | ReplicationCommand::ReceiveMarker { bucket, key, owner, .. } => {
+                replicas::delete_marker_command((*bucket, key), *owner)
+            }
+            ReplicationCommand::Merge { bucket, key, version, value, .. } if *outcome == CommandOutcome::Done => {
+                arrivals::set_metadata_command((*bucket, key), *version, value)
             }
             _ => return Ok(()),
         };
         self.emit_events(&equivalent, outcome, author)
     }
 
-    /// Removes the replication records of a deleted bucket. That is one range deletion, and counts as one of `left`.
-    pub(super) fn purge_replication(&mut self, bucket: BucketId, left: &mut u32) -> Result<(), MetaError> {
-        if *left > 0 && self.replicated(bucket)?.is_some() {
-            self.overlay.drop_range(self.keys.replication_records(bucket));
-            self.overlay.delete(self.keys.replicated(bucket));
-            *left -= 1;
+    /// Removes the replication records of a deleted bucket. That is one range deletion, and counts as one of `remaining`.
+    pub(super) fn purge_replication(&mut self, bucket: BucketId, remaining: &mut u32) -> Result<(), MetaError> {
+        if *remaining > 0 && self.load_replication_state(bucket)?.is_some() {
+            self.overlay.delete_range(self.keys.replication_records(bucket));
+            self.overlay.delete(self.keys.replication_state(bucket));
+            *remaining -= 1;
         }
         Ok(())
     }
 
-    fn replicated(&self, bucket: BucketId) -> Result<Option<Replicated>, MetaError> {
-        self.overlay.load(&self.keys.replicated(bucket))
+    fn load_replication_state(&self, bucket: BucketId) -> Result<Option<BucketReplication>, MetaError> {
+        self.overlay.load(&self.keys.replication_state(bucket))
     }
 
     /// Writes a bucket's replication state, or removes it if it has no queues.
-    fn put_replicated(&mut self, bucket: BucketId, replicated: &Replicated) -> Result<(), MetaError> {
-        if replicated.queues.is_empty() && replicated.retired.is_empty() {
-            self.overlay.delete(self.keys.replicated(bucket));
+    fn put_replication_state(&mut self, bucket: BucketId, replication: &BucketReplication) -> Result<(), MetaError> {
+        if replication.queues.is_empty() && replication.retired.is_empty() {
+            self.overlay.delete(self.keys.replication_state(bucket));
             return Ok(());
         }
-        self.overlay.put(self.keys.replicated(bucket), replicated)
+        self.overlay.put(self.keys.replication_state(bucket), replication)
     }
 
     /// Returns the database key and record of a version or a delete marker, unless it is gone.
     fn load_version_or_marker(
         &self,
-        place: Place<'_>,
-        which: VersionSelector,
-    ) -> Result<Option<(Key, VersionRecord)>, MetaError> {
-        let Some(slot) = versions::slot(&self.overlay, &self.keys, place, which)? else { return Ok(None) };
-        Ok(self.overlay.load(&slot)?.map(|record| (slot, record)))
+        object: ObjectRef<'_>,
+        selector: VersionSelector,
+    ) -> Result<Option<(DbKey, VersionRecord)>, MetaError> {
+        let Some(db_key) = versions::find_version_key(&self.overlay, &self.keys, object, selector)? else {
+            return Ok(None);
+        };
+        Ok(self.overlay.load(&db_key)?.map(|record| (db_key, record)))
     }
 
-    fn load_by_id(&self, place: Place<'_>, version: VersionId) -> Result<Option<(Key, VersionRecord)>, MetaError> {
-        self.load_version_or_marker(place, VersionSelector::Id(version))
+    fn load_version_or_marker_by_id(
+        &self,
+        object: ObjectRef<'_>,
+        version: VersionId,
+    ) -> Result<Option<(DbKey, VersionRecord)>, MetaError> {
+        self.load_version_or_marker(object, VersionSelector::Id(version))
     }
 }
 

@@ -3,22 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cairn_storage_api::meta::command::{Deletion, Rejection};
-use cairn_storage_api::meta::record::{Label, Origin, VersionSelector};
-use cairn_storage_api::meta::replication::{Change, Entry, Report, Rule, Sent, Status};
+use cairn_storage_api::meta::command::{DeleteOutcome, Rejection};
+use cairn_storage_api::meta::record::{EventOrigin, VersionLabel, VersionSelector};
+use cairn_storage_api::meta::replication::{
+    ReplicationChange, ReplicationEntry, ReplicationRule, ReplicationStatus, SendOutcome, SendReport,
+};
 use cairn_storage_base::types::VersionId;
 
-use super::testing::{Source, TAGGED, done, report, rule};
-use crate::check::check;
-use crate::testing::{dump, fresh_store};
+use super::testing::{TAGS_LABEL, TestSourceBucket, report, rule, success_report};
+use crate::check::check_invariants;
+use crate::testing::{dump_records, fresh_store};
 
 const KEYS: [&str; 5] = ["a", "a\0", "a/1", "a/2", "b"];
 const TARGETS: [&str; 2] = ["one", "two"];
 
-type Name = (String, VersionId);
+type KeyAndVersion = (String, VersionId);
 
 #[derive(Clone, Copy, Default)]
-struct Version {
+struct ModeledVersion {
     is_marker: bool,
     is_tagged: bool,
     /// How often the tags have changed.
@@ -27,128 +29,131 @@ struct Version {
 
 /// What the model knows about one destination, since the rules began to name it.
 #[derive(Default)]
-struct Remote {
+struct ModelDestination {
     /// The versions that must be queued.
-    owed: BTreeSet<Name>,
+    expected_queue: BTreeSet<KeyAndVersion>,
     /// The versions that arrived, in order, with repeats.
-    arrived: Vec<Name>,
+    arrived: Vec<KeyAndVersion>,
     /// The entries that the sender has read and not yet sent.
-    page: Vec<Entry>,
+    page: Vec<ReplicationEntry>,
     /// The reports that the sender has not yet made, each with the count of tag changes that it sent.
-    unreported: Vec<(Report, u32)>,
+    unreported: Vec<(SendReport, u32)>,
 }
 
-struct World {
-    source: Source,
+struct ReplicationModel {
+    source: TestSourceBucket,
     random: u64,
-    rules: Vec<Rule>,
-    versions: BTreeMap<Name, Version>,
-    remotes: BTreeMap<&'static str, Remote>,
+    rules: Vec<ReplicationRule>,
+    versions: BTreeMap<KeyAndVersion, ModeledVersion>,
+    remotes: BTreeMap<&'static str, ModelDestination>,
 }
 
-impl World {
-    fn below(&mut self, bound: usize) -> usize {
+impl ReplicationModel {
+    fn random_below(&mut self, bound: usize) -> usize {
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.random >> 33) as usize % bound
     }
 
-    fn any_version(&mut self) -> Option<(Name, Version)> {
-        let index = self.below(self.versions.len().max(1));
+    fn any_version(&mut self) -> Option<(KeyAndVersion, ModeledVersion)> {
+        let index = self.random_below(self.versions.len().max(1));
         self.versions.iter().nth(index).map(|(name, version)| (name.clone(), *version))
     }
 
     /// Returns the rule that sends a version to `target`. Later rules have higher priorities.
-    fn rule(&self, target: &str, key: &str, version: Version) -> Option<&Rule> {
-        let own = self.rules.iter().rev().filter(|rule| rule.enabled && rule.destination.target == target);
+    fn matching_rule(&self, target: &str, key: &str, version: ModeledVersion) -> Option<&ReplicationRule> {
+        let target_rules = self.rules.iter().rev().filter(|rule| rule.enabled && rule.destination.target == target);
         let mut matching =
-            own.filter(|rule| key.starts_with(&rule.prefix) && (rule.tags.is_empty() || version.is_tagged));
+            target_rules.filter(|rule| key.starts_with(&rule.prefix) && (rule.tags.is_empty() || version.is_tagged));
         matching.next().filter(|rule| !version.is_marker || rule.delete_markers)
     }
 
     fn step(&mut self) {
-        self.source.0.now += self.below(50) as u64;
-        let (key, target) = (KEYS[self.below(KEYS.len())], TARGETS[self.below(TARGETS.len())]);
-        match self.below(20) {
+        self.source.0.now += self.random_below(50) as u64;
+        let (key, target) = (KEYS[self.random_below(KEYS.len())], TARGETS[self.random_below(TARGETS.len())]);
+        match self.random_below(20) {
             0..=4 => {
-                let is_tagged = self.below(2) == 0;
-                let labels = is_tagged.then_some((Label::Tags, Bytes::from_static(TAGGED)));
+                let is_tagged = self.random_below(2) == 0;
+                let labels = is_tagged.then_some((VersionLabel::Tags, Bytes::from_static(TAGS_LABEL)));
                 let id = self.source.put_with(key, labels.into_iter().collect());
-                self.add((key.to_owned(), id), Version { is_tagged, ..Version::default() });
+                self.add_version((key.to_owned(), id), ModeledVersion { is_tagged, ..ModeledVersion::default() });
             }
-            5 => match self.source.delete(key, VersionSelector::Current, Origin::Request) {
-                Ok(Deletion::Marked { version, .. }) => {
-                    self.add((key.to_owned(), version), Version { is_marker: true, ..Version::default() });
+            5 => match self.source.delete(key, VersionSelector::Current, EventOrigin::Request) {
+                Ok(DeleteOutcome::Marked { version, .. }) => {
+                    self.add_version(
+                        (key.to_owned(), version),
+                        ModeledVersion { is_marker: true, ..ModeledVersion::default() },
+                    );
                 }
                 other => panic!("{other:?}"),
             },
-            6 => self.remove(Origin::Request),
-            7 => self.remove(Origin::Lifecycle),
+            6 => self.remove_version(EventOrigin::Request),
+            7 => self.remove_version(EventOrigin::Lifecycle),
             8 | 9 => self.change_tags(),
             10 => self.change_rules(),
             11..=13 => {
-                let limit = 1 + self.below(6) as u32;
-                self.source.scan(limit);
+                let limit = 1 + self.random_below(6) as u32;
+                self.source.scan_step(limit);
             }
             _ => self.advance_sender(target, true),
         }
     }
 
-    fn add(&mut self, name: Name, version: Version) {
+    fn add_version(&mut self, name: KeyAndVersion, version: ModeledVersion) {
         for target in TARGETS {
-            let is_covered = self.rule(target, &name.0, version).is_some();
+            let is_covered = self.matching_rule(target, &name.0, version).is_some();
             if is_covered {
-                self.remotes.get_mut(target).unwrap().owed.insert(name.clone());
+                self.remotes.get_mut(target).unwrap().expected_queue.insert(name.clone());
             }
             if !self.is_scanning() {
-                assert_eq!(self.queued(target).contains(&name), is_covered);
+                assert_eq!(self.queued_versions(target).contains(&name), is_covered);
             }
         }
         self.versions.insert(name, version);
     }
 
-    fn remove(&mut self, way: Origin) {
+    fn remove_version(&mut self, origin: EventOrigin) {
         let Some((name, _)) = self.any_version() else { return };
-        let is_owed = self.remotes.values().any(|remote| remote.owed.contains(&name));
-        match self.source.delete(&name.0, VersionSelector::Id(name.1), way) {
-            Ok(Deletion::Removed { .. }) => {
-                assert!(way == Origin::Request || !is_owed, "a lifecycle removed a version that was not sent");
+        let is_owed = self.remotes.values().any(|remote| remote.expected_queue.contains(&name));
+        match self.source.delete(&name.0, VersionSelector::Id(name.1), origin) {
+            Ok(DeleteOutcome::Removed { .. }) => {
+                assert!(origin == EventOrigin::Request || !is_owed, "a lifecycle removed a version that was not sent");
                 self.versions.remove(&name);
-                self.remotes.values_mut().for_each(|remote| remote.owed.retain(|owed| *owed != name));
+                self.remotes.values_mut().for_each(|remote| remote.expected_queue.retain(|owed| *owed != name));
             }
-            other => assert_eq!((way, other), (Origin::Lifecycle, Err(Rejection::InUse))),
+            other => assert_eq!((origin, other), (EventOrigin::Lifecycle, Err(Rejection::InUse))),
         }
     }
 
     fn change_tags(&mut self) {
         let Some((name, version)) = self.any_version().filter(|(_, version)| !version.is_marker) else { return };
         self.source.toggle_tag(&name.0, name.1);
-        let changed = Version { is_tagged: !version.is_tagged, changes: version.changes + 1, ..version };
+        let changed = ModeledVersion { is_tagged: !version.is_tagged, changes: version.changes + 1, ..version };
         self.versions.insert(name.clone(), changed);
         for target in TARGETS {
-            let is_covered = self.rule(target, &name.0, changed).is_some();
+            let is_covered = self.matching_rule(target, &name.0, changed).is_some();
             if let Some(remote) = self.remotes.get_mut(target).filter(|remote| remote.arrived.contains(&name))
                 && is_covered
             {
-                remote.owed.insert(name.clone());
+                remote.expected_queue.insert(name.clone());
             }
         }
     }
 
     fn change_rules(&mut self) {
-        let random_rule = |priority| Rule {
+        let random_rule = |priority| ReplicationRule {
             priority,
-            enabled: self.below(6) > 0,
-            tags: if self.below(4) == 0 { vec![("k".into(), "v".into())] } else { Vec::new() },
-            delete_markers: self.below(3) > 0,
-            existing_objects: self.below(2) == 0,
-            ..rule(TARGETS[self.below(TARGETS.len())], ["", "a", "a/"][self.below(3)])
+            enabled: self.random_below(6) > 0,
+            tags: if self.random_below(4) == 0 { vec![("k".into(), "v".into())] } else { Vec::new() },
+            delete_markers: self.random_below(3) > 0,
+            existing_objects: self.random_below(2) == 0,
+            ..rule(TARGETS[self.random_below(TARGETS.len())], ["", "a", "a/"][self.random_below(3)])
         };
-        let mut rules: Vec<Rule> = (0..4).map(random_rule).collect();
-        rules.truncate(self.below(8));
+        let mut rules: Vec<ReplicationRule> = (0..4).map(random_rule).collect();
+        rules.truncate(self.random_below(8));
         self.configure(rules);
     }
 
-    fn configure(&mut self, rules: Vec<Rule>) {
+    fn configure(&mut self, rules: Vec<ReplicationRule>) {
         self.source.configure(&rules).unwrap();
         for target in TARGETS {
             match rules.iter().any(|rule| rule.destination.target == target) {
@@ -165,18 +170,20 @@ impl World {
         if !remote.unreported.is_empty() {
             let (reports, sent): (Vec<_>, Vec<_>) = remote.unreported.drain(..).unzip();
             // Otherwise the sender has crashed.
-            if !may_fail || self.below(5) > 0 {
-                for (report, changes) in reports.iter().zip(sent).filter(|(report, _)| report.sent != Sent::Failed) {
+            if !may_fail || self.random_below(5) > 0 {
+                for (report, changes) in
+                    reports.iter().zip(sent).filter(|(report, _)| report.sent != SendOutcome::Failed)
+                {
                     let name = (report.id.key.clone(), report.id.version);
                     if self.versions.get(&name).is_some_and(|version| version.changes == changes) {
-                        remote.owed.remove(&name);
+                        remote.expected_queue.remove(&name);
                     }
                 }
-                self.source.serve(reports);
+                self.source.submit_reports(reports);
             }
         } else if remote.page.is_empty() {
-            let limit = 1 + self.below(12) as u32;
-            remote.page = self.source.page(target, None, limit).0;
+            let limit = 1 + self.random_below(12) as u32;
+            remote.page = self.source.queue_page(target, None, limit).0;
         } else {
             let mut blocked = None;
             for entry in std::mem::take(&mut remote.page) {
@@ -185,18 +192,20 @@ impl World {
                     continue;
                 }
                 remote.unreported.push(match self.versions.get(&name).copied() {
-                    None => (report(&entry, Sent::Gone), 0),
-                    Some(_) if may_fail && self.below(6) == 0 => {
+                    None => (report(&entry, SendOutcome::Gone), 0),
+                    Some(_) if may_fail && self.random_below(6) == 0 => {
                         blocked = Some(name.0);
-                        (report(&entry, Sent::Failed), 0)
+                        (report(&entry, SendOutcome::Failed), 0)
                     }
                     Some(version) => {
-                        assert_eq!(entry.change == Change::DeleteMarker, version.is_marker);
+                        assert_eq!(entry.change == ReplicationChange::DeleteMarker, version.is_marker);
                         match entry.change {
-                            Change::Metadata => assert_eq!(entry.remote_version, Some(format!("remote {}", name.1))),
-                            Change::Version | Change::DeleteMarker => remote.arrived.push(name),
+                            ReplicationChange::Metadata => {
+                                assert_eq!(entry.remote_version, Some(format!("remote {}", name.1)))
+                            }
+                            ReplicationChange::Version | ReplicationChange::DeleteMarker => remote.arrived.push(name),
                         }
-                        (done(&entry), version.changes)
+                        (success_report(&entry), version.changes)
                     }
                 });
             }
@@ -208,51 +217,54 @@ impl World {
         self.source.backlogs().iter().any(|backlog| backlog.scanning)
     }
 
-    fn queued(&self, target: &str) -> BTreeSet<Name> {
-        self.source.entries(target).into_iter().map(|entry| (entry.id.key, entry.id.version)).collect()
+    fn queued_versions(&self, target: &str) -> BTreeSet<KeyAndVersion> {
+        self.source.queue_entries(target).into_iter().map(|entry| (entry.id.key, entry.id.version)).collect()
     }
 
     /// Checks the counters, that nothing is dropped, and the statuses. A scan holds entries back, so it must be over.
-    fn check(&self) {
-        let mut statuses: BTreeMap<Name, Status> = BTreeMap::new();
+    fn check_invariants(&self) {
+        let mut statuses: BTreeMap<KeyAndVersion, ReplicationStatus> = BTreeMap::new();
         let backlogs = self.source.backlogs();
         assert_eq!(backlogs.len(), self.remotes.len());
         for backlog in backlogs {
             let target = backlog.destination.target.as_str();
-            let entries = self.source.entries(target);
-            let count = |test: fn(&&Entry) -> bool| entries.iter().filter(test).count() as u64;
+            let entries = self.source.queue_entries(target);
+            let count = |test: fn(&&ReplicationEntry) -> bool| entries.iter().filter(test).count() as u64;
             assert!(entries.is_sorted_by(|one, next| one.id < next.id));
             assert_eq!(backlog.entries, entries.len() as u64);
-            assert_eq!(backlog.bytes, 3 * count(|entry| entry.change == Change::Version));
+            assert_eq!(backlog.bytes, 3 * count(|entry| entry.change == ReplicationChange::Version));
             assert_eq!(backlog.failed, count(|entry| entry.failed));
             assert_eq!(backlog.oldest_ms, entries.iter().map(|entry| entry.queued_ms).min());
-            assert!(self.remotes[target].owed.is_subset(&self.queued(target)), "an entry was dropped");
+            assert!(
+                self.remotes[target].expected_queue.is_subset(&self.queued_versions(target)),
+                "an entry was dropped"
+            );
             for entry in entries {
-                let status = statuses.entry((entry.id.key, entry.id.version)).or_insert(Status::Pending);
+                let status = statuses.entry((entry.id.key, entry.id.version)).or_insert(ReplicationStatus::Pending);
                 if entry.failed {
-                    *status = Status::Failed;
+                    *status = ReplicationStatus::Failed;
                 }
             }
         }
         for (name, _) in self.versions.iter().filter(|(_, version)| !version.is_marker) {
-            let status = self.source.status(&name.0, name.1).filter(|status| *status != Status::Completed);
+            let status = self.source.status(&name.0, name.1).filter(|status| *status != ReplicationStatus::Completed);
             assert_eq!(status.as_ref(), statuses.get(name), "{name:?}");
         }
     }
 
     /// Sends everything without failures, and checks that each destination ends with the newest version that it got.
     fn converge(&mut self) {
-        while self.source.scan(5) {}
+        while self.source.scan_step(5) {}
         while self.source.backlogs().iter().any(|backlog| backlog.entries > 0) {
             TARGETS.into_iter().for_each(|target| self.advance_sender(target, false));
         }
-        self.check();
+        self.check_invariants();
         for remote in self.remotes.values() {
             for key in KEYS {
                 let arrived = remote.arrived.iter().filter(|name| name.0 == key && self.versions.contains_key(name));
                 assert_eq!(arrived.clone().next_back(), arrived.clone().max(), "an older version arrived last");
                 for name in arrived.filter(|name| !self.versions[name].is_marker) {
-                    assert_eq!(self.source.status(key, name.1), Some(Status::Completed));
+                    assert_eq!(self.source.status(key, name.1), Some(ReplicationStatus::Completed));
                 }
             }
         }
@@ -261,28 +273,29 @@ impl World {
 
 #[test]
 fn every_covered_version_reaches_its_destinations_in_order() {
-    for seed in 0..cairn_storage_testing::scaled(10, 40) {
+    for seed in 0..cairn_storage_testing::default_or_full(10, 40) {
         eprintln!("seed {seed}");
-        let (source, rules) = (Source::new(&[]), Vec::new());
-        let mut world = World { source, random: seed, rules, versions: BTreeMap::new(), remotes: BTreeMap::new() };
+        let (source, rules) = (TestSourceBucket::new(&[]), Vec::new());
+        let mut world =
+            ReplicationModel { source, random: seed, rules, versions: BTreeMap::new(), remotes: BTreeMap::new() };
         for _ in 0..250 {
             world.step();
             if !world.is_scanning() {
-                world.check();
+                world.check_invariants();
             }
         }
         world.converge();
 
         // A new destination that asks for existing objects gets every version once, in order.
         world.configure(Vec::new());
-        world.configure(vec![Rule { existing_objects: true, ..rule("one", "") }]);
+        world.configure(vec![ReplicationRule { existing_objects: true, ..rule("one", "") }]);
         world.converge();
         assert!(world.remotes["one"].arrived.iter().eq(world.versions.keys()));
-        check(&world.source.0.store);
+        check_invariants(&world.source.0.store);
 
         // A replica that applies the whole log in one batch reaches the same state.
         let (replica, log) = (fresh_store(), &world.source.0.log);
         replica.apply(log, &(log.len() as u64).to_be_bytes()).unwrap();
-        assert!(dump(&replica) == dump(&world.source.0.store));
+        assert!(dump_records(&replica) == dump_records(&world.source.0.store));
     }
 }

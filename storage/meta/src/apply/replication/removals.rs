@@ -8,42 +8,44 @@
 
 use std::collections::BTreeMap;
 
-use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, Outcome};
-use cairn_storage_api::meta::lineage::{Lineage, Provenance, Stamp};
+use cairn_storage_api::meta::command::{Command, CommandOutcome, DeleteOutcome, DeleteTarget};
+use cairn_storage_api::meta::lineage::{Lineage, StampProvenance, VersionStamp};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
-use cairn_storage_api::meta::replication::{Change, Status};
+use cairn_storage_api::meta::replication::{ReplicationChange, ReplicationStatus};
 use cairn_storage_base::types::{BucketId, VersionId};
 
-use super::super::lineage::restamp;
-use super::super::objects::Place;
-use super::super::{Applied, Applier};
-use super::audit::DELETED;
-use super::rules::is_in_scope;
+use super::super::lineage::restamp_after;
+use super::super::objects::ObjectRef;
+use super::super::{ApplyResult, CommandApplier};
+use super::audit::DELETED_VERSION_SENTINEL;
+use super::rules::is_in_rule_scope;
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::stored::replication::{Omission, Queue, QueuedEntry};
+use crate::overlay::StateReader;
+use crate::stored::replication::{DestinationQueue, OmissionReason, QueuedEntry};
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies a client's `Command::DeleteVersions`.
-    pub(super) fn delete_for_client(
+    pub(super) fn apply_client_delete(
         &mut self,
         command: &Command,
         bucket: BucketId,
         targets: &[(DeleteTarget, VersionSelector)],
-    ) -> Applied<Outcome> {
-        let mut named = BTreeMap::new();
-        if self.replicated(bucket)?.is_some() && self.keeps_lineage()? {
-            for (index, (target, which)) in
-                targets.iter().enumerate().filter(|(_, one)| one.1 != VersionSelector::Current)
+    ) -> ApplyResult<CommandOutcome> {
+        let mut named_versions = BTreeMap::new();
+        if self.load_replication_state(bucket)?.is_some() && self.is_lineage_enabled()? {
+            for (index, (target, selector)) in
+                targets.iter().enumerate().filter(|(_, indexed)| indexed.1 != VersionSelector::Current)
             {
-                named.extend(self.load_version_or_marker((bucket, &target.key), *which)?.map(|found| (index, found.1)));
+                named_versions.extend(
+                    self.load_version_or_marker((bucket, &target.key), *selector)?.map(|loaded| (index, loaded.1)),
+                );
             }
         }
-        let outcome = self.command(command)?;
-        if let Outcome::Deletions(results) = &outcome {
+        let outcome = self.apply_command(command)?;
+        if let CommandOutcome::Deletions(results) = &outcome {
             let mut removed: BTreeMap<&str, Vec<VersionRecord>> = BTreeMap::new();
-            for (index, record) in named {
-                if let Some(Ok(Deletion::Removed { .. })) = results.get(index) {
+            for (index, record) in named_versions {
+                if let Some(Ok(DeleteOutcome::Removed { .. })) = results.get(index) {
                     removed.entry(&targets[index].0.key).or_default().push(record);
                 }
             }
@@ -57,41 +59,45 @@ impl Applier<'_> {
 
     /// Counts the removal of versions as skipped where a destination may still show one of them. An uncovered version
     /// gets a stamp after theirs, so that it can be sent again, and so that they cannot cover it by coming back.
-    fn record_removals(&mut self, place: Place<'_>, removed: &[VersionRecord]) -> Result<(), MetaError> {
-        let (Some(mut replicated), key) = (self.replicated(place.0)?, place.1) else { return Ok(()) };
-        let rules = self.replication_rules(place.0)?;
+    fn record_removals(&mut self, object: ObjectRef<'_>, removed: &[VersionRecord]) -> Result<(), MetaError> {
+        let (Some(mut replication), key) = (self.load_replication_state(object.0)?, object.1) else { return Ok(()) };
+        let rules = self.replication_rules(object.0)?;
         let mut affected = Vec::new();
-        for queue in &replicated.queues {
-            let mut is_affected = self.omission(queue.id, key, DELETED)?.is_some();
+        for queue in &replication.queues {
+            let mut is_affected = self.load_omission(queue.id, key, DELETED_VERSION_SENTINEL)?.is_some();
             for record in removed {
-                is_affected |=
-                    is_in_scope(&rules, &queue.destination, (key, record)) && self.may_have(queue, key, record)?;
+                is_affected |= is_in_rule_scope(&rules, &queue.destination, (key, record))
+                    && self.may_destination_have(queue, key, record)?;
             }
             affected.extend(is_affected.then(|| queue.clone()));
         }
-        let latest = removed.iter().map(|record| (record.version, Lineage::of(record).stamp)).max();
+        let latest = removed.iter().map(|record| (record.version, Lineage::from_record(record).stamp)).max();
         let Some((latest, stamp)) = latest.filter(|_| !affected.is_empty()) else { return Ok(()) };
-        match self.versions_of(place).newest()? {
-            Some((slot, mut uncovered)) if uncovered.version < latest => {
-                let stamp = stamp.max(Lineage::of(&uncovered).stamp);
-                restamp(&mut uncovered, stamp, Provenance::Written);
-                self.overlay.put(slot, &uncovered)?;
-                for queue in &mut replicated.queues {
+        match self.key_versions(object).load_newest()? {
+            Some((db_key, mut uncovered)) if uncovered.version < latest => {
+                let stamp = stamp.max(Lineage::from_record(&uncovered).stamp);
+                restamp_after(&mut uncovered, stamp, StampProvenance::Written);
+                self.overlay.put(db_key, &uncovered)?;
+                for queue in &mut replication.queues {
                     self.overlay.delete(self.keys.sent_version(queue.id, key, uncovered.version));
-                    if self.overlay.contains(&queue.entry(&self.keys, key, uncovered.version))? {
-                        let change = if uncovered.is_delete_marker() { Change::DeleteMarker } else { Change::Version };
-                        self.enqueue_whole(queue, (key, &uncovered), change, None)?;
-                    } else if is_in_scope(&rules, &queue.destination, (key, &uncovered)) {
-                        self.omit(queue.id, key, uncovered.version, Omission::Skipped)?;
+                    if self.overlay.contains(&queue.entry_key(&self.keys, key, uncovered.version))? {
+                        let change = if uncovered.is_delete_marker() {
+                            ReplicationChange::DeleteMarker
+                        } else {
+                            ReplicationChange::Version
+                        };
+                        self.enqueue_whole_version(queue, (key, &uncovered), change, None)?;
+                    } else if is_in_rule_scope(&rules, &queue.destination, (key, &uncovered)) {
+                        self.record_omission(queue.id, key, uncovered.version, OmissionReason::Skipped)?;
                     }
                 }
-                self.update_status(&replicated.queues, place, uncovered.version)?;
-                self.put_replicated(place.0, &replicated)?;
+                self.update_replication_status(&replication.queues, object, uncovered.version)?;
+                self.put_replication_state(object.0, &replication)?;
             }
             Some((_, newest)) => {
                 for queue in affected {
                     if self.is_undelivered(&queue, key, newest.version)? {
-                        self.omit(queue.id, key, DELETED, Omission::Skipped)?;
+                        self.record_omission(queue.id, key, DELETED_VERSION_SENTINEL, OmissionReason::Skipped)?;
                     }
                 }
             }
@@ -100,7 +106,7 @@ impl Applier<'_> {
                 for queue in affected {
                     // A delivered delete marker goes on hiding the key at the destination.
                     if !(last.is_some_and(VersionRecord::is_delete_marker) && self.was_sent(&queue, key, latest)?) {
-                        self.omit(queue.id, key, DELETED, Omission::Skipped)?;
+                        self.record_omission(queue.id, key, DELETED_VERSION_SENTINEL, OmissionReason::Skipped)?;
                     }
                 }
             }
@@ -109,42 +115,48 @@ impl Applier<'_> {
     }
 
     /// Whether a queue's destination may have a version.
-    fn may_have(&self, queue: &Queue, key: &str, record: &VersionRecord) -> Result<bool, MetaError> {
-        let lineage = Lineage::of(record);
+    fn may_destination_have(
+        &self,
+        queue: &DestinationQueue,
+        key: &str,
+        record: &VersionRecord,
+    ) -> Result<bool, MetaError> {
+        let lineage = Lineage::from_record(record);
         if lineage.site.is_some() || lineage.stamp.step > 0 || self.was_sent(queue, key, record.version)? {
             return Ok(true);
         }
         // An earlier queue may have sent it, and a delete marker has no status that would show that.
-        let has_status = record.is_delete_marker() || Status::of(&record.attributes).is_some();
+        let has_status = record.is_delete_marker() || ReplicationStatus::from_attributes(&record.attributes).is_some();
         Ok(has_status && !self.is_undelivered(queue, key, record.version)?)
     }
 
-    fn is_undelivered(&self, queue: &Queue, key: &str, version: VersionId) -> Result<bool, MetaError> {
-        let entry: Option<QueuedEntry> = self.overlay.load(&queue.entry(&self.keys, key, version))?;
-        Ok(entry.is_some_and(|entry| entry.change != Change::Metadata)
-            || self.omission(queue.id, key, version)?.is_some())
+    fn is_undelivered(&self, queue: &DestinationQueue, key: &str, version: VersionId) -> Result<bool, MetaError> {
+        let entry: Option<QueuedEntry> = self.overlay.load(&queue.entry_key(&self.keys, key, version))?;
+        Ok(entry.is_some_and(|entry| entry.change != ReplicationChange::Metadata)
+            || self.load_omission(queue.id, key, version)?.is_some())
     }
 
     /// Applies a lifecycle's delete command. Its delete markers directly follow the versions that they hide, so every
     /// site gives them the same stamp, and they never cover a write that is still on its way.
-    pub(super) fn expire(
+    pub(super) fn apply_expiration(
         &mut self,
         command: &Command,
         bucket: BucketId,
         targets: &[(&DeleteTarget, VersionSelector)],
-    ) -> Applied<Outcome> {
-        let mut hidden: Vec<(&str, Stamp)> = Vec::new();
-        if self.keeps_lineage()? {
-            for (target, which) in targets.iter().filter(|(_, which)| *which == VersionSelector::Current) {
-                let current = self.load_version_or_marker((bucket, &target.key), *which)?;
-                hidden.extend(current.map(|(_, record)| (target.key.as_str(), Lineage::of(&record).stamp)));
+    ) -> ApplyResult<CommandOutcome> {
+        let mut hidden_stamps: Vec<(&str, VersionStamp)> = Vec::new();
+        if self.is_lineage_enabled()? {
+            for (target, selector) in targets.iter().filter(|(_, selector)| *selector == VersionSelector::Current) {
+                let current = self.load_version_or_marker((bucket, &target.key), *selector)?;
+                hidden_stamps
+                    .extend(current.map(|(_, record)| (target.key.as_str(), Lineage::from_record(&record).stamp)));
             }
         }
-        let outcome = self.command(command)?;
-        for (key, stamp) in hidden {
-            if let Some((slot, mut marker)) = self.load_by_id((bucket, key), self.place)? {
-                restamp(&mut marker, stamp, Provenance::Expiration);
-                self.overlay.put(slot, &marker)?;
+        let outcome = self.apply_command(command)?;
+        for (key, stamp) in hidden_stamps {
+            if let Some((db_key, mut marker)) = self.load_version_or_marker_by_id((bucket, key), self.log_position)? {
+                restamp_after(&mut marker, stamp, StampProvenance::Expiration);
+                self.overlay.put(db_key, &marker)?;
             }
         }
         Ok(outcome)

@@ -1,130 +1,141 @@
 //! Queues the versions that a comparison found missing or different at a destination. Needs cluster level 5.
 
-use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_api::meta::lineage::{Lineage, Provenance};
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
+use cairn_storage_api::meta::lineage::{Lineage, StampProvenance};
 use cairn_storage_api::meta::record::{VersionRecord, Versioning};
-use cairn_storage_api::meta::replication::{Change, Configuration, Conflict, Destination, MAX_ENTRIES};
+use cairn_storage_api::meta::replication::{
+    MAX_QUEUE_ENTRIES, ReplicationChange, ReplicationConfig, ReplicationConflict, ReplicationDestination,
+};
 use cairn_storage_base::types::{BucketId, UserId, VersionId};
 
-use super::super::lineage::{Field, restamp};
-use super::super::{Applied, Applier, check_key, require};
-use super::rules::selecting;
+use super::super::lineage::{ReplicatedField, restamp_after};
+use super::super::{ApplyResult, CommandApplier, check_object_key, require_valid};
+use super::rules::find_sending_rule;
 use crate::error::MetaError;
-use crate::stored::replication::{Omission, Replicated};
+use crate::stored::replication::{BucketReplication, OmissionReason};
 
 /// A bucket's queues and rules, and the index of the queue that is being mended.
-struct Resync {
+struct ResyncBatch {
     bucket: BucketId,
-    replicated: Replicated,
-    rules: Configuration,
-    queue: usize,
-    queued: u32,
+    replication: BucketReplication,
+    rules: ReplicationConfig,
+    queue_index: usize,
+    queued_count: u32,
 }
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Resend`.
-    pub(super) fn resend(
+    pub(super) fn resend_versions(
         &mut self,
-        (bucket, destination): (BucketId, &Destination),
-        versions: &[(String, VersionId, Change)],
-    ) -> Applied<Outcome> {
+        (bucket, destination): (BucketId, &ReplicationDestination),
+        versions: &[(String, VersionId, ReplicationChange)],
+    ) -> ApplyResult<CommandOutcome> {
         let mut resync = self.begin_resync(bucket, destination, versions.len())?;
         for (key, version, change) in versions {
-            if let Some((_, record)) = self.load_by_id((bucket, key), *version)? {
+            if let Some((_, record)) = self.load_version_or_marker_by_id((bucket, key), *version)? {
                 // At a destination that orders by arrival, an older version would cover the newest.
-                let is_older = self.versions_of((bucket, key)).newest()?.is_some_and(|own| own.1.version != *version);
-                self.queue_again(&mut resync, (key, &record), is_older || *change == Change::Metadata)?;
+                let is_older =
+                    self.key_versions((bucket, key)).load_newest()?.is_some_and(|newest| newest.1.version != *version);
+                self.requeue_version(&mut resync, (key, &record), is_older || *change == ReplicationChange::Metadata)?;
             }
         }
         self.finish_resync(&resync)
     }
 
     /// Applies `ReplicationCommand::Supersede`.
-    pub(super) fn supersede(
+    pub(super) fn supersede_conflicts(
         &mut self,
-        (bucket, destination): (BucketId, &Destination),
+        (bucket, destination): (BucketId, &ReplicationDestination),
         owner: UserId,
-        conflicts: &[Conflict],
-    ) -> Applied<Outcome> {
-        conflicts.iter().try_for_each(|conflict| check_key(&conflict.key))?;
+        conflicts: &[ReplicationConflict],
+    ) -> ApplyResult<CommandOutcome> {
+        conflicts.iter().try_for_each(|conflict| check_object_key(&conflict.key))?;
         let mut resync = self.begin_resync(bucket, destination, conflicts.len())?;
-        for Conflict { key, version, theirs } in conflicts {
-            let place = (bucket, key.as_str());
-            let newest = self.versions_of(place).newest()?.map(|(_, record)| record.version);
+        for ReplicationConflict { key, version, theirs: remote } in conflicts {
+            let object = (bucket, key.as_str());
+            let newest = self.key_versions(object).load_newest()?.map(|(_, record)| record.version);
             let version = match (*version, newest) {
                 (Some(version), _) => version,
                 (None, None)
-                    if resync.rules.rule_for(destination, key, None).is_some_and(|rule| rule.delete_markers) =>
+                    if resync.rules.matching_rule(destination, key, None).is_some_and(|rule| rule.delete_markers) =>
                 {
-                    self.mark_deleted(place, owner, Versioning::Enabled, None)?;
-                    self.place
+                    self.hide_behind_delete_marker(object, owner, Versioning::Enabled, None)?;
+                    self.log_position
                 }
                 (None, _) => continue,
             };
-            let Some((slot, mut record)) = self.load_by_id(place, version)? else { continue };
-            let own = Lineage::of(&record);
-            let copy = theirs.filter(|theirs| theirs.is_same_version(&own));
+            let Some((db_key, mut record)) = self.load_version_or_marker_by_id(object, version)? else { continue };
+            let local = Lineage::from_record(&record);
+            let copy = remote.filter(|remote| remote.is_same_version(&local));
             let is_covered = copy.is_none() && newest.is_some_and(|newest| newest != version);
-            if is_covered || selecting(&resync.rules, destination, (key, &record)).is_none() {
+            if is_covered || find_sending_rule(&resync.rules, destination, (key, &record)).is_none() {
                 continue;
             }
             if let Some(copy) = copy {
-                Lineage { tags: own.tags.max(copy.tags), legal_hold: own.legal_hold.max(copy.legal_hold), ..own }
-                    .store(&mut record);
-                for (field, is_later) in
-                    [(Field::Tags, copy.tags > own.tags), (Field::LegalHold, copy.legal_hold > own.legal_hold)]
-                {
+                Lineage { tags: local.tags.max(copy.tags), legal_hold: local.legal_hold.max(copy.legal_hold), ..local }
+                    .write_to_record(&mut record);
+                for (field, is_later) in [
+                    (ReplicatedField::Tags, copy.tags > local.tags),
+                    (ReplicatedField::LegalHold, copy.legal_hold > local.legal_hold),
+                ] {
                     if is_later {
-                        self.revise(&mut record, field, None);
+                        self.record_revision(&mut record, field, None);
                     }
                 }
             } else {
-                restamp(
+                restamp_after(
                     &mut record,
-                    theirs.map_or(own.stamp, |theirs| theirs.stamp.max(own.stamp)),
-                    Provenance::Written,
+                    remote.map_or(local.stamp, |remote| remote.stamp.max(local.stamp)),
+                    StampProvenance::Written,
                 );
             }
-            self.overlay.put(slot, &record)?;
+            self.overlay.put(db_key, &record)?;
             // The other destinations now have an outdated lineage.
-            for other in resync.replicated.queues.iter().filter(|other| other.destination != *destination) {
-                if selecting(&resync.rules, &other.destination, (key, &record)).is_some() {
-                    self.omit(other.id, key, version, Omission::Skipped)?;
+            for other in resync.replication.queues.iter().filter(|other| other.destination != *destination) {
+                if find_sending_rule(&resync.rules, &other.destination, (key, &record)).is_some() {
+                    self.record_omission(other.id, key, version, OmissionReason::Skipped)?;
                 }
             }
-            self.queue_again(&mut resync, (key, &record), copy.is_some())?;
+            self.requeue_version(&mut resync, (key, &record), copy.is_some())?;
         }
         self.finish_resync(&resync)
     }
 
     /// `Rejection::SourceChanged` if no rule names the destination.
-    fn begin_resync(&self, bucket: BucketId, destination: &Destination, count: usize) -> Applied<Resync> {
-        require(self.check_bucket(bucket)? == Versioning::Enabled && count <= MAX_ENTRIES)?;
-        let replicated = self.replicated(bucket)?.unwrap_or_default();
-        let queue = replicated.queues.iter().position(|queue| queue.destination == *destination);
-        let queue = queue.ok_or(Rejection::SourceChanged)?;
-        Ok(Resync { bucket, replicated, rules: self.replication_rules(bucket)?, queue, queued: 0 })
+    fn begin_resync(
+        &self,
+        bucket: BucketId,
+        destination: &ReplicationDestination,
+        count: usize,
+    ) -> ApplyResult<ResyncBatch> {
+        require_valid(self.require_live_bucket(bucket)? == Versioning::Enabled && count <= MAX_QUEUE_ENTRIES)?;
+        let replication = self.load_replication_state(bucket)?.unwrap_or_default();
+        let queue_index = replication.queues.iter().position(|queue_index| queue_index.destination == *destination);
+        let queue_index = queue_index.ok_or(Rejection::SourceChanged)?;
+        Ok(ResyncBatch { bucket, replication, rules: self.replication_rules(bucket)?, queue_index, queued_count: 0 })
     }
 
-    fn queue_again(
+    fn requeue_version(
         &mut self,
-        resync: &mut Resync,
+        resync: &mut ResyncBatch,
         (key, record): (&str, &VersionRecord),
         only_metadata: bool,
     ) -> Result<(), MetaError> {
-        let queue = &mut resync.replicated.queues[resync.queue];
-        let Some((rule, change)) = selecting(&resync.rules, &queue.destination, (key, record)) else { return Ok(()) };
+        let queue = &mut resync.replication.queues[resync.queue_index];
+        let Some((rule, change)) = find_sending_rule(&resync.rules, &queue.destination, (key, record)) else {
+            return Ok(());
+        };
         if only_metadata {
-            self.enqueue(queue, (key, record), Change::Metadata, rule.storage_class.as_ref())?;
+            self.enqueue(queue, (key, record), ReplicationChange::Metadata, rule.storage_class.as_ref())?;
         } else {
-            self.enqueue_whole(queue, (key, record), change, rule.storage_class.as_ref())?;
+            self.enqueue_whole_version(queue, (key, record), change, rule.storage_class.as_ref())?;
         }
-        resync.queued += 1;
-        self.update_status(&resync.replicated.queues, (resync.bucket, key), record.version)
+        resync.queued_count += 1;
+        self.update_replication_status(&resync.replication.queues, (resync.bucket, key), record.version)
     }
 
-    fn finish_resync(&mut self, resync: &Resync) -> Applied<Outcome> {
-        self.put_replicated(resync.bucket, &resync.replicated)?;
-        Ok(Outcome::Progress { taken: resync.queued, more: false })
+    fn finish_resync(&mut self, resync: &ResyncBatch) -> ApplyResult<CommandOutcome> {
+        self.put_replication_state(resync.bucket, &resync.replication)?;
+        Ok(CommandOutcome::Progress { taken: resync.queued_count, more: false })
     }
 }

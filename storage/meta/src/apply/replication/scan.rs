@@ -6,66 +6,69 @@
 
 use std::cmp::Reverse;
 
-use cairn_storage_api::meta::command::Outcome;
-use cairn_storage_api::meta::record::{Label, VersionRecord};
-use cairn_storage_api::meta::replication::{Change, Configuration, MAX_ENTRIES};
+use cairn_storage_api::meta::command::CommandOutcome;
+use cairn_storage_api::meta::record::{VersionLabel, VersionRecord};
+use cairn_storage_api::meta::replication::{MAX_QUEUE_ENTRIES, ReplicationChange, ReplicationConfig};
 use cairn_storage_base::types::BucketId;
 
-use super::super::{Applied, Applier};
-use super::rules::{is_replica, selecting};
+use super::super::{ApplyResult, CommandApplier};
+use super::rules::{find_sending_rule, is_replica};
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::schema::{current_key, versioned_key};
+use crate::overlay::StateReader;
+use crate::schema::{parse_current_key, parse_noncurrent_key};
 use crate::stored;
-use crate::stored::replication::{Omission, Queue, QueuedEntry, Replicated, ScanCursor};
+use crate::stored::replication::{
+    BucketReplication, DestinationQueue, OmissionReason, QueuedEntry, ReplicationScanCursor,
+};
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Scan`: does one step of one queue's work.
-    pub(super) fn scan_for_replication(&mut self, bucket: BucketId, limit: u32) -> Applied<Outcome> {
-        self.check_bucket(bucket)?;
-        let Some(mut replicated) = self.replicated(bucket)? else {
-            return Ok(Outcome::Progress { taken: 0, more: false });
+    pub(super) fn scan_for_replication(&mut self, bucket: BucketId, limit: u32) -> ApplyResult<CommandOutcome> {
+        self.require_live_bucket(bucket)?;
+        let Some(mut replication) = self.load_replication_state(bucket)? else {
+            return Ok(CommandOutcome::Progress { taken: 0, more: false });
         };
-        let limit = (limit as usize).clamp(1, MAX_ENTRIES);
-        let taken = match replicated.retired.pop() {
-            Some(queue) => self.empty_retired(&mut replicated, queue, limit)?,
-            None => self.queue_existing(&mut replicated.queues, limit)?,
+        let limit = (limit as usize).clamp(1, MAX_QUEUE_ENTRIES);
+        let taken = match replication.retired.pop() {
+            Some(queue) => self.drain_retired_queue(&mut replication, queue, limit)?,
+            None => self.queue_existing_versions(&mut replication.queues, limit)?,
         };
-        self.put_replicated(bucket, &replicated)?;
-        let more = !replicated.retired.is_empty() || replicated.queues.iter().any(|queue| queue.scan.is_some());
-        Ok(Outcome::Progress { taken: u32::try_from(taken).unwrap_or(u32::MAX), more })
+        self.put_replication_state(bucket, &replication)?;
+        let more = !replication.retired.is_empty() || replication.queues.iter().any(|queue| queue.scan.is_some());
+        Ok(CommandOutcome::Progress { taken: u32::try_from(taken).unwrap_or(u32::MAX), more })
     }
 
     /// Removes up to `limit` entries of a retired queue, and puts the queue back unless that empties it.
-    fn empty_retired(
+    fn drain_retired_queue(
         &mut self,
-        replicated: &mut Replicated,
-        mut queue: Queue,
+        replication: &mut BucketReplication,
+        mut queue: DestinationQueue,
         limit: usize,
     ) -> Result<usize, MetaError> {
-        let entries = self.first_entries(&queue, limit)?;
+        let entries = self.first_queue_entries(&queue, limit)?;
         for (key, version, entry) in &entries {
             self.dequeue(&mut queue, (key, *version), entry);
-            self.update_status(&replicated.queues, (queue.id.bucket, key), *version)?;
+            self.update_replication_status(&replication.queues, (queue.id.bucket, key), *version)?;
         }
         if queue.entries == 0 || entries.is_empty() {
-            self.overlay.drop_range(self.keys.queue_records(queue.id));
+            self.overlay.delete_range(self.keys.queue_records(queue.id));
         } else {
-            self.update_bounds(&mut queue)?;
-            replicated.retired.push(queue);
+            self.update_queue_bounds(&mut queue)?;
+            replication.retired.push(queue);
         }
         Ok(entries.len())
     }
 
     /// Examines up to `limit` versions for the first queue that is being scanned.
-    fn queue_existing(&mut self, queues: &mut [Queue], limit: usize) -> Result<usize, MetaError> {
-        let Some((queue, mut cursor)) = queues.iter_mut().find_map(|queue| queue.scan.take().map(|at| (queue, at)))
+    fn queue_existing_versions(&mut self, queues: &mut [DestinationQueue], limit: usize) -> Result<usize, MetaError> {
+        let Some((queue, mut cursor)) =
+            queues.iter_mut().find_map(|queue| queue.scan.take().map(|scan_cursor| (queue, scan_cursor)))
         else {
             return Ok(0);
         };
         let bucket = queue.id.bucket;
         let rules = self.replication_rules(bucket)?;
-        let mut versions = self.versions_from(bucket, &cursor, limit + 1)?;
+        let mut versions = self.load_versions_after(bucket, &cursor, limit + 1)?;
         let more = versions.len() > limit;
         versions.truncate(limit);
         let mut queued = Vec::new();
@@ -76,85 +79,94 @@ impl Applier<'_> {
                 continue;
             }
             let was_sent = self.was_sent(queue, key, record.version)?;
-            if was_sent && !self.keeps_lineage()? {
-                cursor = ScanCursor { key: format!("{key}\0"), examined: None };
+            if was_sent && !self.is_lineage_enabled()? {
+                cursor = ReplicationScanCursor { key: format!("{key}\0"), examined: None };
                 continue;
             }
             is_beneath = was_sent || is_beneath && *key == cursor.key;
-            if (!was_sent || self.omission(queue.id, key, record.version)?.is_some())
-                && self.queue_if_existing(queue, &rules, (key, record), is_beneath)?
+            if (!was_sent || self.load_omission(queue.id, key, record.version)?.is_some())
+                && self.queue_existing_if_covered(queue, &rules, (key, record), is_beneath)?
             {
                 queued.push((key, record.version));
             }
-            cursor = ScanCursor { key: key.clone(), examined: Some(record.version) };
+            cursor = ReplicationScanCursor { key: key.clone(), examined: Some(record.version) };
         }
         if is_beneath && !self.is_sent_or_offered(queue, &cursor)? {
             // The next step could not tell that the key's remaining versions lie beneath one that was sent.
-            cursor = ScanCursor { key: format!("{}\0", cursor.key), examined: None };
+            cursor = ReplicationScanCursor { key: format!("{}\0", cursor.key), examined: None };
         }
         queue.scan = more.then_some(cursor);
         for (key, version) in queued {
-            self.update_status(queues, (bucket, key), version)?;
+            self.update_replication_status(queues, (bucket, key), version)?;
         }
         Ok(versions.len())
     }
 
-    /// Whether the last examined version was sent, or is queued as `Change::Metadata`. Never below level 5.
-    fn is_sent_or_offered(&self, queue: &Queue, ScanCursor { key, examined }: &ScanCursor) -> Result<bool, MetaError> {
+    /// Whether the last examined version was sent, or is queued as `ReplicationChange::Metadata`. Never below level 5.
+    fn is_sent_or_offered(
+        &self,
+        queue: &DestinationQueue,
+        ReplicationScanCursor { key, examined }: &ReplicationScanCursor,
+    ) -> Result<bool, MetaError> {
         let Some(version) = *examined else { return Ok(false) };
-        let entry: Option<QueuedEntry> = self.overlay.load(&queue.entry(&self.keys, key, version))?;
-        Ok(self.keeps_lineage()?
-            && (entry.is_some_and(|entry| entry.change == Change::Metadata) || self.was_sent(queue, key, version)?))
+        let entry: Option<QueuedEntry> = self.overlay.load(&queue.entry_key(&self.keys, key, version))?;
+        Ok(self.is_lineage_enabled()?
+            && (entry.is_some_and(|entry| entry.change == ReplicationChange::Metadata)
+                || self.was_sent(queue, key, version)?))
     }
 
     /// Queues a version if a rule for existing objects covers it. Returns whether it added an entry.
-    fn queue_if_existing(
+    fn queue_existing_if_covered(
         &mut self,
-        queue: &mut Queue,
-        rules: &Configuration,
+        queue: &mut DestinationQueue,
+        rules: &ReplicationConfig,
         (key, record): (&str, &VersionRecord),
         is_beneath: bool,
     ) -> Result<bool, MetaError> {
-        let slot = queue.entry(&self.keys, key, record.version);
-        if let Some(entry) = self.overlay.load::<QueuedEntry>(&slot)? {
+        let db_key = queue.entry_key(&self.keys, key, record.version);
+        if let Some(entry) = self.overlay.load::<QueuedEntry>(&db_key)? {
             // An attempt may be in flight since before the scan. It must be repeated after the older versions.
-            self.overlay.put(slot, &QueuedEntry { first_revision: self.place, revision: self.place, ..entry })?;
+            self.overlay.put(
+                db_key,
+                &QueuedEntry { first_revision: self.log_position, revision: self.log_position, ..entry },
+            )?;
             return Ok(false);
         }
-        let rule = rules.rule_for(&queue.destination, key, record.attributes.label(Label::Tags));
-        if !rule.is_some_and(|rule| rule.existing_objects) || is_replica(record) && !self.keeps_lineage()? {
+        let rule = rules.matching_rule(&queue.destination, key, record.attributes.label(VersionLabel::Tags));
+        if !rule.is_some_and(|rule| rule.existing_objects) || is_replica(record) && !self.is_lineage_enabled()? {
             return Ok(false);
         }
-        let Some((rule, change)) = selecting(rules, &queue.destination, (key, record)) else {
+        let Some((rule, change)) = find_sending_rule(rules, &queue.destination, (key, record)) else {
             if !record.is_delete_marker() {
-                self.omit(queue.id, key, record.version, Omission::Skipped)?;
+                self.record_omission(queue.id, key, record.version, OmissionReason::Skipped)?;
             }
             return Ok(false);
         };
         // The destination may be the replica's source, which has lost it.
-        let change = if is_beneath || is_replica(record) { Change::Metadata } else { change };
+        let change = if is_beneath || is_replica(record) { ReplicationChange::Metadata } else { change };
         self.enqueue(queue, (key, record), change, rule.storage_class.as_ref())?;
         Ok(true)
     }
 
     /// Returns the next `limit` versions and delete markers after `cursor`, by key and then newest first.
-    fn versions_from(
+    fn load_versions_after(
         &self,
         bucket: BucketId,
-        cursor: &ScanCursor,
+        cursor: &ReplicationScanCursor,
         limit: usize,
     ) -> Result<Vec<(String, VersionRecord)>, MetaError> {
         let key = cursor.key.as_bytes();
-        let current = self.keys.current_of(bucket, b"").starting_at(self.keys.current(bucket, key).bytes);
-        let others = self.keys.versions_of(bucket, b"").starting_at(match cursor.examined {
-            Some(version) => [&self.keys.version(bucket, key, version).bytes[..], &[0]].concat(),
-            None => self.keys.versions_to(bucket, key).from,
+        let current =
+            self.keys.current_with_prefix(bucket, b"").starting_at(self.keys.current_version(bucket, key).bytes);
+        let noncurrent = self.keys.noncurrent_with_prefix(bucket, b"").starting_at(match cursor.examined {
+            Some(version) => [&self.keys.noncurrent_version(bucket, key, version).bytes[..], &[0]].concat(),
+            None => self.keys.noncurrent_for_key(bucket, key).from,
         });
         let mut versions = Vec::new();
         // One more of the current versions, since the first may have been examined.
-        for (range, limit, is_current) in [(current, limit + 1, true), (others, limit, false)] {
+        for (range, limit, is_current) in [(current, limit + 1, true), (noncurrent, limit, false)] {
             for (raw, value) in self.overlay.scan(&range, limit)? {
-                let key = if is_current { current_key(&raw) } else { versioned_key(&raw) };
+                let key = if is_current { parse_current_key(&raw) } else { parse_noncurrent_key(&raw) };
                 let key = key.and_then(|key| String::from_utf8(key.into_owned()).ok());
                 let key = key.ok_or_else(|| MetaError::corrupt("key", &raw))?;
                 let record: VersionRecord = stored::decode(&value, &raw)?;

@@ -2,65 +2,73 @@
 
 use std::cmp::Ordering;
 
-use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_api::meta::replication::{Change, LEASE_MS, MAX_ENTRIES, MAX_REMOTE_VERSION_LEN, Report, Sent};
+use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
+use cairn_storage_api::meta::replication::{
+    MAX_QUEUE_ENTRIES, MAX_REMOTE_VERSION_LEN, REPLICATION_LEASE_MS, ReplicationChange, SendOutcome, SendReport,
+};
 use cairn_storage_base::types::{BucketId, VersionId};
 
-use super::super::{Applied, Applier, decrease, increase, require};
-use super::audit::DELETED;
+use super::super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
+use super::audit::DELETED_VERSION_SENTINEL;
 use crate::error::MetaError;
-use crate::overlay::Read;
-use crate::stored::replication::{Omission, Queue, QueuedEntry, SentVersion};
+use crate::overlay::StateReader;
+use crate::stored::replication::{DestinationQueue, OmissionReason, QueuedEntry, SentVersion};
 
-impl Applier<'_> {
+impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Serve`.
-    pub(super) fn serve_replication(&mut self, bucket: BucketId, server: u64, reports: &[Report]) -> Applied<Outcome> {
-        require(reports.len() <= MAX_ENTRIES)?;
-        self.check_bucket(bucket)?;
-        let Some(mut replicated) = self.replicated(bucket)? else { return Ok(Outcome::Done) };
+    pub(super) fn lease_queue_and_record_reports(
+        &mut self,
+        bucket: BucketId,
+        server: u64,
+        reports: &[SendReport],
+    ) -> ApplyResult<CommandOutcome> {
+        require_valid(reports.len() <= MAX_QUEUE_ENTRIES)?;
+        self.require_live_bucket(bucket)?;
+        let Some(mut replication) = self.load_replication_state(bucket)? else { return Ok(CommandOutcome::Done) };
         // Ignore a lease that ends too far ahead: the time was set back, and it would block others for too long.
-        let left = replicated.until_ms.saturating_sub(self.state.time_ms);
-        if replicated.server != server && (1..=LEASE_MS).contains(&left) {
+        let lease_left_ms = replication.until_ms.saturating_sub(self.state.time_ms);
+        if replication.server != server && (1..=REPLICATION_LEASE_MS).contains(&lease_left_ms) {
             return Err(Rejection::InUse.into());
         }
 
-        (replicated.server, replicated.until_ms) = (server, self.state.time_ms.saturating_add(LEASE_MS));
+        (replication.server, replication.until_ms) = (server, self.state.time_ms.saturating_add(REPLICATION_LEASE_MS));
         let mut changed = Vec::new();
-        for queue in &mut replicated.queues {
+        for queue in &mut replication.queues {
             let entries = queue.entries;
             for report in reports {
-                if report.id.destination == queue.destination && self.record_report(queue, report)? {
+                if report.id.destination == queue.destination && self.record_send_report(queue, report)? {
                     changed.push(&report.id);
                 }
             }
             if queue.entries < entries {
-                self.update_bounds(queue)?;
+                self.update_queue_bounds(queue)?;
             }
         }
         for id in changed {
-            self.update_status(&replicated.queues, (bucket, &id.key), id.version)?;
+            self.update_replication_status(&replication.queues, (bucket, &id.key), id.version)?;
         }
-        self.put_replicated(bucket, &replicated)?;
-        Ok(Outcome::Done)
+        self.put_replication_state(bucket, &replication)?;
+        Ok(CommandOutcome::Done)
     }
 
     /// Records the result of one attempt. Returns `false` if its entry is gone, or must be sent again regardless.
-    fn record_report(&mut self, queue: &mut Queue, report: &Report) -> Result<bool, MetaError> {
+    fn record_send_report(&mut self, queue: &mut DestinationQueue, report: &SendReport) -> Result<bool, MetaError> {
         let (key, version) = (report.id.key.as_str(), report.id.version);
-        let slot = queue.entry(&self.keys, key, version);
-        let entry: Option<QueuedEntry> = self.overlay.load(&slot)?;
-        let is_about = |entry: &QueuedEntry| (entry.first_revision..=entry.revision).contains(&report.revision);
-        let Some(mut entry) = entry.filter(is_about) else { return Ok(false) };
-        let exists = self.load_by_id((queue.id.bucket, key), version)?.is_some();
-        let is_metadata = entry.change == Change::Metadata;
+        let db_key = queue.entry_key(&self.keys, key, version);
+        let entry: Option<QueuedEntry> = self.overlay.load(&db_key)?;
+        let matches_report = |entry: &QueuedEntry| (entry.first_revision..=entry.revision).contains(&report.revision);
+        let Some(mut entry) = entry.filter(matches_report) else { return Ok(false) };
+        let exists = self.load_version_or_marker_by_id((queue.id.bucket, key), version)?.is_some();
+        let is_metadata = entry.change == ReplicationChange::Metadata;
         // An existing version is never given up. Its metadata is, if the replica has been deleted.
-        if report.sent == Sent::Failed || report.sent == Sent::Gone && exists && !is_metadata {
+        if report.sent == SendOutcome::Failed || report.sent == SendOutcome::Gone && exists && !is_metadata {
             increase(&mut queue.failed, u64::from(!entry.failed));
             entry.failed = true;
-            self.overlay.put(slot, &entry)?;
+            self.overlay.put(db_key, &entry)?;
             return Ok(true);
         }
-        if let Sent::Done { remote_version } | Sent::Refused { remote_version, has_content: true } = &report.sent
+        if let SendOutcome::Done { remote_version } | SendOutcome::Refused { remote_version, has_content: true } =
+            &report.sent
             && exists
             && (!is_metadata || remote_version.is_some())
         {
@@ -68,40 +76,47 @@ impl Applier<'_> {
             self.overlay.put(self.keys.sent_version(queue.id, key, version), &SentVersion(id))?;
         }
         match report.sent {
-            Sent::Refused { .. } if exists && report.revision == entry.revision => {
-                self.omit(queue.id, key, version, Omission::Refused)?
+            SendOutcome::Refused { .. } if exists && report.revision == entry.revision => {
+                self.record_omission(queue.id, key, version, OmissionReason::Refused)?
             }
             // The version changed during the attempt, so the destination may accept it now.
-            Sent::Refused { has_content: false, .. } if exists => return Ok(false),
-            Sent::Done { .. } => self.record_delivery(queue, (key, version), entry.change)?,
+            SendOutcome::Refused { has_content: false, .. } if exists => return Ok(false),
+            SendOutcome::Done { .. } => self.record_delivery(queue, (key, version), entry.change)?,
             _ => {}
         }
-        if report.revision == entry.revision || !exists || entry.change == Change::DeleteMarker {
+        if report.revision == entry.revision || !exists || entry.change == ReplicationChange::DeleteMarker {
             self.dequeue(queue, (key, version), &entry);
             return Ok(true);
         }
         // The tags or the lock changed during the attempt.
         decrease(&mut queue.bytes, entry.size);
         decrease(&mut queue.failed, u64::from(entry.failed));
-        let entry =
-            QueuedEntry { change: Change::Metadata, size: 0, first_revision: entry.revision, failed: false, ..entry };
-        self.overlay.put(slot, &entry)?;
+        let entry = QueuedEntry {
+            change: ReplicationChange::Metadata,
+            size: 0,
+            first_revision: entry.revision,
+            failed: false,
+            ..entry
+        };
+        self.overlay.put(db_key, &entry)?;
         Ok(true)
     }
 
     /// Updates the audit for a version that has reached the destination.
     fn record_delivery(
         &mut self,
-        queue: &Queue,
+        queue: &DestinationQueue,
         (key, version): (&str, VersionId),
-        change: Change,
+        change: ReplicationChange,
     ) -> Result<(), MetaError> {
-        self.change_audit(queue.id, |audit| audit.has_sent |= change == Change::Version)?;
-        let newest = self.versions_of((queue.id.bucket, key)).newest()?.map(|(_, record)| record.version);
+        self.update_queue_audit(queue.id, |audit| audit.has_sent |= change == ReplicationChange::Version)?;
+        let newest = self.key_versions((queue.id.bucket, key)).load_newest()?.map(|(_, record)| record.version);
         match newest.cmp(&Some(version)) {
             // It was deleted here while it was being sent.
-            Ordering::Less => self.omit(queue.id, key, DELETED, Omission::Skipped),
-            Ordering::Equal if change != Change::Metadata => self.clear_omission(queue.id, key, DELETED),
+            Ordering::Less => self.record_omission(queue.id, key, DELETED_VERSION_SENTINEL, OmissionReason::Skipped),
+            Ordering::Equal if change != ReplicationChange::Metadata => {
+                self.clear_omission(queue.id, key, DELETED_VERSION_SENTINEL)
+            }
             _ => Ok(()),
         }
     }

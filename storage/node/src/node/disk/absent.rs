@@ -12,21 +12,21 @@ use futures::future::BoxFuture;
 pub struct AbsentDisk;
 
 impl AbsentDisk {
-    fn respond<T: Send + 'static>() -> BoxFuture<'static, Result<T, DiskError>> {
+    fn unavailable<T: Send + 'static>() -> BoxFuture<'static, Result<T, DiskError>> {
         std::future::ready(Err(DiskError::Unavailable("the disk is not there".to_owned()))).boxed()
     }
 }
 
 impl DiskService for AbsentDisk {
     fn put(&self, _: ChunkId, _: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
-        Self::respond()
+        Self::unavailable()
     }
 
     fn get(&self, _: ChunkId, _: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
-        Self::respond()
+        Self::unavailable()
     }
 
     fn touch(&self, _: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        Self::respond()
+        Self::unavailable()
     }
 }

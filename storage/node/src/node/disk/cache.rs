@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::memory::{self, MemoryPart};
 use rocksdb::{Cache, LruCacheOptions, WriteBufferManager};
 
 /// Write buffers pin entries in random shards, which leaves a small shard no space for filters.
@@ -10,12 +10,12 @@ const MIN_SHARD_BYTES: usize = 16 << 20;
 const MAX_SHARDS: usize = 64;
 
 /// The memory budget for RocksDB. See the [table of budgets](cairn_storage_base::memory#budgets).
-pub(super) struct DatabaseCache {
+pub(super) struct DatabaseCacheBudget {
     pub(super) blocks: Cache,
     pub(super) write_buffers: WriteBufferManager,
 }
 
-impl DatabaseCache {
+impl DatabaseCacheBudget {
     /// Creates a cache of `bytes`, of which write buffers may take `write_buffer_bytes` before they are flushed.
     pub(super) fn new(bytes: usize, write_buffer_bytes: usize) -> Arc<Self> {
         let mut options = LruCacheOptions::default();
@@ -26,11 +26,11 @@ impl DatabaseCache {
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(write_buffer_bytes, false, blocks.clone());
         let cache = Arc::new(Self { blocks, write_buffers });
-        memory::meter(Part::WriteBuffers, &cache, |cache| cache.write_buffers.get_usage());
-        memory::meter(Part::BlockCache, &cache, |cache| {
+        memory::register_meter(MemoryPart::WriteBuffers, &cache, |cache| cache.write_buffers.get_usage());
+        memory::register_meter(MemoryPart::BlockCache, &cache, |cache| {
             cache.blocks.get_usage().saturating_sub(cache.write_buffers.get_usage())
         });
-        let elastic = memory::elastic_blocks(bytes.saturating_sub(write_buffer_bytes));
+        let elastic = memory::shrinkable_cache_bytes(bytes.saturating_sub(write_buffer_bytes));
         memory::on_pressure_change(&cache, move |cache| {
             cache.blocks.clone().set_capacity(bytes - elastic + memory::cache_allowance(elastic));
         });

@@ -7,14 +7,14 @@ use std::fmt::Display;
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
-use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
-use cairn_storage_api::cluster::report::METADATA_DIRECTORY;
+use cairn_storage_api::cluster::failure::{DiskFailure, DiskFailureKind};
+use cairn_storage_api::cluster::report::METADATA_DIRECTORY_PREFIX;
 use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::descriptors;
-use cairn_storage_net::cluster::identity::{self, Found};
+use cairn_storage_net::cluster::identity::{self, DirectoryContents};
 
 use super::LocalDisk;
-use crate::node::metadata_dir::{MetadataVolume, database_failure, failure_of};
+use crate::node::metadata_dir::{MetadataVolume, classify_database_error, to_disk_failure};
 
 /// A disk's failure, with the kind of the RocksDB error that caused it.
 pub struct ClassifiedFailure {
@@ -33,30 +33,32 @@ impl LocalDisk {
     ///
     /// A missing directory is reported before any store failure, because it may have caused that failure, and the disk
     /// can be reopened when the directory returns.
-    pub fn check(&self) -> Result<(), ClassifiedFailure> {
-        if let Some(why) = self.superseded.get() {
-            return Err(FailureKind::StaleCopy.because(why).into());
+    pub fn check_health(&self) -> Result<(), ClassifiedFailure> {
+        if let Some(reason) = self.stale_copy_reason.get() {
+            return Err(DiskFailureKind::StaleCopy.with_reason(reason).into());
         }
         self.check_identity()?;
-        self.check_volume(MetadataVolume::check_identity)?;
-        self.store.check_index();
-        let metadata = self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
+        self.check_metadata_volume(MetadataVolume::check_identity)?;
+        self.store.fail_if_index_corrupt();
+        let metadata =
+            self.db.watch_failure().borrow().as_deref().map(|reason| format!("the metadata has failed: {reason}"));
         let store = self.store_failure().map(|failure| ClassifiedFailure {
             failure,
             database_error: self.store.index_error_kind().unwrap_or(DatabaseErrorKind::Other),
         });
-        let metadata = metadata.map(|why| ClassifiedFailure {
-            failure: self.metadata_failure(why),
+        let metadata = metadata.map(|reason| ClassifiedFailure {
+            failure: self.classify_metadata_error(reason),
             database_error: self.db.failure_kind(),
         });
         // Any other failure takes precedence, because it may forbid reopening.
-        match store.into_iter().chain(metadata).min_by_key(|cause| cause.failure.kind == FailureKind::NoDescriptors) {
+        match store.into_iter().chain(metadata).min_by_key(|cause| cause.failure.kind == DiskFailureKind::NoDescriptors)
+        {
             Some(failure) => Err(failure),
             None => {
-                self.check_volume(MetadataVolume::probe)?;
+                self.check_metadata_volume(MetadataVolume::probe_io)?;
                 self.probe
                     .run()
-                    .map_err(|error| FailureKind::Device.because(format!("its I/O probe failed: {error}")))?;
+                    .map_err(|error| DiskFailureKind::Device.with_reason(format!("its I/O probe failed: {error}")))?;
                 Ok(())
             }
         }
@@ -64,32 +66,36 @@ impl LocalDisk {
 
     /// Returns the failure of the chunk store, if it has failed.
     pub fn store_failure(&self) -> Option<DiskFailure> {
-        let why = format!("the chunk store has failed: {}", self.store.failure()?);
-        Some(if self.store.has_index_failed() { self.metadata_failure(why) } else { DiskFailure::of_system(why) })
+        let reason = format!("the chunk store has failed: {}", self.store.failure()?);
+        Some(if self.store.has_index_failed() {
+            self.classify_metadata_error(reason)
+        } else {
+            DiskFailure::from_system_error(reason)
+        })
     }
 
     /// Classifies an error of the metadata database or the chunk index.
-    pub fn metadata_failure(&self, error: impl Display) -> DiskFailure {
-        database_failure(self.metadata_volume.is_some().then_some(self.metadata_path.as_path()), error)
+    pub fn classify_metadata_error(&self, error: impl Display) -> DiskFailure {
+        classify_database_error(self.metadata_volume.is_some().then_some(self.metadata_path.as_path()), error)
     }
 
     /// Returns the failure for a health check that does not return. `predicate` follows the name of the hung device.
-    pub fn hang(&self, predicate: &str) -> DiskFailure {
+    pub fn hang_failure(&self, predicate: &str) -> DiskFailure {
         if !self.is_checking_volume.load(Ordering::Relaxed) {
-            return FailureKind::Hung.because(format!("the disk {predicate}"));
+            return DiskFailureKind::Hung.with_reason(format!("the disk {predicate}"));
         }
         // Like a hung disk, a missing directory is reopened when it returns.
         let path = self.metadata_path.display();
-        FailureKind::MetadataDirectoryMissing.because(format!("{METADATA_DIRECTORY} {path} {predicate}"))
+        DiskFailureKind::MetadataDirectoryMissing.with_reason(format!("{METADATA_DIRECTORY_PREFIX} {path} {predicate}"))
     }
 
-    fn check_volume(&self, check: fn(&MetadataVolume) -> std::io::Result<()>) -> Result<(), DiskFailure> {
+    fn check_metadata_volume(&self, check: fn(&MetadataVolume) -> std::io::Result<()>) -> Result<(), DiskFailure> {
         let Some(volume) = &self.metadata_volume else { return Ok(()) };
         self.is_checking_volume.store(true, Ordering::Relaxed);
         let result = check(volume);
         self.is_checking_volume.store(false, Ordering::Relaxed);
-        match result.map_err(failure_of) {
-            Err(failure) if failure.kind != FailureKind::NoDescriptors => Err(failure),
+        match result.map_err(to_disk_failure) {
+            Err(failure) if failure.kind != DiskFailureKind::NoDescriptors => Err(failure),
             _ => Ok(()),
         }
     }
@@ -97,31 +103,35 @@ impl LocalDisk {
     fn check_identity(&self) -> Result<(), DiskFailure> {
         let bytes = match identity::read_bytes(self.path()) {
             Ok(bytes) => bytes,
-            Err(error) if descriptors::is_exhaustion(&error) => return Ok(()),
+            Err(error) if descriptors::is_fd_exhaustion(&error) => return Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Err(FailureKind::Missing.because("the disk's directory is not there any more"));
+                return Err(DiskFailureKind::Missing.with_reason("the disk's directory is not there any more"));
             }
-            Err(error) => return Err(DiskFailure::of_system(format!("{}: {error}", identity::FILE))),
+            Err(error) => return Err(DiskFailure::from_system_error(format!("{}: {error}", identity::IDENTITY_FILE))),
         };
-        let mut checked = self.checked_identity.lock();
-        if checked.as_ref() == Some(&bytes) {
+        let mut last_checked = self.checked_identity.lock();
+        if last_checked.as_ref() == Some(&bytes) {
             return Ok(());
         }
         match identity::parse(self.path(), &bytes) {
-            Ok(Found::Disk(identity)) if identity.disk == self.id() && identity.life() == self.identity().life() => {}
-            Ok(Found::Disk(identity)) if identity.disk == self.id() => {
-                return Err(FailureKind::Unknown.because("the disk was reopened by another process or machine"));
+            Ok(DirectoryContents::Disk(identity))
+                if identity.disk == self.id()
+                    && identity.current_incarnation() == self.identity().current_incarnation() => {}
+            Ok(DirectoryContents::Disk(identity)) if identity.disk == self.id() => {
+                return Err(DiskFailureKind::Unknown.with_reason("the disk was reopened by another process or machine"));
             }
-            Ok(Found::Disk(identity)) => {
-                return Err(FailureKind::Missing.because(format!("its directory now holds disk {}", identity.disk)));
+            Ok(DirectoryContents::Disk(identity)) => {
+                return Err(
+                    DiskFailureKind::Missing.with_reason(format!("its directory now holds disk {}", identity.disk))
+                );
             }
-            Ok(Found::Unreadable(why)) => return Err(DiskFailure::of_system(why)),
-            Ok(Found::Missing | Found::Empty) => {
-                return Err(FailureKind::Missing.because("the disk's identity file is not there any more"));
+            Ok(DirectoryContents::Unreadable(reason)) => return Err(DiskFailure::from_system_error(reason)),
+            Ok(DirectoryContents::Missing | DirectoryContents::Empty) => {
+                return Err(DiskFailureKind::Missing.with_reason("the disk's identity file is not there any more"));
             }
-            Err(error) => return Err(DiskFailure::of_system(error)),
+            Err(error) => return Err(DiskFailure::from_system_error(error)),
         }
-        *checked = Some(bytes);
+        *last_checked = Some(bytes);
         Ok(())
     }
 }

@@ -14,16 +14,16 @@ use tokio_util::sync::CancellationToken;
 /// How long a poll waits for a scan before it reports that the scan is still running.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Scan = Shared<BoxFuture<'static, Result<MetadataDamage, String>>>;
+type SharedScan = Shared<BoxFuture<'static, Result<MetadataDamage, String>>>;
 
-pub struct MetadataScans {
+pub struct MetadataScanner {
     db: Arc<DiskDb>,
     stop: CancellationToken,
     /// The last metadata scan, and a token that is cancelled when it has ended.
-    last: Mutex<Option<(Scan, CancellationToken)>>,
+    last: Mutex<Option<(SharedScan, CancellationToken)>>,
 }
 
-impl MetadataScans {
+impl MetadataScanner {
     pub fn new(db: Arc<DiskDb>, stop: CancellationToken) -> Self {
         Self { db, stop, last: Mutex::default() }
     }
@@ -31,7 +31,7 @@ impl MetadataScans {
     /// Waits briefly for a scan, starting one if `start`; see
     /// [`cairn_storage_api::client::RepairService::check_metadata`].
     pub async fn poll(&self, start: bool) -> MetadataCheck {
-        match tokio::time::timeout(POLL_TIMEOUT, self.scan(start)).await {
+        match tokio::time::timeout(POLL_TIMEOUT, self.join_or_start_scan(start)).await {
             Ok(Ok(damage)) => MetadataCheck::Done(damage),
             Ok(Err(cause)) => MetadataCheck::Failed(cause),
             Err(_) => MetadataCheck::Running,
@@ -40,19 +40,19 @@ impl MetadataScans {
 
     /// Returns the running scan, if any. Otherwise starts a new scan if `start` is set or none has run, or else returns
     /// the last one.
-    pub fn scan(&self, start: bool) -> Scan {
+    pub fn join_or_start_scan(&self, start: bool) -> SharedScan {
         let mut last = self.last.lock();
-        if let Some((scan, _)) = last.as_ref().filter(|(_, ended)| !start || !ended.is_cancelled()) {
+        if let Some((scan, _)) = last.as_ref().filter(|(_, finished)| !start || !finished.is_cancelled()) {
             return scan.clone();
         }
-        let (db, stop, ended) = (self.db.clone(), self.stop.clone(), CancellationToken::new());
-        let guard = ended.clone().drop_guard();
+        let (db, stop, finished) = (self.db.clone(), self.stop.clone(), CancellationToken::new());
+        let guard = finished.clone().drop_guard();
         let task = runtime::spawn_blocking(move || {
             let _guard = guard;
             db.scan_for_damage(&stop).map_err(|error| error.to_string())?;
             Ok(MetadataDamage { objects: db.damaged_objects(), ..db.known_damage() })
         });
         let scan = task.map(|result| result.unwrap_or_else(|error| Err(error.to_string()))).boxed().shared();
-        last.insert((scan, ended)).0.clone()
+        last.insert((scan, finished)).0.clone()
     }
 }

@@ -17,34 +17,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
-use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
+use cairn_storage_api::cluster::failure::{DiskFailure, DiskFailureKind};
 use cairn_storage_api::status::{
-    DamagedCopy, DiskCondition, Listed, MetadataCheck, Requested, ScrubStatus, Stat, WalkStatus,
+    ChunkCopyStat, DamagedCopy, DiskCondition, ListedChunk, MetadataCheck, ScanRequestState, ScanStatus, ScrubStatus,
 };
 use cairn_storage_base::ballast::{self, Ballast};
-use cairn_storage_base::probe::Probe;
-use cairn_storage_base::runtime::BlockingShare;
+use cairn_storage_base::probe::DiskProbe;
+use cairn_storage_base::runtime::BlockingThreadLimit;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch};
 use cairn_storage_base::{durable, runtime};
 use cairn_storage_chunk as chunk;
-use cairn_storage_chunk::{ChunkError, ChunkInfo, ChunkStore, Damage};
+use cairn_storage_chunk::{ChunkError, ChunkStat, ChunkStore, CopyDamage};
 use cairn_storage_meta as meta;
-use cairn_storage_net::cluster::{Directory, Identity};
-use cairn_storage_raft::{DiskDb, DiskDbOptions, OpenError};
-use cairn_storage_repair::{RangeProgress, Scrub, WalkProgress};
+use cairn_storage_net::cluster::{DiskIdentity, LockedDirectory};
+use cairn_storage_raft::{DiskDb, DiskDbOpenError, DiskDbOptions};
+use cairn_storage_repair::{DiskScrubber, RangeProgress, ScanProgress};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
 pub use self::absent::AbsentDisk;
-use self::cache::DatabaseCache;
+use self::cache::DatabaseCacheBudget;
 pub use self::health::ClassifiedFailure;
-use self::metadata::MetadataScans;
-use super::identity_file::IdentityFile;
-use super::metadata_dir::{LOST_META, META, MetadataDir, MetadataVolume, database_failure, failure_of};
+use self::metadata::MetadataScanner;
+use super::identity_file::IdentityFileHandle;
+use super::metadata_dir::{
+    LOST_META_DIR, META_DIR, MetadataDir, MetadataVolume, classify_database_error, to_disk_failure,
+};
 use super::options::NodeOptions;
-use super::reserve::Reserve;
+use super::reserve::ReserveRule;
 
 /// Maximum number of unfinished writes of the cluster map and the cluster level per disk.
 const MAX_STATE_WRITES: usize = 4;
@@ -53,17 +55,17 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// State shared by all disks of the process: the memory budget of their databases, the reserve and the cluster map.
 #[derive(Clone)]
-pub struct Memory {
-    cache: Arc<DatabaseCache>,
-    pub reserve: Reserve,
+pub struct DiskResources {
+    cache: Arc<DatabaseCacheBudget>,
+    pub reserve: ReserveRule,
     map: Arc<RwLock<Arc<ClusterMap>>>,
     /// The device number of each directory that was opened.
     file_systems: Arc<Mutex<HashMap<PathBuf, u64>>>,
 }
 
-impl Memory {
+impl DiskResources {
     pub fn new(options: &NodeOptions) -> Self {
-        let cache = DatabaseCache::new(options.cache_bytes, options.write_buffer_bytes);
+        let cache = DatabaseCacheBudget::new(options.cache_bytes, options.write_buffer_bytes);
         // RocksDB's flush and compaction threads are shared by all databases. Each disk has two databases, each using
         // at most one thread of each kind, so with this many a hung disk cannot starve the others.
         let threads = i32::try_from(2 * options.directories.len()).unwrap_or(i32::MAX);
@@ -74,18 +76,18 @@ impl Memory {
             }
             Err(error) => tracing::warn!(%error, "failed to resize RocksDB's thread pools"),
         }
-        Self { cache, reserve: options.reserve(), map: Arc::default(), file_systems: Arc::default() }
+        Self { cache, reserve: options.reserve_rule(), map: Arc::default(), file_systems: Arc::default() }
     }
 
     /// Opens a disk's metadata database. Blocks the thread.
     ///
     /// # Errors
-    /// See [`OpenError`].
-    pub fn open_db(&self, disk: DiskId, path: &Path) -> Result<Arc<DiskDb>, OpenError> {
-        self.open_db_with_reserve(disk, path, self.reserve.at(path))
+    /// See [`DiskDbOpenError`].
+    pub fn open_db(&self, disk: DiskId, path: &Path) -> Result<Arc<DiskDb>, DiskDbOpenError> {
+        self.open_db_with_reserve(disk, path, self.reserve.bytes_for_path(path))
     }
 
-    fn open_db_with_reserve(&self, disk: DiskId, path: &Path, reserve: u64) -> Result<Arc<DiskDb>, OpenError> {
+    fn open_db_with_reserve(&self, disk: DiskId, path: &Path, reserve: u64) -> Result<Arc<DiskDb>, DiskDbOpenError> {
         let options = DiskDbOptions {
             cache: &self.cache.blocks,
             write_buffers: &self.cache.write_buffers,
@@ -97,16 +99,18 @@ impl Memory {
 
     /// Returns the device number of a disk's file system. Warns if another disk shares that file system.
     /// Blocks the thread.
-    fn file_system(&self, path: &Path) -> std::io::Result<u64> {
-        let device = runtime::device(path)?;
-        let mut known = self.file_systems.lock();
-        if let Some((other, _)) = known.iter().find(|(other, its)| **its == device && *other != path) {
+    fn register_file_system(&self, path: &Path) -> std::io::Result<u64> {
+        let device = runtime::device_number(path)?;
+        let mut devices = self.file_systems.lock();
+        if let Some((other, _)) =
+            devices.iter().find(|(other, other_device)| **other_device == device && *other != path)
+        {
             tracing::warn!(
                 path = %path.display(), other = %other.display(),
                 "two disks share one file system and will fail together; give each its own device"
             );
         }
-        known.insert(path.to_owned(), device);
+        devices.insert(path.to_owned(), device);
         Ok(device)
     }
 
@@ -119,13 +123,13 @@ impl Memory {
 /// directory instead, because the older one may reveal more about the cause. Blocks the thread.
 pub fn quarantine_metadata(disk: &Path) -> std::io::Result<()> {
     let disk = MetadataDir::locate(disk)?.path();
-    let (lost, aside, leftover) = (disk.join(META), disk.join(LOST_META), disk.join("meta.old"));
+    let (lost, quarantine, leftover) = (disk.join(META_DIR), disk.join(LOST_META_DIR), disk.join("meta.old"));
     match std::fs::remove_dir_all(&leftover) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    if !aside.try_exists()? {
-        return durable::rename(&lost, &aside);
+    if !quarantine.try_exists()? {
+        return durable::rename(&lost, &quarantine);
     }
     // Rename first, so that removal is atomic: a partial directory could pass for a replica that never voted.
     durable::rename(&lost, &leftover)?;
@@ -134,45 +138,45 @@ pub fn quarantine_metadata(disk: &Path) -> std::io::Result<()> {
 
 /// An open disk. It serves requests unless it is marked as down.
 pub struct LocalDisk {
-    pub directory: Directory,
-    pub identity_file: Arc<IdentityFile>,
+    pub directory: LockedDirectory,
+    pub identity_file: Arc<IdentityFileHandle>,
     pub store: Arc<ChunkStore>,
     pub db: Arc<DiskDb>,
     /// The directory that holds `db` and its ballast file.
     pub metadata_path: PathBuf,
     /// `None` if the metadata is in the data directory.
     pub metadata_volume: Option<Arc<MetadataVolume>>,
-    reserve: Reserve,
+    reserve: ReserveRule,
     /// The data directory's reserve when the disk was opened, which determines the size of its ballast file.
     pub initial_reserve: u64,
-    pub scrub: Arc<Scrub>,
-    pub walk: Arc<WalkProgress>,
-    pub ranges: Arc<RangeProgress>,
-    metadata_scans: Arc<MetadataScans>,
-    probe: Probe,
+    pub scrub: Arc<DiskScrubber>,
+    pub scan_progress: Arc<ScanProgress>,
+    pub range_progress: Arc<RangeProgress>,
+    metadata_scanner: Arc<MetadataScanner>,
+    probe: DiskProbe,
     /// The device number of the disk's file system.
-    file_system: u64,
+    device_id: u64,
     /// The contents of `cairn.json` at the last successful identity check, so that unchanged bytes are not parsed
     /// again.
     checked_identity: Mutex<Option<Vec<u8>>>,
     /// Whether the health check is waiting for the separate metadata directory.
     is_checking_volume: AtomicBool,
-    index_lookups: BlockingShare,
+    index_lookups: BlockingThreadLimit,
     /// Threads for writes of the node's state files, whose callers time out and write again.
-    pub state_writes: BlockingShare,
-    down: AtomicBool,
+    pub state_writes: BlockingThreadLimit,
+    is_marked_down: AtomicBool,
     /// Cancels the disk's background tasks.
     pub stop: CancellationToken,
     /// The size of the metadata database when it was last measured.
     pub metadata_bytes: Arc<AtomicU64>,
     /// Number of chunks that the last scan found to be assigned to other disks.
-    pub misplaced: AtomicU64,
+    pub misplaced_chunks: AtomicU64,
     /// The placement generation (`World::generation`) in which a scan found each of this disk's chunks on all of its
     /// assigned disks; `u64::MAX` if there is none.
-    pub settled: AtomicU64,
+    pub settled_generation: AtomicU64,
     map: Arc<RwLock<Arc<ClusterMap>>>,
     /// Why this is a stale copy of the disk, once that is known.
-    superseded: OnceLock<&'static str>,
+    stale_copy_reason: OnceLock<&'static str>,
     /// Read-locked by `release` from its epoch check to the deletion. `hold` write-locks it to wait for such deletions
     /// in progress.
     release_lock: tokio::sync::RwLock<()>,
@@ -183,82 +187,87 @@ impl LocalDisk {
     ///
     /// # Errors
     /// Why the disk cannot be used.
-    pub fn open(mut directory: Directory, options: &NodeOptions, memory: &Memory) -> Result<Arc<Self>, DiskFailure> {
-        let metadata = MetadataDir::locate(&directory.path).map_err(failure_of)?;
-        let has_metadata = metadata.database().try_exists().map_err(failure_of)?;
+    pub fn open(
+        mut directory: LockedDirectory,
+        options: &NodeOptions,
+        resources: &DiskResources,
+    ) -> Result<Arc<Self>, DiskFailure> {
+        let metadata = MetadataDir::locate(&directory.path).map_err(to_disk_failure)?;
+        let has_metadata = metadata.database_path().try_exists().map_err(to_disk_failure)?;
         if directory.identity.lives.len() > 1 && !has_metadata {
-            directory.begin_anew().map_err(failure_of)?;
+            directory.forget_earlier_incarnations().map_err(to_disk_failure)?;
         }
         let identity = &directory.identity;
-        let reserve = memory.reserve.at(&directory.path);
-        let metadata_reserve = metadata.reserve(memory.reserve);
-        let chunk_options = chunk::Options {
+        let reserve = resources.reserve.bytes_for_path(&directory.path);
+        let metadata_reserve = metadata.reserve_bytes(resources.reserve);
+        let chunk_options = chunk::ChunkStoreOptions {
             label: identity.disk.to_string(),
             segment_len: options.segment_len,
             reserve_bytes: reserve,
             ballast: Some(Arc::new(Ballast::new(&directory.path, reserve))),
-            readers: runtime::chunk_readers(options.directories.len()),
-            block_cache: Some(memory.cache.blocks.clone()),
-            write_buffer_manager: Some(memory.cache.write_buffers.clone()),
-            ..chunk::Options::default()
+            readers: runtime::chunk_readers_per_disk(options.directories.len()),
+            block_cache: Some(resources.cache.blocks.clone()),
+            write_buffer_manager: Some(resources.cache.write_buffers.clone()),
+            ..chunk::ChunkStoreOptions::default()
         };
         // If this fails, opening the database reports the cause.
         let _ = ballast::release_if_short(&directory.path, reserve);
         let _ = ballast::release_if_short(&metadata.path(), metadata_reserve);
-        let db = memory.open_db_with_reserve(identity.disk, &metadata.database(), metadata_reserve);
-        let separate = metadata.is_separate().then(|| metadata.path());
-        let db = db.map_err(|error| match error.is_loss() {
-            true => FailureKind::MetadataLost.because(error),
-            false => database_failure(separate.as_deref(), error),
+        let db = resources.open_db_with_reserve(identity.disk, &metadata.database_path(), metadata_reserve);
+        let separate_path = metadata.is_separate().then(|| metadata.path());
+        let db = db.map_err(|error| match error.is_data_loss() {
+            true => DiskFailureKind::MetadataLost.with_reason(error),
+            false => classify_database_error(separate_path.as_deref(), error),
         })?;
-        let file_system = memory.file_system(&directory.path).map_err(failure_of)?;
-        let (metadata_path, index) = (metadata.path(), metadata.index());
+        let device_id = resources.register_file_system(&directory.path).map_err(to_disk_failure)?;
+        let (metadata_path, index) = (metadata.path(), metadata.index_path());
         let volume = MetadataVolume::open(metadata, identity.disk, metadata_reserve);
-        let volume = volume
-            .map_err(|error| error.downcast().unwrap_or_else(|error| database_failure(separate.as_deref(), error)))?;
+        let volume = volume.map_err(|error| {
+            error.downcast().unwrap_or_else(|error| classify_database_error(separate_path.as_deref(), error))
+        })?;
         let store =
             ChunkStore::open_with_index(&directory.path, &index, chunk_options).map_err(|error| match &error {
                 ChunkError::Index(_) if error.database_error_kind().is_damage() => {
-                    FailureKind::IndexDamaged.because(error)
+                    DiskFailureKind::IndexDamaged.with_reason(error)
                 }
-                ChunkError::Index(_) => database_failure(separate.as_deref(), error),
-                _ => DiskFailure::of_system(error),
+                ChunkError::Index(_) => classify_database_error(separate_path.as_deref(), error),
+                _ => DiskFailure::from_system_error(error),
             })?;
         if volume.is_none() {
-            db.share_disk(store.share());
+            db.attach_disk_scheduler(store.scheduler());
         }
         let stop = CancellationToken::new();
-        let metadata_scans = Arc::new(MetadataScans::new(db.clone(), stop.clone()));
-        let scans = metadata_scans.clone();
-        let scan = move || scans.scan(true).map(|damage| damage.map(|damage| damage.ranges)).boxed();
-        let scrub = Arc::new(Scrub::open(&directory.path).with_metadata(scan));
+        let metadata_scanner = Arc::new(MetadataScanner::new(db.clone(), stop.clone()));
+        let scanner = metadata_scanner.clone();
+        let scan = move || scanner.join_or_start_scan(true).map(|damage| damage.map(|damage| damage.ranges)).boxed();
+        let scrub = Arc::new(DiskScrubber::open(&directory.path).with_metadata_scan(scan));
         let metadata_bytes = Arc::new(AtomicU64::new(db.stored_bytes()));
         Ok(Arc::new(Self {
             scrub,
-            metadata_scans,
-            walk: Arc::default(),
-            ranges: Arc::default(),
-            identity_file: Arc::new(IdentityFile::new(&directory)),
-            probe: Probe::new(&directory.path),
-            file_system,
+            metadata_scanner,
+            scan_progress: Arc::default(),
+            range_progress: Arc::default(),
+            identity_file: Arc::new(IdentityFileHandle::new(&directory)),
+            probe: DiskProbe::new(&directory.path),
+            device_id,
             checked_identity: Mutex::default(),
             is_checking_volume: AtomicBool::new(false),
-            index_lookups: BlockingShare::new(runtime::index_readers(options.directories.len())),
-            state_writes: BlockingShare::new(MAX_STATE_WRITES),
+            index_lookups: BlockingThreadLimit::new(runtime::index_readers_per_disk(options.directories.len())),
+            state_writes: BlockingThreadLimit::new(MAX_STATE_WRITES),
             directory,
             store,
             db,
             metadata_path,
             metadata_volume: volume.map(Arc::new),
-            reserve: memory.reserve,
+            reserve: resources.reserve,
             initial_reserve: reserve,
-            down: AtomicBool::new(false),
+            is_marked_down: AtomicBool::new(false),
             stop,
             metadata_bytes,
-            misplaced: AtomicU64::new(0),
-            settled: AtomicU64::new(u64::MAX),
-            map: memory.map.clone(),
-            superseded: OnceLock::new(),
+            misplaced_chunks: AtomicU64::new(0),
+            settled_generation: AtomicU64::new(u64::MAX),
+            map: resources.map.clone(),
+            stale_copy_reason: OnceLock::new(),
             release_lock: tokio::sync::RwLock::default(),
         }))
     }
@@ -280,31 +289,31 @@ impl LocalDisk {
     /// confirmations and deletes under one epoch. A disk that is assigned the chunk in that epoch deletes it only under
     /// a later one, and starts collecting after it gave its own confirmation. In a cycle, each disk would have
     /// confirmed before the next.
-    pub async fn release(&self, id: ChunkId, epoch: Epoch) -> Result<bool, DiskError> {
+    pub async fn release_misplaced_chunk(&self, id: ChunkId, epoch: Epoch) -> Result<bool, DiskError> {
         let _release_guard = self.release_lock.read().await;
         self.check_epoch(epoch)?;
         if self.map.read().pins_pieces_on(self.id()) {
             return Ok(false);
         }
-        let store = self.serving()?;
-        store.condemn(vec![id]).await?;
-        store.drop_condemned(id, 0).await
+        let store = self.require_serving()?;
+        store.mark_garbage(vec![id]).await?;
+        store.sweep_marked(id, 0).await
     }
 
     /// Returns how many pieces are known to be misplaced, and whether the disk has checked that all are in place.
     /// `generation` is the node's placement generation.
-    pub fn placement(&self, map: &ClusterMap, generation: u64) -> (u64, bool) {
+    pub fn placement_status(&self, map: &ClusterMap, generation: u64) -> (u64, bool) {
         if map.layout.uses_ranges() {
-            return (self.ranges.misplaced(), self.ranges.is_settled(map, self.id()));
+            return (self.range_progress.misplaced_count(), self.range_progress.is_settled(map, self.id()));
         }
-        (self.misplaced.load(Ordering::Acquire), self.settled.load(Ordering::Acquire) == generation)
+        (self.misplaced_chunks.load(Ordering::Acquire), self.settled_generation.load(Ordering::Acquire) == generation)
     }
 
     pub fn id(&self) -> DiskId {
         self.directory.identity.disk
     }
 
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &DiskIdentity {
         &self.directory.identity
     }
 
@@ -314,21 +323,21 @@ impl LocalDisk {
 
     /// Whether the disk serves reads and writes of chunks.
     pub fn is_up(&self) -> bool {
-        !self.is_down() && !self.store.failed()
+        !self.is_down() && !self.store.has_failed()
     }
 
     fn is_down(&self) -> bool {
-        self.down.load(Ordering::Acquire) || self.superseded.get().is_some()
+        self.is_marked_down.load(Ordering::Acquire) || self.stale_copy_reason.get().is_some()
     }
 
     /// Marks the disk as a stale copy, because other nodes have seen a newer state of it. It stops voting and serving
     /// chunks, also after a restart.
-    pub fn supersede(&self, why: &'static str) {
-        if self.superseded.set(why).is_err() {
+    pub fn mark_stale_copy(&self, why: &'static str) {
+        if self.stale_copy_reason.set(why).is_err() {
             return;
         }
         tracing::error!(disk = %self.id(), path = %self.path().display(), why, "taking a stale disk out of service");
-        self.db.fail(why);
+        self.db.mark_failed(why);
         let (path, file) = (self.path().to_owned(), self.identity_file.clone());
         runtime::spawn_blocking(move || {
             if let Err(error) = file.update(|identity| identity.superseded = Some(why.to_owned())) {
@@ -339,12 +348,12 @@ impl LocalDisk {
 
     /// Marks the disk as down, so that chunk requests to it fail.
     pub fn mark_down(&self) {
-        self.down.store(true, Ordering::Release);
+        self.is_marked_down.store(true, Ordering::Release);
     }
 
     /// Resumes serving after the disk was merely slow to respond.
     pub fn mark_up(&self) {
-        self.down.store(false, Ordering::Release);
+        self.is_marked_down.store(false, Ordering::Release);
     }
 
     /// Stops the background tasks and closes the chunk store. The owner of the replicas closes the database.
@@ -360,30 +369,33 @@ impl LocalDisk {
 
     /// Runs a chunk index lookup on a blocking thread. Concurrency is bounded, so that a hung disk cannot exhaust the
     /// threads that other disks need.
-    async fn index_lookup<T: Send + 'static>(
+    async fn run_index_lookup<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
     ) -> Result<T, DiskError> {
-        self.index_lookups.run(work).await.unwrap_or_else(|error| Err(DiskError::Unavailable(error.to_string())))
+        self.index_lookups
+            .run_blocking(work)
+            .await
+            .unwrap_or_else(|error| Err(DiskError::Unavailable(error.to_string())))
     }
 
-    /// Looks up each chunk in the index, and maps its copy with `describe`. A chunk without a copy yields `None`.
-    async fn describe<T: Send + 'static>(
+    /// Looks up each chunk in the index, and maps its copy with `look_up_copies`. A chunk without a copy yields `None`.
+    async fn look_up_copies<T: Send + 'static>(
         &self,
         ids: Vec<ChunkId>,
-        describe: fn(ChunkInfo, Option<Damage>) -> Option<T>,
+        describe: fn(ChunkStat, Option<CopyDamage>) -> Option<T>,
     ) -> Result<Vec<Option<T>>, DiskError> {
-        self.serving()?;
+        self.require_serving()?;
         let store = self.store.clone();
-        self.index_lookup(move || {
+        self.run_index_lookup(move || {
             ids.iter()
-                .map(|id| Ok(store.stat_with_damage(id)?.and_then(|(info, damage)| describe(info, damage))))
+                .map(|id| Ok(store.stat_with_damage(id)?.and_then(|(stat, damage)| describe(stat, damage))))
                 .collect()
         })
         .await
     }
 
-    fn serving(&self) -> Result<&ChunkStore, DiskError> {
+    fn require_serving(&self) -> Result<&ChunkStore, DiskError> {
         if self.is_down() {
             return Err(DiskError::Unavailable("the disk is down".to_owned()));
         }
@@ -393,8 +405,8 @@ impl LocalDisk {
 
 impl DiskService for LocalDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
-        match self.serving() {
-            Ok(_) if self.full_volume().is_some() => std::future::ready(Err(DiskError::Full)).boxed(),
+        match self.require_serving() {
+            Ok(_) if self.full_metadata_volume().is_some() => std::future::ready(Err(DiskError::Full)).boxed(),
             Ok(_) if id.shard().is_some() => self.put_shard(id, data).boxed(),
             Ok(store) => DiskService::put(store, id, data),
             Err(error) => std::future::ready(Err(error)).boxed(),
@@ -402,14 +414,14 @@ impl DiskService for LocalDisk {
     }
 
     fn get(&self, id: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
-        match self.serving() {
+        match self.require_serving() {
             Ok(store) => DiskService::get(store, id, range),
             Err(error) => std::future::ready(Err(error)).boxed(),
         }
     }
 
     fn touch(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        match self.serving() {
+        match self.require_serving() {
             Ok(store) => DiskService::touch(store, ids),
             Err(error) => std::future::ready(Err(error)).boxed(),
         }
@@ -421,49 +433,51 @@ impl RepairService for LocalDisk {
         Ok(self)
     }
 
-    fn list(&self, after: Option<ChunkId>, limit: u32) -> BoxFuture<'_, Result<Vec<Listed>, DiskError>> {
+    fn list(&self, after: Option<ChunkId>, limit: u32) -> BoxFuture<'_, Result<Vec<ListedChunk>, DiskError>> {
         async move {
-            self.serving()?;
+            self.require_serving()?;
             let store = self.store.clone();
             let index_lookup = move || {
-                let listed = store.list(after, limit as usize)?.into_iter().map(|(id, info)| Listed {
+                let listed = store.list(after, limit as usize)?.into_iter().map(|(id, stat)| ListedChunk {
                     id,
-                    len: info.len,
-                    touched_ms: info.touched_ms,
-                    condemned_ms: info.condemned_ms,
+                    len: stat.len,
+                    touched_ms: stat.touched_ms,
+                    condemned_ms: stat.condemned_ms,
                 });
                 Ok(listed.collect())
             };
-            self.index_lookup(index_lookup).await
+            self.run_index_lookup(index_lookup).await
         }
         .boxed()
     }
 
-    fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<Stat>>, DiskError>> {
-        self.describe(ids, |info, damage| damage.is_none().then_some(Stat { len: info.len, stored_ms: info.stored_ms }))
-            .boxed()
+    fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<ChunkCopyStat>>, DiskError>> {
+        self.look_up_copies(ids, |stat, damage| {
+            damage.is_none().then_some(ChunkCopyStat { len: stat.len, stored_ms: stat.stored_ms })
+        })
+        .boxed()
     }
 
     fn damaged(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<DamagedCopy>>, DiskError>> {
-        self.describe(ids, |info, damage| {
-            let damage = damage.filter(|damage| !damage.is_gone(info.len))?;
-            Some(DamagedCopy { len: info.len, bad_blocks: damage.bad_blocks })
+        self.look_up_copies(ids, |stat, damage| {
+            let damage = damage.filter(|damage| !damage.is_gone(stat.len))?;
+            Some(DamagedCopy { len: stat.len, bad_blocks: damage.bad_blocks })
         })
         .boxed()
     }
 
     fn condition(&self) -> BoxFuture<'_, Result<Option<DiskCondition>, DiskError>> {
-        let condition = self.serving().map(|store| {
+        let condition = self.require_serving().map(|store| {
             let (corrupt_copies, corrupt_sample) = store.corrupt_copies(DiskCondition::MAX_LISTED);
             let file = |number| chunk::segment_path(self.path(), number).display().to_string();
             Some(DiskCondition {
                 path: self.path().display().to_string(),
-                file_system: self.file_system,
-                can_punch: store.can_punch(),
+                file_system: self.device_id,
+                can_punch: store.can_punch_holes(),
                 corrupt_copies,
                 corrupt_sample,
                 lost_segments: store.lost_segments().list(DiskCondition::MAX_LISTED).into_iter().map(file).collect(),
-                has_unqueued_loss: store.lost_segments().awaits_scan(),
+                has_unqueued_loss: store.lost_segments().needs_scan(),
                 metadata: self.db.known_damage(),
             })
         });
@@ -471,50 +485,50 @@ impl RepairService for LocalDisk {
     }
 
     fn chunk_bytes(&self) -> BoxFuture<'_, Result<Option<u64>, DiskError>> {
-        std::future::ready(self.serving().map(|store| Some(store.usage().bytes))).boxed()
+        std::future::ready(self.require_serving().map(|store| Some(store.usage().bytes))).boxed()
     }
 
     fn check_metadata(&self, start: bool) -> BoxFuture<'_, Result<Option<MetadataCheck>, DiskError>> {
         async move {
-            self.serving()?;
-            Ok(Some(self.metadata_scans.poll(start).await))
+            self.require_serving()?;
+            Ok(Some(self.metadata_scanner.poll(start).await))
         }
         .boxed()
     }
 
     fn scrub(&self, start: bool) -> BoxFuture<'_, Result<ScrubStatus, DiskError>> {
-        let answer = self.serving().map(|store| {
+        let response = self.require_serving().map(|store| {
             if start {
-                self.scrub.start();
+                self.scrub.request_round();
             }
             self.scrub.status(store.usage().chunks)
         });
-        std::future::ready(answer).boxed()
+        std::future::ready(response).boxed()
     }
 
-    fn walk(&self, start: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>> {
-        let answer = self.serving().map(|store| {
+    fn walk(&self, start: bool) -> BoxFuture<'_, Result<ScanStatus, DiskError>> {
+        let response = self.require_serving().map(|store| {
             if start {
-                self.walk.request();
+                self.scan_progress.request_scan();
             }
-            let status = self.walk.status(store.usage().chunks);
-            WalkStatus { freed_bytes: status.freed_bytes + store.removed_bytes(), ..status }
+            let status = self.scan_progress.status(store.usage().chunks);
+            ScanStatus { freed_bytes: status.freed_bytes + store.removed_bytes(), ..status }
         });
-        std::future::ready(answer).boxed()
+        std::future::ready(response).boxed()
     }
 
-    fn early_sweep(&self, start: bool) -> BoxFuture<'_, Result<Requested, DiskError>> {
-        let state = self.serving().map(|_| {
+    fn early_sweep(&self, start: bool) -> BoxFuture<'_, Result<ScanRequestState, DiskError>> {
+        let state = self.require_serving().map(|_| {
             if start {
-                self.walk.request_early_sweep();
+                self.scan_progress.request_early_sweep();
             }
-            self.walk.early_sweep()
+            self.scan_progress.early_sweep_state()
         });
         std::future::ready(state).boxed()
     }
 
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
-        async move { self.serving()?.inspect(id).await }.boxed()
+        async move { self.require_serving()?.verify_read_only(id).await }.boxed()
     }
 
     fn hold(&self, id: ChunkId, epoch: Epoch) -> BoxFuture<'_, Result<(), DiskError>> {
@@ -523,8 +537,8 @@ impl RepairService for LocalDisk {
             // Wait for `release` calls that started under the previous cluster map.
             drop(self.release_lock.write().await);
             // This copy takes over the protection from garbage collection that the caller's copy has.
-            self.serving()?.touch(vec![id]).await?;
-            self.serving()?.verify(id).await
+            self.require_serving()?.touch(vec![id]).await?;
+            self.require_serving()?.verify(id).await
         }
         .boxed()
     }
@@ -537,13 +551,13 @@ mod tests {
     #[test]
     fn lost_metadata_is_moved_aside_and_the_first_loss_is_kept() {
         let disk = tempfile::tempdir().unwrap();
-        let meta = disk.path().join(META);
+        let meta = disk.path().join(META_DIR);
         for content in ["first", "second", "third"] {
             std::fs::create_dir(&meta).unwrap();
             std::fs::write(meta.join("promise"), content).unwrap();
             quarantine_metadata(disk.path()).unwrap();
             assert!(!meta.exists());
-            assert_eq!(std::fs::read_to_string(disk.path().join(LOST_META).join("promise")).unwrap(), "first");
+            assert_eq!(std::fs::read_to_string(disk.path().join(LOST_META_DIR).join("promise")).unwrap(), "first");
         }
         assert_eq!(std::fs::read_dir(disk.path()).unwrap().count(), 1);
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, MAX_FETCH_BYTES, RangeService};
-use cairn_storage_api::status::{PieceInfo, RangeReport, Release};
+use cairn_storage_api::status::{PieceRelease, PieceStat, RangeReport};
 use cairn_storage_base::types::{ChunkId, Epoch};
-use cairn_storage_chunk::{ChunkInfo, Worklist};
+use cairn_storage_chunk::{ChunkStat, Worklist};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 
@@ -23,7 +23,7 @@ impl LocalDisk {
     /// the index before this node learned that its scheme is retiring, and conversion finds it.
     pub(super) async fn put_shard(&self, id: ChunkId, data: Vec<Bytes>) -> Result<(), DiskError> {
         self.check_scheme(id).await?;
-        self.serving()?.put(id, data).await?;
+        self.require_serving()?.put(id, data).await?;
         self.check_scheme(id).await
     }
 
@@ -32,7 +32,7 @@ impl LocalDisk {
         if map.layout.scheme() != id.shard().map(|shard| shard.scheme()) {
             return Err(DiskError::Refused(format!("{} is not the redundancy in this node's cluster map", id.form())));
         }
-        if !self.ranges.fence.admits(&self.store, map.epoch).await? {
+        if !self.range_progress.fence.accepts_shards_under(&self.store, map.epoch).await? {
             return Err(DiskError::Refused("this node has not fetched the current cluster map yet".to_owned()));
         }
         Ok(())
@@ -44,39 +44,44 @@ impl RangeService for LocalDisk {
         &self,
         spans: Vec<RangeInclusive<ChunkId>>,
         limit: u32,
-    ) -> BoxFuture<'_, Result<Vec<PieceInfo>, DiskError>> {
+    ) -> BoxFuture<'_, Result<Vec<PieceStat>, DiskError>> {
         async move {
-            self.serving()?;
-            let (store, ranges, limit) = (self.store.clone(), self.ranges.clone(), limit as usize);
+            self.require_serving()?;
+            let (store, ranges, limit) = (self.store.clone(), self.range_progress.clone(), limit as usize);
             let list = move || {
-                let mut found = Vec::new();
+                let mut listed = Vec::new();
                 for span in spans {
                     let mut start = *span.start();
-                    let mut seen = None;
+                    let mut last_seen = None;
                     // Damaged pieces are left out, so a span may take several reads to reach the limit.
-                    while found.len() < limit {
-                        let wanted = limit - found.len() + 1;
-                        let page = store.list_span(&(start..=*span.end()), wanted)?;
+                    while listed.len() < limit {
+                        let page_len = limit - listed.len() + 1;
+                        let page = store.list_span(&(start..=*span.end()), page_len)?;
                         metrics::counter!("cairn_index_entries_read_total").increment(page.len() as u64);
-                        let next = page.last().map(|(id, ..)| *id).filter(|_| page.len() == wanted);
-                        let intact = page.into_iter().filter(|(id, _, damage)| damage.is_none() && Some(*id) != seen);
-                        found.extend(intact.map(|(id, info, _)| ranges.fence.describe(id, info)));
+                        let next = page.last().map(|(id, ..)| *id).filter(|_| page.len() == page_len);
+                        let intact =
+                            page.into_iter().filter(|(id, _, damage)| damage.is_none() && Some(*id) != last_seen);
+                        listed.extend(intact.map(|(id, stat, _)| ranges.fence.piece_info(id, stat)));
                         let Some(next) = next else { break };
-                        (start, seen) = (next, Some(next));
+                        (start, last_seen) = (next, Some(next));
                     }
                 }
-                found.truncate(limit);
-                Ok(found)
+                listed.truncate(limit);
+                Ok(listed)
             };
-            self.index_lookup(list).await
+            self.run_index_lookup(list).await
         }
         .boxed()
     }
 
-    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceInfo>>, DiskError>> {
+    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceStat>>, DiskError>> {
         async move {
-            let infos = self.describe(ids.clone(), |info, damage| damage.is_none().then_some(info)).await?;
-            Ok(ids.into_iter().zip(infos).map(|(id, info)| Some(self.ranges.fence.describe(id, info?))).collect())
+            let stats = self.look_up_copies(ids.clone(), |stat, damage| damage.is_none().then_some(stat)).await?;
+            Ok(ids
+                .into_iter()
+                .zip(stats)
+                .map(|(id, stat)| Some(self.range_progress.fence.piece_info(id, stat?)))
+                .collect())
         }
         .boxed()
     }
@@ -86,7 +91,7 @@ impl RangeService for LocalDisk {
             if pieces.iter().map(|(_, len)| *len as usize).sum::<usize>() > MAX_FETCH_BYTES {
                 return Err(DiskError::Refused(format!("one fetch is limited to {MAX_FETCH_BYTES} bytes")));
             }
-            let store = self.serving()?;
+            let store = self.require_serving()?;
             let (count, deadline) = (pieces.len(), tokio::time::sleep(READ_TIMEOUT));
             let reads = futures::stream::iter(pieces).map(|(id, len)| async move {
                 let mut parts = store.get(id, 0..len).await.ok()?;
@@ -106,13 +111,13 @@ impl RangeService for LocalDisk {
             let is_current = |id: &ChunkId, epoch| map.layout.uses_ranges() && map.layout.assignment_epoch(id) == epoch;
             // Wait for `release` calls that started under an earlier cluster map.
             drop(self.release_lock.write().await);
-            let store = self.serving()?;
+            let store = self.require_serving()?;
             // A caller with another map must not touch pieces: that would make the rightful releases fail.
             let current = pieces.iter().filter(|(id, epoch)| is_current(id, *epoch)).map(|(id, _)| *id).collect();
             let mut touched = store.touch(current).await?.into_iter();
             let checks = futures::stream::iter(pieces).map(|(id, epoch)| {
-                let is_wanted = is_current(&id, epoch) && touched.next() == Some(true);
-                async move { is_wanted && store.verify(id).await.is_ok() }
+                let should_verify = is_current(&id, epoch) && touched.next() == Some(true);
+                async move { should_verify && store.verify(id).await.is_ok() }
             });
             let mut confirmed: Vec<_> = checks.buffered(CONCURRENT_READS).take_until(deadline).collect().await;
             confirmed.resize(count, false);
@@ -121,23 +126,24 @@ impl RangeService for LocalDisk {
         .boxed()
     }
 
-    fn release(&self, pieces: Vec<Release>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
+    fn release(&self, pieces: Vec<PieceRelease>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         async move {
-            let infos = self.describe(pieces.iter().map(|piece| piece.id).collect(), |info, _| Some(info)).await?;
+            let stats =
+                self.look_up_copies(pieces.iter().map(|piece| piece.id).collect(), |stat, _| Some(stat)).await?;
             let _release_guard = self.release_lock.read().await;
             let map = self.map.read().clone();
-            let deletion = |(piece, info): (&Release, Option<ChunkInfo>)| {
-                let info = info?;
-                let may_go = map.layout.uses_ranges()
+            let deletion = |(piece, stat): (&PieceRelease, Option<ChunkStat>)| {
+                let stat = stat?;
+                let may_delete = map.layout.uses_ranges()
                     && !map.pins_pieces_on(self.id())
                     && map.layout.assignment_epoch(&piece.id) == piece.epoch
-                    && !map.layout.belongs_on(&piece.id, info.len, self.id())
-                    && self.ranges.fence.describe(piece.id, info).touched_ms == piece.touched_ms;
-                may_go.then_some((piece.id, info.touched_ms))
+                    && !map.layout.belongs_on(&piece.id, stat.len, self.id())
+                    && self.range_progress.fence.piece_info(piece.id, stat).touched_ms == piece.touched_ms;
+                may_delete.then_some((piece.id, stat.touched_ms))
             };
-            let allowed: Vec<_> = pieces.iter().zip(infos).map(deletion).collect();
-            let going = allowed.iter().flatten().copied().collect();
-            let mut deleted = self.serving()?.delete_untouched(going).await?.into_iter();
+            let allowed: Vec<_> = pieces.iter().zip(stats).map(deletion).collect();
+            let to_delete = allowed.iter().flatten().copied().collect();
+            let mut deleted = self.require_serving()?.delete_untouched(to_delete).await?.into_iter();
             Ok(allowed.into_iter().map(|allowed| allowed.is_some() && deleted.next() == Some(true)).collect())
         }
         .boxed()
@@ -146,13 +152,15 @@ impl RangeService for LocalDisk {
     fn hint_garbage(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {
         async move {
             // Cache the index entries first. Otherwise the store's committer seeks for each, while all puts wait.
-            self.describe(ids.clone(), |info, _| Some(info)).await?;
-            self.serving()?.change_work(Vec::new(), ids.into_iter().map(|id| (Worklist::Garbage, id)).collect()).await
+            self.look_up_copies(ids.clone(), |stat, _| Some(stat)).await?;
+            self.require_serving()?
+                .update_worklists(Vec::new(), ids.into_iter().map(|id| (Worklist::Garbage, id)).collect())
+                .await
         }
         .boxed()
     }
 
     fn range_report(&self) -> BoxFuture<'_, Result<RangeReport, DiskError>> {
-        std::future::ready(self.serving().map(|_| self.ranges.report())).boxed()
+        std::future::ready(self.require_serving().map(|_| self.range_progress.range_report())).boxed()
     }
 }

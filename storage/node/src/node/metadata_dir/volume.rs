@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_base::ballast::{self, Ballast};
-use cairn_storage_base::probe::Probe;
+use cairn_storage_base::probe::DiskProbe;
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::DiskId;
 use cairn_storage_net::cluster::directory;
@@ -14,7 +14,7 @@ use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
 
 use super::{MetadataDir, link};
-use crate::node::reserve::Reserve;
+use crate::node::reserve::ReserveRule;
 
 /// How often a directory in use counts a further opening. A snapshot of its volume would otherwise pass as current until
 /// the next start, and undo votes and acknowledged writes.
@@ -24,29 +24,31 @@ pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 pub struct MetadataVolume {
     /// The directory, and when it last counted an opening. Not locked during I/O.
     current: Mutex<(MetadataDir, Instant)>,
-    probe: Probe,
+    probe: DiskProbe,
     ballast: Ballast,
     /// The figures that do not change while the disk is open.
-    fixed: DiskSpace,
+    fixed_space: DiskSpace,
     /// How many metadata directories are in this one's parent. Each needs a reserve, because all may compact at once.
-    sharers: u64,
+    sharing_disks: u64,
     free: AtomicU64,
     free_gauge: Gauge,
 }
 
 impl MetadataDir {
     /// Returns the bytes to keep free for this directory, given its share of the volume. Blocks the thread.
-    pub fn reserve(&self, rule: Reserve) -> u64 {
+    pub fn reserve_bytes(&self, rule: ReserveRule) -> u64 {
         // Opening the directory reports any error.
-        rule.of(directory::capacity(&self.path()).unwrap_or(0) / self.sharers().unwrap_or(1))
+        rule.bytes_for_capacity(
+            directory::file_system_capacity(&self.path()).unwrap_or(0) / self.count_sharing_disks().unwrap_or(1),
+        )
     }
 
-    fn sharers(&self) -> io::Result<u64> {
+    fn count_sharing_disks(&self) -> io::Result<u64> {
         if self.link.is_none() {
             return Ok(1);
         }
         let path = self.path();
-        Ok(link::list(path.parent().unwrap_or(&path))?.len().max(1) as u64)
+        Ok(link::list_metadata_dirs(path.parent().unwrap_or(&path))?.len().max(1) as u64)
     }
 }
 
@@ -57,26 +59,27 @@ impl MetadataVolume {
         if directory.link.is_none() {
             return Ok(None);
         }
-        directory.count_opening()?;
+        directory.increment_open_count()?;
         let path = directory.path();
-        let sharers = directory.sharers()?;
-        let (file_system, capacity) = (runtime::device(&path)?, directory::capacity(&path).unwrap_or(0));
+        let sharing_disks = directory.count_sharing_disks()?;
+        let (file_system, capacity) =
+            (runtime::device_number(&path)?, directory::file_system_capacity(&path).unwrap_or(0));
         gauge!("cairn_metadata_directory_capacity_bytes", "disk" => disk.to_string()).set(capacity as f64);
         let volume = Self {
             current: Mutex::new((directory, Instant::now())),
-            probe: Probe::new(&path),
+            probe: DiskProbe::new(&path),
             ballast: Ballast::new(&path, reserve),
-            fixed: DiskSpace {
+            fixed_space: DiskSpace {
                 file_system,
                 capacity,
-                reserve: reserve.saturating_mul(sharers),
+                reserve: reserve.saturating_mul(sharing_disks),
                 ..DiskSpace::default()
             },
-            sharers,
+            sharing_disks,
             free: AtomicU64::new(0),
             free_gauge: gauge!("cairn_metadata_directory_free_bytes", "disk" => disk.to_string()),
         };
-        volume.measure();
+        volume.measure_free_space();
         Ok(Some(volume))
     }
 
@@ -85,17 +88,17 @@ impl MetadataVolume {
         self.directory().verify()
     }
 
-    pub fn probe(&self) -> io::Result<()> {
+    pub fn probe_io(&self) -> io::Result<()> {
         let result = self.probe.run().and_then(|()| self.renew_if_due(Instant::now()));
-        result.map_err(|error| self.directory().error(error.kind(), &format!("failed its I/O probe: {error}")))
+        result.map_err(|error| self.directory().io_error(error.kind(), &format!("failed its I/O probe: {error}")))
     }
 
     pub(super) fn renew_if_due(&self, now: Instant) -> io::Result<()> {
-        let (mut directory, renewed) = self.current.lock().clone();
-        if now.duration_since(renewed) < RENEWAL_INTERVAL {
+        let (mut directory, renewed_at) = self.current.lock().clone();
+        if now.duration_since(renewed_at) < RENEWAL_INTERVAL {
             return Ok(());
         }
-        match directory.count_opening() {
+        match directory.increment_open_count() {
             Ok(()) => *self.current.lock() = (directory, now),
             // A full disk still serves reads. The next attempt writes the same count.
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
@@ -111,9 +114,9 @@ impl MetadataVolume {
     }
 
     /// Measures the free space, and adjusts the ballast to it. The health check reports a missing directory.
-    pub fn measure(&self) {
-        if let Ok(free) = ballast::free(&self.directory().path()) {
-            let free = self.ballast.keep(free);
+    pub fn measure_free_space(&self) {
+        if let Ok(free) = ballast::free_bytes(&self.directory().path()) {
+            let free = self.ballast.resize_for_free_space(free);
             self.free.store(free, Ordering::Relaxed);
             self.free_gauge.set(free as f64);
         }
@@ -121,21 +124,21 @@ impl MetadataVolume {
 
     /// Returns the file system's space at the last measurement. Does not block.
     pub fn space(&self) -> DiskSpace {
-        DiskSpace { free: self.free.load(Ordering::Relaxed), ..self.fixed }
+        DiskSpace { free: self.free.load(Ordering::Relaxed), ..self.fixed_space }
     }
 
     /// Returns this disk's part of the free bytes. Does not block.
     pub fn free_share(&self) -> u64 {
-        self.space().free / self.sharers
+        self.space().free / self.sharing_disks
     }
 
     /// Returns this disk's part of the reserve. Does not block.
     pub fn reserve_share(&self) -> u64 {
-        self.fixed.reserve / self.sharers
+        self.fixed_space.reserve / self.sharing_disks
     }
 
     /// Whether less than the reserve is free. Does not block.
-    pub fn is_short(&self) -> bool {
-        self.space().free < self.fixed.reserve
+    pub fn is_below_reserve(&self) -> bool {
+        self.space().free < self.fixed_space.reserve
     }
 }

@@ -4,20 +4,20 @@ use std::path::{Path, PathBuf};
 
 use cairn_storage_api::cluster::StartError;
 use cairn_storage_base::types::{DiskId, UnixMillis};
-use cairn_storage_net::cluster::identity::{Found, inspect};
-use cairn_storage_net::cluster::peers::SavedState;
-use cairn_storage_net::cluster::{Claim, Directory, Founding, claim};
-use cairn_storage_raft::{Salvaged, knowledge};
+use cairn_storage_net::cluster::identity::{DirectoryContents, inspect_directory};
+use cairn_storage_net::cluster::peers::SavedClusterState;
+use cairn_storage_net::cluster::{ClaimedDirectories, FirstStartMode, LockedDirectory, claim_directories};
+use cairn_storage_raft::{SalvagedDatabase, read_replica_view};
 use futures::future::BoxFuture;
 
-use crate::node::disk::Memory;
+use crate::node::disk::DiskResources;
 use crate::node::metadata_dir::MetadataDir;
 use crate::node::options::NodeOptions;
-use crate::node::{blocking, rollback, store};
+use crate::node::{rollback, run_blocking, store};
 
 /// The result of salvaging one disk's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Salvage {
+pub struct SalvageReport {
     pub directory: PathBuf,
     /// Why the metadata does not open.
     pub damage: String,
@@ -30,12 +30,12 @@ pub struct Salvage {
 }
 
 /// Salvaged copies of a stopped node's damaged metadata. The directories stay locked until this is adopted or dropped.
-pub struct Salvaging {
-    salvaged: Vec<(Salvage, Salvaged)>,
-    _locked: Vec<Directory>,
+pub struct PlannedSalvage {
+    salvaged: Vec<(SalvageReport, SalvagedDatabase)>,
+    _locked: Vec<LockedDirectory>,
 }
 
-impl Salvaging {
+impl PlannedSalvage {
     /// Salvages copies of the metadata that does not open. Returns `None` if there is none, or none can be used. A copy
     /// that has lost writes is used only in a cluster of one node in which no other metadata opens.
     ///
@@ -48,31 +48,33 @@ impl Salvaging {
 
     async fn plan_unboxed(directories: Vec<PathBuf>) -> Result<Option<Self>, StartError> {
         for path in &directories {
-            if !matches!(inspect(path)?, Found::Disk(identity) if identity.formed) {
+            if !matches!(inspect_directory(path)?, DirectoryContents::Disk(identity) if identity.formed) {
                 return Ok(None);
             }
         }
-        let memory = Memory::new(&NodeOptions { directories: directories.clone(), ..NodeOptions::default() });
-        let opening = memory.clone();
-        let (locked, found) = blocking(move || {
-            let map = SavedState::load(&directories).map(|kept| kept.map);
-            let Claim { present, .. } = claim(&directories, Founding::Cluster { groups: 1 })?;
+        let resources = DiskResources::new(&NodeOptions { directories: directories.clone(), ..NodeOptions::default() });
+        let open_resources = resources.clone();
+        let (locked, copies) = run_blocking(move || {
+            let map = SavedClusterState::load(&directories).map(|saved| saved.map);
+            let ClaimedDirectories { present, .. } =
+                claim_directories(&directories, FirstStartMode::Cluster { groups: 1 })?;
             let is_whole_cluster = map.is_none_or(|map| map.nodes.len() <= 1)
                 && present.iter().all(|directory| directory.identity.siblings.len() <= present.len());
-            let found = salvage_all(&present, &opening, is_whole_cluster);
-            Ok::<_, StartError>((present, found))
+            let copies = salvage_all(&present, &open_resources, is_whole_cluster);
+            Ok::<_, StartError>((present, copies))
         })
         .await??;
         let mut salvaged = Vec::new();
-        for (disk, directory, damage, copy) in found {
+        for (disk, directory, damage, copy) in copies {
             let (corrected, lost_records) = (copy.corrected.clone(), copy.lost_records);
-            let last_write_ms = if lost_records > 0 { last_write(&memory, disk, copy.path()).await? } else { None };
-            salvaged.push((Salvage { directory, damage, corrected, lost_records, last_write_ms }, copy));
+            let last_write_ms =
+                if lost_records > 0 { last_write_time(&resources, disk, copy.path()).await? } else { None };
+            salvaged.push((SalvageReport { directory, damage, corrected, lost_records, last_write_ms }, copy));
         }
         Ok((!salvaged.is_empty()).then_some(Self { salvaged, _locked: locked }))
     }
 
-    pub fn what(&self) -> impl Iterator<Item = &Salvage> {
+    pub fn reports(&self) -> impl Iterator<Item = &SalvageReport> {
         self.salvaged.iter().map(|(salvage, _)| salvage)
     }
 
@@ -80,12 +82,12 @@ impl Salvaging {
     ///
     /// # Errors
     /// A directory cannot be written.
-    pub fn adopt(self) -> Result<Vec<PathBuf>, StartError> {
-        let adopt = |(salvage, copy): (Salvage, Salvaged)| {
+    pub fn replace_originals(self) -> Result<Vec<PathBuf>, StartError> {
+        let adopt = |(salvage, copy): (SalvageReport, SalvagedDatabase)| {
             if salvage.lost_records > 0 {
-                rollback::require_audit(&salvage.directory)?;
+                rollback::mark_audit_due(&salvage.directory)?;
             }
-            copy.adopt().map_err(|error| StartError::io(salvage.directory, &error))
+            copy.replace_original().map_err(|error| StartError::from_io(salvage.directory, &error))
         };
         self.salvaged.into_iter().map(adopt).collect()
     }
@@ -93,10 +95,10 @@ impl Salvaging {
 
 /// Returns the usable copies, each with its disk, directory and damage. Blocks the thread.
 fn salvage_all(
-    present: &[Directory],
-    memory: &Memory,
+    present: &[LockedDirectory],
+    resources: &DiskResources,
     is_whole_cluster: bool,
-) -> Vec<(DiskId, PathBuf, String, Salvaged)> {
+) -> Vec<(DiskId, PathBuf, String, SalvagedDatabase)> {
     let (mut complete, mut partial, mut any_opens) = (Vec::new(), Vec::new(), false);
     for directory in present {
         let Ok(metadata) = MetadataDir::locate(&directory.path) else {
@@ -104,18 +106,18 @@ fn salvage_all(
             any_opens = true;
             continue;
         };
-        let (disk, path) = (directory.identity.disk, metadata.database());
+        let (disk, path) = (directory.identity.disk, metadata.database_path());
         if !path.join("db").exists() {
             continue;
         }
-        let damage = match memory.open_db(disk, &path).map(|db| db.close()) {
-            Err(error) if error.is_loss() => error.to_string(),
+        let damage = match resources.open_db(disk, &path).map(|db| db.close()) {
+            Err(error) if error.is_data_loss() => error.to_string(),
             _ => {
                 any_opens = true;
                 continue;
             }
         };
-        match Salvaged::prepare(&path, |copy| memory.open_db(disk, copy)) {
+        match SalvagedDatabase::prepare(&path, |copy| resources.open_db(disk, copy)) {
             Ok(copy) if copy.lost_records == 0 => complete.push((disk, directory.path.clone(), damage, copy)),
             Ok(copy) => partial.push((disk, directory.path.clone(), damage, copy)),
             Err(error) => tracing::warn!(path = %path.display(), %error, "damaged metadata cannot be salvaged"),
@@ -129,14 +131,18 @@ fn salvage_all(
 }
 
 /// Returns the time of the latest command in any replica of the metadata at `path`.
-async fn last_write(memory: &Memory, disk: DiskId, path: &Path) -> Result<Option<UnixMillis>, StartError> {
-    let (memory, path) = (memory.clone(), path.to_owned());
-    let Ok(db) = blocking(move || memory.open_db(disk, &path)).await? else { return Ok(None) };
+async fn last_write_time(
+    resources: &DiskResources,
+    disk: DiskId,
+    path: &Path,
+) -> Result<Option<UnixMillis>, StartError> {
+    let (resources, path) = (resources.clone(), path.to_owned());
+    let Ok(db) = run_blocking(move || resources.open_db(disk, &path)).await? else { return Ok(None) };
     let mut latest = None;
-    for record in db.replicas().unwrap_or_default().into_iter().filter(|record| !record.retired) {
-        let view = knowledge(db.clone(), &store::open, record.group, record.replica).await;
+    for record in db.list_replica_records().unwrap_or_default().into_iter().filter(|record| !record.retired) {
+        let view = read_replica_view(db.clone(), &store::open_group_store, record.group, record.replica).await;
         latest = latest.max(view.ok().and_then(|view| view.last_write_ms));
     }
-    blocking(move || db.close()).await?;
+    run_blocking(move || db.close()).await?;
     Ok(latest)
 }

@@ -2,33 +2,33 @@
 
 use std::time::Duration;
 
-use cairn_storage_api::client::Disks;
-use cairn_storage_api::cluster::space::{DiskSpace, Spaces};
-use cairn_storage_api::status::Overview;
+use cairn_storage_api::client::ClusterDisks;
+use cairn_storage_api::cluster::space::{DiskSpace, SpaceByDisk};
+use cairn_storage_api::status::ClusterOverview;
 use tokio::time::Instant;
 
-use crate::node::inner::Inner;
+use crate::node::state::NodeState;
 
-/// How long fetched figures are used, for each started [`NODES_PER_LIFETIME`] nodes.
-const LIFETIME: Duration = Duration::from_secs(2);
-const NODES_PER_LIFETIME: usize = 20;
+/// How long fetched figures are used, for each started [`NODES_PER_TTL`] nodes.
+const CACHE_TTL: Duration = Duration::from_secs(2);
+const NODES_PER_TTL: usize = 20;
 /// How often the figures are fetched in any case, because only they show a snapshot that does not fit.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Caches the figures of the nodes' reports. Heartbeats have only each disk's capacity and free space.
 #[derive(Default)]
-pub struct ClusterSpace {
-    fetched: Option<(Instant, Spaces)>,
+pub struct ClusterSpaceCache {
+    fetched: Option<(Instant, SpaceByDisk)>,
     last_check: Option<Instant>,
 }
 
-impl ClusterSpace {
+impl ClusterSpaceCache {
     /// Whether the heartbeats show that space may decide where data goes.
-    pub fn is_tight(inner: &Inner, overview: &Overview) -> bool {
+    pub fn is_tight(state: &NodeState, overview: &ClusterOverview) -> bool {
         let mut disks = overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks);
         !overview.map.layout.shares.is_empty()
             || disks.any(|disk| {
-                let reserve = inner.memory.reserve.of(disk.capacity);
+                let reserve = state.resources.reserve.bytes_for_capacity(disk.capacity);
                 disk.up
                     && DiskSpace { capacity: disk.capacity, free: disk.free, reserve, ..DiskSpace::default() }
                         .is_nearly_full()
@@ -44,11 +44,11 @@ impl ClusterSpace {
         is_due || self.fetched.as_ref().is_some_and(|(_, spaces)| spaces.has_refused_snapshots())
     }
 
-    pub async fn get(&mut self, inner: &Inner, overview: &Overview) -> &Spaces {
-        let lifetime = LIFETIME * overview.nodes.len().div_ceil(NODES_PER_LIFETIME).min(30) as u32;
+    pub async fn get_or_fetch(&mut self, state: &NodeState, overview: &ClusterOverview) -> &SpaceByDisk {
+        let lifetime = CACHE_TTL * overview.nodes.len().div_ceil(NODES_PER_TTL).min(30) as u32;
         let fetched = match self.fetched.take().filter(|(at, _)| at.elapsed() < lifetime) {
             Some(fresh) => fresh,
-            None => (Instant::now(), Spaces::new(overview, &inner.reports().await)),
+            None => (Instant::now(), SpaceByDisk::new(overview, &state.reports().await)),
         };
         &self.fetched.insert(fetched).1
     }

@@ -7,49 +7,49 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
+use cairn_storage_api::cluster::failure::{DiskFailure, DiskFailureKind};
 use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::ballast::{self, ReleaseTrial};
 use cairn_storage_base::runtime;
 use cairn_storage_net::cluster::directory;
-use cairn_storage_net::cluster::identity::{self, Found};
+use cairn_storage_net::cluster::identity::{self, DirectoryContents};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::node::metadata_dir::MetadataDir;
-use crate::node::reserve::Reserve;
-use crate::node::stage::{StageObserver, StartStage};
+use crate::node::reserve::ReserveRule;
+use crate::node::stage::{StartStage, StartStageObserver};
 
 /// How long another program gets to take the space of a trial.
-const TRIAL_TIME: Duration = Duration::from_millis(500);
+const TRIAL_DURATION: Duration = Duration::from_millis(500);
 const TRIAL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(3600));
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Decides when one disk has the space to be opened.
-pub struct SpaceGate {
+pub struct OpenSpaceCheck {
     path: PathBuf,
-    reserve: Reserve,
+    reserve: ReserveRule,
     /// After a failed trial: when it ended, and the pause before the next.
     last_failure: Option<(Instant, Duration)>,
 }
 
-impl SpaceGate {
-    pub fn new(path: &Path, reserve: Reserve) -> Self {
+impl OpenSpaceCheck {
+    pub fn new(path: &Path, reserve: ReserveRule) -> Self {
         Self { path: path.to_owned(), reserve, last_failure: None }
     }
 
-    /// Like [`Self::check`], but also refuses a disk with so little space that it would fail again at its first write.
+    /// Like [`Self::check_for_opening`], but also refuses a disk with so little space that it would fail again at its first write.
     pub async fn check_for_reopening(&mut self) -> Result<(), DiskFailure> {
         let volumes = self.short_volumes().await?;
         match volumes.iter().find(|volume| volume.free + volume.ballast < ballast::space_to_reopen(volume.reserve)) {
-            Some(volume) => Err(volume.failure("")),
+            Some(volume) => Err(volume.full_failure("")),
             None => self.check_volumes(volumes).await,
         }
     }
 
     /// Fails if the disk must stay closed for now. Leaves all faults other than a lack of space to the opening.
-    async fn check(&mut self) -> Result<(), DiskFailure> {
+    async fn check_for_opening(&mut self) -> Result<(), DiskFailure> {
         let volumes = self.short_volumes().await?;
         self.check_volumes(volumes).await
     }
@@ -57,10 +57,11 @@ impl SpaceGate {
     async fn short_volumes(&self) -> Result<Vec<ShortVolume>, DiskFailure> {
         let path = self.path.clone();
         let rule = self.reserve;
-        blocking(move || {
+        run_blocking(move || {
             let metadata = MetadataDir::locate(&path).ok().filter(MetadataDir::is_separate);
-            let metadata = metadata.and_then(|metadata| ShortVolume::measure(metadata.path(), metadata.reserve(rule)));
-            let reserve = rule.at(&path);
+            let metadata =
+                metadata.and_then(|metadata| ShortVolume::measure(metadata.path(), metadata.reserve_bytes(rule)));
+            let reserve = rule.bytes_for_path(&path);
             ShortVolume::measure(path, reserve).into_iter().chain(metadata).collect()
         })
         .await
@@ -70,11 +71,11 @@ impl SpaceGate {
         for volume in volumes {
             let directory = volume.directory.clone();
             if volume.ballast == 0 {
-                if blocking(move || ballast::is_out_of_space_now(&directory)).await? {
-                    return Err(volume.failure(""));
+                if run_blocking(move || ballast::is_out_of_space_now(&directory)).await? {
+                    return Err(volume.full_failure(""));
                 }
             } else if !self.run_trial(directory, volume.reserve).await? {
-                return Err(volume.failure(", and another program took the space that was released"));
+                return Err(volume.full_failure(", and another program took the space that was released"));
             }
         }
         Ok(())
@@ -82,18 +83,18 @@ impl SpaceGate {
 
     /// Returns whether a trial was due, and showed that released space stays free.
     async fn run_trial(&mut self, directory: PathBuf, reserve: u64) -> Result<bool, DiskFailure> {
-        if self.last_failure.is_some_and(|(ended, pause)| ended.elapsed() < pause) {
+        if self.last_failure.is_some_and(|(ended_at, delay)| ended_at.elapsed() < delay) {
             return Ok(false);
         }
         let keep_bytes = self.last_failure.map_or(0, |_| ballast::space_to_reopen(reserve));
-        let Some(trial) = blocking(move || ReleaseTrial::begin(&directory, reserve, keep_bytes)).await? else {
+        let Some(trial) = run_blocking(move || ReleaseTrial::begin(&directory, reserve, keep_bytes)).await? else {
             return Ok(false);
         };
-        sleep(TRIAL_TIME).await;
-        let has_passed = blocking(move || trial.finish()).await?;
+        sleep(TRIAL_DURATION).await;
+        let has_passed = run_blocking(move || trial.reclaim()).await?;
         if !has_passed {
-            let pause = self.last_failure.map_or(TRIAL_BACKOFF.first, |(_, pause)| TRIAL_BACKOFF.after(pause));
-            self.last_failure = Some((Instant::now(), pause));
+            let delay = self.last_failure.map_or(TRIAL_BACKOFF.first, |(_, delay)| TRIAL_BACKOFF.next_delay(delay));
+            self.last_failure = Some((Instant::now(), delay));
         }
         Ok(has_passed)
     }
@@ -110,34 +111,35 @@ struct ShortVolume {
 impl ShortVolume {
     /// Blocks the thread.
     fn measure(directory: PathBuf, reserve: u64) -> Option<Self> {
-        let free = ballast::free(&directory).ok().filter(|free| *free < ballast::space_to_reopen(reserve))?;
-        Some(Self { ballast: ballast::left_for_opening(&directory), directory, reserve, free })
+        let free = ballast::free_bytes(&directory).ok().filter(|free| *free < ballast::space_to_reopen(reserve))?;
+        Some(Self { ballast: ballast::releasable_for_opening(&directory), directory, reserve, free })
     }
 
-    fn failure(&self, detail: &str) -> DiskFailure {
+    fn full_failure(&self, detail: &str) -> DiskFailure {
         let Self { directory, free, .. } = self;
-        FailureKind::Full.because(format!("it is full: {free} bytes are free in {}{detail}", directory.display()))
+        DiskFailureKind::Full
+            .with_reason(format!("it is full: {free} bytes are free in {}{detail}", directory.display()))
     }
 }
 
 /// Waits while all of a starting node's disks are too full to be opened. Returns those that still are.
 pub async fn wait_for_any_disk(
     directories: &[PathBuf],
-    reserve: Reserve,
-    observer: &StageObserver,
+    reserve: ReserveRule,
+    observer: &StartStageObserver,
 ) -> Vec<(PathBuf, DiskFailure)> {
     let mut disks = directories.to_vec();
     let find_disks = move || {
         // The ballast of a disk that another process has open is not this one's to release.
-        disks.retain(|path| matches!(identity::read(path), Ok(Found::Disk(it)) if it.formed));
-        disks.retain(|path| directory::lock(path).is_ok());
+        disks.retain(|path| matches!(identity::read(path), Ok(DirectoryContents::Disk(it)) if it.formed));
+        disks.retain(|path| directory::lock_directory(path).is_ok());
         disks
     };
-    let disks = blocking(find_disks).await.unwrap_or_default();
-    let mut gates: Vec<_> = disks.iter().map(|path| SpaceGate::new(path, reserve)).collect();
+    let disks = run_blocking(find_disks).await.unwrap_or_default();
+    let mut checks: Vec<_> = disks.iter().map(|path| OpenSpaceCheck::new(path, reserve)).collect();
     let mut logged_at: Option<Instant> = None;
     loop {
-        let results = join_all(gates.iter_mut().map(SpaceGate::check)).await;
+        let results = join_all(checks.iter_mut().map(OpenSpaceCheck::check_for_opening)).await;
         let full: Vec<_> =
             disks.iter().zip(results).filter_map(|(path, result)| Some((path.clone(), result.err()?))).collect();
         if full.is_empty() || full.len() < disks.len() {
@@ -154,6 +156,6 @@ pub async fn wait_for_any_disk(
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, DiskFailure> {
-    runtime::spawn_blocking(work).await.map_err(DiskFailure::of_system)
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, DiskFailure> {
+    runtime::spawn_blocking(work).await.map_err(DiskFailure::from_system_error)
 }

@@ -10,89 +10,89 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::client::Disks;
-use cairn_storage_api::cluster::controller::{Observed, Standing};
+use cairn_storage_api::client::ClusterDisks;
+use cairn_storage_api::cluster::controller::{ObservedHealth, ReplicaHealth};
 use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::database_error::DatabaseErrorKind;
-use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, Level};
+use cairn_storage_base::types::{ClusterLevel, DiskId, DiskState, GroupEntry};
 use cairn_storage_base::{runtime, timer};
 use cairn_storage_chunk as chunk;
 use cairn_storage_raft as raft;
-use cairn_storage_raft::{DiskDb, Hole, Patch, PreparedRepair};
+use cairn_storage_raft::{DiskDb, PreparedMetadataRepair, RepairPatch, UnreadableRange};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::super::disk::{ClassifiedFailure, LocalDisk};
-use super::super::inner::Inner;
 use super::super::metadata_dir::MetadataDir;
+use super::super::state::NodeState;
 use super::super::{lost_index, store};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delays before a repair is attempted again.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60 * 60));
+const REPAIR_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60 * 60));
 /// After this long without a metadata failure, a disk's count of consecutive failures starts over.
-const STABLE_AFTER: Duration = Duration::from_secs(5 * 60);
+const FAILURE_RESET_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The repair state of one data directory, kept while its disk is closed and reopened.
-pub struct Repair {
+pub struct DiskRepairState {
     next_attempt: Instant,
     retry_delay: Duration,
     /// The unreadable key ranges that the last scan found. If a scrub finds different ones, the retry delay is skipped.
-    holes: Vec<Hole>,
+    holes: Vec<UnreadableRange>,
     /// The repairs to carry out before the disk is next opened.
-    pending: Pending,
+    pending: PendingDiskRepairs,
     /// The number of consecutive metadata failures caused by damage, and the time of the last one.
     failures: (u32, Instant),
     /// The disk's id, if its metadata has failed again after a rebuild. Its replicas must then be replaced.
-    hopeless: Option<DiskId>,
+    unrepairable: Option<DiskId>,
 }
 
 /// The repairs to carry out on a directory before its disk is opened.
 #[derive(Default, Clone)]
-pub struct Pending {
-    patch: Option<Arc<Patch>>,
+pub struct PendingDiskRepairs {
+    patch: Option<Arc<RepairPatch>>,
     rebuild_index: bool,
     /// Why the last repair attempt left some damage.
     obstacle: Arc<Mutex<Option<String>>>,
 }
 
-impl Repair {
+impl DiskRepairState {
     pub fn new() -> Self {
-        let (now, pending) = (Instant::now(), Pending::default());
+        let (now, pending) = (Instant::now(), PendingDiskRepairs::default());
         Self {
             next_attempt: now,
-            retry_delay: BACKOFF.first,
+            retry_delay: REPAIR_BACKOFF.first,
             holes: Vec::new(),
             pending,
             failures: (0, now),
-            hopeless: None,
+            unrepairable: None,
         }
     }
 
     /// Waits until the disk has damaged metadata that can be repaired now, and returns the prepared repair. The caller
     /// must then stop the disk.
-    pub async fn until_due(&mut self, inner: &Inner, disk: &LocalDisk) -> PreparedRepair {
+    pub async fn wait_until_repair_due(&mut self, state: &NodeState, disk: &LocalDisk) -> PreparedMetadataRepair {
         let db = &disk.db;
         if let Some(obstacle) = self.pending.obstacle.lock().take() {
             db.set_repair_obstacle(obstacle);
         }
         loop {
-            tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
+            tokio::time::sleep(timer::until_next_tick(POLL_INTERVAL)).await;
             if !db.is_damaged() {
-                (self.retry_delay, self.next_attempt) = (BACKOFF.first, Instant::now());
+                (self.retry_delay, self.next_attempt) = (REPAIR_BACKOFF.first, Instant::now());
                 continue;
             }
-            contain(db).await;
-            let known = db.holes();
-            if Instant::now() < self.next_attempt && (known.is_empty() || known == self.holes) {
+            mark_damaged_families(db).await;
+            let known_holes = db.unreadable_ranges();
+            if Instant::now() < self.next_attempt && (known_holes.is_empty() || known_holes == self.holes) {
                 continue;
             }
             let (scanned, stop) = (db.clone(), disk.stop.clone());
             let holes = runtime::spawn_blocking(move || scanned.scan_for_damage(&stop)).await;
-            self.holes = db.holes();
+            self.holes = db.unreadable_ranges();
             let obstacle = match (holes.unwrap_or_else(|error| Err(error.into())), db.fatal_damage()) {
                 (Err(error), _) => format!("the scan for damage failed: {error}"),
-                (Ok(_), Some(error)) if can_be_replaced(inner, disk.id()) => {
+                (Ok(_), Some(error)) if can_be_replaced(state, disk.id()) => {
                     // The disk then gets new replicas, like one whose metadata does not open.
                     let why = format!("Corruption: the database would not open again: {error}");
                     db.fail_with_kind(DatabaseErrorKind::Corruption, &why);
@@ -105,7 +105,7 @@ impl Repair {
                     )
                 }
                 (Ok(holes), None) if holes.is_empty() => continue,
-                (Ok(holes), None) => match prepare(inner, db, holes).await {
+                (Ok(holes), None) => match prepare_metadata_repair(state, db, holes).await {
                     Ok(prepared) => {
                         self.back_off();
                         return prepared;
@@ -124,105 +124,117 @@ impl Repair {
 
     fn back_off(&mut self) {
         self.next_attempt = Instant::now() + self.retry_delay;
-        self.retry_delay = BACKOFF.after(self.retry_delay);
+        self.retry_delay = REPAIR_BACKOFF.next_delay(self.retry_delay);
     }
 
     /// Fetches the damaged metadata's records from other replicas, once the disk has stopped.
-    pub async fn fetch(&mut self, prepared: PreparedRepair) {
-        let patch = prepared.fetch().await;
+    pub async fn fetch_patch(&mut self, prepared: PreparedMetadataRepair) {
+        let patch = prepared.fetch_patch().await;
         self.pending.obstacle.lock().clone_from(&patch.obstacle);
         self.pending.patch = Some(Arc::new(patch));
     }
 
     /// Records why a disk has failed. Returns whether the cause is damage, which rebuilding the damaged database may
     /// overcome.
-    pub async fn note_failure(&mut self, disk: &LocalDisk, cause: &ClassifiedFailure) -> bool {
+    pub async fn record_failure_if_damage(&mut self, disk: &LocalDisk, cause: &ClassifiedFailure) -> bool {
         if disk.store.index_error_kind().is_some_and(DatabaseErrorKind::is_damage) {
             self.pending.rebuild_index = true;
         } else if disk.db.record_if_damage(cause.database_error, &cause.failure.why) {
-            contain(&disk.db).await;
+            mark_damaged_families(&disk.db).await;
             let (count, last) = self.failures;
-            self.failures = (if last.elapsed() < STABLE_AFTER { count.saturating_add(1) } else { 1 }, Instant::now());
-            self.hopeless = (self.failures.0 > 1).then(|| disk.id());
+            self.failures =
+                (if last.elapsed() < FAILURE_RESET_INTERVAL { count.saturating_add(1) } else { 1 }, Instant::now());
+            self.unrepairable = (self.failures.0 > 1).then(|| disk.id());
         }
         cause.database_error.is_damage()
     }
 
     /// Records that the chunk index could not be opened because it is damaged.
-    pub fn note_damaged_index(&mut self) {
+    pub fn record_damaged_index(&mut self) {
         self.pending.rebuild_index = true;
     }
 
     /// Takes the disk's id, if its metadata has just failed again after a rebuild.
     pub fn take_unrepairable(&mut self) -> Option<DiskId> {
-        self.hopeless.take()
+        self.unrepairable.take()
     }
 
-    pub fn pending(&self) -> Pending {
+    pub fn pending(&self) -> PendingDiskRepairs {
         self.pending.clone()
     }
 
     pub fn clear_pending(&mut self) {
-        self.pending = Pending { obstacle: self.pending.obstacle.clone(), ..Pending::default() };
+        self.pending = PendingDiskRepairs { obstacle: self.pending.obstacle.clone(), ..PendingDiskRepairs::default() };
     }
 }
 
 /// Marks the column families in which `db` has had read errors as damaged, which pauses their compaction.
-pub async fn contain(db: &Arc<DiskDb>) {
+pub async fn mark_damaged_families(db: &Arc<DiskDb>) {
     let db = db.clone();
     // Only a panic makes this fail, and that has been logged.
-    let _ = runtime::spawn_blocking(move || db.contain_damage()).await;
+    let _ = runtime::spawn_blocking(move || db.mark_damaged_families()).await;
 }
 
-fn groups_on(inner: &Inner, disk: DiskId) -> Vec<GroupEntry> {
-    inner.map().groups.iter().filter(|group| group.all().any(|(_, member)| member == disk)).cloned().collect()
+fn groups_on_disk(state: &NodeState, disk: DiskId) -> Vec<GroupEntry> {
+    state.map().groups.iter().filter(|group| group.all_replicas().any(|(_, member)| member == disk)).cloned().collect()
 }
 
 /// Whether the disk's replicas can be replaced safely: each of their Raft groups has at least three voters, all
 /// running, and no membership change in progress.
-fn can_be_replaced(inner: &Inner, disk: DiskId) -> bool {
-    groups_on(inner, disk).iter().all(|group| {
-        let runs = |(replica, on): &(_, DiskId)| {
-            Disks::is_up(inner, *on) && inner.standing(group.id, *replica) == Standing::Runs
+fn can_be_replaced(state: &NodeState, disk: DiskId) -> bool {
+    groups_on_disk(state, disk).iter().all(|group| {
+        let is_running = |(replica, voter_disk): &(_, DiskId)| {
+            ClusterDisks::is_up(state, *voter_disk) && state.standing(group.id, *replica) == ReplicaHealth::Runs
         };
         group.replicas.len() >= 3
             && group.joining.is_empty()
             && group.leaving.is_empty()
-            && group.replicas.iter().all(runs)
+            && group.replicas.iter().all(is_running)
     })
 }
 
 /// Waits until no other voter of the disk's Raft groups is down, then pauses the other replicas for the repair.
-async fn prepare(inner: &Inner, db: &Arc<DiskDb>, holes: Vec<Hole>) -> Result<PreparedRepair, String> {
+async fn prepare_metadata_repair(
+    state: &NodeState,
+    db: &Arc<DiskDb>,
+    holes: Vec<UnreadableRange>,
+) -> Result<PreparedMetadataRepair, String> {
     loop {
         // Add jitter, so that disks whose damage was found at the same moment do not stop together.
         tokio::time::sleep(POLL_INTERVAL.mul_f64(rand::random())).await;
         // A disk that is out or removed is not waited for: its replacement needs an undamaged source.
-        let map = inner.map();
+        let map = state.map();
         let is_expected =
             |disk| map.disk(disk).is_some_and(|entry| !matches!(entry.state, DiskState::Out | DiskState::Removed));
-        let mut voters = groups_on(inner, db.disk()).into_iter().flat_map(|group| group.replicas);
-        let Some((_, down)) = voters.find(|(_, disk)| !Disks::is_up(inner, *disk) && is_expected(*disk)) else { break };
+        let mut voters = groups_on_disk(state, db.disk()).into_iter().flat_map(|group| group.replicas);
+        let Some((_, down)) = voters.find(|(_, disk)| !ClusterDisks::is_up(state, *disk) && is_expected(*disk)) else {
+            break;
+        };
         db.set_repair_obstacle(format!("the repair stops this disk, and so waits for disk {down} to be up"));
     }
-    if let Some((_, ended)) = inner.ended(&inner.map()).iter().find(|(disk, _)| *disk == db.disk()) {
-        return Err(format!("this disk's replica of metadata group {} is not running", ended.group));
+    if let Some((_, stopped)) = state.stopped_replicas(&state.map()).iter().find(|(disk, _)| *disk == db.disk()) {
+        return Err(format!("this disk's replica of metadata group {} is not running", stopped.group));
     }
-    let allowed = inner.level().require(Level::V2, "repair from other nodes");
-    let may_ask = |disk| inner.is_local(disk) || (allowed.is_ok() && Disks::is_up(inner, disk));
-    inner.replicas.prepare_repair(db, holes, may_ask).await.map_err(|obstacle| match &allowed {
-        Err(too_low) if inner.map().nodes.len() > 1 => format!("{obstacle}; {too_low}"),
+    let allowed = state.level().require(ClusterLevel::V2, "repair from other nodes");
+    let may_contact = |disk| state.is_local(disk) || (allowed.is_ok() && ClusterDisks::is_up(state, disk));
+    state.replicas.prepare_repair(db, holes, may_contact).await.map_err(|obstacle| match &allowed {
+        Err(too_low) if state.map().nodes.len() > 1 => format!("{obstacle}; {too_low}"),
         _ => obstacle,
     })
 }
 
-impl Pending {
+impl PendingDiskRepairs {
     /// Rebuilds the damaged metadata and chunk index in a locked directory. Failures are only logged, because opening
     /// the disk afterwards shows whether it is usable. Blocks the thread.
-    pub fn run(&self, inner: &Inner, disk: DiskId, directory: &Path, metadata: &MetadataDir) {
-        let path = metadata.database();
+    pub fn rebuild_damaged(&self, state: &NodeState, disk: DiskId, directory: &Path, metadata: &MetadataDir) {
+        let path = metadata.database_path();
         if self.patch.is_some() || raft::is_marked_damaged(&path) {
-            match raft::rebuild(&path, |path| inner.memory.open_db(disk, path), &store::open, self.patch.as_deref()) {
+            match raft::rebuild_damaged_families(
+                &path,
+                |path| state.resources.open_db(disk, path),
+                &store::open_group_store,
+                self.patch.as_deref(),
+            ) {
                 Ok(families) if families.is_empty() => {}
                 Ok(families) => tracing::warn!(%disk, families = families.join(","), "damaged metadata was rebuilt"),
                 Err(error) => {
@@ -231,11 +243,11 @@ impl Pending {
                 }
             }
         }
-        if self.rebuild_index || chunk::needs_index_rebuild(directory, &metadata.index()) {
-            inner.set_absent(directory.to_owned(), lost_index::failure());
+        if self.rebuild_index || chunk::needs_index_rebuild(directory, &metadata.index_path()) {
+            state.mark_disk_absent(directory.to_owned(), lost_index::rebuilding_failure());
         }
         if self.rebuild_index {
-            match chunk::rebuild_index_at(directory, &metadata.index(), chunk::Options::default()) {
+            match chunk::rebuild_index_at(directory, &metadata.index_path(), chunk::ChunkStoreOptions::default()) {
                 Ok(_) => tracing::warn!(%disk, "the damaged chunk index was rebuilt from the segments"),
                 Err(error) => {
                     tracing::error!(%disk, path = %directory.display(), %error, "failed to rebuild the chunk index")

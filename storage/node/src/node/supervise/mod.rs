@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
+use cairn_storage_api::cluster::failure::{DiskFailure, DiskFailureKind};
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::database_error::DatabaseErrorKind;
@@ -21,168 +21,177 @@ use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use cairn_storage_base::{descriptors, runtime, timer};
 use cairn_storage_net::cluster::directory;
 use cairn_storage_raft as raft;
-use cairn_storage_raft::{Origin, StartError};
+use cairn_storage_raft::{ReplicaOrigin, ReplicaStartError};
 use cairn_storage_repair as repair;
-use cairn_storage_repair::World;
+use cairn_storage_repair::MaintenanceNode;
 
-use self::damage::{Pending, Repair};
+use self::damage::{DiskRepairState, PendingDiskRepairs};
 use super::disk::{ClassifiedFailure, LocalDisk, quarantine_metadata};
-use super::inner::{Inner, View};
-use super::metadata_dir::{MetadataDir, failure_of};
+use super::metadata_dir::{MetadataDir, to_disk_failure};
+use super::state::{NodeContext, NodeState};
 use super::{form, space};
 
 /// The interval between a disk's health checks. A store failure triggers a check immediately, to see whether the
 /// directory is missing: a missing disk is reopened when it returns, but a failed one is not.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a health check. After it, the disk is marked as down until it responds, and its replicas transfer
 /// leadership.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The additional wait after [`CHECK_TIMEOUT`] before a disk counts as hung. A hung disk is closed, and reopened when
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The additional wait after [`HEALTH_CHECK_TIMEOUT`] before a disk counts as hung. A hung disk is closed, and reopened when
 /// it responds again.
 const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long to wait for a disk to close when it is taken out of use.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial and maximum delay between attempts to reopen an absent disk.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const REOPEN_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-const DAMAGED_AGAIN: &str = "its metadata is damaged, and failed again after a rebuild";
+const DAMAGED_AGAIN_REASON: &str = "its metadata is damaged, and failed again after a rebuild";
 
 /// Supervises the directory until cancelled or the disk fails for good. `disk` is its open disk, if any.
-pub async fn supervise(view: Arc<View>, path: PathBuf, disk: Option<Arc<LocalDisk>>) {
-    let Err(panicked) = tasks::DISK_MONITOR.run(Box::pin(monitor(view.clone(), path.clone(), disk))).await else {
+pub async fn supervise_disk(context: Arc<NodeContext>, path: PathBuf, disk: Option<Arc<LocalDisk>>) {
+    let Err(panicked) = tasks::DISK_MONITOR.run(Box::pin(monitor_disk(context.clone(), path.clone(), disk))).await
+    else {
         return;
     };
-    let inner = &view.inner;
-    let read_only = inner.read_only.write().extract_if(|_, disk| disk.path() == path).next().map(|(_, disk)| disk);
-    match inner.local_disks().into_iter().find(|disk| disk.path() == path).or(read_only) {
-        Some(disk) => take_down(inner, disk, FailureKind::Unknown.because(panicked)).await,
-        None => inner.set_absent(path, FailureKind::Unknown.because(panicked)),
+    let state = &context.state;
+    let read_only =
+        state.read_only_disks.write().extract_if(|_, disk| disk.path() == path).next().map(|(_, disk)| disk);
+    match state.local_disks().into_iter().find(|disk| disk.path() == path).or(read_only) {
+        Some(disk) => take_down_disk(state, disk, DiskFailureKind::Unknown.with_reason(panicked)).await,
+        None => state.mark_disk_absent(path, DiskFailureKind::Unknown.with_reason(panicked)),
     }
 }
 
-async fn monitor(view: Arc<View>, path: PathBuf, mut disk: Option<Arc<LocalDisk>>) {
-    let (inner, mut repair) = (&view.inner, Repair::new());
+async fn monitor_disk(context: Arc<NodeContext>, path: PathBuf, mut disk: Option<Arc<LocalDisk>>) {
+    let (state, mut repair) = (&context.state, DiskRepairState::new());
     loop {
         let open = match disk.take() {
             Some(disk) => disk,
-            None => wait_for_return(&view, &path, &mut repair).await,
+            None => reopen_with_retries(&context, &path, &mut repair).await,
         };
-        start_loops(&view, &open);
+        start_disk_tasks(&context, &open);
         let event = tokio::select! {
-            trouble = watch(inner, &open) => Err(trouble),
-            prepared = repair.until_due(inner, &open) => Ok(prepared),
+            fault = wait_for_disk_failure(state, &open) => Err(fault),
+            prepared = repair.wait_until_repair_due(state, &open) => Ok(prepared),
         };
-        let trouble = match event {
+        let fault = match event {
             Ok(prepared) => {
                 tracing::warn!(disk = %open.id(), path = %path.display(), "stopping a disk to repair its metadata");
-                close(inner, open, FailureKind::Repairing.because("its damaged metadata is being repaired")).await;
-                repair.fetch(prepared).await;
+                close_disk(
+                    state,
+                    open,
+                    DiskFailureKind::Repairing.with_reason("its damaged metadata is being repaired"),
+                )
+                .await;
+                repair.fetch_patch(prepared).await;
                 continue;
             }
             // Damaged data does not mean that the device is faulty.
-            Err(cause) if cause.failure.kind.forbids_reopening() && repair.note_failure(&open, &cause).await => {
-                FailureKind::Repairing.because(cause.failure.why)
+            Err(cause)
+                if cause.failure.kind.forbids_reopening() && repair.record_failure_if_damage(&open, &cause).await =>
+            {
+                DiskFailureKind::Repairing.with_reason(cause.failure.why)
             }
-            Err(ClassifiedFailure { failure: full, .. }) if full.kind == FailureKind::Full => {
-                match space::serve_reads(inner, &open, &full.why).await {
-                    Some(trouble) => trouble,
+            Err(ClassifiedFailure { failure: full, .. }) if full.kind == DiskFailureKind::Full => {
+                match space::serve_reads_while_full(state, &open, &full.why).await {
+                    Some(fault) => fault,
                     None => {
                         tracing::info!(
                             disk = %open.id(), path = %path.display(),
                             "reopening a full disk that has space again"
                         );
-                        close(inner, open, full).await;
+                        close_disk(state, open, full).await;
                         continue;
                     }
                 }
             }
             Err(cause) => cause.failure,
         };
-        let is_final = trouble.kind.forbids_reopening();
-        take_down(inner, open, trouble).await;
+        let is_final = fault.kind.forbids_reopening();
+        take_down_disk(state, open, fault).await;
         if is_final {
             return;
         }
     }
 }
 
-fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
+fn start_disk_tasks(context: &Arc<NodeContext>, disk: &Arc<LocalDisk>) {
     let id = disk.id();
-    let state = (view.clone(), disk.store.clone(), disk.walk.clone(), disk.ranges.clone());
-    let placement = tasks::PLACEMENT.run(state, move |(view, store, walk, progress)| async move {
-        let mut epoch = view.inner.epoch.subscribe();
-        let world: Arc<dyn World> = view;
+    let inputs = (context.clone(), disk.store.clone(), disk.scan_progress.clone(), disk.range_progress.clone());
+    let placement = tasks::PLACEMENT.run(inputs, move |(context, store, scan, progress)| async move {
+        let mut epoch = context.state.epoch.subscribe();
+        let node: Arc<dyn MaintenanceNode> = context;
         // Epoch 0 is a placeholder, which does not tell how the cluster places chunks.
         let _ = epoch.wait_for(|epoch| epoch.0 > 0).await;
-        let uses_ranges =
-            async { while !world.client().map().layout.uses_ranges() && epoch.changed().await.is_ok() {} };
+        let uses_ranges = async { while !node.client().map().layout.uses_ranges() && epoch.changed().await.is_ok() {} };
         tokio::select! {
             biased;
             () = uses_ranges => {}
-            () = repair::walk_disk(world.clone(), id, store.clone(), walk.clone()) => {}
+            () = repair::run_disk_scans(node.clone(), id, store.clone(), scan.clone()) => {}
         }
-        Box::pin(repair::maintain_ranges(repair::RangeDisk { world, id, store, walk, progress })).await;
+        Box::pin(repair::maintain_ranges(repair::RangeDisk { node, id, store, scan_progress: scan, progress })).await;
     });
-    let state = (view.clone(), disk.store.clone(), disk.scrub.clone());
-    let scrub = tasks::SCRUB.run(state, move |(view, store, scrub)| repair::scrub_disk(view, id, store, scrub));
-    let state = (view.clone(), disk.store.clone(), disk.walk.clone());
-    let sweep = tasks::EARLY_SWEEP.run(state, move |(view, store, walk)| repair::sweep_early(view, id, store, walk));
+    let inputs = (context.clone(), disk.store.clone(), disk.scrub.clone());
+    let scrub = tasks::SCRUB.run(inputs, move |(context, store, scrub)| repair::scrub_disk(context, id, store, scrub));
+    let inputs = (context.clone(), disk.store.clone(), disk.scan_progress.clone());
+    let sweep =
+        tasks::EARLY_SWEEP.run(inputs, move |(context, store, scan)| repair::run_early_sweep(context, id, store, scan));
     for task in [placement, scrub, sweep] {
         tokio::spawn(disk.stop.clone().run_until_cancelled_owned(task));
     }
 }
 
 /// Checks the disk's health periodically, and returns the fault once the disk must be taken out of use.
-async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> ClassifiedFailure {
-    let mut failure = disk.db.failure();
+async fn wait_for_disk_failure(state: &NodeState, disk: &Arc<LocalDisk>) -> ClassifiedFailure {
+    let mut failure = disk.db.watch_failure();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(timer::until_next(CHECK_INTERVAL)) => {}
-            () = disk.store.until_failed() => {}
+            () = tokio::time::sleep(timer::until_next_tick(HEALTH_CHECK_INTERVAL)) => {}
+            () = disk.store.wait_for_failure() => {}
             failed = failure.wait_for(Option::is_some) => if failed.is_err() {
-                return FailureKind::Unknown.because("the metadata is closed").into();
+                return DiskFailureKind::Unknown.with_reason("the metadata is closed").into();
             }
         }
         let checked_disk = disk.clone();
-        let mut check_task = runtime::spawn_blocking(move || checked_disk.check());
-        let found = match tokio::time::timeout(CHECK_TIMEOUT, &mut check_task).await {
-            Ok(found) => found,
+        let mut check_task = runtime::spawn_blocking(move || checked_disk.check_health());
+        let result = match tokio::time::timeout(HEALTH_CHECK_TIMEOUT, &mut check_task).await {
+            Ok(result) => result,
             Err(_) => {
                 tracing::warn!(disk = %disk.id(), path = %disk.path().display(), "a disk is not responding");
                 disk.mark_down();
-                inner.heartbeat_due.notify_one();
-                inner.replicas.leave_disk(disk.id()).await;
-                let Ok(found) = tokio::time::timeout(HANG_TIMEOUT, &mut check_task).await else {
-                    let within = (CHECK_TIMEOUT + HANG_TIMEOUT).as_secs();
-                    return disk.hang(&format!("did not respond within {within} seconds")).into();
+                state.heartbeat_due.notify_one();
+                state.replicas.move_leaders_off_disk(disk.id()).await;
+                let Ok(result) = tokio::time::timeout(HANG_TIMEOUT, &mut check_task).await else {
+                    let within = (HEALTH_CHECK_TIMEOUT + HANG_TIMEOUT).as_secs();
+                    return disk.hang_failure(&format!("did not respond within {within} seconds")).into();
                 };
                 disk.mark_up();
-                found
+                result
             }
         };
-        match found {
+        match result {
             Ok(Ok(())) => {}
-            Ok(Err(trouble)) => return trouble,
-            Err(error) => return FailureKind::Unknown.because(error).into(),
+            Ok(Err(fault)) => return fault,
+            Err(error) => return DiskFailureKind::Unknown.with_reason(error).into(),
         }
     }
 }
 
-async fn take_down(inner: &Inner, disk: Arc<LocalDisk>, failure: DiskFailure) {
+async fn take_down_disk(state: &NodeState, disk: Arc<LocalDisk>, failure: DiskFailure) {
     let (id, path, why) = (disk.id(), disk.path(), &failure.why);
     tracing::error!(disk = %id, path = %path.display(), %why, "a disk is lost; continuing with the other disks");
     metrics::counter!("cairn_disk_failures_total").increment(1);
     if failure.kind.forbids_reopening() {
-        disk.db.fail(why);
+        disk.db.mark_failed(why);
     }
-    close(inner, disk, failure).await;
+    close_disk(state, disk, failure).await;
 }
 
 /// Takes the disk out of use and stops everything on it.
-async fn close(inner: &Inner, disk: Arc<LocalDisk>, why: DiskFailure) {
+async fn close_disk(state: &NodeState, disk: Arc<LocalDisk>, why: DiskFailure) {
     let id = disk.id();
-    inner.remove_disk(&disk, why);
-    let replicas = inner.replicas.clone();
+    state.remove_disk(&disk, why);
+    let replicas = state.replicas.clone();
     // A hung disk also hangs while closing. Its tasks are then abandoned.
     let closing = tokio::spawn(async move {
         replicas.remove_disk(id).await;
@@ -193,65 +202,66 @@ async fn close(inner: &Inner, disk: Arc<LocalDisk>, why: DiskFailure) {
     }
 }
 
-async fn wait_for_return(view: &Arc<View>, path: &Path, repair: &mut Repair) -> Arc<LocalDisk> {
-    let inner = &view.inner;
-    let mut pause = BACKOFF.first;
-    let mut space_gate = space::SpaceGate::new(path, inner.memory.reserve);
+async fn reopen_with_retries(context: &Arc<NodeContext>, path: &Path, repair: &mut DiskRepairState) -> Arc<LocalDisk> {
+    let state = &context.state;
+    let mut delay = REOPEN_BACKOFF.first;
+    let mut space_check = space::OpenSpaceCheck::new(path, state.resources.reserve);
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
         let reopened = match repair.take_unrepairable() {
-            Some(disk) if has_quorum_without(view, disk).await => {
-                Err(Absent::MetadataLost(disk, FailureKind::MetadataLost.because(DAMAGED_AGAIN)))
+            Some(disk) if has_quorum_without(context, disk).await => {
+                Err(ReopenError::MetadataLost(disk, DiskFailureKind::MetadataLost.with_reason(DAMAGED_AGAIN_REASON)))
             }
-            _ => match space_gate.check_for_reopening().await {
-                Ok(()) => reopen(inner, path, repair.pending()).await,
-                Err(full) => Err(Absent::NotThere(full)),
+            _ => match space_check.check_for_reopening().await {
+                Ok(()) => try_reopen_disk(state, path, repair.pending()).await,
+                Err(full) => Err(ReopenError::NotReady(full)),
             },
         };
-        if !matches!(reopened, Err(Absent::NotThere(_))) {
+        if !matches!(reopened, Err(ReopenError::NotReady(_))) {
             repair.clear_pending();
         }
         match reopened {
             Ok(disk) => {
                 tracing::info!(disk = %disk.id(), path = %path.display(), "a disk is back");
-                inner.add_disk(disk.clone());
+                state.add_disk(disk.clone());
                 // A new or moved disk may have been closed while its node registered.
-                if view.client.map().disk(disk.id()).is_none_or(|entry| entry.node != inner.node) {
-                    let registration = tasks::REGISTRATION.run(view.clone(), |view| form::settle(view, None));
+                if context.client.map().disk(disk.id()).is_none_or(|entry| entry.node != state.node_id) {
+                    let registration =
+                        tasks::REGISTRATION.run(context.clone(), |context| form::register_node(context, None));
                     tokio::spawn(disk.stop.clone().run_until_cancelled_owned(registration));
                 }
                 return disk;
             }
-            Err(Absent::NotThere(why)) => {
-                inner.set_absent(path.to_owned(), why);
-                pause = BACKOFF.first;
+            Err(ReopenError::NotReady(why)) => {
+                state.mark_disk_absent(path.to_owned(), why);
+                delay = REOPEN_BACKOFF.first;
             }
-            Err(Absent::MetadataLost(disk, why)) if has_quorum_without(view, disk).await => {
+            Err(ReopenError::MetadataLost(disk, why)) if has_quorum_without(context, disk).await => {
                 tracing::error!(%disk, path = %path.display(), %why, "recreating a disk's metadata; the old metadata is in meta.lost");
                 let path = path.to_owned();
-                let aside = runtime::spawn_blocking(move || quarantine_metadata(&path)).await;
-                if let Err(error) = aside.unwrap_or_else(|error| Err(error.into())) {
+                let quarantined = runtime::spawn_blocking(move || quarantine_metadata(&path)).await;
+                if let Err(error) = quarantined.unwrap_or_else(|error| Err(error.into())) {
                     tracing::warn!(%error, "failed to move the unusable metadata directory to meta.lost");
                 }
-                pause = BACKOFF.after(pause);
+                delay = REOPEN_BACKOFF.next_delay(delay);
             }
-            Err(Absent::Unusable(why)) if why.kind == FailureKind::IndexDamaged => {
-                repair.note_damaged_index();
-                inner.set_absent(path.to_owned(), why);
-                pause = BACKOFF.after(pause);
+            Err(ReopenError::Unusable(why)) if why.kind == DiskFailureKind::IndexDamaged => {
+                repair.record_damaged_index();
+                state.mark_disk_absent(path.to_owned(), why);
+                delay = REOPEN_BACKOFF.next_delay(delay);
             }
-            Err(Absent::Unusable(why) | Absent::MetadataLost(_, why)) => {
+            Err(ReopenError::Unusable(why) | ReopenError::MetadataLost(_, why)) => {
                 tracing::warn!(path = %path.display(), %why, "a disk cannot be opened");
-                inner.set_absent(path.to_owned(), why);
-                pause = BACKOFF.after(pause);
+                state.mark_disk_absent(path.to_owned(), why);
+                delay = REOPEN_BACKOFF.next_delay(delay);
             }
         }
     }
 }
 
-enum Absent {
+enum ReopenError {
     /// The disk is missing, or lacks space or descriptors. Checking for that is cheap, so retries need no backoff.
-    NotThere(DiskFailure),
+    NotReady(DiskFailure),
     /// The disk is present, but failed to open.
     Unusable(DiskFailure),
     /// The disk failed to open because its metadata is missing or corrupt.
@@ -260,51 +270,58 @@ enum Absent {
 
 /// Whether every Raft group with a replica on the disk has a majority without that replica, as shown by a successful
 /// query.
-pub(super) async fn has_quorum_without(view: &View, disk: DiskId) -> bool {
+pub(super) async fn has_quorum_without(context: &NodeContext, disk: DiskId) -> bool {
     // Refresh the cluster map, because a stale one may not list all of the disk's groups.
-    let Ok(map) = form::refresh_map(view).await else { return false };
-    let groups = map.groups.iter().filter(|group| group.all().any(|(_, at)| at == disk));
-    let answers = groups.map(|group| view.client.read(group.id, queries::Clock {}));
-    futures::future::join_all(answers).await.iter().all(Result::is_ok)
+    let Ok(map) = form::refresh_map(context).await else { return false };
+    let groups = map.groups.iter().filter(|group| group.all_replicas().any(|(_, at)| at == disk));
+    let responses = groups.map(|group| context.client.read(group.id, queries::Clock {}));
+    futures::future::join_all(responses).await.iter().all(Result::is_ok)
 }
 
-async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc<LocalDisk>, Absent> {
-    let (shared, path) = (inner.clone(), path.to_owned());
+async fn try_reopen_disk(
+    state: &Arc<NodeState>,
+    path: &Path,
+    pending: PendingDiskRepairs,
+) -> Result<Arc<LocalDisk>, ReopenError> {
+    let (node_state, path) = (state.clone(), path.to_owned());
     let open = move || {
-        descriptors::check_free_for_disk()
-            .map_err(|error| Absent::NotThere(DiskFailure::of_system(format!("it cannot be reopened: {error}"))))?;
-        let taken: Vec<_> = shared.local_disks().iter().map(|disk| disk.id()).collect();
-        let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(failure_of(error)))?;
-        let directory = directory::reclaim(&path, shared.cluster, shared.node, &taken).map_err(Absent::NotThere)?;
-        let disk = directory.identity.disk;
-        pending.run(&shared, disk, &path, &metadata);
-        let disk = LocalDisk::open(directory, &shared.options, &shared.memory).map_err(|why| match why.kind {
-            FailureKind::MetadataLost => Absent::MetadataLost(disk, why),
-            _ => Absent::Unusable(why),
+        descriptors::check_free_for_disk().map_err(|error| {
+            ReopenError::NotReady(DiskFailure::from_system_error(format!("it cannot be reopened: {error}")))
         })?;
+        let disks_in_use: Vec<_> = node_state.local_disks().iter().map(|disk| disk.id()).collect();
+        let metadata = MetadataDir::locate(&path).map_err(|error| ReopenError::NotReady(to_disk_failure(error)))?;
+        let directory = directory::reclaim_directory(&path, node_state.cluster, node_state.node_id, &disks_in_use)
+            .map_err(ReopenError::NotReady)?;
+        let disk = directory.identity.disk;
+        pending.rebuild_damaged(&node_state, disk, &path, &metadata);
+        let disk =
+            LocalDisk::open(directory, &node_state.options, &node_state.resources).map_err(|why| match why.kind {
+                DiskFailureKind::MetadataLost => ReopenError::MetadataLost(disk, why),
+                _ => ReopenError::Unusable(why),
+            })?;
         // The cluster level may have risen while the disk was away.
-        let levels = disk.identity_file.levels().merge(shared.levels.get());
+        let levels = disk.identity_file.levels().merge(node_state.levels.current());
         if levels != disk.identity_file.levels() {
             let stored = disk.identity_file.update(|identity| identity.levels = levels);
-            stored.map_err(|error| Absent::Unusable(DiskFailure::of_system(error)))?;
+            stored.map_err(|error| ReopenError::Unusable(DiskFailure::from_system_error(error)))?;
         }
         Ok(disk)
     };
     let opened = runtime::spawn_blocking(open).await;
-    let disk = opened.unwrap_or_else(|error| Err(Absent::Unusable(DiskFailure::of_system(error))))?;
+    let disk = opened.unwrap_or_else(|error| Err(ReopenError::Unusable(DiskFailure::from_system_error(error))))?;
     let was_damaged = disk.db.is_damaged();
-    let started = match inner.introduce(&disk) {
-        Ok(()) => start_replicas(inner, &disk, false).await,
+    let started = match state.register_opened_disk(&disk) {
+        Ok(()) => start_replicas(state, &disk, false).await,
         Err(why) => Err(why.into()),
     };
     if let Err(ClassifiedFailure { failure: why, database_error }) = started {
-        inner.replicas.remove_disk(disk.id()).await;
+        state.replicas.remove_disk(disk.id()).await;
         disk.close().await;
         let is_beyond_rebuild = was_damaged && database_error.is_damage();
         return Err(if is_beyond_rebuild {
-            Absent::MetadataLost(disk.id(), FailureKind::MetadataLost.because(why))
+            ReopenError::MetadataLost(disk.id(), DiskFailureKind::MetadataLost.with_reason(why))
         } else {
-            Absent::Unusable(why)
+            ReopenError::Unusable(why)
         });
     }
     Ok(disk)
@@ -315,43 +332,43 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
 ///
 /// # Errors
 /// Returns the reason if the disk cannot be used.
-pub async fn start_replicas(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), ClassifiedFailure> {
-    let Err(start_error) = start_each_replica(inner, disk, forming).await else { return Ok(()) };
-    let disk_error = disk.db.failure().borrow().as_deref().map(|why| (disk.db.failure_kind(), why.to_owned()));
+pub async fn start_replicas(state: &NodeState, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), ClassifiedFailure> {
+    let Err(start_error) = start_each_replica(state, disk, forming).await else { return Ok(()) };
+    let disk_error = disk.db.watch_failure().borrow().as_deref().map(|why| (disk.db.failure_kind(), why.to_owned()));
     let (database_error, why) = disk_error.unwrap_or(start_error);
     if disk.db.record_if_damage(database_error, &why) {
-        damage::contain(&disk.db).await;
+        damage::mark_damaged_families(&disk.db).await;
     }
-    Err(ClassifiedFailure { failure: disk.metadata_failure(why), database_error })
+    Err(ClassifiedFailure { failure: disk.classify_metadata_error(why), database_error })
 }
 
 async fn start_each_replica(
-    inner: &Inner,
+    state: &NodeState,
     disk: &Arc<LocalDisk>,
     forming: bool,
 ) -> Result<(), (DatabaseErrorKind, String)> {
     let db = disk.db.clone();
-    let records = runtime::spawn_blocking(move || db.replicas())
+    let records = runtime::spawn_blocking(move || db.list_replica_records())
         .await
         .map_err(|error| (DatabaseErrorKind::Other, error.to_string()))?
         .map_err(|error| (raft::classify_io_error(&error), error.to_string()))?;
-    let mut replicas: Vec<(GroupId, ReplicaId)> = disk.identity().replicas().collect();
+    let mut replicas: Vec<(GroupId, ReplicaId)> = disk.identity().founding_replicas().collect();
     replicas.extend(records.iter().map(|record| (record.group, record.replica)));
     replicas.retain(|(group, replica)| {
         !records.iter().any(|record| record.retired && (record.group, record.replica) == (*group, *replica))
     });
-    if inner.is_removed(disk.id()) {
+    if state.is_disk_removed(disk.id()) {
         // The groups have moved on without these replicas.
         replicas.clear();
     }
     replicas.sort_unstable();
     replicas.dedup();
     for (group, replica) in replicas {
-        let has_begun = records.iter().any(|record| (record.group, record.replica) == (group, replica));
-        let origin = if forming && !has_begun { Origin::New } else { Origin::Existing };
-        match inner.replicas.start_replica(disk.db.clone(), group, replica, origin).await {
+        let has_record = records.iter().any(|record| (record.group, record.replica) == (group, replica));
+        let origin = if forming && !has_record { ReplicaOrigin::New } else { ReplicaOrigin::Existing };
+        match state.replicas.start_replica(disk.db.clone(), group, replica, origin).await {
             Ok(()) => {}
-            Err(ref error @ StartError::Failed { ref why, .. }) => {
+            Err(ref error @ ReplicaStartError::Failed { ref why, .. }) => {
                 return Err((error.database_error_kind(), why.clone()));
             }
             Err(error) => {

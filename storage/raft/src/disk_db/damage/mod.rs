@@ -24,15 +24,15 @@ use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::durable;
 use parking_lot::Mutex;
 
-pub(crate) use self::rebuild::Record;
+pub(crate) use self::rebuild::DbRecord;
 pub(crate) use self::rebuild::undo_interrupted_swap;
-pub use self::rebuild::{Patch, rebuild};
+pub use self::rebuild::{RepairPatch, rebuild_damaged_families};
 use super::DiskDb;
-use crate::hole::Hole;
+use crate::hole::UnreadableRange;
 use crate::store::StateMachineStore;
 
 /// The name of the file that lists the damaged column families, one per line. Older releases ignore it.
-const MARK_FILE: &str = "damaged";
+const DAMAGE_MARK_FILE: &str = "damaged";
 /// The maximum number of read errors kept until they are attributed to a column family.
 const MAX_PENDING_ERRORS: usize = 16;
 /// The maximum number of damaged S3 objects to report by name.
@@ -46,47 +46,47 @@ pub fn classify_io_error(error: &io::Error) -> DatabaseErrorKind {
 
 /// Whether the metadata at `path` is marked as damaged. Blocks the thread.
 pub fn is_marked_damaged(path: &Path) -> bool {
-    path.join(MARK_FILE).exists()
+    path.join(DAMAGE_MARK_FILE).exists()
 }
 
 /// The known damage of one metadata database.
-pub(crate) struct Damage {
-    mark: PathBuf,
-    state: Mutex<State>,
+pub(crate) struct DamageTracker {
+    mark_file: PathBuf,
+    state: Mutex<DamageState>,
     /// Held during a scan for damage, so that only one runs at a time.
-    scanning: Mutex<()>,
+    scan_lock: Mutex<()>,
     /// Held while the file that lists the damaged column families is written.
-    marking: Mutex<()>,
+    mark_file_lock: Mutex<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct DamageState {
     pending_errors: BTreeSet<String>,
     families: BTreeSet<&'static str>,
-    holes: Vec<Hole>,
+    holes: Vec<UnreadableRange>,
     /// The error with which reopening the database would fail, for example after a table file or its index was lost.
-    fatal: Option<String>,
-    obstacle: Option<String>,
+    fatal_error: Option<String>,
+    repair_obstacle: Option<String>,
     /// The state machines on the disk, used to find the S3 objects that the damage affects.
     stores: Vec<Weak<dyn StateMachineStore>>,
 }
 
-impl Damage {
+impl DamageTracker {
     /// Loads the damaged column families from the mark file in `path`. If the file exists but lists none of `names`,
     /// all of them count as damaged.
     pub(crate) fn load(path: &Path, names: &[&'static str]) -> Self {
-        let mark = path.join(MARK_FILE);
+        let mark_file = path.join(DAMAGE_MARK_FILE);
         let mut families = BTreeSet::new();
-        if mark.exists() {
-            let listed = std::fs::read(&mark).unwrap_or_default();
+        if mark_file.exists() {
+            let listed = std::fs::read(&mark_file).unwrap_or_default();
             let is_listed = |name: &&str| listed.split(|byte| *byte == b'\n').any(|line| line == name.as_bytes());
             families.extend(names.iter().copied().filter(is_listed));
             if families.is_empty() {
                 families.extend(names);
             }
         }
-        let state = Mutex::new(State { families, ..State::default() });
-        Self { mark, state, scanning: Mutex::default(), marking: Mutex::default() }
+        let state = Mutex::new(DamageState { families, ..DamageState::default() });
+        Self { mark_file, state, scan_lock: Mutex::default(), mark_file_lock: Mutex::default() }
     }
 }
 
@@ -112,19 +112,19 @@ impl DiskDb {
     }
 
     /// The key ranges that the last scan for damage could not read.
-    pub fn holes(&self) -> Vec<Hole> {
+    pub fn unreadable_ranges(&self) -> Vec<UnreadableRange> {
         self.damage.state.lock().holes.clone()
     }
 
     /// Returns the error with which reopening the database would fail, as of the last scan. A rebuild cannot repair
     /// such damage.
     pub fn fatal_damage(&self) -> Option<String> {
-        self.damage.state.lock().fatal.clone()
+        self.damage.state.lock().fatal_error.clone()
     }
 
     /// Records why the damage could not be repaired.
     pub fn set_repair_obstacle(&self, obstacle: String) {
-        self.damage.state.lock().obstacle = Some(obstacle);
+        self.damage.state.lock().repair_obstacle = Some(obstacle);
     }
 
     pub(crate) fn register_store(&self, store: &Arc<dyn StateMachineStore>) {
@@ -136,7 +136,7 @@ impl DiskDb {
     /// Returns the names of S3 objects whose bodies the last scan could not read. Reads the affected Raft groups;
     /// blocks.
     pub fn damaged_objects(&self) -> Vec<String> {
-        let (holes, stores) = (self.holes(), self.damage.state.lock().stores.clone());
+        let (holes, stores) = (self.unreadable_ranges(), self.damage.state.lock().stores.clone());
         let mut objects = Vec::new();
         for store in stores.iter().filter_map(Weak::upgrade) {
             objects.extend(store.objects_in(&holes, MAX_NAMED_OBJECTS.saturating_sub(objects.len())));
@@ -151,65 +151,65 @@ impl DiskDb {
             families: state.families.iter().map(|name| (*name).to_owned()).collect(),
             ranges: state.holes.len() as u64,
             objects: Vec::new(),
-            obstacle: state.obstacle.clone(),
+            obstacle: state.repair_obstacle.clone(),
         }
     }
 
     /// Marks the column families of the recorded read errors as damaged. Blocks the thread.
-    pub fn contain_damage(&self) {
+    pub fn mark_damaged_families(&self) {
         let errors = self.damage.state.lock().pending_errors.clone();
-        let named: Vec<_> = errors.iter().flat_map(|error| self.families_named_by(error)).collect();
-        self.change_damage(|state| {
-            state.families.extend(named);
+        let affected: Vec<_> = errors.iter().flat_map(|error| self.families_affected_by(error)).collect();
+        self.update_damage(|state| {
+            state.families.extend(affected);
             state.pending_errors.retain(|error| !errors.contains(error));
         });
     }
 
     /// Returns the column families that a read error may concern. RocksDB's errors name a table file but not a blob
     /// file, so a blob error may concern any family that has blobs.
-    fn families_named_by(&self, error: &str) -> Vec<&'static str> {
+    fn families_affected_by(&self, error: &str) -> Vec<&'static str> {
         let files = self.database().live_files().unwrap_or_default();
         let file = files.iter().find(|file| error.contains(&file.name));
         let is_about_blob = error.to_ascii_lowercase().contains("blob");
-        let is_named = |name: &&str| match file {
+        let is_affected = |name: &&str| match file {
             Some(file) => file.column_family_name == *name,
-            None => !is_about_blob || self.size(name, "rocksdb.num-blob-files") > 0,
+            None => !is_about_blob || self.int_property(name, "rocksdb.num-blob-files") > 0,
         };
-        self.names.iter().copied().filter(is_named).collect()
+        self.family_names.iter().copied().filter(is_affected).collect()
     }
 
     /// Applies `change` to the known damage. If the set of damaged column families changed, updates the mark file and
     /// pauses or resumes their compaction. Blocks the thread.
-    fn change_damage(&self, change: impl FnOnce(&mut State)) {
-        let _marking = self.damage.marking.lock();
+    fn update_damage(&self, change: impl FnOnce(&mut DamageState)) {
+        let _marking = self.damage.mark_file_lock.lock();
         let families = {
             let mut state = self.damage.state.lock();
             let before = state.families.clone();
             change(&mut state);
             if state.families.is_empty() {
-                state.obstacle = None;
+                state.repair_obstacle = None;
             }
             if state.families == before {
                 return;
             }
             state.families.iter().map(|name| format!("{name}\n")).collect::<String>()
         };
-        let stored = if families.is_empty() {
-            durable::remove_if_there(&self.damage.mark).map(drop)
+        let write_result = if families.is_empty() {
+            durable::remove_if_exists(&self.damage.mark_file).map(drop)
         } else {
             let names = families.trim_end().replace('\n', ",");
             tracing::error!(disk = %self.disk(), path = %self.path.display(), families = names, "metadata is damaged");
             metrics::counter!("cairn_meta_damage_total").increment(1);
-            durable::write_atomic(&self.damage.mark, families.as_bytes(), durable::PRIVATE)
+            durable::write_atomic(&self.damage.mark_file, families.as_bytes(), durable::PRIVATE_MODE)
         };
-        if let Err(error) = stored {
+        if let Err(error) = write_result {
             tracing::warn!(
-                path = %self.damage.mark.display(), %error,
+                path = %self.damage.mark_file.display(), %error,
                 "failed to write the file that marks the metadata as damaged"
             );
         }
         if !self.writer().has_failed() {
-            self.set_compacting(self.is_compacting());
+            self.set_compaction_enabled(self.is_compaction_enabled());
         }
     }
 }

@@ -10,11 +10,11 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, DBRawIteratorWithThreadMode, Options, ReadOptions};
 use tokio_util::sync::CancellationToken;
 
-use crate::disk_db::{DiskDb, family};
-use crate::hole::Hole;
+use crate::disk_db::{DiskDb, column_family};
+use crate::hole::UnreadableRange;
 
 /// A database key that sorts after all real ones: each starts with a Raft group id, and none is this high.
-pub(crate) const END: [u8; 4] = [0xff; 4];
+pub(crate) const END_KEY: [u8; 4] = [0xff; 4];
 /// The maximum number of unreadable ranges (holes) per column family. Beyond it, the rest of the family counts as one
 /// hole.
 const MAX_HOLES: usize = 4096;
@@ -27,13 +27,13 @@ impl DiskDb {
     ///
     /// # Errors
     /// Fails on an I/O error that does not indicate damage, or if `stop` is cancelled.
-    pub fn scan_for_damage(&self, stop: &CancellationToken) -> io::Result<Vec<Hole>> {
-        let _scanning = self.damage.scanning.lock();
-        let covered = self.damage.state.lock().pending_errors.clone();
-        let path = self.incoming().join("scan");
+    pub fn scan_for_damage(&self, stop: &CancellationToken) -> io::Result<Vec<UnreadableRange>> {
+        let _scanning = self.damage.scan_lock.lock();
+        let known_errors = self.damage.state.lock().pending_errors.clone();
+        let path = self.incoming_dir().join("scan");
         remove_directory(&path)?;
-        let scan = |db: &DB| -> io::Result<Vec<Hole>> {
-            let holes = self.names.iter().map(|name| find_holes(db, name, stop));
+        let scan = |db: &DB| -> io::Result<Vec<UnreadableRange>> {
+            let holes = self.family_names.iter().map(|name| find_holes(db, name, stop));
             Ok(holes.collect::<io::Result<Vec<_>>>()?.concat())
         };
         // Scan a checkpoint, because the live database would serve cached blocks and hide damage on the disk. Creating
@@ -55,19 +55,20 @@ impl DiskDb {
         };
         remove_directory(&path)?;
         let holes = holes?;
-        let named = fatal.as_deref().map(|error| self.families_named_by(error)).unwrap_or_default();
-        self.change_damage(|state| {
-            state.pending_errors.retain(|error| !covered.contains(error));
-            state.families = holes.iter().map(|hole| hole.family).chain(named).collect();
+        let affected = fatal.as_deref().map(|error| self.families_affected_by(error)).unwrap_or_default();
+        self.update_damage(|state| {
+            state.pending_errors.retain(|error| !known_errors.contains(error));
+            state.families = holes.iter().map(|hole| hole.family).chain(affected).collect();
             state.holes.clone_from(&holes);
-            state.fatal = fatal;
+            state.fatal_error = fatal;
         });
         Ok(holes)
     }
 
     fn has_space_to_flush(&self) -> bool {
-        let in_memory: u64 = self.names.iter().map(|name| self.size(name, "rocksdb.cur-size-all-mem-tables")).sum();
-        ballast::free(&self.path).is_ok_and(|free| free / 4 > in_memory + (1 << 20))
+        let in_memory: u64 =
+            self.family_names.iter().map(|name| self.int_property(name, "rocksdb.cur-size-all-mem-tables")).sum();
+        ballast::free_bytes(&self.path).is_ok_and(|free| free / 4 > in_memory + (1 << 20))
     }
 
     /// Opens a checkpoint for reading. `fatal` receives the error with which the database itself would fail to open.
@@ -75,12 +76,12 @@ impl DiskDb {
         let open = |is_paranoid| {
             let mut options = Options::default();
             options.set_paranoid_checks(is_paranoid);
-            let (open_files, shard_bits) = descriptors::budget().table_cache();
+            let (open_files, shard_bits) = descriptors::installed_limits().table_cache_options();
             options.set_max_open_files(open_files);
             options.set_table_cache_num_shard_bits(shard_bits);
             // Use the live database's setting. Otherwise a read-only open dereferences a null pointer in RocksDB.
             options.set_track_and_verify_wals_in_manifest(true);
-            DB::open_cf_for_read_only(&options, path, &self.names, false)
+            DB::open_cf_for_read_only(&options, path, &self.family_names, false)
         };
         let created = Checkpoint::new(self.database()).and_then(|checkpoint| checkpoint.create_checkpoint(path));
         // A checkpoint of a live database need not have every write-ahead log that its manifest names.
@@ -106,11 +107,15 @@ pub(super) fn remove_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Returns an iterator over the keys below `to` in column family `name`. It does not fill the block cache.
-pub(crate) fn iterator<'a>(db: &'a DB, name: &str, to: &[u8]) -> io::Result<DBRawIteratorWithThreadMode<'a, DB>> {
+pub(crate) fn uncached_iterator<'a>(
+    db: &'a DB,
+    name: &str,
+    to: &[u8],
+) -> io::Result<DBRawIteratorWithThreadMode<'a, DB>> {
     let mut options = ReadOptions::default();
     options.fill_cache(false);
     options.set_iterate_upper_bound(to);
-    Ok(db.raw_iterator_cf_opt(&family(db, name)?, options))
+    Ok(db.raw_iterator_cf_opt(&column_family(db, name)?, options))
 }
 
 /// Whether the iterator has stopped at damage. A damaged table footer shows as an unsupported format.
@@ -123,26 +128,26 @@ fn stopped_at_damage(iterator: &DBRawIteratorWithThreadMode<'_, DB>) -> io::Resu
     }
 }
 
-pub(super) fn find_holes(db: &DB, name: &'static str, stop: &CancellationToken) -> io::Result<Vec<Hole>> {
+pub(super) fn find_holes(db: &DB, name: &'static str, stop: &CancellationToken) -> io::Result<Vec<UnreadableRange>> {
     let is_readable_from = |key: &[u8]| -> io::Result<bool> {
         if stop.is_cancelled() {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let mut probe = iterator(db, name, &END)?;
+        let mut probe = uncached_iterator(db, name, &END_KEY)?;
         probe.seek(key);
-        Ok(key >= END.as_slice() || !stopped_at_damage(&probe)?)
+        Ok(key >= END_KEY.as_slice() || !stopped_at_damage(&probe)?)
     };
     let mut holes = Vec::new();
     let mut from = Vec::new();
-    while from.as_slice() < END.as_slice() {
-        let mut records = iterator(db, name, &END)?;
+    while from.as_slice() < END_KEY.as_slice() {
+        let mut records = uncached_iterator(db, name, &END_KEY)?;
         records.seek(&from);
         let has_advanced = records.valid();
         while let Some(key) = records.key() {
             if stop.is_cancelled() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            key_after(key, &mut from);
+            write_successor_key(key, &mut from);
             records.next();
         }
         if !stopped_at_damage(&records)? {
@@ -150,15 +155,16 @@ pub(super) fn find_holes(db: &DB, name: &'static str, stop: &CancellationToken) 
         }
         // After progress, a fresh seek shows whether the damage really starts here.
         if !has_advanced {
-            let to = if holes.len() < MAX_HOLES { end_of_hole(&from, is_readable_from)? } else { END.to_vec() };
-            holes.push(Hole { family: name, from: std::mem::replace(&mut from, to.clone()), to });
+            let to =
+                if holes.len() < MAX_HOLES { find_end_of_hole(&from, is_readable_from)? } else { END_KEY.to_vec() };
+            holes.push(UnreadableRange { family: name, from: std::mem::replace(&mut from, to.clone()), to });
         }
     }
     Ok(holes)
 }
 
 /// Sets `next` to the least key after `key`.
-pub(crate) fn key_after(key: &[u8], next: &mut Vec<u8>) {
+pub(crate) fn write_successor_key(key: &[u8], next: &mut Vec<u8>) {
     next.clear();
     next.extend_from_slice(key);
     next.push(0);
@@ -166,10 +172,10 @@ pub(crate) fn key_after(key: &[u8], next: &mut Vec<u8>) {
 
 /// Finds a key soon after `from` at which reading works again. The keys inside a bad block are unknown, so this treats
 /// keys as numbers of a fixed width: it tries steps that grow 256-fold, then bisects the last one.
-fn end_of_hole(from: &[u8], is_readable_from: impl Fn(&[u8]) -> io::Result<bool>) -> io::Result<Vec<u8>> {
+fn find_end_of_hole(from: &[u8], is_readable_from: impl Fn(&[u8]) -> io::Result<bool>) -> io::Result<Vec<u8>> {
     let width = from.len().min(2048) + EXTRA_KEY_LEN;
     let padded = |key: &[u8]| key.iter().copied().chain(std::iter::repeat(0)).take(width).collect::<Vec<u8>>();
-    let (mut bad, mut good) = (padded(from), padded(&END));
+    let (mut bad, mut good) = (padded(from), padded(&END_KEY));
     let start = bad.clone();
     for length in (1..=width).rev().filter(|length| start[length - 1] < 0xff) {
         let mut step = padded(&start[..length]);
@@ -221,7 +227,7 @@ mod tests {
             let mut keys = [from, last_bad, next];
             keys.sort();
             let [from, last_bad, next] = keys;
-            let end = end_of_hole(&from, |key| Ok(key > last_bad.as_slice())).unwrap();
+            let end = find_end_of_hole(&from, |key| Ok(key > last_bad.as_slice())).unwrap();
             prop_assert!(end > last_bad);
             // Keys that only append zeros lie within the padding.
             if next.strip_prefix(last_bad.as_slice()).is_none_or(|rest| rest.iter().any(|byte| *byte != 0)) {
@@ -232,8 +238,8 @@ mod tests {
         #[test]
         fn the_part_of_a_hole_within_a_prefix_has_the_same_keys(from in key(), to in key(), prefix in key(), suffix in key()) {
             prop_assume!(from < to);
-            let hole = Hole { family: "any", from, to };
-            let is_within = hole.within(&prefix).is_some_and(|(from, to)| from <= suffix && to.is_none_or(|to| suffix < to));
+            let hole = UnreadableRange { family: "any", from, to };
+            let is_within = hole.within_prefix(&prefix).is_some_and(|(from, to)| from <= suffix && to.is_none_or(|to| suffix < to));
             prop_assert_eq!(is_within, hole.contains(&[prefix, suffix].concat()));
         }
     }

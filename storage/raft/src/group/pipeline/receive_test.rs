@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use cairn_storage_base::types::{ClusterId, DiskId, Level};
+use cairn_storage_base::types::{ClusterId, ClusterLevel, DiskId};
 use futures::future::{BoxFuture, try_join_all};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -13,25 +13,25 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::*;
-use crate::group::message::{Body, Message};
+use crate::group::message::{RaftMessage, RaftMessageBody};
 use crate::testing::*;
-use crate::{Origin, RemoteTransport, Settings, TransportError};
+use crate::{RaftSettings, RaftTransport, RaftTransportError, ReplicaOrigin};
 
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 const WRITERS: usize = 6;
 
-struct Network {
-    wires: TestNetwork,
-    level: Level,
+struct DelayingNetwork {
+    inner: TestNetwork,
+    level: ClusterLevel,
     /// While present, each append with entries waits here. It is lost if its sender is dropped.
-    held: Mutex<Option<Vec<oneshot::Sender<()>>>>,
+    held_appends: Mutex<Option<Vec<oneshot::Sender<()>>>>,
     sent_entries: AtomicUsize,
     /// The number of entries in each pipelined append.
     pipelined: Mutex<Vec<usize>>,
 }
 
-impl RemoteTransport for Network {
-    fn level(&self) -> Level {
+impl RaftTransport for DelayingNetwork {
+    fn level(&self) -> ClusterLevel {
         self.level
     }
 
@@ -41,74 +41,78 @@ impl RemoteTransport for Network {
         disk: DiskId,
         message: Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Bytes, TransportError>> {
-        let (entries, is_pipelined) = match Message::decode(&message).unwrap().body {
-            Body::Append(append) => (append.into_request().unwrap().entries.len(), false),
-            Body::PipelinedAppend(append) => (append.into_request().unwrap().entries.len(), true),
-            _ => return self.wires.send(from, disk, message, timeout),
+    ) -> BoxFuture<'_, Result<Bytes, RaftTransportError>> {
+        let (entries, is_pipelined) = match RaftMessage::decode(&message).unwrap().body {
+            RaftMessageBody::Append(append) => (append.into_request().unwrap().entries.len(), false),
+            RaftMessageBody::PipelinedAppend(append) => (append.into_request().unwrap().entries.len(), true),
+            _ => return self.inner.send(from, disk, message, timeout),
         };
         self.sent_entries.fetch_add(entries, Relaxed);
         self.pipelined.lock().extend(is_pipelined.then_some(entries));
         let (release, released) = oneshot::channel();
-        match self.held.lock().as_mut().filter(|_| entries > 0) {
-            Some(held) => held.push(release),
+        match self.held_appends.lock().as_mut().filter(|_| entries > 0) {
+            Some(held_appends) => held_appends.push(release),
             None => release.send(()).unwrap(),
         }
         Box::pin(async move {
-            released.await.map_err(|_| TransportError("lost".to_owned()))?;
+            released.await.map_err(|_| RaftTransportError("lost".to_owned()))?;
             sleep(ROUND_TRIP).await;
-            self.wires.send(from, disk, message, timeout).await
+            self.inner.send(from, disk, message, timeout).await
         })
     }
 }
 
-struct Pair {
-    network: Arc<Network>,
-    processes: [Process; 2],
+struct LeaderAndFollower {
+    network: Arc<DelayingNetwork>,
+    processes: [RaftTestProcess; 2],
     writers: Vec<JoinHandle<()>>,
 }
 
-impl Pair {
-    async fn formed(level: Level) -> Self {
-        let (wires, held, sent_entries, pipelined) = Default::default();
+impl LeaderAndFollower {
+    async fn form(level: ClusterLevel) -> Self {
+        let (inner, held_appends, sent_entries, pipelined) = Default::default();
         let (network, cluster) =
-            (Arc::new(Network { wires, level, held, sent_entries, pipelined }), ClusterId::random());
-        let settings = Settings { heartbeat_ms: 1000, election_min_ms: 5000, election_max_ms: 6000, ..settings() };
-        let process = |()| Process::of(cluster, tempfile::tempdir().unwrap(), Some(network.clone()), settings.clone());
+            (Arc::new(DelayingNetwork { inner, level, held_appends, sent_entries, pipelined }), ClusterId::random());
+        let settings =
+            RaftSettings { heartbeat_ms: 1000, election_min_ms: 5000, election_max_ms: 6000, ..test_settings() };
+        let process =
+            |()| RaftTestProcess::new(cluster, tempfile::tempdir().unwrap(), Some(network.clone()), settings.clone());
         let mut processes = [(); 2].map(process);
         for (number, process) in (1..).zip(&mut processes) {
-            process.start(number, Origin::New).await;
-            network.wires.connect(disk(number), &process.replicas);
+            process.start_replica(number, ReplicaOrigin::New).await;
+            network.inner.connect(disk(number), &process.replicas);
         }
         let leader = &processes[0];
-        leader.replicas.initialize(GROUP, members(&[1, 2])).await.unwrap();
-        leader.until("the first commit", |leader| leader.status(1).committed_index > Some(0)).await;
-        leader.put(0).await;
+        leader.replicas.initialize_group(GROUP, members(&[1, 2])).await.unwrap();
+        leader.wait_until("the first commit", |leader| leader.status(1).committed_index > Some(0)).await;
+        leader.submit_operation(0).await;
         network.sent_entries.store(0, Relaxed);
         Self { network, processes, writers: Vec::new() }
     }
 
     fn start_writer(&mut self) {
         let (replicas, number) = (self.processes[0].replicas.clone(), self.writers.len() as u64 + 1);
-        self.writers.push(tokio::spawn(async move { put(&replicas, number).await }));
+        self.writers.push(tokio::spawn(async move { submit_operation(&replicas, number).await }));
     }
 
     /// Starts each writer once the previous one's entry is on the network, and returns the undelivered appends.
     async fn fill_pipeline(&mut self) -> Vec<oneshot::Sender<()>> {
-        *self.network.held.lock() = Some(Vec::new());
+        *self.network.held_appends.lock() = Some(Vec::new());
         for count in 1..=WRITERS {
             self.start_writer();
-            let is_sent = |_: &Process| self.network.held.lock().as_ref().unwrap().len() == count;
-            self.processes[0].until("an append that waits for no response", is_sent).await;
+            let is_sent = |_: &RaftTestProcess| self.network.held_appends.lock().as_ref().unwrap().len() == count;
+            self.processes[0].wait_until("an append that waits for no response", is_sent).await;
         }
-        self.network.held.lock().take().unwrap()
+        self.network.held_appends.lock().take().unwrap()
     }
 
-    async fn finish(self) -> Arc<Network> {
+    async fn finish(self) -> Arc<DelayingNetwork> {
         try_join_all(self.writers).await.unwrap();
-        self.processes[1].until("all commands", |follower| follower.count_on(2) == WRITERS as u64 + 1).await;
+        self.processes[1]
+            .wait_until("all commands", |follower| follower.operation_count_on(2) == WRITERS as u64 + 1)
+            .await;
         for (number, process) in (1..).zip(&self.processes) {
-            self.network.wires.cut(disk(number));
+            self.network.inner.disconnect(disk(number));
             process.replicas.shutdown().await;
         }
         self.network
@@ -117,7 +121,7 @@ impl Pair {
 
 #[tokio::test]
 async fn overlapping_commands_take_one_round_trip_each_in_any_order_of_arrival() {
-    let mut pair = Pair::formed(Level::V6).await;
+    let mut pair = LeaderAndFollower::form(ClusterLevel::V6).await;
     let mut appends = pair.fill_pipeline().await;
     // The first commits while the others are in flight.
     appends[1..].reverse();
@@ -132,7 +136,7 @@ async fn overlapping_commands_take_one_round_trip_each_in_any_order_of_arrival()
 
 #[tokio::test]
 async fn a_lost_append_is_sent_again_with_those_after_it() {
-    let mut pair = Pair::formed(Level::V6).await;
+    let mut pair = LeaderAndFollower::form(ClusterLevel::V6).await;
     let mut appends = pair.fill_pipeline().await;
     drop(appends.remove(2));
     appends.into_iter().for_each(|append| append.send(()).unwrap());
@@ -140,16 +144,16 @@ async fn a_lost_append_is_sent_again_with_those_after_it() {
 }
 
 #[tokio::test]
-async fn a_follower_without_budget_is_not_taken_to_have_lost_its_log() {
-    let mut pair = Pair::formed(Level::V6).await;
-    pair.processes[1].replicas.inner.incoming_appends.0.forget_permits(usize::MAX);
+async fn a_follower_without_budget_is_not_assumed_to_have_lost_its_log() {
+    let mut pair = LeaderAndFollower::form(ClusterLevel::V6).await;
+    pair.processes[1].replicas.registry.incoming_budget.0.forget_permits(usize::MAX);
     pair.fill_pipeline().await.into_iter().for_each(|append| append.send(()).unwrap());
     assert!((WRITERS + 1..=2 * WRITERS).contains(&pair.finish().await.sent_entries.load(Relaxed)));
 }
 
 #[tokio::test]
 async fn no_append_is_pipelined_below_level_6() {
-    let mut pair = Pair::formed(Level::V5).await;
+    let mut pair = LeaderAndFollower::form(ClusterLevel::V5).await;
     for _ in 0..WRITERS {
         pair.start_writer();
         sleep(ROUND_TRIP / 10).await;

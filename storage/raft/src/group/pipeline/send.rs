@@ -23,25 +23,25 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::flow::Budget;
-use crate::consensus::{Consensus, Entry, LogId, Payload};
-use crate::group::append_size::AppendSize;
-use crate::round_trips::MIN_PIPELINED;
+use super::flow::PipelinedAppendBudget;
+use crate::consensus::{Entry, LogId, Payload, RaftTypes};
+use crate::group::append_size::AppendSizer;
+use crate::round_trips::MIN_PIPELINED_ROUND_TRIP;
 
 /// The window after a prompt response is within these bounds, in bytes. The last append may extend beyond it.
-const MIN_WINDOW: usize = 64 << 10;
-const MAX_WINDOW: usize = 8 << 20;
-const MAX_APPENDS: usize = 32;
+const MIN_WINDOW_BYTES: usize = 64 << 10;
+const MAX_WINDOW_BYTES: usize = 8 << 20;
+const MAX_APPENDS_IN_FLIGHT: usize = 32;
 /// The window halves with each response that takes this much longer than a round trip.
-const MAX_QUEUEING: Duration = Duration::from_millis(250);
+const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(250);
 
-pub(crate) type Request = AppendEntriesRequest<Consensus>;
-pub(crate) type Response = Result<AppendEntriesResponse<Consensus>, RPCError<Consensus>>;
-type Progress = Result<StreamAppendResult<Consensus>, RPCError<Consensus>>;
+pub(crate) type AppendRequest = AppendEntriesRequest<RaftTypes>;
+pub(crate) type AppendResult = Result<AppendEntriesResponse<RaftTypes>, RPCError<RaftTypes>>;
+type AppendProgress = Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>>;
 
 /// A leader's link to one follower.
-pub(crate) trait Link: Sync {
-    fn append(&self, request: Request, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, Response>;
+pub(crate) trait FollowerLink: Sync {
+    fn append(&self, request: AppendRequest, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, AppendResult>;
 
     /// Whether the follower runs in this process.
     fn is_local(&self) -> bool;
@@ -54,7 +54,7 @@ pub(crate) trait Link: Sync {
 }
 
 /// An append whose result has not been processed.
-struct Sent {
+struct InFlightAppend {
     previous: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
@@ -64,55 +64,56 @@ struct Sent {
     _memory: Option<OwnedSemaphorePermit>,
 }
 
-struct Pipeline<'a> {
-    link: &'a dyn Link,
-    size: &'a Mutex<AppendSize>,
-    budget: &'a Budget,
+struct AppendPipeline<'a> {
+    link: &'a dyn FollowerLink,
+    sizer: &'a Mutex<AppendSizer>,
+    budget: &'a PipelinedAppendBudget,
     heartbeat_timeout: Duration,
-    input: BoxStream<'static, Request>,
+    input: BoxStream<'static, AppendRequest>,
     is_input_closed: bool,
     /// A request that was taken from `input`, and waits for budget or for the appends before it.
-    unsent: Option<Request>,
-    sent: VecDeque<Sent>,
-    responses: FuturesOrdered<BoxFuture<'a, (Response, Duration)>>,
+    unsent: Option<AppendRequest>,
+    in_flight: VecDeque<InFlightAppend>,
+    responses: FuturesOrdered<BoxFuture<'a, (AppendResult, Duration)>>,
     /// Zero until the first success, so that a follower that is down gets one append at a time.
     window: usize,
 }
 
 /// Sends the requests of `input`. The results end at the first append that is not a complete success.
 pub(crate) fn replicate<'a>(
-    link: &'a dyn Link,
-    size: &'a Mutex<AppendSize>,
-    budget: &'a Budget,
+    link: &'a dyn FollowerLink,
+    sizer: &'a Mutex<AppendSizer>,
+    budget: &'a PipelinedAppendBudget,
     heartbeat_timeout: Duration,
-    input: BoxStream<'static, Request>,
-) -> BoxStream<'a, Progress> {
-    let pipeline = Box::new(Pipeline {
+    input: BoxStream<'static, AppendRequest>,
+) -> BoxStream<'a, AppendProgress> {
+    let pipeline = Box::new(AppendPipeline {
         link,
-        size,
+        sizer,
         budget,
         heartbeat_timeout,
         input,
         is_input_closed: false,
         unsent: None,
-        sent: VecDeque::new(),
+        in_flight: VecDeque::new(),
         responses: FuturesOrdered::new(),
         window: 0,
     });
-    stream::unfold(pipeline, |mut pipeline| async move { Some((pipeline.next().await?, pipeline)) }).boxed()
+    stream::unfold(pipeline, |mut pipeline| async move { Some((pipeline.next_progress().await?, pipeline)) }).boxed()
 }
 
 fn payload_len(entry: &Entry) -> usize {
     if let Payload::Normal(proposal) = &entry.payload { proposal.encoded().len() } else { 0 }
 }
 
-impl Pipeline<'_> {
-    async fn next(&mut self) -> Option<Progress> {
+impl AppendPipeline<'_> {
+    async fn next_progress(&mut self) -> Option<AppendProgress> {
         loop {
             self.try_send();
-            let has_capacity = self.sent.is_empty() || (self.backlog() < self.window && self.sent.len() < MAX_APPENDS);
+            let has_capacity = self.in_flight.is_empty()
+                || (self.in_flight_bytes() < self.window && self.in_flight.len() < MAX_APPENDS_IN_FLIGHT);
             let takes_input = has_capacity && !self.is_input_closed && self.unsent.is_none();
-            let (link, input, newest) = (self.link, &mut self.input, self.sent.back().map(|sent| sent.last));
+            let (link, input, newest) = (self.link, &mut self.input, self.in_flight.back().map(|append| append.last));
             let request = async move {
                 if let Some(last) = newest {
                     link.wait_for_entry_after(last).await;
@@ -121,8 +122,8 @@ impl Pipeline<'_> {
             };
             tokio::select! {
                 biased;
-                Some((response, took)) = self.responses.next() => {
-                    if let Some(progress) = self.complete(response, took) {
+                Some((response, elapsed)) = self.responses.next() => {
+                    if let Some(progress) = self.process_response(response, elapsed) {
                         return Some(progress);
                     }
                 }
@@ -132,18 +133,18 @@ impl Pipeline<'_> {
         }
     }
 
-    fn backlog(&self) -> usize {
-        self.sent.iter().map(|sent| sent.bytes).sum()
+    fn in_flight_bytes(&self) -> usize {
+        self.in_flight.iter().map(|append| append.bytes).sum()
     }
 
     /// Sends the unsent request, unless it lacks budget.
     fn try_send(&mut self) {
         let Some(mut request) = self.unsent.take() else { return };
-        let (count, bytes, timeout) = self.size.lock().next(request.entries.iter().map(payload_len));
-        let is_pipelined = !self.sent.is_empty();
+        let (count, bytes, timeout) = self.sizer.lock().plan_append(request.entries.iter().map(payload_len));
+        let is_pipelined = !self.in_flight.is_empty();
         // A local append has no timeout, so a hung disk would hold its budget indefinitely. The window alone bounds it.
         let needs_budget = is_pipelined && !self.link.is_local();
-        let memory = needs_budget.then(|| self.budget.try_take(bytes)).flatten();
+        let memory = needs_budget.then(|| self.budget.try_reserve(bytes)).flatten();
         if needs_budget && memory.is_none() {
             self.unsent = Some(request);
             return;
@@ -160,33 +161,33 @@ impl Pipeline<'_> {
         }
         // An empty append waits for an fsync only if another append can arrive before it.
         let timeout = if count == 0 && self.window == 0 && !is_pipelined { self.heartbeat_timeout } else { timeout };
-        let backlog = self.backlog() + bytes;
-        self.sent.push_back(Sent { previous, last, bytes, backlog, is_pipelined, _memory: memory });
+        let backlog = self.in_flight_bytes() + bytes;
+        self.in_flight.push_back(InFlightAppend { previous, last, bytes, backlog, is_pipelined, _memory: memory });
         let (started, response) = (Instant::now(), self.link.append(request, is_pipelined, timeout));
         self.responses.push_back(response.map(move |response| (response, started.elapsed())).boxed());
     }
 
     /// Processes the response to the oldest append. Returns its result, if openraft may see it.
-    fn complete(&mut self, response: Response, took: Duration) -> Option<Progress> {
-        let Sent { previous, last, backlog, is_pipelined, .. } = self.sent.pop_front()?;
+    fn process_response(&mut self, response: AppendResult, elapsed: Duration) -> Option<AppendProgress> {
+        let InFlightAppend { previous, last, backlog, is_pipelined, .. } = self.in_flight.pop_front()?;
         // A conflict may have waited for an earlier append, so its time says nothing about the link.
         if !matches!(response, Ok(AppendEntriesResponse::Conflict)) {
-            self.size.lock().record(backlog, took, response.is_ok());
+            self.sizer.lock().record_append(backlog, elapsed, response.is_ok());
         }
-        let is_next_empty = match self.sent.front() {
+        let is_next_empty = match self.in_flight.front() {
             Some(next) => next.last == last,
             None => self.unsent.as_ref().is_some_and(|next| next.entries.is_empty()),
         };
         if let Ok(AppendEntriesResponse::Success) = response {
-            self.window = match self.link.round_trip().filter(|time| *time >= MIN_PIPELINED) {
-                Some(round_trip) if took > round_trip + MAX_QUEUEING => self.window / 2,
-                Some(_) => self.window.max(2 * backlog).clamp(MIN_WINDOW, MAX_WINDOW),
-                None if self.link.is_local() => MAX_WINDOW,
+            self.window = match self.link.round_trip().filter(|time| *time >= MIN_PIPELINED_ROUND_TRIP) {
+                Some(round_trip) if elapsed > round_trip + MAX_QUEUEING_DELAY => self.window / 2,
+                Some(_) => self.window.max(2 * backlog).clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES),
+                None if self.link.is_local() => MAX_WINDOW_BYTES,
                 None => 0,
             };
         } else {
             (self.is_input_closed, self.unsent) = (true, None);
-            (self.sent, self.responses) = Default::default();
+            (self.in_flight, self.responses) = Default::default();
         }
         match response {
             Ok(AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) if is_next_empty => None,

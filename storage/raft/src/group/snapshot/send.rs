@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::StoreError;
-use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::memory::{self, MemoryPart};
 use cairn_storage_base::runtime;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -16,26 +16,30 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::consensus::{SnapshotMeta, Vote};
-use crate::group::message::{Body, Reply};
-use crate::retention::HoldGuard;
+use crate::group::message::{RaftMessageBody, RaftReply};
+use crate::retention::LogHoldGuard;
 use crate::state_machine::SnapshotData;
-use crate::transfer::{Digest, MAX_WINDOW, Sent, spooled_len};
+use crate::transfer::{MAX_SNAPSHOT_WINDOW, SnapshotHasher, SnapshotTotals, spooled_len};
 
 /// The window shrinks when frames queue for longer than this. Pings and other groups' appends share their connection.
-const MAX_QUEUEING: Duration = Duration::from_millis(250);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The memory of a typical frame in flight, which is also held as an encoded message.
-const FRAME_MEMORY: usize = 512 << 10;
+const FRAME_MEMORY_BYTES: usize = 512 << 10;
 /// The memory for the frames of all transfers of a process: two full windows.
-const TOTAL_MEMORY: usize = 64 << 20;
+const FRAME_BUDGET_BYTES: usize = 64 << 20;
 
 /// Creates a process's budget of unacknowledged frames. Each transfer may have one frame beyond it.
-pub(crate) fn frame_budget() -> Arc<Semaphore> {
-    memory::semaphore(Part::Queues, memory::scaled(TOTAL_MEMORY, FRAME_MEMORY) / FRAME_MEMORY, FRAME_MEMORY)
+pub(crate) fn snapshot_frame_budget() -> Arc<Semaphore> {
+    memory::metered_semaphore(
+        MemoryPart::Queues,
+        memory::scale_to_budget(FRAME_BUDGET_BYTES, FRAME_MEMORY_BYTES) / FRAME_MEMORY_BYTES,
+        FRAME_MEMORY_BYTES,
+    )
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
+pub(crate) enum SnapshotSendError {
     /// A message or its reply was lost.
     #[error("{0}")]
     Interrupted(String),
@@ -47,12 +51,12 @@ pub(crate) enum SendError {
 }
 
 /// The way to a snapshot's receiver.
-pub(crate) trait Peer: Sync {
-    fn call(&self, body: Body) -> BoxFuture<'_, Result<Reply, SendError>>;
+pub(crate) trait SnapshotPeer: Sync {
+    fn call(&self, body: RaftMessageBody) -> BoxFuture<'_, Result<RaftReply, SnapshotSendError>>;
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Statistics {
+pub(crate) struct TransferStatistics {
     pub(crate) frames: u64,
     /// The size of the frames read so far, and so the offset of the next.
     pub(crate) bytes: u64,
@@ -65,68 +69,76 @@ pub(crate) struct Statistics {
 
 /// The limit on the bytes in flight. It doubles in each round trip while frames pass without queueing, and otherwise
 /// halves, so a slow link carries one frame at a time.
-struct Window {
+struct SendWindow {
     limit: u64,
     in_flight: u64,
-    fastest: Duration,
+    min_round_trip: Duration,
 }
 
-impl Window {
-    fn acknowledge(&mut self, bytes: u64, took: Duration) {
+impl SendWindow {
+    fn acknowledge(&mut self, bytes: u64, elapsed: Duration) {
         self.in_flight -= bytes;
-        self.fastest = self.fastest.min(took);
-        let has_queued = took > self.fastest + MAX_QUEUEING;
-        self.limit = if has_queued { self.limit.saturating_sub(bytes / 2) } else { MAX_WINDOW.min(self.limit + bytes) };
+        self.min_round_trip = self.min_round_trip.min(elapsed);
+        let has_queued = elapsed > self.min_round_trip + MAX_QUEUEING_DELAY;
+        self.limit =
+            if has_queued { self.limit.saturating_sub(bytes / 2) } else { MAX_SNAPSHOT_WINDOW.min(self.limit + bytes) };
     }
 }
 
 /// A frame that the receiver is not known to have.
-struct Pending<'a> {
+struct PendingFrame<'a> {
     number: u64,
     frame: Bytes,
     _memory: Option<SemaphorePermit<'a>>,
 }
 
 /// The outcome of reading from a snapshot.
-enum Next {
-    Frame(Bytes, Reading),
+enum FrameReadOutcome {
+    Frame(Bytes, FrameReadFuture),
     End([u8; 32]),
 }
 
-type Reading = BoxFuture<'static, Result<Next, SendError>>;
+type FrameReadFuture = BoxFuture<'static, Result<FrameReadOutcome, SnapshotSendError>>;
 
-fn read(mut frames: SnapshotData, mut digest: Digest) -> Reading {
+fn read_next_frame(mut frames: SnapshotData, mut digest: SnapshotHasher) -> FrameReadFuture {
     let next = move || match frames.next_frame() {
         Ok(Some(frame)) => {
             digest.update(&frame);
-            Ok(Next::Frame(frame.into(), read(frames, digest)))
+            Ok(FrameReadOutcome::Frame(frame.into(), read_next_frame(frames, digest)))
         }
-        Ok(None) => Ok(Next::End(digest.finish())),
-        Err(error) => Err(SendError::Read(error)),
+        Ok(None) => Ok(FrameReadOutcome::End(digest.finish())),
+        Err(error) => Err(SnapshotSendError::Read(error)),
     };
-    async move { runtime::spawn_blocking(next).await.unwrap_or_else(|error| Err(SendError::Aborted(error.to_string()))) }
-        .boxed()
+    async move {
+        runtime::spawn_blocking(next).await.unwrap_or_else(|error| Err(SnapshotSendError::Aborted(error.to_string())))
+    }
+    .boxed()
 }
 
 /// One outgoing snapshot.
-pub(crate) struct Transfer<'a> {
+pub(crate) struct SnapshotSender<'a> {
     id: u64,
-    peer: &'a dyn Peer,
+    peer: &'a dyn SnapshotPeer,
     /// Whether the cluster's level allows pipelining and resumption.
     is_pipelined: bool,
     budget: &'a Semaphore,
-    hold: HoldGuard,
-    window: Window,
+    hold: LogHoldGuard,
+    window: SendWindow,
     /// By offset.
-    pending: BTreeMap<u64, Pending<'a>>,
+    pending: BTreeMap<u64, PendingFrame<'a>>,
     /// Known once all frames have been read.
     digest: Option<[u8; 32]>,
-    pub(crate) statistics: Statistics,
+    pub(crate) statistics: TransferStatistics,
 }
 
-impl<'a> Transfer<'a> {
-    pub(crate) fn new(peer: &'a dyn Peer, is_pipelined: bool, budget: &'a Semaphore, hold: HoldGuard) -> Self {
-        let window = Window { limit: 0, in_flight: 0, fastest: Duration::MAX };
+impl<'a> SnapshotSender<'a> {
+    pub(crate) fn new(
+        peer: &'a dyn SnapshotPeer,
+        is_pipelined: bool,
+        budget: &'a Semaphore,
+        hold: LogHoldGuard,
+    ) -> Self {
+        let window = SendWindow { limit: 0, in_flight: 0, min_round_trip: Duration::MAX };
         let (pending, statistics) = Default::default();
         Self { id: rand::random(), peer, is_pipelined, budget, hold, window, pending, digest: None, statistics }
     }
@@ -137,35 +149,42 @@ impl<'a> Transfer<'a> {
     }
 
     /// Sends the snapshot and waits until it is installed. Returns the receiver's vote.
-    pub(crate) async fn run(
+    pub(crate) async fn send_and_install(
         &mut self,
         frames: SnapshotData,
         vote: Vote,
         meta: &SnapshotMeta,
-    ) -> Result<Vote, SendError> {
-        let mut reading = read(frames, Digest::default());
+    ) -> Result<Vote, SnapshotSendError> {
+        let mut reading = read_next_frame(frames, SnapshotHasher::default());
         let digest = loop {
             match self.send_frames(&mut reading).await {
                 // Nothing is retained for a receiver that has never responded.
-                Err(SendError::Interrupted(_)) if self.is_pipelined && self.has_begun() => self.resume().await?,
+                Err(SnapshotSendError::Interrupted(_)) if self.is_pipelined && self.has_begun() => {
+                    self.resume().await?
+                }
                 result => break result?,
             }
         };
-        let end = Body::snapshot_end(self.id, Sent { frames: self.statistics.frames, digest }, &vote, meta);
+        let end = RaftMessageBody::snapshot_end(
+            self.id,
+            SnapshotTotals { frames: self.statistics.frames, digest },
+            &vote,
+            meta,
+        );
         loop {
             match self.call_with_retries(&end).await? {
-                Reply::Installing => self.hold.note_progress(0),
-                Reply::SnapshotEnd(vote) => {
-                    self.hold.note_installed();
+                RaftReply::Installing => self.hold.record_progress(0),
+                RaftReply::SnapshotEnd(vote) => {
+                    self.hold.record_installed();
                     return Ok(vote.into());
                 }
-                reply => return Err(refusal(reply)),
+                reply => return Err(unexpected_reply_error(reply)),
             }
         }
     }
 
     /// Sends the pending frames and then the unread ones, until the first failure. Returns the snapshot's digest.
-    async fn send_frames(&mut self, reading: &mut Reading) -> Result<[u8; 32], SendError> {
+    async fn send_frames(&mut self, reading: &mut FrameReadFuture) -> Result<[u8; 32], SnapshotSendError> {
         let (mut calls, mut first_unsent) = (FuturesUnordered::new(), 0);
         (self.window.limit, self.window.in_flight) = (0, 0);
         loop {
@@ -174,7 +193,7 @@ impl<'a> Transfer<'a> {
             if may_send && let Some((&offset, pending)) = self.pending.range(first_unsent..).next() {
                 let (bytes, round, started) =
                     (spooled_len(&pending.frame), self.statistics.round_trips + 1, Instant::now());
-                let call = self.peer.call(self.message(offset, pending));
+                let call = self.peer.call(self.frame_message(offset, pending));
                 calls.push(call.map(move |reply| (reply, offset, bytes, round, started.elapsed())));
                 first_unsent = offset + bytes;
                 self.window.in_flight += bytes;
@@ -186,75 +205,78 @@ impl<'a> Transfer<'a> {
             let may_read = match (self.pending.keys().next(), self.digest) {
                 (None, Some(digest)) => return Ok(digest),
                 (None, None) => true,
-                (Some(oldest), None) => may_send && memory.is_some() && self.statistics.bytes - oldest < MAX_WINDOW,
+                (Some(oldest), None) => {
+                    may_send && memory.is_some() && self.statistics.bytes - oldest < MAX_SNAPSHOT_WINDOW
+                }
                 (Some(_), Some(_)) => false,
             };
             tokio::select! {
                 biased;
-                Some((reply, offset, bytes, round, took)) = calls.next() => match reply? {
-                    Reply::SnapshotFrame => {
+                Some((reply, offset, bytes, round, elapsed)) = calls.next() => match reply? {
+                    RaftReply::SnapshotFrame => {
                         self.pending.remove(&offset);
-                        self.window.acknowledge(bytes, took);
-                        self.hold.note_progress(bytes);
+                        self.window.acknowledge(bytes, elapsed);
+                        self.hold.record_progress(bytes);
                         self.statistics.round_trips = self.statistics.round_trips.max(round);
                     }
-                    reply => return Err(refusal(reply)),
+                    reply => return Err(unexpected_reply_error(reply)),
                 },
                 next = &mut *reading, if may_read => match next? {
-                    Next::Frame(frame, rest) => {
-                        let Statistics { frames: number, bytes: offset, .. } = self.statistics;
+                    FrameReadOutcome::Frame(frame, rest) => {
+                        let TransferStatistics { frames: number, bytes: offset, .. } = self.statistics;
                         (self.statistics.frames, self.statistics.bytes) = (number + 1, offset + spooled_len(&frame));
-                        self.pending.insert(offset, Pending { number, frame, _memory: memory });
+                        self.pending.insert(offset, PendingFrame { number, frame, _memory: memory });
                         *reading = rest;
                     }
-                    Next::End(digest) => self.digest = Some(digest),
+                    FrameReadOutcome::End(digest) => self.digest = Some(digest),
                 },
             }
         }
     }
 
-    fn message(&self, offset: u64, Pending { number, frame, .. }: &Pending<'_>) -> Body {
+    fn frame_message(&self, offset: u64, PendingFrame { number, frame, .. }: &PendingFrame<'_>) -> RaftMessageBody {
         if self.is_pipelined {
-            Body::SnapshotFrameAt { transfer: self.id, offset, frame: frame.clone() }
+            RaftMessageBody::SnapshotFrameAt { transfer: self.id, offset, frame: frame.clone() }
         } else {
-            Body::SnapshotFrame { transfer: self.id, number: *number, frame: ByteBuf::from(frame.to_vec()) }
+            RaftMessageBody::SnapshotFrame { transfer: self.id, number: *number, frame: ByteBuf::from(frame.to_vec()) }
         }
     }
 
     /// Waits until the receiver responds again, and forgets the pending frames that it has.
-    async fn resume(&mut self) -> Result<(), SendError> {
-        tokio::time::sleep(RETRY_PAUSE).await;
-        let progress = match self.call_with_retries(&Body::SnapshotProgress { transfer: self.id }).await? {
-            Reply::SnapshotProgress(progress) => progress,
-            reply => return Err(refusal(reply)),
+    async fn resume(&mut self) -> Result<(), SnapshotSendError> {
+        tokio::time::sleep(RETRY_DELAY).await;
+        let progress = match self.call_with_retries(&RaftMessageBody::SnapshotProgress { transfer: self.id }).await? {
+            RaftReply::SnapshotProgress(progress) => progress,
+            reply => return Err(unexpected_reply_error(reply)),
         };
         for (_, arrived) in self.pending.extract_if(.., |offset, _| progress.contains(*offset)) {
-            self.hold.note_progress(spooled_len(&arrived.frame));
+            self.hold.record_progress(spooled_len(&arrived.frame));
         }
         self.statistics.resumptions += 1;
         metrics::counter!("cairn_raft_snapshots_resumed_total").increment(1);
         Ok(())
     }
 
-    async fn call_with_retries(&self, body: &Body) -> Result<Reply, SendError> {
+    async fn call_with_retries(&self, body: &RaftMessageBody) -> Result<RaftReply, SnapshotSendError> {
         loop {
             self.check_hold()?;
             match self.peer.call(body.clone()).await {
-                Err(SendError::Interrupted(_)) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(SnapshotSendError::Interrupted(_)) => tokio::time::sleep(RETRY_DELAY).await,
                 result => return result,
             }
         }
     }
 
-    fn check_hold(&self) -> Result<(), SendError> {
-        let ended = || SendError::Aborted("the receiver has stalled, or the log has outgrown its limit".to_owned());
-        self.hold.is_active().then_some(()).ok_or_else(ended)
+    fn check_hold(&self) -> Result<(), SnapshotSendError> {
+        let aborted =
+            || SnapshotSendError::Aborted("the receiver has stalled, or the log has outgrown its limit".to_owned());
+        self.hold.is_active().then_some(()).ok_or_else(aborted)
     }
 }
 
-fn refusal(reply: Reply) -> SendError {
-    SendError::Aborted(match reply {
-        Reply::Refused(why) | Reply::Unavailable(why) => why,
+fn unexpected_reply_error(reply: RaftReply) -> SnapshotSendError {
+    SnapshotSendError::Aborted(match reply {
+        RaftReply::Refused(reason) | RaftReply::Unavailable(reason) => reason,
         _ => "unexpected reply type".to_owned(),
     })
 }

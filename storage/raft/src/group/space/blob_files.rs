@@ -17,7 +17,7 @@ impl BlobFile {
 
 /// Parses the blob files from RocksDB's `rocksdb.sstables` property, oldest first. The C API exposes these figures
 /// nowhere else.
-pub fn parse(listing: &str) -> Vec<BlobFile> {
+pub fn parse_listing(listing: &str) -> Vec<BlobFile> {
     let file = |line: &str| {
         let field = |name| line.split_whitespace().skip_while(|word| *word != name).nth(1)?.parse().ok();
         Some(BlobFile {
@@ -32,8 +32,8 @@ pub fn parse(listing: &str) -> Vec<BlobFile> {
 /// How many of the oldest files to rewrite, so that at most `budget` bytes are moved.
 ///
 /// RocksDB can only rewrite the oldest files. Files without garbage are therefore included if garbage follows them.
-pub fn oldest_that_fit(files: &[BlobFile], budget: u64) -> usize {
-    let fitting = |sizes: &[u64], limit: u64| {
+pub fn count_oldest_that_fit(files: &[BlobFile], budget: u64) -> usize {
+    let count_fitting = |sizes: &[u64], limit: u64| {
         let sums = sizes.iter().scan(0, |sum: &mut u64, size| {
             *sum = sum.saturating_add(*size);
             Some(*sum)
@@ -41,13 +41,13 @@ pub fn oldest_that_fit(files: &[BlobFile], budget: u64) -> usize {
         sums.take_while(|sum| *sum <= limit).count()
     };
     let mut sizes: Vec<u64> = files.iter().map(BlobFile::live_bytes).collect();
-    let oldest = fitting(&sizes, budget);
+    let oldest = count_fitting(&sizes, budget);
     // RocksDB runs a long compaction in parts. Once one part has removed these files, the next part rewrites the same
     // number of later files, so limit the count by the largest files too.
     sizes.sort_unstable_by(|left, right| right.cmp(left));
-    let any = fitting(&sizes, budget.saturating_mul(2)).max(1);
+    let largest_fitting = count_fitting(&sizes, budget.saturating_mul(2)).max(1);
     let useful = files.iter().rposition(|file| file.garbage_bytes > 0).map_or(0, |last| last + 1);
-    oldest.min(any).min(useful)
+    oldest.min(largest_fitting).min(useful)
 }
 
 #[cfg(test)]
@@ -60,12 +60,16 @@ mod tests {
 
     #[test]
     fn the_oldest_files_are_chosen_within_the_budget() {
-        assert_eq!(oldest_that_fit(&files(&[10, 10, 10, 10]), 35), 3);
-        assert_eq!(oldest_that_fit(&files(&[40, 10]), 35), 0);
-        assert_eq!(oldest_that_fit(&files(&[100, 10, 100]), 1000), 2, "only up to the last garbage");
-        assert_eq!(oldest_that_fit(&files(&[1, 1, 1, 100, 100, 100]), 100), 2, "any two files fit twice the budget");
-        assert_eq!(oldest_that_fit(&files(&[1, 100]), 10), 1);
-        assert_eq!(oldest_that_fit(&files(&[100]), 1000), 0);
-        assert_eq!(oldest_that_fit(&[], 1000), 0);
+        assert_eq!(count_oldest_that_fit(&files(&[10, 10, 10, 10]), 35), 3);
+        assert_eq!(count_oldest_that_fit(&files(&[40, 10]), 35), 0);
+        assert_eq!(count_oldest_that_fit(&files(&[100, 10, 100]), 1000), 2, "only up to the last garbage");
+        assert_eq!(
+            count_oldest_that_fit(&files(&[1, 1, 1, 100, 100, 100]), 100),
+            2,
+            "any two files fit twice the budget"
+        );
+        assert_eq!(count_oldest_that_fit(&files(&[1, 100]), 10), 1);
+        assert_eq!(count_oldest_that_fit(&files(&[100]), 1000), 0);
+        assert_eq!(count_oldest_that_fit(&[], 1000), 0);
     }
 }

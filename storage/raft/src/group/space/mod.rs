@@ -9,7 +9,7 @@
 //! must not depend on them: `floor` lets garbage collection go on, and `offer` replaces a voter whose own state is in
 //! the way.
 //!
-//! Another program may still fill a disk entirely. Below [`write_floor`] the disk is *exhausted*: its replicas reject
+//! Another program may still fill a disk entirely. Below [`min_free_for_writes`] the disk is *exhausted*: its replicas reject
 //! all commands, so that the database does not fail and they keep serving reads. A delete then releases a part of the
 //! ballast, and is retried. If a write fails first, `read_only` takes over.
 
@@ -32,16 +32,16 @@ use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::RwLock;
 
-pub(super) use self::floor::PeerFloors;
-pub use self::reclaim::{Reclaimed, Urgency};
-pub(super) use self::shortage::Shortage;
-pub(super) use self::state_size::StateSize;
-use super::message::{Body, Reply, SpaceReply, SpaceRequest};
+pub(super) use self::floor::PeerRecoveryFloors;
+pub use self::reclaim::{ReclaimProgress, ReclaimUrgency};
+pub(super) use self::shortage::ShortageTracker;
+pub(super) use self::state_size::StateSizeCache;
+use super::message::{RaftMessageBody, RaftReply, SpaceReply, SpaceRequest};
 use super::replica::Replica;
-use super::replicas::{Inner, Replicas};
-use crate::consensus::{Consensus, Entry, Payload, StoredMembership};
+use super::replicas::{LocalReplicas, ReplicaRegistry};
+use crate::consensus::{Entry, Payload, RaftTypes, StoredMembership};
 use crate::disk_db::DiskDb;
-use crate::proposer::RequestFailure;
+use crate::proposer::GroupRequestError;
 
 /// How long a member may take to respond to a [`SpaceRequest`].
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ pub enum SpaceLevel {
 
 impl SpaceLevel {
     /// Classifies a disk that has `free` bytes and should keep `reserve` bytes free.
-    pub fn of(free: u64, reserve: u64) -> Self {
+    pub fn classify(free: u64, reserve: u64) -> Self {
         match free {
             _ if free >= reserve => Self::Ample,
             _ if free >= reserve / 2 => Self::Short,
@@ -70,7 +70,7 @@ impl SpaceLevel {
 
 /// Returns the free bytes below which a disk is exhausted and rejects all commands. This is well below the size of the
 /// ballast file, whose space is meant for deletes.
-fn write_floor(reserve: u64) -> u64 {
+fn min_free_for_writes(reserve: u64) -> u64 {
     (reserve / 16).clamp(1 << 20, 8 << 20)
 }
 
@@ -83,19 +83,19 @@ impl DiskDb {
     /// Whether the disk was too full for any write, or `free` bytes suggest that it is now, so that
     /// [`DiskDb::measure_space`] should run.
     pub fn may_be_exhausted(&self, free: u64) -> bool {
-        self.is_exhausted() || free < write_floor(self.reserve)
+        self.is_exhausted() || free < min_free_for_writes(self.reserve_bytes)
     }
 
     /// Measures the file system's free space and updates [`DiskDb::is_exhausted`]. Blocks the thread.
     pub fn measure_space(&self) {
-        let (floor, directory) = (write_floor(self.reserve), self.path.parent().unwrap_or(&self.path));
-        let Ok(mut free) = ballast::free(&self.path) else { return };
-        if self.ballast.is_wanted.swap(false, Ordering::Relaxed) && free < floor {
-            ballast::release_for_deletes(directory, self.reserve, floor + floor / 4 - free);
-            free = ballast::free(&self.path).unwrap_or(free);
+        let (floor, directory) = (min_free_for_writes(self.reserve_bytes), self.path.parent().unwrap_or(&self.path));
+        let Ok(mut free) = ballast::free_bytes(&self.path) else { return };
+        if self.ballast_demand.is_requested.swap(false, Ordering::Relaxed) && free < floor {
+            ballast::release_for_deletes(directory, self.reserve_bytes, floor + floor / 4 - free);
+            free = ballast::free_bytes(&self.path).unwrap_or(free);
         }
-        let is_enough = free + ballast::left_for_deletes(directory, self.reserve) >= floor;
-        self.ballast.is_enough.store(is_enough, Ordering::Relaxed);
+        let is_enough = free + ballast::releasable_for_deletes(directory, self.reserve_bytes) >= floor;
+        self.ballast_demand.is_enough.store(is_enough, Ordering::Relaxed);
         let is_exhausted = free < floor;
         let (disk, path) = (self.disk(), self.path.display());
         match (self.writer().is_exhausted.swap(is_exhausted, Ordering::Relaxed), is_exhausted) {
@@ -108,9 +108,11 @@ impl DiskDb {
     }
 }
 
-fn grows(entry: &Entry) -> bool {
+fn grows_state(entry: &Entry) -> bool {
     match &entry.payload {
-        Payload::Normal(proposal) => proposal.batch().envelopes.iter().any(|envelope| envelope.command.grows()),
+        Payload::Normal(proposal) => {
+            proposal.batch().envelopes.iter().any(|envelope| envelope.command.consumes_space())
+        }
         Payload::Blank | Payload::Membership(_) => false,
     }
 }
@@ -122,39 +124,40 @@ fn no_space_error() -> io::Error {
 
 /// The reported free space of each disk. Disks that are not listed are assumed to have enough.
 #[derive(Default)]
-pub(crate) struct SpaceLevels {
-    known: RwLock<HashMap<DiskId, SpaceLevel>>,
+pub(crate) struct DiskSpaceLevels {
+    by_disk: RwLock<HashMap<DiskId, SpaceLevel>>,
     /// Replicas that stopped because their disk is full, kept to serve reads; see `read_only`.
-    pub(crate) retained: RwLock<Vec<Arc<Replica>>>,
+    pub(crate) read_only_replicas: RwLock<Vec<Arc<Replica>>>,
 }
 
-impl SpaceLevels {
-    pub(crate) fn of(&self, disk: DiskId) -> SpaceLevel {
-        self.known.read().get(&disk).copied().unwrap_or(SpaceLevel::Ample)
+impl DiskSpaceLevels {
+    pub(crate) fn level_of(&self, disk: DiskId) -> SpaceLevel {
+        self.by_disk.read().get(&disk).copied().unwrap_or(SpaceLevel::Ample)
     }
 
     fn majority_has_space(&self, membership: &StoredMembership) -> bool {
         membership.get_joint_config().iter().all(|voters| {
-            let has_room = |voter| membership.get_node(voter).is_none_or(|disk| self.of(*disk) == SpaceLevel::Ample);
-            2 * voters.iter().filter(|voter| has_room(*voter)).count() > voters.len()
+            let has_space =
+                |voter| membership.get_node(voter).is_none_or(|disk| self.level_of(*disk) == SpaceLevel::Ample);
+            2 * voters.iter().filter(|voter| has_space(*voter)).count() > voters.len()
         })
     }
 }
 
 impl Replica {
     /// Checks that the disks have enough space for this leader to accept the command.
-    pub(crate) fn check_space_for_command(&self, command: &Command) -> Result<(), RequestFailure> {
-        if command.grows() && !self.rooms.majority_has_space(&self.membership()) {
-            return Err(RequestFailure::Full);
+    pub(crate) fn check_space_for_command(&self, command: &Command) -> Result<(), GroupRequestError> {
+        if command.consumes_space() && !self.space_levels.majority_has_space(&self.membership()) {
+            return Err(GroupRequestError::Full);
         }
-        let is_starved = self.rooms.of(self.disk.disk()) == SpaceLevel::Starved;
-        if !(self.disk.is_exhausted() || is_starved && command.grows()) {
+        let is_starved = self.space_levels.level_of(self.db.disk()) == SpaceLevel::Starved;
+        if !(self.db.is_exhausted() || is_starved && command.consumes_space()) {
             return Ok(());
         }
         // If this leader is about to transfer leadership, let the caller retry with the next leader.
-        let hands_over = is_starved && self.rooms.majority_has_space(&self.membership());
-        let may_succeed_soon = hands_over || command.deletes() && self.disk.ballast.request();
-        Err(if may_succeed_soon { RequestFailure::Unavailable } else { RequestFailure::Full })
+        let will_transfer = is_starved && self.space_levels.majority_has_space(&self.membership());
+        let may_succeed_soon = will_transfer || command.is_client_delete() && self.db.ballast_demand.request_space();
+        Err(if may_succeed_soon { GroupRequestError::Unavailable } else { GroupRequestError::Full })
     }
 
     /// Checks that the disk has enough space to append these entries.
@@ -167,25 +170,25 @@ impl Replica {
     /// An exhausted disk rejects all commands. But a new leader serves no reads before it has committed an entry of its
     /// own term, so such a disk accepts Raft's own entries and, if the group needs this voter, the commands that
     /// precede the leader's first entry.
-    pub(crate) fn check_space_for_append(&self, request: &AppendEntriesRequest<Consensus>) -> io::Result<()> {
+    pub(crate) fn check_space_for_append(&self, request: &AppendEntriesRequest<RaftTypes>) -> io::Result<()> {
         let entries = &request.entries;
         let blocks_new_leader = || {
-            self.log.last().is_none_or(|last| *last.committed_leader_id() < request.vote.leader_id)
-                && !self.rooms.majority_has_space(&self.membership())
+            self.log.last_log_id().is_none_or(|last| *last.committed_leader_id() < request.vote.leader_id)
+                && !self.space_levels.majority_has_space(&self.membership())
         };
-        if self.disk.is_exhausted()
+        if self.db.is_exhausted()
             && entries.iter().any(|entry| matches!(entry.payload, Payload::Normal(_)))
             && !blocks_new_leader()
         {
             // The leader has accepted these entries, and its later deletes wait for them.
-            if !self.rooms.majority_has_space(&self.membership()) {
-                self.disk.ballast.request();
+            if !self.space_levels.majority_has_space(&self.membership()) {
+                self.db.ballast_demand.request_space();
             }
             return Err(no_space_error());
         }
-        if self.rooms.of(self.disk.disk()) == SpaceLevel::Starved
-            && self.rooms.majority_has_space(&self.membership())
-            && entries.iter().any(grows)
+        if self.space_levels.level_of(self.db.disk()) == SpaceLevel::Starved
+            && self.space_levels.majority_has_space(&self.membership())
+            && entries.iter().any(grows_state)
         {
             return Err(no_space_error());
         }
@@ -193,13 +196,13 @@ impl Replica {
     }
 
     /// Checks that the entries which the group has committed without this replica do not arrive too fast for its disk.
-    pub(crate) fn check_catch_up_pace(&self, request: &AppendEntriesRequest<Consensus>) -> io::Result<()> {
+    pub(crate) fn check_catch_up_pace(&self, request: &AppendEntriesRequest<RaftTypes>) -> io::Result<()> {
         let backlog =
-            request.entries.iter().filter(|entry| Some(entry.log_id) <= request.leader_commit && grows(entry));
+            request.entries.iter().filter(|entry| Some(entry.log_id) <= request.leader_commit && grows_state(entry));
         let len =
             |entry: &Entry| if let Payload::Normal(proposal) = &entry.payload { proposal.encoded().len() } else { 0 };
         let bytes = backlog.map(len).sum();
-        if bytes == 0 || self.disk.catch_up_pace.admit(bytes) {
+        if bytes == 0 || self.db.catch_up_pacer.try_admit(bytes) {
             return Ok(());
         }
         Err(io::Error::new(io::ErrorKind::WouldBlock, "the disk has too little free space to catch up faster"))
@@ -210,11 +213,11 @@ impl Replica {
     /// # Errors
     /// Fails if less than half of the disk's reserve is free.
     pub(crate) fn check_space_for_snapshot(&self) -> io::Result<()> {
-        if self.rooms.of(self.disk.disk()) == SpaceLevel::Starved { Err(no_space_error()) } else { Ok(()) }
+        if self.space_levels.level_of(self.db.disk()) == SpaceLevel::Starved { Err(no_space_error()) } else { Ok(()) }
     }
 }
 
-impl Inner {
+impl ReplicaRegistry {
     /// Sends a request to a member, in this process or another. Returns `None` if the member does not handle it.
     async fn send_space_request(
         &self,
@@ -225,59 +228,64 @@ impl Inner {
         let reply = if self.has_disk(disk) {
             tokio::time::timeout(REQUEST_TIMEOUT, self.serve_space_request(group, replica, request)).await.ok()
         } else {
-            self.send_request_within(group, replica, disk, Body::Space(request), REQUEST_TIMEOUT).await.ok()
+            self.send_request_within(group, replica, disk, RaftMessageBody::Space(request), REQUEST_TIMEOUT).await.ok()
         };
-        if let Some(Reply::Space(reply)) = reply { Some(reply) } else { None }
+        if let Some(RaftReply::Space(reply)) = reply { Some(reply) } else { None }
     }
 
-    pub(super) async fn serve_space_request(&self, group: GroupId, replica: ReplicaId, request: SpaceRequest) -> Reply {
-        let reply = match (request, self.find(group, replica)) {
+    pub(super) async fn serve_space_request(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        request: SpaceRequest,
+    ) -> RaftReply {
+        let reply = match (request, self.find_replica(group, replica)) {
             (SpaceRequest::RaiseRecoveryFloor { disk, floor }, _) => {
                 self.raise_recovery_floor(group, (replica, disk), floor.into()).await
             }
             (SpaceRequest::OfferSnapshot { bytes, is_measured }, Some(target)) => {
-                target.consider_snapshot(bytes, is_measured).await
+                target.handle_snapshot_offer(bytes, is_measured).await
             }
-            (SpaceRequest::CheckSnapshot { bytes }, Some(target)) => target.check_snapshot(bytes).await,
+            (SpaceRequest::CheckSnapshot { bytes }, Some(target)) => target.check_snapshot_fits(bytes).await,
             (SpaceRequest::Resign { committed }, Some(target)) => Ok(target.resign(committed.into())),
-            (_, None) => return Reply::Refused(format!("replica {replica} of group {group} does not run here")),
+            (_, None) => return RaftReply::Refused(format!("replica {replica} of group {group} does not run here")),
         };
-        reply.map_or_else(|error| Reply::Unavailable(error.to_string()), Reply::Space)
+        reply.map_or_else(|error| RaftReply::Unavailable(error.to_string()), RaftReply::Space)
     }
 }
 
-impl Replicas {
-    /// Updates the free space level of one disk, ahead of the next [`Self::set_rooms`].
+impl LocalReplicas {
+    /// Updates the free space level of one disk, ahead of the next [`Self::set_space_levels`].
     pub fn set_space_level(&self, disk: DiskId, level: SpaceLevel) {
-        self.inner.rooms.known.write().insert(disk, level);
+        self.registry.space_levels.by_disk.write().insert(disk, level);
     }
 
     /// Replaces the known free space levels of the cluster's disks.
-    pub fn set_rooms(&self, rooms: HashMap<DiskId, SpaceLevel>) {
-        *self.inner.rooms.known.write() = rooms;
+    pub fn set_space_levels(&self, levels: HashMap<DiskId, SpaceLevel>) {
+        *self.registry.space_levels.by_disk.write() = levels;
     }
 
     /// Transfers leadership of all groups led from a disk. Used for a hung disk, whose leaders would otherwise keep
     /// sending heartbeats.
-    pub async fn leave_disk(&self, disk: DiskId) {
-        let replicas = self.inner.all();
-        let leaving = replicas.iter().filter(|replica| replica.disk.disk() == disk && replica.leads().is_some());
-        futures::future::join_all(leaving.map(|replica| replica.hand_over(|_| true))).await;
+    pub async fn move_leaders_off_disk(&self, disk: DiskId) {
+        let replicas = self.registry.all_replicas();
+        let leaving = replicas.iter().filter(|replica| replica.db.disk() == disk && replica.leader_term().is_some());
+        futures::future::join_all(leaving.map(|replica| replica.transfer_leadership(|_| true))).await;
     }
 
     /// Transfers leadership away from disks with less than half of their reserve free, in groups where a majority of
     /// the voters has enough space.
-    pub async fn leave_starved(&self) {
-        let rooms: &Arc<SpaceLevels> = &self.inner.rooms;
-        for replica in self.inner.all() {
+    pub async fn move_leaders_off_starved_disks(&self) {
+        let levels: &Arc<DiskSpaceLevels> = &self.registry.space_levels;
+        for replica in self.registry.all_replicas() {
             let membership = replica.membership();
-            if rooms.of(replica.disk.disk()) == SpaceLevel::Starved
-                && replica.leads().is_some()
-                && rooms.majority_has_space(&membership)
+            if levels.level_of(replica.db.disk()) == SpaceLevel::Starved
+                && replica.leader_term().is_some()
+                && levels.majority_has_space(&membership)
             {
-                let has_room =
-                    |voter| membership.get_node(&voter).is_some_and(|disk| rooms.of(*disk) == SpaceLevel::Ample);
-                replica.hand_over(has_room).await;
+                let has_space =
+                    |voter| membership.get_node(&voter).is_some_and(|disk| levels.level_of(*disk) == SpaceLevel::Ample);
+                replica.transfer_leadership(has_space).await;
             }
         }
     }

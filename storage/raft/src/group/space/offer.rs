@@ -16,21 +16,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_storage_api::cluster::report::SnapshotShortage;
-use cairn_storage_api::meta::{Command, Envelope};
-use cairn_storage_base::types::{DiskId, Level, OperationId, ReplicaId, now_ms};
+use cairn_storage_api::meta::{Command, CommandEnvelope};
+use cairn_storage_base::types::{ClusterLevel, DiskId, OperationId, ReplicaId, now_ms};
 use cairn_storage_base::{ballast, runtime};
 use futures::future::join_all;
 
 use super::{REQUEST_TIMEOUT, SpaceLevel};
 use crate::consensus::{LogId, codec};
-use crate::disk_db::snapshot_space::Reservation;
+use crate::disk_db::snapshot_space::SnapshotSpaceOutcome;
 use crate::group::message::{SpaceReply, SpaceRequest};
-use crate::group::replica::{Ended, Replica};
-use crate::group::replicas::Inner;
+use crate::group::replica::{Replica, StoppedLocalReplica};
+use crate::group::replicas::ReplicaRegistry;
 
 /// A snapshot is uncompressed, and rarely larger than this multiple of its sender's whole database. Most receivers have
 /// that much space, so most snapshots need not be measured.
-const ESTIMATE_FACTOR: u64 = 4;
+const SNAPSHOT_ESTIMATE_FACTOR: u64 = 4;
 /// The most that an installation adds to the snapshot's size: a step of the spool, and RocksDB's logs.
 const MAX_INSTALL_OVERHEAD: u64 = 32 << 20;
 /// How long a member waits for compactions to free the space, before it offers to resign.
@@ -42,35 +42,38 @@ struct SnapshotSpace {
     needed: u64,
     free: u64,
     /// With less free space, the disk would be starved, and refuse the remaining frames.
-    kept_free: u64,
+    min_free: u64,
 }
 
 impl SnapshotSpace {
-    fn usable(self) -> u64 {
-        self.free.saturating_sub(self.kept_free)
+    fn usable_bytes(self) -> u64 {
+        self.free.saturating_sub(self.min_free)
     }
 
-    fn missing(self) -> u64 {
-        self.needed.saturating_add(self.kept_free).saturating_sub(self.free)
+    fn missing_bytes(self) -> u64 {
+        self.needed.saturating_add(self.min_free).saturating_sub(self.free)
     }
 }
 
-impl Inner {
+impl ReplicaRegistry {
     /// Returns whether the member has accepted a snapshot from `leader`. Lets it resign if that is the only way.
     pub(crate) async fn offer_snapshot(&self, leader: &Arc<Replica>, member: (ReplicaId, DiskId)) -> bool {
         let offer = match leader.measured_state_bytes() {
             Some(bytes) => SpaceRequest::OfferSnapshot { bytes, is_measured: true },
             None => {
-                let db = leader.disk.clone();
+                let db = leader.db.clone();
                 let stored = runtime::spawn_blocking(move || db.stored_bytes()).await.unwrap_or(u64::MAX);
-                SpaceRequest::OfferSnapshot { bytes: stored.saturating_mul(ESTIMATE_FACTOR), is_measured: false }
+                SpaceRequest::OfferSnapshot {
+                    bytes: stored.saturating_mul(SNAPSHOT_ESTIMATE_FACTOR),
+                    is_measured: false,
+                }
             }
         };
         match self.send_space_request(leader.group, member, offer).await {
             Some(SpaceReply::Accepted) => return true,
-            Some(SpaceReply::Declined) => leader.measure_state(),
+            Some(SpaceReply::Declined) => leader.start_measuring_state(),
             Some(SpaceReply::FitsWithoutState) => {
-                leader.measure_state();
+                leader.start_measuring_state();
                 self.request_resignation(leader, member).await;
             }
             None => {}
@@ -81,29 +84,30 @@ impl Inner {
     /// If `leader` leads, lets those lagging members on starved disks resign whose own state keeps them from catching up.
     /// Works in the background.
     pub(crate) fn check_starved_members(self: &Arc<Self>, leader: &Arc<Replica>) {
-        if leader.leads().is_none() || self.level() < Level::V7 {
+        if leader.leader_term().is_none() || self.cluster_level() < ClusterLevel::V7 {
             return;
         }
-        let starved: Vec<(ReplicaId, DiskId)> = leader.metrics(|metrics| {
+        let starved: Vec<(ReplicaId, DiskId)> = leader.with_metrics(|metrics| {
             let matched = |member: &ReplicaId| *metrics.replication.as_ref()?.get(member)?;
             let members = metrics.membership_config.nodes().map(|(member, disk)| (*member, *disk));
-            let starved = members.filter(|(_, disk)| self.rooms.of(*disk) == SpaceLevel::Starved);
+            let starved = members.filter(|(_, disk)| self.space_levels.level_of(*disk) == SpaceLevel::Starved);
             starved.filter(|(member, _)| *member != leader.id && matched(member) < metrics.last_applied).collect()
         });
         if starved.is_empty() {
             return;
         }
-        let Ok(checking) = leader.checking_starved.clone().try_lock_owned() else { return };
-        leader.measure_state();
+        let Ok(check_guard) = leader.starved_check_lock.clone().try_lock_owned() else { return };
+        leader.start_measuring_state();
         let Some(bytes) = leader.measured_state_bytes() else { return };
-        let inner = self.clone();
+        let registry = self.clone();
         let leader = leader.clone();
         tokio::spawn(async move {
-            let _checking = checking;
+            let _check_guard = check_guard;
             let check = async |member| {
-                let reply = inner.send_space_request(leader.group, member, SpaceRequest::CheckSnapshot { bytes }).await;
+                let reply =
+                    registry.send_space_request(leader.group, member, SpaceRequest::CheckSnapshot { bytes }).await;
                 if reply == Some(SpaceReply::FitsWithoutState) {
-                    inner.request_resignation(&leader, member).await;
+                    registry.request_resignation(&leader, member).await;
                 }
             };
             join_all(starved.into_iter().map(check)).await;
@@ -112,7 +116,7 @@ impl Inner {
 
     async fn request_resignation(&self, leader: &Replica, member: (ReplicaId, DiskId)) {
         if leader.purge_first_entry().await
-            && let Some(committed) = self.commit_without(leader, member.0).await
+            && let Some(committed) = self.commit_entry_without(leader, member.0).await
         {
             let request = SpaceRequest::Resign { committed: (&committed).into() };
             self.send_space_request(leader.group, member, request).await;
@@ -121,85 +125,90 @@ impl Inner {
 
     /// Commits a new entry, and returns the last committed one. Returns `None` if that fails, or if the controller could
     /// not replace `member` now, because another change of members is in progress.
-    async fn commit_without(&self, leader: &Replica, member: ReplicaId) -> Option<LogId> {
+    async fn commit_entry_without(&self, leader: &Replica, member: ReplicaId) -> Option<LogId> {
         let membership = leader.membership();
         let [voters] = &membership.get_joint_config()[..] else { return None };
         if voters.contains(&member) && membership.nodes().count() > voters.len() {
             return None;
         }
         let operation = OperationId { issued_ms: now_ms(), random: rand::random() };
-        let envelope = Envelope { operation, command: Command::Nothing, judged: Vec::new(), author: None };
+        let envelope = CommandEnvelope { operation, command: Command::Nothing, judged: Vec::new(), author: None };
         let encoded = codec::encode_envelope(&envelope).ok()?;
-        let proposed = tokio::time::timeout(REQUEST_TIMEOUT, leader.propose(envelope, encoded, self.level())).await;
-        proposed.ok()?.ok().and(leader.log.standing().committed)
+        let proposed =
+            tokio::time::timeout(REQUEST_TIMEOUT, leader.propose(envelope, encoded, self.cluster_level())).await;
+        proposed.ok()?.ok().and(leader.log.read_state().committed)
     }
 }
 
 impl Replica {
     /// Reserves the space for a snapshot, or records why it does not fit.
-    pub(super) async fn consider_snapshot(self: &Arc<Self>, bytes: u64, is_measured: bool) -> io::Result<SpaceReply> {
-        if !self.receiver.prepare_for_transfer().await {
+    pub(super) async fn handle_snapshot_offer(
+        self: &Arc<Self>,
+        bytes: u64,
+        is_measured: bool,
+    ) -> io::Result<SpaceReply> {
+        if !self.snapshot_receiver.prepare_for_transfer().await {
             return Err(io::Error::other("a snapshot is still being installed"));
         }
-        if !is_measured && self.receiver.has_overflowed.load(Ordering::Relaxed) {
+        if !is_measured && self.snapshot_receiver.has_overflowed.load(Ordering::Relaxed) {
             return Ok(SpaceReply::Declined);
         }
         let space = self.space_for_snapshot(bytes).await?;
-        match self.disk.snapshot_reservations.reserve(self.group, space.needed, space.usable()) {
+        match self.db.snapshot_reservations.reserve(self.group, space.needed, space.usable_bytes()) {
             // With a separate metadata directory, the data directory may be the full one.
-            Reservation::Granted if self.check_space_for_snapshot().is_err() => {
-                self.disk.snapshot_reservations.cancel(self.group);
-                self.shortage.note_full_disk();
+            SnapshotSpaceOutcome::Granted if self.check_space_for_snapshot().is_err() => {
+                self.db.snapshot_reservations.cancel(self.group);
+                self.shortage.record_full_disk();
                 Ok(SpaceReply::Declined)
             }
-            Reservation::Granted => {
+            SnapshotSpaceOutcome::Granted => {
                 self.shortage.clear();
                 Ok(SpaceReply::Accepted)
             }
-            Reservation::TooLarge if is_measured => {
+            SnapshotSpaceOutcome::TooLarge if is_measured => {
                 let shortage = self.snapshot_shortage(bytes, space).await?;
-                Ok(self.note_snapshot_shortage(shortage))
+                Ok(self.record_snapshot_shortage(shortage))
             }
-            Reservation::TooLarge | Reservation::Contended => Ok(SpaceReply::Declined),
+            SnapshotSpaceOutcome::TooLarge | SnapshotSpaceOutcome::Contended => Ok(SpaceReply::Declined),
         }
     }
 
     /// Finds out whether this replica, if it refuses log entries, could catch up by a snapshot in place of its state.
-    pub(super) async fn check_snapshot(self: &Arc<Self>, bytes: u64) -> io::Result<SpaceReply> {
+    pub(super) async fn check_snapshot_fits(self: &Arc<Self>, bytes: u64) -> io::Result<SpaceReply> {
         if self.shortage.has_full_disk() {
             let shortage = self.snapshot_shortage(bytes, self.space_for_snapshot(bytes).await?).await?;
             if shortage.fits_without_state && shortage.missing_bytes > 0 {
-                return Ok(self.note_snapshot_shortage(shortage));
+                return Ok(self.record_snapshot_shortage(shortage));
             }
         }
         Ok(SpaceReply::Declined)
     }
 
     async fn space_for_snapshot(&self, bytes: u64) -> io::Result<SnapshotSpace> {
-        let db = self.disk.clone();
-        let free = runtime::spawn_blocking(move || ballast::free(&db.path)).await??;
+        let db = self.db.clone();
+        let free = runtime::spawn_blocking(move || ballast::free_bytes(&db.path)).await??;
         let needed = bytes.saturating_add(bytes.min(MAX_INSTALL_OVERHEAD));
-        Ok(SnapshotSpace { needed, free, kept_free: self.disk.reserve / 2 })
+        Ok(SnapshotSpace { needed, free, min_free: self.db.reserve_bytes / 2 })
     }
 
     async fn snapshot_shortage(self: &Arc<Self>, bytes: u64, space: SnapshotSpace) -> io::Result<SnapshotShortage> {
-        self.measure_state();
-        let db = self.disk.clone();
+        self.start_measuring_state();
+        let db = self.db.clone();
         let stored = runtime::spawn_blocking(move || db.stored_bytes()).await?;
-        let own_bytes = self.measured_state_bytes().map(|state| stored.min(state + self.log.bytes()));
-        let missing_bytes = space.missing();
+        let own_bytes = self.measured_state_bytes().map(|state| stored.min(state + self.log.size_bytes()));
+        let missing_bytes = space.missing_bytes();
         Ok(SnapshotShortage { bytes, missing_bytes, fits_without_state: own_bytes >= Some(missing_bytes) })
     }
 
-    fn note_snapshot_shortage(&self, shortage: SnapshotShortage) -> SpaceReply {
+    fn record_snapshot_shortage(&self, shortage: SnapshotShortage) -> SpaceReply {
         if self.shortage.refused_snapshots().is_none() {
             tracing::warn!(
-                group = %self.group, replica = %self.id, disk = %self.disk.disk(),
+                group = %self.group, replica = %self.id, disk = %self.db.disk(),
                 bytes = shortage.bytes, missing_bytes = shortage.missing_bytes,
                 "a replica has no space for the Raft snapshot that it needs"
             );
         }
-        self.shortage.note_snapshot(shortage);
+        self.shortage.record_refused_snapshot(shortage);
         if self.is_blocked_by_own_state() { SpaceReply::FitsWithoutState } else { SpaceReply::Declined }
     }
 
@@ -211,11 +220,11 @@ impl Replica {
     /// Returns whether the log's first entry is purged, and starts that otherwise. A new member then gets a snapshot.
     /// Replaying the whole log would take as much space as the state ever had.
     async fn purge_first_entry(&self) -> bool {
-        if self.metrics(|metrics| metrics.purged.is_some()) {
+        if self.with_metrics(|metrics| metrics.purged.is_some()) {
             return true;
         }
         // These fail only if the replica has stopped.
-        let _ = match self.metrics(|metrics| metrics.snapshot.is_some()) {
+        let _ = match self.with_metrics(|metrics| metrics.snapshot.is_some()) {
             true => self.raft.trigger().purge_log(1).await,
             false => self.raft.trigger().snapshot().await,
         };
@@ -224,24 +233,24 @@ impl Replica {
 
     /// Agrees to be replaced, unless the request is outdated. `upkeep` then stops the replica.
     pub(super) fn resign(&self, committed: LogId) -> SpaceReply {
-        if !self.is_blocked_by_own_state() || self.log.last() >= Some(committed) {
+        if !self.is_blocked_by_own_state() || self.log.last_log_id() >= Some(committed) {
             return SpaceReply::Declined;
         }
         tracing::warn!(
-            group = %self.group, replica = %self.id, disk = %self.disk.disk(),
+            group = %self.group, replica = %self.id, disk = %self.db.disk(),
             "stopping a replica, so that its replacement can use the space of its outdated state"
         );
         metrics::counter!("cairn_raft_resignations_total").increment(1);
-        self.shortage.note_resignation();
+        self.shortage.record_resignation();
         SpaceReply::Accepted
     }
 
     /// Returns the reason to stop this replica, if it has resigned.
-    pub(crate) fn resignation(&self) -> Option<Ended> {
-        self.shortage.has_resigned().then(|| Ended {
+    pub(crate) fn stop_reason_if_resigned(&self) -> Option<StoppedLocalReplica> {
+        self.shortage.has_resigned().then(|| StoppedLocalReplica {
             group: self.group,
             replica: self.id,
-            disk: self.disk.disk(),
+            disk: self.db.disk(),
             broken: false,
             is_lost: false,
             why: "it has no space for a snapshot beside its outdated state".to_owned(),

@@ -13,22 +13,24 @@
 
 use std::sync::Arc;
 
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::{Query, QueryResponse};
 use cairn_storage_base::ballast;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 
-use crate::group::read::established;
+use crate::group::read::established_leadership;
 use crate::group::replica::Replica;
-use crate::group::replicas::Inner;
-use crate::proposer::RequestFailure;
+use crate::group::replicas::ReplicaRegistry;
+use crate::proposer::GroupRequestError;
 
-impl Inner {
+impl ReplicaRegistry {
     /// Keeps each stopping replica whose disk failed for lack of space, so that it can still serve reads.
     pub(crate) fn retain_for_reads(&self, stopping: &[Arc<Replica>]) {
-        let mut retained = self.rooms.retained.write();
+        let mut retained = self.space_levels.read_only_replicas.write();
         for replica in stopping {
-            let is_full = replica.disk.failure().borrow().as_deref().is_some_and(ballast::is_out_of_space);
-            if is_full && self.has_disk(replica.disk.disk()) && !retained.iter().any(|kept| Arc::ptr_eq(kept, replica))
+            let is_full = replica.db.watch_failure().borrow().as_deref().is_some_and(ballast::reports_out_of_space);
+            if is_full
+                && self.has_disk(replica.db.disk())
+                && !retained.iter().any(|existing| Arc::ptr_eq(existing, replica))
             {
                 retained.push(replica.clone());
             }
@@ -36,20 +38,24 @@ impl Inner {
     }
 
     /// Drops the stopped replicas that were kept to serve reads, if their disks were removed.
-    pub(crate) fn release_retained(&self) {
-        let released: Vec<_> =
-            self.rooms.retained.write().extract_if(.., |replica| !self.has_disk(replica.disk.disk())).collect();
+    pub(crate) fn release_read_only_replicas(&self) {
+        let released: Vec<_> = self
+            .space_levels
+            .read_only_replicas
+            .write()
+            .extract_if(.., |replica| !self.has_disk(replica.db.disk()))
+            .collect();
         // Drop them outside the lock, because that may close a database.
         drop(released);
     }
 
-    fn retained(&self, group: GroupId) -> Vec<Arc<Replica>> {
-        self.rooms.retained.read().iter().filter(|replica| replica.group == group).cloned().collect()
+    fn read_only_replicas(&self, group: GroupId) -> Vec<Arc<Replica>> {
+        self.space_levels.read_only_replicas.read().iter().filter(|replica| replica.group == group).cloned().collect()
     }
 
     /// Whether so many of the group's local voters have stopped on full disks that the group can commit nothing.
     pub(crate) fn is_read_only(&self, group: GroupId, running: &[Arc<Replica>]) -> bool {
-        let retained = self.retained(group);
+        let retained = self.read_only_replicas(group);
         if retained.is_empty() {
             return false;
         }
@@ -62,37 +68,41 @@ impl Inner {
     /// Returns the replica whose state may serve a linearizable read, if some of the group's local replicas have
     /// stopped on full disks. `running` must have been collected after the read began, or a newer leader could be
     /// missed.
-    pub(crate) fn last_leader(&self, group: GroupId, running: &[Arc<Replica>]) -> Option<Arc<Replica>> {
-        let mut here = self.retained(group);
+    pub(crate) fn find_read_only_leader(&self, group: GroupId, running: &[Arc<Replica>]) -> Option<Arc<Replica>> {
+        let mut local_replicas = self.read_only_replicas(group);
         // A leader that can still commit serves reads in the usual way, with leases.
-        let is_led = || running.iter().any(|replica| replica.leads().is_some()) && !self.is_read_only(group, running);
-        if here.is_empty() || is_led() {
+        let has_writable_leader =
+            || running.iter().any(|replica| replica.leader_term().is_some()) && !self.is_read_only(group, running);
+        if local_replicas.is_empty() || has_writable_leader() {
             return None;
         }
-        here.extend(running.iter().cloned());
-        here.iter().find(|replica| is_last_leader(replica, &here)).cloned()
+        local_replicas.extend(running.iter().cloned());
+        local_replicas.iter().find(|replica| can_serve_reads(replica, &local_replicas)).cloned()
     }
 }
 
 /// Whether `leader` meets both conditions in the module's documentation, so that its state may serve a read.
-fn is_last_leader(leader: &Replica, here: &[Arc<Replica>]) -> bool {
-    let Some((vote, _, membership)) = established(leader.id, &leader.raft, &leader.log) else { return false };
-    let applied = leader.metrics(|metrics| metrics.last_applied);
-    let has_nothing_later = |voter: &&ReplicaId| {
-        let mut incarnations = here.iter().filter(|replica| replica.id == **voter).peekable();
-        incarnations.peek().is_some()
-            && incarnations
-                .all(|replica| replica.log.last().is_none_or(|last| *last.committed_leader_id() <= vote.leader_id))
+fn can_serve_reads(leader: &Replica, local_replicas: &[Arc<Replica>]) -> bool {
+    let Some((vote, _, membership)) = established_leadership(leader.id, &leader.raft, &leader.log) else {
+        return false;
     };
-    let sets = membership.get_joint_config();
+    let applied = leader.with_metrics(|metrics| metrics.last_applied);
+    let has_nothing_later = |voter: &&ReplicaId| {
+        let mut instances = local_replicas.iter().filter(|replica| replica.id == **voter).peekable();
+        instances.peek().is_some()
+            && instances.all(|replica| {
+                replica.log.last_log_id().is_none_or(|last| *last.committed_leader_id() <= vote.leader_id)
+            })
+    };
+    let voter_sets = membership.get_joint_config();
     applied.is_some_and(|applied| *applied.committed_leader_id() == vote.leader_id)
-        && sets.iter().any(|voters| voters.contains(&leader.id))
-        && sets.iter().all(|voters| 2 * voters.iter().filter(has_nothing_later).count() > voters.len())
+        && voter_sets.iter().any(|voters| voters.contains(&leader.id))
+        && voter_sets.iter().all(|voters| 2 * voters.iter().filter(has_nothing_later).count() > voters.len())
 }
 
 impl Replica {
-    /// Serves a query on the replica that [`Inner::last_leader`] selected. Never grants a lease.
-    pub(crate) async fn query_as_last_leader(&self, query: Query) -> Result<Answer, RequestFailure> {
+    /// Serves a query on the replica that [`ReplicaRegistry::find_read_only_leader`] selected. Never grants a lease.
+    pub(crate) async fn query_read_only(&self, query: Query) -> Result<QueryResponse, GroupRequestError> {
         match query {
             Query::LeasedObject(query) => self.query(query.into()).await,
             query => self.query(query).await,

@@ -17,22 +17,22 @@ use cairn_storage_base::database_error::DatabaseErrorKind;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions};
 
 use super::blob_files::{self, BlobFile};
-use super::write_floor;
+use super::min_free_for_writes;
 use crate::consensus::codec;
-use crate::disk_db::{DiskDb, LOG, keys, largest_compaction};
+use crate::disk_db::{DiskDb, LOG_FAMILY, keys, largest_compaction_bytes};
 
 /// The minimum bytes of deleted metadata worth compacting away on a disk that has enough free space.
-const MIN_GAIN: u64 = 4 << 20;
+const MIN_GAIN_BYTES: u64 = 4 << 20;
 /// Fewer tombstones in a column family do not slow its scans down.
 const MIN_DELETIONS: u64 = 64;
 /// The maximum bytes of live blobs that one compaction pass moves to new files.
-const MAX_MOVED: u64 = 1 << 30;
+const MAX_MOVED_BYTES: u64 = 1 << 30;
 /// An upper estimate of what a table file needs for a record besides its key and value, in bytes.
 const RECORD_OVERHEAD: u64 = 32;
 
 /// How urgently a disk needs space, which decides how much I/O may be spent on freeing the space of deleted metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Urgency {
+pub enum ReclaimUrgency {
     /// The disk has enough free space and takes many writes.
     Busy,
     /// The disk has enough free space and takes few writes.
@@ -41,22 +41,22 @@ pub enum Urgency {
     Short,
 }
 
-impl Urgency {
+impl ReclaimUrgency {
     /// Whether `garbage` is a large enough part of `total` to rewrite the rest.
     fn is_worthwhile(self, garbage: u64, total: u64) -> bool {
-        let one_in = match self {
+        let divisor = match self {
             Self::Busy => 2,
             Self::Idle => 5,
             Self::Short => 20,
         };
-        garbage > 0 && garbage.saturating_mul(one_in) >= total
+        garbage > 0 && garbage.saturating_mul(divisor) >= total
     }
 }
 
 /// The result of one pass that frees the space of deleted metadata: the greatest of its steps' results, in the order of
 /// the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reclaimed {
+pub enum ReclaimProgress {
     /// Nothing is left to do until more is written.
     Done,
     /// A step did not fit into the free space, or failed.
@@ -66,34 +66,36 @@ pub enum Reclaimed {
 }
 
 /// One pass of flushes and compactions that frees the space of deleted records in a metadata database.
-struct Pass<'a> {
+struct ReclaimPass<'a> {
     db: &'a DiskDb,
-    urgency: Urgency,
+    urgency: ReclaimUrgency,
     /// The most bytes that a step may write, however much is free.
-    limit: u64,
+    max_step_bytes: u64,
 }
 
 impl DiskDb {
     /// Runs one pass that reclaims the space of deleted metadata. Skips damaged column families. Blocks for seconds or
     /// minutes.
-    pub fn reclaim(&self, urgency: Urgency) -> Reclaimed {
-        Pass { db: self, urgency, limit: u64::MAX }.run()
+    pub fn reclaim_space(&self, urgency: ReclaimUrgency) -> ReclaimProgress {
+        ReclaimPass { db: self, urgency, max_step_bytes: u64::MAX }.run()
     }
 
-    /// Frees the space of deleted metadata as on a full disk, in steps that write at most `spare` bytes each. Blocks
+    /// Frees the space of deleted metadata as on a full disk, in steps that write at most `max_step_bytes` bytes each. Blocks
     /// the thread.
-    pub fn make_room(&self, spare: u64) {
-        while (Pass { db: self, urgency: Urgency::Short, limit: spare }).run() == Reclaimed::More {}
+    pub fn reclaim_space_urgently(&self, max_step_bytes: u64) {
+        while (ReclaimPass { db: self, urgency: ReclaimUrgency::Short, max_step_bytes }).run() == ReclaimProgress::More
+        {
+        }
     }
 
     /// Records that a group's whole state was deleted. That takes few tombstones, so they do not show the gain.
-    pub(crate) fn note_dropped_state(&self) {
+    pub(crate) fn record_dropped_state(&self) {
         self.has_dropped_state.store(true, Ordering::Relaxed);
     }
 
     /// Returns the size in bytes of a column family's live records; `None` if it exceeds `limit` or a read fails.
-    pub(crate) fn live_bytes(&self, name: &str, limit: u64) -> Option<u64> {
-        let family = self.family(name).ok()?;
+    pub(crate) fn live_bytes(&self, family_name: &str, limit: u64) -> Option<u64> {
+        let family = self.column_family(family_name).ok()?;
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         let mut records = self.database().raw_iterator_cf_opt(&family, options);
@@ -114,51 +116,55 @@ impl DiskDb {
     }
 }
 
-impl Pass<'_> {
-    fn run(&self) -> Reclaimed {
+impl ReclaimPass<'_> {
+    fn run(&self) -> ReclaimProgress {
         if self.db.writer().has_failed() {
-            return Reclaimed::Done;
+            return ReclaimProgress::Done;
         }
-        if self.urgency == Urgency::Short
-            && self.table_bytes(LOG) >= MIN_GAIN
+        if self.urgency == ReclaimUrgency::Short
+            && self.table_bytes(LOG_FAMILY) >= MIN_GAIN_BYTES
             && let Err(error) = self.delete_purged_log_files()
         {
             tracing::warn!(disk = %self.db.disk(), %error, "failed to delete the files of purged Raft log entries");
         }
         let has_dropped_state =
-            self.urgency == Urgency::Short && self.db.has_dropped_state.swap(false, Ordering::Relaxed);
-        let is_due = |name: &&str| has_dropped_state || self.may_slow_scans(name) || self.is_compaction_due(name);
-        let mut due: Vec<_> = self.db.names.iter().copied().filter(is_due).collect();
-        let mut result = Reclaimed::Done;
-        if self.urgency == Urgency::Short || (self.urgency == Urgency::Idle && !due.is_empty()) {
+            self.urgency == ReclaimUrgency::Short && self.db.has_dropped_state.swap(false, Ordering::Relaxed);
+        let is_due = |family_name: &&str| {
+            has_dropped_state || self.may_slow_scans(family_name) || self.is_compaction_due(family_name)
+        };
+        let mut due: Vec<_> = self.db.family_names.iter().copied().filter(is_due).collect();
+        let mut result = ReclaimProgress::Done;
+        if self.urgency == ReclaimUrgency::Short || (self.urgency == ReclaimUrgency::Idle && !due.is_empty()) {
             // A write-ahead log is deleted only when every column family in it is flushed.
-            for name in &self.db.names {
-                if !self.flush(name) {
-                    result = Reclaimed::Blocked;
+            for family_name in &self.db.family_names {
+                if !self.flush_if_fits(family_name) {
+                    result = ReclaimProgress::Blocked;
                 }
             }
         }
         // Compact the smallest first: each compaction may free the space that the next one needs.
-        due.sort_by_cached_key(|name| self.table_bytes(name));
-        for name in due {
-            if !self.compact(name, BottommostLevelCompaction::ForceOptimized, 0) {
-                result = Reclaimed::Blocked;
+        due.sort_by_cached_key(|family_name| self.table_bytes(family_name));
+        for family_name in due {
+            if !self.compact_if_fits(family_name, BottommostLevelCompaction::ForceOptimized, 0) {
+                result = ReclaimProgress::Blocked;
             }
         }
-        if has_dropped_state && result == Reclaimed::Blocked {
-            self.db.note_dropped_state();
+        if has_dropped_state && result == ReclaimProgress::Blocked {
+            self.db.record_dropped_state();
         }
-        self.db.names.iter().map(|name| self.rewrite_blobs(name)).fold(result, Ord::max)
+        self.db.family_names.iter().map(|family_name| self.rewrite_blobs(family_name)).fold(result, Ord::max)
     }
 
     /// Deletes the table files that hold only purged log entries, which needs no compaction.
     fn delete_purged_log_files(&self) -> io::Result<()> {
         let mut ranges = Vec::new();
-        for record in self.db.replicas()? {
-            let Some(bytes) = self.db.state(&keys::state(record.group, record.replica, keys::PURGED))? else {
+        for record in self.db.list_replica_records()? {
+            let Some(bytes) =
+                self.db.read_state_record(&keys::state_key(record.group, record.replica, keys::PURGED))?
+            else {
                 continue;
             };
-            let key = |index| keys::entry(record.group, record.replica, index);
+            let key = |index| keys::log_entry_key(record.group, record.replica, index);
             ranges.extend(codec::decode_log_id(&bytes)?.map(|purged| key(0)..=key(purged.index())));
         }
         // A purge is not fsynced. If a crash undid it, the log would have a gap.
@@ -174,59 +180,59 @@ impl Pass<'_> {
     }
 
     /// Returns the bytes that the next step may write: half of the usable free space, and at most `limit`. Usable space
-    /// is the reserve or the free space above it, whichever is larger, but never reaches below `write_floor`.
-    fn budget(&self) -> u64 {
-        let (free, reserve) = (ballast::free(&self.db.path).unwrap_or(0), self.db.reserve);
-        let usable = free.saturating_sub(write_floor(reserve)).min(reserve.max(free.saturating_sub(reserve)));
-        self.limit.min(usable / 2)
+    /// is the reserve or the free space above it, whichever is larger, but never reaches below `min_free_for_writes`.
+    fn step_limit_bytes(&self) -> u64 {
+        let (free, reserve) = (ballast::free_bytes(&self.db.path).unwrap_or(0), self.db.reserve_bytes);
+        let usable = free.saturating_sub(min_free_for_writes(reserve)).min(reserve.max(free.saturating_sub(reserve)));
+        self.max_step_bytes.min(usable / 2)
     }
 
-    fn table_bytes(&self, name: &str) -> u64 {
-        self.db.size(name, "rocksdb.live-sst-files-size")
+    fn table_bytes(&self, family_name: &str) -> u64 {
+        self.db.int_property(family_name, "rocksdb.live-sst-files-size")
     }
 
-    fn memtable_bytes(&self, name: &str) -> u64 {
-        self.db.size(name, "rocksdb.cur-size-all-mem-tables")
+    fn memtable_bytes(&self, family_name: &str) -> u64 {
+        self.db.int_property(family_name, "rocksdb.cur-size-all-mem-tables")
     }
 
-    fn tables(&self, name: &str) -> impl Iterator<Item = LiveFile> {
+    fn table_files(&self, family_name: &str) -> impl Iterator<Item = LiveFile> {
         let files = self.db.database().live_files().unwrap_or_default();
-        files.into_iter().filter(move |file| file.column_family_name == name)
+        files.into_iter().filter(move |file| file.column_family_name == family_name)
     }
 
     /// Whether skipped tombstones have cost more than a compaction of this column family would, and may be its own.
-    fn may_slow_scans(&self, name: &str) -> bool {
-        !DiskDb::is_raft_family(name)
-            && self.db.take_compaction_credit(name, self.table_bytes(name))
-            && self.entries_and_deletions(name).1 >= MIN_DELETIONS
+    fn may_slow_scans(&self, family_name: &str) -> bool {
+        !DiskDb::is_raft_family(family_name)
+            && self.db.take_compaction_credit(family_name, self.table_bytes(family_name))
+            && self.entries_and_deletions(family_name).1 >= MIN_DELETIONS
     }
 
-    fn is_compaction_due(&self, name: &str) -> bool {
-        let blobs = self.db.size(name, "rocksdb.live-blob-file-size");
-        let tables = self.table_bytes(name) + self.memtable_bytes(name);
+    fn is_compaction_due(&self, family_name: &str) -> bool {
+        let blobs = self.db.int_property(family_name, "rocksdb.live-blob-file-size");
+        let tables = self.table_bytes(family_name) + self.memtable_bytes(family_name);
         match self.urgency {
             // One range deletion may cover any number of records, so counting deletions can miss garbage.
-            Urgency::Short if tables <= self.budget() => return true,
+            ReclaimUrgency::Short if tables <= self.step_limit_bytes() => return true,
             // RocksDB's own compactions keep up with the tables, but do not weigh the blobs behind them.
-            Urgency::Busy if blobs < MIN_GAIN => return false,
-            Urgency::Idle if tables + blobs < MIN_GAIN => return false,
+            ReclaimUrgency::Busy if blobs < MIN_GAIN_BYTES => return false,
+            ReclaimUrgency::Idle if tables + blobs < MIN_GAIN_BYTES => return false,
             _ => {}
         }
-        if name == LOG {
-            return self.db.live_bytes(name, tables - tables / 4).is_some();
+        if family_name == LOG_FAMILY {
+            return self.db.live_bytes(family_name, tables - tables / 4).is_some();
         }
-        let (entries, deletions) = self.entries_and_deletions(name);
+        let (entries, deletions) = self.entries_and_deletions(family_name);
         self.urgency.is_worthwhile(deletions, entries.saturating_sub(deletions))
     }
 
     /// Counts all entries of a column family, and the tombstones among them.
-    fn entries_and_deletions(&self, name: &str) -> (u64, u64) {
+    fn entries_and_deletions(&self, family_name: &str) -> (u64, u64) {
         let in_memory = |kind: &str| {
-            self.db.size(name, &format!("rocksdb.num-{kind}-active-mem-table"))
-                + self.db.size(name, &format!("rocksdb.num-{kind}-imm-mem-tables"))
+            self.db.int_property(family_name, &format!("rocksdb.num-{kind}-active-mem-table"))
+                + self.db.int_property(family_name, &format!("rocksdb.num-{kind}-imm-mem-tables"))
         };
         let (mut entries, mut deletions) = (in_memory("entries"), in_memory("deletes"));
-        for table in self.tables(name) {
+        for table in self.table_files(family_name) {
             entries += table.num_entries;
             deletions += table.num_deletions;
         }
@@ -234,45 +240,50 @@ impl Pass<'_> {
     }
 
     /// Whether no step of a full compaction writes more than `budget` bytes of tables.
-    fn tables_fit(&self, name: &str, budget: u64) -> bool {
-        let level_0: u64 = self.tables(name).filter(|table| table.level == 0).map(|table| table.size as u64).sum();
-        if self.table_bytes(name).min(level_0 + largest_compaction(self.db.reserve)) <= budget {
+    fn tables_fit(&self, family_name: &str, budget: u64) -> bool {
+        let level_0: u64 =
+            self.table_files(family_name).filter(|table| table.level == 0).map(|table| table.size as u64).sum();
+        if self.table_bytes(family_name).min(level_0 + largest_compaction_bytes(self.db.reserve_bytes)) <= budget {
             return true;
         }
         // A compaction keeps the deleted records that an older snapshot still shows.
         let sequence = self.db.database().latest_sequence_number();
-        let is_pinned = self.db.size(name, "rocksdb.num-snapshots") > 0
-            && self.db.size(name, "rocksdb.oldest-snapshot-sequence") < sequence;
+        let is_pinned = self.db.int_property(family_name, "rocksdb.num-snapshots") > 0
+            && self.db.int_property(family_name, "rocksdb.oldest-snapshot-sequence") < sequence;
         // Deletions are written too until they reach the last level, and take no more space than their tables.
         let share = |table: LiveFile| table.num_deletions.saturating_mul(2 * RECORD_OVERHEAD).min(table.size as u64);
-        let left = budget.checked_sub(self.tables(name).map(share).sum());
-        !is_pinned && left.is_some_and(|left| self.db.live_bytes(name, left).is_some())
+        let remaining = budget.checked_sub(self.table_files(family_name).map(share).sum());
+        !is_pinned && remaining.is_some_and(|remaining| self.db.live_bytes(family_name, remaining).is_some())
     }
 
     /// Flushes a column family if the free space suffices, and returns whether it did.
-    fn flush(&self, name: &str) -> bool {
+    fn flush_if_fits(&self, family_name: &str) -> bool {
         // A flush may take twice the budget: it frees the write-ahead log, and RocksDB rounds memtables up to a
         // mebibyte.
-        if self.db.writer().has_failed() || self.memtable_bytes(name) / 2 > self.budget() {
+        if self.db.writer().has_failed() || self.memtable_bytes(family_name) / 2 > self.step_limit_bytes() {
             return false;
         }
-        let Ok(family) = self.db.family(name) else { return false };
+        let Ok(family) = self.db.column_family(family_name) else { return false };
         let flushed = self.db.database().flush_cf(&family);
         flushed
-            .inspect_err(|error| tracing::warn!(disk = %self.db.disk(), name, %error, "failed to flush metadata"))
+            .inspect_err(
+                |error| tracing::warn!(disk = %self.db.disk(), name = family_name, %error, "failed to flush metadata"),
+            )
             .is_ok()
     }
 
     /// Compacts a column family if the free space suffices for its tables and `moved` bytes of blobs. Returns whether
     /// it did.
-    fn compact(&self, name: &str, bottommost: BottommostLevelCompaction, moved: u64) -> bool {
+    fn compact_if_fits(&self, family_name: &str, bottommost: BottommostLevelCompaction, moved: u64) -> bool {
         // Moved blobs use the budget; the tables may then also use the half of the free space outside the budget.
-        if !self.flush(name) || !self.tables_fit(name, self.budget().saturating_sub(moved / 2)) {
+        if !self.flush_if_fits(family_name)
+            || !self.tables_fit(family_name, self.step_limit_bytes().saturating_sub(moved / 2))
+        {
             return false;
         }
-        self.db.contain_damage();
-        let Ok(family) = self.db.family(name) else { return false };
-        if self.db.is_family_damaged(name) {
+        self.db.mark_damaged_families();
+        let Ok(family) = self.db.column_family(family_name) else { return false };
+        if self.db.is_family_damaged(family_name) {
             return false;
         }
         let mut options = CompactOptions::default();
@@ -281,51 +292,55 @@ impl Pass<'_> {
         true
     }
 
-    fn blob_files(&self, name: &str) -> Vec<BlobFile> {
-        let Ok(family) = self.db.family(name) else { return Vec::new() };
+    fn blob_files(&self, family_name: &str) -> Vec<BlobFile> {
+        let Ok(family) = self.db.column_family(family_name) else { return Vec::new() };
         let listing = self.db.database().property_value_cf(&family, "rocksdb.sstables");
-        blob_files::parse(&listing.ok().flatten().unwrap_or_default())
+        blob_files::parse_listing(&listing.ok().flatten().unwrap_or_default())
     }
 
     /// Moves the live blobs of the oldest files to new ones, if enough of all blobs is garbage.
-    fn rewrite_blobs(&self, name: &str) -> Reclaimed {
-        let garbage = self.db.size(name, "rocksdb.live-blob-file-garbage-size");
-        if !self.urgency.is_worthwhile(garbage, self.db.size(name, "rocksdb.live-blob-file-size"))
-            || (garbage < MIN_GAIN && self.urgency != Urgency::Short)
+    fn rewrite_blobs(&self, family_name: &str) -> ReclaimProgress {
+        let garbage = self.db.int_property(family_name, "rocksdb.live-blob-file-garbage-size");
+        if !self.urgency.is_worthwhile(garbage, self.db.int_property(family_name, "rocksdb.live-blob-file-size"))
+            || (garbage < MIN_GAIN_BYTES && self.urgency != ReclaimUrgency::Short)
         {
-            return Reclaimed::Done;
+            return ReclaimProgress::Done;
         }
         // With all tables on the last level, each blob is visited once.
-        if !self.compact(name, BottommostLevelCompaction::Skip, 0) {
-            return Reclaimed::Blocked;
+        if !self.compact_if_fits(family_name, BottommostLevelCompaction::Skip, 0) {
+            return ReclaimProgress::Blocked;
         }
-        let files = self.blob_files(name);
-        let count = blob_files::oldest_that_fit(&files, self.budget().min(MAX_MOVED));
+        let files = self.blob_files(family_name);
+        let count = blob_files::count_oldest_that_fit(&files, self.step_limit_bytes().min(MAX_MOVED_BYTES));
         if count == 0 {
-            return Reclaimed::Blocked;
+            return ReclaimProgress::Blocked;
         }
         let moved = files.iter().take(count).map(BlobFile::live_bytes).sum();
         // RocksDB takes the cutoff as a fraction of the files and rounds down, so add half a file.
         let cutoff = ((count as f64 + 0.5) / files.len() as f64).min(1.0).to_string();
-        let collect = [
+        let gc_options = [
             ("disable_auto_compactions", "true"),
             ("enable_blob_garbage_collection", "true"),
             ("blob_garbage_collection_age_cutoff", cutoff.as_str()),
         ];
-        if self.set_options(name, &collect) {
-            self.compact(name, BottommostLevelCompaction::ForceOptimized, moved);
+        if self.set_options(family_name, &gc_options) {
+            self.compact_if_fits(family_name, BottommostLevelCompaction::ForceOptimized, moved);
         }
         // Reset this even after an error, because RocksDB may have applied options that it failed to store.
-        self.set_options(name, &[("enable_blob_garbage_collection", "false")]);
-        self.db.set_family_compacting(name);
+        self.set_options(family_name, &[("enable_blob_garbage_collection", "false")]);
+        self.db.apply_compaction_setting(family_name);
         let oldest = |files: &[BlobFile]| files.first().map(|file| file.number);
-        if oldest(&self.blob_files(name)) == oldest(&files) { Reclaimed::Blocked } else { Reclaimed::More }
+        if oldest(&self.blob_files(family_name)) == oldest(&files) {
+            ReclaimProgress::Blocked
+        } else {
+            ReclaimProgress::More
+        }
     }
 
-    fn set_options(&self, name: &str, options: &[(&str, &str)]) -> bool {
-        let Ok(family) = self.db.family(name) else { return false };
+    fn set_options(&self, family_name: &str, options: &[(&str, &str)]) -> bool {
+        let Ok(family) = self.db.column_family(family_name) else { return false };
         let warn = |error: &rocksdb::Error| {
-            tracing::warn!(disk = %self.db.disk(), name, %error, "failed to set RocksDB's blob options");
+            tracing::warn!(disk = %self.db.disk(), name = family_name, %error, "failed to set RocksDB's blob options");
         };
         self.db.database().set_options_cf(&family, options).inspect_err(warn).is_ok()
     }

@@ -10,7 +10,7 @@ use rocksdb::{Cache, WriteBufferManager};
 use super::*;
 use crate::DiskDbOptions;
 use crate::disk_db::keys;
-use crate::disk_db::writer::Change;
+use crate::disk_db::writer::RaftDbChange;
 use crate::testing::disk;
 
 const INLINE: &str = "meta_inline";
@@ -31,30 +31,30 @@ fn key(number: u32) -> [u8; 4] {
 }
 
 fn put(db: &DiskDb, numbers: Range<u32>) {
-    let family = db.family(INLINE).unwrap();
+    let family = db.column_family(INLINE).unwrap();
     numbers.for_each(|number| db.database().put_cf(&family, key(number), vec![number as u8; BODY]).unwrap());
-    assert!(db.flush());
+    assert!(db.flush_memtables());
 }
 
 fn delete(db: &DiskDb, numbers: impl Iterator<Item = u32>) {
-    let family = db.family(INLINE).unwrap();
+    let family = db.column_family(INLINE).unwrap();
     numbers.for_each(|number| db.database().delete_cf(&family, key(number)).unwrap());
 }
 
-fn bytes_in(db: &DiskDb, extension: &str) -> u64 {
+fn bytes_with_extension(db: &DiskDb, extension: &str) -> u64 {
     let files = std::fs::read_dir(db.path.join("db")).unwrap().map(|file| file.unwrap().path());
-    let files = files.filter(|file| file.extension().is_some_and(|found| found == extension));
+    let files = files.filter(|file| file.extension().is_some_and(|actual| actual == extension));
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
 #[test]
-fn blob_files_without_a_live_blob_go_without_being_rewritten() {
+fn blob_files_without_a_live_blob_are_deleted_without_a_rewrite() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());
     put(&db, 0..1024);
     delete(&db, 0..1024);
-    db.make_room(MIB);
-    assert_eq!(db.size(INLINE, "rocksdb.live-blob-file-size"), 0);
+    db.reclaim_space_urgently(MIB);
+    assert_eq!(db.int_property(INLINE, "rocksdb.live-blob-file-size"), 0);
 }
 
 #[test]
@@ -67,21 +67,21 @@ fn no_pass_moves_more_live_blobs_than_its_budget() {
     let is_kept = |number: &u32| *number < 256 || number.is_multiple_of(5);
     delete(&db, (0..1536).filter(|number| !is_kept(number)));
 
-    let tiny = Pass { db: &db, urgency: Urgency::Short, limit: MIB };
-    assert_eq!(tiny.run(), Reclaimed::Blocked, "the oldest file does not fit");
-    let pass = Pass { limit: 3 * MIB, ..tiny };
+    let tiny = ReclaimPass { db: &db, urgency: ReclaimUrgency::Short, max_step_bytes: MIB };
+    assert_eq!(tiny.run(), ReclaimProgress::Blocked, "the oldest file does not fit");
+    let pass = ReclaimPass { max_step_bytes: 3 * MIB, ..tiny };
     loop {
         let newest = pass.blob_files(INLINE).last().unwrap().number;
         let result = pass.run();
         let written = pass.blob_files(INLINE).into_iter().filter(|file| file.number > newest);
-        assert!(written.map(|file| file.bytes).sum::<u64>() <= pass.limit);
-        if result != Reclaimed::More {
-            assert_eq!(result, Reclaimed::Done);
+        assert!(written.map(|file| file.bytes).sum::<u64>() <= pass.max_step_bytes);
+        if result != ReclaimProgress::More {
+            assert_eq!(result, ReclaimProgress::Done);
             break;
         }
     }
-    assert!(db.size(INLINE, "rocksdb.live-blob-file-size") < 9 * MIB, "8 MiB are live");
-    let family = db.family(INLINE).unwrap();
+    assert!(db.int_property(INLINE, "rocksdb.live-blob-file-size") < 9 * MIB, "8 MiB are live");
+    let family = db.column_family(INLINE).unwrap();
     for number in 0..1536 {
         let expected = is_kept(&number).then(|| vec![number as u8; BODY]);
         assert!(db.database().get_cf(&family, key(number)).unwrap() == expected, "{number}");
@@ -94,10 +94,10 @@ fn a_busy_disk_tolerates_more_garbage_than_an_idle_one() {
     let db = open(dir.path());
     put(&db, 0..1024);
     delete(&db, (0..1024).step_by(3));
-    assert_eq!(db.reclaim(Urgency::Busy), Reclaimed::Done);
-    assert!(db.size(INLINE, "rocksdb.live-blob-file-size") > 16 * MIB);
-    while db.reclaim(Urgency::Idle) == Reclaimed::More {}
-    assert!(db.size(INLINE, "rocksdb.live-blob-file-size") < 15 * MIB);
+    assert_eq!(db.reclaim_space(ReclaimUrgency::Busy), ReclaimProgress::Done);
+    assert!(db.int_property(INLINE, "rocksdb.live-blob-file-size") > 16 * MIB);
+    while db.reclaim_space(ReclaimUrgency::Idle) == ReclaimProgress::More {}
+    assert!(db.int_property(INLINE, "rocksdb.live-blob-file-size") < 15 * MIB);
 }
 
 #[test]
@@ -107,24 +107,24 @@ fn a_damaged_column_family_is_not_compacted() {
     put(&db, 0..256);
     delete(&db, 0..256);
     assert!(db.record_if_damage(DatabaseErrorKind::Corruption, "Corruption: Blob CRC mismatch"));
-    assert_eq!(db.reclaim(Urgency::Short), Reclaimed::Blocked);
-    assert!(db.size(INLINE, "rocksdb.live-blob-file-size") > 4 * MIB);
+    assert_eq!(db.reclaim_space(ReclaimUrgency::Short), ReclaimProgress::Blocked);
+    assert!(db.int_property(INLINE, "rocksdb.live-blob-file-size") > 4 * MIB);
 }
 
 #[tokio::test]
 async fn a_purged_log_and_the_write_ahead_log_are_freed_with_less_space_than_they_take() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());
-    let key = |index| keys::entry(GroupId(1), ReplicaId(1), index);
+    let key = |index| keys::log_entry_key(GroupId(1), ReplicaId(1), index);
     for index in 0..64 {
-        let entry = Change::PutEntry { key: key(index), head: Vec::new(), commands: vec![7; 256 << 10].into() };
+        let entry = RaftDbChange::PutEntry { key: key(index), head: Vec::new(), commands: vec![7; 256 << 10].into() };
         db.writer().write(vec![entry], false).await.unwrap();
     }
-    assert!(db.flush());
-    db.writer().write(vec![Change::DeleteEntries { from: key(0), to: key(62) }], true).await.unwrap();
-    db.make_room(2 * MIB);
-    assert!(db.size(LOG, "rocksdb.live-sst-files-size") < MIB);
-    assert!(bytes_in(&db, "log") < 1 << 10);
+    assert!(db.flush_memtables());
+    db.writer().write(vec![RaftDbChange::DeleteEntries { from: key(0), to: key(62) }], true).await.unwrap();
+    db.reclaim_space_urgently(2 * MIB);
+    assert!(db.int_property(LOG_FAMILY, "rocksdb.live-sst-files-size") < MIB);
+    assert!(bytes_with_extension(&db, "log") < 1 << 10);
     assert!(db.database().get_cf(&db.log_family().unwrap(), key(62)).unwrap().is_some());
 }
 
@@ -137,8 +137,8 @@ async fn the_files_of_a_purged_log_are_deleted_without_any_free_space() {
     let db = open(dir.path());
     let record =
         ReplicaRecord { cluster: Default::default(), group: GroupId(1), replica: ReplicaId(1), retired: false };
-    let entry = |index| keys::entry(record.group, record.replica, index);
-    let state = |kind| keys::state(record.group, record.replica, kind);
+    let entry = |index| keys::log_entry_key(record.group, record.replica, index);
+    let state = |kind| keys::state_key(record.group, record.replica, kind);
     let log = db.log_family().unwrap();
     (0..1024).for_each(|index| db.database().put_cf(&log, entry(index), vec![1; BODY]).unwrap());
     let mut options = CompactOptions::default();
@@ -146,13 +146,13 @@ async fn the_files_of_a_purged_log_are_deleted_without_any_free_space() {
     db.database().compact_range_cf_opt(&log, None::<&[u8]>, None::<&[u8]>, &options);
     let purged = LogId::new(Vote::new(1, record.replica).leader_id, 900);
     let changes = vec![
-        Change::PutState { key: state(keys::RECORD), value: codec::encode_replica(&record).unwrap() },
-        Change::PutState { key: state(keys::PURGED), value: codec::encode_log_id(Some(&purged)).unwrap() },
-        Change::DeleteEntries { from: entry(0), to: entry(901) },
+        RaftDbChange::PutState { key: state(keys::REPLICA_RECORD), value: codec::encode_replica(&record).unwrap() },
+        RaftDbChange::PutState { key: state(keys::PURGED), value: codec::encode_log_id(Some(&purged)).unwrap() },
+        RaftDbChange::DeleteEntries { from: entry(0), to: entry(901) },
     ];
     db.writer().write(changes, false).await.unwrap();
 
-    db.make_room(0);
-    assert!(db.size(LOG, "rocksdb.live-sst-files-size") < 5 * MIB);
+    db.reclaim_space_urgently(0);
+    assert!(db.int_property(LOG_FAMILY, "rocksdb.live-sst-files-size") < 5 * MIB);
     assert!((901..1024).all(|index| db.database().get_cf(&log, entry(index)).unwrap().is_some()));
 }

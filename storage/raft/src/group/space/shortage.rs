@@ -8,15 +8,15 @@ use cairn_storage_api::cluster::report::{SnapshotShortage, SpaceShortage};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::group::replicas::Replicas;
+use crate::group::replicas::LocalReplicas;
 
 /// Several times the longest pause between a leader's retries.
-const EXPIRY: Duration = Duration::from_secs(5);
+const SHORTAGE_TTL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(crate) struct Shortage {
+pub(crate) struct ShortageTracker {
     /// When the replica last refused data because its disk is full.
-    full_disk: Mutex<Option<Instant>>,
+    full_disk_at: Mutex<Option<Instant>>,
     snapshot: Mutex<Option<RefusedSnapshots>>,
     /// Set from a refusal until a leader is heard from after the refusal has expired.
     is_unresolved: AtomicBool,
@@ -28,48 +28,48 @@ pub(crate) struct Shortage {
 #[derive(Clone, Copy)]
 pub(super) struct RefusedSnapshots {
     pub(super) since: Instant,
-    until: Instant,
+    last_at: Instant,
     pub(super) latest: SnapshotShortage,
 }
 
-impl Shortage {
-    pub(crate) fn note_full_disk(&self) {
-        *self.full_disk.lock() = Some(Instant::now());
+impl ShortageTracker {
+    pub(crate) fn record_full_disk(&self) {
+        *self.full_disk_at.lock() = Some(Instant::now());
         self.is_unresolved.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn note_leader_contact(&self) {
-        if self.is_unresolved.load(Ordering::Relaxed) && !self.is_current() {
+    pub(crate) fn record_leader_contact(&self) {
+        if self.is_unresolved.load(Ordering::Relaxed) && !self.is_active() {
             self.is_unresolved.store(false, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn note_snapshot(&self, latest: SnapshotShortage) {
-        let until = Instant::now();
-        let since = self.refused_snapshots().map_or(until, |earlier| earlier.since);
-        *self.snapshot.lock() = Some(RefusedSnapshots { since, until, latest });
+    pub(super) fn record_refused_snapshot(&self, latest: SnapshotShortage) {
+        let last_at = Instant::now();
+        let since = self.refused_snapshots().map_or(last_at, |earlier| earlier.since);
+        *self.snapshot.lock() = Some(RefusedSnapshots { since, last_at, latest });
         self.is_unresolved.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn clear(&self) {
-        *self.full_disk.lock() = None;
+        *self.full_disk_at.lock() = None;
         *self.snapshot.lock() = None;
         self.is_unresolved.store(false, Ordering::Relaxed);
     }
 
     pub(super) fn has_full_disk(&self) -> bool {
-        self.full_disk.lock().is_some_and(|noted| noted.elapsed() < EXPIRY)
+        self.full_disk_at.lock().is_some_and(|recorded_at| recorded_at.elapsed() < SHORTAGE_TTL)
     }
 
     pub(super) fn refused_snapshots(&self) -> Option<RefusedSnapshots> {
-        self.snapshot.lock().filter(|refused| refused.until.elapsed() < EXPIRY)
+        self.snapshot.lock().filter(|refused| refused.last_at.elapsed() < SHORTAGE_TTL)
     }
 
-    pub(super) fn is_current(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.has_full_disk() || self.refused_snapshots().is_some()
     }
 
-    pub(super) fn note_resignation(&self) {
+    pub(super) fn record_resignation(&self) {
         self.has_resigned.store(true, Ordering::Relaxed);
     }
 
@@ -78,17 +78,17 @@ impl Shortage {
     }
 }
 
-impl Replicas {
+impl LocalReplicas {
     /// Returns the replicas of this process that cannot catch up for lack of space.
     pub fn space_shortages(&self) -> Vec<SpaceShortage> {
         let mut shortages = Vec::new();
-        for replica in self.inner.all() {
-            if replica.leads().is_some() {
-                replica.shortage.note_leader_contact();
+        for replica in self.registry.all_replicas() {
+            if replica.leader_term().is_some() {
+                replica.shortage.record_leader_contact();
             }
-            if replica.shortage.is_current() || replica.shortage.is_unresolved.load(Ordering::Relaxed) {
+            if replica.shortage.is_active() || replica.shortage.is_unresolved.load(Ordering::Relaxed) {
                 let snapshot = replica.shortage.refused_snapshots().map(|refused| refused.latest);
-                let disk = replica.disk.disk();
+                let disk = replica.db.disk();
                 shortages.push(SpaceShortage { group: replica.group, replica: replica.id, disk, snapshot });
             }
         }

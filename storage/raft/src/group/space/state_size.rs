@@ -12,48 +12,48 @@ use crate::group::replica::Replica;
 use crate::transfer::spooled_len;
 
 /// A measurement is repeated after this multiple of its duration at the earliest, and expires after twice as long.
-const PAUSE_FACTOR: u32 = 20;
-const MIN_PAUSE: Duration = Duration::from_secs(5);
+const REMEASURE_DELAY_FACTOR: u32 = 20;
+const MIN_REMEASURE_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(crate) struct StateSize {
-    latest: Mutex<Option<Measurement>>,
+pub(crate) struct StateSizeCache {
+    latest: Mutex<Option<StateMeasurement>>,
     /// Held while the state is read.
-    measuring: Arc<tokio::sync::Mutex<()>>,
+    measure_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Clone, Copy)]
-struct Measurement {
+struct StateMeasurement {
     bytes: u64,
-    ended: Instant,
-    pause: Duration,
+    finished_at: Instant,
+    remeasure_delay: Duration,
 }
 
 impl Replica {
     /// Returns the bytes of a snapshot of this replica's state, if they were measured recently.
     pub(super) fn measured_state_bytes(&self) -> Option<u64> {
         let latest = *self.state_size.latest.lock();
-        latest.filter(|latest| latest.ended.elapsed() < 2 * latest.pause).map(|latest| latest.bytes)
+        latest.filter(|latest| latest.finished_at.elapsed() < 2 * latest.remeasure_delay).map(|latest| latest.bytes)
     }
 
     /// Starts a measurement, unless one is running or has just ended.
-    pub(super) fn measure_state(self: &Arc<Self>) {
-        let Ok(measuring) = self.state_size.measuring.clone().try_lock_owned() else { return };
-        if self.state_size.latest.lock().is_some_and(|latest| latest.ended.elapsed() < latest.pause) {
+    pub(super) fn start_measuring_state(self: &Arc<Self>) {
+        let Ok(measuring) = self.state_size.measure_lock.clone().try_lock_owned() else { return };
+        if self.state_size.latest.lock().is_some_and(|latest| latest.finished_at.elapsed() < latest.remeasure_delay) {
             return;
         }
         let replica = Arc::downgrade(self);
         drop(runtime::spawn_blocking(move || {
             let _measuring = measuring;
-            measure(&replica)
+            measure_state_size(&replica)
         }));
     }
 }
 
 /// Reads the state and records its size, unless the replica stops first. Blocks the thread.
-fn measure(replica: &Weak<Replica>) -> Option<()> {
+fn measure_state_size(replica: &Weak<Replica>) -> Option<()> {
     let running = || replica.upgrade().filter(|replica| !replica.is_stopped());
-    let began = Instant::now();
+    let started = Instant::now();
     let mut frames = running()?.store.snapshot().ok();
     let mut bytes = 0;
     // A read error ends the count early. The transfer then meets the same error, and reports it.
@@ -61,7 +61,8 @@ fn measure(replica: &Weak<Replica>) -> Option<()> {
         running()?;
         bytes += spooled_len(&frame);
     }
-    let pause = MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
-    *running()?.state_size.latest.lock() = Some(Measurement { bytes, ended: Instant::now(), pause });
+    let remeasure_delay = MIN_REMEASURE_DELAY.max(started.elapsed() * REMEASURE_DELAY_FACTOR);
+    *running()?.state_size.latest.lock() =
+        Some(StateMeasurement { bytes, finished_at: Instant::now(), remeasure_delay });
     Some(())
 }

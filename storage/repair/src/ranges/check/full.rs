@@ -16,37 +16,37 @@ use cairn_storage_chunk::ChunkStore;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Checker, MIN_PAUSE, POLL_INTERVAL, RETRY_PAUSE, STEP, poll_pause};
+use super::{MIN_STEP_DELAY, PIECES_PER_STEP, POLL_INTERVAL, PieceChecker, RETRY_DELAY, sleep_until_next_poll};
 use crate::pressure::fetch_grace;
-use crate::sweep::{StepError, note_lost_segments};
+use crate::sweep::{ScanStepError, record_lost_segments};
 
-const NOTE: &str = "full-scan";
-/// The interval between scheduled scans, as a multiple of `Grace::walk_every`: a week by default.
-const PERIOD_FACTOR: u32 = 168;
+const SCAN_STATE_NOTE: &str = "full-scan";
+/// The interval between scheduled scans, as a multiple of `GcGrace::scan_interval`: a week by default.
+const FULL_SCAN_INTERVAL_FACTOR: u32 = 168;
 /// The longest pause between two steps of a scheduled scan.
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+const MAX_STEP_DELAY: Duration = Duration::from_secs(5);
 /// How often progress is saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// After this many retries without progress, a scan counts as failed. It resumes later.
-const RETRIES: usize = 8;
+const MAX_RETRIES: usize = 8;
 
 /// The saved state, as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Note {
+pub struct SavedScanState {
     /// The `DataLayout::epoch` of the last complete scan.
     layout: Option<Epoch>,
     /// When the last scan began.
     started_ms: UnixMillis,
     /// Whether the disk was under space pressure at the last check.
     pressure: bool,
-    running: Option<Running>,
+    running: Option<UnfinishedScan>,
 }
 
 /// A scan that has not ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Running {
+struct UnfinishedScan {
     layout: Epoch,
     is_paced: bool,
     /// The id, as text, up to which all pieces are checked.
@@ -56,111 +56,128 @@ struct Running {
     condemned_bytes: u64,
 }
 
-impl Note {
+impl SavedScanState {
     /// Reads the saved state. If it is missing or malformed, a new scan becomes due. Blocking.
     pub fn load(store: &ChunkStore) -> Result<Self, DiskError> {
-        Ok(store.note(NOTE)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
+        Ok(store.load_note(SCAN_STATE_NOTE)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
     }
 
     /// Returns the scan to run now, if any. `is_urgent` asks for a new one at full speed.
-    fn next(&self, layout: Epoch, is_urgent: bool, now: UnixMillis, period: Duration) -> Option<Running> {
-        let new = |is_paced| Some(Running { layout, is_paced, ..Running::default() });
+    fn next_due_scan(
+        &self,
+        layout: Epoch,
+        is_urgent: bool,
+        now: UnixMillis,
+        period: Duration,
+    ) -> Option<UnfinishedScan> {
+        let new_scan = |is_paced| Some(UnfinishedScan { layout, is_paced, ..UnfinishedScan::default() });
         match &self.running {
-            _ if is_urgent => new(false),
+            _ if is_urgent => new_scan(false),
             Some(running) if running.layout == layout => Some(running.clone()),
-            _ if self.layout != Some(layout) => new(false),
+            _ if self.layout != Some(layout) => new_scan(false),
             // The clock may have been set back.
-            _ if u128::from(now.abs_diff(self.started_ms)) >= period.as_millis() => new(true),
+            _ if u128::from(now.abs_diff(self.started_ms)) >= period.as_millis() => new_scan(true),
             _ => None,
         }
     }
 }
 
 /// Runs each full scan when it is due.
-pub async fn run(checker: &Checker<'_>, mut note: Note) {
-    let (disk, lost) = (checker.disk, checker.disk.store.lost_segments());
+pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedScanState) {
+    let (disk, lost_tracker) = (checker.disk, checker.disk.store.lost_segments());
     loop {
-        let pressure_began = update_pressure(checker, &mut note).await;
-        let (map, change) = checker.map();
-        let (layout, losses, has_loss) = (map.layout.epoch, lost.noticed(), lost.awaits_scan());
-        *disk.progress.check.scanned.lock() = note.layout.filter(|_| !has_loss);
-        let is_urgent = pressure_began || has_loss || disk.walk.is_requested();
-        let Some(running) = note.next(layout, is_urgent, now_ms(), checker.walk_every() * PERIOD_FACTOR) else {
-            poll_pause().await;
+        let pressure_began = update_pressure(checker, &mut saved_state).await;
+        let (map, change) = checker.map_and_change();
+        let (layout, losses_at_start, has_loss) =
+            (map.layout.epoch, lost_tracker.loss_count(), lost_tracker.needs_scan());
+        *disk.progress.check.scanned_epoch.lock() = saved_state.layout.filter(|_| !has_loss);
+        let is_urgent = pressure_began || has_loss || disk.scan_progress.is_scan_requested();
+        let Some(running) =
+            saved_state.next_due_scan(layout, is_urgent, now_ms(), checker.scan_interval() * FULL_SCAN_INTERVAL_FACTOR)
+        else {
+            sleep_until_next_poll().await;
             continue;
         };
-        if note.layout != Some(layout) {
+        if saved_state.layout != Some(layout) {
             tokio::time::sleep_until(change.propagated_at).await;
         }
         // Only a scan from the first piece serves a request.
-        let running = if disk.walk.begin() { Running { layout, ..Running::default() } } else { running };
-        disk.walk.note(running.checked, 0);
-        let (begun, is_whole) = (Instant::now(), running.after.is_none());
-        if is_whole {
-            note.started_ms = now_ms();
+        let running = if disk.scan_progress.begin_scan() {
+            UnfinishedScan { layout, ..UnfinishedScan::default() }
+        } else {
+            running
+        };
+        disk.scan_progress.add_progress(running.checked, 0);
+        let (started, is_from_start) = (Instant::now(), running.after.is_none());
+        if is_from_start {
+            saved_state.started_ms = now_ms();
             metrics::counter!("cairn_full_scans_total").increment(1);
         }
-        note.running = Some(running.clone());
-        save(checker, &note).await;
-        let mut scan = Scan {
+        saved_state.running = Some(running.clone());
+        save_scan_state(checker, &saved_state).await;
+        let mut scan = FullScan {
             checker,
-            note: &mut note,
+            saved_state: &mut saved_state,
             running,
-            losses,
-            saved: begun,
+            losses_at_start,
+            saved_at: started,
             skipped: Vec::new(),
             has_skipped: false,
-            silent: HashSet::new(),
+            unresponsive: HashSet::new(),
             lost_segments: BTreeSet::new(),
         };
-        let ended = scan.all().await;
-        let Scan { running, lost_segments, .. } = scan;
-        if ended == End::Complete {
-            if is_whole
-                && let Err(error) = checker.blocking(move |store| store.losses_scanned(losses, &lost_segments)).await
+        let outcome = scan.scan_all().await;
+        let FullScan { running, lost_segments, .. } = scan;
+        if outcome == ScanOutcome::Complete {
+            if is_from_start
+                && let Err(error) = checker
+                    .with_store_blocking(move |store| store.finish_loss_scan(losses_at_start, &lost_segments))
+                    .await
             {
                 tracing::warn!(disk = %disk.id, %error, "failed to save the lengths of truncated segments");
             }
-            (note.layout, note.running) = (Some(layout), None);
-            save(checker, &note).await;
+            (saved_state.layout, saved_state.running) = (Some(layout), None);
+            save_scan_state(checker, &saved_state).await;
             metrics::histogram!("cairn_walk_seconds", "disk" => disk.id.to_string())
-                .record(begun.elapsed().as_secs_f64());
+                .record(started.elapsed().as_secs_f64());
         }
         // The scan that replaces an interrupted one serves its request.
-        if ended == End::Interrupted {
-            disk.walk.requeue();
+        if outcome == ScanOutcome::Interrupted {
+            disk.scan_progress.requeue_request();
         }
-        disk.walk.end((ended == End::Complete).then_some(running.condemned_bytes));
-        tracing::debug!(disk = %disk.id, complete = ended == End::Complete, took = ?begun.elapsed(), "full scan ended");
-        tokio::time::sleep(if ended == End::Failed { RETRY_PAUSE } else { MIN_PAUSE }).await;
+        disk.scan_progress.end_scan((outcome == ScanOutcome::Complete).then_some(running.condemned_bytes));
+        tracing::debug!(disk = %disk.id, complete = outcome == ScanOutcome::Complete, took = ?started.elapsed(), "full scan ended");
+        tokio::time::sleep(if outcome == ScanOutcome::Failed { RETRY_DELAY } else { MIN_STEP_DELAY }).await;
     }
 }
 
 /// Records a change of space pressure in the note, and returns whether pressure began.
-async fn update_pressure(checker: &Checker<'_>, note: &mut Note) -> bool {
-    let world = &*checker.disk.world;
-    let is_active = || world.pressure().lock().active;
+async fn update_pressure(checker: &PieceChecker<'_>, saved_state: &mut SavedScanState) -> bool {
+    let node = &*checker.disk.node;
+    let is_active = || node.pressure().lock().active;
     // After a restart, the cached state is a default until the root group has responded.
-    if is_active() == note.pressure || (note.pressure && (fetch_grace(world).await.is_err() || is_active())) {
+    if is_active() == saved_state.pressure
+        || (saved_state.pressure && (fetch_grace(node).await.is_err() || is_active()))
+    {
         return false;
     }
-    note.pressure = !note.pressure;
-    if !note.pressure {
-        save(checker, note).await;
+    saved_state.pressure = !saved_state.pressure;
+    if !saved_state.pressure {
+        save_scan_state(checker, saved_state).await;
     }
-    note.pressure
+    saved_state.pressure
 }
 
 /// Saves the note. A failure only repeats work after a restart.
-async fn save(checker: &Checker<'_>, note: &Note) {
-    let Ok(bytes) = serde_json::to_vec(note) else { return };
-    if let Err(error) = checker.blocking(move |store| store.set_note(NOTE, &bytes)).await {
+async fn save_scan_state(checker: &PieceChecker<'_>, saved_state: &SavedScanState) {
+    let Ok(bytes) = serde_json::to_vec(saved_state) else { return };
+    if let Err(error) = checker.with_store_blocking(move |store| store.save_note(SCAN_STATE_NOTE, &bytes)).await {
         tracing::warn!(disk = %checker.disk.id, %error, "failed to save the progress of a full scan");
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum ScanOutcome {
     Complete,
     /// Another scan must start from the first piece.
     Interrupted,
@@ -168,117 +185,121 @@ enum End {
     Failed,
 }
 
-struct Scan<'a, 'd> {
-    checker: &'a Checker<'d>,
-    note: &'a mut Note,
-    running: Running,
-    /// `LostSegments::noticed` before the scan.
-    losses: u64,
-    saved: Instant,
+struct FullScan<'a, 'd> {
+    checker: &'a PieceChecker<'d>,
+    saved_state: &'a mut SavedScanState,
+    running: UnfinishedScan,
+    /// `LostSegments::loss_count` before the scan.
+    losses_at_start: u64,
+    saved_at: Instant,
     /// The runs of ids to resume because their group did not respond: the `group` field of their ids, which includes a
     /// shard's tag, and the piece after which to resume.
     skipped: Vec<(GroupId, Option<ChunkId>)>,
     /// Whether any run of ids was skipped. The saved position then stays before that run, so a restart checks it.
     has_skipped: bool,
     /// The groups that did not respond in this attempt.
-    silent: HashSet<GroupId>,
+    unresponsive: HashSet<GroupId>,
     lost_segments: BTreeSet<u64>,
 }
 
-impl Scan<'_, '_> {
+impl FullScan<'_, '_> {
     /// Scans the remaining pieces. An unresponsive group is resumed at the end, so that it does not block the others.
-    async fn all(&mut self) -> End {
+    async fn scan_all(&mut self) -> ScanOutcome {
         let mut runs = vec![(None, self.running.after.as_ref().and_then(|text| text.parse().ok()))];
-        let (mut retries, mut reached) = (0, None);
+        let (mut retries, mut furthest) = (0, None);
         loop {
-            for (only, after) in runs {
-                let ended = self.pass(only, after).await;
-                if ended != End::Complete {
-                    return ended;
+            for (only_group, after) in runs {
+                let outcome = self.scan_from(only_group, after).await;
+                if outcome != ScanOutcome::Complete {
+                    return outcome;
                 }
             }
             if self.skipped.is_empty() {
-                return End::Complete;
+                return ScanOutcome::Complete;
             }
             let position = self.skipped.iter().min().copied();
-            (retries, reached) = if position > reached { (0, position) } else { (retries + 1, reached) };
-            if retries == RETRIES {
-                return End::Failed;
+            (retries, furthest) = if position > furthest { (0, position) } else { (retries + 1, furthest) };
+            if retries == MAX_RETRIES {
+                return ScanOutcome::Failed;
             }
-            if !self.rest(RETRY_PAUSE).await {
-                return End::Interrupted;
+            if !self.sleep_unless_interrupted(RETRY_DELAY).await {
+                return ScanOutcome::Interrupted;
             }
-            self.silent.clear();
-            runs = self.skipped.drain(..).map(|(only, after)| (Some(only), after)).collect();
+            self.unresponsive.clear();
+            runs = self.skipped.drain(..).map(|(only_group, after)| (Some(only_group), after)).collect();
         }
     }
 
-    /// Scans the pieces that follow `after`: those whose ids have the group field `only`, or all.
-    async fn pass(&mut self, only: Option<GroupId>, mut after: Option<ChunkId>) -> End {
+    /// Scans the pieces that follow `after`: those whose ids have the group field `only_group`, or all.
+    async fn scan_from(&mut self, only_group: Option<GroupId>, mut after: Option<ChunkId>) -> ScanOutcome {
         let mut failures = 0;
         loop {
-            let pause = match self.step(only, &mut after).await {
-                Ok(false) => return End::Complete,
+            let delay = match self.scan_next_page(only_group, &mut after).await {
+                Ok(false) => return ScanOutcome::Complete,
                 Ok(true) => {
                     failures = 0;
-                    self.pause()
+                    self.step_delay()
                 }
                 // The supervisor handles a disk that hangs or disappears.
-                Err(error) if failures < RETRIES => {
+                Err(error) if failures < MAX_RETRIES => {
                     tracing::debug!(disk = %self.checker.disk.id, %error, "full scan step failed; will retry");
                     failures += 1;
-                    RETRY_PAUSE
+                    RETRY_DELAY
                 }
                 Err(error) => {
                     tracing::warn!(disk = %self.checker.disk.id, %error, "pausing a full scan after repeated failures");
-                    return End::Failed;
+                    return ScanOutcome::Failed;
                 }
             };
             if !self.has_skipped {
                 self.running.after = after.map(|id| id.to_string());
-                self.note.running = Some(self.running.clone());
-                if self.saved.elapsed() >= SAVE_INTERVAL {
-                    save(self.checker, self.note).await;
-                    self.saved = Instant::now();
+                self.saved_state.running = Some(self.running.clone());
+                if self.saved_at.elapsed() >= SAVE_INTERVAL {
+                    save_scan_state(self.checker, self.saved_state).await;
+                    self.saved_at = Instant::now();
                 }
             }
-            if !self.rest(pause).await {
-                return End::Interrupted;
+            if !self.sleep_unless_interrupted(delay).await {
+                return ScanOutcome::Interrupted;
             }
         }
     }
 
     /// Checks the next pieces and advances `after` past them. Returns whether more may remain.
-    async fn step(&mut self, only: Option<GroupId>, after: &mut Option<ChunkId>) -> Result<bool, DiskError> {
+    async fn scan_next_page(
+        &mut self,
+        only_group: Option<GroupId>,
+        after: &mut Option<ChunkId>,
+    ) -> Result<bool, DiskError> {
         let (checker, disk, from) = (self.checker, self.checker.disk, *after);
-        let _turn = checker.turn.lock().await;
-        let pieces = checker.blocking(move |store| store.list_with_damage(from, STEP)).await?;
+        let _step_guard = checker.step_lock.lock().await;
+        let pieces = checker.with_store_blocking(move |store| store.list_with_damage(from, PIECES_PER_STEP)).await?;
         metrics::counter!("cairn_index_entries_read_total").increment(pieces.len() as u64);
-        let (map, _) = checker.map();
-        for run in pieces.chunk_by(|(left, ..), (right, ..)| left.group == right.group) {
-            let last = run[run.len() - 1].0;
-            if only.is_some_and(|only| last.group > only) {
+        let (map, _) = checker.map_and_change();
+        for group_pieces in pieces.chunk_by(|(left, ..), (right, ..)| left.group == right.group) {
+            let last = group_pieces[group_pieces.len() - 1].0;
+            if only_group.is_some_and(|only_group| last.group > only_group) {
                 return Ok(false);
             }
-            let group = last.chunk().group;
+            let group = last.chunk_id().group;
             // A group that is not in the map cannot be queried, so its pieces are kept.
             if map.metadata_groups().any(|known| known == group) {
-                if !self.silent.contains(&group) {
-                    match checker.step(group, run, Vec::new()).await {
-                        Ok(checked) => {
-                            self.running.condemned_bytes += checked.condemned_bytes;
-                            self.running.checked += run.len();
-                            disk.walk.note(run.len(), 0);
-                            note_lost_segments(disk.id, &mut self.lost_segments, checked.lost_segments);
+                if !self.unresponsive.contains(&group) {
+                    match checker.check_pieces(group, group_pieces, Vec::new()).await {
+                        Ok(step_result) => {
+                            self.running.condemned_bytes += step_result.marked_bytes;
+                            self.running.checked += group_pieces.len();
+                            disk.scan_progress.add_progress(group_pieces.len(), 0);
+                            record_lost_segments(disk.id, &mut self.lost_segments, step_result.lost_segments);
                         }
-                        Err(StepError::Disk(error)) => return Err(error),
+                        Err(ScanStepError::Disk(error)) => return Err(error),
                         Err(error) => {
                             tracing::debug!(disk = %disk.id, %group, %error, "full scan is skipping a group for now");
-                            self.silent.insert(group);
+                            self.unresponsive.insert(group);
                         }
                     }
                 }
-                if self.silent.contains(&group) {
+                if self.unresponsive.contains(&group) {
                     self.skipped.push((last.group, *after));
                     self.has_skipped = true;
                     *after = Some(ChunkId { group: last.group, hash: [0xff; 32] });
@@ -287,29 +308,31 @@ impl Scan<'_, '_> {
             }
             *after = Some(last);
         }
-        Ok(pieces.len() == STEP)
+        Ok(pieces.len() == PIECES_PER_STEP)
     }
 
     /// Returns the pause between two steps. A scheduled scan is spread over half of its period, if the disk has that
     /// many pieces.
-    fn pause(&self) -> Duration {
+    fn step_delay(&self) -> Duration {
         if !self.running.is_paced {
-            return MIN_PAUSE;
+            return MIN_STEP_DELAY;
         }
-        let steps = self.checker.disk.store.usage().chunks / STEP as u64 + 1;
-        (self.checker.walk_every() * PERIOD_FACTOR).div_f64(steps as f64 * 2.0).clamp(MIN_PAUSE, MAX_PAUSE)
+        let steps = self.checker.disk.store.usage().chunks / PIECES_PER_STEP as u64 + 1;
+        (self.checker.scan_interval() * FULL_SCAN_INTERVAL_FACTOR)
+            .div_f64(steps as f64 * 2.0)
+            .clamp(MIN_STEP_DELAY, MAX_STEP_DELAY)
     }
 
-    /// Sleeps for `pause` and returns `true`, or returns `false` early if another scan must replace this one.
-    async fn rest(&self, pause: Duration) -> bool {
-        let (disk, until) = (self.checker.disk, Instant::now() + pause);
-        while Instant::now() < until {
-            tokio::time::sleep_until(until.min(Instant::now() + timer::until_next(POLL_INTERVAL))).await;
-            let pressure_began = !self.note.pressure && disk.world.pressure().lock().active;
+    /// Sleeps for `delay` and returns `true`, or returns `false` early if another scan must replace this one.
+    async fn sleep_unless_interrupted(&self, delay: Duration) -> bool {
+        let (disk, deadline) = (self.checker.disk, Instant::now() + delay);
+        while Instant::now() < deadline {
+            tokio::time::sleep_until(deadline.min(Instant::now() + timer::until_next_tick(POLL_INTERVAL))).await;
+            let pressure_began = !self.saved_state.pressure && disk.node.pressure().lock().active;
             // A scan at full speed ends first, so that repeated requests cannot keep it from ending.
-            if (self.running.is_paced && (pressure_began || disk.walk.is_requested()))
-                || disk.store.lost_segments().noticed() != self.losses
-                || disk.world.client().map().layout.epoch != self.running.layout
+            if (self.running.is_paced && (pressure_began || disk.scan_progress.is_scan_requested()))
+                || disk.store.lost_segments().loss_count() != self.losses_at_start
+                || disk.node.client().map().layout.epoch != self.running.layout
             {
                 return false;
             }
@@ -325,15 +348,19 @@ mod tests {
     #[test]
     fn a_scan_runs_only_with_a_reason_and_resumes_only_under_its_own_layout() {
         let (period, layout) = (Duration::from_millis(100), Epoch(4));
-        let new = |layout, is_paced| Some(Running { layout, is_paced, ..Running::default() });
-        assert_eq!(Note::default().next(layout, false, 0, period), new(layout, false));
-        let mut note = Note { layout: Some(layout), started_ms: 500, ..Note::default() };
-        assert_eq!(note.next(layout, false, 599, period), None);
-        assert_eq!([600, 400].map(|now| note.next(layout, false, now, period)), [new(layout, true), new(layout, true)]);
-        note.running = Some(Running { layout, is_paced: true, after: Some("x".to_owned()), ..Running::default() });
-        let note: Note = serde_json::from_slice(&serde_json::to_vec(&note).unwrap()).unwrap();
-        assert_eq!(note.next(layout, false, 500, period), note.running);
-        assert_eq!(note.next(layout, true, 500, period), new(layout, false));
-        assert_eq!(note.next(Epoch(5), false, 500, period), new(Epoch(5), false));
+        let new_scan = |layout, is_paced| Some(UnfinishedScan { layout, is_paced, ..UnfinishedScan::default() });
+        assert_eq!(SavedScanState::default().next_due_scan(layout, false, 0, period), new_scan(layout, false));
+        let mut saved_state = SavedScanState { layout: Some(layout), started_ms: 500, ..SavedScanState::default() };
+        assert_eq!(saved_state.next_due_scan(layout, false, 599, period), None);
+        assert_eq!(
+            [600, 400].map(|now| saved_state.next_due_scan(layout, false, now, period)),
+            [new_scan(layout, true), new_scan(layout, true)]
+        );
+        saved_state.running =
+            Some(UnfinishedScan { layout, is_paced: true, after: Some("x".to_owned()), ..UnfinishedScan::default() });
+        let saved_state: SavedScanState = serde_json::from_slice(&serde_json::to_vec(&saved_state).unwrap()).unwrap();
+        assert_eq!(saved_state.next_due_scan(layout, false, 500, period), saved_state.running);
+        assert_eq!(saved_state.next_due_scan(layout, true, 500, period), new_scan(layout, false));
+        assert_eq!(saved_state.next_due_scan(Epoch(5), false, 500, period), new_scan(Epoch(5), false));
     }
 }

@@ -5,96 +5,107 @@ use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
 use cairn_storage_base::types::{ChunkId, now_ms};
-use cairn_storage_chunk::{ChunkStore, StoredPiece, WorkItem, Worklist};
+use cairn_storage_chunk::{ChunkStore, StoredPiece, Worklist, WorklistItem};
 use tokio::time::Instant;
 
-use super::decide::{Place, place};
-use super::step::is_young;
-use super::{CHANGE_WINDOW, Checker, MIN_PAUSE, POLL_INTERVAL, RETRY_PAUSE, STEP, poll_pause};
-use crate::pressure::grace;
-use crate::sweep::{MAP_PROPAGATION, StepError};
+use super::decide::{PlacementClass, classify_placement};
+use super::step::is_younger_than;
+use super::{
+    CHANGE_WINDOW, MIN_STEP_DELAY, PIECES_PER_STEP, POLL_INTERVAL, PieceChecker, RETRY_DELAY, sleep_until_next_poll,
+};
+use crate::pressure::cached_grace;
+use crate::sweep::{MAP_PROPAGATION_DELAY, ScanStepError};
 
 /// After a segment file was deleted or truncated, the garbage list is read at intervals that grow from the first to the
 /// last of these. That finds uploads that commit pieces of the segment late, and ends the report of the loss once all
 /// are repaired.
-const FIRST_LOSS_RECHECK: Duration = Duration::from_secs(1);
-const LAST_LOSS_RECHECK: Duration = Duration::from_secs(30);
+const MIN_LOSS_RECHECK_DELAY: Duration = Duration::from_secs(1);
+const MAX_LOSS_RECHECK_DELAY: Duration = Duration::from_secs(30);
 /// The most corrupt pieces that join the garbage list before one pass.
-const MAX_CORRUPT: usize = 8_192;
+const MAX_CORRUPT_PER_PASS: usize = 8_192;
 
 /// The result of one pass over a list.
 #[derive(Default)]
-struct Pass {
+struct WorklistPassResult {
     /// Whether the list had any item.
     had_items: bool,
     /// Whether a metadata group did not respond.
     is_incomplete: bool,
     /// Whether a piece that may have been written under the previous assignment of chunks to disks is still unchecked.
     has_unchecked: bool,
-    condemned_bytes: u64,
+    marked_bytes: u64,
     lost_segments: BTreeSet<u64>,
 }
 
 /// Checks each new piece once it is old enough, and exports the disk's number of misplaced pieces.
-pub async fn check_new(checker: &Checker<'_>) {
+pub async fn run_new_piece_checks(checker: &PieceChecker<'_>) {
     let disk = checker.disk;
     // The list's count of additions when it was last found empty.
     let mut empty_at = None;
     let misplaced = metrics::gauge!("cairn_chunks_misplaced", "disk" => disk.id.to_string());
     loop {
-        misplaced.set(disk.progress.misplaced() as f64);
-        let (begun, additions) = (Instant::now(), disk.store.work_additions(Worklist::New));
-        let (_, change) = checker.map();
-        let pass = if empty_at == Some(additions) { Ok(Pass::default()) } else { pass(checker, Worklist::New).await };
-        let mut rest = Duration::ZERO;
+        misplaced.set(disk.progress.misplaced_count() as f64);
+        let (started, additions) = (Instant::now(), disk.store.worklist_addition_count(Worklist::New));
+        let (_, change) = checker.map_and_change();
+        let pass = if empty_at == Some(additions) {
+            Ok(WorklistPassResult::default())
+        } else {
+            check_worklist(checker, Worklist::New).await
+        };
+        let mut delay = Duration::ZERO;
         match pass {
             Ok(pass) => {
                 empty_at = (!pass.had_items).then_some(additions);
-                if !pass.has_unchecked && begun >= change.propagated_at {
-                    *disk.progress.check.checked.lock() = Some(change.assignment);
+                if !pass.has_unchecked && started >= change.propagated_at {
+                    *disk.progress.check.checked_epoch.lock() = Some(change.assignment_epoch);
                 }
                 if pass.had_items {
-                    rest = (checker.new_delay(&change) / 2).max(begun.elapsed());
+                    delay = (checker.new_piece_delay(&change) / 2).max(started.elapsed());
                 }
             }
             Err(error) => {
                 tracing::debug!(disk = %disk.id, %error, "failed to check new pieces; will retry");
-                rest = RETRY_PAUSE;
+                delay = RETRY_DELAY;
             }
         }
-        let until = Instant::now() + rest.saturating_sub(POLL_INTERVAL);
-        poll_pause().await;
-        while Instant::now() < until && checker.map().1.map == change.map {
-            poll_pause().await;
+        let deadline = Instant::now() + delay.saturating_sub(POLL_INTERVAL);
+        sleep_until_next_poll().await;
+        while Instant::now() < deadline && checker.map_and_change().1.map_epoch == change.map_epoch {
+            sleep_until_next_poll().await;
         }
     }
 }
 
 /// Marks and sweeps the pieces that may be garbage, and queues the damaged ones for repair.
-pub async fn check_garbage(checker: &Checker<'_>) {
-    let (disk, lost) = (checker.disk, checker.disk.store.lost_segments());
-    let (mut empty_at, mut seen_losses, mut recheck) = (None, 0, None);
+pub async fn run_garbage_checks(checker: &PieceChecker<'_>) {
+    let (disk, lost_tracker) = (checker.disk, checker.disk.store.lost_segments());
+    let (mut empty_at, mut seen_losses, mut recheck_delay) = (None, 0, None);
     loop {
-        let (begun, finished_ms) = (Instant::now(), disk.walk.finished_ms());
-        let (losses, is_loss_listed) = (lost.noticed(), !lost.awaits_scan());
-        let (_, corrupt) = disk.store.corrupt_copies(MAX_CORRUPT);
+        let (started, finished_ms) = (Instant::now(), disk.scan_progress.finished_ms());
+        let (losses, is_loss_listed) = (lost_tracker.loss_count(), !lost_tracker.needs_scan());
+        let (_, corrupt) = disk.store.corrupt_copies(MAX_CORRUPT_PER_PASS);
         let result = async {
             if !corrupt.is_empty() {
-                disk.store.change_work(Vec::new(), corrupt.iter().map(|id| (Worklist::Garbage, *id)).collect()).await?;
+                disk.store
+                    .update_worklists(Vec::new(), corrupt.iter().map(|id| (Worklist::Garbage, *id)).collect())
+                    .await?;
             }
-            let additions = disk.store.work_additions(Worklist::Garbage);
-            let pass =
-                if empty_at == Some(additions) { Pass::default() } else { pass(checker, Worklist::Garbage).await? };
+            let additions = disk.store.worklist_addition_count(Worklist::Garbage);
+            let pass = if empty_at == Some(additions) {
+                WorklistPassResult::default()
+            } else {
+                check_worklist(checker, Worklist::Garbage).await?
+            };
             empty_at = (!pass.had_items).then_some(additions);
             if pass.is_incomplete {
                 return Ok(false);
             }
-            disk.walk.end_garbage_pass(finished_ms, pass.condemned_bytes);
-            let has_losses = !pass.lost_segments.is_empty() || !lost.list(1).is_empty();
+            disk.scan_progress.end_garbage_pass(finished_ms, pass.marked_bytes);
+            let has_losses = !pass.lost_segments.is_empty() || !lost_tracker.list(1).is_empty();
             // The full scan after a loss puts all damaged pieces on this list.
-            if has_losses && is_loss_listed && lost.noticed() == losses {
+            if has_losses && is_loss_listed && lost_tracker.loss_count() == losses {
                 let needed = pass.lost_segments;
-                checker.blocking(move |store| store.losses_scanned(losses, &needed)).await?;
+                checker.with_store_blocking(move |store| store.finish_loss_scan(losses, &needed)).await?;
             }
             Ok::<bool, DiskError>(true)
         };
@@ -102,18 +113,21 @@ pub async fn check_garbage(checker: &Checker<'_>) {
             tracing::debug!(disk = %disk.id, %error, "failed to collect garbage; will retry");
             false
         });
-        let least = begun.elapsed() * 2;
-        recheck = recheck.map(|pause: Duration| pause + pause / 2).filter(|pause| *pause < LAST_LOSS_RECHECK);
+        let min_delay = started.elapsed() * 2;
+        recheck_delay = recheck_delay
+            .map(|previous: Duration| previous + previous / 2)
+            .filter(|previous| *previous < MAX_LOSS_RECHECK_DELAY);
         loop {
-            poll_pause().await;
-            if !lost.awaits_scan() && lost.noticed() != seen_losses {
-                (seen_losses, recheck) = (lost.noticed(), Some(FIRST_LOSS_RECHECK));
+            sleep_until_next_poll().await;
+            if !lost_tracker.needs_scan() && lost_tracker.loss_count() != seen_losses {
+                (seen_losses, recheck_delay) = (lost_tracker.loss_count(), Some(MIN_LOSS_RECHECK_DELAY));
             }
-            let is_urgent = !is_complete || !lost.list(1).is_empty();
-            let sooner = recheck.or(is_urgent.then_some(LAST_LOSS_RECHECK));
-            let rest = checker.walk_every().min(sooner.map_or(Duration::MAX, |pause| pause.max(least)));
+            let is_urgent = !is_complete || !lost_tracker.list(1).is_empty();
+            let urgent_delay = recheck_delay.or(is_urgent.then_some(MAX_LOSS_RECHECK_DELAY));
+            let delay =
+                checker.scan_interval().min(urgent_delay.map_or(Duration::MAX, |previous| previous.max(min_delay)));
             // Polls are not exactly one interval apart.
-            if begun.elapsed() + POLL_INTERVAL / 2 >= rest {
+            if started.elapsed() + POLL_INTERVAL / 2 >= delay {
                 break;
             }
         }
@@ -121,12 +135,12 @@ pub async fn check_garbage(checker: &Checker<'_>) {
 }
 
 /// Items of a list, each with its piece if that still exists.
-type Page = Vec<(WorkItem, Option<StoredPiece>)>;
+type WorklistPage = Vec<(WorklistItem, Option<StoredPiece>)>;
 
-fn read_page(store: &ChunkStore, list: Worklist, after: Option<ChunkId>) -> Result<Page, DiskError> {
-    let items = store.work(list, after, STEP)?;
+fn read_worklist_page(store: &ChunkStore, list: Worklist, after: Option<ChunkId>) -> Result<WorklistPage, DiskError> {
+    let items = store.list_work(list, after, PIECES_PER_STEP)?;
     metrics::counter!("cairn_worklist_items_read_total").increment(items.len() as u64);
-    let with_piece = |item: WorkItem| -> Result<_, DiskError> {
+    let with_piece = |item: WorklistItem| -> Result<_, DiskError> {
         Ok((item, store.stat_with_damage(&item.id)?.map(|(info, damage)| (item.id, info, damage))))
     };
     items.into_iter().map(with_piece).collect()
@@ -140,61 +154,65 @@ fn awaits_grace((_, info, damage): &StoredPiece, grace_ms: u64) -> bool {
 }
 
 /// Checks the pieces on `list` once. Those of a group that does not respond stay on it.
-async fn pass(checker: &Checker<'_>, list: Worklist) -> Result<Pass, DiskError> {
+async fn check_worklist(checker: &PieceChecker<'_>, list: Worklist) -> Result<WorklistPassResult, DiskError> {
     let disk = checker.disk;
-    let (mut pass, mut after, mut silent) = (Pass::default(), None, HashSet::new());
+    let (mut pass, mut after, mut unresponsive) = (WorklistPassResult::default(), None, HashSet::new());
     loop {
-        let turn = checker.turn.lock().await;
-        let page = checker.blocking(move |store| read_page(store, list, after)).await?;
+        let step_guard = checker.step_lock.lock().await;
+        let page = checker.with_store_blocking(move |store| read_worklist_page(store, list, after)).await?;
         pass.had_items |= !page.is_empty();
-        let (map, change) = checker.map();
-        let delay = checker.new_delay(&change);
+        let (map, change) = checker.map_and_change();
+        let delay = checker.new_piece_delay(&change);
         // A filling disk may have listed the row before a write under the previous map arrived. Whether it lacks the
         // piece shows only when it has finished.
         let awaits_fill = |(id, info, _): &StoredPiece| {
-            change.covers(info.stored_ms, CHANGE_WINDOW)
-                && matches!(place(&map, disk.id, *id, info.len), Place::Right { is_filling: true, .. })
+            change.is_near_or_before(info.stored_ms, CHANGE_WINDOW)
+                && matches!(
+                    classify_placement(&map, disk.id, *id, info.len),
+                    PlacementClass::Assigned { is_filling: true, .. }
+                )
         };
-        let grace_ms = grace(&*disk.world).chunks_ms();
-        let waits = |piece: &StoredPiece| match list {
-            Worklist::New => is_young(piece, delay) || awaits_fill(piece),
+        let grace_ms = cached_grace(&*disk.node).chunk_grace_ms();
+        let must_wait = |piece: &StoredPiece| match list {
+            Worklist::New => is_younger_than(piece, delay) || awaits_fill(piece),
             Worklist::Garbage | Worklist::Placement => awaits_grace(piece, grace_ms),
         };
-        for run in page.chunk_by(|(left, _), (right, _)| left.id.group == right.id.group) {
-            let group = run[0].0.id.chunk().group;
+        for group_items in page.chunk_by(|(left, _), (right, _)| left.id.group == right.id.group) {
+            let group = group_items[0].0.id.chunk_id().group;
             // A group that is not in the map cannot be queried, so its pieces are kept.
             if !map.metadata_groups().any(|known| known == group) {
                 continue;
             }
-            let existing = || run.iter().filter_map(|(item, piece)| Some((*item, (*piece)?)));
-            let (waiting, due): (Vec<_>, Vec<_>) = existing().partition(|(_, piece)| waits(piece));
+            let existing = || group_items.iter().filter_map(|(item, piece)| Some((*item, (*piece)?)));
+            let (waiting, due): (Vec<_>, Vec<_>) = existing().partition(|(_, piece)| must_wait(piece));
             let marked = waiting.iter().filter_map(|(_, (_, info, _))| info.condemned_ms.map(|_| u64::from(info.len)));
-            pass.condemned_bytes += marked.sum::<u64>();
+            pass.marked_bytes += marked.sum::<u64>();
             let (items, due): (Vec<_>, Vec<_>) = due.into_iter().unzip();
             let mut done: HashSet<ChunkId> = HashSet::new();
-            if !due.is_empty() && !silent.contains(&group) {
-                match checker.step(group, &due, items).await {
-                    Ok(checked) => {
-                        done.extend(due.iter().map(|(id, ..)| *id).filter(|id| !checked.unchecked.contains(id)));
-                        pass.condemned_bytes += checked.condemned_bytes;
-                        pass.lost_segments.extend(checked.lost_segments);
+            if !due.is_empty() && !unresponsive.contains(&group) {
+                match checker.check_pieces(group, &due, items).await {
+                    Ok(step_result) => {
+                        done.extend(due.iter().map(|(id, ..)| *id).filter(|id| !step_result.unchecked.contains(id)));
+                        pass.marked_bytes += step_result.marked_bytes;
+                        pass.lost_segments.extend(step_result.lost_segments);
                     }
-                    Err(StepError::Disk(error)) => return Err(error),
+                    Err(ScanStepError::Disk(error)) => return Err(error),
                     Err(error) => {
                         tracing::debug!(disk = %disk.id, %group, %error, "skipping the pieces of a group for now");
                         pass.is_incomplete = true;
-                        silent.insert(group);
+                        unresponsive.insert(group);
                     }
                 }
             }
-            pass.has_unchecked |= existing()
-                .any(|(_, (id, info, _))| !done.contains(&id) && change.covers(info.stored_ms, MAP_PROPAGATION));
+            pass.has_unchecked |= existing().any(|(_, (id, info, _))| {
+                !done.contains(&id) && change.is_near_or_before(info.stored_ms, MAP_PROPAGATION_DELAY)
+            });
         }
-        drop(turn);
-        if page.len() < STEP {
+        drop(step_guard);
+        if page.len() < PIECES_PER_STEP {
             return Ok(pass);
         }
         after = page.last().map(|(item, _)| item.id);
-        tokio::time::sleep(MIN_PAUSE).await;
+        tokio::time::sleep(MIN_STEP_DELAY).await;
     }
 }

@@ -10,11 +10,11 @@
 //! without absent disks stays unfilled until those return or are removed. Otherwise those disks would count as unneeded.
 
 use cairn_storage_api::status::RowVersion;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, Row};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, PlacementRow, StorageForm};
 
 /// A holder of a row, to be listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Source {
+pub struct FillSource {
     pub disk: DiskId,
     /// The index of the holder's shards; 0 for copies.
     pub position: usize,
@@ -24,21 +24,23 @@ pub struct Source {
 
 /// Returns the disks that have all pieces of a slot: those of complete slots, and the oldest leaver for each filling
 /// slot. A later leaver lost its slot before it had filled it.
-fn full_holders(row: &Row, form: Form) -> Vec<DiskId> {
+fn full_holders(row: &PlacementRow, form: StorageForm) -> Vec<DiskId> {
     let mut leavers = row.leaving.iter();
     let holders = row.slots.iter().enumerate().filter_map(|(position, slot)| match form {
         _ if !slot.filling => Some(slot.disk),
-        Form::Copies => Some(leavers.next()?.disk),
-        Form::Shards(_) => Some(row.leaving.iter().find(|leaver| usize::from(leaver.position) == position)?.disk),
+        StorageForm::Copies => Some(leavers.next()?.disk),
+        StorageForm::Shards(_) => {
+            Some(row.leaving.iter().find(|leaver| usize::from(leaver.position) == position)?.disk)
+        }
     });
     holders.collect()
 }
 
 /// The next step for a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum RowFillStep {
     Done,
-    List(Source),
+    List(FillSource),
     /// All holders were listed, and may not have shown every chunk. If `may_return`, absent disks may have the others.
     Audit {
         may_return: bool,
@@ -49,18 +51,18 @@ pub enum Next {
 
 /// The holders of a row whose pieces have been listed and pulled.
 #[derive(Debug, Default)]
-pub struct Listed {
+pub struct ListedSources {
     sources: Vec<(DiskId, usize)>,
     /// How many listed holders had complete slots and credible listings; see `record`.
-    witnesses: usize,
+    credible_count: usize,
     failures: usize,
 }
 
-impl Listed {
+impl ListedSources {
     /// Records a finished listing. An empty listing is not credible, because the source may have lost its chunk store.
-    pub fn record(&mut self, source: Source, is_credible: bool) {
+    pub fn record_listing(&mut self, source: FillSource, is_credible: bool) {
         self.sources.push((source.disk, source.position));
-        self.witnesses += usize::from(source.is_complete && is_credible);
+        self.credible_count += usize::from(source.is_complete && is_credible);
     }
 
     /// Records a failed attempt, so that the next one prefers another source.
@@ -69,17 +71,17 @@ impl Listed {
     }
 
     /// Returns the next step of `disk`, which has a slot in `row`.
-    pub fn next(
+    pub fn next_step(
         &self,
         map: &ClusterMap,
         version: RowVersion,
-        row: &Row,
+        row: &PlacementRow,
         disk: DiskId,
         is_up: impl Fn(DiskId) -> bool,
-    ) -> Next {
+    ) -> RowFillStep {
         let (needed, positions, to_read) = match version.form {
-            Form::Copies => (1, 1, 1),
-            Form::Shards(scheme) => (scheme.parity(), scheme.width(), scheme.data()),
+            StorageForm::Copies => (1, 1, 1),
+            StorageForm::Shards(scheme) => (scheme.parity_shards(), scheme.width(), scheme.data_shards()),
         };
         let state = |disk| map.disk(disk).map_or(DiskState::Removed, |entry| entry.state);
         // A draining disk is never marked as out, however long it is down.
@@ -87,30 +89,30 @@ impl Listed {
         let (present, absent): (Vec<_>, Vec<_>) =
             full_holders(row, version.form).into_iter().partition(|disk| is_present(*disk));
         let may_return = present.len() < to_read && absent.iter().any(|disk| state(*disk) != DiskState::Removed);
-        let is_proven = self.witnesses >= needed && !may_return;
+        let is_proven = self.credible_count >= needed && !may_return;
         // A disk that has lost its pieces lists all holders, since the others may have lost theirs in the same way.
         let is_refill = row.slots.iter().any(|slot| slot.disk == disk && !slot.filling);
         if is_proven && !is_refill {
-            return Next::Done;
+            return RowFillStep::Done;
         }
-        let holders = row.holders().enumerate().map(|(at, (disk, position))| {
-            let is_complete = row.slots.get(at).is_some_and(|slot| !slot.filling);
-            Source { disk, position: position % positions, is_complete }
+        let holders = row.holders().enumerate().map(|(index, (disk, position))| {
+            let is_complete = row.slots.get(index).is_some_and(|slot| !slot.filling);
+            FillSource { disk, position: position % positions, is_complete }
         });
         // This disk may itself be a leaver, with the shards of another slot.
-        let own = row.position(disk).map(|position| (disk, position % positions));
-        let is_new = |key| Some(key) != own && !self.sources.contains(&key);
-        let mut left: Vec<Source> =
+        let own_slot = row.slot_of(disk).map(|position| (disk, position % positions));
+        let is_new = |key| Some(key) != own_slot && !self.sources.contains(&key);
+        let mut unlisted: Vec<FillSource> =
             holders.filter(|source| is_new((source.disk, source.position)) && is_present(source.disk)).collect();
-        if left.is_empty() {
-            return if is_proven { Next::Done } else { Next::Audit { may_return } };
+        if unlisted.is_empty() {
+            return if is_proven { RowFillStep::Done } else { RowFillStep::Audit { may_return } };
         }
-        left.retain(|source| is_up(source.disk));
-        if left.iter().any(|source| source.is_complete) {
-            left.retain(|source| source.is_complete);
+        unlisted.retain(|source| is_up(source.disk));
+        if unlisted.iter().any(|source| source.is_complete) {
+            unlisted.retain(|source| source.is_complete);
         }
         // Rotating by the row's number spreads the reads over the sources.
-        let turn = (version.number as usize).wrapping_add(self.failures);
-        turn.checked_rem(left.len()).map_or(Next::Wait, |at| Next::List(left[at]))
+        let rotation = (version.number as usize).wrapping_add(self.failures);
+        rotation.checked_rem(unlisted.len()).map_or(RowFillStep::Wait, |index| RowFillStep::List(unlisted[index]))
     }
 }

@@ -7,27 +7,29 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_storage_api::client::{
-    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
+    Client, ClusterDisks, CommandResult, DiskError, DiskService, MetaService, RangeService, RepairService, ServiceError,
 };
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
-use cairn_storage_api::status::{Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus};
+use cairn_storage_api::meta::{Command, CommandEnvelope, CommandOutcome, Query, QueryResponse};
+use cairn_storage_api::status::{
+    ChunkCopyStat, ClusterOverview, ListedChunk, PieceRelease, PieceStat, RangeReport, ScanStatus, ScrubStatus,
+};
 use cairn_storage_base::types::{
-    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeId, Pressure,
+    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeId, SpacePressure,
 };
-use cairn_storage_chunk::{ChunkStore, Options};
+use cairn_storage_chunk::{ChunkStore, ChunkStoreOptions};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
 use crate::fake::StoreDirectory;
-use crate::{Pace, RangeProgress, World};
+use crate::{MaintenanceNode, RangeProgress, RepairLimiter};
 
-type Reply<'a, T> = BoxFuture<'a, Result<T, DiskError>>;
+type FixtureFuture<'a, T> = BoxFuture<'a, Result<T, DiskError>>;
 
 /// Implements disk operations that the code under test must not call.
 macro_rules! unused {
     ($($name:ident($($argument:ty),*) -> $result:ty;)*) => {$(
-        fn $name(&self, $(_: $argument),*) -> Reply<'_, $result> {
+        fn $name(&self, $(_: $argument),*) -> FixtureFuture<'_, $result> {
             panic!("unexpected call of {}", stringify!($name))
         }
     )*};
@@ -37,7 +39,7 @@ pub fn disk_id(number: usize) -> DiskId {
     DiskId([number as u8; 16])
 }
 
-pub struct Disk {
+pub struct FixtureDisk {
     pub id: DiskId,
     pub store: Arc<ChunkStore>,
     pub progress: Arc<RangeProgress>,
@@ -50,34 +52,35 @@ pub struct Disk {
     _directory: StoreDirectory,
 }
 
-pub struct Cluster {
-    pub disks: Vec<Arc<Disk>>,
+pub struct FixtureCluster {
+    pub disks: Vec<Arc<FixtureDisk>>,
     pub referenced: Mutex<HashSet<[u8; 32]>>,
     pub queued: Mutex<Vec<[u8; 32]>>,
     map: Arc<Mutex<Arc<ClusterMap>>>,
 }
 
-pub struct Fixture {
-    pub cluster: Arc<Cluster>,
+pub struct RelocationFixture {
+    pub cluster: Arc<FixtureCluster>,
     client: Client,
-    pub pace: Pace,
-    pub pace_calls: AtomicU64,
-    pressure: Mutex<Pressure>,
+    pub limiter: RepairLimiter,
+    pub limiter_calls: AtomicU64,
+    pressure: Mutex<SpacePressure>,
 }
 
-impl Fixture {
+impl RelocationFixture {
     pub fn new(disks: usize) -> Arc<Self> {
-        let entry = |at| DiskEntry { id: disk_id(at), node: NodeId(at as u64), weight: 1, state: DiskState::Active };
+        let entry =
+            |index| DiskEntry { id: disk_id(index), node: NodeId(index as u64), weight: 1, state: DiskState::Active };
         let groups = (0..=2).map(|group| GroupEntry::new(GroupId(group), Vec::new())).collect();
         let map = ClusterMap { disks: (0..disks).map(entry).collect(), groups, ..ClusterMap::default() };
         let map = Arc::new(Mutex::new(Arc::new(map)));
-        let open = |at| {
+        let open = |index| {
             let directory = StoreDirectory::new();
-            let options = Options { reserve_bytes: 0, segment_len: 16 << 20, ..Options::default() };
+            let options = ChunkStoreOptions { reserve_bytes: 0, segment_len: 16 << 20, ..ChunkStoreOptions::default() };
             let store = ChunkStore::open(directory.path(), options).unwrap();
-            store.start_worklists().unwrap();
-            Arc::new(Disk {
-                id: disk_id(at),
+            store.enable_worklists().unwrap();
+            Arc::new(FixtureDisk {
+                id: disk_id(index),
                 store,
                 progress: Arc::default(),
                 is_down: false.into(),
@@ -90,14 +93,14 @@ impl Fixture {
             })
         };
         let disks = (0..disks).map(open).collect();
-        let cluster = Arc::new(Cluster { disks, referenced: Mutex::default(), queued: Mutex::default(), map });
+        let cluster = Arc::new(FixtureCluster { disks, referenced: Mutex::default(), queued: Mutex::default(), map });
         let client = Client::new(cluster.clone(), cluster.clone());
-        let pace = Pace::new(1 << 30, 1 << 30);
-        Arc::new(Self { cluster, client, pace, pace_calls: 0.into(), pressure: Mutex::default() })
+        let limiter = RepairLimiter::new(1 << 30, 1 << 30);
+        Arc::new(Self { cluster, client, limiter, limiter_calls: 0.into(), pressure: Mutex::default() })
     }
 
     /// Changes the map, whose epoch is already the next one.
-    pub fn change(&self, change: impl FnOnce(&mut ClusterMap)) {
+    pub fn change_map(&self, change: impl FnOnce(&mut ClusterMap)) {
         let mut map = self.cluster.map.lock();
         let map = Arc::make_mut(&mut map);
         map.epoch.0 += 1;
@@ -105,13 +108,13 @@ impl Fixture {
     }
 }
 
-impl Cluster {
-    fn find(&self, id: DiskId) -> &Arc<Disk> {
+impl FixtureCluster {
+    fn disk_by_id(&self, id: DiskId) -> &Arc<FixtureDisk> {
         &self.disks[usize::from(id.0[0])]
     }
 }
 
-impl World for Fixture {
+impl MaintenanceNode for RelocationFixture {
     fn client(&self) -> &Client {
         &self.client
     }
@@ -121,10 +124,10 @@ impl World for Fixture {
     }
 
     fn has_room(&self, id: DiskId, _: u32) -> bool {
-        !self.cluster.find(id).is_full.load(Ordering::Relaxed)
+        !self.cluster.disk_by_id(id).is_full.load(Ordering::Relaxed)
     }
 
-    fn release(&self, _: DiskId, _: ChunkId, _: Epoch) -> Reply<'_, bool> {
+    fn release(&self, _: DiskId, _: ChunkId, _: Epoch) -> FixtureFuture<'_, bool> {
         unreachable!()
     }
 
@@ -134,13 +137,13 @@ impl World for Fixture {
         false
     }
 
-    fn pressure(&self) -> &Mutex<Pressure> {
+    fn pressure(&self) -> &Mutex<SpacePressure> {
         &self.pressure
     }
 
-    fn pace(&self) -> &Pace {
-        self.pace_calls.fetch_add(1, Ordering::Relaxed);
-        &self.pace
+    fn pace(&self) -> &RepairLimiter {
+        self.limiter_calls.fetch_add(1, Ordering::Relaxed);
+        &self.limiter
     }
 
     fn generation(&self) -> u64 {
@@ -148,93 +151,93 @@ impl World for Fixture {
     }
 }
 
-impl MetaService for Cluster {
-    fn command(&self, _: GroupId, sent: Envelope) -> BoxFuture<'_, CommandResult> {
-        let Command::QueueRepair { hashes, .. } = sent.command else { unreachable!() };
+impl MetaService for FixtureCluster {
+    fn command(&self, _: GroupId, envelope: CommandEnvelope) -> BoxFuture<'_, CommandResult> {
+        let Command::QueueRepair { hashes, .. } = envelope.command else { unreachable!() };
         self.queued.lock().extend(hashes);
-        ready(Ok(Ok(Outcome::Done))).boxed()
+        ready(Ok(Ok(CommandOutcome::Done))).boxed()
     }
 
-    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<QueryResponse, ServiceError>> {
         assert!(group.0 <= 2, "a shard's tag is no group");
         let (Query::Referenced { hashes } | Query::Needed { hashes }) = query else { unreachable!() };
         let referenced = self.referenced.lock();
-        ready(Ok(Answer::Referenced(hashes.iter().map(|hash| referenced.contains(hash)).collect()))).boxed()
+        ready(Ok(QueryResponse::Referenced(hashes.iter().map(|hash| referenced.contains(hash)).collect()))).boxed()
     }
 }
 
-impl Disks for Cluster {
+impl ClusterDisks for FixtureCluster {
     fn map(&self) -> Arc<ClusterMap> {
         self.map.lock().clone()
     }
 
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
-        Some(self.find(id).clone())
+        Some(self.disk_by_id(id).clone())
     }
 
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
-        Some(self.find(id).clone())
+        Some(self.disk_by_id(id).clone())
     }
 
     fn is_up(&self, id: DiskId) -> bool {
-        !self.find(id).is_down.load(Ordering::Relaxed)
+        !self.disk_by_id(id).is_down.load(Ordering::Relaxed)
     }
 
-    fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview, ServiceError>> {
         unreachable!()
     }
 }
 
-impl DiskService for Disk {
-    fn put(&self, id: ChunkId, data: Vec<Bytes>) -> Reply<'_, ()> {
+impl DiskService for FixtureDisk {
+    fn put(&self, id: ChunkId, data: Vec<Bytes>) -> FixtureFuture<'_, ()> {
         self.puts.fetch_add(1, Ordering::Relaxed);
         self.store.put(id, data).boxed()
     }
 
-    fn get(&self, id: ChunkId, range: Range<u32>) -> Reply<'_, Vec<Bytes>> {
+    fn get(&self, id: ChunkId, range: Range<u32>) -> FixtureFuture<'_, Vec<Bytes>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.store.get(id, range).boxed()
     }
 
-    fn touch(&self, _: Vec<ChunkId>) -> Reply<'_, Vec<bool>> {
+    fn touch(&self, _: Vec<ChunkId>) -> FixtureFuture<'_, Vec<bool>> {
         unreachable!()
     }
 }
 
-impl RepairService for Disk {
+impl RepairService for FixtureDisk {
     fn ranges(&self) -> Result<&dyn RangeService, DiskError> {
         Ok(self)
     }
 
-    fn verify(&self, id: ChunkId) -> Reply<'_, ()> {
-        self.store.inspect(id).boxed()
+    fn verify(&self, id: ChunkId) -> FixtureFuture<'_, ()> {
+        self.store.verify_read_only(id).boxed()
     }
 
     unused! {
-        list(Option<ChunkId>, u32) -> Vec<Listed>;
-        stat(Vec<ChunkId>) -> Vec<Option<Stat>>;
+        list(Option<ChunkId>, u32) -> Vec<ListedChunk>;
+        stat(Vec<ChunkId>) -> Vec<Option<ChunkCopyStat>>;
         scrub(bool) -> ScrubStatus;
-        walk(bool) -> WalkStatus;
+        walk(bool) -> ScanStatus;
         hold(ChunkId, Epoch) -> ();
     }
 }
 
-impl RangeService for Disk {
-    fn lookup(&self, ids: Vec<ChunkId>) -> Reply<'_, Vec<Option<PieceInfo>>> {
-        let describe = |id| Some(self.progress.fence.describe(id, self.store.stat(&id).unwrap()?));
+impl RangeService for FixtureDisk {
+    fn lookup(&self, ids: Vec<ChunkId>) -> FixtureFuture<'_, Vec<Option<PieceStat>>> {
+        let describe = |id| Some(self.progress.fence.piece_info(id, self.store.stat(&id).unwrap()?));
         ready(Ok(ids.into_iter().map(describe).collect())).boxed()
     }
 
-    fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> Reply<'_, Vec<bool>> {
+    fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> FixtureFuture<'_, Vec<bool>> {
         if self.refuses_to_confirm.load(Ordering::Relaxed) {
             return ready(Ok(vec![false; pieces.len()])).boxed();
         }
         self.store.touch(pieces.into_iter().map(|(id, _)| id).collect()).boxed()
     }
 
-    fn release(&self, pieces: Vec<Release>) -> Reply<'_, Vec<bool>> {
+    fn release(&self, pieces: Vec<PieceRelease>) -> FixtureFuture<'_, Vec<bool>> {
         let layout = self.map.lock().layout.clone();
-        let deletion = |piece: Release| {
+        let deletion = |piece: PieceRelease| {
             let info = self.store.stat(&piece.id).unwrap();
             let is_current = layout.assignment_epoch(&piece.id) == piece.epoch;
             assert!(!is_current || info.is_none_or(|info| !layout.belongs_on(&piece.id, info.len, self.id)));
@@ -244,7 +247,7 @@ impl RangeService for Disk {
     }
 
     unused! {
-        list_spans(Vec<RangeInclusive<ChunkId>>, u32) -> Vec<PieceInfo>;
+        list_spans(Vec<RangeInclusive<ChunkId>>, u32) -> Vec<PieceStat>;
         fetch(Vec<(ChunkId, u32)>) -> Vec<Option<Bytes>>;
         hint_garbage(Vec<ChunkId>) -> ();
         range_report() -> RangeReport;

@@ -41,13 +41,13 @@ use std::time::Duration;
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::status::RowVersion;
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, Row, Scheme};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, ErasureScheme, PlacementRow, StorageForm};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use self::batch::Rules;
+use self::batch::RelocationOptions;
 use self::decide::{is_replaced, leaving_rows, rows_naming};
-use self::pass::{Remaining, Schedule, Source, Tally, Worker};
+use self::pass::{PassSchedule, PassTally, RelocationSource, RelocationWorker, RemainingPieces};
 use super::RangeDisk;
 
 /// How often an idle source checks for changes.
@@ -56,139 +56,151 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const ROWS_PER_PASS: usize = 32;
 
 #[derive(Default)]
-pub struct Progress(Mutex<State>);
+pub struct RelocationProgress(Mutex<RelocationState>);
 
 #[derive(Default)]
-struct State {
-    released: BTreeSet<RowVersion>,
-    retired: Vec<(Scheme, Epoch)>,
+struct RelocationState {
+    released_rows: BTreeSet<RowVersion>,
+    retired_schemes: Vec<(ErasureScheme, Epoch)>,
     /// The count of `placement_work` signals before the last pass over the worklist, if that pass left nothing.
-    emptied_at: Option<u64>,
+    emptied_at_signal: Option<u64>,
     /// The number of pieces left in each source. The number for the rows is an estimate until they are listed.
     in_rows: u64,
-    in_worklist: Remaining,
+    in_worklist: RemainingPieces,
     in_retiring: u64,
 }
 
-impl Progress {
-    pub fn released(&self) -> Vec<RowVersion> {
-        self.0.lock().released.iter().copied().collect()
+impl RelocationProgress {
+    pub fn released_rows(&self) -> Vec<RowVersion> {
+        self.0.lock().released_rows.iter().copied().collect()
     }
 
-    pub fn retired(&self) -> Vec<(Scheme, Epoch)> {
-        self.0.lock().retired.clone()
+    pub fn retired_schemes(&self) -> Vec<(ErasureScheme, Epoch)> {
+        self.0.lock().retired_schemes.clone()
     }
 
-    pub fn remaining(&self) -> u64 {
+    pub fn remaining_pieces(&self) -> u64 {
         let state = self.0.lock();
         state.in_rows + state.in_worklist.pieces + state.in_retiring
     }
 
     /// The number of pieces whose chunks must change their form.
-    pub fn converting(&self) -> u64 {
+    pub fn converting_pieces(&self) -> u64 {
         let state = self.0.lock();
         state.in_worklist.converting + state.in_retiring
     }
 
     /// The number of pieces whose chunks were found to lack another piece, and those chunks if they are few.
-    pub fn incomplete(&self) -> (u64, Vec<ChunkId>) {
+    pub fn incomplete_pieces(&self) -> (u64, Vec<ChunkId>) {
         let remaining = &self.0.lock().in_worklist;
         (remaining.incomplete, remaining.incomplete_chunks.clone())
     }
 
-    /// Whether the disk has nothing left to relocate under `map`. `signals` is the current count of `placement_work`
+    /// Whether the disk has nothing left to relocate under `map`. `signal_count` is the current count of `placement_work`
     /// signals.
     ///
     /// A draining disk does not wait for a retiring table to be dropped: that needs a dead disk to be removed, which in
     /// turn needs every other disk to be settled.
-    pub fn is_settled(&self, map: &ClusterMap, disk: DiskId, signals: u64) -> bool {
+    pub fn is_settled(&self, map: &ClusterMap, disk: DiskId, signal_count: u64) -> bool {
         let is_draining = map.disk(disk).is_some_and(|entry| !entry.accepts_chunks());
         let state = self.0.lock();
-        state.emptied_at == Some(signals)
-            && state.unretired(map).is_empty()
-            && leaving_rows(&map.layout, disk).all(|(version, _)| state.released.contains(&version))
+        state.emptied_at_signal == Some(signal_count)
+            && state.unretired_schemes(map).is_empty()
+            && leaving_rows(&map.layout, disk).all(|(version, _)| state.released_rows.contains(&version))
             && !(is_draining && rows_naming(map.layout.current_tables(), disk) > 0)
     }
 }
 
-impl State {
+impl RelocationState {
     /// Returns the retiring schemes that the disk has yet to report as converted under `map`.
-    fn unretired(&self, map: &ClusterMap) -> Vec<Scheme> {
+    fn unretired_schemes(&self, map: &ClusterMap) -> Vec<ErasureScheme> {
         let schemes = map.layout.retiring.iter().map(|shards| shards.scheme);
-        schemes.filter(|scheme| !self.retired.contains(&(*scheme, map.layout.epoch))).collect()
+        schemes.filter(|scheme| !self.retired_schemes.contains(&(*scheme, map.layout.epoch))).collect()
     }
 }
 
 /// Relocates pieces from the rows that the disk is leaving, its worklist and retiring schemes, until cancelled.
-pub async fn run(disk: &RangeDisk) {
-    let worker = Worker::new(disk);
-    tokio::join!(Box::pin(leave_rows(&worker)), Box::pin(empty_worklist(&worker)), Box::pin(retire_schemes(&worker)));
+pub async fn run_relocation(disk: &RangeDisk) {
+    let worker = RelocationWorker::new(disk);
+    tokio::join!(
+        Box::pin(hand_over_leaving_rows(&worker)),
+        Box::pin(drain_worklist(&worker)),
+        Box::pin(retire_schemes(&worker))
+    );
 }
 
-async fn tick() {
-    tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
+async fn sleep_until_next_poll() {
+    tokio::time::sleep(timer::until_next_tick(POLL_INTERVAL)).await;
 }
 
 /// Counts a pass that ended in an error as blocked, so that it is repeated.
-fn or_blocked(disk: &RangeDisk, result: Result<Tally, DiskError>) -> Tally {
+fn tally_or_blocked(disk: &RangeDisk, result: Result<PassTally, DiskError>) -> PassTally {
     result.unwrap_or_else(|error| {
         tracing::debug!(disk = %disk.id, %error, "a pass over misplaced pieces failed; will retry");
-        Tally { blocked: 1, ..Tally::default() }
+        PassTally { blocked: 1, ..PassTally::default() }
     })
 }
 
 /// Hands over the pieces of the rows that the disk is leaving.
-async fn leave_rows(worker: &Worker<'_>) {
+async fn hand_over_leaving_rows(worker: &RelocationWorker<'_>) {
     let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
-    let (mut schedule, mut finished_under) = (Schedule::default(), None);
+    let (mut schedule, mut finished_epoch) = (PassSchedule::default(), None);
     loop {
-        let (map, started) = (disk.world.client().map(), Instant::now());
-        let generation = disk.world.generation();
-        if finished_under != Some(map.epoch) && schedule.is_due(generation, false, started) {
-            let mut rows: Vec<(RowVersion, &Row)> = leaving_rows(&map.layout, disk.id).collect();
+        let (map, started) = (disk.node.client().map(), Instant::now());
+        let change_count = disk.node.generation();
+        if finished_epoch != Some(map.epoch) && schedule.is_due(change_count, false, started) {
+            let mut rows: Vec<(RowVersion, &PlacementRow)> = leaving_rows(&map.layout, disk.id).collect();
             let current: BTreeSet<RowVersion> = rows.iter().map(|(version, _)| *version).collect();
-            let released = &state.lock().released & &current;
+            let released = &state.lock().released_rows & &current;
             rows.retain(|(version, row)| !released.contains(version) && is_replaced(version.form, row, disk.id));
-            state.lock().released = released;
+            state.lock().released_rows = released;
             let tally = release_rows(worker, &map, &rows).await;
-            schedule.record(generation, tally, started, Instant::now());
-            finished_under = (tally.left() == 0).then_some(map.epoch);
+            schedule.record_pass(change_count, tally, started, Instant::now());
+            finished_epoch = (tally.unfinished() == 0).then_some(map.epoch);
         }
-        tick().await;
+        sleep_until_next_poll().await;
     }
 }
 
-async fn release_rows(worker: &Worker<'_>, map: &ClusterMap, rows: &[(RowVersion, &Row)]) -> Tally {
+async fn release_rows(
+    worker: &RelocationWorker<'_>,
+    map: &ClusterMap,
+    rows: &[(RowVersion, &PlacementRow)],
+) -> PassTally {
     let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
     let per_row = disk.store.usage().chunks.div_ceil(rows_naming(map.layout.tables(), disk.id).max(1) as u64);
-    let (mut tally, mut unlisted) = (Tally::default(), rows.len() as u64);
+    let (mut tally, mut unlisted) = (PassTally::default(), rows.len() as u64);
     for rows in rows.chunks(ROWS_PER_PASS) {
-        state.lock().in_rows = tally.left() + unlisted * per_row;
+        state.lock().in_rows = tally.unfinished() + unlisted * per_row;
         let mut unfinished = HashSet::new();
-        let mut on_left = |id: ChunkId| {
-            unfinished.extend(map.layout.table(id.form()).map(|table| (id.form(), table.number_of(&id) as u32)));
+        let mut on_unfinished = |id: ChunkId| {
+            unfinished.extend(map.layout.table(id.form()).map(|table| (id.form(), table.row_number_of(&id) as u32)));
         };
-        let source = Source::Spans(spans_of(map, disk.id, rows).into());
-        let result = worker.pass(&source, Rules { is_retiring: false, may_defer: false }, None, &mut on_left).await;
+        let source = RelocationSource::Spans(leaving_spans(map, disk.id, rows).into());
+        let result = worker
+            .run_pass(&source, RelocationOptions { is_retiring: false, may_defer: false }, None, &mut on_unfinished)
+            .await;
         if result.is_ok() {
             let versions = rows.iter().map(|(version, _)| *version);
-            state.lock().released.extend(versions.filter(|row| !unfinished.contains(&(row.form, row.number))));
+            state.lock().released_rows.extend(versions.filter(|row| !unfinished.contains(&(row.form, row.number))));
         }
-        tally.add(or_blocked(disk, result));
+        tally.add(tally_or_blocked(disk, result));
         unlisted -= rows.len() as u64;
     }
-    state.lock().in_rows = tally.left();
+    state.lock().in_rows = tally.unfinished();
     tally
 }
 
 /// Returns the sorted spans of the pieces that `disk` stored in the slots that it lost.
-fn spans_of(map: &ClusterMap, disk: DiskId, rows: &[(RowVersion, &Row)]) -> Vec<RangeInclusive<ChunkId>> {
+fn leaving_spans(map: &ClusterMap, disk: DiskId, rows: &[(RowVersion, &PlacementRow)]) -> Vec<RangeInclusive<ChunkId>> {
     let mut spans = Vec::new();
     for (version, row) in rows {
         let Some(table) = map.layout.table(version.form) else { continue };
         for leaver in row.leaving.iter().filter(|leaver| leaver.disk == disk) {
-            let like = |group| ChunkId { group, hash: [0; 32] }.piece(version.form, leaver.position.into());
-            spans.extend(map.metadata_groups().filter_map(like).map(|id| table.id_span(version.number as usize, id)));
+            let template = |group| ChunkId { group, hash: [0; 32] }.piece_id(version.form, leaver.position.into());
+            spans.extend(
+                map.metadata_groups().filter_map(template).map(|id| table.id_span(version.number as usize, id)),
+            );
         }
     }
     spans.sort_unstable_by_key(|span| *span.start());
@@ -197,72 +209,73 @@ fn spans_of(map: &ClusterMap, disk: DiskId, rows: &[(RowVersion, &Row)]) -> Vec<
 }
 
 /// Works through `Worklist::Placement`.
-async fn empty_worklist(worker: &Worker<'_>) {
+async fn drain_worklist(worker: &RelocationWorker<'_>) {
     let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
-    let (mut schedule, mut last) = (Schedule::default(), None);
+    let (mut schedule, mut last_inputs) = (PassSchedule::default(), None);
     loop {
-        let (generation, started) = (disk.world.generation(), Instant::now());
-        let signals = disk.progress.placement_work.count();
+        let (change_count, started) = (disk.node.generation(), Instant::now());
+        let signal_count = disk.progress.placement_work.count();
         // `retire_schemes` converts these shards. Any that remain afterwards are handled here.
-        let except: Vec<Form> =
-            state.lock().unretired(&disk.world.client().map()).into_iter().map(Form::Shards).collect();
-        let inputs = Some((signals, except.clone()));
-        let is_new = inputs != last;
-        let is_empty = state.lock().emptied_at.is_some();
-        if (is_new || !is_empty) && schedule.is_due(generation, is_new, started) {
-            let rules = Rules { is_retiring: false, may_defer: schedule.may_defer(generation, started) };
-            let on_count = |count: Remaining| state.lock().in_worklist = count;
-            let source = Source::Worklist { except };
-            let tally = or_blocked(disk, worker.pass(&source, rules, Some(&on_count), &mut |_| {}).await);
-            schedule.record(generation, tally, started, Instant::now());
-            last = inputs;
-            let left = state.lock().in_worklist.with_total(tally.left());
-            on_count(left);
-            state.lock().emptied_at = (tally.left() == 0).then_some(signals);
+        let excluded_forms: Vec<StorageForm> =
+            state.lock().unretired_schemes(&disk.node.client().map()).into_iter().map(StorageForm::Shards).collect();
+        let inputs = Some((signal_count, excluded_forms.clone()));
+        let is_new = inputs != last_inputs;
+        let is_empty = state.lock().emptied_at_signal.is_some();
+        if (is_new || !is_empty) && schedule.is_due(change_count, is_new, started) {
+            let options =
+                RelocationOptions { is_retiring: false, may_defer: schedule.may_defer(change_count, started) };
+            let on_count = |count: RemainingPieces| state.lock().in_worklist = count;
+            let source = RelocationSource::Worklist { excluded_forms };
+            let tally = tally_or_blocked(disk, worker.run_pass(&source, options, Some(&on_count), &mut |_| {}).await);
+            schedule.record_pass(change_count, tally, started, Instant::now());
+            last_inputs = inputs;
+            let remaining = state.lock().in_worklist.with_total(tally.unfinished());
+            on_count(remaining);
+            state.lock().emptied_at_signal = (tally.unfinished() == 0).then_some(signal_count);
         }
         tokio::select! {
-            () = tick() => {}
+            () = sleep_until_next_poll() => {}
             () = disk.progress.placement_work.notified() => {}
         }
     }
 }
 
 /// Converts the shards of retiring schemes.
-async fn retire_schemes(worker: &Worker<'_>) {
+async fn retire_schemes(worker: &RelocationWorker<'_>) {
     let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
-    let mut schedule = Schedule::default();
+    let mut schedule = PassSchedule::default();
     loop {
-        let (generation, started) = (disk.world.generation(), Instant::now());
-        let map = disk.world.client().map();
-        let is_current = |(scheme, epoch): &(Scheme, Epoch)| {
+        let (change_count, started) = (disk.node.generation(), Instant::now());
+        let map = disk.node.client().map();
+        let is_current = |(scheme, epoch): &(ErasureScheme, Epoch)| {
             *epoch == map.layout.epoch && map.layout.retiring.iter().any(|shards| shards.scheme == *scheme)
         };
-        state.lock().retired.retain(is_current);
-        let mut schemes = state.lock().unretired(&map);
-        let on_count = |count: Remaining| state.lock().in_retiring = count.pieces;
+        state.lock().retired_schemes.retain(is_current);
+        let mut schemes = state.lock().unretired_schemes(&map);
+        let on_count = |count: RemainingPieces| state.lock().in_retiring = count.pieces;
         if schemes.is_empty() {
             state.lock().in_retiring = 0;
-            schedule = Schedule::default();
-        } else if schedule.is_due(generation, false, started) {
+            schedule = PassSchedule::default();
+        } else if schedule.is_due(change_count, false, started) {
             schemes.sort_unstable();
-            let source = Source::Spans(schemes.iter().map(|scheme| scheme.id_span()).collect());
-            let rules = Rules { is_retiring: true, may_defer: schedule.may_defer(generation, started) };
+            let source = RelocationSource::Spans(schemes.iter().map(|scheme| scheme.id_span()).collect());
+            let options = RelocationOptions { is_retiring: true, may_defer: schedule.may_defer(change_count, started) };
             let mut unfinished = HashSet::new();
-            let mut on_left = |id: ChunkId| {
+            let mut on_unfinished = |id: ChunkId| {
                 unfinished.insert(id.form());
             };
-            let result = match disk.progress.fence.raise(&disk.store, map.layout.epoch).await {
-                Ok(()) => worker.pass(&source, rules, Some(&on_count), &mut on_left).await,
+            let result = match disk.progress.fence.raise_min_epoch(&disk.store, map.layout.epoch).await {
+                Ok(()) => worker.run_pass(&source, options, Some(&on_count), &mut on_unfinished).await,
                 Err(error) => Err(error),
             };
-            if result.is_ok() && disk.world.client().map().layout.epoch == map.layout.epoch {
-                schemes.retain(|scheme| !unfinished.contains(&Form::Shards(*scheme)));
-                state.lock().retired.extend(schemes.into_iter().map(|scheme| (scheme, map.layout.epoch)));
+            if result.is_ok() && disk.node.client().map().layout.epoch == map.layout.epoch {
+                schemes.retain(|scheme| !unfinished.contains(&StorageForm::Shards(*scheme)));
+                state.lock().retired_schemes.extend(schemes.into_iter().map(|scheme| (scheme, map.layout.epoch)));
             }
-            let tally = or_blocked(disk, result);
-            schedule.record(generation, tally, started, Instant::now());
-            state.lock().in_retiring = tally.left();
+            let tally = tally_or_blocked(disk, result);
+            schedule.record_pass(change_count, tally, started, Instant::now());
+            state.lock().in_retiring = tally.unfinished();
         }
-        tick().await;
+        sleep_until_next_poll().await;
     }
 }

@@ -10,11 +10,12 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::sync::Arc;
 
 use cairn_storage_base::types::{
-    ChunkId, DataLayout, DiskId, Epoch, Form, GroupId, Row, Scheme, ShardTable, Slot, Table,
+    ChunkId, DataLayout, DiskId, Epoch, ErasureScheme, GroupId, PlacementRow, PlacementTable, ShardTable, Slot,
+    StorageForm,
 };
-use cairn_storage_chunk::ChunkInfo;
+use cairn_storage_chunk::ChunkStat;
 
-use crate::plan::{Verdict, gc_verdict};
+use crate::plan::{GcVerdict, gc_verdict};
 
 const GRACE: u8 = 2;
 const CHUNK_LEN: u32 = 1 << 20;
@@ -22,7 +23,7 @@ const COPY: usize = 0;
 const STRIPE: usize = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Guard {
+enum ConversionGuard {
     ConfirmBeforeRelease,
     ConfirmTouches,
     ReleaseSparesTouched,
@@ -40,9 +41,9 @@ enum Guard {
 
 /// A hasher that is fast without optimization.
 #[derive(Default)]
-struct Mix(u64);
+struct FastHasher(u64);
 
-impl Hasher for Mix {
+impl Hasher for FastHasher {
     fn finish(&self) -> u64 {
         self.0 ^ self.0 >> 32
     }
@@ -62,7 +63,8 @@ impl Hasher for Mix {
 
 /// Returns a reachable state in which the chunk is lost, if there is one.
 fn find_loss<S: Copy + Eq + Hash>(start: S, step: impl Fn(S, &mut Vec<S>), is_lost: impl Fn(&S) -> bool) -> Option<S> {
-    let (mut seen, mut open, mut next) = (HashSet::<S, BuildHasherDefault<Mix>>::default(), vec![start], Vec::new());
+    let (mut seen, mut open, mut next) =
+        (HashSet::<S, BuildHasherDefault<FastHasher>>::default(), vec![start], Vec::new());
     while let Some(state) = open.pop() {
         if is_lost(&state) {
             return Some(state);
@@ -73,13 +75,13 @@ fn find_loss<S: Copy + Eq + Hash>(start: S, step: impl Fn(S, &mut Vec<S>), is_lo
     None
 }
 
-fn changed<S>(mut state: S, change: impl FnOnce(&mut S)) -> S {
+fn with_change<S>(mut state: S, change: impl FnOnce(&mut S)) -> S {
     change(&mut state);
     state
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Piece {
+struct ModelStoredPiece {
     touched: u8,
     /// The touch time that a crash leaves.
     synced: u8,
@@ -89,15 +91,15 @@ struct Piece {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Disk {
-    piece: Option<Piece>,
+struct ModelDisk {
+    piece: Option<ModelStoredPiece>,
     map: u8,
     opened: u8,
     /// Whether garbage collection has decided to delete the piece, and has yet to do it.
     is_sweeping: bool,
 }
 
-impl Disk {
+impl ModelDisk {
     fn touch(&mut self, now: u8) {
         if let Some(piece) = &mut self.piece {
             piece.touched = now;
@@ -108,7 +110,7 @@ impl Disk {
     }
 
     fn put(&mut self, now: u8, decodes: bool) {
-        self.piece.get_or_insert(Piece { touched: now, synced: now, marked: None, decodes });
+        self.piece.get_or_insert(ModelStoredPiece { touched: now, synced: now, marked: None, decodes });
         self.touch(now);
     }
 }
@@ -127,7 +129,7 @@ enum Converter {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Conversion {
     now: u8,
-    disks: [Disk; 2],
+    disks: [ModelDisk; 2],
     /// One converter for each version of the map.
     converters: [Converter; 3],
     /// When the upload's put was acknowledged.
@@ -144,23 +146,23 @@ impl Conversion {
     }
 }
 
-struct Model {
-    removed: Option<Guard>,
+struct ConversionModel {
+    removed_guard: Option<ConversionGuard>,
     /// For each version of the map: the chunk's assignment epoch, and the disk whose piece belongs there.
     maps: Vec<(Epoch, usize)>,
     last_tick: u8,
     has_faulty_codec: bool,
 }
 
-impl Model {
+impl ConversionModel {
     /// The maps prescribe shards, then copies, then shards again.
-    fn new(removed: Option<Guard>, maps: u64, last_tick: u8) -> Self {
-        let (scheme, chunk) = (Scheme::new(2, 1).unwrap(), ChunkId::of(GroupId(1), b"x"));
+    fn new(removed_guard: Option<ConversionGuard>, maps: u64, last_tick: u8) -> Self {
+        let (scheme, chunk) = (ErasureScheme::new(2, 1).unwrap(), ChunkId::from_content(GroupId(1), b"x"));
         let table = |disks: &[u8]| {
             let slots = disks.iter().map(|disk| Slot { disk: DiskId([*disk; 16]), filling: false }).collect();
-            Arc::new(Table::new(vec![Row { epoch: Epoch(1), slots, leaving: Vec::new() }]).unwrap())
+            Arc::new(PlacementTable::new(vec![PlacementRow { epoch: Epoch(1), slots, leaving: Vec::new() }]).unwrap())
         };
-        let ids = [chunk, chunk.piece(Form::Shards(scheme), 0).unwrap()];
+        let ids = [chunk, chunk.piece_id(StorageForm::Shards(scheme), 0).unwrap()];
         let describe = |epoch: u64| {
             let shards = Some(ShardTable { scheme, table: table(&[1, 2, 3]) });
             let (shards, retiring) = if epoch % 2 == 1 { (shards, None) } else { (None, shards) };
@@ -171,15 +173,19 @@ impl Model {
             assert_eq!(targets.len(), 1);
             (layout.assignment_epoch(&chunk), targets[0])
         };
-        Self { removed, maps: (1..=maps).map(describe).collect(), last_tick, has_faulty_codec: false }
+        Self { removed_guard, maps: (1..=maps).map(describe).collect(), last_tick, has_faulty_codec: false }
     }
 
-    fn has(&self, guard: Guard) -> bool {
-        self.removed != Some(guard)
+    fn has_guard(&self, guard: ConversionGuard) -> bool {
+        self.removed_guard != Some(guard)
     }
 
-    fn last_touch(&self, disk: Disk) -> Option<u8> {
-        Some(disk.piece?.touched.max(if self.has(Guard::OpeningCountsAsTouch) { disk.opened } else { 0 }))
+    fn last_touch(&self, disk: ModelDisk) -> Option<u8> {
+        Some(disk.piece?.touched.max(if self.has_guard(ConversionGuard::OpeningCountsAsTouch) {
+            disk.opened
+        } else {
+            0
+        }))
     }
 
     fn find_loss(&self, is_referenced: bool) -> Option<Conversion> {
@@ -188,10 +194,10 @@ impl Model {
         let is_lost = |state: &Conversion| {
             state.is_referenced && !state.disks.iter().any(|disk| disk.piece.is_some_and(|piece| piece.decodes))
         };
-        find_loss(start, |state, next| self.step(state, next), is_lost)
+        find_loss(start, |state, next| self.push_successors(state, next), is_lost)
     }
 
-    fn step(&self, state: Conversion, next: &mut Vec<Conversion>) {
+    fn push_successors(&self, state: Conversion, next: &mut Vec<Conversion>) {
         let now = state.now;
         if now < self.last_tick {
             next.push(state.tick());
@@ -200,28 +206,31 @@ impl Model {
             next.push(Conversion { is_referenced: true, uploaded: None, ..state });
         }
         for (at, disk) in state.disks.into_iter().enumerate() {
-            let with = |disk: Disk| changed(state, |state| state.disks[at] = disk);
+            let with_disk = |disk: ModelDisk| with_change(state, |state| state.disks[at] = disk);
             if usize::from(disk.map) + 1 < self.maps.len() {
-                next.push(with(Disk { map: disk.map + 1, ..disk }));
+                next.push(with_disk(ModelDisk { map: disk.map + 1, ..disk }));
             }
             // One upload at the start, which may be abandoned, and one after a piece could have been swept.
             if !state.is_referenced && state.uploaded.is_none() && (now == 0 || now >= 2 * GRACE) {
-                next.push(Conversion { uploaded: Some(now), ..with(changed(disk, |disk| disk.put(now, true))) });
+                next.push(Conversion {
+                    uploaded: Some(now),
+                    ..with_disk(with_change(disk, |disk| disk.put(now, true)))
+                });
             }
             if !state.has_crashed && now < self.last_tick {
-                let piece = disk.piece.map(|piece| Piece { touched: piece.synced, ..piece });
-                let restarted = Disk { piece, map: 0, opened: now + 1, is_sweeping: false };
-                next.push(Conversion { has_crashed: true, ..with(restarted).tick() });
+                let piece = disk.piece.map(|piece| ModelStoredPiece { touched: piece.synced, ..piece });
+                let restarted = ModelDisk { piece, map: 0, opened: now + 1, is_sweeping: false };
+                next.push(Conversion { has_crashed: true, ..with_disk(restarted).tick() });
             }
-            next.push(with(collect(disk, state.is_referenced, now)));
+            next.push(with_disk(step_collector(disk, state.is_referenced, now)));
         }
-        next.extend((0..self.maps.len()).filter_map(|version| self.convert(state, version)));
+        next.extend((0..self.maps.len()).filter_map(|version| self.step_converter(state, version)));
     }
 
-    fn convert(&self, mut state: Conversion, version: usize) -> Option<Conversion> {
+    fn step_converter(&self, mut state: Conversion, version: usize) -> Option<Conversion> {
         let (epoch, target) = self.maps[version];
         let (old, new, now) = (state.disks[1 - target], state.disks[target], state.now);
-        let agrees = |disk: Disk, guard| !self.has(guard) || self.maps[usize::from(disk.map)].0 == epoch;
+        let agrees = |disk: ModelDisk, guard| !self.has_guard(guard) || self.maps[usize::from(disk.map)].0 == epoch;
         state.converters[version] = match state.converters[version] {
             Converter::Idle => Converter::LookedUp(self.last_touch(old)?),
             Converter::LookedUp(seen) => {
@@ -232,22 +241,25 @@ impl Model {
                 }
                 Converter::Completed(seen)
             }
-            Converter::Completed(seen) if !self.has(Guard::ConfirmBeforeRelease) => Converter::Confirmed(seen),
+            Converter::Completed(seen) if !self.has_guard(ConversionGuard::ConfirmBeforeRelease) => {
+                Converter::Confirmed(seen)
+            }
             Converter::Completed(seen) => {
-                let piece = new.piece.filter(|_| agrees(new, Guard::ConfirmChecksEpoch))?;
-                if self.has(Guard::ConfirmTouches) {
+                let piece = new.piece.filter(|_| agrees(new, ConversionGuard::ConfirmChecksEpoch))?;
+                if self.has_guard(ConversionGuard::ConfirmTouches) {
                     state.disks[target].touch(now);
                 }
-                if piece.decodes || !self.has(Guard::TrialDecode) {
+                if piece.decodes || !self.has_guard(ConversionGuard::TrialDecode) {
                     Converter::Confirmed(seen)
                 } else {
                     Converter::Ended
                 }
             }
             Converter::Confirmed(seen) => {
-                if agrees(old, Guard::ReleaseChecksEpoch)
-                    && (self.maps[usize::from(old.map)].1 == target || !self.has(Guard::ReleaseChecksPlacement))
-                    && (self.last_touch(old) == Some(seen) || !self.has(Guard::ReleaseSparesTouched))
+                if agrees(old, ConversionGuard::ReleaseChecksEpoch)
+                    && (self.maps[usize::from(old.map)].1 == target
+                        || !self.has_guard(ConversionGuard::ReleaseChecksPlacement))
+                    && (self.last_touch(old) == Some(seen) || !self.has_guard(ConversionGuard::ReleaseSparesTouched))
                 {
                     state.disks[1 - target].piece = None;
                 }
@@ -260,17 +272,17 @@ impl Model {
 }
 
 /// Takes one step of garbage collection.
-fn collect(mut disk: Disk, is_referenced: bool, now: u8) -> Disk {
+fn step_collector(mut disk: ModelDisk, is_referenced: bool, now: u8) -> ModelDisk {
     if std::mem::take(&mut disk.is_sweeping) {
         disk.piece.take_if(|piece| piece.marked.is_some_and(|since| now - since >= GRACE));
     } else if let Some(piece) = &mut disk.piece {
-        let (touched_ms, condemned_ms) = (piece.touched.into(), piece.marked.map(u64::from));
-        let info = ChunkInfo { len: CHUNK_LEN, stored_ms: 0, touched_ms, condemned_ms };
+        let (touched_ms, marked_ms) = (piece.touched.into(), piece.marked.map(u64::from));
+        let info = ChunkStat { len: CHUNK_LEN, stored_ms: 0, touched_ms, condemned_ms: marked_ms };
         match gc_verdict(&info, is_referenced, now.into(), GRACE.into()) {
-            Verdict::Keep => {}
-            Verdict::Touch => disk.touch(now),
-            Verdict::Condemn => piece.marked = Some(now),
-            Verdict::Drop => disk.is_sweeping = true,
+            GcVerdict::Keep => {}
+            GcVerdict::Touch => disk.touch(now),
+            GcVerdict::Mark => piece.marked = Some(now),
+            GcVerdict::Sweep => disk.is_sweeping = true,
         }
     }
     disk
@@ -279,36 +291,45 @@ fn collect(mut disk: Disk, is_referenced: bool, now: u8) -> Disk {
 #[test]
 fn conversion_survives_garbage_collection_a_deduplicating_upload_and_a_crash_only_with_every_guard() {
     // Long enough to mark and sweep a piece, and then restart a disk.
-    let loss = |removed| Model::new(removed, 1, 2 * GRACE + 1).find_loss(false);
+    let loss = |removed_guard| ConversionModel::new(removed_guard, 1, 2 * GRACE + 1).find_loss(false);
     assert_eq!(loss(None), None);
-    for guard in
-        [Guard::ConfirmBeforeRelease, Guard::ConfirmTouches, Guard::ReleaseSparesTouched, Guard::OpeningCountsAsTouch]
-    {
+    for guard in [
+        ConversionGuard::ConfirmBeforeRelease,
+        ConversionGuard::ConfirmTouches,
+        ConversionGuard::ReleaseSparesTouched,
+        ConversionGuard::OpeningCountsAsTouch,
+    ] {
         assert!(loss(Some(guard)).is_some(), "{guard:?}");
     }
 }
 
 #[test]
 fn conversion_survives_stale_maps_a_crash_and_a_change_back_only_with_every_guard() {
-    let loss = |removed| Model::new(removed, 3, 1).find_loss(true);
+    let loss = |removed_guard| ConversionModel::new(removed_guard, 3, 1).find_loss(true);
     assert_eq!(loss(None), None);
-    for guard in [Guard::ConfirmBeforeRelease, Guard::ConfirmChecksEpoch, Guard::ReleaseChecksEpoch] {
+    for guard in [
+        ConversionGuard::ConfirmBeforeRelease,
+        ConversionGuard::ConfirmChecksEpoch,
+        ConversionGuard::ReleaseChecksEpoch,
+    ] {
         assert!(loss(Some(guard)).is_some(), "{guard:?}");
     }
     // Equal epochs imply this check. It only protects against a faulty caller.
-    assert_eq!(loss(Some(Guard::ReleaseChecksPlacement)), None);
+    assert_eq!(loss(Some(ConversionGuard::ReleaseChecksPlacement)), None);
 }
 
 #[test]
 fn conversion_survives_a_faulty_codec_only_with_the_trial_decode() {
-    let loss = |removed| Model { has_faulty_codec: true, ..Model::new(removed, 1, 1) }.find_loss(true);
+    let loss = |removed_guard| {
+        ConversionModel { has_faulty_codec: true, ..ConversionModel::new(removed_guard, 1, 1) }.find_loss(true)
+    };
     assert_eq!(loss(None), None);
-    assert!(loss(Some(Guard::TrialDecode)).is_some());
+    assert!(loss(Some(ConversionGuard::TrialDecode)).is_some());
 }
 
 /// The last step of a late writer's put of one shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-enum Put {
+enum LatePutStep {
     #[default]
     Sent,
     Admitted,
@@ -318,7 +339,7 @@ enum Put {
 
 /// The last step of a disk's pass over the retiring scheme.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-enum Pass {
+enum RetirementPassStep {
     #[default]
     Waiting,
     FoundShard,
@@ -327,9 +348,9 @@ enum Pass {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Holder {
-    put: Put,
-    pass: Pass,
+struct ShardHolder {
+    put: LatePutStep,
+    pass: RetirementPassStep,
     has_shard: bool,
     has_new_map: bool,
 }
@@ -337,44 +358,63 @@ struct Holder {
 /// A writer with an old map stores a 2+1 stripe while that scheme retires. It needs all three shards to commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Retirement {
-    disks: [Holder; 3],
+    disks: [ShardHolder; 3],
     is_committed: bool,
     is_converted: bool,
     is_forgotten: bool,
 }
 
-fn retire(state: Retirement, next: &mut Vec<Retirement>, removed: Option<Guard>) {
-    let has = |guard| removed != Some(guard);
-    if state.disks.iter().all(|disk| disk.put == Put::Acknowledged) {
+fn push_retirement_steps(state: Retirement, next: &mut Vec<Retirement>, removed_guard: Option<ConversionGuard>) {
+    let has_guard = |guard| removed_guard != Some(guard);
+    if state.disks.iter().all(|disk| disk.put == LatePutStep::Acknowledged) {
         next.push(Retirement { is_committed: true, ..state });
     }
-    let reports = state.disks.iter().filter(|disk| disk.pass == Pass::Reported).count();
-    if reports >= if has(Guard::WaitForEveryDisk) { 3 } else { 1 } {
+    let reports = state.disks.iter().filter(|disk| disk.pass == RetirementPassStep::Reported).count();
+    if reports >= if has_guard(ConversionGuard::WaitForEveryDisk) { 3 } else { 1 } {
         next.push(Retirement { is_forgotten: true, ..state });
     }
     let is_readable = state.disks.iter().filter(|disk| disk.has_shard).count() >= 2;
     for (at, disk) in state.disks.into_iter().enumerate() {
-        let with = |disk: Holder| changed(state, |state| state.disks[at] = disk);
-        next.push(with(Holder { has_new_map: true, ..disk }));
+        let with_disk = |disk: ShardHolder| with_change(state, |state| state.disks[at] = disk);
+        next.push(with_disk(ShardHolder { has_new_map: true, ..disk }));
         // A restart with the old map. The root group's leader keeps the report.
-        let is_reported = disk.pass == Pass::Reported;
-        let has_new_map = is_reported && has(Guard::FenceSurvivesRestart);
-        next.push(with(Holder { has_new_map, pass: if is_reported { disk.pass } else { Pass::Waiting }, ..disk }));
-        let passes = |guard| !disk.has_new_map || !has(guard);
+        let is_reported = disk.pass == RetirementPassStep::Reported;
+        let has_new_map = is_reported && has_guard(ConversionGuard::FenceSurvivesRestart);
+        next.push(with_disk(ShardHolder {
+            has_new_map,
+            pass: if is_reported { disk.pass } else { RetirementPassStep::Waiting },
+            ..disk
+        }));
+        let passes = |guard| !disk.has_new_map || !has_guard(guard);
         match disk.put {
-            Put::Sent if passes(Guard::FenceBeforePut) => next.push(with(Holder { put: Put::Admitted, ..disk })),
-            Put::Admitted => next.push(with(Holder { put: Put::Stored, has_shard: true, ..disk })),
-            Put::Stored if passes(Guard::FenceAfterPut) => next.push(with(Holder { put: Put::Acknowledged, ..disk })),
+            LatePutStep::Sent if passes(ConversionGuard::FenceBeforePut) => {
+                next.push(with_disk(ShardHolder { put: LatePutStep::Admitted, ..disk }))
+            }
+            LatePutStep::Admitted => {
+                next.push(with_disk(ShardHolder { put: LatePutStep::Stored, has_shard: true, ..disk }))
+            }
+            LatePutStep::Stored if passes(ConversionGuard::FenceAfterPut) => {
+                next.push(with_disk(ShardHolder { put: LatePutStep::Acknowledged, ..disk }))
+            }
             _ => {}
         }
-        let then = |pass| with(Holder { pass, ..disk });
+        let with_pass = |pass| with_disk(ShardHolder { pass, ..disk });
         next.push(match disk.pass {
-            Pass::Waiting if disk.has_new_map => then(if disk.has_shard { Pass::FoundShard } else { Pass::Reported }),
-            Pass::FoundShard if is_readable && (state.is_committed || has(Guard::ConvertUnreferenced)) => {
-                Retirement { is_converted: true, ..with(Holder { pass: Pass::Reported, has_shard: false, ..disk }) }
+            RetirementPassStep::Waiting if disk.has_new_map => {
+                with_pass(if disk.has_shard { RetirementPassStep::FoundShard } else { RetirementPassStep::Reported })
             }
-            Pass::FoundShard => then(Pass::FoundUnreadable),
-            Pass::FoundUnreadable => then(if state.is_committed { Pass::Waiting } else { Pass::Reported }),
+            RetirementPassStep::FoundShard
+                if is_readable && (state.is_committed || has_guard(ConversionGuard::ConvertUnreferenced)) =>
+            {
+                Retirement {
+                    is_converted: true,
+                    ..with_disk(ShardHolder { pass: RetirementPassStep::Reported, has_shard: false, ..disk })
+                }
+            }
+            RetirementPassStep::FoundShard => with_pass(RetirementPassStep::FoundUnreadable),
+            RetirementPassStep::FoundUnreadable => {
+                with_pass(if state.is_committed { RetirementPassStep::Waiting } else { RetirementPassStep::Reported })
+            }
             _ => state,
         });
     }
@@ -383,13 +423,18 @@ fn retire(state: Retirement, next: &mut Vec<Retirement>, removed: Option<Guard>)
 #[test]
 fn a_scheme_is_forgotten_safely_despite_a_late_writer_only_with_every_guard() {
     let is_lost = |state: &Retirement| state.is_committed && state.is_forgotten && !state.is_converted;
-    let loss = |removed| find_loss(Retirement::default(), |state, next| retire(state, next, removed), is_lost);
+    let loss = |removed_guard| {
+        find_loss(Retirement::default(), |state, next| push_retirement_steps(state, next, removed_guard), is_lost)
+    };
     assert_eq!(loss(None), None);
-    for guard in
-        [Guard::FenceAfterPut, Guard::FenceSurvivesRestart, Guard::ConvertUnreferenced, Guard::WaitForEveryDisk]
-    {
+    for guard in [
+        ConversionGuard::FenceAfterPut,
+        ConversionGuard::FenceSurvivesRestart,
+        ConversionGuard::ConvertUnreferenced,
+        ConversionGuard::WaitForEveryDisk,
+    ] {
         assert!(loss(Some(guard)).is_some(), "{guard:?}");
     }
     // The check before the put only saves a write.
-    assert_eq!(loss(Some(Guard::FenceBeforePut)), None);
+    assert_eq!(loss(Some(ConversionGuard::FenceBeforePut)), None);
 }

@@ -2,49 +2,55 @@
 
 use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError};
-use cairn_storage_api::status::PieceInfo;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, ShardTable};
-use cairn_storage_erasure::locate::{Located, Search, locate, off_thread, read_chunk, read_piece, read_stripe};
+use cairn_storage_api::status::PieceStat;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, ShardTable, StorageForm};
+use cairn_storage_erasure::locate::{
+    LocatedPieces, SearchScope, locate_pieces, read_chunk, read_piece, read_stripe, run_blocking,
+};
 use cairn_storage_erasure::stripe;
 use futures::future::join_all;
 
-use super::decide::Place;
+use super::decide::PieceLocation;
 
 /// Why missing pieces were not stored.
 #[derive(Debug)]
-pub enum Failure {
+pub enum TransferError {
     /// Too few pieces could be read. Holds the pieces that a search of all disks found.
-    Unreadable(Located),
+    Unreadable(LocatedPieces),
     Disk(DiskError),
 }
 
-impl From<DiskError> for Failure {
+impl From<DiskError> for TransferError {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)
     }
 }
 
-pub struct Transfer<'a> {
+pub struct ChunkTransfer<'a> {
     pub client: &'a Client,
     pub map: &'a ClusterMap,
     /// This disk, and its piece of the chunk.
     pub disk: DiskId,
-    pub piece: PieceInfo,
+    pub piece: PieceStat,
 }
 
-impl Transfer<'_> {
+impl ChunkTransfer<'_> {
     /// Stores the `missing` pieces, which are all of one form, and adds them to `located`.
-    pub async fn store(&self, missing: &[Place], located: &mut Located) -> Result<(), Failure> {
+    pub async fn store_missing(
+        &self,
+        missing: &[PieceLocation],
+        located: &mut LocatedPieces,
+    ) -> Result<(), TransferError> {
         if missing.is_empty() {
             return Ok(());
         }
         let mut puts = Vec::new();
-        let contents = self.contents(missing, located).await?;
+        let contents = self.build_missing_pieces(missing, located).await?;
         for ((disk, id), data) in missing.iter().copied().zip(contents) {
-            let piece = PieceInfo { id, len: len_of(&data), ..self.piece };
+            let piece = PieceStat { id, len: total_len(&data), ..self.piece };
             puts.push(async move {
-                let down = || DiskError::Unavailable("the disk is down".to_owned());
-                self.client.repair_disk(disk).ok_or_else(down)?.put(id, data).await?;
+                let disk_down = || DiskError::Unavailable("the disk is down".to_owned());
+                self.client.repair_disk(disk).ok_or_else(disk_down)?.put(id, data).await?;
                 metrics::counter!("cairn_moved_bytes_total").increment(piece.len.into());
                 Ok::<_, DiskError>((disk, piece))
             });
@@ -56,67 +62,76 @@ impl Transfer<'_> {
     }
 
     /// Returns the verified bytes of each missing piece.
-    async fn contents(&self, missing: &[Place], located: &Located) -> Result<Vec<Vec<Bytes>>, Failure> {
+    async fn build_missing_pieces(
+        &self,
+        missing: &[PieceLocation],
+        located: &LocatedPieces,
+    ) -> Result<Vec<Vec<Bytes>>, TransferError> {
         if missing.iter().all(|(_, id)| *id == self.piece.id)
             && let Ok(data) = read_piece(self.client, self.disk, &self.piece).await
         {
             return Ok(vec![data; missing.len()]);
         }
-        let (chunk, data) = (self.piece.id.chunk(), self.read(located).await?);
+        let (chunk, data) = (self.piece.id.chunk_id(), self.read_whole_chunk(located).await?);
         let Some(scheme) = missing.first().and_then(|(_, id)| id.shard()).map(|shard| shard.scheme()) else {
             return Ok(vec![data; missing.len()]);
         };
-        let refused = |why: String| Failure::Disk(DiskError::Refused(why));
-        if !scheme.applies_to(len_of(&data)) {
-            return Err(refused(format!("the chunk is too short for {scheme}")));
+        let refusal = |reason: String| TransferError::Disk(DiskError::Refused(reason));
+        if !scheme.applies_to_len(total_len(&data)) {
+            return Err(refusal(format!("the chunk is too short for {scheme}")));
         }
-        let shards = off_thread(move || stripe::encode(chunk, scheme, &data)).await?;
-        let shards = shards.map_err(|error| refused(error.to_string()))?;
+        let shards = run_blocking(move || stripe::encode_shards(chunk, scheme, &data)).await?;
+        let shards = shards.map_err(|error| refusal(error.to_string()))?;
         let shard = |id: &ChunkId| shards.get(id.shard()?.index()).cloned();
         let contents: Option<Vec<_>> = missing.iter().map(|(_, id)| shard(id)).collect();
-        contents.ok_or_else(|| refused("the codec returned too few shards".to_owned()))
+        contents.ok_or_else(|| refusal("the codec returned too few shards".to_owned()))
     }
 
     /// Reads the whole chunk: from this disk and the disks of its rows, or else from any disk.
-    async fn read(&self, located: &Located) -> Result<Vec<Bytes>, Failure> {
-        let chunk = self.piece.id.chunk();
-        let mut near = located.clone();
-        near.pieces.retain(|(disk, piece)| (*disk, piece.id) != (self.disk, self.piece.id));
-        near.pieces.insert(0, (self.disk, self.piece));
-        if let result @ (Ok(_) | Err(DiskError::Busy)) = read_chunk(self.client, chunk, &near).await {
+    async fn read_whole_chunk(&self, located: &LocatedPieces) -> Result<Vec<Bytes>, TransferError> {
+        let chunk = self.piece.id.chunk_id();
+        let mut nearby = located.clone();
+        nearby.pieces.retain(|(disk, piece)| (*disk, piece.id) != (self.disk, self.piece.id));
+        nearby.pieces.insert(0, (self.disk, self.piece));
+        if let result @ (Ok(_) | Err(DiskError::Busy)) = read_chunk(self.client, chunk, &nearby).await {
             return Ok(result?);
         }
         let mut map = self.map.clone();
         // Search for the shards of a forgotten scheme too. A search of all disks ignores the table's rows.
-        if let (Form::Shards(scheme), Some(table)) = (self.piece.id.form(), map.layout.copies.clone())
-            && map.layout.table(Form::Shards(scheme)).is_none()
+        if let (StorageForm::Shards(scheme), Some(table)) = (self.piece.id.form(), map.layout.copies.clone())
+            && map.layout.table(StorageForm::Shards(scheme)).is_none()
         {
             map.layout.retiring.push(ShardTable { scheme, table });
         }
-        let all = locate(self.client, &map, &[chunk], Search::Everywhere).await.pop().unwrap_or_default();
-        match read_chunk(self.client, chunk, &all).await {
+        let everywhere =
+            locate_pieces(self.client, &map, &[chunk], SearchScope::Everywhere).await.pop().unwrap_or_default();
+        match read_chunk(self.client, chunk, &everywhere).await {
             Ok(data) => Ok(data),
             Err(error @ (DiskError::Busy | DiskError::Unavailable(_))) => Err(error.into()),
-            Err(_) => Err(Failure::Unreadable(all)),
+            Err(_) => Err(TransferError::Unreadable(everywhere)),
         }
     }
 
     /// If `target` is a stripe, checks that it decodes to the chunk through each of its parity shards.
-    pub async fn decode_on_trial(&self, target: &[Place], located: &Located) -> Result<(), DiskError> {
+    pub async fn verify_parity_decodes(
+        &self,
+        target: &[PieceLocation],
+        located: &LocatedPieces,
+    ) -> Result<(), DiskError> {
         let Some(scheme) = target.first().and_then(|(_, id)| id.shard()).map(|shard| shard.scheme()) else {
             return Ok(());
         };
-        let found = |(disk, id): &Place| Some((*disk, *located.on(*disk, *id)?));
-        let shards: Vec<_> = target.iter().map(found).collect::<Option<_>>().ok_or(DiskError::NotFound)?;
+        let locate_shard = |(disk, id): &PieceLocation| Some((*disk, *located.piece_on(*disk, *id)?));
+        let shards: Vec<_> = target.iter().map(locate_shard).collect::<Option<_>>().ok_or(DiskError::NotFound)?;
         // Each trial gets exactly k shards, so that it cannot fall back to the data shards.
-        for end in (scheme.data() + 1..=scheme.width()).rev().step_by(scheme.data()) {
-            let trial = shards.get(end - scheme.data()..end).ok_or(DiskError::NotFound)?.to_vec();
-            read_stripe(self.client, self.piece.id.chunk(), scheme, trial).await?;
+        for end in (scheme.data_shards() + 1..=scheme.width()).rev().step_by(scheme.data_shards()) {
+            let trial = shards.get(end - scheme.data_shards()..end).ok_or(DiskError::NotFound)?.to_vec();
+            read_stripe(self.client, self.piece.id.chunk_id(), scheme, trial).await?;
         }
         Ok(())
     }
 }
 
-fn len_of(data: &[Bytes]) -> u32 {
+fn total_len(data: &[Bytes]) -> u32 {
     data.iter().map(Bytes::len).sum::<usize>() as u32
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::confirm::{confirm_changes, must_ask};
+use cairn_cli_common::confirm::{confirm_changes, needs_confirmation};
 use cairn_cli_common::{endpoint, errln, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{KeyCopy, UserCopy};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Common;
-use super::plan::{Change, Plan, Side, Step};
-use super::site::{Site, State};
+use super::SiteCommandArgs;
+use super::plan::{SiteChange, SiteSide, SiteSyncPlan, SiteSyncStep};
+use super::site::{SiteConnection, SiteState};
 use crate::declare::call_api;
 use crate::replication::verify;
 
@@ -35,7 +35,7 @@ impl fmt::Display for FailedChange {
 
 /// The result of a command, as `--json` prints it.
 #[derive(Default, Serialize)]
-pub(super) struct Outcome {
+pub(super) struct SiteSyncOutcome {
     dry_run: bool,
     changes: Vec<Value>,
     pub left_out: BTreeSet<String>,
@@ -45,70 +45,75 @@ pub(super) struct Outcome {
     /// Whether the objects of all buckets were compared, and none is lacking.
     pub verified: bool,
     /// The comparison of each direction.
-    pub objects: Vec<verify::Report>,
+    pub objects: Vec<verify::ComparisonReport>,
 }
 
-impl Outcome {
+impl SiteSyncOutcome {
     /// Changes the sites until `plan` finds nothing to do in a fresh read of them. Without `to`, the plan gets an empty
     /// destination and must change only the source.
     pub async fn converge(
         &mut self,
-        arguments: &Common,
-        from: &mut Site,
-        mut to: Option<&mut Site>,
-        make_plan: impl Fn(&mut Plan, &State, &State),
+        arguments: &SiteCommandArgs,
+        from: &mut SiteConnection,
+        mut to: Option<&mut SiteConnection>,
+        build_plan: impl Fn(&mut SiteSyncPlan, &SiteState, &SiteState),
     ) -> Result<()> {
         for round in 0..=MAX_ROUNDS {
-            let mut plan = Plan::new(&arguments.other.except);
-            make_plan(&mut plan, &from.state, to.as_ref().map_or(&State::default(), |to| &to.state));
+            let mut plan = SiteSyncPlan::new(&arguments.other.except);
+            build_plan(&mut plan, &from.state, to.as_ref().map_or(&SiteState::default(), |to| &to.state));
             let progress = if self.changes.is_empty() { "nothing was changed" } else { "stopped after some changes" };
-            plan.check(arguments.overwrite || arguments.dry_run).context(progress)?;
-            if !arguments.dry_run && must_ask(arguments.yes) {
-                let confirmed = confirm_changes(plan.overwriting(), plan.changes.len()).await;
-                ensure!(confirmed.is_ok(), "canceled; {progress}");
+            plan.ensure_applicable(arguments.overwrite || arguments.dry_run).context(progress)?;
+            if !arguments.dry_run && needs_confirmation(arguments.yes) {
+                let confirmation = confirm_changes(plan.describe_overwrites(), plan.changes.len()).await;
+                ensure!(confirmation.is_ok(), "canceled; {progress}");
             }
             self.left_out.extend(plan.left_out.into_iter().chain(arguments.other.except.iter().cloned()));
             self.warnings.extend(plan.warnings);
             if arguments.dry_run || plan.changes.is_empty() {
-                plan.changes.iter().for_each(|change| self.report(arguments, change));
+                plan.changes.iter().for_each(|change| self.report_change(arguments, change));
                 break;
             }
             for change in &plan.changes {
-                let Change { item, description, step, .. } = change;
+                let SiteChange { item, description, step, .. } = change;
                 if round == MAX_ROUNDS {
                     bail!("{item} keeps changing: check whether another process changes either site");
                 }
-                let taken = self.take(step, from, to.as_deref()).await;
-                taken.with_context(|| FailedChange { item: item.clone(), description: description.clone() })?;
-                self.report(arguments, change);
+                let result = self.execute_step(step, from, to.as_deref()).await;
+                result.with_context(|| FailedChange { item: item.clone(), description: description.clone() })?;
+                self.report_change(arguments, change);
             }
-            from.read().await?;
+            from.refresh_state().await?;
             if let Some(to) = &mut to {
-                to.read().await?;
+                to.refresh_state().await?;
             }
         }
         Ok(())
     }
 
-    async fn take(&mut self, step: &Step, from: &Site, to: Option<&Site>) -> Result<()> {
+    async fn execute_step(
+        &mut self,
+        step: &SiteSyncStep,
+        from: &SiteConnection,
+        to: Option<&SiteConnection>,
+    ) -> Result<()> {
         let to = to.context("the other site is not connected");
         let (to, call) = match step {
-            Step::Send(Side::Source, call) => return from.client.send(call).await.map(drop),
-            Step::Send(Side::Destination, call) => return to?.client.send(call).await.map(drop),
-            Step::User { name, user, secret_of } => {
+            SiteSyncStep::Send(SiteSide::Source, call) => return from.client.send(call).await.map(drop),
+            SiteSyncStep::Send(SiteSide::Destination, call) => return to?.client.send(call).await.map(drop),
+            SiteSyncStep::CopyUser { name, user, secret_of } => {
                 let secret_key = match secret_of {
                     Some(key) => Some(call_api(&from.client, routes::site_secret(key)).await?.secret_key),
                     None => None,
                 };
                 (to?, routes::copy_user(name, &UserCopy { user: (**user).clone(), secret_key }))
             }
-            Step::Key { name, key } => {
+            SiteSyncStep::CopyKey { name, key } => {
                 let secret_key = call_api(&from.client, routes::site_secret(name)).await?.secret_key;
                 (to?, routes::copy_key(name, &KeyCopy { key: key.clone(), secret_key }))
             }
         };
         for site in [from, to] {
-            let url = endpoint::parse(&site.endpoint.endpoint)?;
+            let url = endpoint::parse_url(&site.endpoint.url)?;
             if url.scheme() == "http" && !endpoint::is_loopback(&url) {
                 self.warnings.insert(format!("secret keys cross the network unencrypted, because {url} is not HTTPS"));
             }
@@ -116,7 +121,11 @@ impl Outcome {
         call_api(&to.client, call).await
     }
 
-    fn report(&mut self, arguments: &Common, Change { item, description, overwrites, .. }: &Change) {
+    fn report_change(
+        &mut self,
+        arguments: &SiteCommandArgs,
+        SiteChange { item, description, overwrites, .. }: &SiteChange,
+    ) {
         self.changes.push(json!({ "setting": item, "change": description, "overwrites": overwrites }));
         if !arguments.endpoint.json {
             outln!(
@@ -127,12 +136,12 @@ impl Outcome {
     }
 
     /// Prints the omissions and warnings, and `summary` unless this is a dry run.
-    pub fn finish(mut self, arguments: &Common, summary: &str) {
+    pub fn print_summary(mut self, arguments: &SiteCommandArgs, summary: &str) {
         self.dry_run = arguments.dry_run;
         for warning in &self.warnings {
             errln!("warning: {warning}");
         }
-        cairn_cli_common::json::show(&arguments.endpoint, &self, || {
+        cairn_cli_common::json::print_json_or_text(&arguments.endpoint, &self, || {
             for item in &self.left_out {
                 outln!("Left out: {item}");
             }
@@ -145,7 +154,7 @@ impl Outcome {
 }
 
 /// Names one bucket, or counts several.
-pub(super) fn describe(buckets: &BTreeSet<String>) -> String {
+pub(super) fn describe_buckets(buckets: &BTreeSet<String>) -> String {
     match buckets.first() {
         Some(name) if buckets.len() == 1 => name.clone(),
         _ => format!("{} buckets", buckets.len()),

@@ -4,33 +4,36 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{BucketCopy, SiteBucket};
-use cairn_gateway_protocol::bucket_settings::describe;
+use cairn_gateway_protocol::bucket_settings::describe_setting;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
-use cairn_gateway_protocol::xml::Document;
-use cairn_storage_api::meta::record::Setting;
+use cairn_gateway_protocol::xml::XmlDocument;
+use cairn_storage_api::meta::record::BucketSetting;
 use http::Method;
 use serde_json::Value;
 
-use super::plan::{Plan, Side, Step, replacing};
-use super::site::State;
-use crate::declare::Call;
+use super::plan::{SiteSide, SiteSyncPlan, SiteSyncStep, describe_replaced_parts};
+use super::site::SiteState;
+use crate::declare::UnsignedRequest;
 
 /// Plans the versioning that replication needs at the source. It cannot be undone, so the operator must ask for it.
-pub(super) fn versioning(plan: &mut Plan, from: &State, names: &BTreeSet<String>, may_enable: bool) {
+pub(super) fn plan_versioning(plan: &mut SiteSyncPlan, from: &SiteState, names: &BTreeSet<String>, may_enable: bool) {
     for (name, _) in from.buckets.iter().filter(|(name, bucket)| names.contains(*name) && !bucket.versioned) {
         let item = format!("buckets.{name}");
         if !may_enable {
-            plan.block(name, &format!("replication needs versioning; pass --enable-versioning, or --except {item}"));
+            plan.block_bucket(
+                name,
+                &format!("replication needs versioning; pass --enable-versioning, or --except {item}"),
+            );
         }
-        let mut document = Document::new("VersioningConfiguration");
+        let mut document = XmlDocument::new("VersioningConfiguration");
         document.text("Status", "Enabled");
-        let call = Call::s3(Method::PUT, name, "versioning").with_body(document.finish());
-        plan.push(&item, "enable versioning at this site", false, Step::Send(Side::Source, call));
+        let call = UnsignedRequest::for_bucket(Method::PUT, name, "versioning").with_body(document.finish());
+        plan.add_change(&item, "enable versioning at this site", false, SiteSyncStep::Send(SiteSide::Source, call));
     }
 }
 
 /// `to` is the destination's state after the identities were copied.
-pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<String>) {
+pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState, names: &BTreeSet<String>) {
     if to.site.level < from.site.level {
         plan.problems.push(format!("the other site is below cluster level {}; upgrade it first", from.site.level));
     }
@@ -43,61 +46,67 @@ pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<S
         plan.left_out.extend(bucket.left_out.iter().map(|setting| format!("{item}.{setting}")));
         let old = to.buckets.get(name);
         if bucket.unfinished || old.is_some_and(|old| old.unfinished) {
-            plan.block(name, "a fork or a restore is still filling it; finish that first");
+            plan.block_bucket(name, "a fork or a restore is still filling it; finish that first");
         }
-        let new = wanted(plan, name, &bucket.copy, old);
-        if block(&new).union(block(&bucket.copy)) != block(&new) {
-            plan.block(name, "it could become public without its public_access_block; do not except that");
+        let new = desired_settings(plan, name, &bucket.copy, old);
+        if public_access_block(&new).union(public_access_block(&bucket.copy)) != public_access_block(&new) {
+            plan.block_bucket(name, "it could become public without its public_access_block; do not except that");
         }
         // The setting is stored only while ACLs are enabled.
-        if new.settings.contains_key(describe(Setting::OwnershipControls).name) {
+        if new.settings.contains_key(describe_setting(BucketSetting::OwnershipControls).name) {
             plan.warnings.push(format!(
                 "{item} has ACLs enabled, so its replicas belong to the replication user, and only identity policies \
                  give access to them; set its object ownership to BucketOwnerEnforced"
             ));
         }
-        for user in users_of(&new)
+        for user in owner_and_grantees(&new)
             .iter()
             .filter(|user| from.site.users.contains_key(*user) && !to.site.users.contains_key(*user))
         {
-            plan.block(name, &format!("its owner, ACL or grants need users.{user}, which is left out"));
+            plan.block_bucket(name, &format!("its owner, ACL or grants need users.{user}, which is left out"));
         }
         if let Some(description) =
-            old.map_or_else(|| Some("create".to_owned()), |old| compare(plan, name, &old.copy, &new))
+            old.map_or_else(|| Some("create".to_owned()), |old| diff_settings(plan, name, &old.copy, &new))
         {
-            plan.push(&item, description, old.is_some(), Step::at_destination(routes::copy_bucket(name, &new)));
+            plan.add_change(
+                &item,
+                description,
+                old.is_some(),
+                SiteSyncStep::at_destination(routes::copy_bucket(name, &new)),
+            );
         }
     }
 }
 
 /// Returns the source's settings, with the destination's own in place of those that `--except` names.
-fn wanted(plan: &Plan, name: &str, source: &BucketCopy, old: Option<&SiteBucket>) -> BucketCopy {
-    let is_kept = |setting: &str| plan.is_excepted("buckets", &format!("{name}.{setting}"));
+fn desired_settings(plan: &SiteSyncPlan, name: &str, source: &BucketCopy, old: Option<&SiteBucket>) -> BucketCopy {
+    let is_excepted = |setting: &str| plan.is_excepted("buckets", &format!("{name}.{setting}"));
     let (mut new, old) = (source.clone(), old.map(|old| old.copy.clone()).unwrap_or_default());
-    new.settings.retain(|setting, _| !is_kept(setting));
-    new.settings.extend(old.settings.into_iter().filter(|(setting, _)| is_kept(setting)));
-    new.settings.insert(describe(Setting::Versioning).name.to_owned(), hex::encode("Enabled"));
-    if is_kept("quota") {
+    new.settings.retain(|setting, _| !is_excepted(setting));
+    new.settings.extend(old.settings.into_iter().filter(|(setting, _)| is_excepted(setting)));
+    new.settings.insert(describe_setting(BucketSetting::Versioning).name.to_owned(), hex::encode("Enabled"));
+    if is_excepted("quota") {
         (new.quota_bytes, new.quota_objects) = (old.quota_bytes, old.quota_objects);
     }
-    if is_kept("owner") && !old.owner.is_empty() {
+    if is_excepted("owner") && !old.owner.is_empty() {
         new.owner = old.owner;
     }
     new
 }
 
 /// Returns the owner and the grantees. An ACL and grants are JSON lists, whose entries begin with the grantee.
-fn users_of(bucket: &BucketCopy) -> BTreeSet<String> {
-    let lists =
-        [Setting::Acl, Setting::Grants].into_iter().filter_map(|setting| bucket.settings.get(describe(setting).name));
+fn owner_and_grantees(bucket: &BucketCopy) -> BTreeSet<String> {
+    let lists = [BucketSetting::Acl, BucketSetting::Grants]
+        .into_iter()
+        .filter_map(|setting| bucket.settings.get(describe_setting(setting).name));
     let entries = lists.flat_map(|text| serde_json::from_str::<Vec<Value>>(text).unwrap_or_default());
     entries.filter_map(|entry| entry[0].as_str().map(str::to_owned)).chain([bucket.owner.clone()]).collect()
 }
 
-fn compare(plan: &mut Plan, name: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
+fn diff_settings(plan: &mut SiteSyncPlan, name: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
     let item = format!("buckets.{name}");
     if old.owner != new.owner {
-        plan.block(
+        plan.block_bucket(
             name,
             &format!(
                 "it belongs to {} at the other site, not to {}; delete it there, or pass --except {item}.owner \
@@ -106,9 +115,12 @@ fn compare(plan: &mut Plan, name: &str, old: &BucketCopy, new: &BucketCopy) -> O
             ),
         );
     }
-    let lock = describe(Setting::ObjectLock).name;
+    let lock = describe_setting(BucketSetting::ObjectLock).name;
     if old.settings.contains_key(lock) && !new.settings.contains_key(lock) {
-        plan.block(name, &format!("the other site's Object Lock cannot be disabled; pass --except {item}.{lock}"));
+        plan.block_bucket(
+            name,
+            &format!("the other site's Object Lock cannot be disabled; pass --except {item}.{lock}"),
+        );
     }
     let names: BTreeSet<_> = old.settings.keys().chain(new.settings.keys()).collect();
     let changes = names.into_iter().filter_map(|name| match (old.settings.get(name), new.settings.get(name)) {
@@ -117,13 +129,16 @@ fn compare(plan: &mut Plan, name: &str, old: &BucketCopy, new: &BucketCopy) -> O
         (_, None) => Some(format!("remove {name}")),
         _ => Some(format!("replace {name}")),
     });
-    let quota = replacing([("quota", (old.quota_bytes, old.quota_objects) != (new.quota_bytes, new.quota_objects))]);
+    let quota = describe_replaced_parts([(
+        "quota",
+        (old.quota_bytes, old.quota_objects) != (new.quota_bytes, new.quota_objects),
+    )]);
     Some(changes.chain(quota).collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
 }
 
 /// Decodes a bucket's public access block. As at the server, an unreadable one blocks everything.
-fn block(bucket: &BucketCopy) -> PublicAccessBlock {
+fn public_access_block(bucket: &BucketCopy) -> PublicAccessBlock {
     let decode =
         |text| serde_json::from_slice(&hex::decode(text).unwrap_or_default()).unwrap_or(PublicAccessBlock::ALL);
-    bucket.settings.get(describe(Setting::PublicAccessBlock).name).map(decode).unwrap_or_default()
+    bucket.settings.get(describe_setting(BucketSetting::PublicAccessBlock).name).map(decode).unwrap_or_default()
 }

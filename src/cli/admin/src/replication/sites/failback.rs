@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 
-use super::apply::{Outcome, describe};
-use super::plan::{Plan, Side, check_exceptions};
-use super::rules::{Link, Role};
-use super::site::{Site, State};
-use super::{Common, buckets, identities, objects};
+use super::apply::{SiteSyncOutcome, describe_buckets};
+use super::plan::{SiteSide, SiteSyncPlan, check_exceptions};
+use super::rules::{ReplicationLink, SiteRole};
+use super::site::{SiteConnection, SiteState};
+use super::{SiteCommandArgs, buckets, identities, objects};
 
 #[derive(Debug, Args)]
-pub struct Arguments {
+pub struct FailbackArgs {
     #[command(flatten)]
-    common: Common,
+    common: SiteCommandArgs,
 
     /// Enable versioning, which replication needs, on the buckets that lack it. That cannot be undone.
     #[arg(long)]
@@ -32,60 +32,70 @@ pub struct Arguments {
     standby_name: Option<String>,
 }
 
-pub async fn run(Arguments { common, enable_versioning, accept_missing, standby_name }: Arguments) -> Result<()> {
-    let (mut standby, target) = (Site::open(&common.endpoint).await?, &common.target);
-    let mut names = standby.state.select(&common)?;
+pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, standby_name }: FailbackArgs) -> Result<()> {
+    let (mut standby, target) = (SiteConnection::connect(&common.endpoint).await?, &common.target);
+    let mut names = standby.state.select_buckets(&common)?;
     let role = |name: &String| standby.state.role(name, target);
-    if let Some(name) = names.iter().find(|name| role(name) == Some(Role::Primary)) {
+    if let Some(name) = names.iter().find(|name| role(name) == Some(SiteRole::Primary)) {
         bail!("this site is the primary for {name}; run the command at the standby");
     }
     let since_ms = names.iter().filter_map(|name| role(name)?.failover_ms()).min();
-    let mut primary = standby.open_target(target, &common.other.site).await?;
-    let own_name = &primary.state.name_of_standby(standby_name.as_deref(), &common.endpoint.endpoint)?;
-    let mut outcome = Outcome::default();
+    let mut primary = standby.connect_to_target(target, &common.other.site).await?;
+    let local_name = &primary.state.name_of_standby(standby_name.as_deref(), &common.endpoint.url)?;
+    let mut outcome = SiteSyncOutcome::default();
 
     if let Some(since_ms) = since_ms {
         check_exceptions(&common.other.except, [&standby.state, &primary.state])?;
-        outcome.warnings.extend(identities::never_copied(&standby.state, &primary.state, target));
+        outcome.warnings.extend(identities::describe_uncopied_items(&standby.state, &primary.state, target));
         // The primary never stopped serving a bucket that it replicates and that was not failed over.
-        names.retain(|name| role(name).and_then(Role::failover_ms).is_some() || !primary.state.sends(name, own_name));
+        names.retain(|name| {
+            role(name).and_then(SiteRole::failover_ms).is_some() || !primary.state.replicates_to(name, local_name)
+        });
         // Only a new primary is known to lack identities because they were lost, and not because they were revoked.
-        let shared_until_ms =
-            if names.iter().any(|name| !primary.state.rules(name, own_name).is_empty()) { since_ms } else { 0 };
-        let make_plan = |plan: &mut Plan, from: &State, to: &State| {
-            buckets::versioning(plan, from, &names, enable_versioning);
-            let to = identities::plan(plan, from, to, shared_until_ms);
-            buckets::plan(plan, from, &to, &names);
-            let back = Link { sender: from, side: Side::Source, target };
-            connect(plan, &back, &Link { sender: &to, side: Side::Destination, target: own_name }, &names);
+        let shared_until_ms = if names.iter().any(|name| !primary.state.rules_to_target(name, local_name).is_empty()) {
+            since_ms
+        } else {
+            0
         };
-        outcome.converge(&common, &mut standby, Some(&mut primary), make_plan).await?;
+        let build_plan = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| {
+            buckets::plan_versioning(plan, from, &names, enable_versioning);
+            let to = identities::plan_copy(plan, from, to, shared_until_ms);
+            buckets::plan_copy(plan, from, &to, &names);
+            let back = ReplicationLink { sender: from, side: SiteSide::Source, target };
+            plan_two_way_replication(
+                plan,
+                &back,
+                &ReplicationLink { sender: &to, side: SiteSide::Destination, target: local_name },
+                &names,
+            );
+        };
+        outcome.converge(&common, &mut standby, Some(&mut primary), build_plan).await?;
     } else {
         names.retain(|name| role(name).is_some());
-        let is_repeated = !names.is_empty() && names.iter().all(|name| primary.state.sends(name, own_name));
+        let is_repeated = !names.is_empty() && names.iter().all(|name| primary.state.replicates_to(name, local_name));
         ensure!(
             is_repeated,
             "this site has not taken over from {target}; run `cairn replication failover {target}{}` first",
-            common.endpoint.flags()
+            common.endpoint.command_flags()
         );
         outcome.left_out.insert("identities and settings, because the failback was already made".to_owned());
     }
     if !common.dry_run {
-        let mut lacks = Vec::new();
-        for (sender, receiver) in [(&standby, target), (&primary, own_name)] {
-            lacks.extend(objects::deliver(&mut outcome, sender, receiver, &names).await?);
+        let mut shortfalls = Vec::new();
+        for (sender, receiver) in [(&standby, target), (&primary, local_name)] {
+            shortfalls.extend(objects::resync_to_target(&mut outcome, sender, receiver, &names).await?);
         }
-        outcome.verified = lacks.is_empty();
+        outcome.verified = shortfalls.is_empty();
         ensure!(
             outcome.verified || accept_missing,
             "{}; to fail back anyway, pass --accept-missing",
-            lacks.join(", and ")
+            shortfalls.join(", and ")
         );
-        outcome.warnings.extend(lacks);
+        outcome.warnings.extend(shortfalls);
         // The clients will find these buckets at the primary, so they do not stop the failback.
         for name in primary
             .state
-            .eligible(own_name, &common.other.except)
+            .eligible_buckets(local_name, &common.other.except)
             .difference(&names)
             .filter(|_| common.buckets.is_empty())
         {
@@ -97,42 +107,59 @@ pub async fn run(Arguments { common, enable_versioning, accept_missing, standby_
     }
     if since_ms.is_some() && !common.dry_run {
         // The objects may have taken hours, during which this site still served the clients.
-        standby.read().await?;
-        primary.read().await?;
-        let is_new = |name: &String| !primary.state.sends(name, own_name);
-        if let Some(name) = standby.state.select(&common)?.into_iter().find(is_new) {
+        standby.refresh_state().await?;
+        primary.refresh_state().await?;
+        let is_new = |name: &String| !primary.state.replicates_to(name, local_name);
+        if let Some(name) = standby.state.select_buckets(&common)?.into_iter().find(is_new) {
             bail!("the bucket {name} was created meanwhile; repeat the command");
         }
-        let make_plan = |plan: &mut Plan, from: &State, to: &State| {
-            let to = identities::plan(plan, from, to, 0);
-            buckets::plan(plan, from, &to, &names);
-            let link = Link { sender: from, side: Side::Source, target };
-            names.iter().for_each(|name| link.rule(plan, name, Role::Standby, None));
+        let build_plan = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| {
+            let to = identities::plan_copy(plan, from, to, 0);
+            buckets::plan_copy(plan, from, &to, &names);
+            let link = ReplicationLink { sender: from, side: SiteSide::Source, target };
+            names.iter().for_each(|name| link.plan_rule(plan, name, SiteRole::Standby, None));
         };
-        outcome.converge(&common, &mut standby, Some(&mut primary), make_plan).await?;
+        outcome.converge(&common, &mut standby, Some(&mut primary), build_plan).await?;
     }
     let verdict = match outcome.verified {
         true => "Verified: each site has every version that the other had when the command began.",
         false => "NOT VERIFIED: some versions may be at one site only.",
     };
-    outcome.finish(&common, &format!("{verdict}\nFailed back {}. Point the clients at {target}.", describe(&names)));
+    outcome.print_summary(
+        &common,
+        &format!("{verdict}\nFailed back {}. Point the clients at {target}.", describe_buckets(&names)),
+    );
     Ok(())
 }
 
 /// Plans replication in both directions: `back` from the standby, and `forward` from the primary.
-fn connect(plan: &mut Plan, back: &Link<'_>, forward: &Link<'_>, names: &BTreeSet<String>) {
+fn plan_two_way_replication(
+    plan: &mut SiteSyncPlan,
+    back: &ReplicationLink<'_>,
+    forward: &ReplicationLink<'_>,
+    names: &BTreeSet<String>,
+) {
     let (standby, primary) = (back.sender, forward.sender);
-    back.grant(plan, primary, names);
-    forward.grant(plan, standby, names);
+    back.plan_replica_policy(plan, primary, names);
+    forward.plan_replica_policy(plan, standby, names);
     for name in names {
-        back.take_over(plan, name, !primary.sends(name, forward.target) || primary.is_restored(name, forward.target));
-        let is_unrelated = standby.rules(name, back.target).is_empty()
-            && primary.rules(name, forward.target).is_empty()
+        back.plan_takeover(
+            plan,
+            name,
+            !primary.replicates_to(name, forward.target) || primary.is_restored(name, forward.target),
+        );
+        let is_unrelated = standby.rules_to_target(name, back.target).is_empty()
+            && primary.rules_to_target(name, forward.target).is_empty()
             && primary.buckets.get(name).is_some_and(|bucket| !bucket.empty);
-        forward.rule(plan, name, Role::Primary, is_unrelated.then_some("each site created a bucket of this name"));
-        back.approve(plan, primary, name);
-        forward.approve(plan, standby, name);
+        forward.plan_rule(
+            plan,
+            name,
+            SiteRole::Primary,
+            is_unrelated.then_some("each site created a bucket of this name"),
+        );
+        back.plan_approval(plan, primary, name);
+        forward.plan_approval(plan, standby, name);
     }
-    let only_there = primary.items_missing_from(standby, &plan.except);
-    plan.left_out.extend(only_there.iter().map(|item| format!("{item} (only at {})", back.target)));
+    let only_at_primary = primary.items_missing_from(standby, &plan.exceptions);
+    plan.left_out.extend(only_at_primary.iter().map(|item| format!("{item} (only at {})", back.target)));
 }

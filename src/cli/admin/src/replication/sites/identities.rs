@@ -3,41 +3,41 @@
 //! A key that only the destination has may have been revoked, so it is removed, and such a user is disabled. Groups and
 //! policies that only the destination has stay: no copied user has them.
 
-use cairn_gateway_admin_types::call::Raw;
-use cairn_gateway_admin_types::identities::Renaming;
+use cairn_gateway_admin_types::call::RawBody;
+use cairn_gateway_admin_types::identities::RenameRequest;
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_admin_types::site::{Site, SiteRights, SiteUser};
+use cairn_gateway_admin_types::site::{SiteDescription, SiteRights, SiteUser};
 use cairn_gateway_policy::builtin;
 
-use super::plan::{Plan, Step, replacing};
-use super::rules::GRANT;
-use super::site::State;
+use super::plan::{SiteSyncPlan, SiteSyncStep, describe_replaced_parts};
+use super::rules::REPLICATION_POLICY_NAME;
+use super::site::SiteState;
 
 /// Plans the changes, and returns the destination's state after them.
 ///
 /// A user or key that the source has had since before `shared_until_ms` came from the destination. If it is missing
 /// there it was revoked, and copying it back needs `--overwrite`.
-pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, shared_until_ms: u64) -> State {
+pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState, shared_until_ms: u64) -> SiteState {
     plan.left_out.extend(from.site.left_out.iter().cloned());
-    let mut planner = Planner { plan, from: &from.site, to: to.clone(), shared_until_ms };
-    planner.except_replication_users();
-    planner.rename_users();
-    planner.revoke();
-    planner.policies_and_groups();
+    let mut planner = IdentityPlanner { plan, from: &from.site, to: to.clone(), shared_until_ms };
+    planner.exclude_replication_users();
+    planner.plan_user_renames();
+    planner.revoke_missing_identities();
+    planner.plan_policies_and_groups();
     for (name, user) in &from.site.users {
         if !planner.plan.is_excepted("users", name) {
-            planner.user(name, user);
+            planner.plan_user(name, user);
         }
     }
-    planner.keys();
+    planner.plan_keys();
     planner.to
 }
 
 /// Plans only that keys stop working at `to` if they do not work at `from`. No such change depends on another, so they
 /// are safe where the full plan is not, and a later full plan builds on them.
-pub(super) fn plan_revocations(plan: &mut Plan, from: &State, to: &State) {
-    let mut planner = Planner { plan, from: &from.site, to: to.clone(), shared_until_ms: 0 };
-    planner.except_replication_users();
+pub(super) fn plan_revocations(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState) {
+    let mut planner = IdentityPlanner { plan, from: &from.site, to: to.clone(), shared_until_ms: 0 };
+    planner.exclude_replication_users();
     let (from, to) = (&from.site, &to.site);
     let is_rotated = |key: &String| from.digests.get(key).is_some_and(|digest| to.digests.get(key) != Some(digest));
     for (name, old) in &to.users {
@@ -48,73 +48,78 @@ pub(super) fn plan_revocations(plan: &mut Plan, from: &State, to: &State) {
         let source = from.users.get(name).filter(|user| old.can_become(user)).or_else(renamed);
         let item = format!("users.{name}");
         if source.is_none_or(|user| user.rights.disabled) {
-            plan.push(&item, "disable", true, Step::at_destination(routes::switch_user(name, "disable")));
+            plan.add_change(&item, "disable", true, SiteSyncStep::at_destination(routes::switch_user(name, "disable")));
         } else if old.first_key.as_ref().is_some_and(is_rotated) {
-            let step = Step::User { name: name.clone(), user: Box::new(old.clone()), secret_of: old.first_key.clone() };
-            plan.push(&item, "replace secret", true, step);
+            let step = SiteSyncStep::CopyUser {
+                name: name.clone(),
+                user: Box::new(old.clone()),
+                secret_of: old.first_key.clone(),
+            };
+            plan.add_change(&item, "replace secret", true, step);
         }
     }
     for (name, old) in &to.keys {
         let is_revoked = from.keys.get(name).is_none_or(|key| key.disabled) || is_rotated(name);
         if is_revoked && !(old.disabled || plan.is_excepted("keys", name) || plan.is_excepted("users", &old.user)) {
-            plan.push(
+            plan.add_change(
                 &format!("keys.{name}"),
                 "disable",
                 true,
-                Step::at_destination(routes::switch_key(name, "disable")),
+                SiteSyncStep::at_destination(routes::switch_key(name, "disable")),
             );
         }
     }
 }
 
-/// Describes root's additional keys, the roles and the identity providers of `from`. `place` names `to`.
-pub(super) fn never_copied(from: &State, to: &State, place: &str) -> Vec<String> {
+/// Describes root's additional keys, the roles and the identity providers of `from`. `site_label` names `to`.
+pub(super) fn describe_uncopied_items(from: &SiteState, to: &SiteState, site_label: &str) -> Vec<String> {
     let describe = |item: &String| {
         if to.site.left_out.contains(item) {
-            format!("{item} is never copied; {place} has its own, which was not compared")
+            format!("{item} is never copied; {site_label} has its own, which was not compared")
         } else if item.starts_with("keys.") {
             format!(
-                "{item} is never copied, so it does not work at {place}; give the application its own user with \
+                "{item} is never copied, so it does not work at {site_label}; give the application its own user with \
                  `cairn key create --app NAME --bucket BUCKET`"
             )
         } else {
-            format!("{item} is never copied; create it at {place}")
+            format!("{item} is never copied; create it at {site_label}")
         }
     };
     from.site.left_out.iter().map(describe).collect()
 }
 
-struct Planner<'a> {
-    plan: &'a mut Plan,
-    from: &'a Site,
-    to: State,
+struct IdentityPlanner<'a> {
+    plan: &'a mut SiteSyncPlan,
+    from: &'a SiteDescription,
+    to: SiteState,
     shared_until_ms: u64,
 }
 
-impl Planner<'_> {
+impl IdentityPlanner<'_> {
     /// Leaves out a user who exists at one site only so that the other can replicate to it.
-    fn except_replication_users(&mut self) {
-        let uses = |site: &Site, key: &str| site.targets.values().any(|target| target.access_key == key);
+    fn exclude_replication_users(&mut self) {
+        let uses = |site: &SiteDescription, key: &str| site.targets.values().any(|target| target.access_key == key);
         for (sender, receiver, is_forward) in [(self.from, &self.to.site, true), (&self.to.site, self.from, false)] {
             for key in sender.targets.values().map(|target| &target.access_key) {
-                let is_shared = sender.owner_of(key).is_some() || !is_forward && uses(receiver, key);
+                let is_shared = sender.key_owner(key).is_some() || !is_forward && uses(receiver, key);
                 if let Some(user) =
-                    receiver.owner_of(key).filter(|user| !is_shared && !self.plan.is_excepted("users", user))
+                    receiver.key_owner(key).filter(|user| !is_shared && !self.plan.is_excepted("users", user))
                 {
-                    self.plan.except.push(format!("users.{user}"));
+                    self.plan.exceptions.push(format!("users.{user}"));
                     self.plan.left_out.push(format!("users.{user} (one site's own replication user)"));
                 }
             }
         }
     }
 
-    fn rename_users(&mut self) {
+    fn plan_user_renames(&mut self) {
         for (name, user) in &self.from.users {
             let users = &mut self.to.site.users;
             if users.contains_key(name) || self.plan.is_excepted("users", name) {
                 continue;
             }
-            let old = users.iter().find(|(old, own)| own.id == user.id && !self.plan.is_excepted("users", old));
+            let old =
+                users.iter().find(|(old, candidate)| candidate.id == user.id && !self.plan.is_excepted("users", old));
             let Some((old, moved)) = old.map(|(old, _)| old.clone()).and_then(|old| users.remove_entry(&old)) else {
                 continue;
             };
@@ -122,52 +127,68 @@ impl Planner<'_> {
             let owners = self.to.buckets.values_mut().map(|bucket| &mut bucket.copy.owner);
             let references = self.to.site.keys.values_mut().map(|key| &mut key.user).chain(owners);
             references.filter(|user| **user == old).for_each(|user| user.clone_from(name));
-            let call = routes::rename_user(&old, &Renaming { name: Some(name.clone()), path: None });
-            self.plan.push(&format!("users.{old}"), format!("rename to {name}"), true, Step::at_destination(call));
+            let call = routes::rename_user(&old, &RenameRequest { name: Some(name.clone()), path: None });
+            self.plan.add_change(
+                &format!("users.{old}"),
+                format!("rename to {name}"),
+                true,
+                SiteSyncStep::at_destination(call),
+            );
         }
     }
 
-    fn revoke(&mut self) {
+    fn revoke_missing_identities(&mut self) {
         let (plan, from, to) = (&mut *self.plan, self.from, &mut self.to.site);
         for (name, user) in &to.users {
             if !(from.users.contains_key(name) || user.rights.disabled || plan.is_excepted("users", name)) {
-                let step = Step::at_destination(routes::switch_user(name, "disable"));
-                plan.push(&format!("users.{name}"), "disable, because the other site does not have it", true, step);
+                let step = SiteSyncStep::at_destination(routes::switch_user(name, "disable"));
+                plan.add_change(
+                    &format!("users.{name}"),
+                    "disable, because the other site does not have it",
+                    true,
+                    step,
+                );
             }
         }
         to.keys.retain(|name, key| {
-            let is_current = from.owner_of(name).map_or(!from.users.contains_key(&key.user), |user| *user == key.user);
+            let is_current = from.key_owner(name).map_or(!from.users.contains_key(&key.user), |user| *user == key.user);
             let stays = is_current || plan.is_excepted("keys", name) || plan.is_excepted("users", &key.user);
             if !stays {
                 let description = format!("remove, because {} does not have it at the other site", key.user);
-                plan.push(&format!("keys.{name}"), description, true, Step::at_destination(routes::remove_key(name)));
+                plan.add_change(
+                    &format!("keys.{name}"),
+                    description,
+                    true,
+                    SiteSyncStep::at_destination(routes::remove_key(name)),
+                );
             }
             stays
         });
     }
 
-    fn policies_and_groups(&mut self) {
+    fn plan_policies_and_groups(&mut self) {
         for (name, text) in &self.from.policies {
             let (item, old) = (format!("policies.{name}"), self.to.site.policies.get(name));
             if old == Some(text) || self.plan.is_excepted("policies", name) {
                 continue;
             }
-            if old.is_none() && builtin::find(name).is_some() {
+            if old.is_none() && builtin::find_builtin_policy(name).is_some() {
                 self.plan.problems.push(format!("{item}: a policy of this name is now built in; use another name"));
             }
-            let step = Step::at_destination(routes::put_policy(name, &Raw(text.clone().into())));
-            self.plan.push(&item, if old.is_some() { "replace document" } else { "create" }, old.is_some(), step);
+            let step = SiteSyncStep::at_destination(routes::put_policy(name, &RawBody(text.clone().into())));
+            self.plan.add_change(&item, if old.is_some() { "replace document" } else { "create" }, old.is_some(), step);
             self.to.site.policies.insert(name.clone(), text.clone());
         }
         for (name, group) in &self.from.groups {
             let (item, old) = (format!("groups.{name}"), self.to.site.groups.get(name));
-            let description = old.map_or_else(|| Some("create".to_owned()), |old| replacing(rights(old, group)));
+            let description =
+                old.map_or_else(|| Some("create".to_owned()), |old| describe_replaced_parts(diff_rights(old, group)));
             if let Some(description) = description.filter(|_| !self.plan.is_excepted("groups", name)) {
-                self.plan.push(
+                self.plan.add_change(
                     &item,
                     description,
                     old.is_some(),
-                    Step::at_destination(routes::copy_group(name, group)),
+                    SiteSyncStep::at_destination(routes::copy_group(name, group)),
                 );
                 self.check_policies(&item, group);
                 self.to.site.groups.insert(name.clone(), group.clone());
@@ -182,26 +203,29 @@ impl Planner<'_> {
         self.plan.problems.extend(missing.map(|name| format!("{item}: it needs policies.{name}, which is left out")));
     }
 
-    fn user(&mut self, name: &str, user: &SiteUser) {
+    fn plan_user(&mut self, name: &str, user: &SiteUser) {
         let item = format!("users.{name}");
         if self.to.site.users.get(name).is_some_and(|old| !old.can_become(user)) {
             self.remove_namesake(&item, name);
         }
         let (old, mut user) = (self.to.site.users.get(name), user.clone());
-        user.rights.inline.remove(GRANT);
-        user.rights
-            .inline
-            .extend(old.and_then(|old| old.rights.inline.get(GRANT)).map(|text| (GRANT.to_owned(), text.clone())));
-        let secret_of = user.first_key.clone().filter(|key| old.is_none() || self.has_other_secret(key));
+        user.rights.inline.remove(REPLICATION_POLICY_NAME);
+        user.rights.inline.extend(
+            old.and_then(|old| old.rights.inline.get(REPLICATION_POLICY_NAME))
+                .map(|text| (REPLICATION_POLICY_NAME.to_owned(), text.clone())),
+        );
+        let secret_of = user.first_key.clone().filter(|key| old.is_none() || self.has_different_secret(key));
         let (description, overwrites) = match old {
-            None => self.creation(user.created_ms, user.rights.disabled),
+            None => self.describe_creation(user.created_ms, user.rights.disabled),
             Some(old) => {
-                let more = [
+                let other_parts = [
                     ("groups", old.groups != user.groups),
                     ("tags", old.tags != user.tags),
                     ("secret", secret_of.is_some()),
                 ];
-                let Some(description) = replacing(rights(&old.rights, &user.rights).into_iter().chain(more)) else {
+                let Some(description) =
+                    describe_replaced_parts(diff_rights(&old.rights, &user.rights).into_iter().chain(other_parts))
+                else {
                     return;
                 };
                 (description, true)
@@ -217,11 +241,11 @@ impl Planner<'_> {
             self.check_key(&item, key, name);
         }
         self.to.site.users.insert(name.to_owned(), user.clone());
-        self.plan.push(
+        self.plan.add_change(
             &item,
             description,
             overwrites,
-            Step::User { name: name.to_owned(), user: Box::new(user), secret_of },
+            SiteSyncStep::CopyUser { name: name.to_owned(), user: Box::new(user), secret_of },
         );
     }
 
@@ -232,52 +256,57 @@ impl Planner<'_> {
                 "{item}: a different user of this name owns {bucket} at the other site; rename that user, or pass --except {item}"
             ));
         }
-        self.plan.push(
+        self.plan.add_change(
             item,
             "remove a different user of this name",
             true,
-            Step::at_destination(routes::remove_user(name)),
+            SiteSyncStep::at_destination(routes::remove_user(name)),
         );
         self.to.site.users.remove(name);
         self.to.site.keys.retain(|_, key| key.user != name);
     }
 
-    fn keys(&mut self) {
+    fn plan_keys(&mut self) {
         for (name, key) in &self.from.keys {
             if self.plan.is_excepted("keys", name) || self.plan.is_excepted("users", &key.user) {
                 continue;
             }
             let is_user_disabled = self.from.users.get(&key.user).is_some_and(|user| user.rights.disabled);
             let (description, overwrites) = match self.to.site.keys.get(name) {
-                None => self.creation(key.created_ms, key.disabled || is_user_disabled),
+                None => self.describe_creation(key.created_ms, key.disabled || is_user_disabled),
                 Some(old) => {
                     let parts = [
                         ("user", old.user != key.user),
-                        (status(key.disabled), old.disabled != key.disabled),
-                        ("secret", self.has_other_secret(name)),
+                        (status_change_label(key.disabled), old.disabled != key.disabled),
+                        ("secret", self.has_different_secret(name)),
                         ("expiry", old.expires_ms != key.expires_ms),
                         ("policy", old.policy != key.policy),
                         ("description", old.description != key.description),
                     ];
-                    let Some(description) = replacing(parts) else { continue };
+                    let Some(description) = describe_replaced_parts(parts) else { continue };
                     (description, true)
                 }
             };
             let item = format!("keys.{name}");
             self.check_key(&item, name, &key.user);
             self.to.site.keys.insert(name.clone(), key.clone());
-            self.plan.push(&item, description, overwrites, Step::Key { name: name.clone(), key: key.clone() });
+            self.plan.add_change(
+                &item,
+                description,
+                overwrites,
+                SiteSyncStep::CopyKey { name: name.clone(), key: key.clone() },
+            );
         }
     }
 
     /// Describes the creation of a user or key, and returns whether it needs `--overwrite`.
-    fn creation(&self, created_ms: u64, is_disabled: bool) -> (String, bool) {
+    fn describe_creation(&self, created_ms: u64, is_disabled: bool) -> (String, bool) {
         let was_revoked = created_ms < self.shared_until_ms && !is_disabled;
-        let doubt = "create, although it is older than the failover and may have been revoked at the primary";
-        (if was_revoked { doubt } else { "create" }.to_owned(), was_revoked)
+        let revoked_warning = "create, although it is older than the failover and may have been revoked at the primary";
+        (if was_revoked { revoked_warning } else { "create" }.to_owned(), was_revoked)
     }
 
-    fn has_other_secret(&self, key: &str) -> bool {
+    fn has_different_secret(&self, key: &str) -> bool {
         self.from.digests.get(key).is_none_or(|digest| self.to.site.digests.get(key) != Some(digest))
     }
 
@@ -288,7 +317,7 @@ impl Planner<'_> {
                 .push(format!("{item}: the secret of {key} cannot be decrypted; give the key a new secret"));
         }
         let owner =
-            self.to.site.owner_of(key).map(String::as_str).or(self.to.site.root_keys.contains(key).then_some("root"));
+            self.to.site.key_owner(key).map(String::as_str).or(self.to.site.root_keys.contains(key).then_some("root"));
         if let Some(owner) = owner.filter(|owner| *owner != user) {
             self.plan.problems.push(format!(
                 "{item}: {key} belongs to {owner} at the other site; remove it there, or pass --except {item}"
@@ -297,16 +326,16 @@ impl Planner<'_> {
     }
 }
 
-fn rights(old: &SiteRights, new: &SiteRights) -> [(&'static str, bool); 4] {
+fn diff_rights(old: &SiteRights, new: &SiteRights) -> [(&'static str, bool); 4] {
     let SiteRights { path, disabled, policies, inline } = new;
     [
-        (status(*disabled), old.disabled != *disabled),
+        (status_change_label(*disabled), old.disabled != *disabled),
         ("policies", old.policies != *policies),
         ("inline policies", old.inline != *inline),
         ("path", old.path != *path),
     ]
 }
 
-fn status(is_disabled: bool) -> &'static str {
+fn status_change_label(is_disabled: bool) -> &'static str {
     if is_disabled { "status (disable)" } else { "status (enable)" }
 }

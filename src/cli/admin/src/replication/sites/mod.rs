@@ -29,13 +29,13 @@ pub mod standby;
 
 use std::path::PathBuf;
 
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::place::bucket_name;
+use cairn_cli_common::endpoint::AdminEndpoint;
+use cairn_cli_common::place::parse_bucket_name;
 use clap::Args;
 
 // Not doc comments, because clap would use them as the command's description.
 #[derive(Debug, Args)]
-pub struct OtherSite {
+pub struct OtherSiteArgs {
     /// Alias with the target's URL and root keys. Another URL also needs --target-endpoint [default: with --alias, the
     /// alias that has the target's name and URL]
     #[arg(long, value_name = "NAME")]
@@ -52,9 +52,9 @@ pub struct OtherSite {
 }
 
 #[derive(Debug, Args)]
-pub struct Pairing {
+pub struct SitePairArgs {
     #[command(flatten)]
-    site: OtherSite,
+    site: OtherSiteArgs,
 
     /// Identities and settings that may differ between the sites, such as users.monitor or buckets.logs.lifecycle.
     ///
@@ -66,13 +66,13 @@ pub struct Pairing {
 }
 
 #[derive(Debug, Args)]
-struct Common {
+struct SiteCommandArgs {
     /// The other site, by its name in this cluster's --replication-target.
     #[arg(value_name = "TARGET")]
     target: String,
 
     /// The buckets [default: all that --replication-allow lets use the target]
-    #[arg(value_name = "BUCKET", value_parser = bucket_name)]
+    #[arg(value_name = "BUCKET", value_parser = parse_bucket_name)]
     buckets: Vec<String>,
 
     /// Print the changes without making them.
@@ -90,10 +90,10 @@ struct Common {
     yes: bool,
 
     #[command(flatten)]
-    other: Pairing,
+    other: SitePairArgs,
 
     #[command(flatten)]
-    endpoint: Endpoint,
+    endpoint: AdminEndpoint,
 }
 
 #[cfg(test)]

@@ -8,25 +8,25 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use cairn_cli_common::error::format_error_chain;
 
-use super::apply::{FailedChange, Outcome};
-use super::plan::Plan;
-use super::site::{Site, State};
-use super::{Common, identities};
+use super::apply::{FailedChange, SiteSyncOutcome};
+use super::plan::SiteSyncPlan;
+use super::site::{SiteConnection, SiteState};
+use super::{SiteCommandArgs, identities};
 
-/// Applies `make_plan` to as many of `names` as possible, and adds the obstacles to the outcome's problems. Returns the
+/// Applies `build_plan` to as many of `names` as possible, and adds the obstacles to the outcome's problems. Returns the
 /// buckets that are up to date, or `None` if the identities are not.
 pub(super) async fn converge(
-    outcome: &mut Outcome,
-    common: &Common,
-    (from, to): (&mut Site, &mut Site),
+    outcome: &mut SiteSyncOutcome,
+    common: &SiteCommandArgs,
+    (from, to): (&mut SiteConnection, &mut SiteConnection),
     mut names: BTreeSet<String>,
-    make_plan: impl Fn(&mut Plan, &State, &State, &BTreeSet<String>),
+    build_plan: impl Fn(&mut SiteSyncPlan, &SiteState, &SiteState, &BTreeSet<String>),
 ) -> Result<Option<BTreeSet<String>>> {
     // Each repetition has fewer buckets.
     loop {
-        let (mut trial, count) = (Plan::new(&common.other.except), names.len());
-        make_plan(&mut trial, &from.state, &to.state, &names);
-        for (bucket, problem) in trial.blocked {
+        let (mut trial, count) = (SiteSyncPlan::new(&common.other.except), names.len());
+        build_plan(&mut trial, &from.state, &to.state, &names);
+        for (bucket, problem) in trial.blocked_buckets {
             names.remove(&bucket);
             outcome.problems.push(problem);
         }
@@ -37,7 +37,7 @@ pub(super) async fn converge(
             outcome.problems.extend(trial.problems);
             break;
         }
-        let plan_rest = |plan: &mut Plan, from: &State, to: &State| make_plan(plan, from, to, &names);
+        let plan_rest = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
         let Err(error) = outcome.converge(common, from, Some(&mut *to), plan_rest).await else {
             return Ok(Some(names));
         };
@@ -48,7 +48,7 @@ pub(super) async fn converge(
     }
     let mut failed = BTreeSet::new();
     loop {
-        let plan_rest = |plan: &mut Plan, from: &State, to: &State| {
+        let plan_rest = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| {
             identities::plan_revocations(plan, from, to);
             plan.changes.retain(|change| !failed.contains(&change.item));
         };
@@ -58,11 +58,15 @@ pub(super) async fn converge(
 }
 
 /// Records a failed change, reads both sites again, and returns the change's item. Passes any other error on.
-async fn record_failure(outcome: &mut Outcome, error: anyhow::Error, sites: [&mut Site; 2]) -> Result<String> {
+async fn record_failure(
+    outcome: &mut SiteSyncOutcome,
+    error: anyhow::Error,
+    sites: [&mut SiteConnection; 2],
+) -> Result<String> {
     let Some(item) = error.downcast_ref::<FailedChange>().map(|change| change.item.clone()) else { return Err(error) };
     outcome.problems.push(format_error_chain(&error));
     for site in sites {
-        site.read().await?;
+        site.refresh_state().await?;
     }
     Ok(item)
 }

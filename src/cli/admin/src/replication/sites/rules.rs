@@ -3,25 +3,27 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow};
-use cairn_gateway_admin_types::call::Raw;
+use cairn_gateway_admin_types::call::RawBody;
 use cairn_gateway_admin_types::replication::DestinationApproval;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::SiteTarget;
 use cairn_gateway_protocol::xml::{read_replication, write_replication};
 use cairn_storage_api::meta::record::MAX_INLINE_POLICIES_LEN;
-use cairn_storage_api::meta::replication::{Configuration, Destination, DestinationForm, FilterForm, Rule, RuleForm};
+use cairn_storage_api::meta::replication::{
+    DestinationSyntax, FilterSyntax, ReplicationConfig, ReplicationDestination, ReplicationRule, RuleSyntax,
+};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::plan::{Plan, Side, Step};
-use super::site::State;
-use crate::declare::Call;
+use super::plan::{SiteSide, SiteSyncPlan, SiteSyncStep};
+use super::site::SiteState;
+use crate::declare::UnsignedRequest;
 
 /// The inline policy that lets a user receive replicas. Each site has its own.
-pub(super) const GRANT: &str = "cairn-replication";
+pub(super) const REPLICATION_POLICY_NAME: &str = "cairn-replication";
 
 /// Enough to send and to verify. None of these deletes a version, weakens a retention or changes a bucket.
-const ACTIONS: &[&str] = &[
+const REPLICATION_ACTIONS: &[&str] = &[
     "s3:AbortMultipartUpload",
     "s3:DeleteObject",
     "s3:DeleteObjectVersionTagging",
@@ -46,7 +48,7 @@ const ACTIONS: &[&str] = &[
 
 /// The part that a bucket plays in its pair. It is stored in the id of its rule, so the text never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum SiteRole {
     Primary,
     /// A standby that has served the clients since this time, by its own clock.
     FailedOver {
@@ -56,8 +58,8 @@ pub(super) enum Role {
     Standby,
 }
 
-impl Role {
-    fn id(self, target: &str, cluster: &str) -> String {
+impl SiteRole {
+    fn rule_id(self, target: &str, cluster: &str) -> String {
         match self {
             Self::Primary => format!("cairn-primary:{target}:{cluster}"),
             Self::FailedOver { since_ms } => format!("cairn-failover-{since_ms}:{target}"),
@@ -65,7 +67,7 @@ impl Role {
         }
     }
 
-    fn of(rule: &Rule) -> Option<Self> {
+    fn from_rule(rule: &ReplicationRule) -> Option<Self> {
         match rule.id.split_once(':')?.0 {
             "cairn-primary" => Some(Self::Primary),
             "cairn-standby" => Some(Self::Standby),
@@ -78,39 +80,41 @@ impl Role {
     }
 }
 
-impl State {
+impl SiteState {
     /// Returns `None` if the rules cannot be decoded.
-    fn configuration(&self, bucket: &str) -> Option<Configuration> {
+    fn replication_configuration(&self, bucket: &str) -> Option<ReplicationConfig> {
         match self.buckets.get(bucket).and_then(|bucket| bucket.replication.as_ref()) {
-            Some(text) => Configuration::decode(&hex::decode(text).ok()?),
-            None => Some(Configuration::default()),
+            Some(text) => ReplicationConfig::decode(&hex::decode(text).ok()?),
+            None => Some(ReplicationConfig::default()),
         }
     }
 
     /// Returns the bucket's rules for its namesake at `target`.
-    pub fn rules(&self, bucket: &str, target: &str) -> Vec<Rule> {
-        let all = self.configuration(bucket).unwrap_or_default().rules.into_iter();
-        all.filter(|rule| rule.destination.target == target && rule.destination.bucket == bucket).collect()
+    pub fn rules_to_target(&self, bucket: &str, target: &str) -> Vec<ReplicationRule> {
+        let all_rules = self.replication_configuration(bucket).unwrap_or_default().rules.into_iter();
+        all_rules.filter(|rule| rule.destination.target == target && rule.destination.bucket == bucket).collect()
     }
 
-    pub fn role(&self, bucket: &str, target: &str) -> Option<Role> {
-        self.rules(bucket, target).iter().find_map(Role::of)
+    pub fn role(&self, bucket: &str, target: &str) -> Option<SiteRole> {
+        self.rules_to_target(bucket, target).iter().find_map(SiteRole::from_rule)
     }
 
     /// Returns whether the bucket replicates to `target`. That is not so after a restore, or in a new cluster.
-    pub fn sends(&self, bucket: &str, target: &str) -> bool {
-        self.rules(bucket, target).iter().any(|rule| rule.enabled)
+    pub fn replicates_to(&self, bucket: &str, target: &str) -> bool {
+        self.rules_to_target(bucket, target).iter().any(|rule| rule.enabled)
     }
 
     /// Returns whether the bucket became a primary in another cluster, from whose backup this one was restored.
     pub fn is_restored(&self, bucket: &str, target: &str) -> bool {
-        let own = Role::Primary.id(target, &self.site.cluster);
-        self.rules(bucket, target).iter().any(|rule| Role::of(rule) == Some(Role::Primary) && rule.id != own)
+        let own_rule_id = SiteRole::Primary.rule_id(target, &self.site.cluster);
+        self.rules_to_target(bucket, target)
+            .iter()
+            .any(|rule| SiteRole::from_rule(rule) == Some(SiteRole::Primary) && rule.id != own_rule_id)
     }
 
     /// Returns the buckets that may use `target`, and that `except` does not name.
-    pub fn eligible(&self, target: &str, except: &[String]) -> BTreeSet<String> {
-        let is_allowed = |name: &str| self.site.targets.get(target).is_some_and(|target| target.allows(name));
+    pub fn eligible_buckets(&self, target: &str, except: &[String]) -> BTreeSet<String> {
+        let is_allowed = |name: &str| self.site.targets.get(target).is_some_and(|target| target.allows_bucket(name));
         self.buckets
             .keys()
             .filter(|name| is_allowed(name) && !except.contains(&format!("buckets.{name}")))
@@ -120,72 +124,89 @@ impl State {
 
     /// Returns a bucket for which this site has taken over from another, if there is one.
     pub fn failed_over_bucket(&self) -> Option<&String> {
-        let is_failover = |rule: &Rule| Role::of(rule).and_then(Role::failover_ms).is_some();
-        self.buckets
-            .keys()
-            .find(|bucket| self.configuration(bucket).is_some_and(|own| own.rules.iter().any(is_failover)))
+        let is_failover = |rule: &ReplicationRule| SiteRole::from_rule(rule).and_then(SiteRole::failover_ms).is_some();
+        self.buckets.keys().find(|bucket| {
+            self.replication_configuration(bucket)
+                .is_some_and(|configuration| configuration.rules.iter().any(is_failover))
+        })
     }
 }
 
 /// One direction of replication.
-pub(super) struct Link<'a> {
-    pub sender: &'a State,
+pub(super) struct ReplicationLink<'a> {
+    pub sender: &'a SiteState,
     /// The sender's side in the plan.
-    pub side: Side,
+    pub side: SiteSide,
     /// The sender's name for the receiver.
     pub target: &'a str,
 }
 
-impl Link<'_> {
-    /// Plans the one rule that sends everything in `bucket`. Rules for other destinations stay. A `doubt` makes the
+impl ReplicationLink<'_> {
+    /// Plans the one rule that sends everything in `bucket`. Rules for other destinations stay. A `overwrite_reason` makes the
     /// change need `--overwrite`.
-    pub fn rule(&self, plan: &mut Plan, bucket: &str, role: Role, doubt: Option<&str>) {
-        self.put(plan, bucket, (role, role == Role::Primary), doubt);
+    pub fn plan_rule(&self, plan: &mut SiteSyncPlan, bucket: &str, role: SiteRole, overwrite_reason: Option<&str>) {
+        self.plan_put_rule(plan, bucket, (role, role == SiteRole::Primary), overwrite_reason);
     }
 
     /// Plans the rule that queues a standby's writes for the primary. A repeated failover keeps its time.
     ///
     /// The standby's existing versions came from the primary, so they are offered only if that `has_lost_data`. A resync
     /// alone would leave out noncurrent delete markers.
-    pub fn take_over(&self, plan: &mut Plan, bucket: &str, has_lost_data: bool) {
+    pub fn plan_takeover(&self, plan: &mut SiteSyncPlan, bucket: &str, has_lost_data: bool) {
         let since_ms =
-            self.sender.role(bucket, self.target).and_then(Role::failover_ms).unwrap_or(self.sender.site.now_ms);
-        self.put(plan, bucket, (Role::FailedOver { since_ms }, has_lost_data), None);
+            self.sender.role(bucket, self.target).and_then(SiteRole::failover_ms).unwrap_or(self.sender.site.now_ms);
+        self.plan_put_rule(plan, bucket, (SiteRole::FailedOver { since_ms }, has_lost_data), None);
     }
 
-    fn put(&self, plan: &mut Plan, bucket: &str, (role, existing_objects): (Role, bool), doubt: Option<&str>) {
-        let (item, target, old) = (format!("buckets.{bucket}"), self.target, self.sender.rules(bucket, self.target));
-        let is_whole = |rule: &Rule| rule.prefix.is_empty() && rule.tags.is_empty() && rule.delete_markers;
-        let id = role.id(target, &self.sender.site.cluster);
-        let is_active = |rule: &Rule| rule.enabled && !rule.paused && (rule.existing_objects || !existing_objects);
-        if matches!(&old[..], [rule] if rule.id == id && is_whole(rule) && is_active(rule)) {
+    fn plan_put_rule(
+        &self,
+        plan: &mut SiteSyncPlan,
+        bucket: &str,
+        (role, existing_objects): (SiteRole, bool),
+        overwrite_reason: Option<&str>,
+    ) {
+        let (item, target, old) =
+            (format!("buckets.{bucket}"), self.target, self.sender.rules_to_target(bucket, self.target));
+        let covers_bucket =
+            |rule: &ReplicationRule| rule.prefix.is_empty() && rule.tags.is_empty() && rule.delete_markers;
+        let id = role.rule_id(target, &self.sender.site.cluster);
+        let is_active =
+            |rule: &ReplicationRule| rule.enabled && !rule.paused && (rule.existing_objects || !existing_objects);
+        if matches!(&old[..], [rule] if rule.id == id && covers_bucket(rule) && is_active(rule)) {
             return;
         }
-        let doubt = doubt.or((!old.iter().all(is_whole)).then_some("its present rules send only a part of it"));
+        let overwrite_reason =
+            overwrite_reason.or((!old.iter().all(covers_bucket)).then_some("its present rules send only a part of it"));
         let mut description = match role {
-            Role::Primary => format!("replicate to {target}"),
-            Role::FailedOver { .. } if existing_objects => format!("send all versions to {target}"),
-            Role::FailedOver { .. } => format!("take over, and replicate to {target}"),
-            Role::Standby => format!("hand back to {target}"),
+            SiteRole::Primary => format!("replicate to {target}"),
+            SiteRole::FailedOver { .. } if existing_objects => format!("send all versions to {target}"),
+            SiteRole::FailedOver { .. } => format!("take over, and replicate to {target}"),
+            SiteRole::Standby => format!("hand back to {target}"),
         };
-        description.extend(doubt.map(|doubt| format!(", although {doubt}")));
-        match self.document(bucket, (role, existing_objects), old.first()) {
+        description.extend(overwrite_reason.map(|overwrite_reason| format!(", although {overwrite_reason}")));
+        match self.build_rules_document(bucket, (role, existing_objects), old.first()) {
             Ok(document) => {
-                let call = Call::s3(Method::PUT, bucket, "replication").with_body(document);
-                plan.push(&item, description, doubt.is_some(), Step::Send(self.side, call));
+                let call = UnsignedRequest::for_bucket(Method::PUT, bucket, "replication").with_body(document);
+                plan.add_change(&item, description, overwrite_reason.is_some(), SiteSyncStep::Send(self.side, call));
             }
-            Err(error) => plan.block(bucket, &format!("it cannot replicate to {target}: {error}")),
+            Err(error) => plan.block_bucket(bucket, &format!("it cannot replicate to {target}: {error}")),
         }
     }
 
-    fn document(&self, bucket: &str, (role, existing_objects): (Role, bool), old: Option<&Rule>) -> Result<String> {
-        let mut configuration = self.sender.configuration(bucket).context("its rules need a newer `cairn` command")?;
-        let destination = Destination { target: self.target.to_owned(), bucket: bucket.to_owned() };
+    fn build_rules_document(
+        &self,
+        bucket: &str,
+        (role, existing_objects): (SiteRole, bool),
+        old: Option<&ReplicationRule>,
+    ) -> Result<String> {
+        let mut configuration =
+            self.sender.replication_configuration(bucket).context("its rules need a newer `cairn` command")?;
+        let destination = ReplicationDestination { target: self.target.to_owned(), bucket: bucket.to_owned() };
         configuration.rules.retain(|rule| rule.destination != destination);
-        let highest = configuration.rules.iter().map(|rule| rule.priority).max().unwrap_or(0);
-        configuration.rules.push(Rule {
-            id: role.id(self.target, &self.sender.site.cluster),
-            priority: old.map_or(highest.saturating_add(1), |old| old.priority),
+        let max_priority = configuration.rules.iter().map(|rule| rule.priority).max().unwrap_or(0);
+        configuration.rules.push(ReplicationRule {
+            id: role.rule_id(self.target, &self.sender.site.cluster),
+            priority: old.map_or(max_priority.saturating_add(1), |old| old.priority),
             enabled: true,
             prefix: String::new(),
             tags: Vec::new(),
@@ -193,17 +214,17 @@ impl Link<'_> {
             existing_objects,
             destination,
             storage_class: old.and_then(|old| old.storage_class.clone()),
-            form: RuleForm {
-                filter: FilterForm::Empty,
-                destination: DestinationForm::Arn,
+            form: RuleSyntax {
+                filter: FilterSyntax::Empty,
+                destination: DestinationSyntax::Arn,
                 existing_objects: true,
-                ..RuleForm::default()
+                ..RuleSyntax::default()
             },
             paused: false,
             extras: Vec::new(),
         });
         let document = write_replication(&configuration).finish();
-        let usable = self.sender.site.targets.iter().filter(|(_, target)| target.allows(bucket));
+        let usable = self.sender.site.targets.iter().filter(|(_, target)| target.allows_bucket(bucket));
         let usable: Vec<_> = usable.map(|(name, _)| name.as_str()).collect();
         read_replication(document.as_bytes(), &usable).map_err(|error| anyhow!("{}", error.message()))?;
         Ok(document)
@@ -213,27 +234,29 @@ impl Link<'_> {
     /// be one user who was created at each site separately, or `--except` must name the bucket's owner.
     ///
     /// A pair with one owner gets no approval, so that it stops if someone else takes the name at `receiver`.
-    pub fn approve(&self, plan: &mut Plan, receiver: &State, bucket: &str) {
+    pub fn plan_approval(&self, plan: &mut SiteSyncPlan, receiver: &SiteState, bucket: &str) {
         let (item, destination) = (format!("buckets.{bucket}"), format!("{}/{bucket}", self.target));
-        let (Some(own), Some(other)) = (self.sender.buckets.get(bucket), receiver.buckets.get(bucket)) else { return };
-        let (owner, other_owner) = (&own.copy.owner, &other.copy.owner);
+        let (Some(local_bucket), Some(other)) = (self.sender.buckets.get(bucket), receiver.buckets.get(bucket)) else {
+            return;
+        };
+        let (owner, other_owner) = (&local_bucket.copy.owner, &other.copy.owner);
         let users = self.sender.site.users.get(owner).zip(receiver.site.users.get(other_owner));
-        if !own.unapproved.contains(&destination) || users.is_some_and(|(one, other)| one.id == other.id) {
+        if !local_bucket.unapproved.contains(&destination) || users.is_some_and(|(one, other)| one.id == other.id) {
             return;
         }
         // Unless it is excepted, the plan gives a user the same keys at both sites, or fails.
         let is_one_user = owner == other_owner && !plan.is_excepted("users", owner);
         if is_one_user || plan.is_excepted("buckets", &format!("{bucket}.owner")) {
             let approval = DestinationApproval { target: self.target.to_owned(), destination: bucket.to_owned() };
-            let step = Step::Send(self.side, routes::approve_replication(bucket, &approval).into());
-            plan.push(&item, format!("approve replication to {destination}"), false, step);
+            let step = SiteSyncStep::Send(self.side, routes::approve_replication(bucket, &approval).into());
+            plan.add_change(&item, format!("approve replication to {destination}"), false, step);
         } else {
             plan.warnings.push(format!("{item} is held, because {destination} has another owner; see `cairn status`"));
         }
     }
 
     /// Plans the policy that lets the sender's key write replicas into `buckets` at `receiver`.
-    pub fn grant(&self, plan: &mut Plan, receiver: &State, buckets: &BTreeSet<String>) {
+    pub fn plan_replica_policy(&self, plan: &mut SiteSyncPlan, receiver: &SiteState, buckets: &BTreeSet<String>) {
         let target = self.target;
         let Some(SiteTarget { access_key, buckets: allowed, .. }) = self.sender.site.targets.get(target) else {
             return plan.problems.push(format!("the target {target} is not configured on every gateway"));
@@ -241,7 +264,7 @@ impl Link<'_> {
         if receiver.site.root_keys.contains(access_key) {
             return plan.warnings.push(format!("the replication key for {target} is root's there, so the sender could destroy it; use the key of a new user"));
         }
-        let owner = receiver.site.owner_of(access_key).and_then(|name| receiver.site.users.get_key_value(name));
+        let owner = receiver.site.key_owner(access_key).and_then(|name| receiver.site.users.get_key_value(name));
         let Some((name, user)) = owner else {
             return plan.problems.push(format!(
                 "the replication key for {target} belongs to no user who is or would be there; run `cairn user add \
@@ -252,36 +275,47 @@ impl Link<'_> {
         if user.rights.disabled || receiver.site.keys.get(access_key).is_some_and(|key| key.disabled) {
             plan.problems.push(format!("{item}: replication to {target} needs this user and its key; enable them"));
         }
-        let old =
-            user.rights.inline.get(GRANT).and_then(|text| serde_json::from_str::<Value>(text).ok()).unwrap_or_default();
+        let old = user
+            .rights
+            .inline
+            .get(REPLICATION_POLICY_NAME)
+            .and_then(|text| serde_json::from_str::<Value>(text).ok())
+            .unwrap_or_default();
         let granted: BTreeSet<String> =
             serde_json::from_value(old["Statement"]["Resource"].clone()).unwrap_or_default();
-        let patterns: BTreeSet<_> = allowed.iter().flat_map(|pattern| resources(pattern)).collect();
-        let exact = policy(&buckets.iter().flat_map(|bucket| resources(bucket)).chain(granted).collect());
+        let patterns: BTreeSet<_> = allowed.iter().flat_map(|pattern| bucket_arns(pattern)).collect();
+        let exact_policy =
+            replication_policy(&buckets.iter().flat_map(|bucket| bucket_arns(bucket)).chain(granted).collect());
         // An inline policy holds about 150 names. Beyond that, the patterns of --replication-allow stand in for them.
-        let new = if old == policy(&patterns) || exact.to_string().len() > MAX_INLINE_POLICIES_LEN {
-            policy(&patterns)
+        let new = if old == replication_policy(&patterns) || exact_policy.to_string().len() > MAX_INLINE_POLICIES_LEN {
+            replication_policy(&patterns)
         } else {
-            exact
+            exact_policy
         };
-        let others = user.rights.inline.iter().filter(|(name, _)| *name != GRANT).map(|(_, text)| text.len());
-        if others.sum::<usize>() + new.to_string().len() > MAX_INLINE_POLICIES_LEN {
+        let other_policy_lens =
+            user.rights.inline.iter().filter(|(name, _)| *name != REPLICATION_POLICY_NAME).map(|(_, text)| text.len());
+        if other_policy_lens.sum::<usize>() + new.to_string().len() > MAX_INLINE_POLICIES_LEN {
             plan.problems.push(format!(
                 "{item}: its inline policies cannot name all buckets; use a prefix in --replication-allow"
             ));
         }
         if new != old {
-            let side = if matches!(self.side, Side::Source) { Side::Destination } else { Side::Source };
-            let call = routes::put_inline("users", name, GRANT, &Raw(new.to_string().into()));
-            plan.push(&item, format!("allow writing replicas at {target}"), false, Step::Send(side, call.into()));
+            let side = if matches!(self.side, SiteSide::Source) { SiteSide::Destination } else { SiteSide::Source };
+            let call = routes::put_inline("users", name, REPLICATION_POLICY_NAME, &RawBody(new.to_string().into()));
+            plan.add_change(
+                &item,
+                format!("allow writing replicas at {target}"),
+                false,
+                SiteSyncStep::Send(side, call.into()),
+            );
         }
     }
 }
 
-fn resources(bucket: &str) -> [String; 2] {
+fn bucket_arns(bucket: &str) -> [String; 2] {
     [format!("arn:aws:s3:::{bucket}"), format!("arn:aws:s3:::{bucket}/*")]
 }
 
-fn policy(resources: &BTreeSet<String>) -> Value {
-    json!({ "Version": "2012-10-17", "Statement": { "Effect": "Allow", "Action": ACTIONS, "Resource": resources } })
+fn replication_policy(resources: &BTreeSet<String>) -> Value {
+    json!({ "Version": "2012-10-17", "Statement": { "Effect": "Allow", "Action": REPLICATION_ACTIONS, "Resource": resources } })
 }

@@ -3,139 +3,142 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::endpoint::{Endpoint, is_same_url};
+use cairn_cli_common::endpoint::{AdminEndpoint, is_same_url};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{self, SiteBucket, SiteTarget};
-use cairn_gateway_remote::code_of;
+use cairn_gateway_remote::s3_error_code;
 use futures::{StreamExt, stream};
 
-use super::{Common, OtherSite};
-use crate::declare::{Client, call_api};
+use super::{OtherSiteArgs, SiteCommandArgs};
+use crate::declare::{RetryingClient, call_api};
 
-pub(super) const NO_KEYS: &str = "set CAIRN_TARGET_ACCESS_KEY and CAIRN_TARGET_SECRET_KEY to the target's root keys, \
+pub(super) const MISSING_KEYS_HINT: &str = "set CAIRN_TARGET_ACCESS_KEY and CAIRN_TARGET_SECRET_KEY to the target's root keys, \
                                   or pass --target-alias with an alias that has them";
 
 const CONCURRENT_READS: usize = 8;
 
 /// A cluster's state when it was last read.
 #[derive(Clone, Default)]
-pub(super) struct State {
-    pub site: site::Site,
+pub(super) struct SiteState {
+    pub site: site::SiteDescription,
     pub buckets: BTreeMap<String, SiteBucket>,
 }
 
-pub(super) struct Site {
-    pub endpoint: Endpoint,
-    pub client: Client,
-    pub state: State,
+pub(super) struct SiteConnection {
+    pub endpoint: AdminEndpoint,
+    pub client: RetryingClient,
+    pub state: SiteState,
     /// Both sites hash their secrets with the same salt.
     salt: String,
 }
 
-pub(super) fn target_keys() -> Option<(String, String)> {
+pub(super) fn target_keys_from_env() -> Option<(String, String)> {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     variable("CAIRN_TARGET_ACCESS_KEY").zip(variable("CAIRN_TARGET_SECRET_KEY"))
 }
 
-impl Site {
-    pub async fn open(endpoint: &Endpoint) -> Result<Self> {
-        Self::with_salt(endpoint.clone(), hex::encode(rand::random::<[u8; 16]>())).await
+impl SiteConnection {
+    pub async fn connect(endpoint: &AdminEndpoint) -> Result<Self> {
+        Self::connect_with_salt(endpoint.clone(), hex::encode(rand::random::<[u8; 16]>())).await
     }
 
-    async fn with_salt(endpoint: Endpoint, salt: String) -> Result<Self> {
-        let mut site = Self { client: Client::as_root(&endpoint)?, endpoint, state: State::default(), salt };
-        site.read().await?;
+    async fn connect_with_salt(endpoint: AdminEndpoint, salt: String) -> Result<Self> {
+        let mut site =
+            Self { client: RetryingClient::connect_as_root(&endpoint)?, endpoint, state: SiteState::default(), salt };
+        site.refresh_state().await?;
         Ok(site)
     }
 
     /// Returns the endpoint of the target's alias, if it has one. The name alone is not enough, because an unrelated
     /// cluster must never receive the secrets.
-    fn alias_of(&self, target: &str, options: &OtherSite) -> Result<Option<Endpoint>> {
-        let url = self.url_of(target, options)?;
+    fn target_alias_endpoint(&self, target: &str, options: &OtherSiteArgs) -> Result<Option<AdminEndpoint>> {
+        let url = self.target_url(target, options)?;
         if let Some(name) = &options.target_alias {
-            let other = self.endpoint.other_by_alias(name)?;
-            let own_url = &other.endpoint;
+            let other = self.endpoint.for_other_alias(name)?;
+            let alias_url = &other.url;
             ensure!(
-                is_same_url(own_url, url),
-                "the alias {name} is {own_url}, but the target {target} is {url}; if both are the same cluster, pass the \
+                is_same_url(alias_url, url),
+                "the alias {name} is {alias_url}, but the target {target} is {url}; if both are the same cluster, pass the \
                  alias's URL as --target-endpoint"
             );
             return Ok(Some(other));
         }
-        let namesake = self.endpoint.alias().and_then(|_| self.endpoint.other_by_alias(target).ok());
-        Ok(namesake.filter(|other| is_same_url(&other.endpoint, url)))
+        let same_name_alias = self.endpoint.alias().and_then(|_| self.endpoint.for_other_alias(target).ok());
+        Ok(same_name_alias.filter(|other| is_same_url(&other.url, url)))
     }
 
-    fn url_of<'a>(&'a self, target: &str, options: &'a OtherSite) -> Result<&'a str> {
+    fn target_url<'a>(&'a self, target: &str, options: &'a OtherSiteArgs) -> Result<&'a str> {
         Ok(options.target_endpoint.as_ref().unwrap_or(&self.state.target(target)?.endpoint))
     }
 
-    pub fn has_keys_for(&self, target: &str, options: &OtherSite) -> Result<bool> {
-        Ok(target_keys().is_some() || self.alias_of(target, options)?.is_some())
+    pub fn has_keys_for(&self, target: &str, options: &OtherSiteArgs) -> Result<bool> {
+        Ok(target_keys_from_env().is_some() || self.target_alias_endpoint(target, options)?.is_some())
     }
 
     /// Returns the endpoint of a target. Its keys are empty if neither an alias nor the environment has any.
-    pub fn endpoint_of(&self, target: &str, options: &OtherSite) -> Result<Endpoint> {
-        let (url, ca) = (self.url_of(target, options)?, self.endpoint.given_options().ca.clone());
-        let from_variables = || self.endpoint.other(url, target_keys().unwrap_or_default(), ca);
-        let mut endpoint = self.alias_of(target, options)?.unwrap_or_else(from_variables);
+    pub fn target_endpoint(&self, target: &str, options: &OtherSiteArgs) -> Result<AdminEndpoint> {
+        let (url, ca) = (self.target_url(target, options)?, self.endpoint.explicit_options().ca.clone());
+        let from_variables = || self.endpoint.for_other_cluster(url, target_keys_from_env().unwrap_or_default(), ca);
+        let mut endpoint = self.target_alias_endpoint(target, options)?.unwrap_or_else(from_variables);
         if options.target_ca.is_some() {
             endpoint.connection.ca.clone_from(&options.target_ca);
         }
         Ok(endpoint)
     }
 
-    pub async fn open_target(&self, target: &str, options: &OtherSite) -> Result<Self> {
-        let endpoint = self.endpoint_of(target, options)?;
-        ensure!(self.has_keys_for(target, options)?, "no keys for {target} at {}; {NO_KEYS}", endpoint.endpoint);
-        let other = Self::with_salt(endpoint, self.salt.clone()).await?;
-        let url = &other.endpoint.endpoint;
+    pub async fn connect_to_target(&self, target: &str, options: &OtherSiteArgs) -> Result<Self> {
+        let endpoint = self.target_endpoint(target, options)?;
+        ensure!(self.has_keys_for(target, options)?, "no keys for {target} at {}; {MISSING_KEYS_HINT}", endpoint.url);
+        let other = Self::connect_with_salt(endpoint, self.salt.clone()).await?;
+        let url = &other.endpoint.url;
         ensure!(other.state.site.cluster != self.state.site.cluster, "the target at {url} is this cluster itself");
         Ok(other)
     }
 
-    pub async fn read(&mut self) -> Result<()> {
-        self.state = read(&self.client, &self.salt).await.map_err(|error| {
-            let hint = match code_of(&error) {
+    pub async fn refresh_state(&mut self) -> Result<()> {
+        self.state = read_site_state(&self.client, &self.salt).await.map_err(|error| {
+            let hint = match s3_error_code(&error) {
                 Some("AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch") => ", which needs its root keys",
                 Some("MethodNotAllowed" | "InvalidBucketName" | "NoSuchBucket") => {
                     ", which must be Cairn at level 5 or above"
                 }
                 _ => "",
             };
-            error.context(format!("failed to read the site {}{hint}", self.endpoint.endpoint))
+            error.context(format!("failed to read the site {}{hint}", self.endpoint.url))
         })?;
         Ok(())
     }
 }
 
-async fn read(client: &Client, salt: &str) -> Result<State> {
-    let site = call_api(client, routes::site().with("salt", salt)).await?;
+async fn read_site_state(client: &RetryingClient, salt: &str) -> Result<SiteState> {
+    let site = call_api(client, routes::site().with_query("salt", salt)).await?;
     let read_bucket = |name: String| async move { (call_api(client, routes::site_bucket(&name)).await, name) };
     let mut responses = stream::iter(site.buckets.clone()).map(read_bucket).buffered(CONCURRENT_READS);
     let mut buckets = BTreeMap::new();
     while let Some((response, name)) = responses.next().await {
         match response {
             Ok(bucket) => buckets.extend([(name, bucket)]),
-            Err(error) if code_of(&error) == Some("NoSuchBucket") => {}
+            Err(error) if s3_error_code(&error) == Some("NoSuchBucket") => {}
             Err(error) => return Err(error.context(format!("bucket {name}"))),
         }
     }
-    Ok(State { site, buckets })
+    Ok(SiteState { site, buckets })
 }
 
-impl State {
+impl SiteState {
     pub fn target(&self, name: &str) -> Result<&SiteTarget> {
         self.site.targets.get(name).with_context(|| {
             let names: Vec<_> = self.site.targets.keys().map(String::as_str).collect();
-            let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            format!("there is no target {name} (configured: {known}); name it with --replication-target, and restart")
+            let configured = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+            format!(
+                "there is no target {name} (configured: {configured}); name it with --replication-target, and restart"
+            )
         })
     }
 
-    /// Returns the name by which this primary knows its standby at `url`, unless `given` is that name.
-    pub fn name_of_standby(&self, given: Option<&str>, url: &str) -> Result<String> {
-        if let Some(name) = given {
+    /// Returns the name by which this primary knows its standby at `url`, unless `given_name` is that name.
+    pub fn name_of_standby(&self, given_name: Option<&str>, url: &str) -> Result<String> {
+        if let Some(name) = given_name {
             return self.target(name).map(|_| name.to_owned()).context("at the primary");
         }
         let targets = &self.site.targets;
@@ -159,24 +162,24 @@ impl State {
     }
 
     /// Returns the buckets that a command is about. Fails if it names one that cannot use the target.
-    pub fn select(&self, common: &Common) -> Result<BTreeSet<String>> {
-        let (selected, problems) = self.select_usable(common)?;
+    pub fn select_buckets(&self, common: &SiteCommandArgs) -> Result<BTreeSet<String>> {
+        let (selected, problems) = self.select_usable_buckets(common)?;
         ensure!(problems.is_empty(), problems.join("; "));
         Ok(selected)
     }
 
-    /// Like [`Self::select`], but returns the problems of the named buckets unless no bucket is usable.
-    pub fn select_usable(&self, common: &Common) -> Result<(BTreeSet<String>, Vec<String>)> {
-        let Common { target: name, buckets, other, .. } = common;
+    /// Like [`Self::select_buckets`], but returns the problems of the named buckets unless no bucket is usable.
+    pub fn select_usable_buckets(&self, common: &SiteCommandArgs) -> Result<(BTreeSet<String>, Vec<String>)> {
+        let SiteCommandArgs { target: name, buckets, other, .. } = common;
         let (target, mut problems) = (self.target(name)?, Vec::new());
         for bucket in buckets {
             if !self.buckets.contains_key(bucket) {
                 problems.push(format!("there is no bucket {bucket}"));
-            } else if !target.allows(bucket) {
+            } else if !target.allows_bucket(bucket) {
                 problems.push(format!("{bucket} may not use {name}; add {name}={bucket} to --replication-allow"));
             }
         }
-        let mut selected = self.eligible(name, &other.except);
+        let mut selected = self.eligible_buckets(name, &other.except);
         selected.retain(|bucket| buckets.is_empty() || buckets.contains(bucket));
         ensure!(!selected.is_empty() || problems.is_empty(), problems.join("; "));
         ensure!(

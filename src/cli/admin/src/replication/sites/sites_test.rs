@@ -3,13 +3,13 @@
 use cairn_gateway_admin_types::site::{SiteBucket, SiteTarget, SiteUser};
 
 use super::identities;
-use super::plan::{Plan, Side, Step};
-use super::rules::{GRANT, Link};
-use super::site::State;
+use super::plan::{SiteSide, SiteSyncPlan, SiteSyncStep};
+use super::rules::{REPLICATION_POLICY_NAME, ReplicationLink};
+use super::site::SiteState;
 
 /// Returns a site with these users and first keys, which sends to the other site with the key `link`.
-fn site(users: &[(&str, &str)], link: &str) -> State {
-    let mut state = State::default();
+fn site_with_users(users: &[(&str, &str)], link: &str) -> SiteState {
+    let mut state = SiteState::default();
     for &(name, key) in users {
         let user =
             SiteUser { id: key.to_owned(), first_key: Some(key.to_owned()), created_ms: 5, ..SiteUser::default() };
@@ -22,45 +22,56 @@ fn site(users: &[(&str, &str)], link: &str) -> State {
     state
 }
 
-fn plan(from: &State, to: &State, shared_until_ms: u64) -> Plan {
-    let mut plan = Plan::default();
-    identities::plan(&mut plan, from, to, shared_until_ms);
+fn plan_identities(from: &SiteState, to: &SiteState, shared_until_ms: u64) -> SiteSyncPlan {
+    let mut plan = SiteSyncPlan::default();
+    identities::plan_copy(&mut plan, from, to, shared_until_ms);
     plan
 }
 
 #[test]
 fn a_shared_replication_user_is_copied_and_separate_ones_are_left_alone() {
-    assert_eq!(plan(&site(&[("replicator", "A")], "A"), &site(&[], "A"), 0).changes.len(), 1);
+    assert_eq!(
+        plan_identities(&site_with_users(&[("replicator", "A")], "A"), &site_with_users(&[], "A"), 0).changes.len(),
+        1
+    );
     for name in ["replicator", "another"] {
-        assert!(plan(&site(&[("replicator", "A")], "B"), &site(&[(name, "B")], "A"), 0).changes.is_empty());
+        assert!(
+            plan_identities(&site_with_users(&[("replicator", "A")], "B"), &site_with_users(&[(name, "B")], "A"), 0)
+                .changes
+                .is_empty()
+        );
     }
 }
 
 #[test]
 fn a_user_from_before_the_failover_is_not_revived_without_overwrite() {
-    let (standby, primary) = (site(&[("anna", "A")], ""), site(&[], ""));
-    assert!(plan(&standby, &primary, 5).check(false).is_ok());
-    assert!(plan(&standby, &primary, 6).check(false).is_err());
+    let (standby, primary) = (site_with_users(&[("anna", "A")], ""), site_with_users(&[], ""));
+    assert!(plan_identities(&standby, &primary, 5).ensure_applicable(false).is_ok());
+    assert!(plan_identities(&standby, &primary, 6).ensure_applicable(false).is_err());
 }
 
 #[test]
 fn a_namesake_is_replaced_unless_it_owns_a_bucket() {
-    let (from, mut to) = (site(&[("anna", "NEW")], ""), site(&[("anna", "OLD")], ""));
-    assert!(plan(&from, &to, 0).check(false).is_err() && plan(&from, &to, 0).check(true).is_ok());
+    let (from, mut to) = (site_with_users(&[("anna", "NEW")], ""), site_with_users(&[("anna", "OLD")], ""));
+    assert!(
+        plan_identities(&from, &to, 0).ensure_applicable(false).is_err()
+            && plan_identities(&from, &to, 0).ensure_applicable(true).is_ok()
+    );
     let mut bucket = SiteBucket::default();
     bucket.copy.owner = "anna".to_owned();
     to.buckets.insert("photos".to_owned(), bucket);
-    assert!(plan(&from, &to, 0).check(true).is_err());
+    assert!(plan_identities(&from, &to, 0).ensure_applicable(true).is_err());
 }
 
 #[test]
 fn a_grant_names_its_buckets_while_they_fit() {
     for (count, is_exact) in [(2, true), (1_000, false)] {
-        let (sender, mut receiver) = (site(&[], "A"), site(&[("replicator", "A")], ""));
-        let (link, mut plan) = (Link { sender: &sender, side: Side::Source, target: "other" }, Plan::default());
+        let (sender, mut receiver) = (site_with_users(&[], "A"), site_with_users(&[("replicator", "A")], ""));
+        let (link, mut plan) =
+            (ReplicationLink { sender: &sender, side: SiteSide::Source, target: "other" }, SiteSyncPlan::default());
         let buckets = (0..count).map(|number| format!("logs-{number}")).collect();
-        link.grant(&mut plan, &receiver, &buckets);
-        let Step::Send(Side::Destination, call) = plan.changes.remove(0).step else {
+        link.plan_replica_policy(&mut plan, &receiver, &buckets);
+        let SiteSyncStep::Send(SiteSide::Destination, call) = plan.changes.remove(0).step else {
             panic!("not sent to the receiver")
         };
         assert_eq!((call.body.contains("logs-1"), call.body.contains("logs-*")), (is_exact, !is_exact));
@@ -71,8 +82,8 @@ fn a_grant_names_its_buckets_while_they_fit() {
             .unwrap()
             .rights
             .inline
-            .insert(GRANT.to_owned(), call.body.to_string());
-        link.grant(&mut plan, &receiver, &buckets);
+            .insert(REPLICATION_POLICY_NAME.to_owned(), call.body.to_string());
+        link.plan_replica_policy(&mut plan, &receiver, &buckets);
         assert!(plan.changes.is_empty() && plan.problems.is_empty());
     }
 }

@@ -9,16 +9,16 @@ use anyhow::{Result, bail, ensure};
 use cairn_cli_common::error::format_error_chain;
 use clap::Args;
 
-use super::apply::{Outcome, describe};
-use super::plan::{Plan, Side, check_exceptions, lines};
-use super::rules::{GRANT, Link, Role};
-use super::site::{Site, State};
-use super::{Common, buckets, identities, objects, partial};
+use super::apply::{SiteSyncOutcome, describe_buckets};
+use super::plan::{SiteSide, SiteSyncPlan, check_exceptions, format_error_list};
+use super::rules::{REPLICATION_POLICY_NAME, ReplicationLink, SiteRole};
+use super::site::{SiteConnection, SiteState};
+use super::{SiteCommandArgs, buckets, identities, objects, partial};
 
 #[derive(Debug, Args)]
-pub struct Arguments {
+pub struct StandbyArgs {
     #[command(flatten)]
-    common: Common,
+    common: SiteCommandArgs,
 
     /// Enable versioning, which replication needs, on the buckets that lack it. That cannot be undone.
     #[arg(long)]
@@ -29,40 +29,45 @@ pub struct Arguments {
     adopt: bool,
 }
 
-pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> Result<()> {
-    let (mut primary, target) = (Site::open(&common.endpoint).await?, &common.target);
-    let (mut names, problems) = primary.state.select_usable(&common)?;
+pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) -> Result<()> {
+    let (mut primary, target) = (SiteConnection::connect(&common.endpoint).await?, &common.target);
+    let (mut names, problems) = primary.state.select_usable_buckets(&common)?;
     // A rule with this cluster's own id shows that an earlier run settled the direction.
     let is_established = primary.state.buckets.keys().any(|name| {
-        primary.state.role(name, target) == Some(Role::Primary) && !primary.state.is_restored(name, target)
+        primary.state.role(name, target) == Some(SiteRole::Primary) && !primary.state.is_restored(name, target)
     });
     ensure!(is_established || problems.is_empty(), problems.join("; "));
-    let is_standby = |name: &&String| primary.state.role(name, target).is_some_and(|role| role != Role::Primary);
+    let is_standby = |name: &&String| primary.state.role(name, target).is_some_and(|role| role != SiteRole::Primary);
     if let Some(name) = names.iter().find(is_standby) {
         bail!("this site is the standby for {name}; run the command at {target}, or `cairn replication failback` here");
     }
-    let mut standby = primary.open_target(target, &common.other.site).await?;
+    let mut standby = primary.connect_to_target(target, &common.other.site).await?;
     if let Some(name) = standby.state.failed_over_bucket() {
         bail!("{target} has taken over {name}, so its settings may be newer; run `cairn replication failback` there");
     }
     let sends_here = |name: &&String| {
-        standby.state.site.targets.keys().any(|own| standby.state.role(name, own) == Some(Role::Primary))
+        standby
+            .state
+            .site
+            .targets
+            .keys()
+            .any(|target_name| standby.state.role(name, target_name) == Some(SiteRole::Primary))
     };
     if let Some(name) = names.iter().find(sends_here) {
         bail!("{target} is the primary for {name}; run the command there");
     }
-    let doubt = why_target_may_be_newer(&primary.state, &standby.state, target, &names, is_established);
-    if let Some(reason) = doubt.filter(|_| !adopt) {
+    let newer_reason = why_target_may_be_newer(&primary.state, &standby.state, target, &names, is_established);
+    if let Some(reason) = newer_reason.filter(|_| !adopt) {
         bail!(
             "{target} may have newer data than this site: {reason}. If this site was restored or rebuilt, run `cairn \
              replication failover` and then `failback` at {target}. Otherwise pass --adopt, once"
         );
     }
-    let mut outcome = Outcome::default();
+    let mut outcome = SiteSyncOutcome::default();
     outcome.problems = problems;
     names.retain(|name| {
-        let doubt = why_bucket_may_be_newer(&primary.state, &standby.state, target, name).filter(|_| !adopt);
-        let Some(reason) = doubt else { return true };
+        let newer_reason = why_bucket_may_be_newer(&primary.state, &standby.state, target, name).filter(|_| !adopt);
+        let Some(reason) = newer_reason else { return true };
         outcome.problems.push(format!(
             "buckets.{name}: {target} may have newer data: {reason}; pass --adopt once, or --except buckets.{name}"
         ));
@@ -75,10 +80,16 @@ pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> R
                 outcome.problems.push(error.to_string());
                 names.clear();
             }
-            checked => checked?,
+            result => result?,
         }
     }
-    if !standby.state.site.targets.values().any(|back| names.iter().all(|name| back.allows(name))) {
+    if !standby
+        .state
+        .site
+        .targets
+        .values()
+        .any(|reverse_target| names.iter().all(|name| reverse_target.allows_bucket(name)))
+    {
         outcome
             .warnings
             .insert(format!("a failover needs this site in --replication-target and --replication-allow of {target}"));
@@ -96,39 +107,39 @@ pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> R
         ));
     }
     outcome.left_out.insert("cluster settings, user quotas, and the ACLs and annotations of objects".to_owned());
-    let make_plan = |plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<String>| {
-        buckets::versioning(plan, from, names, enable_versioning);
-        self::plan(plan, from, to, target, names);
+    let build_plan = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState, names: &BTreeSet<String>| {
+        buckets::plan_versioning(plan, from, names, enable_versioning);
+        self::plan_standby(plan, from, to, target, names);
     };
-    let copied = if is_established {
-        partial::converge(&mut outcome, &common, (&mut primary, &mut standby), names, make_plan).await
+    let copy_result = if is_established {
+        partial::converge(&mut outcome, &common, (&mut primary, &mut standby), names, build_plan).await
     } else {
-        let plan_all = |plan: &mut Plan, from: &State, to: &State| make_plan(plan, from, to, &names);
+        let plan_all = |plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState| build_plan(plan, from, to, &names);
         outcome.converge(&common, &mut primary, Some(&mut standby), plan_all).await?;
         Ok(Some(names))
     };
-    conclude(outcome, &common, &primary, copied).await
+    report_outcome(outcome, &common, &primary, copy_result).await
 }
 
-/// Prints the outcome, and fails if it has problems. `copied` is as [`partial::converge`] returns it.
-async fn conclude(
-    mut outcome: Outcome,
-    common: &Common,
-    primary: &Site,
-    mut copied: Result<Option<BTreeSet<String>>>,
+/// Prints the outcome, and fails if it has problems. `copy_result` is as [`partial::converge`] returns it.
+async fn report_outcome(
+    mut outcome: SiteSyncOutcome,
+    common: &SiteCommandArgs,
+    primary: &SiteConnection,
+    mut copy_result: Result<Option<BTreeSet<String>>>,
 ) -> Result<()> {
     let target = &common.target;
-    let first = copied.as_ref().ok().and_then(|names| names.as_ref()?.first().cloned());
+    let first = copy_result.as_ref().ok().and_then(|names| names.as_ref()?.first().cloned());
     if let Some(bucket) = first.filter(|_| !common.dry_run) {
-        copied = objects::probe(primary, target, &bucket).await.and(copied);
+        copy_result = objects::probe_target(primary, target, &bucket).await.and(copy_result);
     }
-    let summary = match copied {
+    let summary = match copy_result {
         Ok(Some(names)) if names.is_empty() => {
             format!("The target {target} has the identities. All buckets were skipped.")
         }
         Ok(Some(names)) => format!(
             "The target {target} has the identities, and the settings of {}. Objects follow in the background.",
-            describe(&names)
+            describe_buckets(&names)
         ),
         Ok(None) => "The remaining changes were skipped, except for revoking users and keys.".to_owned(),
         Err(error) if outcome.problems.is_empty() => return Err(error),
@@ -137,16 +148,16 @@ async fn conclude(
             "The command did not finish.".to_owned()
         }
     };
-    let problems = lines(&outcome.problems);
-    outcome.finish(common, &summary);
+    let problems = format_error_list(&outcome.problems);
+    outcome.print_summary(common, &summary);
     ensure!(problems.is_empty(), "the target {target} is not up to date:{problems}");
     Ok(())
 }
 
 /// Looks for signs that `from` is not the cluster whose state `to` last received.
 fn why_target_may_be_newer(
-    from: &State,
-    to: &State,
+    from: &SiteState,
+    to: &SiteState,
     target: &str,
     names: &BTreeSet<String>,
     is_established: bool,
@@ -160,43 +171,49 @@ fn why_target_may_be_newer(
     if let Some(reason) = names.iter().find_map(|name| why_bucket_may_be_newer(from, to, target, name)) {
         return Some(reason);
     }
-    let is_paired = from.buckets.keys().any(|name| from.sends(name, target));
-    let was_standby = to.site.users.values().any(|user| user.rights.inline.contains_key(GRANT));
+    let is_paired = from.buckets.keys().any(|name| from.replicates_to(name, target));
+    let was_standby = to.site.users.values().any(|user| user.rights.inline.contains_key(REPLICATION_POLICY_NAME));
     let has_objects = to.buckets.values().any(|bucket| !bucket.empty);
     (was_standby && !is_paired && has_objects).then(|| "it is already a standby".to_owned())
 }
 
 /// Looks for signs that the bucket `name` at `to` is more than a copy of the one at `from`.
-fn why_bucket_may_be_newer(from: &State, to: &State, target: &str, name: &str) -> Option<String> {
-    if from.sends(name, target) {
+fn why_bucket_may_be_newer(from: &SiteState, to: &SiteState, target: &str, name: &str) -> Option<String> {
+    if from.replicates_to(name, target) {
         None
-    } else if !from.rules(name, target).is_empty() {
+    } else if !from.rules_to_target(name, target).is_empty() {
         Some(format!("the rule of {name} is disabled"))
     } else if to.buckets.get(name).is_some_and(|bucket| !bucket.empty) {
         Some(format!("{name} already has objects there"))
     } else {
-        let has_role = to.site.targets.keys().any(|own| to.role(name, own).is_some());
+        let has_role = to.site.targets.keys().any(|target_name| to.role(name, target_name).is_some());
         has_role.then(|| format!("it is already a standby for {name}"))
     }
 }
 
 /// Plans everything that makes `to` the standby of `from`. The rules come last, so that no object arrives in a bucket
 /// that lacks a setting.
-pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, target: &str, names: &BTreeSet<String>) {
-    let only_there = to.items_missing_from(from, &plan.except);
-    plan.left_out.extend(only_there.iter().map(|item| format!("{item} (only at {target})")));
-    let to = identities::plan(plan, from, to, 0);
-    buckets::plan(plan, from, &to, names);
-    let link = Link { sender: from, side: Side::Source, target };
+pub(super) fn plan_standby(
+    plan: &mut SiteSyncPlan,
+    from: &SiteState,
+    to: &SiteState,
+    target: &str,
+    names: &BTreeSet<String>,
+) {
+    let only_at_target = to.items_missing_from(from, &plan.exceptions);
+    plan.left_out.extend(only_at_target.iter().map(|item| format!("{item} (only at {target})")));
+    let to = identities::plan_copy(plan, from, to, 0);
+    buckets::plan_copy(plan, from, &to, names);
+    let link = ReplicationLink { sender: from, side: SiteSide::Source, target };
     if !names.is_empty() {
-        link.grant(plan, &to, names);
+        link.plan_replica_policy(plan, &to, names);
     }
     for name in names {
-        if from.rules(name, target).iter().any(|rule| rule.paused) && !from.is_restored(name, target) {
+        if from.rules_to_target(name, target).iter().any(|rule| rule.paused) && !from.is_restored(name, target) {
             plan.warnings.push(format!("the replication of {name} to {target} stays paused"));
         } else {
-            link.rule(plan, name, Role::Primary, None);
+            link.plan_rule(plan, name, SiteRole::Primary, None);
         }
-        link.approve(plan, &to, name);
+        link.plan_approval(plan, &to, name);
     }
 }

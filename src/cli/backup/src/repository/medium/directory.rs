@@ -17,11 +17,11 @@ use futures::stream::{self, BoxStream};
 use rustix::io::Errno;
 use tempfile::TempPath;
 
-use super::Entry;
-use crate::repository::layout::TEMPORARY;
-use crate::task::blocking;
+use super::MediumEntry;
+use crate::repository::layout::TEMP_DIR;
+use crate::task::run_blocking;
 
-const PAGE_LEN: usize = 1000;
+const LIST_PAGE_LEN: usize = 1000;
 const TEMPORARY_PREFIX: &str = "cairn-backup-";
 
 /// Returns whether a file in the temporary directory was created by a backup.
@@ -30,11 +30,11 @@ pub(in crate::repository) fn is_temporary(name: &str) -> bool {
 }
 
 #[derive(Clone)]
-pub(in crate::repository) struct Directory {
+pub(in crate::repository) struct DirectoryMedium {
     root: PathBuf,
 }
 
-impl Directory {
+impl DirectoryMedium {
     pub fn new(root: &Path) -> Self {
         Self { root: root.components().collect() }
     }
@@ -54,8 +54,8 @@ impl Directory {
 
     pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
         let path = self.root.join(name);
-        blocking(move || {
-            let Some(file) = if_found(File::open(&path))? else { return Ok(None) };
+        run_blocking(move || {
+            let Some(file) = none_if_not_found(File::open(&path))? else { return Ok(None) };
             let len = usize::try_from(file.metadata()?.len()).unwrap_or(limit).min(limit);
             Ok(Some(read_or_empty(file.take(limit as u64), len, &path)?))
         })
@@ -64,16 +64,16 @@ impl Directory {
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let (root, path) = (self.root.clone(), self.root.join(name));
-        blocking(move || Ok(publish(write_temporary(&root, &bytes)?, &path)?)).await
+        run_blocking(move || Ok(rename_into_place(write_temporary(&root, &bytes)?, &path)?)).await
     }
 
     pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<()> {
         let (root, path) = (self.root.clone(), self.root.join(name));
-        blocking(move || {
+        run_blocking(move || {
             durable::create_dir(&root)?;
             match write_temporary(&root, &bytes)?.persist_noclobber(&path) {
                 // Some filesystems have neither an exclusive rename nor hard links.
-                Err(refused) if !path.try_exists()? => Ok(publish(refused.path, &path)?),
+                Err(error) if !path.try_exists()? => Ok(rename_into_place(error.path, &path)?),
                 _ => Ok(()),
             }
         })
@@ -83,17 +83,17 @@ impl Directory {
     pub async fn touch(&self, name: &str) -> Result<()> {
         let path = self.root.join(name);
         // Truncating sets the modification time, by the file server's clock if there is one.
-        blocking(move || Ok(creating_parent(&path, || File::create(&path)).map(drop)?)).await
+        run_blocking(move || Ok(retry_with_parent_dirs(&path, || File::create(&path)).map(drop)?)).await
     }
 
     pub async fn delete(&self, name: &str) -> Result<()> {
         let path = self.root.join(name);
-        blocking(move || Ok(durable::remove_if_there(&path)?)).await
+        run_blocking(move || Ok(durable::remove_if_exists(&path)?)).await
     }
 
     pub async fn sync(&self, name: &str) -> Result<()> {
         let path = self.root.join(name);
-        blocking(move || Ok(if_found(durable::sync_dir(&path)).map(drop)?)).await
+        run_blocking(move || Ok(none_if_not_found(durable::sync_dir(&path)).map(drop)?)).await
     }
 
     pub fn remove_if_empty(&self, name: &str) {
@@ -101,12 +101,14 @@ impl Directory {
         let _ = fs::remove_dir(self.root.join(name));
     }
 
-    pub fn list(&self, name: &str) -> BoxStream<'static, Result<Vec<Entry>>> {
+    pub fn list(&self, name: &str) -> BoxStream<'static, Result<Vec<MediumEntry>>> {
         let path = self.root.join(name);
-        stream::try_unfold(None, move |open: Option<ReadDir>| {
+        stream::try_unfold(None, move |open_dir: Option<ReadDir>| {
             let path = path.clone();
-            blocking(move || {
-                let Some(mut entries) = if_found(open.map_or_else(|| fs::read_dir(path), Ok))? else { return Ok(None) };
+            run_blocking(move || {
+                let Some(mut entries) = none_if_not_found(open_dir.map_or_else(|| fs::read_dir(path), Ok))? else {
+                    return Ok(None);
+                };
                 let page = read_page(&mut entries)?;
                 Ok((!page.is_empty()).then_some((page, Some(entries))))
             })
@@ -115,7 +117,7 @@ impl Directory {
     }
 }
 
-impl std::fmt::Display for Directory {
+impl std::fmt::Display for DirectoryMedium {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{}", self.root.display())
     }
@@ -134,15 +136,15 @@ fn read_or_empty(mut file: impl Read, len: usize, path: &Path) -> io::Result<Vec
     }
 }
 
-fn read_page(entries: &mut ReadDir) -> io::Result<Vec<Entry>> {
+fn read_page(entries: &mut ReadDir) -> io::Result<Vec<MediumEntry>> {
     let mut page = Vec::new();
-    while page.len() < PAGE_LEN
+    while page.len() < LIST_PAGE_LEN
         && let Some(entry) = entries.next().transpose()?
     {
         // Another process may have removed the file meanwhile. Symbolic links are followed, as they are when reading.
-        let Some(metadata) = if_found(fs::metadata(entry.path()))? else { continue };
+        let Some(metadata) = none_if_not_found(fs::metadata(entry.path()))? else { continue };
         let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-        page.push(Entry {
+        page.push(MediumEntry {
             name: entry.file_name().to_string_lossy().into_owned(),
             is_directory: metadata.is_dir(),
             size: metadata.len(),
@@ -153,9 +155,9 @@ fn read_page(entries: &mut ReadDir) -> io::Result<Vec<Entry>> {
 }
 
 fn write_temporary(root: &Path, bytes: &[u8]) -> io::Result<TempPath> {
-    let directory = root.join(TEMPORARY);
+    let directory = root.join(TEMP_DIR);
     let create = || tempfile::Builder::new().prefix(TEMPORARY_PREFIX).rand_bytes(12).tempfile_in(&directory);
-    let (mut file, path) = creating_parent(&directory.join(TEMPORARY_PREFIX), create)?.into_parts();
+    let (mut file, path) = retry_with_parent_dirs(&directory.join(TEMPORARY_PREFIX), create)?.into_parts();
     file.write_all(bytes)?;
     durable::sync_data(&file)?;
     Ok(path)
@@ -165,13 +167,13 @@ fn write_temporary(root: &Path, bytes: &[u8]) -> io::Result<TempPath> {
     clippy::disallowed_methods,
     reason = "the directory is fsynced once for many files, before the index is written"
 )]
-fn publish(temporary: TempPath, path: &Path) -> io::Result<()> {
-    creating_parent(path, || fs::rename(&temporary, path))?;
-    temporary.keep().map(drop).map_err(|failed| failed.error)
+fn rename_into_place(temporary: TempPath, path: &Path) -> io::Result<()> {
+    retry_with_parent_dirs(path, || fs::rename(&temporary, path))?;
+    temporary.keep().map(drop).map_err(|error| error.error)
 }
 
 /// Runs `create`, and runs it again after creating the parents of `path` if they are missing.
-fn creating_parent<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
+fn retry_with_parent_dirs<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match (create(), path.parent()) {
         (Err(error), Some(parent)) if error.kind() == ErrorKind::NotFound => {
             fs::create_dir_all(parent)?;
@@ -181,7 +183,7 @@ fn creating_parent<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::Re
     }
 }
 
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -192,9 +194,9 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 mod tests {
     use super::*;
 
-    struct Failing(Errno);
+    struct FailingReader(Errno);
 
-    impl Read for Failing {
+    impl Read for FailingReader {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
             Err(self.0.into())
         }
@@ -202,7 +204,7 @@ mod tests {
 
     #[test]
     fn only_a_media_error_makes_a_file_count_as_damaged() {
-        let read = |errno| read_or_empty(b"start".as_slice().chain(Failing(errno)), 9, Path::new("file"));
+        let read = |errno| read_or_empty(b"start".as_slice().chain(FailingReader(errno)), 9, Path::new("file"));
         assert_eq!(read(Errno::IO).unwrap(), b"");
         assert!(read(Errno::STALE).is_err());
     }

@@ -8,27 +8,27 @@ use std::{fmt, io};
 
 use anyhow::{Context, Error, Result};
 use bytes::Bytes;
-use cairn_cli_common::store::status_of;
+use cairn_cli_common::store::error_status;
 use cairn_storage_base::types::UnixMillis;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use http::StatusCode;
 
-use self::directory::Directory;
+use self::directory::DirectoryMedium;
 pub(super) use self::directory::is_temporary;
-use self::s3::Bucket;
+use self::s3::S3Medium;
 use super::RepositoryOptions;
-use crate::place::Place;
+use crate::place::RepositoryAddress;
 
 #[derive(Clone)]
-pub(super) enum Medium {
-    Directory(Directory),
-    S3(Arc<Bucket>),
+pub(super) enum RepositoryMedium {
+    Directory(DirectoryMedium),
+    S3(Arc<S3Medium>),
 }
 
 /// A direct child of a directory.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct MediumEntry {
     pub name: String,
     pub is_directory: bool,
     pub size: u64,
@@ -36,12 +36,12 @@ pub(super) struct Entry {
     pub modified_ms: UnixMillis,
 }
 
-impl Medium {
-    pub fn new(place: Place<'_>, options: &RepositoryOptions) -> Result<Self> {
+impl RepositoryMedium {
+    pub fn new(place: RepositoryAddress<'_>, options: &RepositoryOptions) -> Result<Self> {
         Ok(match place {
-            Place::Directory(path) => Self::Directory(Directory::new(path.as_ref())),
-            Place::Bucket(bucket) => Self::S3(Arc::new(Bucket::new(bucket, options)?)),
-            Place::Alias(name, bucket) => Self::S3(Arc::new(Bucket::of_alias(name, bucket, options)?)),
+            RepositoryAddress::Directory(path) => Self::Directory(DirectoryMedium::new(path.as_ref())),
+            RepositoryAddress::Bucket(bucket) => Self::S3(Arc::new(S3Medium::new(bucket, options)?)),
+            RepositoryAddress::Alias(name, bucket) => Self::S3(Arc::new(S3Medium::from_alias(name, bucket, options)?)),
         })
     }
 
@@ -54,9 +54,9 @@ impl Medium {
     }
 
     /// Returns the id of the Cairn cluster that stores the objects, if one does.
-    pub async fn cluster(&self) -> Result<Option<String>> {
+    pub async fn hosting_cluster(&self) -> Result<Option<String>> {
         let Self::S3(bucket) = self else { return Ok(None) };
-        bucket.cluster().await.with_context(|| format!("cannot list {self}"))
+        bucket.hosting_cluster().await.with_context(|| format!("cannot list {self}"))
     }
 
     /// Reads at most `limit` bytes of an object; `None` if it does not exist.
@@ -70,7 +70,7 @@ impl Medium {
 
     pub async fn exists(&self, name: &str) -> Result<bool> {
         match self {
-            Self::Directory(directory) => directory.get(name, 0).await.map(|found| found.is_some()),
+            Self::Directory(directory) => directory.get(name, 0).await.map(|bytes| bytes.is_some()),
             Self::S3(bucket) => bucket.exists(name).await,
         }
         .with_context(|| format!("cannot read {self}/{name}"))
@@ -114,7 +114,7 @@ impl Medium {
     }
 
     /// Makes the creation and deletion of a directory's children durable.
-    pub async fn sync(&self, name: &str) -> Result<()> {
+    pub async fn sync_dir(&self, name: &str) -> Result<()> {
         let Self::Directory(directory) = self else { return Ok(()) };
         directory.sync(name).await.with_context(|| format!("cannot fsync {self}/{name}"))
     }
@@ -127,18 +127,18 @@ impl Medium {
     }
 
     /// Lists the children of a directory, in any order. A directory that does not exist has none.
-    pub fn list(&self, name: &str) -> BoxStream<'static, Result<Entry>> {
+    pub fn list(&self, name: &str) -> BoxStream<'static, Result<MediumEntry>> {
         let pages = match self {
             Self::Directory(directory) => directory.list(name),
             Self::S3(bucket) => bucket.clone().list(name),
         };
-        let failed = format!("cannot list {self}/{name}");
+        let error_context = format!("cannot list {self}/{name}");
         let entries = pages.map_ok(|page| futures::stream::iter(page).map(anyhow::Ok)).try_flatten();
-        entries.map_err(move |error| error.context(failed.clone())).boxed()
+        entries.map_err(move |error| error.context(error_context.clone())).boxed()
     }
 }
 
-impl fmt::Display for Medium {
+impl fmt::Display for RepositoryMedium {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(directory) => directory.fmt(formatter),
@@ -152,5 +152,5 @@ pub(super) fn is_unwritable(error: &Error) -> bool {
     use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
     matches!(kind, Some(PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull))
-        || matches!(status_of(error), Some(StatusCode::FORBIDDEN | StatusCode::INSUFFICIENT_STORAGE))
+        || matches!(error_status(error), Some(StatusCode::FORBIDDEN | StatusCode::INSUFFICIENT_STORAGE))
 }

@@ -5,33 +5,37 @@ mod period;
 mod versions;
 
 use anyhow::{Context, Result, bail};
-use cairn_cli_client_arguments::Undo;
+use cairn_cli_client_arguments::UndoArgs;
 
-use self::period::Period;
-use self::versions::Versions;
-use super::recovery::window;
-use crate::error::Missing;
-use crate::session::Session;
+use self::period::UndoPeriod;
+use self::versions::VersionedUndo;
+use super::recovery::history_window;
+use crate::error::NotFoundError;
+use crate::session::ClientSession;
 
-pub async fn run(session: &Session, args: Undo) -> Result<()> {
-    let period = Period::of(&args);
-    Box::pin(undo(session, &args, period)).await?;
-    let within = if period.is_bounded() { " within that time (--newer-than, --since)" } else { "" };
-    session.out.report_if_no_results(&format!("no removal to undo at {}{within}; nothing was restored", args.path));
+pub async fn run(session: &ClientSession, args: UndoArgs) -> Result<()> {
+    let period = UndoPeriod::from_args(&args);
+    Box::pin(undo_path(session, &args, period)).await?;
+    let period_note = if period.is_bounded() { " within that time (--newer-than, --since)" } else { "" };
+    session
+        .out
+        .report_if_no_results(&format!("no removal to undo at {}{period_note}; nothing was restored", args.path));
     Ok(())
 }
 
-async fn undo(session: &Session, args: &Undo, period: Period) -> Result<()> {
-    let object = session.remote(&args.path).await?;
-    let versioning = object.versioning().await.context(args.path.clone())?;
+async fn undo_path(session: &ClientSession, args: &UndoArgs, period: UndoPeriod) -> Result<()> {
+    let object = session.resolve_remote(&args.path).await?;
+    let versioning = object.fetch_versioning().await.context(args.path.clone())?;
     // Other stores have no history, and the caller may lack the right to read it.
-    let overview = object.history().await;
-    let has_history = overview.as_ref().is_ok_and(|found| !window(found).is_zero() || !found.snapshots.is_empty());
+    let overview = object.fetch_history_overview().await;
+    let has_history = overview
+        .as_ref()
+        .is_ok_and(|bucket_history| !history_window(bucket_history).is_zero() || !bucket_history.snapshots.is_empty());
     if versioning == "Enabled" {
-        let versions = Versions { session, period, has_history };
+        let versions = VersionedUndo { session, period, has_history };
         match Box::pin(versions.undo(&object, args.recursive)).await {
             // History may still hold an object whose versions were all removed.
-            Err(error) if has_history && error.is::<Missing>() => {}
+            Err(error) if has_history && error.is::<NotFoundError>() => {}
             Ok(shape) if has_history => {
                 return Box::pin(history::undelete_unversioned(session, &object, shape, args.recursive, period)).await;
             }
@@ -41,12 +45,12 @@ async fn undo(session: &Session, args: &Undo, period: Period) -> Result<()> {
     if has_history {
         return Box::pin(history::undo(session, &object, args.recursive, period)).await;
     }
-    let needs = format!(
+    let requirement = format!(
         "undo needs versioning, a history window or a snapshot, but the versioning state of bucket {} is {versioning}",
         object.bucket
     );
     match overview {
-        Ok(_) => bail!("{needs}, and it has no history"),
-        Err(error) => bail!("{needs}, and its history cannot be read: {error:#}"),
+        Ok(_) => bail!("{requirement}, and it has no history"),
+        Err(error) => bail!("{requirement}, and its history cannot be read: {error:#}"),
     }
 }
