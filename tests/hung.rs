@@ -34,7 +34,8 @@ impl Drop for FrozenFileSystem {
 async fn can_write_and_read(s3: &TestS3Client, bucket: usize, round: u64) -> bool {
     let bucket = format!("bucket{bucket}");
     for length in LENGTHS {
-        let (key, bytes) = (format!("{round}/{length}"), seeded_body(round + length as u64, length));
+        let key = format!("{round}/{length}");
+        let bytes = seeded_body(round + length as u64, length);
         let put = s3.try_put(&bucket, &key, bytes.clone()).await;
         if !put.is_ok_and(|status| status.is_success()) {
             return false;

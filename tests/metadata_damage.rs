@@ -144,7 +144,8 @@ async fn with_one_directory_only_the_damaged_object_fails() {
     let mut server = stopped_server_with_objects(1).await;
     corrupt_inline_body(&server.disks()[0], 7);
     server.restart().await;
-    let (s3, path) = (server.s3(), format!("/{BUCKET}/{}", object_key(7)));
+    let s3 = server.s3();
+    let path = format!("/{BUCKET}/{}", object_key(7));
     let read = s3.send("GET", &path, "", Vec::new()).await.expect("a response");
     assert_eq!(read.status(), StatusCode::INTERNAL_SERVER_ERROR);
     eventually("the log names the object", TIMEOUT, async || server.log_tail().contains(&format!("s3:/{path}"))).await;
@@ -158,7 +159,8 @@ async fn with_one_directory_only_the_damaged_object_fails() {
     eventually("the damage is marked", TIMEOUT, async || server.disks()[0].join("meta/damaged").exists()).await;
     server.kill();
     server.restart().await;
-    let (s3, disk) = (server.s3(), server.disks()[0].display().to_string());
+    let s3 = server.s3();
+    let disk = server.disks()[0].display().to_string();
     eventually("status names the damage", TIMEOUT, async || {
         let status = server.run_cli(&["status"]).await.1;
         ["is degraded", "damaged", &disk, "only copy", "cairn fsck --verify"].iter().all(|part| status.contains(part))

@@ -189,7 +189,8 @@ async fn in_full_with_all_metadata_lost_recover_and_status_point_to_the_backup()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_is_healthy_at_once_and_a_missing_disk_is_listed_with_its_path_and_reason() {
     let server = TestServer::start(3, ARGUMENTS).await;
-    let (url, disk) = (server.url(), server.disks()[1].clone());
+    let url = server.url();
+    let disk = server.disks()[1].clone();
     let (_, status) = run_cli_checked(&["status", "--endpoint", &url]).await;
     assert!(
         status.contains("is healthy") && server.disks().iter().all(|disk| status.contains(path_str(disk))),
@@ -210,7 +211,8 @@ async fn a_new_cluster_is_healthy_at_once_and_a_missing_disk_is_listed_with_its_
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_a_server_is_not_ready() {
     let server = TestServer::start(3, ARGUMENTS).await;
-    let (url, disks) = (server.url(), server.disks());
+    let url = server.url();
+    let disks = server.disks();
     // The leader is the hard case: it does not step down.
     let (_, status) = run_cli_checked(&["status", "--json", "--endpoint", &url]).await;
     let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
@@ -229,7 +231,8 @@ async fn without_a_majority_a_server_is_not_ready() {
 #[tokio::test(flavor = "multi_thread")]
 async fn with_the_wrong_master_key_neither_banner_nor_status_claims_readiness() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (key, disk) = (directory.path().join("key"), directory.path().join("disk"));
+    let key = directory.path().join("key");
+    let disk = directory.path().join("disk");
     fs::write(&key, "the master key of this cluster").expect("a key");
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).expect("a private key");
     let mut server = TestServer::start_on(directory, vec![disk], &["--master-key-file", path_str(&key)]).await;

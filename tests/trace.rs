@@ -57,11 +57,12 @@ async fn start_with_slow_disk(disks: usize) -> Option<(TestServer, MountedVolume
 #[tokio::test(flavor = "multi_thread")]
 async fn the_slow_one_of_three_disks_is_named_although_uploads_do_not_wait_for_it() {
     let Some((server, _volume)) = start_with_slow_disk(3).await else { return };
-    let (mut json, mut text) =
-        (TraceProcess::start(&server, &["--json"]).await, TraceProcess::start(&server, &[]).await);
+    let mut json = TraceProcess::start(&server, &["--json"]).await;
+    let mut text = TraceProcess::start(&server, &[]).await;
     for key in 0..3 {
         server.s3().put("traced", &key.to_string(), seeded_body(key, 100_000)).await;
-        let (request, line) = (json.next_request().await, text.next_line().await);
+        let request = json.next_request().await;
+        let line = text.next_line().await;
         assert_eq!(request["slowest_disk"]["disk"], server.disk_id(0), "{request}");
         assert!(line.contains(&format!("slowest disk {} on node ", server.disk_id(0))), "{line}");
     }

@@ -11,7 +11,8 @@ use crate::help;
 /// Prints the completion script for `shell`, and returns the exit status.
 pub fn print_completions(shell: Shell) -> u8 {
     // Buffer the script, because the generator panics on write errors.
-    let (out, mut script) = (ClientOutput::default(), Vec::new());
+    let out = ClientOutput::default();
+    let mut script = Vec::new();
     clap_complete::generate(shell, &mut help::build_command(), "cairn", &mut script);
     out.write_bytes(&script);
     out.finish(Ok(()))

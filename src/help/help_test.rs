@@ -137,7 +137,8 @@ fn every_command_is_classified_as_destructive_or_not() {
     }
 
     const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/destructive-actions.md");
-    let (page, commands) = (std::fs::read_to_string(PAGE).unwrap(), runnable_commands(&CliArgs::command(), ""));
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let commands = runnable_commands(&CliArgs::command(), "");
     let mut listed =
         names_in_backticks(page.split("\n## ").find(|section| section.starts_with("Other commands")).unwrap());
     for row in page.lines().filter(|line| line.starts_with("| `")) {

@@ -70,7 +70,8 @@ impl CommandReferencePage {
         let takes_settings = settings.get_arguments().all(|setting| has(command, setting));
         let all: Vec<String> = command.get_arguments().map(describe_argument).collect();
         let set = self.option_sets.iter().find(|(_, set)| set.iter().all(|item| all.contains(item))).cloned();
-        let (mut items, mut shared) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut shared = Vec::new();
         for argument in command.get_arguments().filter(|it| !(it.is_hide_set() || takes_settings && has(&settings, it)))
         {
             let item = describe_argument(argument);
@@ -143,7 +144,8 @@ fn describe_argument(argument: &Arg) -> String {
 
 #[test]
 fn the_command_reference_is_current() {
-    let (root, mut page) = (super::build_command(), CommandReferencePage::default());
+    let root = super::build_command();
+    let mut page = CommandReferencePage::default();
     for (name, commands) in OPTION_SETS {
         page.add_option_set(name, commands.map(|command| root.find_subcommand(command).unwrap()));
     }

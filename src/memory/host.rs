@@ -57,7 +57,8 @@ fn parse_kb_field(text: &str, name: &str) -> Option<usize> {
 
 /// Returns the lowest limit of the process's cgroup and its visible ancestors; see cgroups(7) and proc_pid_mountinfo(5).
 fn read_cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
-    let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let mounts = read(Path::new("/proc/self/mountinfo"))?;
     let limit_in = |mount: &str| {
         let (location, file_system) = mount.split_once(" - ")?;
         let (controller, files): (_, &[&str]) = match file_system.split(' ').next()? {
@@ -68,7 +69,8 @@ fn read_cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
         let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         let (_, group) = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
         let mut fields = location.split(' ').skip(3);
-        let (root, mount_point) = (fields.next()?, Path::new(fields.next()?));
+        let root = fields.next()?;
+        let mount_point = Path::new(fields.next()?);
         // A container may have only its own cgroup mounted.
         let group = Path::new(group).strip_prefix(root).unwrap_or(Path::new(""));
         let paths =
@@ -138,7 +140,9 @@ mod tests {
                     .plan_budget(ProcessRoles { serves_s3, disks }, default)
                     .unwrap()
             };
-            let (small, large, explicit) = (plan(8, None), plan(64, None), plan(64, Some(32 << 30)));
+            let small = plan(8, None);
+            let large = plan(64, None);
+            let explicit = plan(64, Some(32 << 30));
             assert_eq!(large.total, explicit.total);
             for part in MemoryPart::ALL {
                 match part {

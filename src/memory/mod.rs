@@ -45,7 +45,8 @@ const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 pub fn install_budget(settings: &MemorySettings, process: ProcessRoles) -> Result<()> {
     let host = HostMemory::detect();
     let budget = settings.plan_budget(process, host.default_budget())?;
-    let (total, size) = (budget.total, ByteSize(budget.total as u64));
+    let total = budget.total;
+    let size = ByteSize(budget.total as u64);
     match host.available_bytes().filter(|available| *available < total) {
         Some(available) => tracing::warn!(
             budget = %size, available = %ByteSize(available as u64),

@@ -116,7 +116,8 @@ impl CompatibilitySettings {
 }
 
 fn is_usable_origin_pattern(pattern: &str) -> bool {
-    let (wildcards, host) = (pattern.matches('*').count(), pattern.split_once("://").map(|(_, host)| host));
+    let wildcards = pattern.matches('*').count();
+    let host = pattern.split_once("://").map(|(_, host)| host);
     let is_complete = host.is_some() || wildcards == 1 || pattern == "null";
     is_complete && wildcards <= 1 && !host.unwrap_or(pattern).contains(['/', '?', '"', '\'', ' '])
 }

@@ -95,7 +95,8 @@ mod tests {
     #[test]
     fn target_names_are_unique_and_each_token_matches_a_target() {
         let url = "http://127.0.0.1:1/s3cret";
-        let (a, b) = (format!("a={url}?x=y"), format!("b={url}"));
+        let a = format!("a={url}?x=y");
+        let b = format!("b={url}");
         let events = load(&[&a, &b], "b = s3cret\n\na=Basic s3cret=\n").unwrap();
         assert_eq!(format!("{events:?}"), "[\"a:webhook\", \"b:webhook\"]");
         for problem in [

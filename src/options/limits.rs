@@ -113,7 +113,8 @@ impl LimitArgs {
     /// # Errors
     /// A limit is out of its range; the message names it.
     pub(super) fn resolve(self) -> Result<RequestLimits> {
-        let (server, defaults) = (ServerLimits::default(), RequestBounds::default());
+        let server = ServerLimits::default();
+        let defaults = RequestBounds::default();
         let bounds = RequestBounds {
             url_len: check_range(
                 "max_url_length",

@@ -77,8 +77,10 @@ pub(super) fn resolve_certificates(
     keys: Option<Vec<PathBuf>>,
     self_signed: bool,
 ) -> Result<TlsCertificates> {
-    let (certificates, keys) = (certificates.unwrap_or_default(), keys.unwrap_or_default());
-    let (certificate_count, key_count) = (certificates.len(), keys.len());
+    let certificates = certificates.unwrap_or_default();
+    let keys = keys.unwrap_or_default();
+    let certificate_count = certificates.len();
+    let key_count = keys.len();
     ensure!(
         certificate_count == key_count,
         "tls_certificate and tls_key must be set in pairs: found {certificate_count} certificates and {key_count} keys"

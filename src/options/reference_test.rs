@@ -54,7 +54,8 @@ fn toml_key(setting: &Arg) -> Option<&str> {
 }
 
 fn flag_usage(setting: &Arg) -> String {
-    let (name, value) = (setting.get_long().unwrap(), &setting.get_value_names().unwrap()[0]);
+    let name = setting.get_long().unwrap();
+    let value = &setting.get_value_names().unwrap()[0];
     if setting.get_num_args().is_some_and(|count| count.min_values() == 0) {
         format!("--{name}[={value}]")
     } else {

@@ -94,7 +94,8 @@ impl ReplicationArgs {
             targets.push((name, url));
         }
         let names: Vec<&str> = targets.iter().map(|(name, _)| *name).collect();
-        let (keys, allowed) = (self.load_keys(&names)?, self.parse_allowed_buckets(&names)?);
+        let keys = self.load_keys(&names)?;
+        let allowed = self.parse_allowed_buckets(&names)?;
         let build_link = |(name, url): (&str, &str)| {
             let Some((_, keys, token)) = keys.iter().find(|(target_name, ..)| target_name == name) else {
                 bail!("it has no keys: add `{name}=ACCESS_KEY:SECRET_KEY` to {KEYS_VARIABLE} or replication_key_file");
@@ -113,7 +114,8 @@ impl ReplicationArgs {
     }
 
     fn load_keys(&self, names: &[&str]) -> Result<Vec<TargetCredentials>> {
-        let (mut keys, variable_text) = (Vec::new(), std::env::var(KEYS_VARIABLE).unwrap_or_default());
+        let mut keys = Vec::new();
+        let variable_text = std::env::var(KEYS_VARIABLE).unwrap_or_default();
         read_keys(&text_file::decode(variable_text.as_bytes())?, names, &mut keys).context(KEYS_VARIABLE)?;
         if let Some(path) = &self.replication_key_file {
             let result = secret_file::read(path).and_then(|text| read_keys(&text, names, &mut keys));
@@ -207,7 +209,8 @@ mod tests {
         std::fs::write(&path, keys).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
         let list = |items: &[&str]| Some(items.iter().map(|item| (*item).to_owned()).collect());
-        let (replication_target, replication_allow) = (list(targets), list(allowed));
+        let replication_target = list(targets);
+        let replication_allow = list(allowed);
         ReplicationArgs {
             replication_target,
             replication_allow,

@@ -50,7 +50,8 @@ fn read_kms_key_file(path: &Path) -> Result<KmsKeys> {
 /// runs as another user and writes it with mode 0640.
 fn read_vault_token(path: &Path) -> Result<String> {
     let file = TextFile::open(path, MAX_SECRET_FILE_LEN)?;
-    let (name, mode) = (path.display(), file.mode() & 0o777);
+    let name = path.display();
+    let mode = file.mode() & 0o777;
     ensure!(mode & 0o027 == 0, "{name} has mode {mode:o}, which lets others read or replace the token; `chmod 640` it");
     Ok(file.decode_text()?.to_string())
 }

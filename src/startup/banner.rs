@@ -38,8 +38,10 @@ pub fn render(endpoints: &BannerEndpoints, access_key: Option<&str>, secret_key:
     let ca_flag = |ca_flag: &str| {
         certificate.as_deref().map_or(String::new(), |file| format!("{ca_flag} {} ", quote_absolute_path(file)))
     };
-    let (aws, rclone, curl, cairn) =
-        (ca_flag("--ca-bundle"), ca_flag("--ca-cert"), ca_flag("--cacert"), ca_flag("--ca"));
+    let aws = ca_flag("--ca-bundle");
+    let rclone = ca_flag("--ca-cert");
+    let curl = ca_flag("--cacert");
+    let cairn = ca_flag("--ca");
     let mut lines = vec!["Cairn is ready.\n".to_owned()];
     lines.push(format!(
         "  Endpoint    {endpoint}{}",

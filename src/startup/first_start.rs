@@ -111,7 +111,8 @@ impl PathStyleServerUrl {
     pub async fn adopt_as_domain(directories: &[PathBuf], settings: &mut ProcessSettings) -> Result<Option<Self>> {
         let Some(url) = Self::from_settings(settings) else { return Ok(None) };
         let host = url.host.clone();
-        let (directories, is_single) = (directories.to_vec(), is_single_server(settings));
+        let directories = directories.to_vec();
+        let is_single = is_single_server(settings);
         let inspect = move || {
             let hosts =
                 survey::map_with_timeout(&directories, |path| text_file::read(&path.join(SERVER_URL_MARKER)).ok());

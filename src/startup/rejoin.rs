@@ -34,8 +34,8 @@ impl WrongClusterWatch {
         credentials: Arc<ClusterCredentials>,
     ) {
         let restart_token = self.0.clone();
-        let (state, protocol) =
-            ((client, settings.join.clone(), credentials, restart_token), settings.rpc_settings.protocol);
+        let state = (client, settings.join.clone(), credentials, restart_token);
+        let protocol = settings.rpc_settings.protocol;
         tasks::SEED_COMPARISON.spawn(state, move |(client, seeds, credentials, restart_token)| async move {
             let Some(problem) = remote::seeds::watch_for_mistaken_cluster(client, seeds, credentials, protocol).await
             else {

@@ -90,14 +90,16 @@ impl SelfSignedCertificate {
     fn copy_to_all_directories(&self) {
         for directory in self.directories.iter().filter(|directory| is_data_directory(directory)) {
             if let Err(error) = self.copy_to(&certificate_files_in(directory)) {
-                let (path, error) = (directory.display(), format!("{error:#}"));
+                let path = directory.display();
+                let error = format!("{error:#}");
                 tracing::warn!(%path, error, "failed to keep a copy of the self-signed TLS certificate");
             }
         }
     }
 
     fn copy_to(&self, copy: &TlsPemFiles) -> Result<()> {
-        let (certificate, key) = (text_file::read_pem(&self.files.certificate)?, text_file::read_pem(&self.files.key)?);
+        let certificate = text_file::read_pem(&self.files.certificate)?;
+        let key = text_file::read_pem(&self.files.key)?;
         if file_equals_pem(&copy.certificate, &certificate) && file_equals_pem(&copy.key, &key) {
             return Ok(());
         }
@@ -353,7 +355,8 @@ mod tests {
 
     #[test]
     fn missing_disks_and_invalid_files_are_left_untouched() {
-        let (unmounted_disk, mounted_disk) = (tempfile::tempdir().unwrap(), data_directory());
+        let unmounted_disk = tempfile::tempdir().unwrap();
+        let mounted_disk = data_directory();
         let directories = [unmounted_disk.path().to_owned(), mounted_disk.path().to_owned()];
         let self_signed = SelfSignedCertificate::load_or_create(&directories, listen_address(), &[]).unwrap();
         assert_eq!(fs::read_dir(&unmounted_disk).unwrap().count(), 0);

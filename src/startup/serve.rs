@@ -86,7 +86,8 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     else {
         return Ok(());
     };
-    let (first_start, adopted_url) = (first_start?, adopted_url?);
+    let first_start = first_start?;
+    let adopted_url = adopted_url?;
     let buckets: Vec<_> = settings.startup.buckets.iter().cloned().chain(first_start.buckets_to_create()).collect();
     let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &buckets)?;
     if let Some(provisioning) = provisioning.as_ref().filter(|_| settings.join.is_empty()) {
@@ -98,8 +99,10 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     let (listener, mut endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
     let configured_tls = load_configured_tls(&settings).await?;
-    let (audit, events) = (start_audit_log(&settings)?, settings.events.load()?);
-    let (named_keys, links) = (settings.kms.load()?, settings.replication.load_targets()?);
+    let audit = start_audit_log(&settings)?;
+    let events = settings.events.load()?;
+    let named_keys = settings.kms.load()?;
+    let links = settings.replication.load_targets()?;
     let tls_directories = directories.clone();
     let early_tls = match settings.tls {
         TlsCertificates::SelfSigned => {
@@ -156,9 +159,12 @@ pub async fn run_server(directories: Vec<PathBuf>, mut settings: ProcessSettings
     let is_announced = Arc::new(AtomicBool::new(false));
     let hooks = ServerHooks {
         ready: {
-            let (watcher, client, is_announced) = (node.status_handle(), node.client(), is_announced.clone());
+            let watcher = node.status_handle();
+            let client = node.client();
+            let is_announced = is_announced.clone();
             Arc::new(move || {
-                let (is_ready, client) = (is_announced.load(Ordering::Acquire) && watcher.is_ready(), client.clone());
+                let is_ready = is_announced.load(Ordering::Acquire) && watcher.is_ready();
+                let client = client.clone();
                 async move { is_ready && readiness::can_serve(&client).await }.boxed()
             })
         },
@@ -320,8 +326,10 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     install_budgets(&settings, ProcessRoles { serves_s3: true, disks: 0 })?;
     metrics::serve(settings.metrics, metrics_handle.clone()).await?;
     let tls = load_configured_tls(&settings).await?;
-    let (audit, events) = (start_audit_log(&settings)?, settings.events.load()?);
-    let (named_keys, links) = (settings.kms.load()?, settings.replication.load_targets()?);
+    let audit = start_audit_log(&settings)?;
+    let events = settings.events.load()?;
+    let named_keys = settings.kms.load()?;
+    let links = settings.replication.load_targets()?;
     let (listener, endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
     let cluster_watch = WrongClusterWatch::default();
@@ -347,9 +355,11 @@ pub async fn run_gateway(settings: ProcessSettings) -> Result<()> {
     let provisioned = Arc::new(AtomicBool::new(provisioning.is_none()));
     let hooks = ServerHooks {
         ready: {
-            let (client, provisioned) = (client.clone(), provisioned.clone());
+            let client = client.clone();
+            let provisioned = provisioned.clone();
             Arc::new(move || {
-                let (is_provisioned, client) = (provisioned.load(Ordering::Acquire), client.clone());
+                let is_provisioned = provisioned.load(Ordering::Acquire);
+                let client = client.clone();
                 async move { is_provisioned && readiness::can_serve(&client).await }.boxed()
             })
         },
@@ -529,7 +539,8 @@ async fn load_self_signed_tls(
     directories: Vec<PathBuf>,
     settings: &ProcessSettings,
 ) -> Result<(SelfSignedCertificate, Arc<TlsTerminator>)> {
-    let (listen, domains) = (settings.listen, [&settings.domains[..], &settings.website_domains].concat());
+    let listen = settings.listen;
+    let domains = [&settings.domains[..], &settings.website_domains].concat();
     let options = settings.tls_options.clone();
     let prepare = move || {
         let certificate = SelfSignedCertificate::load_or_create(&directories, listen, &domains)?;

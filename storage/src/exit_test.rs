@@ -25,7 +25,8 @@ fn exiting_while_databases_open_and_close_does_not_abort() {
 fn exit_while_databases_are_in_use(directory: &std::path::Path) -> ! {
     let (opened, has_opened) = mpsc::channel();
     for number in 0..8 {
-        let (path, opened) = (directory.join(number.to_string()), opened.clone());
+        let path = directory.join(number.to_string());
+        let opened = opened.clone();
         #[expect(clippy::disallowed_methods, reason = "the test needs a real thread")]
         std::thread::spawn(move || {
             loop {

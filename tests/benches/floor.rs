@@ -103,7 +103,8 @@ async fn run_origin(listener: TcpListener, tls: &ClusterTlsConfig) -> Result<()>
 }
 
 async fn upload(State(state): State<Arc<OriginState>>, body: Body) -> Result<(), StatusCode> {
-    let (mut frames, mut len) = (body.into_data_stream(), 0);
+    let mut frames = body.into_data_stream();
+    let mut len = 0;
     while let Some(frame) = frames.next().await {
         len += frame.map_err(|_| StatusCode::BAD_REQUEST)?.len();
     }

@@ -36,7 +36,9 @@ fn signed_request_verifier(
 ) -> impl Fn() -> PayloadEncoding + use<> {
     let header = |&(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
     let mut headers: HeaderMap = extra_headers.iter().chain(&[("host", "localhost")]).map(header).collect();
-    let (method, raw_path, rules) = (Method::PUT, "/bucket/some/key", SignatureRules::for_s3("us-east-1"));
+    let method = Method::PUT;
+    let raw_path = "/bucket/some/key";
+    let rules = SignatureRules::for_s3("us-east-1");
     let request = RequestToSign { method: &method, raw_path, raw_query: "", headers: &headers };
     let signature_headers =
         sign_headers(&request, hash, SigningCredentials { access_key: "KEY", secret_key: "secret" }, &rules, NOW_MS);
@@ -63,7 +65,8 @@ fn bench_signatures(criterion: &mut Criterion) {
     let body = Bytes::from(chunks + "0\r\nx-amz-checksum-crc32:AAAAAA==\r\n\r\n");
     criterion.bench_function("aws-chunked 1 MiB", |bencher| {
         bencher.iter(|| {
-            let (mut decoder, mut out) = (AwsChunkedDecoder::new(payload.clone()), Vec::new());
+            let mut decoder = AwsChunkedDecoder::new(payload.clone());
+            let mut out = Vec::new();
             decoder.push(body.clone(), &mut out).unwrap();
             (out, decoder.finish().unwrap())
         });
@@ -77,7 +80,8 @@ fn bench_policies(criterion: &mut Criterion) {
         let policy = Policy::parse(format!(r#"{{"Statement": {statement}}}"#).as_bytes(), PolicyKind::Bucket).unwrap();
         let referer = "a".repeat(1_000);
         let context = ConditionContext::new().with_value("aws:Referer", referer.as_str());
-        let (action, resource) = ("s3:GetObject", "arn:aws:s3:::bucket/key");
+        let action = "s3:GetObject";
+        let resource = "arn:aws:s3:::bucket/key";
         let request = PolicyRequest { principal: &Principal::Anonymous, action, resource, context: &context };
         criterion.bench_function(name, |bencher| bencher.iter(|| policy.evaluate(black_box(&request))));
     }
@@ -99,9 +103,11 @@ fn bench_placement(criterion: &mut Criterion) {
 }
 
 fn bench_chunk_store(criterion: &mut Criterion) {
-    let (directory, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let store = ChunkStore::open(directory.path(), chunk::ChunkStoreOptions::default()).unwrap();
-    let (id, data) = (random_chunk_id(), Bytes::from(vec![7; MIB]));
+    let id = random_chunk_id();
+    let data = Bytes::from(vec![7; MIB]);
     let put = |id| runtime.block_on(store.put(id, vec![data.clone()])).unwrap();
     put(id);
     let mut group = criterion.benchmark_group("chunk of 1 MiB");
@@ -113,7 +119,8 @@ fn bench_chunk_store(criterion: &mut Criterion) {
 /// Measures the unavoidable cost of a PUT with three copies: hashing and synced writes.
 #[expect(clippy::disallowed_methods, reason = "the bare system call is what is measured")]
 fn bench_put_baseline(criterion: &mut Criterion) {
-    let (directory, buffer) = (tempfile::tempdir().unwrap(), vec![7_u8; 9 * MIB]);
+    let directory = tempfile::tempdir().unwrap();
+    let buffer = vec![7_u8; 9 * MIB];
     let data = &buffer[buffer.as_ptr().align_offset(4096)..][..8 * MIB];
     let mut options = std::fs::File::options();
     options.write(true).create(true).custom_flags(libc::O_DIRECT);
@@ -137,7 +144,8 @@ fn bench_put_baseline(criterion: &mut Criterion) {
 fn bench_small_put_baseline(criterion: &mut Criterion) {
     const WRITERS: u64 = 64;
     const PUTS_PER_WRITER: u64 = 16;
-    let (directory, mut write_options) = (tempfile::tempdir().unwrap(), rocksdb::WriteOptions::default());
+    let directory = tempfile::tempdir().unwrap();
+    let mut write_options = rocksdb::WriteOptions::default();
     write_options.set_sync(true);
     let databases = ["1", "2", "3"].map(|name| rocksdb::DB::open_default(directory.path().join(name)).unwrap());
     let value: [u8; 4096] = rand::random();
@@ -172,12 +180,14 @@ fn small_put_command(number: u32) -> Command {
 }
 
 fn bench_metadata(criterion: &mut Criterion) {
-    let (directory, mut options) = (tempfile::tempdir().unwrap(), rocksdb::Options::default());
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = rocksdb::Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     let families = meta::column_families(&rocksdb::Cache::new_lru_cache(64 * MIB));
     let db = rocksdb::DB::open_cf_with_opts(&options, directory.path(), families).unwrap();
-    let (store, mut index) = (GroupStore::open(Arc::new(db), GROUP).unwrap(), 0_u64);
+    let store = GroupStore::open(Arc::new(db), GROUP).unwrap();
+    let mut index = 0_u64;
     let mut apply = |commands: Vec<Command>| {
         let operation = || OperationId { issued_ms: NOW_MS, random: rand::random() };
         let envelope =
@@ -186,7 +196,8 @@ fn bench_metadata(criterion: &mut Criterion) {
         index += 1;
         assert!(store.apply(&[(index, batch)], &index.to_be_bytes()).unwrap().iter().flatten().all(Result::is_ok));
     };
-    let (name, region) = ("bucket".to_owned(), String::new());
+    let name = "bucket".to_owned();
+    let region = String::new();
     let bucket = BucketRecord { id: BUCKET, name, owner: OWNER, region, created_ms: 0, sealed: false };
     apply(vec![Command::CreateBucket { bucket }]);
     (0..100).for_each(|_| apply((0..1_000).map(small_put_command).collect()));

@@ -36,7 +36,8 @@ impl DelayedLink {
     /// Closes all connections once, with the bytes under way, when `cut_at` bytes have been delivered.
     fn start(listener: TcpListener, port: u16, mut cut_at: u64) -> Self {
         let delivered = watch::Sender::new(0);
-        let (counter, mut count) = (delivered.clone(), delivered.subscribe());
+        let counter = delivered.clone();
+        let mut count = delivered.subscribe();
         let task = tokio::spawn(async move {
             let mut relays = JoinSet::new();
             loop {
@@ -62,7 +63,8 @@ impl DelayedLink {
 async fn relay(mut caller: TcpStream, port: u16, delivered: watch::Sender<u64>) {
     let Ok(mut callee) = TcpStream::connect(("127.0.0.1", port)).await else { return };
     let _ = (caller.set_nodelay(true), callee.set_nodelay(true));
-    let ((from_caller, to_caller), (from_callee, to_callee)) = (caller.split(), callee.split());
+    let (from_caller, to_caller) = caller.split();
+    let (from_callee, to_callee) = callee.split();
     tokio::select! {
         () = copy_with_delay(from_caller, to_callee, delivered) => {}
         () = copy_with_delay(from_callee, to_caller, watch::Sender::new(0)) => {}
@@ -113,7 +115,8 @@ impl LaggingVoterScenario {
     /// Stops the voter, and writes until the others have purged entries that it lacks.
     async fn leave_voter_behind(&mut self) {
         self.cluster.kill(self.voter);
-        let (before, _writers) = (self.written_bytes(), [(); 3].map(|()| self.spawn_writer(Duration::ZERO)));
+        let before = self.written_bytes();
+        let _writers = [(); 3].map(|()| self.spawn_writer(Duration::ZERO));
         for node in self.other_nodes() {
             let is_purged = async || {
                 self.written_bytes() - before
@@ -134,7 +137,8 @@ impl LaggingVoterScenario {
 
     /// Writes new objects until the handle is dropped.
     fn spawn_writer(&self, delay: Duration) -> AbortOnDropHandle<()> {
-        let (s3, objects) = (self.cluster.s3(), self.objects_written.clone());
+        let s3 = self.cluster.s3();
+        let objects = self.objects_written.clone();
         AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 let seed: u64 = rand::random();
@@ -158,8 +162,8 @@ impl LaggingVoterScenario {
     }
 
     async fn restart_voter_far_away(&mut self, cut_at: u64) -> DelayedLink {
-        let (listener, node) =
-            (TcpListener::bind("127.0.0.1:0").await.expect("a port"), &mut self.cluster.nodes[self.voter]);
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let node = &mut self.cluster.nodes[self.voter];
         node.proxy = NodeProxy::direct(listener.local_addr().expect("its address").port());
         let link = DelayedLink::start(listener, node.rpc_port, cut_at);
         self.cluster.restart(self.voter);
@@ -191,18 +195,20 @@ impl LaggingVoterScenario {
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_distant_voter_catches_up_by_one_snapshot_under_writes_across_a_cut_connection() {
     let mut scenario = LaggingVoterScenario::start(None).await;
-    let (before, _writer) = (scenario.written_bytes(), scenario.spawn_writer(Duration::from_millis(20)));
+    let before = scenario.written_bytes();
+    let _writer = scenario.spawn_writer(Duration::from_millis(20));
     let link = scenario.restart_voter_far_away(before * 2 / 3).await;
     scenario.wait_until_caught_up().await;
 
     // The allowance covers keys, framing, heartbeats and the frames that the cut has truncated.
-    let (delivered, payload) = (*link.delivered.borrow(), scenario.written_bytes());
+    let delivered = *link.delivered.borrow();
+    let payload = scenario.written_bytes();
     println!("{delivered} bytes crossed the link for {payload} bytes of objects, {} of them new", payload - before);
     assert!(payload > before && (before..payload + payload / 20 + MAX_WINDOW_BYTES).contains(&delivered));
-    let (size, sent) =
-        (scenario.logged_transfer_field("bytes").await, scenario.logged_transfer_field("sent_bytes").await);
-    let (frames, round_trips) =
-        (scenario.logged_transfer_field("frames").await, scenario.logged_transfer_field("round_trips").await);
+    let size = scenario.logged_transfer_field("bytes").await;
+    let sent = scenario.logged_transfer_field("sent_bytes").await;
+    let frames = scenario.logged_transfer_field("frames").await;
+    let round_trips = scenario.logged_transfer_field("round_trips").await;
     let resumed = scenario.sum_sender_metric("cairn_raft_snapshots_resumed_total").await;
     println!("sent {sent} bytes for {size}, as {frames} frames in {round_trips} round trips; resumed {resumed} times");
     assert!(size > before && resumed > 0 && sent <= size + resumed * MAX_WINDOW_BYTES);
@@ -238,13 +244,16 @@ pub(super) async fn check_snapshots_between_releases(old_binary: &Path) {
 #[ignore = "a measurement"]
 async fn measure_the_snapshot_rate_at_30_ms_round_trip() {
     let mut scenario = LaggingVoterScenario::start(None).await;
-    let (payload, first) = (scenario.written_bytes(), 200_000);
+    let payload = scenario.written_bytes();
+    let first = 200_000;
     let link = scenario.restart_voter_far_away(u64::MAX).await;
     let started = link.wait_until_delivered(first).await;
-    let (halfway, ended) = (link.wait_until_delivered(payload / 2).await, link.wait_until_delivered(payload).await);
+    let halfway = link.wait_until_delivered(payload / 2).await;
+    let ended = link.wait_until_delivered(payload).await;
     scenario.wait_until_caught_up().await;
     let rate = |bytes: u64, since: Instant| bytes as f64 / 1e6 / (ended - since).as_secs_f64();
-    let (overall_rate, steady_rate) = (rate(payload - first, started), rate(payload / 2, halfway));
+    let overall_rate = rate(payload - first, started);
+    let steady_rate = rate(payload / 2, halfway);
     println!(
         "{payload} bytes at {overall_rate:.1} MB/s, the second half at {steady_rate:.1}; caught up {:.1?} later",
         ended.elapsed()

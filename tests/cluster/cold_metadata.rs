@@ -37,7 +37,8 @@ fn scattered_keys() -> impl Iterator<Item = String> {
 
 async fn put_padded_objects(s3: &TestS3Client, count: u64, padding_len: usize) {
     let put = |number: u64| async move {
-        let (path, padding) = (format!("/large/{number:04}"), hex::encode(seeded_body(number, padding_len / 2)));
+        let path = format!("/large/{number:04}");
+        let padding = hex::encode(seeded_body(number, padding_len / 2));
         let response = s3.send_with_headers("PUT", &path, "", &[("content-disposition", &padding)], vec![1]).await;
         assert_eq!(response.expect("a response").status(), 200);
     };
@@ -87,13 +88,18 @@ impl ColdMetadataCluster {
     /// Runs `delete` while a client reads the other bucket. No read may fail, or wait for a third of the seeks.
     async fn assert_reads_succeed_during(&self, delete: impl Future<Output = usize>) -> usize {
         let leader = &self.volumes[super::leases::metadata_leader(&self.cluster).await];
-        let (s3, started, deleted) = (self.cluster.s3(), Instant::now(), std::cell::Cell::new(None));
-        let (mut failures, mut max_latency, mut max_seeks) = (0, Duration::ZERO, 0);
+        let s3 = self.cluster.s3();
+        let started = Instant::now();
+        let deleted = std::cell::Cell::new(None);
+        let mut failures = 0;
+        let mut max_latency = Duration::ZERO;
+        let mut max_seeks = 0;
         let read = async {
             let mut polls = tokio::time::interval(Duration::from_millis(20));
             while deleted.get().is_none() {
                 polls.tick().await;
-                let (sent_at, seeks) = (Instant::now(), leader.disk_activity().seeks);
+                let sent_at = Instant::now();
+                let seeks = leader.disk_activity().seeks;
                 while s3.try_get("other", "key").await.is_err() && started.elapsed() < TIMEOUT {
                     failures += 1;
                 }
@@ -172,7 +178,9 @@ async fn in_full_a_remote_query_stops_when_its_client_leaves() {
 #[ignore = "a measurement"]
 async fn warm_deletes() {
     let cluster = TestCluster::start(3, &[]).await;
-    let (s3, mut puts, mut deletes) = (cluster.s3(), Vec::new(), Vec::new());
+    let s3 = cluster.s3();
+    let mut puts = Vec::new();
+    let mut deletes = Vec::new();
     s3.create_bucket("large").await;
     for _ in 0..9 {
         let started = Instant::now();

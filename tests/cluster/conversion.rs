@@ -45,7 +45,9 @@ impl ConversionDrill {
 
     /// Starts a conversion to `form`, and clients that read the stored objects and write new ones meanwhile.
     async fn start_conversion(&self, form: &str) -> ConversionClient {
-        let (s3, object_count, object_len) = (self.cluster.s3(), self.object_count, self.object_len);
+        let s3 = self.cluster.s3();
+        let object_count = self.object_count;
+        let object_len = self.object_len;
         let stop = Arc::new(AtomicBool::new(false));
         let is_stopped = stop.clone();
         let task = tokio::spawn(async move {
@@ -77,7 +79,8 @@ impl ConversionDrill {
     /// Restarts stopped nodes. A conversion that is unfinished afterwards was under way when they stopped.
     async fn restart_during_conversion(&mut self, nodes: &[usize]) {
         nodes.iter().for_each(|node| self.cluster.restart(*node));
-        let (all_nodes, drill) = (self.cluster.nodes.len(), &*self);
+        let all_nodes = self.cluster.nodes.len();
+        let drill = &*self;
         eventually("the fault interrupted the conversion", TIMEOUT, async || {
             drill.cluster.count_disks_up().await == all_nodes && drill.unconverted_pieces().await > 0
         })
@@ -86,7 +89,8 @@ impl ConversionDrill {
 
     /// Waits for the conversion, then checks all objects, and that the disks store `overhead` bytes for each byte.
     async fn finish_conversion(&self, load: ConversionClient, form: &str, overhead: f64) {
-        let (cluster, s3) = (&self.cluster, self.cluster.s3());
+        let cluster = &self.cluster;
+        let s3 = self.cluster.s3();
         cluster.wait_for_status(TIMEOUT, |status| status["redundancy"] == form && status["conversion"].is_null()).await;
         load.stop.store(true, Ordering::Relaxed);
         let written = load.task.await.expect("the client does not panic");

@@ -48,7 +48,8 @@ pub async fn damage_database_files(cluster: &mut TestCluster, node: usize, shoul
         if should_delete {
             let _ = fs::remove_file(path);
         } else if length > 0 {
-            let (offset, mut byte) = (rng.random_range(0..length), [0]);
+            let offset = rng.random_range(0..length);
+            let mut byte = [0];
             file.read_exact_at(&mut byte, offset).expect("a byte is read");
             file.write_all_at(&[byte[0] ^ 1 << rng.random_range(0..8)], offset).expect("a byte is written");
         }

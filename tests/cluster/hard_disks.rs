@@ -41,7 +41,8 @@ impl HardDiskCluster {
     /// With `has_ssd`, the metadata directories are on the real file system.
     async fn start(arguments: &[&str], has_ssd: bool, timing: DiskTiming) -> Option<Self> {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (mut volumes, mut cluster) = (Vec::new(), TestCluster::without_nodes(arguments));
+        let mut volumes = Vec::new();
+        let mut cluster = TestCluster::without_nodes(arguments);
         for node in 0..3 {
             let data_dir = directory.path().join(format!("node{node}"));
             volumes.push(mount_or_skip(&data_dir.join("disk"))?);
@@ -95,7 +96,8 @@ async fn in_full_commits_that_overlap_third_copies_on_hard_disks_queue_no_repair
 async fn assert_healthy_under_puts(len: usize) {
     const LOAD_DURATION: Duration = Duration::from_secs(15);
     let Some(setup) = HardDiskCluster::start(&[], false, DiskTiming::HardDisk).await else { return };
-    let (s3, started) = (setup.cluster.s3(), Instant::now());
+    let s3 = setup.cluster.s3();
+    let started = Instant::now();
     let watch = async {
         let mut polls = tokio::time::interval(Duration::from_millis(250));
         while started.elapsed() < LOAD_DURATION {
@@ -137,7 +139,8 @@ async fn in_full_a_longer_election_timeout_elects_a_leader_despite_slow_fsyncs()
 async fn start_with_segment_volume(disks: usize, count: u64, len: usize) -> Option<(MountedVolume, TestServer)> {
     let mut server = TestServer::start(disks, &ONE_GROUP).await;
     let segments = server.disks()[0].join("chunks/segments");
-    let (volume, s3) = (mount_or_skip(&segments)?, server.s3());
+    let volume = mount_or_skip(&segments)?;
+    let s3 = server.s3();
     s3.create_bucket(BUCKET).await;
     for key in 0..count {
         s3.put(BUCKET, &key.to_string(), seeded_body(key, len)).await;

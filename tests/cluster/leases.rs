@@ -39,7 +39,8 @@ pub(super) fn free_address() -> String {
 
 impl CachingGateway {
     async fn start(cluster: &TestCluster, environment: Vec<(String, PathBuf)>) -> Self {
-        let (listen, metrics_address) = (free_address(), free_address());
+        let listen = free_address();
+        let metrics_address = free_address();
         let child = cairn_command()
             .args(["gateway", "--read-cache", "8MiB", "--listen", &listen, "--metrics", &metrics_address])
             .args(["--join", &cluster.addresses().join(",")])
@@ -48,8 +49,8 @@ impl CachingGateway {
             .stderr(open_log_file(&cluster.directory.path().join("gateway.log")))
             .spawn();
         let url = format!("http://{listen}");
-        let (s3, ready) =
-            (TestS3Client::new(url.clone(), ROOT_ACCESS_KEY, ROOT_SECRET_KEY), format!("{url}/_cairn/health/ready"));
+        let s3 = TestS3Client::new(url.clone(), ROOT_ACCESS_KEY, ROOT_SECRET_KEY);
+        let ready = format!("{url}/_cairn/health/ready");
         let gateway = Self { child: child.expect("the gateway starts"), url, s3, metrics_address };
         eventually("the gateway is ready", WAIT_TIMEOUT, || responds_ok(&ready)).await;
         gateway
@@ -150,12 +151,15 @@ async fn run_fault_pass(number: usize) {
     let wall_clock = cluster.directory.path().join("gateway.clock");
     let gateway = CachingGateway::start(&cluster, clock::environment_for_file(&wall_clock)).await;
 
-    let (history, stop, mut clients) =
-        (OperationHistory::new(WRITE_INTERVALS_MS.len()), CancellationToken::new(), JoinSet::new());
+    let history = OperationHistory::new(WRITE_INTERVALS_MS.len());
+    let stop = CancellationToken::new();
+    let mut clients = JoinSet::new();
     let written = Arc::new(AtomicU64::new(0));
     for (key, interval) in WRITE_INTERVALS_MS.into_iter().enumerate() {
         for (s3, is_writer) in [(cluster.s3(), true), (gateway.s3.clone(), false), (gateway.s3.clone(), false)] {
-            let (history, stop, written) = (history.clone(), stop.clone(), written.clone());
+            let history = history.clone();
+            let stop = stop.clone();
+            let written = written.clone();
             clients.spawn(async move {
                 while !stop.is_cancelled() {
                     let (action, interval) =
@@ -253,8 +257,9 @@ async fn the_checker_catches_a_lease_that_is_broken_by_a_slow_clock() {
     }
     let cluster = TestCluster::start_single_node(&[]).await;
     cluster.s3().create_bucket("hot").await;
-    let (gateway, history, started) =
-        (CachingGateway::start(&cluster, slow_clock).await, OperationHistory::new(1), Instant::now());
+    let gateway = CachingGateway::start(&cluster, slow_clock).await;
+    let history = OperationHistory::new(1);
+    let started = Instant::now();
     while linearizable::check_key_history(&history.events_by_key()[0]).is_ok() {
         assert!(started.elapsed() < WAIT_TIMEOUT, "no stale read was found");
         gateway.warm_cache().await;
@@ -273,7 +278,8 @@ async fn every_read_of_a_cached_object_is_authorized_by_the_latest_policy() {
     let policy =
         r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::hot/*"}]}"#;
     s3.put_bucket_subresource("hot", "policy", policy).await;
-    let (gateway, anonymous) = (CachingGateway::start(&cluster, Vec::new()).await, http_client());
+    let gateway = CachingGateway::start(&cluster, Vec::new()).await;
+    let anonymous = http_client();
     let read = async || anonymous.get(format!("{}/hot/0", gateway.url)).send().await.expect("a response").status();
     gateway.warm_cache().await;
     assert_eq!(read().await, StatusCode::OK);

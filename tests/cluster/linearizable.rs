@@ -137,7 +137,8 @@ mod tests {
     use super::*;
 
     fn event(called_at: u64, returned_at: u64, action: KeyAction, outcome: KeyActionOutcome) -> KeyEvent {
-        let (called_at, returned_at) = (Duration::from_millis(called_at), Duration::from_millis(returned_at));
+        let called_at = Duration::from_millis(called_at);
+        let returned_at = Duration::from_millis(returned_at);
         KeyEvent { action, outcome, called_at, returned_at }
     }
 
@@ -154,10 +155,8 @@ mod tests {
         );
         // While the newer write is in flight either value is valid, but not the older one after the newer.
         let slow = event(2, 9, KeyAction::Write(2), KeyActionOutcome::Succeeded);
-        let (old, new) = (
-            |at| event(at, at, KeyAction::Read, KeyActionOutcome::Observed(1)),
-            |at| event(at, at, KeyAction::Read, KeyActionOutcome::Observed(2)),
-        );
+        let old = |at| event(at, at, KeyAction::Read, KeyActionOutcome::Observed(1));
+        let new = |at| event(at, at, KeyAction::Read, KeyActionOutcome::Observed(2));
         assert!(check_key_history(&[write, slow, old(4), new(5)]).is_ok());
         assert!(check_key_history(&[write, slow, new(4), old(5)]).is_err());
     }
@@ -223,7 +222,8 @@ mod tests {
     fn many_unobserved_writes_do_not_blow_up_the_search() {
         let unknown = (1..=200).map(|value| event(0, 1, KeyAction::Write(value), KeyActionOutcome::Unknown));
         let known = (0..50).flat_map(|number| {
-            let (at, value) = (10 * number, 1000 + number);
+            let at = 10 * number;
+            let value = 1000 + number;
             [
                 event(at, at + 4, KeyAction::Write(value), KeyActionOutcome::Succeeded),
                 event(at + 1, at + 5, KeyAction::Read, KeyActionOutcome::Observed(value)),
@@ -240,9 +240,11 @@ mod tests {
         fn a_sequential_history_is_linearizable(
             steps in proptest::collection::vec((0u8..5, 0u64..30, 0u64..30, 0u8..10), 1..60)
         ) {
-            let (mut value, mut events) = (0, Vec::new());
+            let mut value = 0;
+            let mut events = Vec::new();
             for (number, (kind, before, behind, unknown)) in steps.into_iter().enumerate() {
-                let (new, at) = (number as u64 + 1, 100 + number as u64 * 10);
+                let new = number as u64 + 1;
+                let at = 100 + number as u64 * 10;
                 let action = match kind {
                     0 => KeyAction::Read,
                     1 => KeyAction::Write(new),

@@ -61,7 +61,8 @@ impl UpgradeDrill {
     }
 
     async fn write_step_object(&mut self) {
-        let (s3, step) = (self.cluster.s3(), self.steps);
+        let s3 = self.cluster.s3();
+        let step = self.steps;
         let put = async || s3.try_put(BUCKET, &step.to_string(), seeded_body(step, 200_000)).await;
         eventually("a write is acknowledged", TIMEOUT, async || put().await.is_ok_and(|status| status.is_success()))
             .await;

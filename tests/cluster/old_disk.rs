@@ -45,7 +45,8 @@ async fn check_stale_disk_is_rejected(is_running: bool) {
     }
     cluster.wait_until_healthy(Duration::from_secs(60)).await;
     // Heartbeats report a disk's progress to the other nodes every second.
-    let (mut written, deadline) = (1, Instant::now() + Duration::from_secs(4));
+    let mut written = 1;
+    let deadline = Instant::now() + Duration::from_secs(4);
     while Instant::now() < deadline {
         cluster
             .s3()

@@ -47,7 +47,8 @@ impl ObjectLedger {
         })
         .await;
         eventually("the expiring object is acknowledged", WAIT_TIMEOUT, async || {
-            let (path, tags) = (format!("/{BUCKET}/{EXPIRING_KEY}"), [("x-amz-tagging", "ends=soon")]);
+            let path = format!("/{BUCKET}/{EXPIRING_KEY}");
+            let tags = [("x-amz-tagging", "ends=soon")];
             let put = self.s3.send_with_headers("PUT", &path, "", &tags, seeded_body(!round, self.object_len)).await;
             put.is_ok_and(|answer| answer.status().is_success())
         })

@@ -61,7 +61,8 @@ pub fn can_mount_volumes() -> bool {
 fn copy_into_volume(volume: &mut MemoryVolume, inode: u64, from: &Path) {
     for entry in fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
-        let (name, metadata) = (entry.file_name(), entry.metadata().expect("its metadata"));
+        let name = entry.file_name();
+        let metadata = entry.metadata().expect("its metadata");
         if name == "lost+found" {
             continue;
         }
@@ -88,7 +89,8 @@ fn copy_into_volume(volume: &mut MemoryVolume, inode: u64, from: &Path) {
 /// Copies a directory out of the volume, preserving holes.
 fn copy_out_of_volume(volume: &MemoryVolume, inode: u64, to: &Path) {
     for (name, child_inode) in volume.entries(inode).expect("a directory") {
-        let (to, attributes) = (to.join(name), volume.attributes(child_inode).expect("its metadata"));
+        let to = to.join(name);
+        let attributes = volume.attributes(child_inode).expect("its metadata");
         if attributes.is_directory {
             fs::create_dir(&to).expect("it is created");
             copy_out_of_volume(volume, child_inode, &to);

@@ -50,10 +50,12 @@ impl RepairCluster {
             "--recent-chunks=0",
             "--rpc-http=2",
         ]);
-        let (mut servers, mut disks) = (Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut disks = Vec::new();
         for node in 0..3 {
             let directory = cluster.directory.path().join(format!("node{node}"));
-            let (address, second) = (format!("127.0.0.1:{}", free_port()), directory.join("second"));
+            let address = format!("127.0.0.1:{}", free_port());
+            let second = directory.join("second");
             let ssd = directory.join("ssd");
             std::fs::create_dir_all(&ssd).expect("a directory");
             let mut arguments = vec!["--listen", &address, "--metadata-dir", ssd.to_str().expect("UTF-8")];
@@ -118,8 +120,10 @@ impl RepairCluster {
     /// all of so small a disk.
     async fn time_put_and_get(&self) -> [Duration; 2] {
         let number = self.request_count.replace(self.request_count.get() + 1);
-        let (s3, key) = (&self.servers[number as usize % 3], format!("new{number}"));
-        let (bytes, started) = (seeded_body(u64::MAX - number, self.data_pieces * PIECE_LEN), Instant::now());
+        let s3 = &self.servers[number as usize % 3];
+        let key = format!("new{number}");
+        let bytes = seeded_body(u64::MAX - number, self.data_pieces * PIECE_LEN);
+        let started = Instant::now();
         s3.put(BUCKET, &key, bytes).await;
         let stored_at = Instant::now();
         assert_eq!(s3.get(BUCKET, &key).await.map(|bytes| bytes.len()), Some(self.data_pieces * PIECE_LEN));

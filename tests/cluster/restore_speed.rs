@@ -73,7 +73,8 @@ fn mount_all(paths: impl Iterator<Item = PathBuf>) -> Option<Vec<MountedVolume>>
 
 /// Returns a chunk whose hash is in one of 32 narrow ranges, so that many chunks share a row, as in a large cluster.
 fn chunk_in_narrow_hash_range(seed: u64) -> Vec<u8> {
-    let (mut bytes, mut hasher) = (seeded_body(seed, 16 << 10), blake3::Hasher::new());
+    let mut bytes = seeded_body(seed, 16 << 10);
+    let mut hasher = blake3::Hasher::new();
     hasher.update(&bytes);
     let is_in_range = |suffix: &[u8; 4]| {
         let [first, second, ..] = *hasher.clone().update(suffix).finalize().as_bytes();
@@ -92,7 +93,9 @@ async fn in_full_a_restore_keeps_all_disks_busy() {
     let Some(volumes) = mount_all(disks.iter().cloned()) else { return };
     let backup = TestBackup::from_objects((0..1500).map(chunk_in_narrow_hash_range)).await;
 
-    let (mut is_storing, mut before, mut busy) = (false, vec![0; DISKS], Vec::new());
+    let mut is_storing = false;
+    let mut before = vec![0; DISKS];
+    let mut busy = Vec::new();
     let sample = || {
         if !is_storing {
             is_storing = disks.iter().any(|disk| !segment_files(disk).is_empty());
@@ -141,13 +144,15 @@ async fn restore_rate_on_hard_disks() {
         volumes.iter().for_each(|volume| volume.set_timing(DiskTiming::SlowedHardDisk(SLOWDOWN)));
         let busy = || volumes.iter().map(|volume| volume.disk_activity().busy).sum::<Duration>();
 
-        let (cpu_before, mut started) = (child_cpu_seconds(), None);
+        let cpu_before = child_cpu_seconds();
+        let mut started = None;
         let flags = ["--chunks", "--workers", workers, "--endpoint", &server.url()];
         run_while_sampling(backup.command("restore").args(flags), || {
             started = started.or((!busy().is_zero()).then(Instant::now))
         })
         .await;
-        let (seconds, cpu_between) = (started.expect("the disks worked").elapsed().as_secs_f64(), child_cpu_seconds());
+        let seconds = started.expect("the disks worked").elapsed().as_secs_f64();
+        let cpu_between = child_cpu_seconds();
         server.kill();
         let gibibytes = bytes / f64::from(1 << 30);
         println!(

@@ -323,7 +323,8 @@ impl FaultTestbed {
     /// Restores a node's disks from older copies and, once those have been rejected, replaces them with empty disks.
     async fn restore_stale_disk(&mut self, node: usize) {
         let cluster = &mut self.cluster;
-        let (disks, directory) = (cluster.nodes[node].disks(), cluster.nodes[node].directory.clone());
+        let disks = cluster.nodes[node].disks();
+        let directory = cluster.nodes[node].directory.clone();
         let image = |number: usize| directory.with_extension(format!("image{number}"));
         let old_node = old_disk::read_node_id(&disks[0]);
         cluster.kill(node);
@@ -400,7 +401,8 @@ async fn put_until_full(s3: &TestS3Client) -> usize {
     let writers = (0..16).map(|writer| {
         let s3 = s3.clone();
         tokio::spawn(async move {
-            let (mut stored, mut deadline) = (0, Instant::now() + WAIT_TIMEOUT);
+            let mut stored = 0;
+            let mut deadline = Instant::now() + WAIT_TIMEOUT;
             loop {
                 assert!(Instant::now() < deadline, "no write was accepted or rejected after {stored} objects");
                 assert!(stored < 10_000, "more than fits was taken: {stored}");
@@ -458,9 +460,11 @@ async fn run_rounds(shape: ClusterShape, kinds: &[RoundFault], seed: u64, round_
     snapshots::create_bucket(&s3).await;
     VersionsWorkload::create_bucket(&s3).await;
     let mut ledger = ObjectLedger::new(s3.clone(), shape).await;
-    let (mut values, mut deck, mut fault_stats) =
-        ([0; KEYS], Vec::new(), BTreeMap::<RoundFault, (u32, Duration)>::new());
-    let (mut requests, started) = (0, Instant::now());
+    let mut values = [0; KEYS];
+    let mut deck = Vec::new();
+    let mut fault_stats = BTreeMap::<RoundFault, (u32, Duration)>::new();
+    let mut requests = 0;
+    let started = Instant::now();
     for round in 0..round_count.unwrap_or(supported.len() as u64) {
         // Each kind comes once before any comes again.
         if deck.is_empty() {

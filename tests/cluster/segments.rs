@@ -29,10 +29,12 @@ pub async fn flip_bits_and_await_repair(
     rng: &mut StdRng,
     time_limit: Duration,
 ) {
-    let (s3, bytes) = (cluster.s3(), seeded_body(rng.random(), 3 * shape.chunk_len()));
+    let s3 = cluster.s3();
+    let bytes = seeded_body(rng.random(), 3 * shape.chunk_len());
     let object = format!("s3://{bucket}/{KEY}");
     let is_complete = async || {
-        let (explanation, pieces) = (cluster.run_cli(&["explain", &object]).await.1, shape.piece_count(bytes.len()));
+        let explanation = cluster.run_cli(&["explain", &object]).await.1;
+        let pieces = shape.piece_count(bytes.len());
         let shards = if shape == ClusterShape::Coded { pieces } else { 0 };
         (explanation.matches("whole ").count(), explanation.matches(" shard ").count()) == (pieces, shards)
     };
@@ -89,7 +91,9 @@ pub fn delete_random_segment(cluster: &mut TestCluster, node: usize, rng: &mut S
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_flipped_bits_and_a_deleted_segment_are_repaired_across_nodes() {
     let mut cluster = TestCluster::start(3, &["--metadata-groups", "1"]).await;
-    let (s3, time_limit, mut rng) = (cluster.s3(), Duration::from_secs(60), StdRng::seed_from_u64(1));
+    let s3 = cluster.s3();
+    let time_limit = Duration::from_secs(60);
+    let mut rng = StdRng::seed_from_u64(1);
     s3.create_bucket("segments").await;
     s3.put("segments", "kept", seeded_body(1, 3 * CHUNK_LEN)).await;
     flip_bits_and_await_repair(&cluster, ClusterShape::Copies, "segments", &mut rng, time_limit).await;

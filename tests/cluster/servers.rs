@@ -32,12 +32,17 @@ async fn in_full_reads_at_nodes_that_serve_s3_are_linearizable_while_the_leader_
     cluster.restart_gateway().await;
 
     // Each node writes one key and reads all, six at a time, so that lookups share batches.
-    let (history, stop, mut clients) = (OperationHistory::new(3), CancellationToken::new(), JoinSet::new());
+    let history = OperationHistory::new(3);
+    let stop = CancellationToken::new();
+    let mut clients = JoinSet::new();
     // For each node, the number of reads and writes that got a response.
     let responses: Arc<[[AtomicU64; 2]; 3]> = Arc::default();
     for (node, s3) in servers.iter().enumerate() {
         for (keys, is_writer) in [(vec![node], true), (vec![0, 1, 2, 0, 1, 2], false)] {
-            let (s3, history, stop, responses) = (s3.clone(), history.clone(), stop.clone(), responses.clone());
+            let s3 = s3.clone();
+            let history = history.clone();
+            let stop = stop.clone();
+            let responses = responses.clone();
             clients.spawn(async move {
                 while !stop.is_cancelled() {
                     let action = if is_writer { KeyAction::Write(new_value()) } else { KeyAction::Read };

@@ -46,7 +46,8 @@ impl ClusterShape {
 
     /// Returns how many copies and shards an object of `len` bytes has, if it is not inline.
     pub fn piece_count(self, len: usize) -> usize {
-        let (full, short) = (len / self.chunk_len(), usize::from(!len.is_multiple_of(self.chunk_len())));
+        let full = len / self.chunk_len();
+        let short = usize::from(!len.is_multiple_of(self.chunk_len()));
         full * if self == Self::Coded { TOTAL_SHARDS } else { COPIES } + short * COPIES
     }
 

@@ -35,7 +35,8 @@ async fn wait_for_voters(cluster: &TestCluster, voters: usize, nodes: u64) {
 
 /// Kills two nodes, waits until writes succeed without them, and starts them again.
 async fn kill_and_restart_pair(cluster: &mut TestCluster, workload: &KeyWorkload, pair: [usize; 2]) {
-    let (s3, key) = (cluster.s3(), format!("{}-{}", pair[0], pair[1]));
+    let s3 = cluster.s3();
+    let key = format!("{}-{}", pair[0], pair[1]);
     s3.put("kept", &key, seeded_body(1, 200_000)).await;
     pair.iter().for_each(|node| cluster.kill(*node));
     eventually("writes resume", WAIT_TIMEOUT, async || {

@@ -107,7 +107,8 @@ async fn a_check_in_slices_counts_each_chunk_once_and_finds_all_damage() {
     const CHUNKS: usize = 200;
     const LEN: usize = 64 << 10;
     let server = TestServer::start(1, &["--metadata-groups", "1", "--chunk-size", "64KiB"]).await;
-    let (s3, bytes) = (server.s3(), seeded_body(1, CHUNKS * LEN));
+    let s3 = server.s3();
+    let bytes = seeded_body(1, CHUNKS * LEN);
     s3.create_bucket(BUCKET).await;
     s3.put(BUCKET, "key", bytes.clone()).await;
     for chunk in bytes.chunks(LEN).take(8) {
@@ -147,13 +148,17 @@ async fn time_with_clients(
     work: impl Future<Output = ()>,
 ) -> (f64, Duration) {
     const BLOCK_LEN: usize = 64 << 10;
-    let (s3, started, elapsed_secs, reads) = (server.s3(), Instant::now(), Cell::new(None), Cell::new(0));
+    let s3 = server.s3();
+    let started = Instant::now();
+    let elapsed_secs = Cell::new(None);
+    let reads = Cell::new(0);
     let client = async |_| {
         let mut latencies = Vec::new();
         while elapsed_secs.get().is_none() {
-            let (number, sent_at) = (reads.replace(reads.get() + 1), Instant::now());
-            let (path, offset) =
-                (format!("/{BUCKET}/{}", number * 37 % objects), number / objects * 13 * BLOCK_LEN % len);
+            let number = reads.replace(reads.get() + 1);
+            let sent_at = Instant::now();
+            let path = format!("/{BUCKET}/{}", number * 37 % objects);
+            let offset = number / objects * 13 * BLOCK_LEN % len;
             let range = format!("bytes={offset}-{}", offset + BLOCK_LEN - 1);
             let response = s3.send_with_headers("GET", &path, "", &[("range", &range)], Vec::new()).await;
             assert_eq!(response.expect("a response").bytes().await.expect("a body").len(), BLOCK_LEN);
@@ -191,7 +196,8 @@ async fn measure_verify_and_scrub(len: usize) {
             eventually("the scrub reads every chunk", 3 * TIMEOUT, has_read_all).await;
         };
         let (seconds, p99) = time_with_clients(server, clients, data, work).await;
-        let (rate, seeks) = (BYTES as f64 / 1e6 / seconds, setup.volumes[0].disk_activity().seeks);
+        let rate = BYTES as f64 / 1e6 / seconds;
+        let seeks = setup.volumes[0].disk_activity().seeks;
         println!("{name} of {} pieces, {clients} clients: {rate:.1} MB/s, {seeks} seeks, p99 {p99:.0?}", data.0);
     }
     setup.stop();

@@ -88,7 +88,8 @@ impl KeyWorkload {
             shared.record(key, Duration::ZERO, KeyAction::Write(value), KeyActionOutcome::Succeeded);
         }
         let clients = (0..CLIENTS).map(|client| {
-            let (shared, rng) = (shared.clone(), StdRng::seed_from_u64(seed * CLIENTS + client));
+            let shared = shared.clone();
+            let rng = StdRng::seed_from_u64(seed * CLIENTS + client);
             tokio::spawn(run_client(shared, rng))
         });
         Self { clients: clients.collect(), shared }
@@ -153,7 +154,8 @@ pub async fn retry_until_ok<T>(mut request: impl AsyncFnMut() -> Result<T, Strin
 
 async fn run_client(shared: Arc<WorkloadClient>, mut rng: StdRng) {
     while !shared.stop.load(Ordering::Relaxed) {
-        let (key, kind) = (rng.random_range(0..KEYS), rng.random_range(0..100));
+        let key = rng.random_range(0..KEYS);
+        let kind = rng.random_range(0..100);
         let mut backoff = FIRST_RETRY_DELAY;
         let mut failure = None;
         for _ in 0..MAX_ATTEMPTS {

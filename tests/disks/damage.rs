@@ -205,7 +205,8 @@ async fn put_multipart(s3: &TestS3Client, key: &str, bytes: &[u8]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn fsck_names_multipart_appended_and_noncurrent_objects_and_open_uploads() {
     let (server, s3) = start_with_bucket(1).await;
-    let (bytes, other) = (seeded_body(4, 100_000), seeded_body(5, 100_000));
+    let bytes = seeded_body(4, 100_000);
+    let other = seeded_body(5, 100_000);
     put_multipart(&s3, "multipart", &bytes).await;
     put_multipart(&s3, "whole", &other).await;
     s3.put(BUCKET, "appended", other.clone()).await;
@@ -225,7 +226,8 @@ async fn fsck_names_multipart_appended_and_noncurrent_objects_and_open_uploads()
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_status_reports_lost_chunks_until_their_objects_are_deleted() {
     let (server, s3) = start_with_bucket(1).await;
-    let (plain, parts) = (seeded_body(6, 100_000), seeded_body(7, 100_000));
+    let plain = seeded_body(6, 100_000);
+    let parts = seeded_body(7, 100_000);
     s3.put(BUCKET, "plain", plain.clone()).await;
     put_multipart(&s3, "parts", &parts).await;
     wait_until_healthy(&server).await;

@@ -32,11 +32,13 @@ async fn start_with_objects() -> TestServer {
 async fn assert_all_readable(server: &TestServer) {
     let s3 = server.s3();
     for (seed, len) in (0..).zip(OBJECT_LENS) {
-        let (key, bytes) = (format!("key{seed}"), seeded_body(seed, len));
+        let key = format!("key{seed}");
+        let bytes = seeded_body(seed, len);
         assert!(s3.get("coded", &key).await.is_some_and(|read| read == bytes), "{key}");
         let boundaries = (CHUNK_LEN / 4..len).step_by(CHUNK_LEN / 4).map(|at| (at - 70_001, (at + 4_099).min(len - 1)));
         for (first, last) in boundaries.chain([(0, 0), (len - 1, len - 1), (len / 3, len - 2)]) {
-            let (path, range) = (format!("/coded/{key}"), format!("bytes={first}-{last}"));
+            let path = format!("/coded/{key}");
+            let range = format!("bytes={first}-{last}");
             let response =
                 s3.send_with_headers("GET", &path, "", &[("range", &range)], Vec::new()).await.expect("a response");
             assert_eq!(response.status(), StatusCode::PARTIAL_CONTENT, "{key} {range}");

@@ -71,7 +71,8 @@ async fn in_full_metadata_is_written_while_chunk_reads_hang_on_20_disks() {
     let volumes: Vec<_> = mounts.map(|mounted| mounted.expect("it could be mounted before")).collect();
     server.restart().await;
 
-    let (s3, mut reads) = (server.s3(), JoinSet::new());
+    let s3 = server.s3();
+    let mut reads = JoinSet::new();
     let _hung: Vec<_> = volumes.iter().map(MountedVolume::hang_reads).collect();
     for key in (0..OBJECTS).cycle().take(800) {
         let s3 = s3.clone();

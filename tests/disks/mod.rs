@@ -119,7 +119,8 @@ async fn a_server_starts_and_works_with_one_disk_missing() {
 async fn a_disk_that_is_absent_at_the_start_is_exported_as_down_until_it_is_back() {
     let mut server = TestServer::start(3, &[]).await;
     server.kill();
-    let (disk, moved_path) = (server.disks()[1].clone(), server.path().join("aside"));
+    let disk = server.disks()[1].clone();
+    let moved_path = server.path().join("aside");
     let identity = fs::read(disk.join("cairn.json")).expect("an identity");
     let identity: serde_json::Value = serde_json::from_slice(&identity).expect("JSON");
     move_directory(&disk, &moved_path);

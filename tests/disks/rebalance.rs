@@ -25,7 +25,8 @@ async fn assert_move_is_minimal(server: &TestServer, description: &str, chunks: 
     let started = Instant::now();
     eventually("copies move", WAIT_TIMEOUT, || async { moved().await > 0.0 }).await;
     server.wait_for_healthy_pieces(3 * chunks, WAIT_TIMEOUT).await;
-    let (elapsed, moved) = (started.elapsed(), moved().await);
+    let elapsed = started.elapsed();
+    let moved = moved().await;
     let entries = server.sum_metric("cairn_index_entries_read_total", "").await;
     println!(
         "{description}: {moved} copies moved ({:.2} times the minimum) in {elapsed:.1?}, {:.0} a second; {entries} index entries read",

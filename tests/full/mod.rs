@@ -38,7 +38,9 @@ fn mount_small_disks(directory: &Path, count: usize, mebibytes: u32) -> Option<V
 async fn put_until_full(s3: &TestS3Client, bucket: &str, first: u64) -> Vec<String> {
     let next = Arc::new(AtomicU64::new(first));
     let writers = (0..WRITERS).map(|_| {
-        let (s3, bucket, next) = (s3.clone(), bucket.to_owned(), next.clone());
+        let s3 = s3.clone();
+        let bucket = bucket.to_owned();
+        let next = next.clone();
         tokio::spawn(async move {
             let mut stored = Vec::new();
             loop {

@@ -59,7 +59,8 @@ async fn fill_and_delete(should_keep: fn(&u64) -> bool) {
     let s3 = server.s3();
     s3.create_bucket("small").await;
     // Cutting the Raft log frees space for more, so the disk is full only when a later round stores nothing.
-    let (next, mut stored) = (AtomicU64::new(0), Vec::new());
+    let next = AtomicU64::new(0);
+    let mut stored = Vec::new();
     let deadline = Instant::now() + RECLAIM_TIMEOUT;
     loop {
         let round = put_until_refused(&s3, &next, u64::MAX).await;

@@ -101,7 +101,8 @@ impl TestS3Client {
 
     /// Puts the document of one of the bucket's subresources.
     pub async fn put_bucket_subresource(&self, bucket: &str, subresource: &str, xml: &str) {
-        let (path, digest) = (format!("/{bucket}"), content_md5(xml.as_bytes()));
+        let path = format!("/{bucket}");
+        let digest = content_md5(xml.as_bytes());
         let response = self.send_with_headers("PUT", &path, subresource, &[("content-md5", &digest)], xml.into()).await;
         let response = response.expect("a response");
         assert!(response.status().is_success(), "{}", response.text().await.unwrap_or_default());
@@ -174,7 +175,8 @@ pub fn content_md5(body: &[u8]) -> String {
 
 /// Returns the text of each element called `name`. Sufficient for keys that contain no markup.
 pub fn xml_elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+    let open = format!("<{name}>");
+    let close = format!("</{name}>");
     let mut rest = xml;
     std::iter::from_fn(move || {
         let start = rest.find(&open)? + open.len();

@@ -22,7 +22,9 @@ const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
 /// Waits until the number of pieces on the disks has stopped changing.
 async fn wait_until_moves_stop(server: &TestServer) {
-    let (deadline, mut pieces, mut changed_at) = (Instant::now() + TIMEOUT, None, Instant::now());
+    let deadline = Instant::now() + TIMEOUT;
+    let mut pieces = None;
+    let mut changed_at = Instant::now();
     while changed_at.elapsed() < QUIET_PERIOD {
         assert!(Instant::now() < deadline, "pieces are still moving after {TIMEOUT:?}");
         let current = Some(server.sum_metric("cairn_chunk_chunks", "").await);
@@ -246,7 +248,8 @@ async fn in_full_a_disk_that_is_still_being_filled_stays_open_for_reads_after_a_
         let Some((server, volume, fillers)) = start_with_fillers(file_system).await else { continue };
         fail_a_flush_and_fill(&server, &volume, &fillers).await;
         let filler = fs::File::options().write(true).open(&fillers[2]).expect("the filler");
-        let (mut len, mut deadline) = (0, Instant::now() + TIMEOUT);
+        let mut len = 0;
+        let mut deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             while rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), len, 1 << 20).is_ok() {
                 len += 1 << 20;

@@ -294,7 +294,8 @@ impl Filesystem for FuseVolume {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let (volume, reads_hang) = (self.volume.clone(), self.reads_hang.clone());
+        let volume = self.volume.clone();
+        let reads_hang = self.reads_hang.clone();
         let respond = move || match volume.lock().read(inode.0, offset, size.into()) {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(error.into()),

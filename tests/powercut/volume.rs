@@ -380,7 +380,8 @@ impl VolumeFile {
 
 /// Returns the pages that a byte range covers, each with the covered range within the page.
 fn page_ranges(range: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
-    let (start, end) = (range.start, range.end);
+    let start = range.start;
+    let end = range.end;
     (start / PAGE_LEN..end.div_ceil(PAGE_LEN).max(start / PAGE_LEN)).map(move |page| {
         let from = start.max(page * PAGE_LEN) - page * PAGE_LEN;
         let to = end.min((page + 1) * PAGE_LEN) - page * PAGE_LEN;
@@ -449,7 +450,8 @@ mod tests {
         volume.write(new, 0, b"new").unwrap();
         volume.sync_file(new).unwrap();
         volume.rename((ROOT_INODE, OsStr::new("b")), (ROOT_INODE, OsStr::new(NAME))).unwrap();
-        let (old, new) = (Some(b"old".to_vec()), Some(b"new".to_vec()));
+        let old = Some(b"old".to_vec());
+        let new = Some(b"new".to_vec());
         assert_eq!(states_after_power_cuts(&volume), BTreeSet::from([old, new.clone()]));
         volume.sync_directory(ROOT_INODE).unwrap();
         assert_eq!(states_after_power_cuts(&volume), BTreeSet::from([new]));

@@ -97,8 +97,8 @@ fn the_openapi_document_matches_the_types() {
         "paths": document.paths,
         "components": { "schemas": document.responses.take_definitions(true), "responses": { "Error": error } },
     });
-    let (path, generated) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/openapi.json"), format!("{generated:#}\n"));
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/openapi.json");
+    let generated = format!("{generated:#}\n");
     if std::env::var_os("CAIRN_WRITE_DOCS").is_some() {
         std::fs::write(path, &generated).unwrap();
     }

@@ -113,7 +113,8 @@ impl TraceViewer {
 
     async fn reauthorize(&self) -> Result<(), S3Error> {
         let current = resolve_signer(&self.signer, &self.gateway).await?;
-        let (keyring, access_key) = (&self.gateway.settings().keyring, &self.signer.access_key);
+        let keyring = &self.gateway.settings().keyring;
+        let access_key = &self.signer.access_key;
         if current.unseal_secret_key(keyring, access_key)? != self.key.unseal_secret_key(keyring, access_key)? {
             return Err(Code::AccessDenied.into());
         }

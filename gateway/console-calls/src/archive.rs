@@ -76,7 +76,8 @@ async fn zip_response_unboxed(
     let ArchiveContents { bucket, folder, prefixes, keys } = contents;
     let mut reservation = ZIP_ENTRY_BUDGET.try_acquire().map_err(|_| Code::SlowDown)?;
     let mut user_reservation = reserve_user_budget(request.caller.arn(), 1)?;
-    let (mut entries, mut token) = (Vec::new(), String::new());
+    let mut entries = Vec::new();
+    let mut token = String::new();
     let mut position = 0;
     while let Some(name) = prefixes.iter().chain(keys).nth(position) {
         // A key sorts before all others that start with it, so a listing of one entry finds it.

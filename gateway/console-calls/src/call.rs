@@ -171,8 +171,9 @@ impl ConsoleRequest {
             }
         }
         let peer = head.extensions.get::<RemotePeer>().copied();
-        let (form, audited_operation, reservation) =
-            (RequestParams::default(), Arc::new(Mutex::new(("Console", false))), Mutex::default());
+        let form = RequestParams::default();
+        let audited_operation = Arc::new(Mutex::new(("Console", false)));
+        let reservation = Mutex::default();
         Self {
             gateway,
             login,
@@ -473,7 +474,8 @@ pub struct DetachedCaller {
 
 impl DetachedCaller {
     pub async fn call_s3(&self, S3Call { method, target, mut headers, body }: S3Call) -> HandlerResult {
-        let (row, template) = (route_call(&method, &target, &headers)?, &self.template);
+        let row = route_call(&method, &target, &headers)?;
+        let template = &self.template;
         let (caller, _) = self.login.resolve_caller(&self.gateway).boxed().await?.ok_or(Code::AccessDenied)?;
         let trail = template.trail.for_additional_operation();
         trail.record_target(&method, &target);

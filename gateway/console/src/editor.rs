@@ -64,7 +64,8 @@ impl FormValues {
 
     /// Converts a document to form values. Returns `None` if the form cannot represent all of it.
     fn from_document(fields: &[FormField], document: &XmlElement) -> Option<Self> {
-        let (mut values, mut rebuilt) = (Self::default(), XmlElement::default());
+        let mut values = Self::default();
+        let mut rebuilt = XmlElement::default();
         values.add_from_element(fields, "", document);
         values.write_to_element(fields, "", &mut rebuilt);
         (values.0.len() <= MAX_VALUES && contains_subtree(&rebuilt, document)).then_some(values)
@@ -123,7 +124,8 @@ impl FormValues {
         let mut is_filled = false;
         for FormField(path, _, input) in fields {
             let name = format!("{name_prefix}.{path}");
-            let (all_texts, value_text) = (self.all_values(&name), self.first_value(&name));
+            let all_texts = self.all_values(&name);
+            let value_text = self.first_value(&name);
             let leaf = |text: &str| XmlElement { text: text.to_owned(), ..XmlElement::default() };
             let (children, counts_as_filled): (Vec<XmlElement>, bool) = match *input {
                 FieldInput::Fixed(text) => (vec![leaf(text)], false),
@@ -162,7 +164,9 @@ impl FormValues {
         from: &str,
         name: &str,
     ) -> Markup {
-        let (label, all_texts, value_text) = (t(label), self.all_values(from), self.first_value(from));
+        let label = t(label);
+        let all_texts = self.all_values(from);
+        let value_text = self.first_value(from);
         let text = |kind: &str, example: &str| {
             html! { label { (label) input type=(kind) name=(name) value=(value_text) placeholder=(example) autocapitalize="none" spellcheck="false"; } }
         };

@@ -16,7 +16,8 @@ pub(crate) fn format_size(bytes: u64) -> String {
         return tn("{count} byte", "{count} bytes", bytes);
     }
     // A value that would round to 1024 moves to the next unit.
-    let (mut value, mut unit) = (bytes as f64 / 1024.0, 0);
+    let mut value = bytes as f64 / 1024.0;
+    let mut unit = 0;
     while value >= 1023.5 && unit + 1 < UNITS.len() {
         (value, unit) = (value / 1024.0, unit + 1);
     }

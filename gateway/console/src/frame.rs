@@ -242,7 +242,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_scripts_with_the_response_nonce_can_run() {
-        let (first, second) = (render_login_page("", None, None), render_login_page("", None, None));
+        let first = render_login_page("", None, None);
+        let second = render_login_page("", None, None);
         let policy = first.headers()[CONTENT_SECURITY_POLICY].to_str().unwrap().to_owned();
         assert_ne!(policy, second.headers()[CONTENT_SECURITY_POLICY], "each response has its own nonce");
         assert!(!policy.contains("unsafe") && policy.contains("default-src 'none'"), "{policy}");

@@ -96,7 +96,8 @@ impl ObjectSelection {
         request: &ConsoleRequest,
         on_object: &mut (dyn FnMut(ListedObject) + Send),
     ) -> Result<bool, S3Error> {
-        let (mut objects, mut is_complete) = (self.keys.len(), true);
+        let mut objects = self.keys.len();
+        let mut is_complete = true;
         for key in &self.keys {
             // A key sorts before all longer keys with that prefix.
             match list_objects(request, &self.bucket, key, ("", 1, false)).await {
@@ -135,7 +136,8 @@ impl ObjectSelection {
         let access =
             request.authorize_call(S3Call::new(Method::POST, &self.bucket, "").with_query("delete", "")).await?;
         access.refresh_bucket().await?;
-        let (mut denied, mut first_denied) = (0, None);
+        let mut denied = 0;
+        let mut first_denied = None;
         let mut check = |object: ListedObject| {
             let etag = is_conditional.then_some(object.etag.as_str());
             if access
@@ -160,7 +162,8 @@ impl ObjectSelection {
 
     /// Returns the number of objects as text, and a rendered list of the selection with its total size.
     pub async fn render_summary(&self, request: &ConsoleRequest) -> Result<(String, Markup), S3Error> {
-        let (mut objects, mut bytes) = (self.keys.len(), 0_u64);
+        let mut objects = self.keys.len();
+        let mut bytes = 0_u64;
         let mut add = |object: ListedObject| {
             objects += usize::from(!self.keys.contains(&object.key));
             bytes = bytes.saturating_add(object.size);

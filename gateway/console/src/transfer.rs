@@ -158,7 +158,8 @@ async fn fetch_object(request: &ConsoleRequest, headers: &HeaderMap) -> HandlerR
 
 /// Forwards one S3 upload request. The query has `bucket`, `key` and the operation's S3 parameters.
 pub(crate) async fn forward_upload(request: &ConsoleRequest, head: &request::Parts, body: Body) -> HandlerResult {
-    let (bucket, key) = (request.query_param("bucket").to_owned(), request.query_param("key").to_owned());
+    let bucket = request.query_param("bucket").to_owned();
+    let key = request.query_param("key").to_owned();
     let rest = request.query.0.iter().filter(|(name, _)| !["bucket", "key"].contains(&name.as_str())).cloned();
     let target = RequestTarget { bucket, key, query: RequestParams(rest.collect()), virtual_host: false };
     let spec = route(&head.method, &target, &HeaderMap::new())?;

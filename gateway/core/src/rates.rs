@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_two_second_burst_is_allowed_and_then_the_rate_applies() {
-        let (limiter, now) = (RequestRateLimiter::per_second(10), Instant::now());
+        let limiter = RequestRateLimiter::per_second(10);
+        let now = Instant::now();
         assert_eq!(count_allowed(&limiter, now, &key("a"), 100), 20);
         assert_eq!(limiter.try_admit(now, || key("a")), Err(Duration::from_millis(100)));
         assert_eq!(count_allowed(&limiter, now, &key("b"), 100), 20, "each key has its own limit");
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn many_addresses_use_bounded_memory_and_do_not_affect_known_keys() {
-        let (limiter, now) = (RequestRateLimiter::per_second(1), Instant::now());
+        let limiter = RequestRateLimiter::per_second(1);
+        let now = Instant::now();
         assert_eq!(count_allowed(&limiter, now, &key("a"), 1), 1);
         let address = |number: u32| RateLimitKey::Address(IpAddr::from(number.to_be_bytes()));
         let capacity = MAX_TRACKED_KEYS as u32;

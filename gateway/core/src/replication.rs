@@ -206,7 +206,8 @@ impl ReplicationTargets {
 
     /// Sets or clears the value of [`Self::last_error`].
     pub fn set_last_error(&self, bucket: BucketId, destination: &ReplicationDestination, error: Option<String>) {
-        let (mut errors, queue) = (self.0.last_errors.lock(), (bucket, destination.clone()));
+        let mut errors = self.0.last_errors.lock();
+        let queue = (bucket, destination.clone());
         match error {
             Some(error) => errors.insert(queue, error),
             None => errors.remove(&queue),

@@ -100,8 +100,8 @@ pub async fn try_enlarge_share(
         return Ok(false);
     }
     // The other groups keep an equal part of the remaining quota, so that their writes continue.
-    let (remaining, group_count) =
-        (remaining_quota(quota, sum_amounts([total_usage(&shares), growth])), shares.len().max(1) as u64);
+    let remaining = remaining_quota(quota, sum_amounts([total_usage(&shares), growth]));
+    let group_count = shares.len().max(1) as u64;
     let ticket = rand::random();
     let spare = (remaining.objects / group_count, remaining.bytes / group_count);
     let lower = |group| submit_share_change(client, user, group, QuotaShareChange::Lower { ticket, spare });

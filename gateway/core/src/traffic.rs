@@ -96,7 +96,8 @@ pub async fn run_sampler() {
     loop {
         let started = Instant::now();
         sleep(SAMPLE_INTERVAL).await;
-        let (totals, latency_histogram) = (TOTALS.each_ref().map(take), LATENCY_HISTOGRAM.each_ref().map(take));
+        let totals = TOTALS.each_ref().map(take);
+        let latency_histogram = LATENCY_HISTOGRAM.each_ref().map(take);
         let mut samples = SAMPLES.lock();
         if samples.len() >= MAX_SAMPLES {
             samples.pop_front();

@@ -207,7 +207,8 @@ impl UserIndex {
     ) -> Self {
         let UserTable { users, rights, keys, groups, policies, roles, details, providers } = table;
         let details = |entity, name: &str| EntityDetails::find_or_default(&details, entity, name);
-        let (mut by_access_key, mut by_id) = (HashMap::with_capacity(users.len()), HashMap::with_capacity(users.len()));
+        let mut by_access_key = HashMap::with_capacity(users.len());
+        let mut by_id = HashMap::with_capacity(users.len());
         let library = PolicyLibrary::new(&policies, &groups);
         let rights: HashMap<UserId, UserRights> = rights.into_iter().collect();
         let disabled: HashSet<UserId> =

@@ -268,8 +268,8 @@ async fn a_key_policy_restricts_the_key_but_not_its_user() {
 #[tokio::test(start_paused = true)]
 async fn secrets_under_a_missing_master_key_get_503_and_lock_out_the_gateway_if_all_are() {
     let fake = FakeCluster::default();
-    let (local_keyring, other) =
-        (crate::testing::test_gateway_settings().keyring, Keyring::new(["another master key"]).unwrap());
+    let local_keyring = crate::testing::test_gateway_settings().keyring;
+    let other = Keyring::new(["another master key"]).unwrap();
     for (name, keyring) in [("anna", &local_keyring), ("ben", &other), ("cleo", &other)] {
         fake.add_user(name, false);
         let mut state = fake.0.lock();

@@ -115,7 +115,8 @@ impl ChunkCache {
             return;
         }
         let hash = self.hasher.hash_one((id, chunk_len, start));
-        let (chunk_len, start) = (chunk_len as usize, start as usize);
+        let chunk_len = chunk_len as usize;
+        let start = start as usize;
         let end = start + buffers.iter().map(Bytes::len).sum::<usize>();
         let mut state = self.state.lock();
         // This also marks the range's cached pieces as used, so that the others do not evict them.
@@ -149,7 +150,8 @@ impl ChunkCache {
         if self.capacity == 0 || range.is_empty() {
             return None;
         }
-        let (start, end) = (range.start as usize, range.end as usize);
+        let start = range.start as usize;
+        let end = range.end as usize;
         let numbers = start / CACHE_BLOCK_LEN..end.div_ceil(CACHE_BLOCK_LEN);
         let mut state = self.state.lock();
         let cached: Vec<Bytes> =
@@ -200,7 +202,8 @@ impl ChunkCacheState {
 
     fn count_miss(&mut self, hash: u64) -> &mut MissRecord {
         self.now += 1;
-        let (index, fingerprint) = (hash as u32 as usize % self.misses.len(), (hash >> 32) as u32);
+        let index = hash as u32 as usize % self.misses.len();
+        let fingerprint = (hash >> 32) as u32;
         let set = &mut self.misses[index];
         let known_way = set.iter().position(|slot| slot.count > 0 && slot.fingerprint == fingerprint);
         let way = known_way.unwrap_or_else(|| {
@@ -273,7 +276,8 @@ fn whole_blocks(
 
 /// Copies a range of the concatenation of `buffers`.
 fn copy_range(buffers: &[Bytes], range: Range<usize>) -> Bytes {
-    let (mut copy, mut at) = (Vec::with_capacity(range.len()), 0);
+    let mut copy = Vec::with_capacity(range.len());
+    let mut at = 0;
     for buffer in buffers {
         let [from, to] = [range.start, range.end].map(|end| end.saturating_sub(at).min(buffer.len()));
         copy.extend_from_slice(&buffer[from..to]);
@@ -356,7 +360,8 @@ mod tests {
 
     /// Reads short chunks through the cache. Returns the number of hits, and of chunks that were copied into it.
     fn count_hits_and_copies(cache: &ChunkCache, numbers: impl IntoIterator<Item = u8>) -> (usize, usize) {
-        let (mut hits, mut copies) = (0, 0);
+        let mut hits = 0;
+        let mut copies = 0;
         for id in numbers.into_iter().map(chunk_id) {
             if cache.read_range(&id, 4, &(0..4)).is_some() {
                 hits += 1;
@@ -394,7 +399,8 @@ mod tests {
 
     #[test]
     fn a_long_range_is_admitted_only_if_all_its_victims_are_idle() {
-        let (cache, len) = (ChunkCache::new(2 * (ENTRY_OVERHEAD + CACHE_BLOCK_LEN)), 2 * CACHE_BLOCK_LEN as u32);
+        let cache = ChunkCache::new(2 * (ENTRY_OVERHEAD + CACHE_BLOCK_LEN));
+        let len = 2 * CACHE_BLOCK_LEN as u32;
         let bytes = [noise(2 * CACHE_BLOCK_LEN, 1)];
         cache.cache_upload(chunk_id(0), &bytes);
         for _ in 0..2 * MISSES_TO_EVICT {
@@ -415,7 +421,9 @@ mod tests {
 
     #[test]
     fn bytes_read_under_a_wrong_chunk_length_reach_no_other_reader() {
-        let (cache, len, range) = (ChunkCache::new(1 << 20), 4 * CACHE_BLOCK_LEN as u32, 0..CACHE_BLOCK_LEN as u32);
+        let cache = ChunkCache::new(1 << 20);
+        let len = 4 * CACHE_BLOCK_LEN as u32;
+        let range = 0..CACHE_BLOCK_LEN as u32;
         for (chunk_len, seed) in [(len + 16, 1), (len + 16, 1), (len, 2), (len, 2)] {
             assert!(cache.read_range(&chunk_id(0), chunk_len, &range).is_none());
             cache.record_miss(chunk_id(0), chunk_len, 0, &[noise(CACHE_BLOCK_LEN, seed)]);
@@ -438,7 +446,8 @@ mod tests {
         fn a_written_chunk_serves_exactly_the_ranges_within_it(
             len in any_offset(), split in any_offset(), start in any_offset(), end in any_offset(),
         ) {
-            let (cache, whole) = (ChunkCache::new(1 << 20), noise(len, 1));
+            let cache = ChunkCache::new(1 << 20);
+            let whole = noise(len, 1);
             cache.cache_upload(chunk_id(1), &[whole.slice(..split.min(len)), whole.slice(split.min(len)..)]);
             let read = cache.read_range(&chunk_id(1), len as u32, &(start as u32..end as u32)).map(|buffers| buffers.concat());
             prop_assert!(read.as_deref() == whole.get(start..end).filter(|range| !range.is_empty()));
@@ -449,7 +458,8 @@ mod tests {
             len in any_offset(), reads in prop::collection::vec((0..2u8, any_offset(), any_offset()), 1..30),
         ) {
             let capacity = 3 * CACHE_BLOCK_LEN;
-            let (cache, chunks) = (ChunkCache::new(capacity), [0, 1].map(|seed| noise(len, seed)));
+            let cache = ChunkCache::new(capacity);
+            let chunks = [0, 1].map(|seed| noise(len, seed));
             for (number, start, end) in reads {
                 let (start, end) = (start.min(end).min(len), start.max(end).min(len));
                 let expected = &chunks[usize::from(number)][start..end];

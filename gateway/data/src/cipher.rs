@@ -152,7 +152,8 @@ impl DataKey {
     /// [`ReadError::Sealed`] if a segment does not authenticate.
     pub(super) fn decrypt_segments(&self, first_segment: usize, buffers: Vec<Bytes>) -> Result<Vec<Bytes>, ReadError> {
         let mut remaining = max_plaintext_len(buffers.iter().map(Bytes::len).sum());
-        let (mut buffers, mut segment) = (VecDeque::from(buffers), first_segment);
+        let mut buffers = VecDeque::from(buffers);
+        let mut segment = first_segment;
         let mut decrypt_next = |plaintext: &mut [u8]| {
             for out in plaintext.chunks_mut(PLAINTEXT_PER_SEGMENT) {
                 let ciphertext =

@@ -133,7 +133,8 @@ async fn encrypted_bodies_store_no_plaintext_and_every_range_needs_the_key() {
         assert!(chunk.len() <= 1 << 20 && blake3::hash(chunk) == id.hash);
         assert!(!chunk.windows(16).any(|part| part == &text[..16] || part == &text[2_000_000..2_000_016]));
     }
-    let (edge, end) = (max_plaintext_len(1 << 20) as u64, text.len() as u64 - 1);
+    let edge = max_plaintext_len(1 << 20) as u64;
+    let end = text.len() as u64 - 1;
     for (first, last) in [
         (0, end),
         (0, 0),

@@ -36,7 +36,9 @@ pub(crate) fn looks_compressible(data: &[u8]) -> bool {
 
 /// Tests whether a sample has clearly more pairs of equal bytes than random data. Compressed and encrypted data has not.
 fn frame_looks_compressible(frame: &[u8]) -> bool {
-    let (mut counts, mut sampled, mut pairs) = ([0u32; 256], 0u32, 0u32);
+    let mut counts = [0u32; 256];
+    let mut sampled = 0u32;
+    let mut pairs = 0u32;
     for sample in frame.chunks((frame.len() / PROBE_SAMPLES).max(PROBE_SAMPLE_LEN)) {
         for byte in sample.iter().take(PROBE_SAMPLE_LEN) {
             pairs += counts[usize::from(*byte)];
@@ -65,14 +67,15 @@ impl ChunkCompressor {
 
     /// Compresses a piece in place. Returns its new length.
     pub(crate) fn compress_in_place(&mut self, block: &mut [u8]) -> usize {
-        let (mut compressor, mut buffer) =
-            (Compressor::new(ZSTD_LEVEL).ok(), vec![0; block.len().min(COMPRESSION_FRAME_LEN)]);
+        let mut compressor = Compressor::new(ZSTD_LEVEL).ok();
+        let mut buffer = vec![0; block.len().min(COMPRESSION_FRAME_LEN)];
         let mut end = 0;
         for start in (0..block.len()).step_by(COMPRESSION_FRAME_LEN) {
             let range = start..block.len().min(start + COMPRESSION_FRAME_LEN);
             // Any one compressed frame pays for the index, so a chunk never grows.
             let limit = range.len().saturating_sub((range.len() / 16).max(frame_index_len(MAX_CHUNK_LEN) + 1));
-            let (frame, output) = (&block[range.clone()], &mut buffer[..limit]);
+            let frame = &block[range.clone()];
+            let output = &mut buffer[..limit];
             // zstd fails if the output does not fit. After any failure, the frame is stored unchanged.
             let compressor = compressor.as_mut().filter(|_| frame_looks_compressible(frame));
             let compressed = compressor.and_then(|compressor| compressor.compress_to_buffer(frame, output).ok());
@@ -116,9 +119,11 @@ impl FrameIndex {
         let Some((&FORMAT_VERSION, lengths)) = index.and_then(<[u8]>::split_last) else {
             return Err(ReadError::Compressed);
         };
-        let (mut frames, mut end) = (Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut end = 0;
         for (length, start) in lengths.as_chunks().0.iter().zip((0..len).step_by(COMPRESSION_FRAME_LEN)) {
-            let (data, length) = (start..len.min(start + COMPRESSION_FRAME_LEN), u32::from_le_bytes(*length) as usize);
+            let data = start..len.min(start + COMPRESSION_FRAME_LEN);
+            let length = u32::from_le_bytes(*length) as usize;
             if !(1..=data.len()).contains(&length) {
                 return Err(ReadError::Compressed);
             }

@@ -18,8 +18,8 @@ pub fn decode_chunk(entry: &ChunkEntry, stored: Bytes, key: Option<&DataKey>) ->
         (Some(key), _) => key.decrypt_segments(0, vec![stored])?,
         (None, None) => vec![stored],
         (None, Some(_)) => {
-            let (index, mut decompressor) =
-                (FrameIndex::parse(&stored, full_range.len(), stored.len())?, FrameDecompressor::new()?);
+            let index = FrameIndex::parse(&stored, full_range.len(), stored.len())?;
+            let mut decompressor = FrameDecompressor::new()?;
             let frames = index.frames_covering(&full_range).iter().map(|frame| {
                 decompressor.decompress_frame(
                     frame,

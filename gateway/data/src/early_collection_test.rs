@@ -84,7 +84,8 @@ async fn an_upload_to_a_full_disk_waits_only_while_space_is_being_freed() {
         (1, 20, true, Some(Code::SlowDown), 50..53),
         (1, 20, false, Some(Code::StorageFull), 50..53),
     ] {
-        let ((fake, data_path), started) = (single_disk_cluster(), Instant::now());
+        let (fake, data_path) = single_disk_cluster();
+        let started = Instant::now();
         fake.set_faults(0, |faults| faults.put_error = Some(DiskError::Full));
         fake.garbage.lock().deleted_manifests = deleted;
         fake.garbage.lock().rounds.swept_by = if frees { rounds + 1 } else { 0 };
@@ -119,7 +120,8 @@ async fn a_sweep_is_expected_for_an_abandoned_upload_but_not_for_a_refused_one()
 
 #[tokio::test(start_paused = true)]
 async fn uploads_that_queue_for_memory_do_not_each_wait_in_turn() {
-    let ((fake, _), started) = (single_disk_cluster(), Instant::now());
+    let (fake, _) = single_disk_cluster();
+    let started = Instant::now();
     let data_path =
         fake.data_path(DataSettings { chunk_size: CHUNK_LEN, pool_bytes: 4 << 20, ..DataSettings::default() });
     fake.set_faults(0, |faults| faults.put_error = Some(DiskError::Full));

@@ -85,7 +85,8 @@ impl HashScheduler {
         bytes: usize,
         work: impl FnOnce(HashPermit) -> T + Send + 'static,
     ) -> HashJob<T> {
-        let (permits, job) = (self.permits.clone(), self.jobs.token());
+        let permits = self.permits.clone();
+        let job = self.jobs.token();
         AbortOnDropHandle::new(tokio::spawn(async move {
             let _job = job;
             let permit = permits.acquire(1, size, bytes).await;
@@ -515,8 +516,8 @@ mod tests {
         let scheduler = HashScheduler::for_cpus(1);
         let mut pipeline = pipeline(&scheduler, SizeClass::Small);
         let body: Bytes = (0..=2 * MAX_IN_PLACE_LEN).map(|at| (at % 251) as u8).collect();
-        let (short, long) =
-            (block_batch(body.slice(..MAX_IN_PLACE_LEN)).await, block_batch(body.slice(MAX_IN_PLACE_LEN..)).await);
+        let short = block_batch(body.slice(..MAX_IN_PLACE_LEN)).await;
+        let long = block_batch(body.slice(MAX_IN_PLACE_LEN..)).await;
         let held_permit = scheduler.permits.try_acquire(1).unwrap();
         pipeline.submit_blocks(short).await.unwrap();
         assert!(pipeline.is_idle(), "a short batch needs no permit");

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_queued_chunk_has_arrived_once_one_form_is_complete() {
-        let (map, chunk) = (erasure_coded_map(), ChunkId { group: GroupId(1), hash: [0; 32] });
+        let map = erasure_coded_map();
+        let chunk = ChunkId { group: GroupId(1), hash: [0; 32] };
         let entry = RepairEntry { hash: chunk.hash, queued_ms: 0, known: vec![disk(0)] };
         let arrived = |shards: u8, copies: u8| {
             let piece = |form: StorageForm, at: u8| {
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_copy_that_may_be_unreadable_is_not_taken_for_one_in_flight() {
-        let (good, other) = (DiskId([1; 16]), DiskId([2; 16]));
+        let good = DiskId([1; 16]);
+        let other = DiskId([2; 16]);
         let stored = |stored_ms| ChunkCopyStat { len: 7, stored_ms };
         let mut entry = RepairEntry { hash: [0; 32], queued_ms: 500_000, known: vec![good] };
         assert!(is_trusted_copy(&entry, good, stored(0)));

@@ -236,7 +236,8 @@ fn compress_lanes<S: Simd, V: SimdInt<S, Element = u32>, const N: usize>(
     // The compiler would add a known constant last in each step, which puts it on the critical path.
     let sines = black_box(&SINES);
     for at in 0..count {
-        let (words, mut next) = (&transpose_block(simd, &lanes, at), state);
+        let words = &transpose_block(simd, &lanes, at);
+        let mut next = state;
         run_round(&mut next, words, &sines[..16], |step| step, [7, 12, 17, 22], |b, c, d| d ^ (b & (c ^ d)));
         run_round(&mut next, words, &sines[16..32], |step| 5 * step + 1, [5, 9, 14, 20], |b, c, d| c ^ (d & (b ^ c)));
         run_round(&mut next, words, &sines[32..48], |step| 3 * step + 5, [4, 11, 16, 23], |b, c, d| b ^ c ^ d);
@@ -331,7 +332,8 @@ mod tests {
         for length in (0..200).chain([4095, 4096, 70_000]) {
             let all = sample_bytes(length, 1);
             for cut in [1, 55, 64, 65, 1000] {
-                let (mut serial, mut batched) = (BatchedMd5::new(), BatchedMd5::new());
+                let mut serial = BatchedMd5::new();
+                let mut batched = BatchedMd5::new();
                 for buffer in all.chunks(cut) {
                     serial.update(buffer);
                     batched.update_batched(&[all.slice_ref(buffer)]);
@@ -387,7 +389,8 @@ mod tests {
     fn the_leader_finishes_shorter_jobs_and_passes_its_slot_to_a_longer_one() {
         let queue = Md5Queue::new(1);
         let buffers: Vec<Bytes> = (0..5).map(|seed| sample_bytes(1000 + seed, seed)).collect();
-        let (longer, shorter) = (enqueue_job(&queue, &buffers), enqueue_job(&queue, &buffers[4..]));
+        let longer = enqueue_job(&queue, &buffers);
+        let shorter = enqueue_job(&queue, &buffers[4..]);
         assert_eq!(queue.run_job(job(&buffers[1..3])).unwrap().finish(), reference_md5(&buffers[1..3].concat()));
         let Ok(Wakeup::Done(md5)) = shorter.try_recv() else { panic!("the shorter job was not batched") };
         assert_eq!(md5.finish(), reference_md5(&buffers[4]));

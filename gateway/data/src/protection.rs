@@ -144,7 +144,8 @@ impl GcProtector {
     }
 
     async fn renew_protection(self: Arc<Self>, group: GroupId) {
-        let (mut has_long_upload, mut manifests) = (false, BTreeSet::new());
+        let mut has_long_upload = false;
+        let mut manifests = BTreeSet::new();
         if let Some(group) = self.groups.lock().get(&group) {
             has_long_upload = group.restored_chunks.is_some();
             for (_, transfer) in
@@ -188,7 +189,8 @@ impl GcProtector {
     }
 
     fn uploaded_chunks(&self, id: GroupId) -> Vec<TouchTarget> {
-        let (mut chunks, mut bodies) = (Vec::new(), Vec::new());
+        let mut chunks = Vec::new();
+        let mut bodies = Vec::new();
         if let Some(group) = self.groups.lock().get(&id) {
             chunks.extend(group.restored_chunks.iter().flat_map(|(_, restored)| restored.values()).cloned());
             for (_, transfer) in group.transfers.values() {

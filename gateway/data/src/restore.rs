@@ -53,7 +53,8 @@ async fn read_into_blocks(
     bytes: impl Stream<Item = Result<Bytes, S3Error>>,
 ) -> Result<Vec<Bytes>, S3Error> {
     let mut bytes = pin!(bytes);
-    let (mut blocks, mut remaining) = (Vec::<UploadBlock>::new(), len);
+    let mut blocks = Vec::<UploadBlock>::new();
+    let mut remaining = len;
     while let Some(buffer) = timeout(shared.settings.idle, bytes.next()).await.map_err(|_| Code::RequestTimeout)? {
         let mut buffer = buffer?;
         remaining = remaining.checked_sub(buffer.len()).ok_or(Code::IncompleteBody)?;

@@ -58,14 +58,16 @@ impl StorageRuleRig {
     async fn store(&self, body: &[u8], piece: usize) -> Vec<ChunkSpan> {
         let pieces =
             stream::iter(body.chunks(piece).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect::<Vec<_>>());
-        let (len, checksum) = (body.len() as u64, RequestedChecksum::default());
+        let len = body.len() as u64;
+        let checksum = RequestedChecksum::default();
         let stored = self.path.store_stream(GROUP, pieces, len, checksum, false, self.key.clone()).await.unwrap();
         assert_eq!((stored.size, stored.md5), (len, md5::Md5::digest(body).into()));
         FakeDataCluster::spans_of_body(&stored.body)
     }
 
     async fn read(&self, spans: &[ChunkSpan], range: Range<usize>) -> Result<Vec<u8>, ReadError> {
-        let (first, last) = (range.start as u64, range.end as u64 - 1);
+        let first = range.start as u64;
+        let last = range.end as u64 - 1;
         let plan =
             ReadPlan { manifest: ManifestId::random(), spans: spans.to_vec(), first, last, key: self.key.clone() };
         Ok(self.path.read_stream(GROUP, plan).try_collect::<Vec<_>>().await?.concat())
@@ -82,7 +84,8 @@ async fn the_boundaries_are_frozen_however_the_body_arrives() {
     let body = pseudorandom_bytes(12 * MIB, 1);
     let mut actual_lens = Vec::new();
     for average in AverageChunkSize::ALL {
-        let (rig, body) = (StorageRuleRig::new(content_defined_rule(average)), &body[..6 * average.bytes()]);
+        let rig = StorageRuleRig::new(content_defined_rule(average));
+        let body = &body[..6 * average.bytes()];
         let spans = rig.store(body, 7_001).await;
         assert_eq!(spans, rig.store(body, MIB).await);
         actual_lens.push(span_lens(&spans));
@@ -123,7 +126,8 @@ async fn inserted_bytes_change_only_the_chunks_around_them() {
 
 #[test]
 fn the_longest_put_fits_in_a_command_even_if_every_boundary_comes_at_once() {
-    let (mut remaining, mut chunks) = (5u64 << 30, 0);
+    let mut remaining = 5u64 << 30;
+    let mut chunks = 0;
     while remaining > 0 {
         let len = match can_afford_short_chunk(remaining, chunks) {
             true => 16 * KIB,
@@ -137,7 +141,8 @@ fn the_longest_put_fits_in_a_command_even_if_every_boundary_comes_at_once() {
 #[tokio::test]
 async fn data_that_does_not_shrink_is_stored_as_without_the_rule() {
     // The probe passes the second body, whose first 64 bytes in every 4 KiB are letters, but zstd saves too little.
-    let (random, mut nearly_random) = (pseudorandom_bytes(3 * MIB + 5, 5), pseudorandom_bytes(MIB, 6));
+    let random = pseudorandom_bytes(3 * MIB + 5, 5);
+    let mut nearly_random = pseudorandom_bytes(MIB, 6);
     nearly_random.chunks_mut(4 * KIB).for_each(|run| run[..64].iter_mut().for_each(|byte| *byte %= 16));
     assert!(!looks_compressible(&random[..3 * MIB]) && looks_compressible(&nearly_random));
     for body in [random, nearly_random, vec![0; 200]] {
@@ -151,8 +156,8 @@ async fn data_that_does_not_shrink_is_stored_as_without_the_rule() {
 #[tokio::test]
 async fn encrypted_bodies_ignore_the_rule() {
     let rule = StorageRule { compression: Compression::Zstd, ..content_defined_rule(AverageChunkSize::ALL[0]) };
-    let (rig, body) =
-        (StorageRuleRig { key: DataKey::random(true), ..StorageRuleRig::new(rule) }, compressible_bytes(MIB, 7));
+    let rig = StorageRuleRig { key: DataKey::random(true), ..StorageRuleRig::new(rule) };
+    let body = compressible_bytes(MIB, 7);
     let spans = rig.store(&body, MIB).await;
     assert_eq!((span_lens(&spans), rig.stored_bytes()), (vec![MIB as u32], encrypted_len(MIB)));
     assert_eq!(rig.read(&spans, 0..MIB).await.unwrap(), body);
@@ -160,7 +165,8 @@ async fn encrypted_bodies_ignore_the_rule() {
 
 #[tokio::test]
 async fn a_range_read_fetches_the_index_once_and_only_its_own_frames() {
-    let (rig, body) = (StorageRuleRig::new(zstd_rule()), compressible_bytes(4 * MIB, 8));
+    let rig = StorageRuleRig::new(zstd_rule());
+    let body = compressible_bytes(4 * MIB, 8);
     let spans = rig.store(&body, MIB).await;
     let fetched = || std::mem::take(&mut *rig.fake.disks[0].gets.lock()).into_iter().map(|(_, range)| range.len());
     assert_eq!(rig.read(&spans, MIB + 5..MIB + 9).await.unwrap(), body[MIB + 5..MIB + 9]);
@@ -171,7 +177,8 @@ async fn a_range_read_fetches_the_index_once_and_only_its_own_frames() {
 
 #[tokio::test]
 async fn an_upload_of_a_compressed_chunks_bytes_shares_it_and_reads_back_unchanged() {
-    let (rig, body) = (StorageRuleRig::new(zstd_rule()), compressible_bytes(MIB, 9));
+    let rig = StorageRuleRig::new(zstd_rule());
+    let body = compressible_bytes(MIB, 9);
     let spans = rig.store(&body, MIB).await;
     let stored = rig.fake.disks[0].chunks.lock()[&ChunkId { group: GROUP, hash: spans[0].hash }].clone();
     let plain =

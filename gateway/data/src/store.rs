@@ -60,7 +60,8 @@ pub(crate) async fn store_body(
     let new_hasher = if spec.may_inline || spec.key.is_some() { BodyHasher::new } else { BodyHasher::for_part };
     let body_hasher = new_hasher(spec.sha256.is_some(), spec.checksum.algorithm);
     let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
-    let (mut nonce_and_tag, mut pending) = (None, PendingPieces::default());
+    let mut nonce_and_tag = None;
+    let mut pending = PendingPieces::default();
     let (hashes, size, (body, age_timer)) = if inline || spec.length == 0 {
         let (hashes, mut bytes) = read_inline_body(shared, &mut source, body_hasher, &spec).await?;
         spec.verify(source, &hashes)?;
@@ -415,7 +416,8 @@ impl Drop for ChunkWrites {
 
 impl ChunkWrites {
     fn new(shared: Arc<DataPathState>, group: GroupId, max_in_flight: usize) -> Self {
-        let (last_touch, touch_interval_ms) = ((AgeTimer::start(), None), shared.writer.touch_interval_ms());
+        let last_touch = (AgeTimer::start(), None);
+        let touch_interval_ms = shared.writer.touch_interval_ms();
         Self {
             protection: Arc::new(shared.protector.protect(group, ProtectedTransfer::Upload(Vec::new()))),
             shared,
@@ -454,8 +456,11 @@ impl ChunkWrites {
         while self.tasks.len() >= self.max_in_flight {
             self.wait_for_one().await?;
         }
-        let (shared, group, chunk_index) = (self.shared.clone(), self.group, self.started_count);
-        let (protection, upload_started) = (self.protection.clone(), self.upload_started);
+        let shared = self.shared.clone();
+        let group = self.group;
+        let chunk_index = self.started_count;
+        let protection = self.protection.clone();
+        let upload_started = self.upload_started;
         self.started_count += 1;
         self.tasks.spawn(inherit_context(async move {
             let HashedChunk { hash, buffers, is_compressed } = hashed_chunk.await.map_err(|_| Code::InternalError)?;

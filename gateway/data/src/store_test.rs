@@ -303,9 +303,11 @@ proptest! {
         length in prop_oneof![Just(5u64 << 30), 1..=(5u64 << 30)],
         evicted_at in prop_oneof![Just(1), 1..600 * KIB],
     ) {
-        let (mut remaining, mut chunks) = (length, 0);
+        let mut remaining = length;
+        let mut chunks = 0;
         while remaining > 0 {
-            let (len, min_len) = (next_chunk_len((1, MAX_CHUNK_LEN), remaining, chunks), min_chunk_len(remaining, chunks));
+            let len = next_chunk_len((1, MAX_CHUNK_LEN), remaining, chunks);
+            let min_len = min_chunk_len(remaining, chunks);
             prop_assert!(Some(min_len) <= len && min_len as u64 <= RESERVE_CHUNK_LEN);
             remaining = remaining.saturating_sub(evicted_at.max(min_len) as u64);
             chunks += 1;
@@ -319,7 +321,8 @@ proptest! {
         length in 1..=(5u64 << 30),
         cuts in prop::collection::vec((0usize..4_000, 1usize..200_000), 0..40),
     ) {
-        let (mut remaining, mut chunks) = (length, 0);
+        let mut remaining = length;
+        let mut chunks = 0;
         let mut cuts = cuts.into_iter().peekable();
         while remaining > 0 {
             let len = next_chunk_len((preferred, MAX_CHUNK_LEN), remaining, chunks).unwrap();
@@ -339,7 +342,8 @@ async fn recent_chunks_are_read_from_the_cache_if_it_is_enabled() {
         let data_path = fake.data_path(DataSettings { recent_bytes, ..settings() });
         let bytes = pseudorandom_bytes(150 * KIB, 1);
         let stored = data_path.store_body(GROUP, incoming_body(&bytes, bytes.len())).await.unwrap();
-        let (manifest, spans) = (fake.store_manifest(&[]).0, FakeDataCluster::spans_of_body(&stored.body));
+        let manifest = fake.store_manifest(&[]).0;
+        let spans = FakeDataCluster::spans_of_body(&stored.body);
         let plan = ReadPlan { manifest, spans, first: 1, last: stored.size - 1, key: None };
         assert_eq!(data_path.read_stream(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[1..]);
         assert_eq!(fake.disks[0].gets.lock().len(), reads);
@@ -353,7 +357,8 @@ async fn chunks_that_another_gateway_wrote_are_cached_after_two_reads() {
     let stored = fake.data_path(settings()).store_body(GROUP, incoming_body(&bytes, bytes.len())).await.unwrap();
     let data_path = fake.data_path(DataSettings { recent_bytes: 1 << 30, ..settings() });
     for disk_reads in [3, 6, 6] {
-        let (manifest, spans) = (fake.store_manifest(&[]).0, FakeDataCluster::spans_of_body(&stored.body));
+        let manifest = fake.store_manifest(&[]).0;
+        let spans = FakeDataCluster::spans_of_body(&stored.body);
         let plan = ReadPlan { manifest, spans, first: 0, last: stored.size - 1, key: None };
         assert_eq!(data_path.read_stream(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[..]);
         assert_eq!(fake.disks[0].gets.lock().len(), disk_reads);

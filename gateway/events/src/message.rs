@@ -15,7 +15,8 @@ use super::notification::EventNotification;
 /// Serializes an event for a webhook.
 pub(crate) fn encode_for_webhook(event: &EventNotification) -> Vec<u8> {
     let BucketEvent { bucket, author, .. } = &**event;
-    let (name, time) = (event.kind.name(), format_rfc_3339(event.at_ms));
+    let name = event.kind.name();
+    let time = format_rfc_3339(event.at_ms);
     if event.kind == EventKind::Test {
         let request = &author.request;
         let test =

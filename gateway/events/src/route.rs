@@ -216,7 +216,10 @@ impl EventRoute {
         let started = Instant::now();
         let keys = self.due_keys(batch, started);
         let shared_round = Mutex::new(DeliveryRound::new(started, &mut self.progress));
-        let (round, target, client, group) = (&shared_round, &*self.target, &self.client, self.group);
+        let round = &shared_round;
+        let target = &*self.target;
+        let client = &self.client;
+        let group = self.group;
         let send_in_order = |(key, events): (EventObjectKey, Vec<BucketEvent>)| async move {
             for event in events {
                 if round.lock().should_end() {

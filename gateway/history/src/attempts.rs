@@ -44,7 +44,8 @@ impl RestoreMarkers {
 
     /// Creates the marker of a first attempt.
     pub async fn create_marker(&self, access: &BucketAccess, undo: &str) -> Result<(), S3Error> {
-        let (name, at) = (format!("{}{undo}", self.restore_prefix), HistoryPoint::Snapshot(undo.to_owned()));
+        let name = format!("{}{undo}", self.restore_prefix);
+        let at = HistoryPoint::Snapshot(undo.to_owned());
         match snapshots::take_snapshot(access, &name, &at, SnapshotKind::Job, Some(MARKER_LIFETIME_MS)).await {
             // Below level 5, a bucket may have no place left for the marker. That must not block the restore.
             Err(error) if !matches!(error.code, Code::LimitExceeded | Code::SnapshotAlreadyExists) => Err(error),

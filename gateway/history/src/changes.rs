@@ -23,14 +23,13 @@ const DEFAULT_BINS: u32 = 120;
 
 pub async fn get_activity(gateway: &Gateway, request: GatewayRequest) -> Result<ActivityReport, S3Error> {
     let access = authorize_search(gateway, &request, HistoryAction::ListSnapshots).await?;
-    let (from_ms, to_ms) = (
-        parse_time_parameter(&request, "from-ms")?.unwrap_or(0),
-        parse_time_parameter(&request, "to-ms")?.unwrap_or(u64::MAX),
-    );
+    let from_ms = parse_time_parameter(&request, "from-ms")?.unwrap_or(0);
+    let to_ms = parse_time_parameter(&request, "to-ms")?.unwrap_or(u64::MAX);
     if from_ms > to_ms {
         return Err(invalid_argument("`from-ms` must not be after `to-ms`."));
     }
-    let (from_s, to_s) = (from_ms / 1000, to_ms.div_ceil(1000).min(now_ms() / 1000 + 1));
+    let from_s = from_ms / 1000;
+    let to_s = to_ms.div_ceil(1000).min(now_ms() / 1000 + 1);
     let bins = input::parse_count_parameter(&request, "bins")?.unwrap_or(DEFAULT_BINS).min(MAX_ACTIVITY_BINS);
     let (_, activity) = access.query_bucket_group(|bucket| queries::Activity { bucket, from_s, to_s, bins }).await?;
     let bin = |(number, bin): (u64, &ChangeCountBin)| ActivityBin {
@@ -61,7 +60,8 @@ pub async fn list_deleted_keys(gateway: &Gateway, request: GatewayRequest) -> Re
     let deadline = StepDeadline::start();
     while let Some(start) = response.next.take() {
         let query = |bucket| {
-            let (prefix, delimiter) = (prefix.to_owned(), Some(delimiter.to_owned()));
+            let prefix = prefix.to_owned();
+            let delimiter = Some(delimiter.to_owned());
             queries::DeletedKeys { bucket, prefix, delimiter, start: start.clone(), limit }
         };
         let (_, page) = access.query_bucket_group(query).await?;

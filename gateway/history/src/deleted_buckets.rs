@@ -71,7 +71,8 @@ pub async fn undelete_bucket(gateway: &Gateway, mut request: GatewayRequest) -> 
         None => deleted.bucket.record.owner,
     };
 
-    let (client, entry) = (gateway.client(deleted.pass), reserve_bucket_name(gateway, &deleted, &name, owner).await?);
+    let client = gateway.client(deleted.pass);
+    let entry = reserve_bucket_name(gateway, &deleted, &name, owner).await?;
     undelete::finish_undelete(client, entry)
         .await?
         .map_err(|rejection| undelete_rejection_to_s3(&request, rejection))?;
@@ -118,7 +119,9 @@ async fn reserve_bucket_name(
     name: &str,
     owner: UserId,
 ) -> Result<DirectoryEntry, S3Error> {
-    let (pass, group, incarnation) = (deleted.pass, deleted.group, deleted.bucket.incarnation);
+    let pass = deleted.pass;
+    let group = deleted.group;
+    let incarnation = deleted.bucket.incarnation;
     let bucket = BucketRecord { name: name.to_owned(), owner, ..deleted.bucket.record.clone() };
     for _ in 0..MAX_ATTEMPTS {
         let reclaim = commands::ReclaimBucket { bucket: bucket.clone(), group, incarnation };
@@ -155,7 +158,8 @@ async fn snapshot_warnings(
     deleted: &AuthorizedDeletedBucket,
     name: &str,
 ) -> Result<Vec<String>, ServiceError> {
-    let (bucket, mut warnings) = (&deleted.bucket, Vec::new());
+    let bucket = &deleted.bucket;
+    let mut warnings = Vec::new();
     let activity_between = |from_s, to_s| async move {
         let query = queries::Activity { bucket: bucket.record.id, from_s, to_s, bins: 1 };
         client.read(deleted.group, query).await.map(|mut activity| activity.bins.pop().unwrap_or_default())
@@ -195,7 +199,8 @@ fn setting_warnings(
     name: &str,
     current: &queries::BucketSettingValues,
 ) -> Vec<String> {
-    let (bucket, mut warnings) = (&deleted.bucket, Vec::new());
+    let bucket = &deleted.bucket;
+    let mut warnings = Vec::new();
     if find_setting(deleted, BucketSetting::Versioning).is_some() {
         warnings
             .push("History holds only the current version of each key, so older versions do not return.".to_owned());

@@ -24,7 +24,8 @@ pub struct DifferencePage {
 
 pub async fn get_diff(gateway: &Gateway, request: GatewayRequest) -> Result<DiffPage, S3Error> {
     let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
-    let (prefix, after) = (parameter("prefix").unwrap_or_default(), parameter("after"));
+    let prefix = parameter("prefix").unwrap_or_default();
+    let after = parameter("after");
     request.trail.record_bucket_and_key(&request.bucket, prefix);
     let access = history::authorize_history_action(gateway, &request, HistoryAction::Diff { prefix }).await?;
     let from = input::parse_point_parameter(&request, "from", parameter("from").unwrap_or_default())?;
@@ -45,7 +46,10 @@ pub async fn fetch_diff_page(
     limit: u32,
 ) -> Result<DifferencePage, S3Error> {
     let query = |bucket| {
-        let (from, to, prefix, after) = (from.cloned(), to.clone(), prefix.to_owned(), after.map(str::to_owned));
+        let from = from.cloned();
+        let to = to.clone();
+        let prefix = prefix.to_owned();
+        let after = after.map(str::to_owned);
         queries::Diff { bucket, from, to, prefix, after, limit }
     };
     let (entries, next) = Box::pin(access.query_bucket_group(query)).await?.1;

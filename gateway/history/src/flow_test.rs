@@ -121,7 +121,8 @@ async fn a_long_restore_takes_steps_with_a_cursor_that_fits_no_other_request() {
     let mut step = fixture.history_ok("POST bucket/restore", request.clone()).await;
     assert_eq!(fixture.snapshot_kinds().await, ["job", "job", "manual", "undo"]);
 
-    let (ben, cursor) = (fixture.add_user("ben", &[allow(&["s3:*"])]).await, &step["cursor"]);
+    let ben = fixture.add_user("ben", &[allow(&["s3:*"])]).await;
+    let cursor = &step["cursor"];
     for (caller, body) in [
         (&ben, json!({ "to": "empty", "cursor": cursor })),
         (&fixture.ann, json!({ "to": "empty", "prefix": "0", "cursor": cursor })),
@@ -129,7 +130,8 @@ async fn a_long_restore_takes_steps_with_a_cursor_that_fits_no_other_request() {
     ] {
         assert_eq!(fixture.history_error_code(caller, "POST bucket/restore", body).await, Code::InvalidArgument);
     }
-    let (undo, mut deleted) = (step["undo"].clone(), field_values(&step["changes"], "key").len());
+    let undo = step["undo"].clone();
+    let mut deleted = field_values(&step["changes"], "key").len();
     while !step["cursor"].is_null() {
         request["cursor"] = step["cursor"].clone();
         step = fixture.history_ok("POST bucket/restore", request.clone()).await;

@@ -23,7 +23,8 @@ pub async fn run_purge_step(gateway: &Gateway, mut request: GatewayRequest) -> R
         return Err(invalid_argument("`key` must not be empty."));
     }
     history::authorize_key_purge(&access, &key).await?;
-    let (deadline, mut removed) = (StepDeadline::start(), 0_u64);
+    let deadline = StepDeadline::start();
+    let mut removed = 0_u64;
     loop {
         let command = |bucket| commands::Purge { bucket, key: key.clone(), limit: STATES_PER_COMMAND };
         let StepProgress { taken: step_removed, more } =

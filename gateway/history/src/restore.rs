@@ -88,7 +88,8 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
         encode_body(&(entry.id.to_string(), request.caller.id.to_string(), &options.to, prefix, dry_run, no_undo));
     let scope = [(options.exact, ", exact"), (options.missing_only, ", missing only")];
     let scope: String = scope.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect();
-    let (keyring, purpose) = (&gateway.settings().keyring, format!("restore cursor 1, {request_id}{scope}"));
+    let keyring = &gateway.settings().keyring;
+    let purpose = format!("restore cursor 1, {request_id}{scope}");
     let markers = RestoreMarkers::for_request(&options, &to);
     let cursor = match &options.cursor {
         None if options.dry_run => RestoreCursor::default(),
@@ -99,7 +100,9 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
         }
     };
 
-    let (trail, changes, failures) = (&request.trail, Vec::new(), Vec::new());
+    let trail = &request.trail;
+    let changes = Vec::new();
+    let failures = Vec::new();
     let mut restore = RestoreJob {
         access: &access,
         trail,
@@ -153,7 +156,8 @@ pub async fn run_restore_step(gateway: &Gateway, mut request: GatewayRequest) ->
 impl RestoreJob<'_> {
     /// Restores pages until the step is over. Returns whether the last page is done.
     async fn restore_pages(&mut self) -> Result<bool, S3Error> {
-        let (deadline, options) = (StepDeadline::start(), self.options);
+        let deadline = StepDeadline::start();
+        let options = self.options;
         loop {
             let DifferencePage { entries, next } = match options.exact {
                 true => DifferencePage {

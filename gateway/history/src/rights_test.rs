@@ -398,7 +398,8 @@ async fn a_denied_kms_key_stops_a_fork() {
 #[tokio::test]
 async fn a_fork_belongs_to_its_creator_alone() {
     let mut fixture = fixture_with_snapshot().await;
-    let (ann, fork) = (fixture.ann.clone(), json!({ "name": "fork", "at": "old" }));
+    let ann = fixture.ann.clone();
+    let fork = json!({ "name": "fork", "at": "old" });
     fixture.set_policy(&[for_all_principals(allow(&["s3:GetObject"]))]).await;
     let ben = fixture.add_user("ben", &[allow(&["s3:*"]), deny("s3:GetObject", SECRETS)]).await;
     assert_eq!(fixture.call_history(&ben, "POST bucket/fork", fork.clone()).await.unwrap()["done"], false);
@@ -432,7 +433,8 @@ async fn replication_reads_only_what_no_policy_denies_to_the_owner() {
         gateway.client(root_test_pass()).query(entry.group, Query::Bucket { bucket: entry.id }).await.unwrap();
     let QueryResponse::Bucket(Some((bucket, _))) = response else { panic!("no bucket") };
     let read = async |key: &str| {
-        let (which, wanted) = (VersionSelector::Null, ByteSelection::Nothing);
+        let which = VersionSelector::Null;
+        let wanted = ByteSelection::Nothing;
         let access = authorize_replication_read(&gateway, &bucket, key, RequestedVersion::Null).await?;
         access.query(|bucket| Query::Object { bucket, key: key.to_owned(), which, wanted, limit: 0 }).await.map(drop)
     };

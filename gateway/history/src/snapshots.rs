@@ -65,7 +65,9 @@ pub async fn take_snapshot(
     lifetime_ms: Option<u64>,
 ) -> Result<BucketSnapshot, S3Error> {
     let command = |bucket| {
-        let (name, at, kind) = (name.to_owned(), at.clone(), kind.clone());
+        let name = name.to_owned();
+        let at = at.clone();
+        let kind = kind.clone();
         commands::CreateSnapshot { bucket, name, at, kind, lifetime_ms }
     };
     match submit_history_command(access, command).await? {

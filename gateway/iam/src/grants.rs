@@ -214,7 +214,8 @@ fn render_grant(
 /// Lists one page of grants across the caller's buckets, or across all buckets if the caller may list them all. Buckets
 /// whose policy the caller may not read are skipped.
 async fn list_all_grants(gateway: Gateway, request: GatewayRequest) -> HandlerResult {
-    let (gateway, request) = (&gateway, &request);
+    let gateway = &gateway;
+    let request = &request;
     let pass = gate::authorize_list_buckets(gateway, request)?;
     let filter = GrantFilter::from_request(gateway, request).await?;
     let sees_all = matches!(VisibleBuckets::authorize_listing(gateway, request)?, VisibleBuckets::All);
@@ -222,7 +223,9 @@ async fn list_all_grants(gateway: Gateway, request: GatewayRequest) -> HandlerRe
     let after = request.query.get("after").map(str::to_owned);
     let query = queries::DirectoryList { owner, prefix: String::new(), after, limit: BUCKETS_PER_PAGE };
     let ListingPage { entries, mut more } = gateway.query_root_group(pass, query).await?;
-    let (mut grants, mut reservations, mut last) = (Vec::new(), Vec::new(), None);
+    let mut grants = Vec::new();
+    let mut reservations = Vec::new();
+    let mut last = None;
     for DirectoryEntry { name, .. } in &entries {
         let bucket_grants = async {
             let access = gate::authorize_grants_request(gateway, request, name).await?;

@@ -48,7 +48,8 @@ pub(crate) async fn apply_wrapped_change(
     command: RootCommand,
     wrap: impl FnOnce(RootCommand) -> Command,
 ) -> Result<CommandOutcome, S3Error> {
-    let (summary, removes_key) = (describe_command(&command), matches!(command, RootCommand::RemoveKey { .. }));
+    let summary = describe_command(&command);
+    let removes_key = matches!(command, RootCommand::RemoveKey { .. });
     let limit_exceeded = cairn_gateway_protocol::limits::identity_limit_error(&command);
     let result = gateway.client(pass).submit(ROOT_GROUP, wrap(gateway.seal_command_secret(command)?)).await?;
     if result.is_ok() {
@@ -115,7 +116,8 @@ fn describe_command(command: &RootCommand) -> String {
         }
         RootCommand::Tag { entity, name, .. } => format!("changed the tags of {} {name}", entity.as_str()),
         RootCommand::Rename { entity, name, new_name, new_path } => {
-            let (path, new_name) = (new_path.as_deref().unwrap_or_default(), new_name.as_ref().unwrap_or(name));
+            let path = new_path.as_deref().unwrap_or_default();
+            let new_name = new_name.as_ref().unwrap_or(name);
             format!("renamed {} {name} to {path}{new_name}", entity.as_str())
         }
         RootCommand::AddPolicyVersion { name, .. } => format!("added a version of policy {name}"),

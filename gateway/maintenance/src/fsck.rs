@@ -49,7 +49,9 @@ pub async fn check_group_page(client: &Client, group: &str, query: &RequestParam
         let parsed = query.get(name).map(<[u8; 32] as hex::FromHex>::from_hex).transpose();
         parsed.map_err(|_| invalid_argument(format!("The {name} parameter is not a valid chunk hash.")))
     };
-    let (after, until, options) = (parse_hash("after")?, parse_hash("until")?, FsckOptions::from_query(query));
+    let after = parse_hash("after")?;
+    let until = parse_hash("until")?;
+    let options = FsckOptions::from_query(query);
     let limit = if options.verify { until.map_or(VERIFY_PAGE_SIZE, |_| RANGE_VERIFY_PAGE_SIZE) } else { PAGE_SIZE };
     if group == ROOT_GROUP {
         return Err(invalid_argument("This Raft group holds no buckets, so it has no chunks to check."));
@@ -131,7 +133,8 @@ fn finding_for_chunk(copies: &ChunkPieces) -> Option<FsckFinding> {
         Some(shard) => format!("{disk} {} shard {}", state.name(), shard.index()),
         None => format!("{disk} {}", state.name()),
     };
-    let (chunk, form) = (copies.chunk.to_string(), Some(copies.form.to_string()));
+    let chunk = copies.chunk.to_string();
+    let form = Some(copies.form.to_string());
     Some(FsckFinding { problem: worst_problem(copies)?, chunk, form, disks: bad_pieces.map(describe).collect() })
 }
 
@@ -174,7 +177,10 @@ pub async fn check_disk_page(client: &Client, disk: &str, after: Option<&str>) -
     let chunks = service.list(after, PAGE_SIZE).await.map_err(|_| Code::ServiceUnavailable)?;
     let map = client.map();
     let groups: HashSet<GroupId> = map.metadata_groups().collect();
-    let (mut findings, mut garbage_chunks, mut garbage_bytes, mut misplaced) = (Vec::new(), 0u64, 0u64, 0u64);
+    let mut findings = Vec::new();
+    let mut garbage_chunks = 0u64;
+    let mut garbage_bytes = 0u64;
+    let mut misplaced = 0u64;
     for chunks in chunks.chunk_by(|left, right| left.id.group == right.id.group) {
         let Some(group) = chunks.first().map(|first| first.id.chunk_id().group) else { continue };
         if !groups.contains(&group) {

@@ -73,7 +73,9 @@ fn process_uptime() -> Option<u64> {
 fn render_server_info(status: &HealthReport, extras: &ServerInfoExtras) -> Value {
     let HealthReport { nodes, disks, groups, .. } = status;
     let sum = |field: fn(&ReportedGroup) -> Option<u64>| groups.iter().filter_map(field).sum::<u64>();
-    let (buckets, versions, bytes) = (sum(|it| it.buckets), sum(|it| it.objects), sum(|it| it.object_bytes));
+    let buckets = sum(|it| it.buckets);
+    let versions = sum(|it| it.objects);
+    let bytes = sum(|it| it.object_bytes);
     let copies = status.copies.max(1);
     let (width, parity) = match status.redundancy_in_effect.parse() {
         Ok(StorageForm::Shards(scheme)) => (scheme.width() as u64, scheme.parity_shards() as u64),

@@ -93,8 +93,8 @@ pub(super) fn list_groups(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S
 
 /// Handles `set-group-status`: enables or disables an IAM group.
 pub(super) fn set_group_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let (group, disabled) =
-        (input.find_group(input.required_param("group")?)?.name.clone(), input.requests_disabling()?);
+    let group = input.find_group(input.required_param("group")?)?.name.clone();
+    let disabled = input.requests_disabling()?;
     Ok(MinioCallPlan {
         commands: vec![RootCommand::SetGroupDisabled { group, disabled }],
         response: MinioResponse::EmptyOk,

@@ -320,7 +320,9 @@ mod tests {
         let params = RequestParams(vec![("accessKey".to_owned(), "K".to_owned())]);
         let change_for = |body: Value| {
             let body = body.to_string().into_bytes();
-            let (caller, params, table) = (&caller, &params, &table);
+            let caller = &caller;
+            let params = &params;
+            let table = &table;
             let input = MinioCallInput { caller, access_key: "AK", params, body: &body, table, reach: AdminReach::Own };
             let commands = update_service_account(&input).map_err(|error| error.code).unwrap().commands;
             commands.into_iter().find_map(|command| match command {

@@ -126,7 +126,8 @@ fn status_and_code(status: u16, code: &str) -> (u16, String) {
 #[tokio::test]
 async fn a_user_is_created_disabled_and_removed() {
     let fixture = new_fixture().await;
-    let (root, bob) = (&fixture.root, fixture.add_user("bob").await);
+    let root = &fixture.root;
+    let bob = fixture.add_user("bob").await;
     fixture.attach_policy("readwrite", "bob").await;
     let (_, listing) = fixture.call(root, "GET list-users", &Value::Null).await;
     assert_eq!((&listing["bob"]["policyName"], &listing["bob"]["status"]), (&json!("readwrite"), &json!("enabled")));
@@ -162,7 +163,8 @@ async fn a_user_created_as_disabled_cannot_authenticate() {
 #[tokio::test]
 async fn bad_users_are_refused_and_change_nothing() {
     let fixture = new_fixture().await;
-    let (root, good) = (&fixture.root, json!({ "secretKey": "its secret key", "status": "enabled" }));
+    let root = &fixture.root;
+    let good = json!({ "secretKey": "its secret key", "status": "enabled" });
     let short = json!({ "secretKey": "short", "status": "enabled" });
     let policy = json!({ "secretKey": "its secret key", "policy": "readonly" });
     for (call, body, status, code) in [
@@ -187,7 +189,8 @@ async fn bad_users_are_refused_and_change_nothing() {
 #[tokio::test]
 async fn a_policy_is_created_attached_and_removed() {
     let fixture = new_fixture().await;
-    let (root, text) = (&fixture.root, policy_document("Allow", "s3:GetObject"));
+    let root = &fixture.root;
+    let text = policy_document("Allow", "s3:GetObject");
     assert_eq!(fixture.call(root, "PUT add-canned-policy?name=read", &text).await.0, 200);
     let (_, listing) = fixture.call(root, "GET list-canned-policies", &Value::Null).await;
     assert_eq!(listing["read"], text);
@@ -220,7 +223,8 @@ async fn a_policy_is_created_attached_and_removed() {
 #[tokio::test]
 async fn a_disabled_group_gives_its_members_nothing() {
     let fixture = new_fixture().await;
-    let (root, bob) = (&fixture.root, fixture.add_user("bob").await);
+    let root = &fixture.root;
+    let bob = fixture.add_user("bob").await;
     let members = |members: &[&str], remove: bool| json!({ "group": "staff", "members": members, "isRemove": remove });
     let update = "PUT update-group-members";
     assert_eq!(fixture.call(root, update, &members(&["bob", "ann"], false)).await.0, 200);
@@ -258,7 +262,8 @@ async fn a_disabled_group_gives_its_members_nothing() {
 #[tokio::test]
 async fn users_manage_only_their_own_keys() {
     let fixture = new_fixture().await;
-    let (root, bob) = (&fixture.root, fixture.add_user("bob").await);
+    let root = &fixture.root;
+    let bob = fixture.add_user("bob").await;
     let add = "PUT add-service-account";
     let request = json!({
         "accessKey": "BOBSKEY", "secretKey": "a chosen secret", "name": "backup", "description": "nightly",
@@ -307,7 +312,8 @@ async fn an_administrator_is_not_root() {
     let fixture = new_fixture().await;
     let bob = fixture.add_user("bob").await;
     fixture.attach_policy("consoleAdmin", "bob").await;
-    let (root, add) = (&fixture.root, "PUT add-service-account");
+    let root = &fixture.root;
+    let add = "PUT add-service-account";
     assert_eq!(fixture.call_encrypted(root, add, &json!({ "accessKey": "ROOTSKEY" })).await.0, 200);
     assert_eq!(fixture.call_encrypted(&bob, add, &json!({ "targetUser": "ann", "accessKey": "ANNSKEY" })).await.0, 200);
     for target in ["root", "RK"] {
@@ -335,7 +341,8 @@ async fn an_administrator_is_not_root() {
 async fn calls_need_an_allow_and_no_deny() {
     let fixture = new_fixture().await;
     let bob = fixture.add_user("bob").await;
-    let (root, own) = (&fixture.root, "GET list-service-accounts");
+    let root = &fixture.root;
+    let own = "GET list-service-accounts";
     let denied = status_and_code(403, "AccessDenied");
     assert_eq!(fixture.expect_error(&bob, "GET list-users", &Value::Null).await, denied);
     assert_eq!(fixture.expect_error(&bob, "GET info", &Value::Null).await, denied);
@@ -354,7 +361,8 @@ async fn calls_need_an_allow_and_no_deny() {
 #[tokio::test]
 async fn a_request_signed_for_a_region_addresses_a_bucket_named_minio() {
     let fixture = new_fixture().await;
-    let (root, hash) = (&fixture.root, payload_hash(b""));
+    let root = &fixture.root;
+    let hash = payload_hash(b"");
     let (status, response) = fixture.call_signed_with(root, "us-east-1", &hash, "GET groups", Vec::new()).await;
     assert!(status == 404 && response.starts_with(b"<?xml"), "{status} {response:?}");
     assert_eq!(fixture.call_signed_with(root, "", &hash, "GET groups", Vec::new()).await.0, 200);

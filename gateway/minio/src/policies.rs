@@ -145,7 +145,8 @@ pub(super) fn attach_or_detach_policies(
 pub(super) fn list_policy_entities(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
     let [users, groups, policies] = ["user", "group", "policy"].map(|name| input.repeated_param(name));
     let is_all = users.is_empty() && groups.is_empty() && policies.is_empty();
-    let (mut user_mappings, mut group_mappings) = (Vec::new(), Vec::new());
+    let mut user_mappings = Vec::new();
+    let mut group_mappings = Vec::new();
     let mut holders_by_policy: BTreeMap<&str, [Vec<&str>; 2]> =
         policies.iter().map(|policy| (*policy, Default::default())).collect();
     let is_requested = |policy: &&'_ String| is_all || policies.contains(&policy.as_str());

@@ -28,8 +28,8 @@ struct AddUserRequest {
 /// Handles `add-user`: creates a user who has only the permissions that policies give, or sets the secret key and
 /// status of an existing one.
 pub(super) fn add_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let (name, request) =
-        (validate_access_key(input.required_param("accessKey")?)?, input.parse_json_body::<AddUserRequest>()?);
+    let name = validate_access_key(input.required_param("accessKey")?)?;
+    let request = input.parse_json_body::<AddUserRequest>()?;
     if !request.policy.is_empty() {
         return Err(not_implemented("setting a policy when adding a user; attach the policy separately"));
     }
@@ -67,8 +67,8 @@ pub(super) fn remove_user(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S
 
 /// Handles `set-user-status`.
 pub(super) fn set_user_status(input: &MinioCallInput<'_>) -> Result<MinioCallPlan, S3Error> {
-    let (user, disabled) =
-        (input.find_user(input.required_param("accessKey")?)?.name.clone(), input.requests_disabling()?);
+    let user = input.find_user(input.required_param("accessKey")?)?.name.clone();
+    let disabled = input.requests_disabling()?;
     Ok(MinioCallPlan {
         commands: vec![RootCommand::SetUserDisabled { user, disabled }],
         response: MinioResponse::EmptyOk,

@@ -146,7 +146,8 @@ impl EventListener {
 
     /// Returns the next event lines for the client, or the keep-alive after an idle period.
     async fn next_lines(&mut self, reauthenticate: &Reauthenticate) -> Result<Vec<u8>, S3Error> {
-        let (started, (keep_alive, keep_alive_interval)) = (Instant::now(), self.subscription.keep_alive);
+        let started = Instant::now();
+        let (keep_alive, keep_alive_interval) = self.subscription.keep_alive;
         while started.elapsed() < keep_alive_interval {
             if !self.is_behind {
                 sleep(POLL_INTERVAL).await;
@@ -217,7 +218,8 @@ impl EventListener {
     /// `self.cursors`. A bucket that denies the caller is excluded, so that the lease on its event feed is neither
     /// started nor renewed.
     async fn take_followed_cursors(&mut self, is_renewal_due: bool) -> Result<FeedCursors, S3Error> {
-        let (names_bucket, is_first) = (!self.request.bucket.is_empty(), self.cursors.is_empty());
+        let names_bucket = !self.request.bucket.is_empty();
+        let is_first = self.cursors.is_empty();
         let mut followed = FeedCursors::new();
         for entry in self.resolve_buckets().await? {
             let is_known = self.cursors.get(&entry.group).is_some_and(|cursors| cursors.contains_key(&entry.id));

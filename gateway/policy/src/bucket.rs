@@ -92,8 +92,8 @@ fn validate_statement(statement: &PolicyStatement, bucket: &str) -> Result<(), P
     }
     for action in &statement.actions.any_of {
         let matches_any = |actions: &[&str]| actions.iter().any(|listed| action.matches(listed));
-        let (is_bucket_action, is_object_action) =
-            (matches_any(BUCKET_ACTIONS) || matches_any(HISTORY_ACTIONS), matches_any(OBJECT_ACTIONS));
+        let is_bucket_action = matches_any(BUCKET_ACTIONS) || matches_any(HISTORY_ACTIONS);
+        let is_object_action = matches_any(OBJECT_ACTIONS);
         if !is_bucket_action && !is_object_action {
             return error_at("Action", "Policy has invalid action");
         }

@@ -74,11 +74,13 @@ impl DecisionCase<'_> {
     /// Calls `use_decision` with this case's decision for Anna's bucket or an object in it.
     fn decide<T>(self, action: &str, resource: &str, use_decision: impl FnOnce(AccessDecision) -> T) -> T {
         let principal = test_principal(self.caller_name);
-        let (user, groups) = ([policy_with_verdict(self.user)], [policy_with_verdict(self.group)]);
+        let user = [policy_with_verdict(self.user)];
+        let groups = [policy_with_verdict(self.group)];
         let layers: Vec<Vec<_>> =
             self.layers.iter().map(|layer| layer.iter().copied().map(policy_with_verdict).collect()).collect();
         let bucket = bucket_policy_for(self.bucket, &principal);
-        let (context, resource) = (ConditionContext::new(), resource_arn(resource));
+        let context = ConditionContext::new();
+        let resource = resource_arn(resource);
         let request = PolicyRequest { principal: &principal, action, resource: &resource, context: &context };
         let policies =
             PolicySet { user: &user, groups: &groups, narrowing: &layers, bucket: bucket.as_ref(), owner: Some(OWNER) };
@@ -253,7 +255,8 @@ fn root_and_the_owner_can_replace_a_policy_that_denies_them_everything() {
 fn without_a_bucket_the_callers_policies_decide() {
     let is_allowed = |caller_name: &str, verdict: TestVerdict, owner: Option<ResourceOwner>| {
         let principal = test_principal(caller_name);
-        let (context, user) = (ConditionContext::new(), [policy_with_verdict(verdict)]);
+        let context = ConditionContext::new();
+        let user = [policy_with_verdict(verdict)];
         let request = PolicyRequest {
             principal: &principal,
             action: "s3:GetObject",
@@ -283,11 +286,12 @@ fn the_documented_example_of_two_policies_has_its_documented_outcome() {
     let bucket = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
         "Principal": {"AWS": "arn:aws:iam::111122223333:user/carlos"}, "Action": "s3:*",
         "Resource": ["arn:aws:s3:::carlos/*", "arn:aws:s3:::carlos"]}]}"#;
-    let (identity, bucket) =
-        (Arc::new(parse_valid_policy(identity, PolicyKind::Identity)), parse_valid_policy(bucket, PolicyKind::Bucket));
+    let identity = Arc::new(parse_valid_policy(identity, PolicyKind::Identity));
+    let bucket = parse_valid_policy(bucket, PolicyKind::Bucket);
     let is_allowed = |caller_name: &str, user: &[Arc<Policy>], bucket: Option<&Policy>, resource: &str| {
-        let (principal, context, resource) =
-            (test_principal(caller_name), ConditionContext::new(), resource_arn(resource));
+        let principal = test_principal(caller_name);
+        let context = ConditionContext::new();
+        let resource = resource_arn(resource);
         let request =
             PolicyRequest { principal: &principal, action: "s3:PutObject", resource: &resource, context: &context };
         let owner = Some(ResourceOwner { account: ACCOUNT, canonical_id: "canonical-admin" });
@@ -310,13 +314,12 @@ fn the_documented_example_of_two_accounts_has_its_documented_outcome() {
     let bucket = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
         "Action": ["s3:GetObject*", "s3:PutObject*", "s3:ReplicateObject", "s3:RestoreObject"],
         "Principal": {"AWS": "arn:aws:iam::444455556666:user/carlos"}, "Resource": "arn:aws:s3:::Production/*"}]}"#;
-    let (identity, bucket) = (
-        [Arc::new(parse_valid_policy(identity, PolicyKind::Identity))],
-        parse_valid_policy(bucket, PolicyKind::Bucket),
-    );
+    let identity = [Arc::new(parse_valid_policy(identity, PolicyKind::Identity))];
+    let bucket = parse_valid_policy(bucket, PolicyKind::Bucket);
     let is_allowed = |action: &str, bucket: Option<&Policy>, resource: &str| {
-        let (principal, context, resource) =
-            (test_principal("carlos@444455556666"), ConditionContext::new(), resource_arn(resource));
+        let principal = test_principal("carlos@444455556666");
+        let context = ConditionContext::new();
+        let resource = resource_arn(resource);
         let request = PolicyRequest { principal: &principal, action, resource: &resource, context: &context };
         decide_request(
             &request,

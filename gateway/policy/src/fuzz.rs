@@ -149,7 +149,8 @@ fn verdict_name(verdict: PolicyVerdict) -> &'static str {
 pub fn policy(data: &[u8]) -> bool {
     let (json, rest) = split_at_zero(data);
     let (text, pattern) = split_at_zero(rest);
-    let (text, pattern) = (String::from_utf8_lossy(text), String::from_utf8_lossy(pattern));
+    let text = String::from_utf8_lossy(text);
+    let pattern = String::from_utf8_lossy(pattern);
     if pattern.len() <= 200 && text.len() <= 200 {
         check_pattern_matching(&pattern, &text);
     }
@@ -297,7 +298,8 @@ fn check_pattern_matching(pattern: &str, text: &str) {
         let json = json!({ "Version": "2008-10-17", "Statement": statement });
         Policy::parse(json.to_string().as_bytes(), kind).expect("any text is a pattern")
     };
-    let (object, arn) = (format!("arn:aws:s3:::{text}"), format!("arn:aws:s3:::{pattern}"));
+    let object = format!("arn:aws:s3:::{text}");
+    let arn = format!("arn:aws:s3:::{pattern}");
     let context = ConditionContext::new().with_value("k", text);
     let request =
         PolicyRequest { principal: &CALLERS[2], action: "s3:GetObject", resource: &object, context: &context };

@@ -194,7 +194,8 @@ fn size_and_depth_are_bounded() {
 /// Every list item stores its path: 2,000 items under a name of 10,000 characters would take 20 MB.
 #[test]
 fn a_long_name_is_truncated_in_a_path() {
-    let (name, truncated) = ("é".repeat(5_000), format!("{}…", "é".repeat(100)));
+    let name = "é".repeat(5_000);
+    let truncated = format!("{}…", "é".repeat(100));
     let condition = format!(r#""Condition": {{"StringLike": {{"{name}": ["a", {{}}]}}}}"#);
     assert_eq!(
         parse_error(&policy_with_elements(&condition), PolicyKind::Bucket).path,

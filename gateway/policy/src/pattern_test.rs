@@ -12,7 +12,8 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 fn matches_with_values(pattern: &str, text: &str, values: &[(&'static str, &'static str)]) -> bool {
-    let (principal, context) = (test_principal("anna"), context_with(values));
+    let principal = test_principal("anna");
+    let context = context_with(values);
     let request = PolicyRequest { principal: &principal, action: "", resource: "", context: &context };
     PolicyPattern::parse(pattern, FULL_SYNTAX, false).unwrap().matches(text, &request)
 }
@@ -53,10 +54,12 @@ proptest! {
 
     #[test]
     fn case_insensitive_matching_agrees_with_the_model(pattern in "[abBéÉ*?]{0,8}", text in "[aAbBéÉ]{0,10}") {
-        let (principal, context) = (test_principal("anna"), context_with(&[]));
+        let principal = test_principal("anna");
+        let context = context_with(&[]);
         let request = PolicyRequest { principal: &principal, action: "", resource: "", context: &context };
         let actual = PolicyPattern::parse(&pattern, FULL_SYNTAX, true).unwrap().matches(&text, &request);
-        let (pattern, text) = (pattern.to_ascii_lowercase(), text.to_ascii_lowercase());
+        let pattern = pattern.to_ascii_lowercase();
+        let text = text.to_ascii_lowercase();
         prop_assert_eq!(actual, model_matches(&chars(&pattern), &chars(&text)));
     }
 
@@ -96,7 +99,8 @@ proptest! {
         text in "[abABéÉ]{0,24}",
         ignore_case in any::<bool>(),
     ) {
-        let (slots, text) = (stretch_slots(&stretch), chars(&text));
+        let slots = stretch_slots(&stretch);
+        let text = chars(&text);
         let actual = find_first_match_end(&slots, ignore_case, text.iter().copied());
         prop_assert_eq!(actual, naive_first_end(&slots, ignore_case, &text));
     }
@@ -181,7 +185,8 @@ fn a_repeated_variable_expands_no_further_than_the_text() {
         substitute_variables(&encode(&tokenize(pattern, FULL_SYNTAX).unwrap()), longest, value)
             .map(|code| PatternAtom::decode(&code).count())
     };
-    let (long, length) = ("${a}".repeat(5_000), 16 << 10);
+    let long = "${a}".repeat(5_000);
+    let length = 16 << 10;
     assert_eq!((expand(&long, length), lookups.get()), (None, 3), "the third value exceeds the text's length");
     assert_eq!((expand("${a}*${a}", length), lookups.get()), (Some(length + 1), 2));
     assert_eq!((expand("${a}b${a}", length), lookups.get()), (None, 2));

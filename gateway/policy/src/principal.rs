@@ -229,8 +229,12 @@ fn parse_aws_principal(name: &str) -> Option<NamedPrincipal> {
     }
     let mut parts = name.splitn(6, ':');
     let mut next = || parts.next();
-    let (arn, _partition, service, region) = (next()?, next()?, next()?, next()?);
-    let (account, resource) = (next()?, next()?);
+    let arn = next()?;
+    let _partition = next()?;
+    let service = next()?;
+    let region = next()?;
+    let account = next()?;
+    let resource = next()?;
     if arn != "arn" || !region.is_empty() {
         return None;
     }

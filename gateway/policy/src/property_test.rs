@@ -210,7 +210,9 @@ proptest! {
         let text = json.to_string();
         let policy = Policy::parse(text.as_bytes(), PolicyKind::Bucket).unwrap();
         let pairs: Vec<_> = values.iter().map(|value| ("s3:k", *value)).collect();
-        let (principal, context, full) = (test_principal(caller_name), context_with(&pairs), resource_arn(resource));
+        let principal = test_principal(caller_name);
+        let context = context_with(&pairs);
+        let full = resource_arn(resource);
         let request = PolicyRequest { principal: &principal, action, resource: &full, context: &context };
         prop_assert_eq!(verdict_name(policy.evaluate(&request)), model::verdict(&json, caller_name, action, resource, &values), "{}", text);
         prop_assert_eq!(policy.text(), text);

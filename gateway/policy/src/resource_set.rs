@@ -73,7 +73,8 @@ mod tests {
             &format!(r#"{{"Version": "2012-10-17", "Statement": {statement}}}"#),
             PolicyKind::Identity,
         );
-        let (principal, mut context) = (test_principal("anna"), context_with(&[("s3:existingobjecttag/k", "v")]));
+        let principal = test_principal("anna");
+        let mut context = context_with(&[("s3:existingobjecttag/k", "v")]);
         context.extend_to_every_resource();
         let request = PolicyRequest { principal: &principal, action: "s3:GetObject", resource, context: &context };
         verdict_name(policy.evaluate(&request)) == effect
@@ -99,7 +100,8 @@ mod tests {
                 PolicyKind::Identity,
             );
             for is_for_every_resource in [false, true] {
-                let (principal, mut context) = (test_principal("anna"), context_with(&[]));
+                let principal = test_principal("anna");
+                let mut context = context_with(&[]);
                 context.mark_unknown("jwt:groups");
                 context.is_for_every_resource = is_for_every_resource;
                 let resource = "arn:aws:s3:::b/*";

@@ -12,7 +12,8 @@ pub(crate) const OTHER_ACCOUNT: &str = "444455556666";
 pub(crate) fn test_principal(description: &str) -> Principal<'static> {
     let (name, account) = description.split_once('@').unwrap_or((description, ACCOUNT));
     let leak = |leak: String| -> &'static str { leak.leak() };
-    let (name, account) = (leak(name.to_owned()), leak(account.to_owned()));
+    let name = leak(name.to_owned());
+    let account = leak(account.to_owned());
     let identity = |arn: &str, name: &'static str| PrincipalIdentity {
         arn: leak(format!("arn:aws:iam::{account}:{arn}")),
         account,
@@ -79,7 +80,9 @@ pub(crate) fn verdict_for(
     resource: &str,
     values: &[(&'static str, &'static str)],
 ) -> &'static str {
-    let (principal, context, resource) = (test_principal(caller_name), context_with(values), resource_arn(resource));
+    let principal = test_principal(caller_name);
+    let context = context_with(values);
+    let resource = resource_arn(resource);
     verdict_name(policy.evaluate(&PolicyRequest {
         principal: &principal,
         action,

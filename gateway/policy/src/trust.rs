@@ -13,7 +13,8 @@ impl Policy {
     /// Whether every Allow for the identity provider at `host` (in lower case) has a condition on the token's subject
     /// (`sub`), and every subject pattern in that condition names a repository owner without wildcards.
     pub fn restricts_subject_to_owners(&self, host: &str) -> bool {
-        let (provider, key) = (format!(":oidc-provider/{host}"), format!("{host}:sub"));
+        let provider = format!(":oidc-provider/{host}");
+        let key = format!("{host}:sub");
         let is_provider = |principal: &NamedPrincipal| matches!(principal, NamedPrincipal::Federated(arn) if arn.to_ascii_lowercase().ends_with(&provider));
         let trusts_provider = |statement: &&PolicyStatement| {
             statement.effect == Effect::Allow

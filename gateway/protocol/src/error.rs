@@ -355,7 +355,8 @@ pub fn unexpected_state(question: &'static str) -> S3Error {
 /// Logs data of a Raft group that contradicts the request, and returns `InternalError`.
 #[track_caller]
 pub fn unexpected_response(response: &impl std::fmt::Debug) -> S3Error {
-    let (response, location) = (variant_name(response), std::panic::Location::caller());
+    let response = variant_name(response);
+    let location = std::panic::Location::caller();
     tracing::error!(response, %location, "metadata group returned an unexpected response type");
     Code::InternalError.into()
 }

@@ -13,7 +13,8 @@ use crate::error::{Code, S3Error};
 /// 8.3.1).
 pub fn extract_host(head: &mut request::Parts) -> Result<String, S3Error> {
     let mut host_headers = head.headers.get_all(header::HOST).iter();
-    let (first, second) = (host_headers.next(), host_headers.next());
+    let first = host_headers.next();
+    let second = host_headers.next();
     if second.is_some() {
         return Err(bad_request("The request has more than one Host header."));
     }

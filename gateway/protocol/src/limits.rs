@@ -87,7 +87,8 @@ pub fn check_label_change_size(
     label: VersionLabel,
     value: Option<&Bytes>,
 ) -> Result<(), S3Error> {
-    let (old_len, new_len) = (attributes.label(label).map_or(0, Bytes::len), value.map_or(0, Bytes::len));
+    let old_len = attributes.label(label).map_or(0, Bytes::len);
+    let new_len = value.map_or(0, Bytes::len);
     if new_len <= old_len {
         return Ok(());
     }

@@ -40,7 +40,8 @@ const MAX_RETENTION_DAYS: u32 = 36_500;
 /// event hold.
 pub fn read_lock_configuration(document: &[u8]) -> Result<BucketObjectLock, S3Error> {
     XmlReader::new(document, "ObjectLockConfiguration")?.parse_with(|reader| {
-        let (mut enabled, mut rule) = (None, None);
+        let mut enabled = None;
+        let mut rule = None;
         while let Some(name) = reader.next_child()? {
             match name.as_str() {
                 "ObjectLockEnabled" => set_once(&mut enabled, reader.read_text()?)?,
@@ -62,7 +63,8 @@ fn read_default_retention(reader: &mut XmlReader<'_>) -> Result<DefaultRetention
     if reader.next_child()?.as_deref() != Some("DefaultRetention") {
         return Err(malformed_xml());
     }
-    let (mut mode, mut period) = (None, None);
+    let mut mode = None;
+    let mut period = None;
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "Mode" => set_once(&mut mode, parse_lock_mode(&reader.read_text()?).ok_or_else(malformed_xml)?)?,
@@ -156,7 +158,8 @@ pub fn requests_governance_bypass(headers: &HeaderMap) -> bool {
 /// `MalformedXML`, or `InvalidArgument` for a date in the past. `NotImplemented` for an event hold.
 pub fn read_retention(document: &[u8], now_ms: u64) -> Result<Option<Retention>, S3Error> {
     XmlReader::new(document, "Retention")?.parse_with(|reader| {
-        let (mut mode, mut until) = (None, None);
+        let mut mode = None;
+        let mut until = None;
         while let Some(name) = reader.next_child()? {
             match name.as_str() {
                 "Mode" => set_once(&mut mode, parse_lock_mode(&reader.read_text()?).ok_or_else(malformed_xml)?)?,

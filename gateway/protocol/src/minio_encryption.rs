@@ -100,8 +100,8 @@ fn encrypt_with_header(secret: &str, header: &[u8; HEADER_LEN], plaintext: &[u8]
     for number in 1..=count {
         let from = ciphertext.len();
         ciphertext.extend_from_slice(plaintext.chunks(FRAGMENT_LEN).nth(number - 1).unwrap_or_default());
-        let (nonce, aad) =
-            (fragment_cipher.nonce(u32::try_from(number).ok()?), fragment_cipher.associated_data(number == count));
+        let nonce = fragment_cipher.nonce(u32::try_from(number).ok()?);
+        let aad = fragment_cipher.associated_data(number == count);
         let tag = fragment_cipher.key.seal_in_place_separate_tag(nonce, aad, &mut ciphertext[from..]).ok()?;
         ciphertext.extend_from_slice(tag.as_ref());
     }
@@ -118,7 +118,8 @@ pub fn decrypt_payload(secret: &str, ciphertext: &[u8]) -> Option<Vec<u8>> {
     let mut plaintext = Vec::with_capacity(body.len());
     let count = body.len().div_ceil(FRAGMENT_LEN + TAG_LEN);
     for (number, fragment) in (1..).zip(body.chunks(FRAGMENT_LEN + TAG_LEN)) {
-        let (nonce, aad) = (fragment_cipher.nonce(number), fragment_cipher.associated_data(number as usize == count));
+        let nonce = fragment_cipher.nonce(number);
+        let aad = fragment_cipher.associated_data(number as usize == count);
         plaintext.extend_from_slice(fragment_cipher.key.open_in_place(nonce, aad, &mut fragment.to_vec()).ok()?);
     }
     Some(plaintext)

@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn invalid_tags_are_rejected() {
-        let (key, value) = ("k".repeat(128), "é".repeat(256));
+        let key = "k".repeat(128);
+        let value = "é".repeat(256);
         assert!(tags(TaggedResource::Object, &[(&key, &value), ("a b", ""), ("+-=._:/@", "日本")]).is_ok());
         for pair in [
             (format!("{key}k").as_str(), ""),

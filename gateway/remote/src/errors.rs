@@ -91,7 +91,9 @@ mod tests {
 
     #[test]
     fn an_error_is_transient_permanent_or_left_to_the_operator() {
-        let (transient, permanent, neither) = ((true, false), (false, true), (false, false));
+        let transient = (true, false);
+        let permanent = (false, true);
+        let neither = (false, false);
         for (status, code, message, expected) in [
             (400, "RequestTimeout", "", transient),
             (400, "Throttling", "", transient),

@@ -54,7 +54,8 @@ impl TransferWatchdog {
         let _in_flight = upload.is_some().then(|| self.0.clone());
         let upload =
             upload.map(|body| Body::wrap(TrackedUploadBody { body, unsent: Bytes::new(), progress: progress.clone() }));
-        let (mut sending, mut peak_uploads) = (pin!(send(upload.or(body))), 0);
+        let mut sending = pin!(send(upload.or(body)));
+        let mut peak_uploads = 0;
         loop {
             peak_uploads = peak_uploads.max(Arc::strong_count(&self.0) as u64 - 1);
             let UploadProgress { updated_at: at, sent_len: len } = *progress.lock();
@@ -154,7 +155,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_ends_only_when_it_stalls() {
-        let (watchdog, body) = (TransferWatchdog::default(), || Some(Body::from(vec![0; 8 << 20])));
+        let watchdog = TransferWatchdog::default();
+        let body = || Some(Body::from(vec![0; 8 << 20]));
         let slow = watchdog.run_until_stalled(body(), |body| read_with_pauses(body.unwrap(), IDLE_TIMEOUT / 2));
         assert_eq!(slow.await.unwrap().unwrap(), 8 << 20);
         let started = Instant::now();
@@ -164,7 +166,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn buffered_uploads_get_the_time_to_share_a_slow_link() {
-        let (watchdog, chunk) = (TransferWatchdog::default(), Bytes::from(vec![0; 8 << 20]));
+        let watchdog = TransferWatchdog::default();
+        let chunk = Bytes::from(vec![0; 8 << 20]);
         let upload = || {
             watchdog.run_until_stalled(Some(chunk.clone().into()), |body| async {
                 read_with_pauses(body.unwrap(), Duration::ZERO).await.unwrap();

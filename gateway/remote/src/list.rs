@@ -199,9 +199,11 @@ impl<'a> BucketLister<'a> {
         // Not all stores support `encoding-type`.
         let is_encoded = text.windows(14).any(|part| part == b"<EncodingType>");
         let decode = |text: String| if is_encoded { decode_key(&text) } else { text };
-        let (mut is_truncated, mut next_query) = (false, Vec::new());
+        let mut is_truncated = false;
+        let mut next_query = Vec::new();
         let is_cairn = self.store.is_cairn();
-        let (buffered, folders) = (&mut self.buffered, &mut self.folders);
+        let buffered = &mut self.buffered;
+        let folders = &mut self.folders;
         for_each_xml_child(&text, root, |name, reader| {
             match name {
                 "IsTruncated" => is_truncated = reader.read_text()? == "true",
@@ -238,8 +240,11 @@ fn read_entry(
     with_metadata: bool,
     is_cairn: bool,
 ) -> Result<(String, RemoteVersion), S3Error> {
-    let (mut key, mut version) = (String::new(), RemoteVersion::default());
-    let (mut headers, mut tags, mut lists_tags) = (None, String::new(), is_cairn);
+    let mut key = String::new();
+    let mut version = RemoteVersion::default();
+    let mut headers = None;
+    let mut tags = String::new();
+    let mut lists_tags = is_cairn;
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "Key" => key = reader.read_text()?,

@@ -76,7 +76,8 @@ impl From<call::AdminRequestParts> for RawRequest {
     fn from(call::AdminRequestParts { route, segments, query, body }: call::AdminRequestParts) -> Self {
         let segments: Vec<_> = segments.iter().map(|segment| uri_encode(segment)).collect();
         let query: Vec<_> = query.iter().map(|(name, value)| format!("{name}={}", uri_encode(value))).collect();
-        let (method, path) = (route.method.parse().unwrap_or_default(), format!("/_cairn/{}", segments.join("/")));
+        let method = route.method.parse().unwrap_or_default();
+        let path = format!("/_cairn/{}", segments.join("/"));
         Self { method, path, query: query.join("&"), headers: HeaderMap::new(), body: body.into() }
     }
 }
@@ -112,7 +113,8 @@ impl RemoteStore {
         (access_key, secret_key): (String, String),
         region: String,
     ) -> Self {
-        let (region, (is_cairn, strips_prefix)) = (RwLock::new(region), Default::default());
+        let region = RwLock::new(region);
+        let (is_cairn, strips_prefix) = Default::default();
         Self {
             client,
             base_url,
@@ -144,13 +146,15 @@ impl RemoteStore {
         timeout: Duration,
         mut may_learn_region: bool,
     ) -> BoxFuture<'a, Result<Response>> {
-        let (mut url, prefix) = (self.base_url.clone(), self.base_url.path().trim_end_matches('/'));
+        let mut url = self.base_url.clone();
+        let prefix = self.base_url.path().trim_end_matches('/');
         url.set_path(&format!("{prefix}{}", request.path));
         url.set_query((!request.query.is_empty()).then_some(&request.query));
         Box::pin(async move {
             let mut may_strip_prefix = !prefix.is_empty() && !self.strips_prefix.load(Ordering::Relaxed);
             loop {
-                let (headers, hash) = (add_host_header(request.headers.clone(), &url)?, request.payload_hash());
+                let headers = add_host_header(request.headers.clone(), &url)?;
+                let hash = request.payload_hash();
                 let result = self
                     .sign_and_send(
                         (&request.method, url.clone(), headers),
@@ -180,7 +184,9 @@ impl RemoteStore {
     /// # Errors
     /// An [`ErrorResponse`], or a transport error.
     pub async fn send(&self, request: &RemoteRequest<'_>, body: &[u8]) -> Result<Response> {
-        let (mut failures, mut backoff, mut may_learn_region) = (0, ThrottleBackoff::default(), true);
+        let mut failures = 0;
+        let mut backoff = ThrottleBackoff::default();
+        let mut may_learn_region = true;
         loop {
             let error = match self.send_signed(request, None, payload_hash(body), body.to_vec().into()).await {
                 Ok(response) => return Ok(response),
@@ -280,10 +286,8 @@ impl RemoteStore {
 
     /// Returns a client for the same store with other credentials, and with another region if one is given.
     pub fn with_credentials(&self, access_key: &str, secret_key: &str, region: Option<&str>) -> Self {
-        let (keys, region) = (
-            (access_key.to_owned(), secret_key.to_owned()),
-            region.map_or_else(|| self.region.read().clone(), str::to_owned),
-        );
+        let keys = (access_key.to_owned(), secret_key.to_owned());
+        let region = region.map_or_else(|| self.region.read().clone(), str::to_owned);
         Self {
             session_token: self.session_token.clone().filter(|_| access_key == self.access_key),
             is_cairn: AtomicBool::new(self.is_cairn.load(Ordering::Relaxed)),
@@ -393,7 +397,8 @@ impl RemoteStore {
     }
 
     async fn read_error_response(&self, response: Response) -> anyhow::Error {
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let (error, region) =
             ErrorResponse::parse(status, &headers, &read_short_body(response).await.unwrap_or_default());
         if let Some(region) = region {
@@ -407,7 +412,8 @@ impl RemoteStore {
     /// # Errors
     /// As [`Self::send`].
     pub async fn discover_region(&self, timeout: Duration) -> Result<String> {
-        let (path, query) = ("/".to_owned(), "max-buckets=1".to_owned());
+        let path = "/".to_owned();
+        let query = "max-buckets=1".to_owned();
         let request = RawRequest { method: Method::GET, path, query, headers: HeaderMap::new(), body: Bytes::new() };
         self.send_raw(&request, timeout, true).await?;
         Ok(self.region.read().clone())
@@ -418,7 +424,8 @@ impl RemoteStore {
     /// # Errors
     /// As [`Self::send`].
     pub async fn list_bucket_names(&self) -> Result<Vec<String>> {
-        let (mut buckets, mut list) = (Vec::new(), RemoteRequest { method: Method::GET, ..RemoteRequest::default() });
+        let mut buckets = Vec::new();
+        let mut list = RemoteRequest { method: Method::GET, ..RemoteRequest::default() };
         loop {
             let token = read_bucket_names(&self.fetch_document(&list).await?, &mut buckets)?;
             if token.is_empty() {

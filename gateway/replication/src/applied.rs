@@ -105,7 +105,8 @@ async fn delete_unprotected_copy(
     match retry_transient(delete).await {
         Ok(()) => ReplicationFailure::Unsupported(format!("the target ignored {protection}, so the copy was deleted")),
         Err(error) => {
-            let (target, bucket) = (&route.destination.target, &route.destination.bucket);
+            let target = &route.destination.target;
+            let bucket = &route.destination.bucket;
             tracing::error!(target, bucket, key, version, %error, "failed to delete an unprotected copy at the target");
             ReplicationFailure::Unsupported(format!(
                 "the target ignored {protection}; delete the unprotected copy there: {error}"

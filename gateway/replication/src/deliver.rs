@@ -91,7 +91,8 @@ async fn upload_with_fallbacks(
     plan: &mut UploadPlan,
 ) -> Result<WrittenCopy, ReplicationFailure> {
     let class = plan.headers.get(STORAGE_CLASS_HEADER).filter(|_| entry.storage_class.is_none()).cloned();
-    let (checksum, size) = (plan.checksum.as_ref().map(|(name, _)| name.clone()), object.record.size);
+    let checksum = plan.checksum.as_ref().map(|(name, _)| name.clone());
+    let size = object.record.size;
     // A target may support some storage classes or checksum algorithms, and not others.
     let properties = [
         class.as_ref().map(|class| (OptionalProperty::StorageClass, class.to_str().unwrap_or_default())),
@@ -99,7 +100,9 @@ async fn upload_with_fallbacks(
         plan.has_uneven_parts().then_some((OptionalProperty::UnevenParts, "")),
         plan.headers.contains_key(TAGGING_HEADER).then_some((OptionalProperty::Tags, "")),
     ];
-    let (bucket, mut remaining, mut rejected) = (&route.destination.bucket, Vec::new(), Vec::new());
+    let bucket = &route.destination.bucket;
+    let mut remaining = Vec::new();
+    let mut rejected = Vec::new();
     for property in properties.into_iter().flatten() {
         if route.link.known_quirks.contains((bucket, property)) {
             property.0.remove_from(plan, size)

@@ -149,7 +149,9 @@ mod tests {
     use super::*;
 
     fn target_error(status: u16, code: &str, message: &str) -> ReplicationFailure {
-        let (status, code, message) = (StatusCode::from_u16(status).unwrap(), code.to_owned(), message.to_owned());
+        let status = StatusCode::from_u16(status).unwrap();
+        let code = code.to_owned();
+        let message = message.to_owned();
         ReplicationFailure::Target(ErrorResponse { status, code, message, ..ErrorResponse::default() }.into())
     }
 

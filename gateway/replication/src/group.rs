@@ -81,8 +81,8 @@ impl GroupWatcher {
     }
 
     async fn run(mut self) {
-        let (work_available, shutdown) =
-            (self.context.targets().queue_notifier(self.group), self.context.shutdown.clone());
+        let work_available = self.context.targets().queue_notifier(self.group);
+        let shutdown = self.context.shutdown.clone();
         let idle_interval = if self.context.links.is_empty() { NO_TARGETS_POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
         let backoff = Backoff::new(HOLDER_POLL_INTERVAL, idle_interval);
         let mut retry_delay = backoff.first;
@@ -143,7 +143,8 @@ impl GroupWatcher {
             channel.send_replace(buckets.remove(bucket).unwrap_or_default());
         }
         buckets.retain(|_, backlogs| backlogs.iter().any(|backlog| backlog.entries > 0));
-        let (has_work, now) = (!buckets.is_empty(), Instant::now());
+        let has_work = !buckets.is_empty();
+        let now = Instant::now();
         self.lease_retry_at.retain(|_, retry_at| *retry_at > now);
         for (bucket, backlogs) in buckets.into_iter().filter(|(bucket, _)| !self.lease_retry_at.contains_key(bucket)) {
             let (channel, backlogs) = watch::channel(backlogs);

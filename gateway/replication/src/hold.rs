@@ -27,7 +27,9 @@ pub(crate) async fn send_when_approved(
     if context.shutdown.run_until_cancelled(wait_for_approval(&mut route, &backlogs)).await != Some(true) {
         return;
     }
-    let (group, bucket, destination) = (route.group, route.bucket.clone(), route.destination.clone());
+    let group = route.group;
+    let bucket = route.bucket.clone();
+    let destination = route.destination.clone();
     let was_approved = route.expected_owner.is_none();
     let approval_changed = async {
         loop {
@@ -56,8 +58,9 @@ async fn wait_for_approval(route: &mut ReplicationRoute, backlogs: &watch::Recei
             Err(_) => "the destination could not be checked",
         };
         if interval == MIN_CHECK_INTERVAL {
-            let (bucket, target, destination) =
-                (&route.bucket.name, &route.destination.target, &route.destination.bucket);
+            let bucket = &route.bucket.name;
+            let target = &route.destination.target;
+            let destination = &route.destination.bucket;
             tracing::warn!(bucket, target, destination, cause, "holding a replication queue; see `cairn status`");
         }
         sleep(interval).await;

@@ -52,7 +52,8 @@ where
 {
     let deadline = Instant::now() + (LEASE_DURATION - LEASE_MARGIN);
     timeout_at(deadline, submit_renewal(Vec::new())).await.ok()?.ok()?.ok()?;
-    let (deadline, (sender, reports)) = (Arc::new(Mutex::new(deadline)), mpsc::channel(MAX_REPORTS));
+    let deadline = Arc::new(Mutex::new(deadline));
+    let (sender, reports) = mpsc::channel(MAX_REPORTS);
     Some((
         QueueLease { deadline: deadline.clone(), reports: sender },
         LeaseRenewer { submit_renewal, deadline, reports },

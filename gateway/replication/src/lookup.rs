@@ -38,7 +38,8 @@ pub(crate) async fn find_remote_copy(
     source_lineage: Option<&Lineage>,
 ) -> Result<CopyLookup, ReplicationFailure> {
     let Some(source_lineage) = source_lineage else { return Ok(CopyLookup::Unknown) };
-    let (recent, queue_id) = (&route.link.known_quirks, (FIND_COPY_HEADER, route.bucket.id, &route.destination.bucket));
+    let recent = &route.link.known_quirks;
+    let queue_id = (FIND_COPY_HEADER, route.bucket.id, &route.destination.bucket);
     if source_lineage.site.is_none() && !may_exist_at_destination(entry) && recent.contains(queue_id) {
         return Ok(CopyLookup::Unknown);
     }

@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn the_latest_version_is_sent_again_only_if_a_delayed_request_has_replaced_it() {
-        let (mut list, now) = (OvertakingWatchlist::default(), Instant::now());
+        let mut list = OvertakingWatchlist::default();
+        let now = Instant::now();
         list.record_write(queue_entry("key", 1), etag("one"), true, now);
         list.record_write(queue_entry("key", 2), etag("two"), false, now);
         list.record_write(queue_entry("key", 3), None, false, now);
@@ -121,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_key_without_a_repeat_or_without_a_successor_needs_no_check() {
-        let (mut list, now) = (OvertakingWatchlist::default(), Instant::now());
+        let mut list = OvertakingWatchlist::default();
+        let now = Instant::now();
         list.record_write(queue_entry("plain", 1), etag("one"), false, now);
         assert!(list.is_empty());
         list.record_write(queue_entry("repeated", 2), etag("two"), true, now);

@@ -81,7 +81,8 @@ async fn probe_part_encryption(
     key: &str,
     upload_id: &str,
 ) -> Result<bool, ReplicationFailure> {
-    let (query, body) = (vec![("partNumber", "1".to_owned()), ("uploadId", upload_id.to_owned())], vec![0]);
+    let query = vec![("partNumber", "1".to_owned()), ("uploadId", upload_id.to_owned())];
+    let body = vec![0];
     let request =
         RemoteRequest { query, headers: content_md5_headers(&body)?, ..route.build_request(Method::PUT, key) };
     Ok(route.send(&request, body).await?.headers().contains_key(SSE_HEADER))

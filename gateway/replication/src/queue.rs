@@ -78,7 +78,8 @@ pub(crate) async fn send_queue(route: ReplicationRoute, mut backlogs: watch::Rec
         empty_at: None,
         warned_at: None,
     };
-    let (mut last_backlog, mut active_at) = (None::<ReplicationBacklog>, now);
+    let mut last_backlog = None::<ReplicationBacklog>;
+    let mut active_at = now;
     while !queue.route.context.shutdown.is_cancelled() {
         let is_this_queue = |backlog: &&ReplicationBacklog| backlog.destination == queue.route.destination;
         let Some(backlog) = backlogs.borrow_and_update().iter().find(is_this_queue).cloned() else { return };
@@ -129,7 +130,8 @@ impl QueueSender {
             return false;
         }
         while let Some(entries) = self.schedule.start_next_key(now) {
-            let (route, key) = (self.route.clone(), entries.first().map(|entry| entry.id.key.clone()));
+            let route = self.route.clone();
+            let key = entries.first().map(|entry| entry.id.key.clone());
             self.tasks.spawn(async move {
                 KeyTaskResult::Sent(key.unwrap_or_default(), send_key_entries(&route, entries).await)
             });
@@ -217,7 +219,8 @@ impl QueueSender {
         self.set_last_error(Some(error.to_string()));
         if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
-            let (bucket, target) = (&self.route.bucket.name, &self.route.destination.target);
+            let bucket = &self.route.bucket.name;
+            let target = &self.route.destination.target;
             tracing::warn!(bucket, target, key, is_permanent, %error, "failed to replicate an object");
         }
     }
@@ -242,7 +245,8 @@ async fn resend_if_overtaken(
     let current_etag = route.head_object(key, None).await?.and_then(|headers| WrittenCopy::from_headers(&headers).etag);
     let Some(latest) = watched.entry_to_resend(&current_etag) else { return Ok(()) };
     entry::send_entry(route, latest).await?;
-    let (bucket, target) = (&route.bucket.name, &route.destination.target);
+    let bucket = &route.bucket.name;
+    let target = &route.destination.target;
     tracing::warn!(bucket, target, key, "a delayed request overtook a later version at the target; sent that again");
     metrics::counter!("cairn_replication_reordered_total", "target" => target.clone()).increment(1);
     Ok(())

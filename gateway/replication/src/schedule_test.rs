@@ -115,7 +115,8 @@ fn every_entry_is_sent_once_and_in_order_despite_outages_and_keys_that_always_fa
         let mut model = QueueModel::new(seed);
         model.failing_keys = (0..seed % 6).map(|number| format!("key-{}", number * 7)).collect();
         for _ in 0..600 {
-            let (keys, is_flipped) = (if model.random.random() { 3 } else { 60 }, model.random.random_bool(0.02));
+            let keys = if model.random.random() { 3 } else { 60 };
+            let is_flipped = model.random.random_bool(0.02);
             let key = format!("key-{}", model.random.random_range(0..keys));
             model.write(key);
             model.is_down ^= is_flipped;

@@ -32,7 +32,8 @@ pub(crate) async fn run_session(
     let Ok(Some((record, _))) = context.client.read(group, queries::Bucket { bucket }).await else {
         return SessionEnd::NotLeased;
     };
-    let (client, holder_id) = (&context.client, context.holder_id);
+    let client = &context.client;
+    let holder_id = context.holder_id;
     let submit_renewal = move |reports| async move {
         let command = Command::Replication(Box::new(ReplicationCommand::Serve { bucket, server: holder_id, reports }));
         client.submit(group, command).await.map(|result| result.map(drop))
@@ -57,7 +58,8 @@ async fn send_queues(
     lease: &QueueLease,
     mut backlogs: watch::Receiver<Vec<ReplicationBacklog>>,
 ) {
-    let (mut tasks, leased_ms) = (JoinSet::new(), now_ms());
+    let mut tasks = JoinSet::new();
+    let leased_ms = now_ms();
     let mut running: HashMap<ReplicationDestination, AbortHandle> = HashMap::new();
     loop {
         running.retain(|_, task| !task.is_finished());

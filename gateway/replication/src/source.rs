@@ -79,7 +79,8 @@ impl<'a> SourceVersion<'a> {
     }
 
     async fn look_up_version(&self, which: VersionSelector) -> Result<ObjectLookup, S3Error> {
-        let (key, wanted) = (self.key(), ByteSelection::Nothing);
+        let key = self.key();
+        let wanted = ByteSelection::Nothing;
         let query = |bucket| queries::Object { bucket, key: key.to_owned(), which, wanted, limit: 1 };
         let (_, lookup) = self.access.query_bucket_group(query).await?;
         self.check_same_bucket().map(|()| lookup)
@@ -173,8 +174,10 @@ impl<'a> SourceVersion<'a> {
 
     /// Returns the sizes of a multipart object's parts, in order.
     pub(crate) async fn load_part_sizes(&self) -> Result<Vec<u64>, S3Error> {
-        let (key, which) = (self.key(), VersionSelector::Id(self.version));
-        let (mut sizes, mut after) = (Vec::new(), 0);
+        let key = self.key();
+        let which = VersionSelector::Id(self.version);
+        let mut sizes = Vec::new();
+        let mut after = 0;
         loop {
             let query =
                 |bucket| queries::ObjectParts { bucket, key: key.to_owned(), which, after, limit: PARTS_PER_PAGE };
@@ -207,7 +210,8 @@ impl<'a> SourceVersion<'a> {
 
     /// Reads a range, given as offset and length, and returns its MD5.
     pub(crate) async fn compute_md5(&self, range: (u64, u64)) -> Result<[u8; 16], S3Error> {
-        let (mut stream, mut md5) = (self.stream_range(range).await?, Md5::new());
+        let mut stream = self.stream_range(range).await?;
+        let mut md5 = Md5::new();
         while let Some(bytes) = stream.try_next().await? {
             md5.update(&bytes);
             tokio::task::yield_now().await;
@@ -266,7 +270,8 @@ impl SourceObject {
 /// Whether a queued version has been permanently deleted. This reveals nothing of it and so needs no authorization:
 /// otherwise a policy that denies reading the key would keep its entry queued for good.
 pub(crate) async fn is_version_deleted(route: &ReplicationRoute, id: &ReplicationEntryId) -> bool {
-    let (key, which) = (id.key.clone(), VersionSelector::Id(id.version));
+    let key = id.key.clone();
+    let which = VersionSelector::Id(id.version);
     let query = queries::Object { bucket: route.bucket.id, key, which, wanted: ByteSelection::Nothing, limit: 1 };
     matches!(route.context.client.read(route.group, query).await, Ok(ObjectLookup { object: None, marker: None, .. }))
 }

@@ -48,7 +48,8 @@ pub(crate) async fn handle_preflight(
     let method = text(ACCESS_CONTROL_REQUEST_METHOD)
         .ok_or_else(|| bad_request("Invalid Access-Control-Request-Method: null"))?;
     let headers = text(ACCESS_CONTROL_REQUEST_HEADERS).unwrap_or_default();
-    let (request, bucket) = (CorsRequest { origin, method, headers }, without_view(&target.bucket));
+    let request = CorsRequest { origin, method, headers };
+    let bucket = without_view(&target.bucket);
     let mut response = Response::new(Body::empty());
     let mut default_allows =
         || is_s3_route(target) && apply_default_cors(gateway, &request, Vec::new(), response.headers_mut());

@@ -142,7 +142,8 @@ mod tests {
         let ends_within = async |pace: &mut MinRateTimer, seconds| {
             timeout(Duration::from_secs(seconds), poll_fn(|cx| pace.poll_timeout(cx))).await.is_ok()
         };
-        let (mut paused, mut resumed) = (new(), new());
+        let mut paused = new();
+        let mut resumed = new();
         assert!(ends_within(&mut new(), 61).await);
         assert!(!ends_within(&mut paused, 20).await && !ends_within(&mut resumed, 20).await);
         shutdown_token.cancel();

@@ -49,8 +49,8 @@ impl ServerState {
             ..SignatureRules::for_s3(&settings.region)
         };
         let discovery_rules = SignatureRules { region: DISCOVERY_REGION.to_owned(), ..signature_rules.clone() };
-        let (readiness, shutdown_token) =
-            (ReadinessCache::new(hooks.ready.clone()), Arc::new(gateway.listeners().closing.clone()));
+        let readiness = ReadinessCache::new(hooks.ready.clone());
+        let shutdown_token = Arc::new(gateway.listeners().closing.clone());
         Self { port, gateway, hooks, readiness, signature_rules, discovery_rules, host_id, shutdown_token }
     }
 

@@ -249,8 +249,9 @@ mod tests {
 
     #[test]
     fn inherited_keys_open_the_sources_objects_but_seal_under_a_new_key() {
-        let (old, new, source) =
-            (test_keyring(&["the old master key"]), test_keyring(&["the new master key"]), BucketId(2));
+        let old = test_keyring(&["the old master key"]);
+        let new = test_keyring(&["the new master key"]);
+        let source = BucketId(2);
         let key = generate_key();
         let source_keys = Keyring::from_raw_keys([&key[..]]).unwrap();
         let setting = encode_sealed_keys(&[seal_bucket_key(&old, source, &key).unwrap()]);

@@ -129,7 +129,8 @@ impl FakeCluster {
 
 impl FakeClusterState {
     fn directory_entry(&self, name: &str, id: BucketId, owner: UserId, state: DirectoryState) -> DirectoryEntry {
-        let (name, region) = (name.to_owned(), "us-east-1".to_owned());
+        let name = name.to_owned();
+        let region = "us-east-1".to_owned();
         DirectoryEntry { name, id, group: FAKE_GROUP, owner, region, created_ms: 0, state }
     }
 
@@ -306,7 +307,8 @@ impl MetaService for FakeCluster {
 impl ClusterDisks for FakeCluster {
     fn map(&self) -> Arc<ClusterMap> {
         let group = |id| GroupEntry::new(id, Vec::new());
-        let (groups, generation) = (vec![group(ROOT_GROUP), group(FAKE_GROUP)], self.0.lock().generation.clone());
+        let groups = vec![group(ROOT_GROUP), group(FAKE_GROUP)];
+        let generation = self.0.lock().generation.clone();
         Arc::new(ClusterMap { epoch: Epoch(1), groups, generation, ..ClusterMap::default() })
     }
 

@@ -194,10 +194,8 @@ fn only_the_common_prefix_of_the_rules_is_scanned() {
         expiration,
         ..LifecycleRule::default()
     };
-    let (off, uploads_only) = (
-        LifecycleRule { enabled: false, ..rule_with_prefix("x") },
-        LifecycleRule { expiration: None, ..rule_with_prefix("y") },
-    );
+    let off = LifecycleRule { enabled: false, ..rule_with_prefix("x") };
+    let uploads_only = LifecycleRule { expiration: None, ..rule_with_prefix("y") };
     assert_eq!(common_rule_prefix(&[off.clone(), uploads_only]), None);
     assert_eq!(common_rule_prefix(&[rule_with_prefix("log/ä"), off, rule_with_prefix("log/ö")]), Some("log/"));
     assert_eq!(common_rule_prefix(&[rule_with_prefix("a"), rule_with_prefix("b")]), Some(""));

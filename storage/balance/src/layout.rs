@@ -25,7 +25,8 @@ pub fn next_epoch(map: &ClusterMap) -> Epoch {
 /// retiring scheme is forgotten once `reports` has it from every disk that is not removed.
 pub fn plan_placement_step(map: &ClusterMap, reports: &[(DiskId, RangeReport)]) -> Option<ClusterMap> {
     let copies = map.layout.copies.as_ref()?;
-    let (topology, epoch) = (Topology::from_map(map), next_epoch(map));
+    let topology = Topology::from_map(map);
+    let epoch = next_epoch(map);
     let mut layout = map.layout.clone();
     layout.retiring.retain(|old| !is_retired(map, old.scheme, reports));
     if let Some(table) = table::plan_table_step(&topology, StorageForm::Copies, copies, reports, epoch) {
@@ -64,7 +65,8 @@ fn activate_pending_scheme(layout: &mut DataLayout, topology: &Topology, guarant
 
 fn create_tables(mut map: ClusterMap, epoch: Epoch) -> ClusterMap {
     if !map.layout.uses_ranges() {
-        let (topology, guaranteed) = (Topology::from_map(&map), FailureTolerance::guaranteed(&map));
+        let topology = Topology::from_map(&map);
+        let guaranteed = FailureTolerance::guaranteed(&map);
         map.layout.copies = table::create_table(&topology, StorageForm::Copies, epoch).map(Arc::new);
         map.layout.epoch = epoch;
         activate_pending_scheme(&mut map.layout, &topology, guaranteed, epoch);
@@ -101,7 +103,8 @@ pub fn with_redundancy(map: &ClusterMap, form: StorageForm) -> Result<ClusterMap
     if form == map.layout.redundancy {
         return Ok(map.clone());
     }
-    let (mut successor, epoch) = (map.clone(), next_epoch(map));
+    let mut successor = map.clone();
+    let epoch = next_epoch(map);
     successor.layout.redundancy = form;
     if let Some(current) = successor.layout.shards.take() {
         successor.layout.retiring.push(current);
@@ -137,7 +140,8 @@ pub fn estimate_moved_fraction(map: &ClusterMap) -> f64 {
     let Some(table) = table::create_table(&Topology::from_map(map), StorageForm::Copies, next_epoch(map)) else {
         return 0.0;
     };
-    let (mut copies, mut moved) = (0u32, 0u32);
+    let mut copies = 0u32;
+    let mut moved = 0u32;
     for sample in 0..SAMPLE_COUNT {
         let id = ChunkId::from_content(GroupId(1), &sample.to_le_bytes());
         for disk in placement::assigned_disks(&id, map) {

@@ -110,7 +110,8 @@ impl TableLoads {
 
     /// Returns how far the disk's slots with the duty of `position` exceed their even part, in 1/width slots.
     pub fn duty_surplus(&self, disk: usize, position: usize) -> i64 {
-        let (load, duty) = (&self.disks[disk], self.duty_at(position));
+        let load = &self.disks[disk];
+        let duty = self.duty_at(position);
         let positions = [1, self.read_slots - 1, self.width.saturating_sub(self.read_slots)][duty];
         (load.slots_by_duty[duty] * self.width as u64) as i64 - (load.slots * positions as u64) as i64
     }
@@ -133,7 +134,8 @@ impl TableLoads {
 
     /// Records that a disk has another position in the same row.
     pub fn move_slot(&mut self, disk: usize, from: usize, to: usize) {
-        let (from, to) = (self.duty_at(from), self.duty_at(to));
+        let from = self.duty_at(from);
+        let to = self.duty_at(to);
         self.disks[disk].slots_by_duty[from] -= 1;
         self.disks[disk].slots_by_duty[to] += 1;
     }
@@ -143,7 +145,8 @@ impl TableLoads {
     }
 
     fn add_to_rankings(&mut self, disk: usize) {
-        let (rank, load) = (self.fullness_rank(disk), &self.disks[disk]);
+        let rank = self.fullness_rank(disk);
+        let load = &self.disks[disk];
         self.ranking.insert(rank);
         if load.is_below_share() {
             self.below_share.insert(rank);

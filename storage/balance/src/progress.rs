@@ -21,7 +21,8 @@ pub fn placement_step_interval(map: &ClusterMap) -> Duration {
 /// Returns the disks whose reports can change the map: those that fill or leave a row, and all while a scheme retires.
 /// Disks that are out or removed are left out.
 pub fn disks_with_pending_moves(map: &ClusterMap) -> Vec<DiskId> {
-    let (mut filling, mut leaving) = (HashSet::new(), HashSet::new());
+    let mut filling = HashSet::new();
+    let mut leaving = HashSet::new();
     for row in map.layout.current_tables().flat_map(|(_, table)| table.rows()) {
         filling.extend(row.slots.iter().filter(|slot| slot.filling).map(|slot| slot.disk));
         leaving.extend(row.leaving.iter().map(|leaver| leaver.disk));

@@ -20,7 +20,8 @@ pub struct RedundancyRefusal(pub String);
 /// Fewer disks accept chunks than the scheme has shards, or no placement of them survives the failures that the cluster
 /// promises to survive. The refusal names the schemes that fit.
 pub fn check_scheme_fits(map: &ClusterMap, scheme: ErasureScheme) -> Result<(), RedundancyRefusal> {
-    let (topology, guaranteed) = (Topology::from_map(map), FailureTolerance::guaranteed(map));
+    let topology = Topology::from_map(map);
+    let guaranteed = FailureTolerance::guaranteed(map);
     let Some(reason) = find_scheme_obstacle(&topology, guaranteed, scheme) else { return Ok(()) };
     let with_parity = |parity: u8| -> Vec<ErasureScheme> {
         let schemes = (2..ErasureScheme::MAX_WIDTH as u8).filter_map(|data| ErasureScheme::new(data, parity).ok());
@@ -45,17 +46,20 @@ pub fn find_scheme_obstacle(
     guaranteed: FailureTolerance,
     scheme: ErasureScheme,
 ) -> Option<String> {
-    let (width, parity) = (scheme.width(), scheme.parity_shards());
+    let width = scheme.width();
+    let parity = scheme.parity_shards();
     if topology.disks.len() < width {
         return Some(format!("it needs {width} disks that accept data, and the cluster has {}", topology.disks.len()));
     }
     let count = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     if parity < guaranteed.disks {
-        let (lost, guaranteed) = (count(parity, "disk"), count(guaranteed.disks, "disk"));
+        let lost = count(parity, "disk");
+        let guaranteed = count(guaranteed.disks, "disk");
         return Some(format!("it survives the loss of {lost}, and the cluster must survive the loss of {guaranteed}"));
     }
     (best_node_tolerance(topology, width, parity) < guaranteed.nodes).then(|| {
-        let (nodes, lost) = (count(topology.nodes.len(), "node"), count(guaranteed.nodes, "node"));
+        let nodes = count(topology.nodes.len(), "node");
+        let lost = count(guaranteed.nodes, "node");
         format!("with {width} shards on {nodes}, the loss of {lost} could take more than {}", count(parity, "shard"))
     })
 }

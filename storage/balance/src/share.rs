@@ -52,7 +52,8 @@ fn rate_within_bounds(share: impl Fn(u64) -> u64, rate: u64, bounds: SlotBounds)
 
 /// Returns the lowest rate at which `share`, which never falls, reaches `target`.
 fn lowest_rate_reaching(share: impl Fn(u64) -> u64, target: u64) -> u64 {
-    let (mut low, mut high) = (0, WHOLE_SHARE << RATE_BITS);
+    let mut low = 0;
+    let mut high = WHOLE_SHARE << RATE_BITS;
     while low < high {
         let middle = low.midpoint(high);
         if share(middle) >= target { high = middle } else { low = middle + 1 }

@@ -123,8 +123,10 @@ impl<'a> SpreadRule<'a> {
     }
 
     fn reservation_for(&self, draft: &RowDraft, disk: usize) -> Option<SlotReservation> {
-        let (node, rack) = (self.topology.disks[disk].node, self.topology.disks[disk].rack);
-        let (mut on_node, mut in_rack) = (0, self.reserved_for_nodes[rack]);
+        let node = self.topology.disks[disk].node;
+        let rack = self.topology.disks[disk].rack;
+        let mut on_node = 0;
+        let mut in_rack = self.reserved_for_nodes[rack];
         for member in &draft.members[..draft.len] {
             if member.disk == disk {
                 return None;

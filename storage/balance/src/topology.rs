@@ -56,7 +56,9 @@ impl Topology {
             };
             roles.insert(disk.id, role);
         }
-        let (mut disks, mut nodes, mut racks) = (Vec::new(), Vec::new(), Vec::new());
+        let mut disks = Vec::new();
+        let mut nodes = Vec::new();
+        let mut racks = Vec::new();
         for rack in tree.into_values() {
             let first_node = nodes.len();
             for node in rack.into_values() {

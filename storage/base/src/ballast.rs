@@ -142,7 +142,8 @@ pub fn releasable_for_deletes(directory: &Path, reserve: u64) -> u64 {
 
 /// Frees up to `bytes` of the ballast in `directory`, but not the part that opening needs. Blocks the thread.
 pub fn release_for_deletes(directory: &Path, reserve: u64, bytes: u64) {
-    let (path, bytes) = (directory.join(BALLAST_FILE), bytes.min(releasable_for_deletes(directory, reserve)));
+    let path = directory.join(BALLAST_FILE);
+    let bytes = bytes.min(releasable_for_deletes(directory, reserve));
     if bytes > 0 {
         tracing::warn!(path = %path.display(), bytes, "disk is full; releasing a part of its ballast file for deletes");
         shrink_file(&path, file_len(&path).saturating_sub(bytes));
@@ -281,7 +282,8 @@ mod tests {
     #[test]
     fn the_ballast_is_released_in_parts_and_grows_again() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, ballast) = (directory.path(), Ballast::new(directory.path(), RESERVE));
+        let path = directory.path();
+        let ballast = Ballast::new(directory.path(), RESERVE);
         let size = || ballast_metadata(path).map_or(0, |file| file.len());
         assert_eq!(ballast.resize_for_free_space(RESERVE + LEN), RESERVE, "the ballast's size is not counted as free");
         let metadata = ballast_metadata(path).unwrap();
@@ -322,7 +324,8 @@ mod tests {
             [File::set_len, |_, _| Ok(()), |_, _| Err(io::ErrorKind::Unsupported.into())];
         for mock in mocks {
             let directory = tempfile::tempdir().unwrap();
-            let (path, new_len) = (directory.path().join(BALLAST_FILE), MAX_WRITE_LEN + 5000);
+            let path = directory.path().join(BALLAST_FILE);
+            let new_len = MAX_WRITE_LEN + 5000;
             for expected in [MAX_WRITE_LEN, new_len] {
                 grow_file(&path, new_len, mock).unwrap();
                 let grown = ballast_metadata(directory.path()).unwrap();

@@ -181,7 +181,8 @@ mod tests {
 
     #[test]
     fn huge_page_buffers_are_taken_first_and_never_freed() {
-        let (mut idle, mut surplus) = (VecDeque::new(), Vec::new());
+        let mut idle = VecDeque::new();
+        let mut surplus = Vec::new();
         for huge in map_huge_page_buffers().unwrap() {
             surplus.extend(return_to_pool(&mut idle, huge));
             surplus.extend(return_to_pool(&mut idle, BufferMemory::Heap(Box::default())));
@@ -213,7 +214,8 @@ mod tests {
             lengths in prop::collection::vec(prop_oneof![0..3usize, 0..2 * BUFFER_LEN, Just(BUFFER_LEN)], 0..5),
         ) {
             let all: Bytes = (0..lengths.iter().sum()).map(|at: usize| (at % 251) as u8).collect();
-            let (mut assembler, mut rest) = (ChunkAssembler::new(all.len(), page_offset), all.clone());
+            let mut assembler = ChunkAssembler::new(all.len(), page_offset);
+            let mut rest = all.clone();
             for len in lengths {
                 assembler.push(rest.split_to(len));
             }

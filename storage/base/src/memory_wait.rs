@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn short_waits_are_not_reported_even_if_the_queue_is_never_empty() {
-        let (mut tracker, mut now) = (WaitTracker::new(), Instant::now());
+        let mut tracker = WaitTracker::new();
+        let mut now = Instant::now();
         let mut previous = tracker.begin(now);
         for _ in 0..100 {
             now += LONG_WAIT_THRESHOLD / 2;
@@ -100,8 +101,10 @@ mod tests {
 
     #[test]
     fn a_long_wait_is_reported_while_it_lasts_and_for_one_period_afterwards() {
-        let (mut tracker, start) = (WaitTracker::new(), Instant::now());
-        let (long, end) = (tracker.begin(start), start + 2 * REPORT_PERIOD);
+        let mut tracker = WaitTracker::new();
+        let start = Instant::now();
+        let long = tracker.begin(start);
+        let end = start + 2 * REPORT_PERIOD;
         assert!(tracker.is_scarce(start + LONG_WAIT_THRESHOLD));
         let short = tracker.begin(end);
         assert!(tracker.is_scarce(end));

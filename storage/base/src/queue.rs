@@ -145,11 +145,13 @@ mod tests {
 
     /// Returns the order in which waiters with these lengths get a single permit.
     async fn grant_order(lengths: &[usize]) -> Vec<usize> {
-        let (permits, order) = (FairSemaphore::new(1), Arc::new(Mutex::new(Vec::new())));
+        let permits = FairSemaphore::new(1);
+        let order = Arc::new(Mutex::new(Vec::new()));
         let held = permits.try_acquire(1).unwrap();
         let mut tasks = JoinSet::new();
         for &len in lengths {
-            let (permits, order) = (permits.clone(), order.clone());
+            let permits = permits.clone();
+            let order = order.clone();
             tasks.spawn(async move {
                 let _permit = permits.acquire(1, SizeClass::for_len(len as u64), len).await.unwrap();
                 order.lock().push(len);
@@ -204,7 +206,9 @@ mod tests {
             lengths in prop::collection::vec(prop_oneof![1..2 * MIB, 2 * MIB..=BYTES_PER_TURN], 0..100),
         ) {
             let queue_of = |len: usize| usize::from(len >= 2 * MIB);
-            let (mut jobs, mut model, mut done) = (FairJobQueue::new(), [VecDeque::new(), VecDeque::new()], [0usize; 2]);
+            let mut jobs = FairJobQueue::new();
+            let mut model = [VecDeque::new(), VecDeque::new()];
+            let mut done = [0usize; 2];
             for (number, len) in lengths.into_iter().enumerate() {
                 jobs.push(len, (number, len));
                 model[queue_of(len)].push_back(number);

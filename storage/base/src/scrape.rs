@@ -105,7 +105,8 @@ mod tests {
         };
         let exported = |value| format!("# HELP queue Items.\n# TYPE queue gauge\nqueue{{target={value}\n\n");
         describe_gauge("queue", "Items.");
-        let (older, newer) = (register(1.0), register(2.5));
+        let older = register(1.0);
+        let newer = register(2.5);
         assert_eq!(render_metrics(String::new()), exported(r#""a\"b\\\n"} 2.5"#));
         drop(newer);
         assert_eq!(render_metrics(String::new()), exported(r#""a\"b\\\n"} 1"#));

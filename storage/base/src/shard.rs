@@ -63,7 +63,8 @@ impl ShardTrailer {
     pub fn decode(scheme: ErasureScheme, bytes: &[u8]) -> Option<Self> {
         let (fields, _) = bytes.split_last_chunk::<HASH_LEN>()?;
         let mut fields = fields.as_chunks::<4>().0.iter().map(|field| u32::from_le_bytes(*field));
-        let (version, chunk_len) = (fields.next()?, fields.next()?);
+        let version = fields.next()?;
+        let chunk_len = fields.next()?;
         let is_valid = version == SHARD_FORMAT_VERSION
             && chunk_len as usize <= MAX_CHUNK_LEN
             && bytes.len() == (shard_len(scheme, chunk_len) - shard_payload_len(scheme, chunk_len)) as usize;
@@ -124,9 +125,11 @@ mod tests {
 
     #[test]
     fn a_shard_is_intact_only_unchanged_and_under_its_own_id() {
-        let (scheme, chunk) = (ErasureScheme::new(2, 1).unwrap(), ChunkId::from_content(GroupId(1), b"x"));
+        let scheme = ErasureScheme::new(2, 1).unwrap();
+        let chunk = ChunkId::from_content(GroupId(1), b"x");
         let ids: Vec<_> = scheme.shards().map(|shard| chunk.with_shard(shard)).collect();
-        let (trailer, payload) = (ShardTrailer { chunk_len: 100, checksums: vec![1, 2] }, Bytes::from(vec![7; 4096]));
+        let trailer = ShardTrailer { chunk_len: 100, checksums: vec![1, 2] };
+        let payload = Bytes::from(vec![7; 4096]);
         let encoded = trailer.encode(&ids[0], std::slice::from_ref(&payload));
         assert_eq!(ShardTrailer::decode(scheme, &encoded), Some(trailer));
         let whole = [payload, encoded].concat();

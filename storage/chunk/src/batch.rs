@@ -31,8 +31,12 @@ pub struct IndexBatch<'a> {
 
 impl<'a> IndexBatch<'a> {
     pub fn new(index: &'a ChunkIndex, segments: &'a SegmentTable) -> Self {
-        let (changed_entries, live_totals, released) = (HashMap::new(), HashMap::new(), Vec::new());
-        let (added_work, segment_ends, changes) = (HashSet::new(), HashMap::new(), IndexChanges::default());
+        let changed_entries = HashMap::new();
+        let live_totals = HashMap::new();
+        let released = Vec::new();
+        let added_work = HashSet::new();
+        let segment_ends = HashMap::new();
+        let changes = IndexChanges::default();
         Self {
             index,
             segments,

@@ -55,7 +55,8 @@ fn is_supported(path: &Path) -> bool {
 
 #[test]
 fn a_direct_read_returns_full_buffers_and_nothing_past_the_end_of_the_file() {
-    let (dir, bytes) = (tempfile::tempdir().unwrap(), sample_bytes());
+    let dir = tempfile::tempdir().unwrap();
+    let bytes = sample_bytes();
     let path = dir.path().join("file");
     std::fs::write(&path, &bytes).unwrap();
     if !is_supported(&path) {
@@ -95,11 +96,13 @@ fn read_syscall_count() -> Option<u64> {
 
 #[tokio::test]
 async fn a_cold_chunk_takes_one_read() {
-    let (dir, bytes) = (tempfile::tempdir().unwrap(), vec![7; MAX_CHUNK_LEN]);
+    let dir = tempfile::tempdir().unwrap();
+    let bytes = vec![7; MAX_CHUNK_LEN];
     let open = || {
         ChunkStore::open(dir.path(), ChunkStoreOptions { reserve_bytes: 0, ..ChunkStoreOptions::default() }).unwrap()
     };
-    let (id, store) = (ChunkId::from_content(GroupId(1), &bytes), open());
+    let id = ChunkId::from_content(GroupId(1), &bytes);
+    let store = open();
     store.put(id, vec![bytes.clone().into()]).await.unwrap();
     store.close().await.unwrap();
     drop(store);
@@ -126,7 +129,8 @@ fn direct_reads_stop_after_one_failure() {
     if !is_supported(&path) {
         return;
     }
-    let (reader, file) = (ColdReader::open(&path).unwrap(), File::open(&path).unwrap());
+    let reader = ColdReader::open(&path).unwrap();
+    let file = File::open(&path).unwrap();
     let read = |_| {
         evict(&file);
         reader.read(&file, 0, 2 * BUFFER_LEN).is_some()
@@ -139,11 +143,13 @@ fn direct_reads_stop_after_one_failure() {
 
 #[tokio::test]
 async fn a_chunk_in_a_closed_segment_is_verified_and_cached_only_on_a_repeated_read() {
-    let (dir, bytes) = (tempfile::tempdir().unwrap(), sample_bytes());
+    let dir = tempfile::tempdir().unwrap();
+    let bytes = sample_bytes();
     let open = || {
         ChunkStore::open(dir.path(), ChunkStoreOptions { reserve_bytes: 0, ..ChunkStoreOptions::default() }).unwrap()
     };
-    let (id, store) = (ChunkId::from_content(GroupId(1), &bytes), open());
+    let id = ChunkId::from_content(GroupId(1), &bytes);
+    let store = open();
     store.put(id, vec![bytes.clone().into()]).await.unwrap();
     store.close().await.unwrap();
     drop(store);

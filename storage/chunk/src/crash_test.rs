@@ -131,7 +131,8 @@ struct CrashHarness {
 impl CrashHarness {
     fn new(seed: u64) -> Self {
         let dir = sim::tempdir();
-        let (disk, clock) = (SimDisk::new(seed), Arc::new(AtomicU64::new(1000)));
+        let disk = SimDisk::new(seed);
+        let clock = Arc::new(AtomicU64::new(1000));
         let store = ChunkStore::open(dir.path(), options(&disk, &clock)).unwrap();
         let expected =
             (0..KEYS).map(|key| (key, ExpectedChunk { presence: Presence::No, mark: GarbageMark::No })).collect();
@@ -310,7 +311,8 @@ impl CrashHarness {
             let result = self.store().get(chunk_id(key), 0..content_bytes(key).len() as u32).await;
             self.check_read(key, result, 0..content_bytes(key).len());
         }
-        let (usage, list) = (self.store().usage(), self.store().list(None, 1000).unwrap());
+        let usage = self.store().usage();
+        let list = self.store().list(None, 1000).unwrap();
         let bytes: u64 = list.iter().map(|(_, info)| u64::from(info.len)).sum();
         assert_eq!((usage.chunks, usage.bytes), (list.len() as u64, bytes));
     }
@@ -391,7 +393,8 @@ proptest! {
 #[test]
 fn an_acknowledged_touch_survives_a_crash() {
     let lost = Step::Crash(IndexLoss::Unsynced(0));
-    let (touch, put) = (Step::Touch(5), Step::Put(vec![5]));
+    let touch = Step::Touch(5);
+    let put = Step::Put(vec![5]);
     for clear in [touch, put.clone()] {
         let marked = [put.clone(), Step::MarkGarbage(5), Step::Checkpoint];
         let after = [clear, lost.clone(), Step::Wait, Step::Wait, Step::Sweep(5)];

@@ -96,7 +96,8 @@ fn block_offset(seed: u64, number: u64) -> u64 {
 
 #[tokio::test]
 async fn a_corrupt_copy_serves_its_good_blocks_and_does_not_count_until_it_is_replaced() {
-    let (fixture, id) = (DamageFixture::new().await, chunk(0).0);
+    let fixture = DamageFixture::new().await;
+    let id = chunk(0).0;
     fixture.flip_byte(block_offset(0, 1) + 5);
     let before = fs::read(fixture.segment_path()).unwrap();
     assert!(matches!(fixture.store.verify_read_only(id).await, Err(DiskError::Corrupt)));
@@ -122,7 +123,8 @@ async fn a_corrupt_copy_serves_its_good_blocks_and_does_not_count_until_it_is_re
 
 #[tokio::test]
 async fn a_copy_that_verifies_again_counts_again() {
-    let (fixture, id) = (DamageFixture::new().await, chunk(0).0);
+    let fixture = DamageFixture::new().await;
+    let id = chunk(0).0;
     fixture.flip_byte(block_offset(0, 0));
     assert_eq!(fixture.served_blocks(0).await, [false, true, true]);
     fixture.flip_byte(block_offset(0, 0));
@@ -132,7 +134,8 @@ async fn a_copy_that_verifies_again_counts_again() {
 
 #[tokio::test]
 async fn inspecting_a_damaged_record_header_writes_nothing() {
-    let (fixture, id) = (DamageFixture::new().await, chunk(0).0);
+    let fixture = DamageFixture::new().await;
+    let id = chunk(0).0;
     fixture.flip_byte(FIRST_RECORD_OFFSET + 20);
     let before = fs::read(fixture.segment_path()).unwrap();
     assert!(matches!(fixture.store.verify_read_only(id).await, Err(DiskError::Corrupt)));
@@ -230,7 +233,8 @@ fn a_loss_during_a_scan_needs_another_scan() {
 
 #[tokio::test]
 async fn without_holes_only_removed_segments_count_as_freed() {
-    let (dir, disk) = (sim::tempdir(), SimDisk::new(1));
+    let dir = sim::tempdir();
+    let disk = SimDisk::new(1);
     disk.set_faults(SimDiskFaults { no_holes: true, ..SimDiskFaults::default() });
     let segment_len = FIRST_RECORD_OFFSET + 2 * record_len(LEN);
     let options = ChunkStoreOptions {

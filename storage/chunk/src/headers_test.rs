@@ -41,7 +41,8 @@ fn options(disk: &SimDisk) -> ChunkStoreOptions {
 
 /// Returns a store with three chunks in each of the segments 1 to 6.
 async fn filled_store() -> (tempfile::TempDir, SimDisk, Arc<ChunkStore>) {
-    let (dir, disk) = (sim::tempdir(), SimDisk::new(1));
+    let dir = sim::tempdir();
+    let disk = SimDisk::new(1);
     let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
     for number in 0..CHUNKS {
         put(&store, number).await;
@@ -105,7 +106,8 @@ async fn a_rebuild_discards_torn_partly_punched_and_truncated_records() {
 
 #[tokio::test]
 async fn an_index_elsewhere_is_rebuilt_there_and_its_parent_is_never_created() {
-    let (dir, ssd) = (sim::tempdir(), sim::tempdir());
+    let dir = sim::tempdir();
+    let ssd = sim::tempdir();
     let (index, unmounted) = (ssd.path().join("index"), ssd.path().join("unmounted/index"));
     let options = || ChunkStoreOptions { reserve_bytes: 0, ..ChunkStoreOptions::default() };
     assert!(!needs_index_rebuild(dir.path(), &index));

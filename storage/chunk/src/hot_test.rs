@@ -31,7 +31,8 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Option<Self> {
-        let (dir, now_ms) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(1)));
+        let dir = tempfile::tempdir().unwrap();
+        let now_ms = Arc::new(AtomicU64::new(1));
         let time = now_ms.clone();
         let clock = Arc::new(move || time.load(Ordering::Relaxed));
         let store =
@@ -73,7 +74,8 @@ async fn a_repeated_short_read_needs_no_other_thread() {
 #[tokio::test]
 async fn only_short_and_recently_read_ranges_are_tried_and_one_at_a_time() {
     let Some(fixture) = Fixture::new().await else { return };
-    let (hot, shared) = (HotReads::new(), &*fixture.store.shared);
+    let hot = HotReads::new();
+    let shared = &*fixture.store.shared;
     fixture.store.get(fixture.id, 0..LEN).await.unwrap();
     let is_served = |range: Range<u32>| hot.read_if_hot(shared, &fixture.id, &range).is_some();
     assert!(!is_served(0..10));
@@ -93,7 +95,8 @@ async fn only_short_and_recently_read_ranges_are_tried_and_one_at_a_time() {
 #[tokio::test]
 async fn a_repeated_read_detects_damage_and_deletion() {
     let Some(fixture) = Fixture::new().await else { return };
-    let (store, id) = (&fixture.store, fixture.id);
+    let store = &fixture.store;
+    let id = fixture.id;
     store.get(id, 0..10).await.unwrap();
     fixture.segment.write_all_at(&[!fixture.bytes[5]], fixture.payload_offset + 5).unwrap();
     assert!(matches!(store.get(id, 0..10).await, Err(DiskError::Corrupt)));

@@ -126,7 +126,8 @@ pub fn refresh_disk_status(shared: &ChunkStoreState) {
         }
         Err(error) => shared.mark_failed("failed to access the segment directory", &error),
     }
-    let (space, total) = (shared.free_space.current(), shared.segments.overall_totals());
+    let space = shared.free_space.current();
+    let total = shared.segments.overall_totals();
     shared.metrics.capacity_bytes.set(space.capacity as f64);
     shared.metrics.free_bytes.set(space.free as f64);
     shared.metrics.chunks.set(total.chunks as f64);

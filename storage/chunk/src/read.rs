@@ -63,9 +63,10 @@ pub fn read_cached(segments: &SegmentTable, entry: &ChunkIndexEntry, range: &Ran
         return None;
     }
     let file = segments.file_if_open(entry.location.segment)?;
-    let (start, end) = (range.start as usize, range.end as usize);
-    let (from, to) =
-        (start - start % CHECKSUM_BLOCK_LEN, end.next_multiple_of(CHECKSUM_BLOCK_LEN).min(entry.len as usize));
+    let start = range.start as usize;
+    let end = range.end as usize;
+    let from = start - start % CHECKSUM_BLOCK_LEN;
+    let to = end.next_multiple_of(CHECKSUM_BLOCK_LEN).min(entry.len as usize);
     let offset = entry.location.offset + (record_header_len(entry.len) + from) as u64;
     let bytes = read_into_buffer(to - from, |buffer| file.read_cached(buffer, offset)).ok()?;
     matches_checksums(entry, from, &bytes).then(|| bytes.slice(start - from..end - from))
@@ -98,7 +99,8 @@ fn read_verified_blocks(
     }
     let file = segments.open_file(entry.location.segment)?;
     let payload_offset = entry.location.offset + record_header_len(entry.len) as u64;
-    let (start, end) = (range.start as usize, range.end as usize);
+    let start = range.start as usize;
+    let end = range.end as usize;
     let blocks_end = end.next_multiple_of(CHECKSUM_BLOCK_LEN).min(entry.len as usize);
     for from in (start - start % CHECKSUM_BLOCK_LEN..blocks_end).step_by(stride) {
         let to = blocks_end.min(from + stride);

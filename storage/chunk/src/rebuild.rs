@@ -86,7 +86,8 @@ pub fn replace_index(
     segments: &SegmentTable,
     options: &ChunkStoreOptions,
 ) -> Result<ReplayReport, ChunkError> {
-    let (old, new) = (path.with_extension("old"), path.with_extension("new"));
+    let old = path.with_extension("old");
+    let new = path.with_extension("new");
     remove_dir_if_exists(&old)?;
     let mut numbers = segments.dir().list().map_err(ChunkError::io("failed to list the segment directory"))?;
     numbers.sort_unstable();

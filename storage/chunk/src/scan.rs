@@ -82,7 +82,8 @@ pub fn find_corrupt_blocks(file: &dyn SegmentFile, offset: u64, header: &RecordH
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => read?,
     }
-    let (start, mut mask) = (record_header_len(header.len), 0);
+    let start = record_header_len(header.len);
+    let mut mask = 0;
     let end = start + header.len as usize;
     for ((block, from), expected) in
         (0..u128::BITS).zip((start..end).step_by(CHECKSUM_BLOCK_LEN)).zip(&header.checksums)

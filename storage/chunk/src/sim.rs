@@ -297,7 +297,8 @@ impl SimFileState {
         }
         let len = if rng.random() { self.len } else { self.durable_len };
         pages.retain(|number, _| number * SEGMENT_PAGE_LEN < len);
-        let (unreadable_pages, unwritten_pages) = (self.unreadable_pages.clone(), BTreeSet::new());
+        let unreadable_pages = self.unreadable_pages.clone();
+        let unwritten_pages = BTreeSet::new();
         SimFileState { durable_pages: pages.clone(), pages, len, durable_len: len, unreadable_pages, unwritten_pages }
     }
 }

@@ -135,7 +135,8 @@ impl ChunkStore {
         let (jobs, job_queue) = mpsc::channel(QUEUE_CAPACITY / 2);
         let (ops, op_queue) = mpsc::channel(QUEUE_CAPACITY);
         let writer = SegmentWriter::new(shared.clone(), ops.clone(), next_segment);
-        let (for_commit, for_maintenance) = (shared.clone(), shared.clone());
+        let for_commit = shared.clone();
+        let for_maintenance = shared.clone();
         let threads = StoreThreads {
             writer: spawn_store_thread(tasks::CHUNK_WRITE, &shared, move || writer.run(job_queue))?,
             committer: spawn_store_thread(tasks::CHUNK_COMMIT, &shared, move || commit::run(&for_commit, op_queue))?,
@@ -143,7 +144,8 @@ impl ChunkStore {
                 maintenance::run(&for_maintenance, unprobed_dir)
             })?,
         };
-        let (pending_reads, threads) = (Arc::new(Semaphore::new(MAX_PENDING_READS)), Mutex::new(Some(threads)));
+        let pending_reads = Arc::new(Semaphore::new(MAX_PENDING_READS));
+        let threads = Mutex::new(Some(threads));
         Ok(Arc::new(Self {
             shared,
             jobs,
@@ -192,7 +194,8 @@ impl ChunkStore {
         data: Vec<Bytes>,
         replaces: Option<RecordLocation>,
     ) -> Result<PutOutcome, DiskError> {
-        let (io, is_background) = (DiskIo::Write(data.iter().map(Bytes::len).sum()), IoPriority::current().is_some());
+        let io = DiskIo::Write(data.iter().map(Bytes::len).sum());
+        let is_background = IoPriority::current().is_some();
         let write = || async move {
             let (responder, response) = oneshot::channel();
             self.jobs
@@ -346,7 +349,8 @@ impl ChunkStore {
     }
 
     pub fn usage(&self) -> ChunkStoreUsage {
-        let (space, total) = (self.shared.free_space.current(), self.shared.segments.overall_totals());
+        let space = self.shared.free_space.current();
+        let total = self.shared.segments.overall_totals();
         ChunkStoreUsage { capacity: space.capacity, free: space.free, chunks: total.chunks, bytes: total.bytes }
     }
 
@@ -418,7 +422,9 @@ impl ChunkStore {
     /// Stops the threads, the writer first, so that its pending records are still committed.
     pub(crate) async fn stop_threads(&self) {
         let Some(threads) = self.threads.lock().take() else { return };
-        let (jobs, ops, shared) = (self.jobs.clone(), self.ops.clone(), self.shared.clone());
+        let jobs = self.jobs.clone();
+        let ops = self.ops.clone();
+        let shared = self.shared.clone();
         let stop = move || {
             // A send fails only if the thread has already exited, so errors are ignored.
             let _ = runtime::block_on(jobs.send(WriterJob::Stop));

@@ -199,7 +199,8 @@ async fn a_put_replaces_a_corrupt_copy() {
 
 #[tokio::test]
 async fn a_copy_that_cannot_be_read_is_kept_until_it_is_put_again() {
-    let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
+    let fixture = Fixture::new();
+    let disk = SimDisk::new(1);
     let store = fixture.open_with(fixture.options_on(&disk));
     let (id, data) = chunk(1000, 1);
     store.put(id, data.clone()).await.unwrap();
@@ -231,7 +232,8 @@ async fn verify_rewrites_a_damaged_record_header() {
 
 #[tokio::test]
 async fn a_copy_with_an_unreadable_segment_header_is_rewritten() {
-    let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
+    let fixture = Fixture::new();
+    let disk = SimDisk::new(1);
     let store = fixture.open_with(fixture.options_on(&disk));
     let (id, data) = chunk(5000, 1);
     store.put(id, data.clone()).await.unwrap();
@@ -263,7 +265,8 @@ async fn a_torn_record_in_the_middle_is_skipped() {
         store.put(*id, data.clone()).await.unwrap();
     }
     let record_offset = |i: usize| entry(&store, &chunks[i].0).location.offset;
-    let (header_gone, payload_gone) = (record_offset(1), record_offset(2) + 100_000);
+    let header_gone = record_offset(1);
+    let payload_gone = record_offset(2) + 100_000;
     store.stop_threads().await;
     drop(store);
     fixture.overwrite_segment(header_gone, &[0; SEGMENT_PAGE_LEN as usize]);
@@ -390,10 +393,12 @@ async fn exactly_one_of_a_racing_touch_and_sweep_wins() {
     for round in 0..200 {
         store.put(id, data.clone()).await.unwrap();
         store.mark_garbage(vec![id]).await.unwrap();
-        let (toucher, dropper) = (store.clone(), store.clone());
+        let toucher = store.clone();
+        let dropper = store.clone();
         let touch = tokio::spawn(async move { toucher.touch(vec![id]).await.unwrap()[0] });
         let drop = tokio::spawn(async move { dropper.sweep_marked(id, 0).await.unwrap() });
-        let (touched, dropped) = (touch.await.unwrap(), drop.await.unwrap());
+        let touched = touch.await.unwrap();
+        let dropped = drop.await.unwrap();
         assert_ne!(touched, dropped, "round {round}");
         let stat = store.stat(&id).unwrap();
         assert_eq!(stat.map(|info| info.condemned_ms), touched.then_some(None));
@@ -406,7 +411,8 @@ async fn reads_that_race_with_sweeps_never_report_corruption() {
     let store = fixture.open_with(ChunkStoreOptions { segment_len: 1 << 20, ..fixture.options() });
     let (id, data) = chunk(400_000, 1);
     let reader = {
-        let (store, whole) = (store.clone(), data.concat());
+        let store = store.clone();
+        let whole = data.concat();
         tokio::spawn(async move {
             for _ in 0..400 {
                 match read(&store, id, 400_000).await {
@@ -428,9 +434,11 @@ async fn reads_that_race_with_sweeps_never_report_corruption() {
 
 #[tokio::test]
 async fn a_full_disk_rejects_only_puts() {
-    let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
+    let fixture = Fixture::new();
+    let disk = SimDisk::new(1);
     let store = fixture.open_with(ChunkStoreOptions { reserve_bytes: 1 << 20, ..fixture.options_on(&disk) });
-    let ((old, data), (new, more)) = (chunk(1000, 1), chunk(1000, 2));
+    let (old, data) = chunk(1000, 1);
+    let (new, more) = chunk(1000, 2);
     store.put(old, data.clone()).await.unwrap();
     disk.set_free_bytes((1 << 20) + 100);
     maintenance::refresh_disk_status(&store.shared);
@@ -456,9 +464,11 @@ async fn a_full_disk_rejects_only_puts() {
 
 #[tokio::test]
 async fn a_failed_fsync_fails_the_disk_permanently() {
-    let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
+    let fixture = Fixture::new();
+    let disk = SimDisk::new(1);
     let store = fixture.open_with(fixture.options_on(&disk));
-    let ((old, data), (new, more)) = (chunk(1000, 1), chunk(1000, 2));
+    let (old, data) = chunk(1000, 1);
+    let (new, more) = chunk(1000, 2);
     store.put(old, data.clone()).await.unwrap();
     disk.set_faults(SimDiskFaults { sync: true, ..SimDiskFaults::default() });
     assert!(matches!(store.put(new, more.clone()).await, Err(DiskError::Unavailable(_))));
@@ -488,11 +498,13 @@ async fn a_directory_that_is_moved_away_fails_the_disk() {
 
 #[tokio::test]
 async fn a_thousand_small_puts_share_fsyncs() {
-    let (fixture, disk) = (Fixture::new(), SimDisk::new(1));
+    let fixture = Fixture::new();
+    let disk = SimDisk::new(1);
     let store = fixture.open_with(fixture.options_on(&disk));
     let (first, data) = chunk(10, 255);
     store.put(first, data).await.unwrap();
-    let (syncs, writes) = (disk.sync_count(), disk.write_count());
+    let syncs = disk.sync_count();
+    let writes = disk.write_count();
     // The next fsync takes as long as all the writes.
     disk.set_faults(SimDiskFaults { sync_after_writes: writes + 1000, ..SimDiskFaults::default() });
     let puts = (0..1000u32).map(|i| {
@@ -521,7 +533,8 @@ async fn a_rebuilt_index_equals_the_original() {
         assert!(store.sweep_marked(id, 0).await.unwrap());
     }
     maintenance::reclaim_space(&store.shared).unwrap();
-    let (before, usage) = (entries(&store), store.usage());
+    let before = entries(&store);
+    let usage = store.usage();
     assert!(matches!(rebuild_index(fixture.dir.path(), options()), Err(ChunkError::InUse { .. })));
     store.close().await.unwrap();
     drop(store);

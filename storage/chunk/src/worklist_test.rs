@@ -106,7 +106,8 @@ async fn shards_are_verified_listed_by_span_and_rebuilt() {
     let store = open(dir.path());
     store.enable_worklists().unwrap();
     store.save_note("task", b"state").unwrap();
-    let (scheme, chunk) = (ErasureScheme::new(2, 1).unwrap(), put(&store, 0).await);
+    let scheme = ErasureScheme::new(2, 1).unwrap();
+    let chunk = put(&store, 0).await;
     let ids: Vec<_> = scheme.shards().map(|shard| chunk.with_shard(shard)).collect();
     let payload = Bytes::from(vec![7; 4096]);
     let trailer =

@@ -99,7 +99,9 @@ fn decode_weights(pattern: LossPattern) -> Result<DecodeWeights, Error> {
     if let Some(weights) = WEIGHT_CACHE.lock().get(&pattern) {
         return Ok(weights.clone());
     }
-    let (scheme, sources, lost_index) = (pattern.0, &pattern.1, pattern.2);
+    let scheme = pattern.0;
+    let sources = &pattern.1;
+    let lost_index = pattern.2;
     let mut decoder = ReedSolomonDecoder::new(scheme.data_shards(), scheme.parity_shards(), COLUMN_LEN)?;
     for (element, index) in sources.iter().enumerate() {
         let column: [u8; COLUMN_LEN] = std::array::from_fn(|at| u8::from(at == element));

@@ -115,7 +115,8 @@ async fn look_up_on_disk(
     pieces: &[(usize, ChunkId)],
 ) -> Result<Vec<Option<PieceStat>>, DiskError> {
     let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or_else(disk_down_error)?;
-    let (mut results, _timer) = (Vec::with_capacity(pieces.len()), PhaseTimer::start_disk_call(disk));
+    let mut results = Vec::with_capacity(pieces.len());
+    let _timer = PhaseTimer::start_disk_call(disk);
     for batch in pieces.chunks(MAX_PIECES_PER_CALL) {
         results.extend(service.ranges()?.lookup(batch.iter().map(|(_, id)| *id).collect()).await?);
     }
@@ -165,7 +166,8 @@ pub async fn read_stripe(
     scheme: ErasureScheme,
     mut shards: Vec<(DiskId, PieceStat)>,
 ) -> Result<Vec<Bytes>, DiskError> {
-    let (mut loaded, mut failure) = (Vec::new(), DiskError::NotFound);
+    let mut loaded = Vec::new();
+    let mut failure = DiskError::NotFound;
     while loaded.len() < scheme.data_shards() {
         let mut round: Vec<(usize, DiskId, PieceStat)> = Vec::new();
         shards.retain(|(disk, piece)| {

@@ -89,7 +89,8 @@ pub fn encode_shards_into<B: ParityBuffer>(
 
 /// Returns the CRC-32C of each block of the first `len` bytes of `payload`.
 fn block_checksums(payload: &[Bytes], len: usize) -> impl Iterator<Item = u32> {
-    let (mut cursor, mut scratch) = (PartsCursor::new(payload), Vec::new());
+    let mut cursor = PartsCursor::new(payload);
+    let mut scratch = Vec::new();
     (0..len).step_by(CHECKSUM_BLOCK_LEN).map(move |start| {
         let block = cursor.read_next((len - start).min(CHECKSUM_BLOCK_LEN), &mut scratch);
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, block) as u32

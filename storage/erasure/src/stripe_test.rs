@@ -64,10 +64,12 @@ fn data_shards_are_slices_of_the_input() {
 
 #[test]
 fn restored_blocks_are_verified() {
-    let (scheme, (id, data)) = (scheme(4, 2), sample_chunk(600_001, 99_999));
+    let scheme = scheme(4, 2);
+    let (id, data) = sample_chunk(600_001, 99_999);
     let shards = encode_shards(id, scheme, &data).unwrap();
     let trailer = ShardTrailer::decode(scheme, shards[0].last().unwrap()).unwrap();
-    let (block, end) = (CHECKSUM_BLOCK_LEN as u32, shard_payload_len(scheme, 600_001));
+    let block = CHECKSUM_BLOCK_LEN as u32;
+    let end = shard_payload_len(scheme, 600_001);
     let cut = |shard: &[Bytes], range: &Range<u32>| parts::slice(shard, range.start as usize..range.end as usize);
     let sources = |lost_index: usize, range: &Range<u32>| -> Vec<_> {
         surviving_shards(&shards, 1 << lost_index)
@@ -101,7 +103,8 @@ proptest! {
 
     #[test]
     fn every_loss_of_up_to_m_shards_is_survived(k in 2..6u8, m in 1..4u8, len in 1..150_000usize, part in 999..99_999usize) {
-        let (scheme, (id, data)) = (scheme(k, m), sample_chunk(len, part));
+        let scheme = scheme(k, m);
+        let (id, data) = sample_chunk(len, part);
         let shards = encode_shards(id, scheme, &data).unwrap();
         for (shard, bytes) in scheme.shards().zip(&shards) {
             prop_assert!(is_piece_intact(&id.with_shard(shard), bytes));
@@ -119,7 +122,8 @@ proptest! {
     fn damaged_shards_give_an_error_or_the_chunk(
         changes in prop::collection::vec((0..3usize, 0..4u8, any::<usize>()), 1..4),
     ) {
-        let (scheme, (id, data)) = (scheme(3, 2), sample_chunk(20_000, 7_000));
+        let scheme = scheme(3, 2);
+        let (id, data) = sample_chunk(20_000, 7_000);
         let mut shards = surviving_shards(&encode_shards(id, scheme, &data).unwrap(), 0);
         for (shard, kind, number) in changes {
             let mut bytes = shards[shard].1.concat();

@@ -21,7 +21,8 @@ pub async fn verify_pieces(client: &Client, mut pieces: Vec<(DiskId, ChunkId)>) 
 
 /// Once the disk is unavailable, its other pieces get the same error instead of waiting for a timeout each.
 async fn verify_on_disk(client: &Client, pieces: &[(DiskId, ChunkId)]) -> Vec<PieceVerification> {
-    let (mut results, mut result) = (Vec::with_capacity(pieces.len()), Ok(()));
+    let mut results = Vec::with_capacity(pieces.len());
+    let mut result = Ok(());
     for &(disk, id) in pieces {
         if matches!(result, Ok(()) | Err(DiskError::NotFound | DiskError::Corrupt | DiskError::Unreadable(_))) {
             result = verify_piece(client, disk, id).await;

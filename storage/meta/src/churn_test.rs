@@ -71,7 +71,8 @@ fn finding_the_newest_version_ignores_the_expired_ones() {
         let versions = rig.store.view().keys.noncurrent_for_key(BUCKET, b"k");
         assert_eq!(WriteOverlay::new(&rig.store.db).scan(&versions, 1).unwrap().len(), 1);
         let target = DeleteTarget { key: "k".into(), condition: WriteCondition::Always, modified_ms: None, size: None };
-        let (owner, targets) = (UserId([9; 16]), vec![(target, old)]);
+        let owner = UserId([9; 16]);
+        let targets = vec![(target, old)];
         rig.run(Command::DeleteVersions { bucket: BUCKET, owner, targets, bypass: false }).unwrap();
     });
 }

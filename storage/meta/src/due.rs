@@ -34,7 +34,8 @@ pub(crate) fn list_chunks_due_before(
 ) -> Result<QueryResponse, MetaError> {
     let state = view.load::<GroupState>(&view.keys.group_state())?.unwrap_or_default();
     let mut lister = DueChunkLister { view, hashes: Vec::new(), reads_left: limit, safe_steps: 0, part_steps: 0 };
-    let (mut is_complete, mut previous) = (true, None);
+    let mut is_complete = true;
+    let mut previous = None;
     if until > state.garbage_from_ms {
         let mut iter = view.iter(&view.keys.garbage_between(state.garbage_from_ms, until))?;
         while let Some(key) = iter.key() {
@@ -165,7 +166,8 @@ mod tests {
             rig.delete_object("plain").unwrap();
             assert_eq!(query_due(&rig, 3_600_000, step), (Vec::new(), step), "nothing is due yet");
             loop {
-                let (before, (hashes, limit)) = (references(&rig), query_due(&rig, 0, step));
+                let before = references(&rig);
+                let (hashes, limit) = query_due(&rig, 0, step);
                 assert!((1..=step).contains(&limit) && hashes.len() <= step as usize + 256);
                 let outcome = rig.run(Command::CollectGarbage { limit, grace_ms: 0 }).unwrap();
                 assert!(before.difference(&references(&rig)).all(|hash| hashes.contains(hash)), "step {step}");

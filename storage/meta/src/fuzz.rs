@@ -120,8 +120,10 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
     };
     // The bucket format from before settings existed.
     let bucket_v1 = postcard::to_extend(&samples::bucket(), vec![2, 1, 0]).unwrap_or_default();
-    let (mark, name) = (HistoryMark { tick: 1 << 31, serial: 300 }, || "daily".to_owned());
-    let (id, kind) = (VersionId::default(), SnapshotKind::Scheduled(name()));
+    let mark = HistoryMark { tick: 1 << 31, serial: 300 };
+    let name = || "daily".to_owned();
+    let id = VersionId::default();
+    let kind = SnapshotKind::Scheduled(name());
     let snapshot = BucketSnapshot { name: name(), at_ms: 1 << 40, id, kind, expires_ms: Some(5) };
     let mut seeds = vec![
         seed(0, &GenerationPointer { schema: SCHEMA_VERSION, generation: 300 }),
@@ -217,7 +219,8 @@ pub fn meta_key(data: &[u8]) -> bool {
         assert!(version(one, 9) < version(one, 8));
     }
     let starts = one.starts_with(other);
-    let (uploads, currents) = (keys.uploads_with_prefix(BUCKET, other), keys.current_with_prefix(BUCKET, other));
+    let uploads = keys.uploads_with_prefix(BUCKET, other);
+    let currents = keys.current_with_prefix(BUCKET, other);
     assert_eq!((uploads.from..uploads.to).contains(&upload(one, 7)), starts);
     assert_eq!((currents.from..currents.to).contains(&current(one)), starts);
     let exact = keys.uploads_for_key(BUCKET, other);

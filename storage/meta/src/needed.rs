@@ -98,8 +98,10 @@ mod tests {
     fn a_chunk_is_needed_until_its_object_is_deleted_although_its_reference_stays() {
         let mut rig = GroupRig::with_bucket();
         let plain = rig.put_chunks("plain", &[5]);
-        let (upload, open) = (rig.start_upload("parts"), rig.start_upload("open"));
-        let (part, pending) = (rig.upload_part("parts", upload, 1, &[7]), rig.upload_part("open", open, 1, &[7]));
+        let upload = rig.start_upload("parts");
+        let open = rig.start_upload("open");
+        let part = rig.upload_part("parts", upload, 1, &[7]);
+        let pending = rig.upload_part("open", open, 1, &[7]);
         let hashes = vec![chunk_hash(plain, 0), chunk_hash(part.id, 0), chunk_hash(pending.id, 0), [0; 32]];
         rig.complete_upload("parts", upload, vec![part], 7).unwrap();
         let check = |rig: &GroupRig, expected: [bool; 4]| {

@@ -73,7 +73,8 @@ impl<S: SeekFirst> KeyVersions<'_, S> {
     }
 
     pub(crate) fn find_position(&self, arriving: &Lineage) -> Result<VersionPosition, MetaError> {
-        let (mut next, mut above) = (self.load_newest()?.map(|(_, record)| record), None);
+        let mut next = self.load_newest()?.map(|(_, record)| record);
+        let mut above = None;
         let mut position = None;
         for examined in 1..=MAX_VERSIONS_EXAMINED {
             let Some(record) = next else {

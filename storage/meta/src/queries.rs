@@ -131,7 +131,8 @@ fn list_users(view: &StateView<'_>) -> Result<Vec<UserRecord>, MetaError> {
 /// the user id that accompanies each rights record.
 fn load_user_table(view: &StateView<'_>, max_len: usize) -> Result<Option<UserTable>, MetaError> {
     let mut table = UserTable::default();
-    let (keys, mut budget) = (view.keys, max_len);
+    let keys = view.keys;
+    let mut budget = max_len;
     let is_complete =
         scan_within_budget(view, &keys.users(), 0, &mut budget, |_, user| {
             table.users.push(user);

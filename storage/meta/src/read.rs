@@ -63,7 +63,8 @@ pub(crate) fn query_annotations(
     (prefix, after): (&str, &str),
     (requested, limit): (ByteSelection, usize),
 ) -> Result<QueryResponse, MetaError> {
-    let (settings, record) = (view.settings_epoch(object.0)?, load_version(view, object, selector)?);
+    let settings = view.settings_epoch(object.0)?;
+    let record = load_version(view, object, selector)?;
     let marker = if record.is_none() { versions::find_delete_marker(view, object, selector)? } else { None };
     list_annotations(view, settings, (record, marker), (prefix, after), (requested, limit))
 }
@@ -76,7 +77,8 @@ pub(crate) fn list_annotations(
     (prefix, after): (&str, &str),
     (requested, limit): (ByteSelection, usize),
 ) -> Result<QueryResponse, MetaError> {
-    let (mut entries, mut more) = (Vec::new(), false);
+    let mut entries = Vec::new();
+    let mut more = false;
     if let Some(set) = record.as_ref().and_then(|record| AnnotationSet::from_attributes(&record.attributes)) {
         let name_offset = view.keys.annotation(set.id, "").bytes.len();
         let next = view.keys.annotation(set.id, &format!("{after}\0")).bytes;

@@ -164,7 +164,8 @@ fn in_full_ten_thousand_parts_are_completed_at_a_linear_cost() {
     for hundred in 0..100u16 {
         let envelopes: Vec<_> = (1..=100)
             .map(|number| {
-                let (number, id) = (hundred * 100 + number, rig.next_manifest_id());
+                let number = hundred * 100 + number;
+                let id = rig.next_manifest_id();
                 part_refs.push(cairn_storage_api::meta::command::CompletedPartRef { number, id });
                 let lens = [MAX_CHUNK_LEN as u32, MIB];
                 rig.envelope(crate::testing::put_part_command("k", upload, number, id, &lens))

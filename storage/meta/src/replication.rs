@@ -50,7 +50,8 @@ pub(crate) fn evaluate_replication_query(
             });
         }
         ReplicationQuery::FindCopy { bucket, key, lineage } => {
-            let (settings, mut entries) = (view.settings_epoch(*bucket)?, Vec::new());
+            let settings = view.settings_epoch(*bucket)?;
+            let mut entries = Vec::new();
             let versions = KeyVersions { reader: view, keys: &view.keys, bucket: *bucket, key };
             if let VersionPosition::Present(record) = versions.find_position(lineage)? {
                 let is_latest = versions.load_newest()?.is_some_and(|(_, newest)| newest.version == record.version);
@@ -197,8 +198,8 @@ fn list_queue_entries(
             ReplicationChange::Metadata => view.load(&keys.sent_version(queue.id, &key, version))?,
             ReplicationChange::Version | ReplicationChange::DeleteMarker => None,
         };
-        let (id, remote_version) =
-            (ReplicationEntryId { destination: queue.destination.clone(), key, version }, sent.and_then(|sent| sent.0));
+        let id = ReplicationEntryId { destination: queue.destination.clone(), key, version };
+        let remote_version = sent.and_then(|sent| sent.0);
         entries.push(ReplicationEntry { id, change, queued_ms, revision, failed, remote_version, storage_class });
         Ok(())
     })?;

@@ -22,7 +22,8 @@ pub(crate) fn find_shareable_chunks(
     let header = db.load::<ManifestHeader>(&keys.manifest(id))?;
     let Some(header) = header.filter(|header| header.holders > 0) else { return Ok(None) };
     // The chunk manifests that overlap the range, each with its offsets in the body.
-    let (mut chunk_manifests, mut part) = (Vec::new(), None);
+    let mut chunk_manifests = Vec::new();
+    let mut part = None;
     match &header.kind {
         ManifestKind::Chunks => chunk_manifests.push((id, 0..header.size)),
         ManifestKind::Parts { index, .. } => {
@@ -48,9 +49,11 @@ pub(crate) fn find_shareable_chunks(
             }
         }
     }
-    let (mut chunks, mut covered) = (Vec::new(), None::<Range<u64>>);
+    let mut chunks = Vec::new();
+    let mut covered = None::<Range<u64>>;
     for (manifest_id, extent) in chunk_manifests {
-        let (mut offset, mut entry) = (extent.start, 0_u32);
+        let mut offset = extent.start;
+        let mut entry = 0_u32;
         while offset < extent.end.min(range.end) {
             let db_key = keys.manifest_page(manifest_id, PagePosition { offset: offset - extent.start, entry });
             let page = db.load::<ChunkPage>(&db_key)?.filter(|page| !page.0.is_empty());

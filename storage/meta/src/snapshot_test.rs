@@ -41,7 +41,8 @@ fn stream(frames: &[Vec<u8>]) -> impl Iterator<Item = std::io::Result<Vec<u8>>> 
 fn source_and_target() -> (tempfile::TempDir, GroupRig, GroupStore) {
     let dir = tempfile::tempdir().unwrap();
     let open = |name| GroupStore::open(open_db(&dir.path().join(name)), GroupId(3)).unwrap();
-    let (rig, other) = (populated_rig(open("one")), open("two"));
+    let rig = populated_rig(open("one"));
+    let other = open("two");
     (dir, rig, other)
 }
 
@@ -180,8 +181,10 @@ fn a_reader_does_not_see_later_applies() {
 fn a_snapshot_of_the_root_group_includes_all_iam_data() {
     let dir = tempfile::tempdir().unwrap();
     let open = |name| GroupStore::open(open_db(&dir.path().join(name)), ROOT_GROUP).unwrap();
-    let (mut rig, other) = (GroupRig::from_store(open("one")), open("two"));
-    let (ann, staff) = ("ann".to_owned(), "staff".to_owned());
+    let mut rig = GroupRig::from_store(open("one"));
+    let other = open("two");
+    let ann = "ann".to_owned();
+    let staff = "staff".to_owned();
     let user = UserRecord::new(UserId([1; 16]), &ann, "A", "s");
     let key = AccessKey::new(user.id, "B", "s", 0);
     let attach = |holder| RootCommand::Attach { holder, policy: "p".to_owned(), attached: true, builtin: false };

@@ -88,7 +88,9 @@ impl SyntheticLoad {
             content_type: Some("application/octet-stream".to_owned()),
             ..ObjectAttributes::default()
         };
-        let (bucket, condition, owner) = (self.bucket, WriteCondition::Always, UserId([1; 16]));
+        let bucket = self.bucket;
+        let condition = WriteCondition::Always;
+        let owner = UserId([1; 16]);
         let etag = ETag { md5, parts: None };
         self.envelope(Command::PutObject {
             bucket,

@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_scan_that_reaches_its_limit_gives_a_lower_bound() {
-        let (mut rig, bytes) = (GroupRig::with_bucket(), 7 * MAX_RECORDS_PER_KIND as u64);
+        let mut rig = GroupRig::with_bucket();
+        let bytes = 7 * MAX_RECORDS_PER_KIND as u64;
         for _ in 0..=MAX_RECORDS_PER_KIND {
             rig.put_chunks("key", &[3, 4]);
         }

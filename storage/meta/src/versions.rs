@@ -120,7 +120,9 @@ pub(crate) fn list_versions_with(
     let Some(settings) = view.settings_epoch(params.bucket)? else {
         return Ok(QueryResponse::Versions { settings: None, entries: Vec::new(), more: false });
     };
-    let (keys, bucket, prefix) = (view.keys, params.bucket, params.prefix.as_bytes());
+    let keys = view.keys;
+    let bucket = params.bucket;
+    let prefix = params.prefix.as_bytes();
     let current_key_for = |key: &[u8]| keys.current_version(bucket, key).bytes;
     // The key whose newest version has already been listed.
     let mut last_listed_key = None;
@@ -160,7 +162,8 @@ pub(crate) fn list_versions_with(
 
     let mut entries = Vec::new();
     loop {
-        let (newest, older) = (current.object_key()?, noncurrent.object_key()?);
+        let newest = current.object_key()?;
+        let older = noncurrent.object_key()?;
         let is_current = match (&newest, &older) {
             (None, None) => return Ok(QueryResponse::Versions { settings: Some(settings), entries, more: false }),
             (Some(newest), Some(older)) => newest <= older,

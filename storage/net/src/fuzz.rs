@@ -105,7 +105,8 @@ fn sample_context() -> RpcContext {
 }
 
 fn sample_queries() -> Vec<Query> {
-    let (bucket, key) = (BUCKET, "a/b".to_owned());
+    let bucket = BUCKET;
+    let key = "a/b".to_owned();
     vec![
         Query::Map,
         Query::DirectoryList { owner: Some(OWNER), prefix: "b".to_owned(), after: Some("c".to_owned()), limit: 1_000 },
@@ -180,7 +181,8 @@ fn user_table() -> UserTable {
 
 /// Returns a map with placement tables of `rows` rows.
 fn map_with_tables(rows: usize) -> ClusterMap {
-    let (slots, leaving) = (vec![Slot { disk: DISK, filling: true }], vec![Leaver { disk: DISK, position: 0 }]);
+    let slots = vec![Slot { disk: DISK, filling: true }];
+    let leaving = vec![Leaver { disk: DISK, position: 0 }];
     let table = PlacementTable::new(vec![PlacementRow { epoch: Epoch(2), slots, leaving }; rows]).map(Arc::new);
     let mut map = samples::changing_map();
     map.layout.shards =
@@ -237,7 +239,9 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     }
     let map = Arc::new(samples::changing_map());
     let chunk = ChunkId { group: GroupId(1), hash: [7; 32] };
-    let (node, place, disk) = (map.nodes[0].clone(), sample_location(), sample_disk_report());
+    let node = map.nodes[0].clone();
+    let place = sample_location();
+    let disk = sample_disk_report();
     let hello = FullHeartbeat {
         cluster: CLUSTER,
         node: node.clone(),
@@ -320,7 +324,8 @@ pub fn wire_proof(data: &[u8]) -> bool {
     let Ok(secret) = ClusterSecret::new("a secret of the cluster") else { return false };
     let method = if kind % 2 == 0 { Method::POST } else { Method::PUT };
     let body = if kind % 4 < 2 { SignedBody::Chunk } else { SignedBody::Small(b"body") };
-    let (target, context) = ("/v1/disks/1/chunks/2?start=0&end=1", sample_context());
+    let target = "/v1/disks/1/chunks/2?start=0&end=1";
+    let context = sample_context();
     let mut headers = HeaderMap::new();
     RpcSigner::new(&secret, [7; 16]).sign(&mut headers, &method, target, body, &context, NOW_MS);
     let verify = |method: &Method, target: &str, headers: &HeaderMap, now: u64| {

@@ -121,7 +121,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_pauses_of_a_repair_and_an_export_neither_refuse_nor_end_each_other() {
-        let (gate, timeout) = (ApplyGate::default(), Duration::from_secs(1));
+        let gate = ApplyGate::default();
+        let timeout = Duration::from_secs(1);
         gate.wait_to_enter(5).await;
         assert_eq!((gate.pause_for_repair(1, 6), gate.pause_for_export(1, 0, timeout)), (Some(6), Some(5)));
         assert_eq!(gate.pause_for_export(2, 0, timeout), None);

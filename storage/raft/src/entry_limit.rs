@@ -34,7 +34,8 @@ impl EntryCommandLimit {
         if commands == 0 || runtime::is_simulated() {
             return apply();
         }
-        let (counters, started) = (PerfContext::default(), Instant::now());
+        let counters = PerfContext::default();
+        let started = Instant::now();
         let before = counters.metric(PerfMetric::BlockReadCount);
         let result = apply();
         self.record_apply(

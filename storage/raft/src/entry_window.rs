@@ -94,7 +94,9 @@ mod tests {
 
     /// Proposes entries as fast as allowed. Returns the most in flight and the longest wait, after a warm-up.
     async fn saturate(size: EntrySize, round_trip: Duration, work: Duration) -> (usize, Duration) {
-        let (mut window, mut max_in_flight, mut longest_wait) = (EntryWindow::new(2), 0, Duration::ZERO);
+        let mut window = EntryWindow::new(2);
+        let mut max_in_flight = 0;
+        let mut longest_wait = Duration::ZERO;
         for number in 0..200 {
             let started = Instant::now();
             window.wait_until_ready(FULL, || Some(round_trip)).await;

@@ -100,7 +100,8 @@ pub fn raft_record(data: &[u8]) -> bool {
         4 => {
             let encode = |envelope: &_| codec::encode_envelope(envelope).map(Vec::from).unwrap_or_default();
             let Ok(envelope) = codec::decode_envelope(bytes) else { return false };
-            let (first, own) = (samples::envelopes().remove(0), Bytes::copy_from_slice(bytes));
+            let first = samples::envelopes().remove(0);
+            let own = Bytes::copy_from_slice(bytes);
             let neighbor = Bytes::from(encode(&first));
             let joined = codec::join_batch(5, &[neighbor.clone(), own, neighbor]).expect("it can be joined");
             let batch = codec::decode_batch(&joined).expect("the joined batch decodes");
@@ -116,7 +117,8 @@ pub fn raft_record(data: &[u8]) -> bool {
 
 pub fn message_seeds() -> Vec<Vec<u8>> {
     let to = ReplicaAddress { cluster: CLUSTER, group: GroupId(1), replica: ReplicaId(2) };
-    let (vote, last) = (VoteV1::from(&vote()), Some(LogIdV1::from(&log_id())));
+    let vote = VoteV1::from(&vote());
+    let last = Some(LogIdV1::from(&log_id()));
     let append = openraft::raft::AppendEntriesRequest::<RaftTypes> {
         vote: self::vote(),
         prev_log_id: Some(log_id()),

@@ -136,7 +136,8 @@ impl LeaseLedger {
     }
 
     fn grant_key_lease(&mut self, scopes: [u64; 2], now: DualClockInstant) -> Option<Duration> {
-        let (lease, now) = (self.leader_lease_remaining(now)?.min(KEY_LEASE_DURATION), now.monotonic);
+        let lease = self.leader_lease_remaining(now)?.min(KEY_LEASE_DURATION);
+        let now = now.monotonic;
         let is_written = |scope: &ScopeState| scope.writers > 0 || is_recent(scope.written_at, now);
         if !is_recent(self.pruned_at, now) {
             self.scopes.retain(|_, scope| is_written(scope) || is_recent(scope.leased_until, now));

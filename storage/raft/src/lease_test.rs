@@ -50,13 +50,20 @@ enum LeaseEvent {
 
 /// Simulates one term. Returns how many reads the leader lease and the cache served, or which served a stale one.
 fn simulate_term(seed: u64, drift: u32) -> Result<[u32; 2], &'static str> {
-    let (mut random, start) = (StdRng::seed_from_u64(seed), DualClockInstant::now());
+    let mut random = StdRng::seed_from_u64(seed);
+    let start = DualClockInstant::now();
     let mut clocks = [(); 3].map(|()| DriftingClock { now: start, rates: [MS; 2] });
     clocks.iter_mut().for_each(|clock| clock.drift(&mut random, drift));
-    let (mut ledger, mut cache) = (LeaseLedger::default(), ReadCacheGenerations::new(1 << 20, start));
-    let (mut values, mut served, mut events) = ([0; KEYS], [0; 2], Vec::new());
-    let (mut promised, mut is_deposed, mut abdicates) = (start.monotonic + LEADER_LEASE, false, false);
-    let (end, longest_delay) = (random.random_range(200..1000), [2, 20, 200][random.random_range(0..3)]);
+    let mut ledger = LeaseLedger::default();
+    let mut cache = ReadCacheGenerations::new(1 << 20, start);
+    let mut values = [0; KEYS];
+    let mut served = [0; 2];
+    let mut events = Vec::new();
+    let mut promised = start.monotonic + LEADER_LEASE;
+    let mut is_deposed = false;
+    let mut abdicates = false;
+    let end = random.random_range(200..1000);
+    let longest_delay = [2, 20, 200][random.random_range(0..3)];
     for ms in 0..end + 500 {
         clocks.iter_mut().for_each(|clock| clock.tick(&mut random, drift));
         let [leader, follower, gateway] = [0, 1, 2].map(|holder| clocks[holder].now);
@@ -153,7 +160,8 @@ fn try_grant(ledger: &mut LeaseLedger, scope: u64, now: DualClockInstant) -> boo
 
 #[test]
 fn a_write_waits_only_for_its_own_scopes_and_blocks_new_leases_for_a_while() {
-    let (mut ledger, now) = (LeaseLedger::default(), DualClockInstant::now());
+    let mut ledger = LeaseLedger::default();
+    let now = DualClockInstant::now();
     assert!(try_grant(&mut ledger, 1, now));
     assert_eq!(ledger.begin_write(&[2, 2]), None);
     ledger.end_write(&[2, 2], now.monotonic);
@@ -168,7 +176,8 @@ fn a_write_waits_only_for_its_own_scopes_and_blocks_new_leases_for_a_while() {
 
 #[test]
 fn leased_scopes_are_bounded_and_forgotten() {
-    let (mut ledger, now) = (LeaseLedger::default(), DualClockInstant::now());
+    let mut ledger = LeaseLedger::default();
+    let now = DualClockInstant::now();
     assert_eq!((0..20_000).filter(|scope| try_grant(&mut ledger, *scope, now)).count(), MAX_SCOPES - 1);
     assert!(try_grant(&mut ledger, 20_000, now.advanced_by(2 * WRITE_COOLDOWN)));
     assert_eq!(ledger.scopes.len(), 2);
@@ -184,7 +193,8 @@ fn a_sole_voter_is_elected_at_once_after_a_restart_but_its_writes_wait() {
 
 #[test]
 fn after_a_group_restart_votes_do_not_wait_but_writes_wait_for_the_last_member_to_stop() {
-    let (first, last) = (Instant::now(), Instant::now() + 50 * MS);
+    let first = Instant::now();
+    let last = Instant::now() + 50 * MS;
     let members = [first, last, first].map(|stopped_by| {
         let leases = ReadLeases::default();
         leases.record_restart(stopped_by);
@@ -203,7 +213,8 @@ fn after_a_group_restart_votes_do_not_wait_but_writes_wait_for_the_last_member_t
 
 #[test]
 fn a_wall_clock_that_is_set_back_ends_the_lease() {
-    let (mut ledger, now) = (LeaseLedger::default(), DualClockInstant::now());
+    let mut ledger = LeaseLedger::default();
+    let now = DualClockInstant::now();
     assert!(try_grant(&mut ledger, 1, now));
     assert_eq!(ledger.leader_lease_remaining(DualClockInstant { wall: now.wall - MS, ..now }), None);
 }

@@ -134,7 +134,8 @@ impl RaftLogStore {
         // Start the cache empty, after the last entry, because most stored entries are never read again.
         state.cache.truncate(next_index(state.last.as_ref()));
         if state.last != promised {
-            let (last, promised) = (next_index(state.last.as_ref()), next_index(promised.as_ref()));
+            let last = next_index(state.last.as_ref());
+            let promised = next_index(promised.as_ref());
             let why = format_args!("{promised} Raft log entries were acknowledged, but {last} were found on disk");
             return Err(FormatError::new("the log", why).into());
         }
@@ -251,7 +252,8 @@ impl RaftLogStore {
     /// does not wait for a deposed leader's replication to finish. The read then restarts.
     async fn read_entries(&self, start: u64, end: u64, limit: u64) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
-        let (mut read_bytes, mut removal_count) = (0, 0);
+        let mut read_bytes = 0;
+        let mut removal_count = 0;
         loop {
             let (next, end) = {
                 let state = self.shared.state.lock();

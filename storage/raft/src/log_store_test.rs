@@ -251,7 +251,8 @@ async fn replicas_of_one_disk_do_not_see_each_other() {
         let log = RaftLogStore::open(db.clone(), GroupId(group), ReplicaId(replica), &RaftSettings::default()).unwrap();
         logs.insert((group, replica), log);
     }
-    let (first, others) = (logs.get_mut(&(1, 1)).unwrap().clone(), logs);
+    let first = logs.get_mut(&(1, 1)).unwrap().clone();
+    let others = logs;
     first.clone().blocking_append((0..10).map(|index| entry(1, index, 0))).await.unwrap();
     first.clone().truncate_after(None).await.unwrap();
     for ((group, replica), mut log) in others {

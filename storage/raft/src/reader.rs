@@ -63,8 +63,8 @@ impl Drop for CancelOnDrop {
 
 impl StoreReader {
     pub(crate) fn new(db: Arc<DiskDb>, store: Arc<dyn StateMachineStore>) -> Arc<Self> {
-        let (running_jobs, reference_queries) =
-            (Semaphore::new(MAX_RUNNING_JOBS), Semaphore::new(MAX_REFERENCE_QUERIES));
+        let running_jobs = Semaphore::new(MAX_RUNNING_JOBS);
+        let reference_queries = Semaphore::new(MAX_REFERENCE_QUERIES);
         Arc::new(Self { db, store, jobs: Mutex::default(), running_jobs, reference_queries })
     }
 
@@ -109,7 +109,8 @@ impl StoreReader {
     }
 
     fn start_job(self: &Arc<Self>, envelope: &CommandEnvelope) -> Option<Arc<PrefetchJob>> {
-        let (mut jobs, operation) = (self.jobs.lock(), envelope.operation);
+        let mut jobs = self.jobs.lock();
+        let operation = envelope.operation;
         if !jobs.contains_key(&operation) && jobs.len() < MAX_JOBS {
             metrics::counter!("cairn_raft_slow_prefetches_total").increment(1);
             let job = jobs.entry(operation).or_default().clone();
@@ -154,7 +155,9 @@ impl StoreReader {
     async fn run_blocking(&self, read: StoreRead) -> StoreReadResult {
         let Ok(permit) = self.db.reader_permits().clone().acquire_owned().await else { return Ok(None) };
         let guard = CancelOnDrop(Arc::default());
-        let (db, store, cancelled) = (self.db.clone(), self.store.clone(), guard.0.clone());
+        let db = self.db.clone();
+        let store = self.store.clone();
+        let cancelled = guard.0.clone();
         let task = runtime::spawn_blocking(move || {
             let _permit = permit;
             db.with_tombstone_count(|| read(&*store, &cancelled))

@@ -75,7 +75,8 @@ impl StateMachineStore for SlowStore {
 }
 
 async fn start() -> (tempfile::TempDir, Arc<SlowStore>, Arc<StoreReader>) {
-    let (dir, store) = (tempfile::tempdir().unwrap(), Arc::new(SlowStore::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let store = Arc::new(SlowStore::default());
     let reader = StoreReader::new(open_db(disk(1), &dir.path().join("db")).await, store.clone());
     (dir, store, reader)
 }
@@ -94,7 +95,8 @@ async fn reference_queries_leave_readers_for_others_and_all_stop_with_their_call
 
 #[tokio::test]
 async fn the_retries_of_a_command_share_one_prefetch() {
-    let ((_dir, store, reader), envelope) = (start().await, envelope(1, 0));
+    let (_dir, store, reader) = start().await;
+    let envelope = envelope(1, 0);
     assert!(matches!(reader.prefetch(&envelope).await, Err(GroupRequestError::Busy)));
     // The quick attempt has ended, and the job runs.
     store.wait_for_counts(2, 1).await;
@@ -116,7 +118,8 @@ async fn a_prefetch_stops_when_its_command_is_not_repeated() {
 #[tokio::test]
 async fn long_prefetches_yield_their_permits() {
     let (_dir, store, reader) = start().await;
-    let (reader, envelopes) = (&reader, [envelope(1, 0), envelope(2, 0)]);
+    let reader = &reader;
+    let envelopes = [envelope(1, 0), envelope(2, 0)];
     let requests = envelopes.iter().map(|envelope| async move { while reader.prefetch(envelope).await.is_err() {} });
     let waiting = async {
         store.wait_for_counts(2 * MAX_RUNNING_JOBS, MAX_RUNNING_JOBS).await;

@@ -68,7 +68,9 @@ mod tests {
 
     #[test]
     fn only_a_lasting_delay_raises_the_estimate() {
-        let (times, start, follower) = (RoundTripEstimator::default(), Instant::now(), ReplicaId(2));
+        let times = RoundTripEstimator::default();
+        let start = Instant::now();
+        let follower = ReplicaId(2);
         times.record(follower, MS, start);
         let estimates = [1, 2, 3, 4].map(|step| {
             let now = start + step * SAMPLE_PERIOD / 2;
@@ -80,7 +82,9 @@ mod tests {
 
     #[test]
     fn the_nearest_voters_that_respond_form_the_majority() {
-        let (times, now, voters) = (RoundTripEstimator::default(), Instant::now(), [1, 2, 3, 4, 5].map(ReplicaId));
+        let times = RoundTripEstimator::default();
+        let now = Instant::now();
+        let voters = [1, 2, 3, 4, 5].map(ReplicaId);
         times.record(voters[1], MS, now);
         times.record(voters[2], 30 * MS, now);
         assert_eq!([1, 3, 5].map(|count| times.to_majority(&voters[..count], now)), [None, Some(MS), Some(30 * MS)]);

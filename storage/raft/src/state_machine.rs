@@ -132,7 +132,9 @@ impl StateMachineAdapter {
     async fn apply_batch(&mut self, pending: &mut ApplyBatch) -> io::Result<()> {
         let Some(applied) = pending.last else { return Ok(()) };
         let is_sole_member = pending.membership.is_none() && is_only_member(&self.membership, &self.db);
-        let (db, unrepeatable_index, limit) = (self.db.clone(), self.unrepeatable_index.clone(), self.entry_limit());
+        let db = self.db.clone();
+        let unrepeatable_index = self.unrepeatable_index.clone();
+        let limit = self.entry_limit();
         if let Some(membership) = pending.membership.take() {
             self.membership = membership;
         }

@@ -208,7 +208,8 @@ mod tests {
     fn snapshot_frames_round_trip_in_any_order_and_the_file_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("1-2");
-        let (sent, offsets) = ([&b"one"[..], b"", b"three"], [0, 7, 11]);
+        let sent = [&b"one"[..], b"", b"three"];
+        let offsets = [0, 7, 11];
         let mut digest = SnapshotHasher::default();
         sent.iter().for_each(|frame| digest.update(frame));
         for order in [&[0, 1, 2][..], &[2, 1, 0], &[0, 2, 2, 0, 1, 1]] {

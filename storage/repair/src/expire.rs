@@ -187,10 +187,14 @@ impl LifecycleScan<'_> {
         // Hold one version back: only the next one shows whether it is the last of its key.
         let mut held_back: Option<(String, Box<VersionRecord>, bool)> = None;
         loop {
-            let (bucket, prefix, delimiter) = (self.bucket, prefix.to_owned(), None);
+            let bucket = self.bucket;
+            let prefix = prefix.to_owned();
+            let delimiter = None;
             let query = queries::Versions { bucket, prefix, delimiter, from, after, limit: PAGE_LEN };
             let ListingPage { entries, more } = self.node.client().read(self.group, query).await?;
-            let (mut expired, mut tagged, mut transitions) = (Vec::new(), Vec::new(), Vec::new());
+            let mut expired = Vec::new();
+            let mut tagged = Vec::new();
+            let mut transitions = Vec::new();
             let mut decide = |(key, record, is_latest): (String, Box<VersionRecord>, bool), is_last| {
                 let classes = evaluator.due_transitions(&key, &record, is_latest);
                 if !classes.is_empty() {
@@ -253,7 +257,8 @@ impl LifecycleScan<'_> {
     }
 
     async fn delete_versions(&self, targets: Vec<(DeleteTarget, VersionSelector)>) -> Result<bool, ServiceError> {
-        let (bucket, owner) = (self.bucket, self.owner);
+        let bucket = self.bucket;
+        let owner = self.owner;
         for batch in targets.chunks(MAX_PROPOSED_DELETES) {
             if !self
                 .submit_deletions(commands::DeleteVersions { bucket, owner, targets: batch.to_vec(), bypass: false })
@@ -268,12 +273,14 @@ impl LifecycleScan<'_> {
     /// Expires versions that match a rule's tags. Listings omit tags, so each version is fetched, and its deletion is
     /// conditional on the tags being unchanged.
     async fn delete_tagged(&self, candidates: Vec<TaggedExpiration>) -> Result<bool, ServiceError> {
-        let (bucket, owner) = (self.bucket, self.owner);
+        let bucket = self.bucket;
+        let owner = self.owner;
         let mut targets = Vec::new();
         for batch in candidates.chunks(CONCURRENT_REQUESTS) {
             let mut lookups = Vec::new();
             for ((target, _), version, _) in batch {
-                let (key, which) = (target.key.clone(), VersionSelector::Id(*version));
+                let key = target.key.clone();
+                let which = VersionSelector::Id(*version);
                 let query = queries::Object { bucket, key, which, wanted: ByteSelection::Nothing, limit: 0 };
                 lookups.push(self.node.client().read(self.group, query));
             }
@@ -301,7 +308,9 @@ impl LifecycleScan<'_> {
         listed: Box<VersionRecord>,
         classes: Vec<(&str, &[lifecycle::TagPair])>,
     ) -> Result<bool, ServiceError> {
-        let (bucket, version, label) = (self.bucket, listed.version, VersionLabel::StorageClass);
+        let bucket = self.bucket;
+        let version = listed.version;
+        let label = VersionLabel::StorageClass;
         let query = queries::Object {
             bucket,
             key: key.clone(),
@@ -315,7 +324,8 @@ impl LifecycleScan<'_> {
         else {
             return Ok(true);
         };
-        let (expected, value) = (listed.attributes.label(label).cloned(), Some(class.as_bytes().to_vec().into()));
+        let expected = listed.attributes.label(label).cloned();
+        let value = Some(class.as_bytes().to_vec().into());
         match self.submit_if_unchanged(Command::SetLabel { bucket, key, version, label, expected, value }).await {
             Ok(Err(Rejection::SettingsChanged)) => Ok(false),
             // Continue on full disks: expirations free space.
@@ -359,9 +369,12 @@ impl LifecycleScan<'_> {
         if self.rules.iter().all(|rule| rule.abort_after_days.is_none()) {
             return Ok(true);
         }
-        let (mut from, mut after_upload) = (ListFrom::Start, None);
+        let mut from = ListFrom::Start;
+        let mut after_upload = None;
         loop {
-            let (bucket, prefix, delimiter) = (self.bucket, String::new(), None);
+            let bucket = self.bucket;
+            let prefix = String::new();
+            let delimiter = None;
             let query = queries::Uploads { bucket, prefix, delimiter, from, after_upload, limit: PAGE_LEN };
             let ListingPage { entries, more } = self.node.client().read(self.group, query).await?;
             let mut last = None;

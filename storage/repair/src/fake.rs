@@ -236,7 +236,8 @@ impl MetaService for FakeRepairCluster {
         if self.unresponsive_groups.lock().contains(&group) {
             return ready(Err(ServiceError::Unavailable)).boxed();
         }
-        let (known, deleted) = (self.referenced.lock(), self.deleted.lock());
+        let known = self.referenced.lock();
+        let deleted = self.deleted.lock();
         let referenced = |hashes: Vec<[u8; 32]>| {
             self.lookup_sizes.lock().push(hashes.len());
             hashes.iter().map(|hash| known.contains(hash)).collect()

@@ -163,7 +163,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_hard_disk_gets_each_pending_hint_once_and_delays_collection_only_while_it_responds() {
-        let (fake, hints) = (FakeRepairNode::with_one_row(), GarbageHintSender::default());
+        let fake = FakeRepairNode::with_one_row();
+        let hints = GarbageHintSender::default();
         let disk = fake.disk(disk_id(1));
         *disk.time_per_hint.lock() = Duration::from_millis(8);
         let ids: Vec<_> =
@@ -186,7 +187,8 @@ mod tests {
     #[test]
     fn pending_hints_are_bounded_and_shared_between_disks() {
         let ids: Vec<_> = (0..4).map(|number| ChunkId::from_content(GroupId(1), &[number])).collect();
-        let (mut pending, disks) = (PendingHints::default(), [1, 2, 3].map(|number| DiskId([number; 16])));
+        let mut pending = PendingHints::default();
+        let disks = [1, 2, 3].map(|number| DiskId([number; 16]));
         assert_eq!(disks.map(|disk| pending.add_bounded(disk, &ids, 6)), [0, 2, 4]);
         assert_eq!(disks.map(|disk| pending.next_batch(disk).len()), [2, 2, 2]);
         pending.remove(disks[0], &ids);

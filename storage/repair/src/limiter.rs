@@ -41,7 +41,8 @@ struct LimiterState {
 impl RepairLimiter {
     /// Creates a rate limiter that starts at `max_rate`. Both rates are in bytes per second.
     pub fn new(min_rate: u64, max_rate: u64) -> Self {
-        let (min_rate, max_rate) = (min_rate.min(max_rate).max(1) as f64, max_rate.max(1) as f64);
+        let min_rate = min_rate.min(max_rate).max(1) as f64;
+        let max_rate = max_rate.max(1) as f64;
         let state = LimiterState {
             rate: max_rate,
             next_start: Instant::now(),

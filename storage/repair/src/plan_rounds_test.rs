@@ -116,7 +116,8 @@ impl RoundsModel {
     }
 
     fn apply_event(&mut self, event: RoundsEvent) {
-        let (current, removed_guard) = (self.rounds().current, self.removed_guard);
+        let current = self.rounds().current;
+        let removed_guard = self.removed_guard;
         let has_guard = |guard| removed_guard != Some(guard);
         match (event, self.candidate) {
             (LearnRound, _) => self.known_round = current,

@@ -18,7 +18,8 @@ pub async fn rebuild_from_damaged_copies(
     disks: Vec<Arc<dyn RepairService>>,
     chunk: ChunkId,
 ) -> Result<Vec<Bytes>, DiskError> {
-    let (mut sources, mut copies) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut copies = Vec::new();
     for disk in disks {
         if let Some(copy) = inspect_copy(&*disk, chunk).await {
             sources.push(disk);

@@ -204,7 +204,8 @@ impl DiskScan {
         }
         let node = self.node.clone();
         let change_count = node.generation();
-        let (mut retries, mut furthest) = (0, None);
+        let mut retries = 0;
+        let mut furthest = None;
         while !self.skipped_groups.is_empty() {
             let position = self.skipped_groups.iter().min().copied();
             (retries, furthest) = if position > furthest { (0, position) } else { (retries + 1, furthest) };
@@ -343,7 +344,8 @@ impl DiskScan {
             }
         }
         by_disk.remove(&self.disk);
-        let (mut missing, mut unknown) = (HashSet::new(), HashSet::new());
+        let mut missing = HashSet::new();
+        let mut unknown = HashSet::new();
         for (disk, chunks) in by_disk {
             // If the disk is down, its return triggers another check.
             let Some(assigned_disk) = self.node.repair_disk(disk) else {

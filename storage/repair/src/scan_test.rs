@@ -76,7 +76,8 @@ fn sleep_wall_clock(ms: u64) {
 #[tokio::test(start_paused = true)]
 async fn an_unresponsive_group_does_not_block_other_groups() {
     let mut fixture = scan_fixture(1);
-    let (unresponsive, other) = (fixture.put(1, b"of a silent group").await, fixture.put(2, b"of another").await);
+    let unresponsive = fixture.put(1, b"of a silent group").await;
+    let other = fixture.put(2, b"of another").await;
     fixture.node.cluster.unresponsive_groups.lock().insert(GroupId(1));
     assert_eq!(fixture.scan_twice(false).await, [false; 2], "the scan is incomplete");
     assert!(fixture.has_chunk(unresponsive) && !fixture.has_chunk(other));
@@ -88,7 +89,8 @@ async fn an_unresponsive_group_does_not_block_other_groups() {
 #[tokio::test(start_paused = true)]
 async fn a_scan_resumes_a_group_that_responds_again() {
     let mut fixture = scan_fixture(1);
-    let (unresponsive, other) = (fixture.put(1, b"of a silent group").await, fixture.put(2, b"of another").await);
+    let unresponsive = fixture.put(1, b"of a silent group").await;
+    let other = fixture.put(2, b"of another").await;
     fixture.node.cluster.unresponsive_groups.lock().insert(GroupId(1));
     let node = fixture.node.clone();
     tokio::spawn(async move {
@@ -119,7 +121,8 @@ async fn chunks_with_future_timestamps_are_still_collected_and_checked() {
     // Let recent chunks count as fresh.
     fixture.scan.map_propagated_ms = 0;
     fixture.ahead_ms.store(3_600_000, Ordering::Relaxed);
-    let (live, garbage) = (fixture.put(1, b"in use").await, fixture.put(2, b"in no use").await);
+    let live = fixture.put(1, b"in use").await;
+    let garbage = fixture.put(2, b"in no use").await;
     fixture.node.cluster.referenced.lock().insert(live.hash);
     fixture.ahead_ms.store(0, Ordering::Relaxed);
     // The first scan resets the timestamps.

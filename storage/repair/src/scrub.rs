@@ -165,11 +165,13 @@ pub async fn scrub_disk(
 async fn wait_for_round(scrubber: &DiskScrubber, store: &ChunkStore) -> UnixMillis {
     loop {
         let delay = {
-            let (stored_bytes, mut progress) = (store.usage().bytes, scrubber.progress.lock());
+            let stored_bytes = store.usage().bytes;
+            let mut progress = scrubber.progress.lock();
             if let Some(started) = progress.started_ms {
                 return started;
             }
-            let (finished_ms, now) = (progress.finished_ms, now_ms());
+            let finished_ms = progress.finished_ms;
+            let now = now_ms();
             let delay = ScrubSchedule::new(finished_ms, now, stored_bytes).delay_until_round();
             if delay.is_zero() {
                 *progress = ScrubProgress { started_ms: Some(now), finished_ms, ..ScrubProgress::default() };
@@ -260,7 +262,8 @@ async fn scrub_piece(
         metrics::counter!("cairn_scrub_corrupt_total", "disk" => disk.to_string()).increment(1);
         queue_for_repair(node, id).await;
     }
-    let (mut is_corrupt, mut bytes_read) = (damage.is_some(), f64::from(info.len));
+    let mut is_corrupt = damage.is_some();
+    let mut bytes_read = f64::from(info.len);
     if let Some(scheme) = sampled_scheme(id, round_started_ms).filter(|_| !is_corrupt && info.condemned_ms.is_none()) {
         is_corrupt = has_stripe_mismatch(node, disk, id.chunk_id(), scheme).await;
         bytes_read += f64::from(info.len) * scheme.data_shards() as f64;
@@ -281,7 +284,8 @@ async fn scrub_until_save(
 ) -> Result<bool, DiskError> {
     let save_at = Instant::now() + SAVE_INTERVAL;
     while Instant::now() < save_at {
-        let (started, listing_store) = (Instant::now(), store.clone());
+        let started = Instant::now();
+        let listing_store = store.clone();
         let mut cursor = {
             let mut progress = scrubber.progress.lock();
             if progress.cursor.is_none() {
@@ -337,7 +341,8 @@ async fn finish_round(disk: DiskId, scrubber: &DiskScrubber, round_started_ms: U
     };
     let mut progress = scrubber.progress.lock();
     if progress.started_ms == Some(round_started_ms) {
-        let (checked, corrupt) = (progress.checked, progress.corrupt + damaged_ranges);
+        let checked = progress.checked;
+        let corrupt = progress.corrupt + damaged_ranges;
         *progress = ScrubProgress { finished_ms: Some(now_ms()), checked, corrupt, ..ScrubProgress::default() };
         tracing::info!(%disk, checked, corrupt, "scrub finished");
     }
@@ -357,7 +362,9 @@ mod tests {
 
     /// Scrubs a disk after applying `inject_damage`. Returns the reported chunks and the time elapsed on the paused clock.
     async fn scrub_after_damage(inject_damage: impl FnOnce(&SimDisk)) -> (Vec<[u8; 32]>, Duration) {
-        let (dir, disk, node) = (StoreDirectory::new(), SimDisk::new(1), FakeRepairNode::new(1));
+        let dir = StoreDirectory::new();
+        let disk = SimDisk::new(1);
+        let node = FakeRepairNode::new(1);
         let options = ChunkStoreOptions {
             reserve_bytes: 0,
             segments: Some(Arc::new(disk.clone())),
@@ -370,13 +377,15 @@ mod tests {
         inject_damage(&disk);
         let scrubber = DiskScrubber::open(dir.path());
         scrubber.request_round();
-        let (round_started_ms, started) = (wait_for_round(&scrubber, &store).await, Instant::now());
+        let round_started_ms = wait_for_round(&scrubber, &store).await;
+        let started = Instant::now();
         let mut unreadable_streak = 0;
         while scrub_until_save(&*node, disk_id(1), &store, &scrubber, round_started_ms, &mut unreadable_streak)
             .await
             .unwrap()
         {}
-        let (elapsed, status) = (started.elapsed(), scrubber.status(0));
+        let elapsed = started.elapsed();
+        let status = scrubber.status(0);
         let damaged = node.cluster.queued_as_damaged.lock().clone();
         assert_eq!(
             (status.started_ms, status.checked, status.corrupt),
@@ -405,7 +414,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_scrub_finishes_although_it_restarts_every_few_chunks() {
-        let (dir, disk, node) = (StoreDirectory::new(), SimDisk::new(1), FakeRepairNode::new(1));
+        let dir = StoreDirectory::new();
+        let disk = SimDisk::new(1);
+        let node = FakeRepairNode::new(1);
         let options =
             ChunkStoreOptions { reserve_bytes: 0, segments: Some(Arc::new(disk)), ..ChunkStoreOptions::default() };
         let store = ChunkStore::open(dir.path(), options).unwrap();
@@ -428,7 +439,8 @@ mod tests {
 
     #[test]
     fn each_stripe_is_decoded_by_one_shard_in_one_of_sixteen_rounds() {
-        let (scheme, chunk) = (ErasureScheme::new(4, 2).unwrap(), ChunkId::from_content(GroupId(1), b"x"));
+        let scheme = ErasureScheme::new(4, 2).unwrap();
+        let chunk = ChunkId::from_content(GroupId(1), b"x");
         let pieces: Vec<_> = scheme.shards().map(|shard| chunk.with_shard(shard)).chain([chunk]).collect();
         let rounds = (0..STRIPE_SAMPLE_RATIO)
             .flat_map(|round_started_ms| pieces.iter().filter_map(move |id| sampled_scheme(*id, round_started_ms)));

@@ -57,7 +57,9 @@ mod tests {
     /// Returns the hours between the ends of the rounds of 52 weeks. `achieved` maps an hour to the fraction of the
     /// planned rate that the scrub gets in it.
     fn round_intervals(stored: u64, achieved: fn(u64) -> f64) -> Vec<u64> {
-        let (mut finished, mut unread, mut intervals) = (0, 0u64, Vec::new());
+        let mut finished = 0;
+        let mut unread = 0u64;
+        let mut intervals = Vec::new();
         for hour in 0..13 * FOUR_WEEKS_HOURS {
             let schedule = ScrubSchedule::new(Some(finished * HOUR_MS), hour * HOUR_MS, stored);
             if unread == 0 && schedule.delay_until_round().is_zero() {

@@ -61,7 +61,10 @@ pub async fn mark_and_sweep(
         drop(node.client().submit(group, Command::Nothing).await?);
         (referenced, grace_ms) = query_references(node, group, pieces).await?;
     }
-    let (mut to_touch, mut to_mark, mut to_sweep, mut damaged) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut to_touch = Vec::new();
+    let mut to_mark = Vec::new();
+    let mut to_sweep = Vec::new();
+    let mut damaged = Vec::new();
     let mut marked_bytes = 0;
     for ((id, info, damage), referenced) in pieces.iter().zip(&referenced) {
         let len = u64::from(info.len);

@@ -94,7 +94,8 @@ impl RepairReservation<'_> {
 
 impl Drop for RepairReservation<'_> {
     fn drop(&mut self) {
-        let (mut usage, step) = (self.budget.usage.lock(), self.initial_bytes / 2);
+        let mut usage = self.budget.usage.lock();
+        let step = self.initial_bytes / 2;
         usage.limit = match self.started.elapsed() > TARGET_LATENCY {
             true => usage.limit.saturating_sub(step),
             false => (usage.limit + step).min(self.budget.node_budget.capacity / 2),
@@ -112,7 +113,8 @@ mod tests {
 
     /// Sends chunks over a link that takes `per_chunk` for each, and returns the most that were queued at once.
     async fn longest_queue(budgets: usize, per_chunk: Duration) -> u32 {
-        let (node_budget, link) = (NodeRepairBudget::new(), tokio::sync::Mutex::new(()));
+        let node_budget = NodeRepairBudget::new();
+        let link = tokio::sync::Mutex::new(());
         let budgets: Vec<_> = (0..budgets).map(|_| RepairTaskBudget::new(&node_budget)).collect();
         let transfer = async |number: usize| {
             let _reservation = budgets[number % budgets.len()].reserve(8 << 20).await;

@@ -201,7 +201,8 @@ impl KeyBuilder {
     }
 
     pub fn annotation_holder_count(&self, set: VersionId) -> DbKey {
-        let (index, position) = (set.log_index.to_be_bytes(), set.position.to_be_bytes());
+        let index = set.log_index.to_be_bytes();
+        let position = set.position.to_be_bytes();
         self.table_key(MetaTable::HistoryRecords, &[&[HistoryRecordKind::SharedSet as u8], &index, &position])
     }
 }

@@ -290,7 +290,8 @@ impl KeyBuilder {
 
     /// The database key of a noncurrent version or a delete marker.
     pub fn noncurrent_version(&self, bucket: BucketId, key: &[u8], version: VersionId) -> DbKey {
-        let (index, position) = ((!version.log_index).to_be_bytes(), (!version.position).to_be_bytes());
+        let index = (!version.log_index).to_be_bytes();
+        let position = (!version.position).to_be_bytes();
         self.build_key(MetaCf::Versions, &[&bucket.0.to_be_bytes(), &escape_key(key), &KEY_END, &index, &position])
     }
 

@@ -55,7 +55,8 @@ impl KeyBuilder {
 
     /// The database key of an entry. These keys sort by object key, and then oldest version first.
     pub fn queue_entry(&self, queue: ReplicationQueueId, generation: u64, key: &str, version: VersionId) -> DbKey {
-        let (generation, key) = (generation.to_be_bytes(), escape_key(key.as_bytes()));
+        let generation = generation.to_be_bytes();
+        let key = escape_key(key.as_bytes());
         self.queue_key(queue, &[&[ENTRY_TAG], &generation, &key, &KEY_END, &version_bytes(version)])
     }
 
@@ -89,7 +90,8 @@ impl KeyBuilder {
     }
 
     fn queue_key(&self, queue: ReplicationQueueId, parts: &[&[u8]]) -> DbKey {
-        let (bucket, created) = (queue.bucket.0.to_be_bytes(), version_bytes(queue.created));
+        let bucket = queue.bucket.0.to_be_bytes();
+        let created = version_bytes(queue.created);
         self.table_key(MetaTable::ReplicationRecords, &[&bucket, &created, &[queue.number], &parts.concat()])
     }
 

@@ -51,7 +51,8 @@ impl KeyBuilder {
     }
 
     pub fn ledger_annotation_set(&self, bucket: BucketId, set: VersionId) -> DbKey {
-        let (index, position) = (set.log_index.to_be_bytes(), set.position.to_be_bytes());
+        let index = set.log_index.to_be_bytes();
+        let position = set.position.to_be_bytes();
         self.table_key(MetaTable::Ledger, &[&bucket.0.to_be_bytes(), &[3], &index, &position])
     }
 

@@ -14,7 +14,8 @@ use cairn_storage_base::types::{
 
 /// Returns a Raft group id and a lookup query for the object whose key is `number`.
 pub fn object_query(number: usize) -> (GroupId, ObjectQuery) {
-    let (bucket, key) = (BucketId(1), number.to_string());
+    let bucket = BucketId(1);
+    let key = number.to_string();
     (GroupId(1), ObjectQuery { bucket, key, which: VersionSelector::Current, wanted: ByteSelection::All, limit: 1 })
 }
 
@@ -22,20 +23,25 @@ const ETAG: ETag = ETag { md5: [0; 16], parts: None };
 
 /// Returns a null version without attributes.
 pub fn null_version(size: u64, body: StoredBody) -> VersionRecord {
-    let (version, owner, attributes) = (VersionId::default(), UserId::default(), ObjectAttributes::default());
+    let version = VersionId::default();
+    let owner = UserId::default();
+    let attributes = ObjectAttributes::default();
     VersionRecord { version, modified_ms: 0, size, etag: ETAG, checksum: None, owner, attributes, body, null: true }
 }
 
 /// Returns an unconditional write of an object without attributes.
 pub fn put_command(bucket: BucketId, key: impl Into<String>, size: u64, body: NewBody) -> Command {
-    let (key, condition, owner) = (key.into(), WriteCondition::Always, UserId::default());
+    let key = key.into();
+    let condition = WriteCondition::Always;
+    let owner = UserId::default();
     let attributes = ObjectAttributes::default();
     Command::PutObject { bucket, key, condition, owner, size, etag: ETAG, checksum: None, attributes, body }
 }
 
 /// Returns the heartbeat of a disk that is up, with five chunks that are in place.
 pub fn disk_heartbeat_state(id: DiskId, capacity: u64, free: u64) -> DiskHeartbeatState {
-    let (lives, ended) = (Vec::new(), Vec::new());
+    let lives = Vec::new();
+    let ended = Vec::new();
     DiskHeartbeatState {
         id,
         lives,

@@ -64,13 +64,15 @@ fn run_with_seed(target: &FuzzTarget, inputs: u64, seed: u64) {
             }
             Ok(false) => {}
             Err(cause) => {
-                let (name, text) = (target.name, input.escape_ascii());
+                let name = target.name;
+                let text = input.escape_ascii();
                 eprintln!("{name}: CAIRN_FUZZ_SEED={seed}, input {number}: b\"{text}\"");
                 panic::resume_unwind(cause);
             }
         }
     }
-    let (name, seconds) = (target.name, started_at.elapsed().as_secs_f64());
+    let name = target.name;
+    let seconds = started_at.elapsed().as_secs_f64();
     eprintln!("{name}: {inputs} inputs in {seconds:.1} s, {valid} of them valid, CAIRN_FUZZ_SEED={seed}");
     assert!(inputs < 1_000 || (inputs / 100..inputs).contains(&valid), "{name}: {valid} of {inputs} inputs are valid");
 }

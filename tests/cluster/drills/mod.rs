@@ -118,7 +118,8 @@ impl OperatorDrill {
             eprintln!("skipped: a file system image cannot be mounted here");
             return None;
         };
-        let (s3, rng) = (site.cluster.s3(), StdRng::seed_from_u64(seed));
+        let s3 = site.cluster.s3();
+        let rng = StdRng::seed_from_u64(seed);
         if restore.is_none() {
             s3.create_bucket(BUCKET).await;
         }
@@ -274,7 +275,8 @@ impl OperatorDrill {
 
     /// Compares the status with the oracle, and returns the status.
     async fn check_status(&self) -> Value {
-        let (mut pieces, running) = (PieceOracle::default(), self.site.members_in_state(DrillNodeState::Running));
+        let mut pieces = PieceOracle::default();
+        let running = self.site.members_in_state(DrillNodeState::Running);
         let scan = |pieces: &mut PieceOracle| {
             for at in &running {
                 for path in segment_files(&self.site.members[*at].directory()) {

@@ -76,7 +76,8 @@ impl DrillNode {
             let Ok(file) = File::options().read(true).write(true).open(path) else { continue };
             for extent in data_extents(&file).into_iter().filter(|extent| extent.end - extent.start > 64 << 10).take(4)
             {
-                let (offset, mut byte) = (rng.random_range(extent.start + (16 << 10)..extent.end), [0]);
+                let offset = rng.random_range(extent.start + (16 << 10)..extent.end);
+                let mut byte = [0];
                 if file.read_exact_at(&mut byte, offset).is_ok() {
                     file.write_all_at(&[byte[0] ^ 1], offset).expect("a bit is flipped");
                 }
@@ -148,7 +149,8 @@ impl DrillSite {
         let identity = || serde_json::from_slice::<Value>(&fs::read(volume.path.join("disk/cairn.json")).ok()?).ok();
         eventually("the node has joined", START_TIMEOUT, async || identity().is_some()).await;
         let identity = identity()?;
-        let (node_id, disk_id) = (identity["node"].to_string(), identity["disk"].as_str()?.to_owned());
+        let node_id = identity["node"].to_string();
+        let disk_id = identity["disk"].as_str()?.to_owned();
         self.members.push(DrillNode { state: DrillNodeState::Running, node_id, disk_id, volume });
         Some(())
     }

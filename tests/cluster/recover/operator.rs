@@ -82,8 +82,8 @@ async fn in_full_the_last_node_is_not_ready_and_its_status_says_where_to_recover
     others.iter().for_each(|node| cluster.kill(*node));
     let health = format!("http://127.0.0.1:{}/v1/health", cluster.nodes[last].rpc_port);
     eventually("the leader is not ready", WAIT_TIMEOUT, async || !responds_ok(&health).await).await;
-    let (address, paths) =
-        (cluster.addresses()[last].clone(), [last, others[0], others[1]].map(|node| disk_path(&cluster, node)));
+    let address = cluster.addresses()[last].clone();
+    let paths = [last, others[0], others[1]].map(|node| disk_path(&cluster, node));
     let step = format!("stop the node at {address}, run `cairn recover {}`", path_str(&paths[0]));
     wait_for_status_text(&cluster.url(), &["is unavailable", &step, path_str(&paths[1]), path_str(&paths[2])]).await;
 

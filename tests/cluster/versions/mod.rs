@@ -79,8 +79,8 @@ impl VersionsWorkload {
             client.await.expect("the client task does not panic");
         }
         for value in retry_until_ok(async || shared.list_values().await).await {
-            let (release, remove) =
-                (VersionAction::Hold { value, on: false }, VersionAction::Remove { value, bypass: true });
+            let release = VersionAction::Hold { value, on: false };
+            let remove = VersionAction::Remove { value, bypass: true };
             for action in [VersionAction::Read(value), VersionAction::ReadTag(value), release, remove] {
                 retry_until_ok(async || shared.perform_and_record(action).await).await;
             }

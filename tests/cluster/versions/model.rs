@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn the_deletion_of_a_locked_version_is_detected() {
-        let (hold, remove) = (Hold { value: 2, on: true }, Remove { value: 2, bypass: true });
+        let hold = Hold { value: 2, on: true };
+        let remove = Remove { value: 2, bypass: true };
         assert!(is_linearizable(&[(remove, Some(Succeeded)), (ReadCurrent, Some(Observed(1)))]));
         assert!(!is_linearizable(&[(Remove { value: 2, bypass: false }, Some(Succeeded))]));
         assert!(!is_linearizable(&[(hold, Some(Succeeded)), (remove, Some(Succeeded))]));

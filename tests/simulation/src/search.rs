@@ -65,7 +65,8 @@ pub fn run(arguments: &SimulationArguments) -> ExitCode {
     let is_search = arguments.seeds.is_some() || arguments.time.is_some();
     let count = arguments.seeds.unwrap_or(if is_search { u64::MAX } else { 1 });
     let seeds = Mutex::new((0..count).map(|offset| arguments.seed.wrapping_add(offset)));
-    let (totals, started) = (Mutex::new(SearchTotals::default()), Instant::now());
+    let totals = Mutex::new(SearchTotals::default());
+    let started = Instant::now();
     let next_seed = || {
         let is_late = arguments.time.is_some_and(|time| started.elapsed() >= time);
         seeds.lock().next().filter(|_| !(is_late || (arguments.fail_fast && totals.lock().failed > 0)))
@@ -109,7 +110,8 @@ impl SearchTotals {
 }
 
 fn run_seed(seed: u64, prints_history: bool) -> RunOutcome {
-    let (temporary, started) = (tempdir(), Instant::now());
+    let temporary = tempdir();
+    let started = Instant::now();
     let parent = temporary.path().canonicalize().expect("a directory");
     let directory = parent.join("_".repeat(
         PATH_LEN.checked_sub(parent.as_os_str().len() + 1).expect("CAIRN_TEST_MEMORY or TMPDIR is under 50 bytes long")

@@ -40,6 +40,7 @@ fn each_text_has_a_row_and_each_row_is_used() {
     collect_texts(Path::new(GATEWAY_DIRECTORY), &mut used);
     let rows: BTreeSet<String> =
         TRANSLATIONS_TSV.lines().filter_map(|line| Some(line.split_once('\t')?.0.to_owned())).collect();
-    let (missing, unused): (Vec<_>, Vec<_>) = (used.difference(&rows).collect(), rows.difference(&used).collect());
+    let missing: Vec<_> = used.difference(&rows).collect();
+    let unused: Vec<_> = rows.difference(&used).collect();
     assert!(missing.is_empty() && unused.is_empty(), "without a row: {missing:#?}\nnot used: {unused:#?}");
 }

@@ -136,7 +136,9 @@ impl<'a> AffectedSearch<'a> {
     }
 
     async fn search_versions(&mut self, from: ListFrom, after: Option<VersionSelector>) -> Result<NextCursor, S3Error> {
-        let (bucket, prefix, delimiter) = (self.bucket.id, String::new(), None);
+        let bucket = self.bucket.id;
+        let prefix = String::new();
+        let delimiter = None;
         let query = queries::Versions { bucket, prefix, delimiter, from, after, limit: PAGE_SIZE };
         let ListingPage { entries, more } = self.query(query).await?;
         let mut cursor = None;
@@ -196,7 +198,9 @@ impl<'a> AffectedSearch<'a> {
     }
 
     async fn search_uploads(&mut self, from: ListFrom, after_upload: Option<UploadId>) -> Result<NextCursor, S3Error> {
-        let (bucket, prefix, delimiter) = (self.bucket.id, String::new(), None);
+        let bucket = self.bucket.id;
+        let prefix = String::new();
+        let delimiter = None;
         let query = queries::Uploads { bucket, prefix, delimiter, from, after_upload, limit: MAX_QUERIES as u32 };
         let ListingPage { entries, more } = self.query(query).await?;
         let mut cursor = None;

@@ -123,7 +123,9 @@ pub async fn early_collection_report(client: &Client, start_sweep: bool) -> Resu
     let states = join_all(map.metadata_groups().map(|group| client.read(group, garbage::State { manifests: vec![] })));
     let (sweeps, states) = tokio::join!(sweeps, states);
 
-    let (mut blockers, mut groups, mut disks) = (Vec::new(), Vec::new(), Vec::new());
+    let mut blockers = Vec::new();
+    let mut groups = Vec::new();
+    let mut disks = Vec::new();
     for (DiskEntry { id, node, .. }, sweep) in members.into_iter().zip(sweeps) {
         let mut voters = map.metadata_groups().filter_map(|group| map.group(group)).flat_map(|group| &group.replicas);
         if sweep.is_none() && voters.any(|(_, disk)| disk == id) {

@@ -115,8 +115,8 @@ async fn change_user_quota(
 
 async fn user_quota_report(client: &Client, user: UserId, name: &str) -> Result<UserQuota, S3Error> {
     let group_shares = shares::read_all_shares(client, user).await?;
-    let (quota, UsageAmount { objects, bytes }) =
-        (group_shares.iter().flatten().next().map(|share| share.quota), shares::total_usage(&group_shares));
+    let quota = group_shares.iter().flatten().next().map(|share| share.quota);
+    let UsageAmount { objects, bytes } = shares::total_usage(&group_shares);
     let usage = quota.map(|quota| {
         (shares::is_usage_counted(&group_shares, quota), BucketUsage { quota, bytes, objects, counts_from: None })
     });

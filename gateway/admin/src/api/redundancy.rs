@@ -60,8 +60,8 @@ pub async fn change_layout_setting(
     for () in config::map_change_attempts() {
         let map = config::read_newest_map(client).await?;
         let new_map = map_with_setting(&map, setting).map_err(aborted)?;
-        let (object_bytes, spaces) =
-            (sum_object_bytes(client, &map).await?, capacity::load_disk_spaces(client, &map).await?);
+        let object_bytes = sum_object_bytes(client, &map).await?;
+        let spaces = capacity::load_disk_spaces(client, &map).await?;
         let is_unchanged = new_map == map;
         let starts_ranges = new_map.layout.uses_ranges() && !map.layout.uses_ranges();
         let moved_fraction = if starts_ranges { cairn_storage_balance::estimate_moved_fraction(&map) } else { 0.0 };
@@ -167,7 +167,8 @@ fn check_parity(failures: u8, form: StorageForm, advice: &str) -> Result<(), Str
 fn estimate_move_cost(map: &ClusterMap, new_map: &ClusterMap, object_bytes: u64, moved_fraction: f64) -> MoveEstimate {
     let on_disks =
         |map: &ClusterMap| (object_bytes as f64 * storage_overhead(map, map.layout.form_for(u32::MAX))) as u64;
-    let (bytes_before, bytes_after) = (on_disks(map), on_disks(new_map));
+    let bytes_before = on_disks(map);
+    let bytes_after = on_disks(new_map);
     if map.layout.scheme() != new_map.layout.scheme() {
         // Each chunk's old form is released as soon as its new one is complete.
         return MoveEstimate {
@@ -247,7 +248,8 @@ mod tests {
 
     #[test]
     fn the_current_value_changes_nothing_and_ranges_are_permanent() {
-        let (coded, old) = (erasure_coded_map(), ClusterMap { layout: DataLayout::default(), ..erasure_coded_map() });
+        let coded = erasure_coded_map();
+        let old = ClusterMap { layout: DataLayout::default(), ..erasure_coded_map() };
         for (map, values) in [(&coded, ["ranges", "4+2"]), (&old, ["rendezvous", "copies"])] {
             for (name, value) in ["placement", "redundancy"].into_iter().zip(values) {
                 assert_eq!(try_setting(map, name, value).as_ref(), Ok(map));
@@ -258,7 +260,8 @@ mod tests {
 
     #[test]
     fn the_estimate_needs_free_space_only_for_growth_or_for_moving_ranges() {
-        let (coded, mut copies) = (erasure_coded_map(), erasure_coded_map());
+        let coded = erasure_coded_map();
+        let mut copies = erasure_coded_map();
         copies.layout.shards = None;
         let old = ClusterMap { layout: DataLayout::default(), ..erasure_coded_map() };
         let moving = |moved_bytes, bytes_before, bytes_after, needed_free| MoveEstimate {

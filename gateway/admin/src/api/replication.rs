@@ -34,7 +34,8 @@ const PROBE_SPACING: Duration = Duration::from_millis(20);
 pub(super) const METRICS_MAX_PROBE_AGE: Duration = Duration::from_secs(5 * 60);
 
 pub(super) async fn replication_report(gateway: Gateway, pass: AuthorizedPass) -> SortedJson<ReplicationReport> {
-    let (client, targets) = (gateway.client(pass), &gateway.settings().replication);
+    let client = gateway.client(pass);
+    let targets = &gateway.settings().replication;
     let (buckets, complete) = collect_backlogs(client, targets, Duration::ZERO).await;
     let targets = targets.all().iter().cloned();
     let targets = targets
@@ -96,7 +97,8 @@ pub(super) async fn collect_backlogs(
         .metadata_groups()
         .map(|group| timeout(GROUP_TIMEOUT, load_destination_facts(client, group)))
         .collect();
-    let (mut facts, mut is_complete) = (Vec::new(), true);
+    let mut facts = Vec::new();
+    let mut is_complete = true;
     for response in join_all(queries).await {
         if let Ok(Ok(group_facts)) = response {
             facts.extend(group_facts);
@@ -122,7 +124,8 @@ struct DestinationFacts {
 
 async fn load_destination_facts(client: &Client, group: GroupId) -> Result<Vec<DestinationFacts>, S3Error> {
     // The audits are read last, so that an entry that is refused in between appears in one of the two.
-    let (backlogs, level) = (client.read(group, queries::Backlogs {}).await?, client.level());
+    let backlogs = client.read(group, queries::Backlogs {}).await?;
+    let level = client.level();
     let audits = if level >= ClusterLevel::V5 && !backlogs.is_empty() {
         client.read(group, queries::Audits {}).await?
     } else {
@@ -170,7 +173,8 @@ async fn probe_and_render_queue(
     targets: &ReplicationTargets,
     max_probe_age: Duration,
 ) -> ReplicationQueue {
-    let (queue, audit) = (render_queue(facts, targets, &DestinationState::Plausible), &facts.audit);
+    let queue = render_queue(facts, targets, &DestinationState::Plausible);
+    let audit = &facts.audit;
     if let Some(comparer) = targets.comparer().filter(|_| !audit.disabled || queue.entries > 0) {
         let state = comparer.probe_approval(facts.group, &queue.bucket, audit, max_probe_age).await;
         if state != DestinationState::Plausible {
@@ -191,8 +195,10 @@ fn render_queue(
     targets: &ReplicationTargets,
     target_state: &DestinationState,
 ) -> ReplicationQueue {
-    let (bucket, target) = (&backlog.bucket_name, &backlog.destination.target);
-    let (failed, is_allowed) = (backlog.failed.saturating_add(audit.refused), targets.allows_bucket(target, bucket));
+    let bucket = &backlog.bucket_name;
+    let target = &backlog.destination.target;
+    let failed = backlog.failed.saturating_add(audit.refused);
+    let is_allowed = targets.allows_bucket(target, bucket);
     let last_error = match target_state {
         _ if !is_allowed => {
             Some(format!("this gateway's replication_allow setting does not let {bucket} use the target {target}"))

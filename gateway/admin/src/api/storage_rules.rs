@@ -42,7 +42,8 @@ pub(super) async fn put_rules(
 /// # Errors
 /// `NoSuchBucket`, `InternalError` if the stored rules are malformed, or the error of a Raft group that does not respond.
 pub async fn load_bucket_rules(gateway: &Gateway, pass: AuthorizedPass, bucket: &str) -> Result<StorageRules, S3Error> {
-    let (entry, client) = (find_active_bucket(gateway.client(pass), bucket).await?, gateway.client(pass));
+    let entry = find_active_bucket(gateway.client(pass), bucket).await?;
+    let client = gateway.client(pass);
     let settings = client.read(entry.group, queries::BucketSettings { bucket: entry.id }).await?;
     let rules = settings
         .get(BucketSetting::StorageRules)
@@ -74,7 +75,8 @@ pub async fn store_bucket_rules(
     rules: &BucketStorageRules,
 ) -> Result<(), S3Error> {
     check_level(gateway.cluster_level())?;
-    let (entry, text) = (find_active_bucket(gateway.client(pass), bucket).await?, encode_body(rules));
+    let entry = find_active_bucket(gateway.client(pass), bucket).await?;
+    let text = encode_body(rules);
     let value = (!rules.rules().is_empty()).then(|| text.clone().into());
     let command = Command::SetBucketSetting { bucket: entry.id, setting: BucketSetting::StorageRules, value };
     match gateway.client(pass).submit(entry.group, command).await? {

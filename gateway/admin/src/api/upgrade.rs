@@ -33,6 +33,7 @@ fn render_survey(survey: &LevelSurvey) -> UpgradeReport {
         let (supported_level, required_level) = levels.map(|(supported, required)| (supported.0, required.0)).unzip();
         NodeLevels { id: node.id.0, address: node.address.clone(), supported_level, required_level }
     };
-    let (nodes, blockers) = (survey.nodes.iter().map(node).collect(), survey.blockers(ClusterLevel::NEWEST));
+    let nodes = survey.nodes.iter().map(node).collect();
+    let blockers = survey.blockers(ClusterLevel::NEWEST);
     UpgradeReport { level: survey.level.0, newest_level: ClusterLevel::NEWEST.0, nodes, blockers }
 }

@@ -62,8 +62,9 @@ fn build_entry_filter(request: &ConsoleRequest) -> impl Fn(&Value) -> bool + use
 }
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let (pass, audit, title) =
-        (authorize_admin_action(request, AUDIT_LOG)?, &request.gateway.settings().audit, t("Audit log").to_owned());
+    let pass = authorize_admin_action(request, AUDIT_LOG)?;
+    let audit = &request.gateway.settings().audit;
+    let title = t("Audit log").to_owned();
     let Some(has_files) = audit.has_files() else {
         let content = html! {
             h1 { (title) }

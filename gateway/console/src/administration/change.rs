@@ -31,7 +31,8 @@ fn authorize_change(request: &ConsoleRequest) -> Result<AuthorizedPass, S3Error>
 }
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let (pass, action) = (authorize_change(request)?, request.query_param("action"));
+    let pass = authorize_change(request)?;
+    let action = request.query_param("action");
     let status = api::health_report(&request.gateway, pass).await?;
     let unit = find_requested_unit(request, &status)?;
     let preview = |force| {
@@ -55,7 +56,8 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
         }
         _ => (t("Remove"), t("The node or disk leaves the cluster, and its data is no longer read.")),
     };
-    let (title, back) = (format!("{verb}: {}", unit.title()), console_url("cluster", &[]));
+    let title = format!("{verb}: {}", unit.title());
+    let back = console_url("cluster", &[]);
     let chunks = unit.disks.iter().map(|disk| disk.chunks.unwrap_or(0)).sum();
     let content = html! {
         (render_breadcrumbs(&back, t("Cluster"), &unit.title()))
@@ -95,7 +97,8 @@ fn render_consequences(status: &HealthReport, new_map: &ClusterMap) -> Markup {
     let active: Vec<_> =
         new_map.disks.iter().filter(|disk| disk.state == DiskState::Active && is_up(disk.id)).collect();
     let nodes = active.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
-    let (copies_before, copies_after) = (status.copies, new_map.copy_count() as u64);
+    let copies_before = status.copies;
+    let copies_after = new_map.copy_count() as u64;
     let scheme = new_map.layout.scheme();
     html! {
         dl.outcome {

@@ -262,7 +262,8 @@ pub(super) fn node_address(status: &HealthReport, node: u64) -> &str {
 }
 
 pub(super) fn render_usage_bar(disk: &ReportedDisk) -> Markup {
-    let (used, capacity) = (disk.used.unwrap_or(0), disk.capacity.unwrap_or(0));
+    let used = disk.used.unwrap_or(0);
+    let capacity = disk.capacity.unwrap_or(0);
     html! { @if capacity > 0 {
         progress.full[disk.nearly_full == Some(true)] max=(capacity) value=(used) aria-label=(NodeOrDisk::from_disk(disk).title()) {}
         span.hint { (tf("{used} of {capacity} used", &[("used", &format_size(used)), ("capacity", &format_size(capacity))])) }
@@ -276,7 +277,8 @@ fn render_groups(status: &HealthReport) -> Markup {
         table {
             thead { tr { th { (t("Group")) } th { (t("Leader")) } th { (t("Voters")) } th.number.wide { (t("Buckets")) } th.number.wide { (t("Objects")) } } }
             tbody { @for group in &status.groups {
-                @let (voters, leader) = (&group.voters, group.leader.as_ref().and_then(|leader| status.disk(&leader.disk)));
+                @let voters = &group.voters;
+                 let leader = group.leader.as_ref().and_then(|leader| status.disk(&leader.disk));
                 @let has_ended = |voter: &ReportedReplica| group.ended.iter().any(|ended| ended.replica == voter.replica);
                 @let up = voters.iter().filter(|voter| status.disk(&voter.disk).is_some_and(|disk| disk.up) && !has_ended(voter)).count();
                 tr {
@@ -349,10 +351,8 @@ mod tests {
         let nodes: Vec<_> = (0..30).map(|id| json!({ "id": id, "rack": format!("r{}", id % 3), "up": true })).collect();
         let disk = |id: u64| json!({ "id": format!("d{id}"), "node": id / 12, "state": "active", "up": id != 100, "capacity": 9, "used": 1 });
         let status = status_from_json(json!({ "nodes": nodes, "disks": (0..360).map(disk).collect::<Vec<_>>() }));
-        let (page, advice) = (
-            render_status(Some(&status), ALL_ALLOWED).into_string(),
-            render_advice(&status, ALL_ALLOWED).into_string(),
-        );
+        let page = render_status(Some(&status), ALL_ALLOWED).into_string();
+        let advice = render_advice(&status, ALL_ALLOWED).into_string();
         assert_eq!(["<details", " open>", "Rack r"].map(|part| page.matches(part).count()), [30, 1, 3]);
         assert!(advice.matches("<li>").count() == 1 && advice.contains("Disk d100"), "{advice}");
         assert!(page.len() < 256 << 10, "{}", page.len());

@@ -32,7 +32,8 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
     let call = routes::explain().with_query("bucket", object_params[0].1).with_query("key", object_params[1].1);
     let placement = request.call_api(call.with_query("offset", request.query.get("after").unwrap_or("0"))).await?;
     let status = api::health_report(&request.gateway, authorize_admin_action(request, INSPECT_DATA)?).await?;
-    let (chunks, title) = (&placement.chunks, t("Storage locations").to_owned());
+    let chunks = &placement.chunks;
+    let title = t("Storage locations").to_owned();
     let is_coded = chunks.iter().any(|chunk| chunk.scheme().is_some());
     let (severity, verdict) =
         if is_coded { verdict_on_shards(chunks) } else { verdict_on_copies(chunks, status.copies) };

@@ -52,7 +52,8 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
 }
 
 fn render_grant(grant: &GrantDetails) -> Markup {
-    let (bucket, key) = (&grant.bucket, &grant.key);
+    let bucket = &grant.bucket;
+    let key = &grant.key;
     html! {
         li {
             span {

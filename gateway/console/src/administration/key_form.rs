@@ -99,7 +99,8 @@ pub(super) fn parse_bucket_scope(form: &RequestParams) -> Result<Option<BucketSc
 /// Creates the posted key for the user that the parameters `user` name, or for the caller. Returns the result of
 /// `CreateAccessKey`.
 pub(super) async fn create_key(request: &ConsoleRequest, user: &[(&str, &str)]) -> Result<XmlElement, S3Error> {
-    let (name, until) = (request.form_field("description").trim(), request.form_field("until").trim());
+    let name = request.form_field("description").trim();
+    let until = request.form_field("until").trim();
     let expiry = format!("{until}T23:59:59Z");
     let mut key = vec![("Description", name)];
     key.extend((!until.is_empty()).then_some(("Expiration", expiry.as_str())));
@@ -131,7 +132,8 @@ async fn create_application(
             result => result?,
         };
     }
-    let (user, policy) = (("UserName", name), ("PolicyName", APPLICATION_POLICY));
+    let user = ("UserName", name);
+    let policy = ("PolicyName", APPLICATION_POLICY);
     request.call_api(routes::add_application(name)).await.map_err(|error| match error.code {
         Code::EntityAlreadyExists => S3Error::with(
             error.code,

@@ -57,8 +57,10 @@ pub(super) async fn render_key_cards(
                 p.hint { (t("Root's keys are never copied to a standby, so they stop working at a failover. Give each application a key for chosen buckets.")) }
             }
             ul.entries { @for key in list_members(listing, "AccessKeyMetadata") {
-                @let (id, is_active) = (key.child_text("AccessKeyId"), key.child_text("Status") == "Active");
-                @let (name, expiry) = (decoded_field(key, "Description"), key.child_text("Expiration"));
+                @let id = key.child_text("AccessKeyId");
+                 let is_active = key.child_text("Status") == "Active";
+                @let name = decoded_field(key, "Description");
+                 let expiry = key.child_text("Expiration");
                 @let is_expired = !expiry.is_empty() && expiry <= now.as_str();
                 li {
                     span {
@@ -95,7 +97,8 @@ pub(super) async fn render_key_cards(
 
 /// Renders the key that the posted form has created, with its secret and the settings for clients.
 fn render_new_key(request: &ConsoleRequest, key: &XmlElement) -> Markup {
-    let (endpoint, user) = (request.s3_url(), key.child_text("UserName"));
+    let endpoint = request.s3_url();
+    let user = key.child_text("UserName");
     let scope = key_form::parse_bucket_scope(&request.form).ok().flatten();
     let settings = ClientSettings {
         endpoint: &endpoint,

@@ -40,7 +40,8 @@ const ROOT_ONLY: Option<&str> = None;
 
 /// Renders the main menu, with links to the pages that the logged-in user may open.
 pub(crate) fn render_main_menu(request: &ConsoleRequest, path: &str) -> Markup {
-    let (caller, probe) = (&request.caller, unaudited_post_request(request));
+    let caller = &request.caller;
+    let probe = unaudited_post_request(request);
     let is_iam_allowed = |action: &str, arn: &str| {
         gate::authorize_iam_action(&request.gateway, &probe, caller, action, arn, &[]).is_ok()
     };

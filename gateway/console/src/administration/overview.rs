@@ -22,8 +22,8 @@ const MAX_SHOWN_DISKS: usize = 6;
 const MAX_COUNTED_BUCKETS: &str = "1000";
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let (is_administrator, is_poll) =
-        (is_admin_action_allowed(request, SERVER_INFO), request.query_param("poll") == "1");
+    let is_administrator = is_admin_action_allowed(request, SERVER_INFO);
+    let is_poll = request.query_param("poll") == "1";
     // Polls update only the administrator's figures. They are not logged: an open tab would fill the audit log.
     if is_poll {
         authorize_admin_action(request, SERVER_INFO)?;
@@ -110,7 +110,8 @@ fn render_capacity(status: &HealthReport) -> Markup {
             a href=(console_url("cluster", &[])) { (t("Nodes and disks")) }
         }
         div.machines.capacity { @for disk in disks {
-            @let (unit, free) = (NodeOrDisk::from_disk(disk), disk.capacity.unwrap_or(0).saturating_sub(disk.used.unwrap_or(0)));
+            @let unit = NodeOrDisk::from_disk(disk);
+             let free = disk.capacity.unwrap_or(0).saturating_sub(disk.used.unwrap_or(0));
             div.card.machine {
                 div.row { strong { (tf("{size} free", &[("size", &format_size(free))])) } (unit.state_badge()) }
                 (cluster::render_usage_bar(disk))

@@ -80,10 +80,12 @@ fn render_plot(
 /// Builds an SVG path from right to left, with gaps for missing values. An isolated value becomes a short dash.
 fn svg_path(values: impl ExactSizeIterator<Item = Option<f64>>, max_value: f64) -> String {
     let step = 600.0 / (values.len().max(POINT_COUNT_BOUNDS.0) - 1) as f64;
-    let (mut path, mut is_drawing) = (String::new(), false);
+    let mut path = String::new();
+    let mut is_drawing = false;
     for (index, value) in values.enumerate() {
         if let Some(value) = value {
-            let (x, y) = (600.0 - index as f64 * step, 100.0 - 100.0 * value / max_value.max(f64::MIN_POSITIVE));
+            let x = 600.0 - index as f64 * step;
+            let y = 100.0 - 100.0 * value / max_value.max(f64::MIN_POSITIVE);
             path += &if is_drawing { format!("L{x:.0} {y:.0}") } else { format!("M{x:.0} {y:.0}h-3") };
         }
         is_drawing = value.is_some();

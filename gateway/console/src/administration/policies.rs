@@ -72,7 +72,8 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
     let page_url = console_url("managed-policy", &[arn_param]);
     let response = request.call_iam("GetPolicy", &[arn]).await?;
     let policy = response.child("Policy").ok_or(Code::InternalError)?;
-    let (name, default_version) = (policy.child_text("PolicyName"), policy.child_text("DefaultVersionId"));
+    let name = policy.child_text("PolicyName");
+    let default_version = policy.child_text("DefaultVersionId");
     let shown_version = request.query.get("version").unwrap_or(default_version);
     let version = request.call_iam("GetPolicyVersion", &[arn, ("VersionId", shown_version)]).await;
     let versions = request.call_iam("ListPolicyVersions", &[arn]).await;
@@ -119,11 +120,9 @@ pub(crate) async fn render_policy_page(request: &ConsoleRequest) -> Result<Conso
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let (arn, version, text) = (
-        ("PolicyArn", request.query_param("arn")),
-        ("VersionId", request.form_field("what")),
-        posted_policy_text(request),
-    );
+    let arn = ("PolicyArn", request.query_param("arn"));
+    let version = ("VersionId", request.form_field("what"));
+    let text = posted_policy_text(request);
     let document = ("PolicyDocument", text.as_str());
     let response = match request.form_field("do") {
         "make" => {

@@ -26,8 +26,8 @@ impl<'a> PolicyCardOwner<'a> {
     }
 
     pub async fn render_policy_cards(&self, request: &ConsoleRequest, page_url: &str) -> Markup {
-        let (attached, inline) =
-            (self.render_attached_card(request, page_url).await, self.render_inline_card(request, page_url).await);
+        let attached = self.render_attached_card(request, page_url).await;
+        let inline = self.render_inline_card(request, page_url).await;
         html! { (attached) (inline) }
     }
 
@@ -62,7 +62,8 @@ impl<'a> PolicyCardOwner<'a> {
 
     /// Renders the inline policies. Only the one named by the `render_inline_card` query parameter is shown in full.
     async fn render_inline_card(&self, request: &ConsoleRequest, page_url: &str) -> Markup {
-        let (kind, open_name) = (self.kind, request.query_param("inline"));
+        let kind = self.kind;
+        let open_name = request.query_param("inline");
         let names = request.call_iam(&format!("List{kind}Policies"), &[self.param]).await;
         let policy_url =
             |name: &str| format!("{page_url}&inline={}", cairn_gateway_protocol::auth::sign::uri_encode(name));

@@ -56,8 +56,11 @@ fn render_backlogs(ReplicationReport { targets, buckets, complete }: &Replicatio
 }
 
 fn render_backlog_row(backlog: &ReplicationQueue) -> Markup {
-    let (bucket, entries, failed) = (backlog.bucket.as_str(), backlog.entries, backlog.failed);
-    let (bytes, lag) = (format_size(backlog.bytes), format_duration(backlog.lag_ms / 1000));
+    let bucket = backlog.bucket.as_str();
+    let entries = backlog.entries;
+    let failed = backlog.failed;
+    let bytes = format_size(backlog.bytes);
+    let lag = format_duration(backlog.lag_ms / 1000);
     let skipped = backlog.skipped.map_or("?".to_owned(), format_number);
     html! {
         li {

@@ -29,8 +29,8 @@ pub(super) fn summarize_health(status: &HealthReport) -> (&'static str, &'static
 
 fn detail_lines(status: &HealthReport) -> Vec<String> {
     let HealthReport { nodes, disks, misplaced, .. } = status;
-    let (nodes_up, disks_up) =
-        (nodes.iter().filter(|node| node.up).count(), disks.iter().filter(|disk| disk.up).count());
+    let nodes_up = nodes.iter().filter(|node| node.up).count();
+    let disks_up = disks.iter().filter(|disk| disk.up).count();
     let mut lines = vec![tf(
         "Nodes up: {up} of {nodes}. Disks: {working} of {disks}.",
         &[("up", &nodes_up), ("nodes", &nodes.len()), ("working", &disks_up), ("disks", &disks.len())],
@@ -44,7 +44,8 @@ fn detail_lines(status: &HealthReport) -> Vec<String> {
         ));
     }
     if status.rows_filling > 0 {
-        let (count, rows) = (format_number(status.rows_filling), format_number(status.rows));
+        let count = format_number(status.rows_filling);
+        let rows = format_number(status.rows);
         lines.push(tf("Rebalance: {count} of {rows} ranges are being filled.", &[("count", &count), ("rows", &rows)]));
     }
     if let Some(conversion) = &status.conversion {

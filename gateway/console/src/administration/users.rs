@@ -54,7 +54,8 @@ pub(crate) async fn render_user_page(
     created_key: Option<&XmlElement>,
 ) -> Result<ConsolePage, S3Error> {
     let name = request.query_param("name");
-    let (page_url, user) = (console_url("user", &[("name", name)]), [("UserName", name)]);
+    let page_url = console_url("user", &[("name", name)]);
+    let user = [("UserName", name)];
     // A new secret must be shown even if other calls fail.
     if created_key.is_none() {
         request.call_iam("GetUser", &user).await?;

@@ -30,7 +30,8 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
 }
 
 fn render_row(bucket: &DeletedBucket) -> Markup {
-    let (url, id) = (console_url(PAGE_NAME, &[("bucket", &bucket.name)]), hidden_input("id", &bucket.id.to_string()));
+    let url = console_url(PAGE_NAME, &[("bucket", &bucket.name)]);
+    let id = hidden_input("id", &bucket.id.to_string());
     let usage_text = format!(
         "{}, {}",
         tn("{count} object", "{count} objects", bucket.usage.objects),
@@ -61,7 +62,8 @@ fn render_row(bucket: &DeletedBucket) -> Markup {
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let (bucket, id) = (request.bucket_param()?, request.form_field("id").parse().map_err(|_| Code::InvalidArgument)?);
+    let bucket = request.bucket_param()?;
+    let id = request.form_field("id").parse().map_err(|_| Code::InvalidArgument)?;
     match request.form_field("do") {
         "undelete" => {
             let [name, owner] =

@@ -47,7 +47,8 @@ pub(super) struct BucketRowFacts {
 pub(super) async fn collect_bucket_facts(request: &ConsoleRequest, buckets: &[&str]) -> Vec<BucketRowFacts> {
     let reads: Vec<_> =
         buckets.iter().map(|bucket| timeout(FACTS_TIMEOUT, Box::pin(read_setting_facts(request, bucket)))).collect();
-    let (mut all_facts, mut pending) = (Vec::<BucketRowFacts>::new(), Vec::<usize>::new());
+    let mut all_facts = Vec::<BucketRowFacts>::new();
+    let mut pending = Vec::<usize>::new();
     for (index, facts) in join_all(reads).await.into_iter().enumerate() {
         pending.extend(facts.is_ok().then_some(index));
         all_facts.push(facts.unwrap_or_default());

@@ -75,7 +75,8 @@ pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome,
     if name.is_empty() {
         return Err(Code::InvalidBucketName.into());
     }
-    let (enables_lock, enables_versioning) = (request.form.has("lock"), request.form.has("versioning"));
+    let enables_lock = request.form.has("lock");
+    let enables_versioning = request.form.has("versioning");
     let call = S3Call::new(Method::PUT, name, "");
     let call = if enables_lock { call.with_header(OBJECT_LOCK_HEADER, HeaderValue::from_static("true")) } else { call };
     let limits = quota::parse_posted_quota(request)?;

@@ -53,9 +53,11 @@ pub(super) async fn render_bucket_table(request: &ConsoleRequest, list: XmlEleme
     let next = &list.child_text("ContinuationToken").to_owned();
     let mut buckets: Vec<_> =
         list.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket")).collect();
-    let (search, after, order) =
-        (request.query_param("search").trim(), request.query_param("after"), BucketSortOrder::from_request(request));
-    let (listed_count, needle) = (buckets.len(), search.to_lowercase());
+    let search = request.query_param("search").trim();
+    let after = request.query_param("after");
+    let order = BucketSortOrder::from_request(request);
+    let listed_count = buckets.len();
+    let needle = search.to_lowercase();
     buckets.retain(|bucket| bucket.child_text("Name").contains(&needle));
     if order.covers_all_pages() {
         let field = if order.column == "name" { "Name" } else { "CreationDate" };
@@ -85,7 +87,8 @@ pub(super) async fn render_bucket_table(request: &ConsoleRequest, list: XmlEleme
 
     let url = |order: BucketSortOrder<'_>, after: &str, page: usize| {
         let page = page.to_string();
-        let (sort, direction) = (order.column, order.direction());
+        let sort = order.column;
+        let direction = order.direction();
         console_url(
             "buckets",
             &[("search", search), ("sort", sort), ("order", direction), ("after", after), ("page", &page)],

@@ -64,8 +64,9 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
         return render_copy_form(request, action).await.map(FormOutcome::ShowPage);
     }
     let selection = ObjectSelection::from_form(request)?;
-    let (names, stem, dest_bucket) =
-        (selection.names(), replaced_prefix(&selection), request.form_field("into").trim());
+    let names = selection.names();
+    let stem = replaced_prefix(&selection);
+    let dest_bucket = request.form_field("into").trim();
     let mut dest_prefix = request.form_field("to").to_owned();
     let is_folder = dest_prefix.is_empty() || dest_prefix.ends_with('/');
     match (names.len() == 1 && selection.prefixes.is_empty(), is_folder) {
@@ -73,8 +74,8 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
         (false, false) => dest_prefix.push('/'),
         _ => {}
     }
-    let (mut position, mut after) =
-        (request.form_field("at").parse().unwrap_or(0_usize), request.form_field("after").to_owned());
+    let mut position = request.form_field("at").parse().unwrap_or(0_usize);
+    let mut after = request.form_field("after").to_owned();
     let skip_existing = request.form.has("skip");
     // Only a progress page posts a position.
     if !request.form.has("at") {
@@ -83,7 +84,9 @@ pub(crate) async fn handle_post(request: &ConsoleRequest, action: &str) -> Resul
             Box::pin(selection.check_deletable(request, true)).await?;
         }
     }
-    let (started, mut done_count, mut skipped) = (Instant::now(), 0, running_total(request, "skipped", 0));
+    let started = Instant::now();
+    let mut done_count = 0;
+    let mut skipped = running_total(request, "skipped", 0);
     let mut upload = serde_json::from_str::<MultipartCopy>(request.form_field("upload")).ok();
     let mut is_between_parts = false;
     while let Some(name) = names.get(position) {
@@ -198,7 +201,8 @@ async fn check_destination(
         _ if existing.is_empty() => return Ok(()),
         _ => {}
     }
-    let (mut conflicts, mut first_conflict) = (0, None);
+    let mut conflicts = 0;
+    let mut first_conflict = None;
     let mut check = |object: ListedObject| {
         let new_key = renamed(&object.key);
         if existing.contains(&blake3::hash(new_key.as_bytes())) {
@@ -335,7 +339,8 @@ mod tests {
         cluster.send("PUT", "/other", &[], "").await.unwrap();
         cluster.send("PUT", "/bucket/from", &[], "old").await.unwrap();
         let login = ConsoleLogin::log_in_with_key(&cluster.gateway, "AK", "SK").await.unwrap();
-        let (identity, head) = ((login, cluster.caller.clone(), String::new()), http::Request::new(()).into_parts().0);
+        let identity = (login, cluster.caller.clone(), String::new());
+        let head = http::Request::new(()).into_parts().0;
         let mut request = ConsoleRequest::new(
             cluster.gateway.clone(),
             identity,

@@ -15,7 +15,8 @@ const CONTEXT_LINES: usize = 3;
 
 /// Renders a unified diff. Blocks for up to [`DIFF_TIMEOUT`].
 pub(super) fn render_diff(old: &str, new: &str) -> Markup {
-    let (old, new) = (old.tokenize_lines(), new.tokenize_lines());
+    let old = old.tokenize_lines();
+    let new = new.tokenize_lines();
     // `TextDiff` would compile all of the library's algorithms into this crate, and more than double its size.
     let mut hook = Replace::new(Capture::new());
     let deadline = Some(Instant::now() + DIFF_TIMEOUT);

@@ -117,7 +117,8 @@ pub(super) async fn copy_version(
 }
 
 pub(crate) async fn render_compare_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let (bucket, key) = (request.bucket_param()?, request.key_param()?);
+    let bucket = request.bucket_param()?;
+    let key = request.key_param()?;
     let a = ObjectPageContent::load(request, bucket, key, request.query_param("a")).await?;
     let b = ObjectPageContent::load(request, bucket, key, request.query_param("b")).await?;
     let mut facts: BTreeMap<String, [String; 2]> = BTreeMap::new();

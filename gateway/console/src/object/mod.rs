@@ -125,7 +125,8 @@ impl<'a> ObjectPageContent<'a> {
 }
 
 pub(crate) async fn render_page(request: &ConsoleRequest, shared_url: Option<&str>) -> Result<ConsolePage, S3Error> {
-    let (bucket, key) = (request.bucket_param()?, request.key_param()?);
+    let bucket = request.bucket_param()?;
+    let key = request.key_param()?;
     let warning = history::null_version_warning(request, bucket).await;
     // A view has one version of each key, which cannot be restored or removed here.
     let versions = if is_history_view(bucket) {
@@ -178,7 +179,8 @@ async fn render_existing_object(
         prefixes: Vec::new(),
         view: String::new(),
     };
-    let (page_url, empty_form) = (console_url("object", url_params), RequestParams::default());
+    let page_url = console_url("object", url_params);
+    let empty_form = RequestParams::default();
     let draft = |action| if request.form_field("do") == action { &request.form } else { &empty_form };
     html! {
         div.head {
@@ -273,7 +275,9 @@ fn render_qr_code(url: &str) -> Markup {
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let (bucket, key, version) = (request.bucket_param()?, request.key_param()?, request.query_param("version"));
+    let bucket = request.bucket_param()?;
+    let key = request.key_param()?;
+    let version = request.query_param("version");
     let redirect_with = |message| {
         FormOutcome::Redirect(console_url(
             "object",

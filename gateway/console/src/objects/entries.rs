@@ -138,7 +138,8 @@ fn render_table(items: &[FolderItem<'_>]) -> Markup {
 }
 
 fn render_grid(items: &[FolderItem<'_>]) -> Markup {
-    let (mut remaining_bytes, mut has_skipped) = (MAX_TOTAL_PREVIEW_LEN, false);
+    let mut remaining_bytes = MAX_TOTAL_PREVIEW_LEN;
+    let mut has_skipped = false;
     let mut tiles = Vec::new();
     for item in items {
         let mut source = None;

@@ -24,8 +24,9 @@ const ENTRIES_PER_PAGE: usize = 200;
 const GRID_ENTRIES_PER_PAGE: usize = 60;
 
 pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage, S3Error> {
-    let (bucket, filter, is_deleted) =
-        (request.bucket_param()?, request.query_param("filter"), request.query.has("deleted"));
+    let bucket = request.bucket_param()?;
+    let filter = request.query_param("filter");
+    let is_deleted = request.query.has("deleted");
     let folder = match request.query_param("new").trim_matches('/') {
         "" => request.query_param("folder").to_owned(),
         new => format!("{}{new}/", request.query_param("folder")),

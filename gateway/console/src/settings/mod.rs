@@ -50,7 +50,8 @@ pub(crate) async fn render_page(request: &ConsoleRequest) -> Result<ConsolePage,
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let (bucket, name) = (request.bucket_param()?, request.query_param("of"));
+    let bucket = request.bucket_param()?;
+    let name = request.query_param("of");
     if request.form_field("do") == "save"
         && !confirm::is_confirmed(request)
         && let Some(confirmation) = Box::pin(confirmation_before_saving(request, bucket, name)).await?
@@ -236,7 +237,8 @@ impl XmlSettingForm {
 
     /// Renders links to all of the bucket's configurations of this kind, of which there are at most 1,000.
     async fn render_id_links(&self, request: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
-        let (mut ids, mut token) = (Vec::new(), String::new());
+        let mut ids = Vec::new();
+        let mut token = String::new();
         loop {
             let list = request
                 .read_xml(S3Call::get(bucket, "").with_query(self.name, "").with_query("continuation-token", token))

@@ -64,7 +64,8 @@ pub fn render_quota_fields(request: &ConsoleRequest, stored: Quota) -> Markup {
         let unit = units.into_iter().find(|(bits, _)| bytes.trailing_zeros() >= *bits);
         unit.map_or(bytes.to_string(), |(bits, unit)| format!("{} {unit}", bytes >> bits))
     };
-    let (bytes, objects) = (stored.bytes.map(format_exact), stored.objects.map(|objects| objects.to_string()));
+    let bytes = stored.bytes.map(format_exact);
+    let objects = stored.objects.map(|objects| objects.to_string());
     html! {
         div.fields {
             label { (t("Size limit, such as 10 GiB")) input name="bytes" value=[request.form.get("bytes").or(bytes.as_deref())]; }

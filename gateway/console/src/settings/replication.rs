@@ -90,7 +90,8 @@ pub(super) fn from_form_document(
 
 /// Returns the target and the bucket of a stored destination. The target is empty if it is neither named nor implied.
 fn target_and_bucket(destination: &XmlElement, targets: &[&str]) -> (String, String) {
-    let (arn, account) = (destination.child_text("Bucket"), destination.child_text("Account"));
+    let arn = destination.child_text("Bucket");
+    let account = destination.child_text("Account");
     // A number is an AWS account ID, unless a target has that name.
     let names_target = targets.contains(&account) || !account.bytes().all(|byte| byte.is_ascii_digit());
     let target = match targets {

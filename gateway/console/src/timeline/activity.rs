@@ -137,7 +137,8 @@ fn render_chart(
                 }
                 div {
                     @for bin in &activity.bins {
-                        @let (count, is_after) = (series.count(bin), chosen_ms.is_some_and(|ms| bin.start_ms >= ms));
+                        @let count = series.count(bin);
+                         let is_after = chosen_ms.is_some_and(|ms| bin.start_ms >= ms);
                         @if count == 0 { span.after[is_after] {} } @else {
                             @let label = format!("{}, {}", series.label(count), format_time(&format_iso_8601(bin.start_ms)));
                             a.after[is_after] href=(url(series, bin.start_ms)) title=(label) aria-label=(label) {
@@ -165,7 +166,8 @@ pub(super) async fn find_point_before_burst(request: &ConsoleRequest, bucket: &s
         .find(|series| series.name() == request.query_param("before"))
         .ok_or(Code::InvalidArgument)?;
     let number = |name: &str| request.query_param(name).parse::<u64>().map_err(|_| Code::InvalidArgument);
-    let (mut range_ms, mut peak) = (number("start")?..number("end")?, 0);
+    let mut range_ms = number("start")?..number("end")?;
+    let mut peak = 0;
     for _ in 0..MAX_SEARCH_REQUESTS {
         let activity = fetch_activity(request, bucket, range_ms, SEARCH_BINS).await?;
         let busiest =

@@ -40,7 +40,8 @@ pub(super) async fn render_changes_page(
         }
         _ => html! {},
     };
-    let (prefix, after) = (scope.path.as_str(), request.query_param("after"));
+    let prefix = scope.path.as_str();
+    let after = request.query_param("after");
     let call = routes::diff(bucket)
         .with_query("from", point)
         .with_query("to", "now")
@@ -52,7 +53,8 @@ pub(super) async fn render_changes_page(
         diff.changes.retain(|change| change.key == prefix);
         diff.next = None;
     }
-    let (changes, next) = (&diff.changes, diff.next.as_deref());
+    let changes = &diff.changes;
+    let next = diff.next.as_deref();
     let view = view_name(bucket, point);
     let page_url = scope.changes_url(bucket, point);
     let is_unchanged = changes.is_empty() && next.is_none() && after.is_empty();

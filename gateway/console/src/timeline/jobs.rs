@@ -96,7 +96,8 @@ pub(super) fn progress_page(
     failures: &[KeyFailure],
     fields: &Markup,
 ) -> FormOutcome {
-    let (done_count, title) = (running_total(request, "count", done_count), t("Working…"));
+    let done_count = running_total(request, "count", done_count);
+    let title = t("Working…");
     let page_url =
         console_url("history", &["bucket", "from", "prefix", "exact"].map(|name| (name, request.query_param(name))));
     let content = html! {

@@ -114,7 +114,8 @@ fn datetime_input_to_point(time: &str) -> Result<String, S3Error> {
 }
 
 pub(crate) async fn handle_post(request: &ConsoleRequest) -> Result<FormOutcome, S3Error> {
-    let (bucket, name) = (request.bucket_param()?, request.form_field("name").trim());
+    let bucket = request.bucket_param()?;
+    let name = request.form_field("name").trim();
     let done = match request.form_field("do") {
         "plan" => return Box::pin(plan::run_dry_run_step(request, bucket, RestoreMode::Everything)).await,
         "plan-missing" => return Box::pin(plan::run_dry_run_step(request, bucket, RestoreMode::MissingOnly)).await,

@@ -68,7 +68,8 @@ pub(super) async fn run_dry_run_step(
         plan = serde_json::from_str(request.form_field("plan")).map_err(|_| Code::InvalidArgument)?;
     }
     let mut step = request.call_api(routes::restore(bucket, &scope.restore_request(request, mode, true))).await?;
-    let (cursor, checked_count) = (step.cursor.take(), step.changes.len() + step.failures.len());
+    let cursor = step.cursor.take();
+    let checked_count = step.changes.len() + step.failures.len();
     plan.add_step(step);
     let Some(cursor) = cursor else {
         return Ok(FormOutcome::ShowPage(confirmation_page(bucket, request.query_param("from"), &scope, mode, &plan)));

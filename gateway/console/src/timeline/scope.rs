@@ -22,7 +22,8 @@ impl RestoreScope {
     /// # Errors
     /// `InvalidArgument` if the URL has a bare prefix.
     pub fn from_query(request: &ConsoleRequest) -> Result<Self, S3Error> {
-        let (path, is_exact) = (request.query_param("prefix"), !request.query_param("exact").is_empty());
+        let path = request.query_param("prefix");
+        let is_exact = !request.query_param("exact").is_empty();
         if is_exact || path.is_empty() || path.ends_with('/') {
             return Ok(Self { path: path.to_owned(), is_exact });
         }
@@ -35,7 +36,8 @@ impl RestoreScope {
             return Ok(Some(scope));
         }
         let [folder, object] = Self::candidates(request.query_param("prefix"));
-        let (mut is_folder, mut is_object) = (false, false);
+        let mut is_folder = false;
+        let mut is_object = false;
         for bucket in [bucket.to_owned(), view_name(bucket, point)] {
             is_folder |= !list_objects(request, &bucket, &folder.path, ("", 1, true)).await?.objects.is_empty();
             is_object |= match list_objects(request, &bucket, &object.path, ("", 1, true)).await {
@@ -73,7 +75,8 @@ impl RestoreScope {
 
     /// Builds the request for the next step of the posted restore.
     pub fn restore_request(&self, request: &ConsoleRequest, mode: RestoreMode, dry_run: bool) -> HistoryRestoreRequest {
-        let (to, cursor) = (request.query_param("from").to_owned(), request.form.get("cursor").map(str::to_owned));
+        let to = request.query_param("from").to_owned();
+        let cursor = request.form.get("cursor").map(str::to_owned);
         HistoryRestoreRequest {
             to,
             prefix: self.path.clone(),

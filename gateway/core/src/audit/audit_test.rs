@@ -36,7 +36,8 @@ fn begin_trail(audit: &AuditLog, id: &str) -> AuditTrail {
 #[tokio::test]
 async fn a_line_is_written_when_the_last_trail_clone_is_dropped() {
     let log = TempAuditLog::new();
-    let (first, suppressed) = (begin_trail(&log.audit, "1"), begin_trail(&log.audit, "2"));
+    let first = begin_trail(&log.audit, "1");
+    let suppressed = begin_trail(&log.audit, "2");
     let other = first.clone();
     drop(first);
     suppressed.suppress_line();

@@ -38,7 +38,8 @@ impl FileSink {
         if !has_content {
             return Ok(false);
         }
-        let (mut file, mut last_byte) = (std::fs::File::open(&self.path)?, [0]);
+        let mut file = std::fs::File::open(&self.path)?;
+        let mut last_byte = [0];
         file.seek(SeekFrom::End(-1))?;
         file.read_exact(&mut last_byte)?;
         Ok(last_byte != *b"\n")
@@ -99,7 +100,8 @@ impl FileSink {
 impl AuditSink for FileSink {
     /// Writes on a blocking thread without a timeout, so a hung disk never ties up more than one thread.
     async fn send(&mut self, lines: &mut VecDeque<Bytes>) -> io::Result<()> {
-        let (file, bytes) = (self.clone(), lines.iter().flatten().copied().collect::<Vec<u8>>());
+        let file = self.clone();
+        let bytes = lines.iter().flatten().copied().collect::<Vec<u8>>();
         runtime::spawn_blocking(move || file.append(&bytes)).await.map_err(io::Error::other)??;
         lines.clear();
         Ok(())

@@ -90,7 +90,8 @@ impl AuditLog {
     /// # Errors
     /// The file cannot be opened, or a destination is invalid.
     pub fn start(destinations: &AuditDestinations) -> io::Result<Self> {
-        let (server, search_source) = (host_name(), AuditSearchSource::Memory(Mutex::default()));
+        let server = host_name();
+        let search_source = AuditSearchSource::Memory(Mutex::default());
         let mut state = AuditLogState { host_name: server, queues: Vec::new(), search_source, tasks: Mutex::default() };
         if let Some(path) = &destinations.file {
             let file = file::FileSink::open(path, destinations.max_file_len)?;

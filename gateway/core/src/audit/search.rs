@@ -68,8 +68,8 @@ impl AuditSearchSource {
                 SearchWindow { bytes, start: (0, dropped), older: None }
             }
         };
-        let (mut page, mut end) =
-            (AuditSearchPage { next: older, ..AuditSearchPage::default() }, start.1 + bytes.len() as u64);
+        let mut page = AuditSearchPage { next: older, ..AuditSearchPage::default() };
+        let mut end = start.1 + bytes.len() as u64;
         for line in bytes.split_inclusive(|byte| *byte == b'\n').rev() {
             if page.lines.len() >= limit {
                 page.next = Some((start.0, end));

@@ -321,8 +321,8 @@ impl AuditTrail {
     /// Writes a separate audit line for one object key of a request that names many, such as DeleteObjects.
     pub fn log_deleted_key(&self, key: &str, version: Option<&str>, outcome: Result<(), Code>) {
         if let Some(notes) = &self.1 {
-            let (key, version) =
-                (truncate_text(key).to_owned(), version.map(|version| truncate_text(version).to_owned()));
+            let key = truncate_text(key).to_owned();
+            let version = version.map(|version| truncate_text(version).to_owned());
             notes.lock().deleted.push(LoggedDeletion { key, version, error: outcome.err() });
         }
         self.log_key_line(None, key, version, outcome);
@@ -390,8 +390,8 @@ impl AuditTrail {
     /// denied the request, or the failure of some of its keys.
     pub fn to_traced_request(&self) -> Option<TracedRequest> {
         let state = self.0.as_ref()?.lock();
-        let (entry, non_empty) =
-            (&state.entry, |non_empty: &str| (!non_empty.is_empty()).then(|| non_empty.to_owned()));
+        let entry = &state.entry;
+        let non_empty = |non_empty: &str| (!non_empty.is_empty()).then(|| non_empty.to_owned());
         let is_denied = entry.allowed == Some(false) && entry.error == Code::AccessDenied.as_str();
         let denial =
             non_empty(&entry.because).filter(|_| is_denied).map(|because| format!("{}: {because}", entry.action));

@@ -31,7 +31,8 @@ proptest! {
         now in 0u64..4,
         is_tidied: bool,
     ) {
-        let (mut grants, mut model) = (ObjectGrants::default(), HashMap::new());
+        let mut grants = ObjectGrants::default();
+        let mut model = HashMap::new();
         for (user, name, grant) in changes {
             let existed = match grant {
                 Some(grant) => model.insert((user, name.clone()), grant),

@@ -69,7 +69,10 @@ impl LoggingConfiguration {
             if name != "LoggingEnabled" {
                 return Err(malformed_xml());
             }
-            let (mut bucket, mut prefix, mut format, mut grants) = (None, None, None, None);
+            let mut bucket = None;
+            let mut prefix = None;
+            let mut format = None;
+            let mut grants = None;
             while let Some(name) = reader.next_child()? {
                 match name.as_str() {
                     "TargetBucket" => set_once(&mut bucket, trim_xml_whitespace(&reader.read_text()?).to_owned())?,

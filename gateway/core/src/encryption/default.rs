@@ -46,7 +46,9 @@ impl BucketEncryption {
             if reader.next_child()?.as_deref() != Some("Rule") {
                 return Err(malformed_xml());
             }
-            let (mut by_default, mut bucket_key, mut blocked) = (None, None, None);
+            let mut by_default = None;
+            let mut bucket_key = None;
+            let mut blocked = None;
             while let Some(name) = reader.next_child()? {
                 match name.as_str() {
                     "ApplyServerSideEncryptionByDefault" => {
@@ -108,7 +110,8 @@ impl BucketEncryption {
 
 /// Reads `ApplyServerSideEncryptionByDefault`, and returns the algorithm and the optional KMS key id.
 fn read_default_encryption(reader: &mut XmlReader<'_>) -> Result<(String, Option<String>), S3Error> {
-    let (mut algorithm, mut key) = (None, None);
+    let mut algorithm = None;
+    let mut key = None;
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "SSEAlgorithm" => set_once(&mut algorithm, trim_xml_whitespace(&reader.read_text()?).to_owned())?,

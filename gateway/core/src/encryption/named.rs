@@ -35,7 +35,8 @@ impl KmsKeys {
         let mut keys: Vec<(String, Vec<&str>)> = Vec::new();
         for (line_number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
             let (name, key) = line.split_once(':').ok_or(KmsKeyFileError::NoName(line_number))?;
-            let (name, key) = (name.trim(), key.trim());
+            let name = name.trim();
+            let key = key.trim();
             let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_./".contains(character);
             // A name with one of these prefixes would resolve to a different key.
             let has_reserved_prefix = ["alias/", "key/"].iter().any(|start| name.starts_with(start));

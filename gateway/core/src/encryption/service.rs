@@ -108,8 +108,8 @@ impl KeyService {
     }
 
     fn new(server: HttpService, api: KeyServiceApi) -> Self {
-        let (generated_keys, unwrapped_keys) =
-            (ExpiringCache::new(MAX_CACHED_BUCKET_KEYS), ExpiringCache::new(MAX_CACHED_BUCKET_KEYS));
+        let generated_keys = ExpiringCache::new(MAX_CACHED_BUCKET_KEYS);
+        let unwrapped_keys = ExpiringCache::new(MAX_CACHED_BUCKET_KEYS);
         Self { server, api, permits: Semaphore::new(MAX_CONCURRENT_REQUESTS), generated_keys, unwrapped_keys }
     }
 

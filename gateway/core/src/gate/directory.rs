@@ -44,7 +44,8 @@ impl VisibleBuckets {
     /// `AccessDenied` if `s3:ListAllMyBuckets` is denied or the policy of the access key or session does not allow it,
     /// and for callers who can neither own nor list any bucket.
     pub fn authorize_listing(gateway: &Gateway, request: &GatewayRequest) -> Result<Self, S3Error> {
-        let (caller, rights) = (&request.caller, request.caller.rights());
+        let caller = &request.caller;
+        let rights = request.caller.rights();
         let mut context = identities::build_condition_context(gateway, request, &[])?;
         let policies = PolicySet {
             user: &rights.user,

@@ -106,7 +106,8 @@ fn allow_policy(action: &str) -> String {
 
 #[test]
 fn identity_policies_can_allow_other_buckets_and_deny_owned_ones() {
-    let (bucket, ben) = (bucket_with_policy(None, None), test_user(2, "ben", false));
+    let bucket = bucket_with_policy(None, None);
+    let ben = test_user(2, "ben", false);
     let reader = with_policies(&ben, &allow_policy("s3:GetObject"), None);
     assert!(is_allowed(&reader, "s3:GetObject", &bucket, "k") && !is_allowed(&reader, "s3:PutObject", &bucket, "k"));
     assert!(!is_allowed(&reader, "s3:DeleteObject", &bucket, ""), "no key can be allowed");
@@ -124,7 +125,8 @@ fn identity_policies_can_allow_other_buckets_and_deny_owned_ones() {
 
 #[test]
 fn a_restricted_key_needs_an_allow_from_both_policies() {
-    let (bucket, anna) = (bucket_with_policy(None, None), test_user(1, "anna", false));
+    let bucket = bucket_with_policy(None, None);
+    let anna = test_user(1, "anna", false);
     let narrowed = with_policies(&anna, "", Some(&allow_policy("s3:GetObject")));
     assert!(
         is_allowed(&narrowed, "s3:GetObject", &bucket, "k") && !is_allowed(&narrowed, "s3:PutObject", &bucket, "k")
@@ -207,8 +209,11 @@ fn is_allowed_with_acl(caller: &CallerIdentity, action: &str, bucket: &Bucket, o
 
 #[test]
 fn an_object_is_accessible_to_its_owner_and_its_acl_grantees() {
-    let (anna, ben, carl) = (test_user(1, "anna", false), test_user(2, "ben", false), test_user(4, "carl", false));
-    let (root, anonymous) = (test_user(3, "root", true), CallerIdentity::anonymous());
+    let anna = test_user(1, "anna", false);
+    let ben = test_user(2, "ben", false);
+    let carl = test_user(4, "carl", false);
+    let root = test_user(3, "root", true);
+    let anonymous = CallerIdentity::anonymous();
     let bucket = bucket_with_acl(CannedAcl::Private, None, None);
     // Ben's object in Anna's bucket.
     let is_permitted = |caller: &CallerIdentity, action, acl| is_allowed_with_acl(caller, action, &bucket, 2, acl);
@@ -240,7 +245,8 @@ fn an_object_is_accessible_to_its_owner_and_its_acl_grantees() {
 
 #[test]
 fn a_bucket_policy_allows_only_the_owners_objects_but_can_deny_any() {
-    let (carl, anonymous) = (test_user(4, "carl", false), CallerIdentity::anonymous());
+    let carl = test_user(4, "carl", false);
+    let anonymous = CallerIdentity::anonymous();
     let bucket = bucket_with_acl(CannedAcl::Private, Some(PUBLIC_POLICY), None);
     assert!(is_allowed_with_acl(&anonymous, "s3:GetObject", &bucket, 1, CannedAcl::Private));
     assert!(!is_allowed_with_acl(&anonymous, "s3:GetObject", &bucket, 2, CannedAcl::Private));
@@ -256,7 +262,8 @@ fn a_bucket_policy_allows_only_the_owners_objects_but_can_deny_any() {
 
 #[test]
 fn a_bucket_acl_applies_only_to_bucket_permissions() {
-    let (ben, anonymous) = (test_user(2, "ben", false), CallerIdentity::anonymous());
+    let ben = test_user(2, "ben", false);
+    let anonymous = CallerIdentity::anonymous();
     let bucket = bucket_with_acl(CannedAcl::PublicReadWrite, None, None);
     for (action, key) in
         [("s3:ListBucket", ""), ("s3:PutObject", "k"), ("s3:DeleteObject", "k"), ("s3:DeleteObject", "")]
@@ -285,7 +292,8 @@ fn is_allowed_with_tag(caller: &CallerIdentity, action: &str, bucket: &Bucket, v
     let context = ConditionContext::new();
     let pairs = value.map(|value| ("security".to_owned(), value.to_owned()));
     let tags = TagSet::new(cairn_gateway_protocol::tags::TaggedResource::Object, pairs.into_iter().collect()).unwrap();
-    let (owner, acl) = (bucket.entry.owner, Acl::owner_only(bucket.entry.owner));
+    let owner = bucket.entry.owner;
+    let acl = Acl::owner_only(bucket.entry.owner);
     match authorize_on_bucket(caller, action, bucket, "k", || &context, None) {
         ActionVerdict::DependsOnObject => is_allowed_on_object(
             caller,
@@ -302,7 +310,8 @@ fn is_allowed_with_tag(caller: &CallerIdentity, action: &str, bucket: &Bucket, v
 
 #[test]
 fn object_tags_decide_where_a_policy_tests_them() {
-    let (anna, ben) = (test_user(1, "anna", false), test_user(2, "ben", false));
+    let anna = test_user(1, "anna", false);
+    let ben = test_user(2, "ben", false);
     let policy = |effect: &str, operator: &str| {
         format!(
             r#"{{"Statement": {{"Effect": "{effect}", "Principal": "*", "Action": "s3:*Object*", "Resource": "arn:aws:s3:::b/*",
@@ -360,7 +369,9 @@ fn grants_setting() -> (BucketSetting, Bytes) {
 
 #[test]
 fn a_grant_allows_access_unless_a_policy_denies_it() {
-    let (ben, carl, anonymous) = (test_user(2, "ben", false), test_user(4, "carl", false), CallerIdentity::anonymous());
+    let ben = test_user(2, "ben", false);
+    let carl = test_user(4, "carl", false);
+    let anonymous = CallerIdentity::anonymous();
     let owner = UserId([1; 16]);
     let bucket = Bucket::with_settings(owner, &[grants_setting()]);
     assert!(is_allowed(&ben, "s3:GetObject", &bucket, "k") && !is_allowed(&ben, "s3:PutObject", &bucket, "k"));
@@ -402,12 +413,15 @@ fn with_acls_enabled_grants_do_not_cover_other_users_objects() {
 #[test]
 fn an_acl_allows_creating_uploads_but_not_adding_to_another_users() {
     use UploadInitiator::{Caller, OtherUser, Unknown};
-    let (ben, anonymous, context) = (test_user(2, "ben", false), CallerIdentity::anonymous(), ConditionContext::new());
+    let ben = test_user(2, "ben", false);
+    let anonymous = CallerIdentity::anonymous();
+    let context = ConditionContext::new();
     let bucket = bucket_with_acl(CannedAcl::PublicReadWrite, None, None);
     let is_permitted = |caller: &CallerIdentity, bucket: &Bucket, action, initiator| {
         authorize_with_initiator(caller, action, bucket, "k", initiator, || &context, None) == ActionVerdict::Allowed
     };
-    let (put, abort) = ("s3:PutObject", "s3:AbortMultipartUpload");
+    let put = "s3:PutObject";
+    let abort = "s3:AbortMultipartUpload";
     assert!(
         is_permitted(&ben, &bucket, put, Unknown)
             && is_permitted(&ben, &bucket, put, Caller)

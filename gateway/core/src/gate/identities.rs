@@ -36,7 +36,8 @@ pub fn authorize_iam_action(
         return authorize_root_only(caller, action, &request.trail);
     }
     let context = build_condition_context(gateway, request, facts)?;
-    let (is_eligible, trail) = (may_use_iam(caller), &request.trail);
+    let is_eligible = may_use_iam(caller);
+    let trail = &request.trail;
     let outcome = evaluate_caller_policies(caller, action, resource, &context, |decision| {
         trail.record_authorization(action, &AccessDecision { allowed: is_eligible && decision.allowed, ..*decision });
         PolicyOutcome::from_decision(decision)
@@ -74,7 +75,8 @@ pub fn authorize_user_table_read(
     action: &str,
     resource: &str,
 ) -> Result<AuthorizedPass, S3Error> {
-    let (caller, rights) = (&request.caller, request.caller.rights());
+    let caller = &request.caller;
+    let rights = request.caller.rights();
     let identity_policies = || rights.user.iter().chain(&rights.groups);
     let could_allow = |policy: &Arc<Policy>, action: &str| policy.could_allow(&caller.principal(), action);
     let passes_narrowing =
@@ -153,7 +155,8 @@ pub fn authorize_assume_role(
 ) -> Result<(), S3Error> {
     let facts = [facts, &abac::entity_tag_facts(&role.tags)].concat();
     let context = build_condition_context(gateway, request, &facts)?;
-    let (arn, rights) = (role.arn(), request.caller.rights());
+    let arn = role.arn();
+    let rights = request.caller.rights();
     let policy_request = PolicyRequest { principal, action, resource: &arn, context: &context };
     // A role belongs to the account, not to a user.
     let policies =
@@ -240,7 +243,8 @@ pub fn authorize_minio_admin_call(
     }
     let context = build_condition_context(gateway, request, &[])?;
     // The audit trail records the first denied action, or else the first allowed one.
-    let (mut is_denied, mut is_allowed) = (false, false);
+    let mut is_denied = false;
+    let mut is_allowed = false;
     for action in actions {
         let action = format!("admin:{action}");
         evaluate_caller_policies(caller, &action, "*", &context, |decision| {

@@ -13,7 +13,8 @@ fn can_assume_role(provider: &str, subject: &str, statements: &str) -> bool {
     let role = record::IamRole { id: UserId([1; 16]), name: "r".to_owned(), trust, ..record::IamRole::default() };
     let role = PolicyLibrary::new(&[], &[]).build_role(&role, &record::EntityDetails::NONE);
     let facts = [("id.example.com:sub".to_owned(), subject.to_owned())];
-    let (request, principal) = (request_from(CallerIdentity::anonymous()), Principal::Federated(provider));
+    let request = request_from(CallerIdentity::anonymous());
+    let principal = Principal::Federated(provider);
     authorize_assume_role(
         &FakeCluster::default().gateway(),
         &request,

@@ -353,8 +353,8 @@ pub async fn authorize_listed_object(
     key: &str,
     version: &RequestedVersion,
 ) -> Result<BucketAccess, S3Error> {
-    let (actions, request_context) =
-        (get_object_actions(version), listing.request_context().for_listed_object(version.clone()));
+    let actions = get_object_actions(version);
+    let request_context = listing.request_context().for_listed_object(version.clone());
     // The listing has just confirmed the bucket's settings, so a denial needs no further query per key.
     let context = request_context.condition_values(listing.gateway().settings());
     if evaluation::authorize_on_bucket(listing.caller(), actions[0], &listing.loaded_bucket(), key, || &context, None)
@@ -454,7 +454,8 @@ pub async fn explain_access(
     }
     let loaded_bucket = Bucket::load_by_name(gateway, bucket_name).await?;
     if evaluation::depends_on_object(caller, &loaded_bucket, action, key) {
-        let (bucket_name, selector) = (loaded_bucket.entry.id, VersionSelector::Current);
+        let bucket_name = loaded_bucket.entry.id;
+        let selector = VersionSelector::Current;
         let query = queries::Object {
             bucket: bucket_name,
             key: key.to_owned(),
@@ -463,7 +464,8 @@ pub async fn explain_access(
             limit: 1,
         };
         if let Some(object) = gateway.client(AuthorizedPass(())).read(loaded_bucket.entry.group, query).await?.object {
-            let (owner, attributes) = (object.record.owner, object.record.attributes);
+            let owner = object.record.owner;
+            let attributes = object.record.attributes;
             let acl = Acl::decode(attributes.label(VersionLabel::Acl), owner);
             let tags = TagSet::decode(attributes.label(VersionLabel::Tags))?;
             let facts = ObjectFacts { owner, acl: &acl, tags: &tags };

@@ -70,7 +70,8 @@ impl BucketAccess {
         growth: UsageAmount,
         is_first_attempt: bool,
     ) -> Result<bool, S3Error> {
-        let (gateway, entry) = (self.gateway(), &bucket.entry);
+        let gateway = self.gateway();
+        let entry = &bucket.entry;
         let widen = async {
             let _turn = gateway.0.quota_share_locks.lock(entry.owner).await;
             shares::try_enlarge_share(gateway.client(self.pass()), entry.owner, entry.group, growth, is_first_attempt)

@@ -30,7 +30,8 @@ impl PolicySimulation {
     /// assumed to belong to the bucket's owner and to have no tags or ACL. A listing uses the folder of `key` as its
     /// prefix.
     pub fn simulate_action(&self, caller: &CallerIdentity, action: &str, key: &str) -> ExplainedDecision {
-        let (request_context, settings) = (self.access.request_context(), self.access.gateway().settings());
+        let request_context = self.access.request_context();
+        let settings = self.access.gateway().settings();
         let context = match action {
             "s3:ListBucket" => request_context
                 .for_listing_prefix(key.trim_end_matches(|letter| letter != '/'))
@@ -38,7 +39,8 @@ impl PolicySimulation {
             _ => request_context.condition_values(settings),
         };
         let owner = self.bucket.entry.owner;
-        let (acl, tags) = (Acl::decode(None, owner), TagSet::default());
+        let acl = Acl::decode(None, owner);
+        let tags = TagSet::default();
         if action.contains("Bucket") {
             return evaluation::explain_bucket_action(caller, action, &self.bucket, "", None, &context);
         }

@@ -112,7 +112,8 @@ impl GatewayRequest {
     /// `MaxMessageLengthExceeded`, `IncompleteBody`, `RequestTimeout`, `SlowDown` if too many documents are being read,
     /// or the error of a failed verification.
     pub async fn read_document(&mut self, gateway: &Gateway) -> Result<RequestDocument, S3Error> {
-        let (limit, bounds) = (self.document_len, &gateway.settings().bounds);
+        let limit = self.document_len;
+        let bounds = &gateway.settings().bounds;
         let content_md5 = checksum::parse_content_md5(&self.headers)?;
         let requested_checksum = RequestedChecksum::from_headers(&self.headers)?;
         let declared_len = content_length(&self.headers);
@@ -193,7 +194,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_documents_hold_only_the_bytes_that_have_arrived_and_all_finish() {
         const LEN: usize = 4 << 20;
-        let (budget, user) = (DocumentBudget::default(), UserId::random());
+        let budget = DocumentBudget::default();
+        let user = UserId::random();
         let receive = async |body| {
             let result =
                 read_body(body, &PayloadEncoding::Unsigned, &mut budget.empty_reservation(user, LEN), LEN).await;

@@ -142,8 +142,10 @@ impl CallerIdentity {
     /// Builds a user from only an ARN, for simulating a policy with `gate::Rehearsal`. The user owns nothing and has no
     /// policies.
     pub fn for_simulation(arn: &str) -> Self {
-        let (id, name) = (UserId(rand::random()), arn.rsplit('/').next().unwrap_or_default().to_owned());
-        let (arn, canonical_id) = (arn.to_owned(), id.to_string());
+        let id = UserId(rand::random());
+        let name = arn.rsplit('/').next().unwrap_or_default().to_owned();
+        let arn = arn.to_owned();
+        let canonical_id = id.to_string();
         Self { id, owner: id, name, kind: CallerKind::User, arn, canonical_id, ..Self::clone(&Self::anonymous()) }
     }
 

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_new_user_has_unique_keys_and_is_not_root() {
-        let (first, second) = (new_user(user_request("anna")).unwrap(), new_user(user_request("anna")).unwrap());
+        let first = new_user(user_request("anna")).unwrap();
+        let second = new_user(user_request("anna")).unwrap();
         assert_ne!((first.id, &first.access_key), (second.id, &second.access_key));
         assert_ne!(first.secret_key, second.secret_key);
         assert_eq!((first.access_key.len(), first.secret_key.len()), (20, 40));

@@ -33,7 +33,8 @@ fn is_allowed(rights: &IdentityPolicies, action: &str) -> bool {
         canonical_id,
         ..Default::default()
     };
-    let (principal, context) = (Principal::User(identity("1")), ConditionContext::new());
+    let principal = Principal::User(identity("1"));
+    let context = ConditionContext::new();
     let policy_set =
         rights.policy_set_for_bucket(None, Some(ResourceOwner { account: "000000000000", canonical_id: "2" }));
     let request = PolicyRequest { principal: &principal, action, resource: "arn:aws:s3:::b/k", context: &context };
@@ -119,7 +120,8 @@ fn a_new_library_parses_only_the_policies_that_changed() {
             &[],
         )
     };
-    let (before, after) = (library("s3:Before"), library("s3:After"));
+    let before = library("s3:Before");
+    let after = library("s3:After");
     assert!(Arc::ptr_eq(&before.by_name["kept"], &after.by_name["kept"]));
     assert!(after.by_name["edited"].text().contains("s3:After"));
     let replaced = Arc::downgrade(&before.by_name["edited"]);

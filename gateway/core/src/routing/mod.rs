@@ -153,7 +153,8 @@ impl ApiRouter {
     pub fn dispatch(&self, path: &str, mut request: Request) -> BoxFuture<'static, HandlerResult> {
         let method_index =
             ANY_METHOD.iter().position(|method| request.method() == *method).unwrap_or(ANY_METHOD.len() - 1);
-        let (router, path) = (self.by_method[method_index].clone(), pad_path(path, self.min_segments));
+        let router = self.by_method[method_index].clone();
+        let path = pad_path(path, self.min_segments);
         Box::pin(async move {
             let uri =
                 std::mem::replace(request.uri_mut(), to_matchable_path(&path).parse().map_err(|_| Code::InvalidURI)?);

@@ -28,7 +28,8 @@ async fn response_text(method: &str, path: &str) -> Result<String, Code> {
 
 #[tokio::test]
 async fn parameters_arrive_exactly_as_they_were_decoded() {
-    let (long, deep) = ("x".repeat(100_000), "a/".repeat(50_000));
+    let long = "x".repeat(100_000);
+    let deep = "a/".repeat(50_000);
     for name in ["a", "rotate", "..", "~", "_", "%2F", "{key}", "a b?#\0\n", "ü", &long] {
         assert_eq!(response_text("GET", &format!("keys/{name}")).await, Ok(format!("key {name}")));
         assert_eq!(response_text("POST", &format!("keys/{name}/secret")).await, Ok(format!("secret {name}")));

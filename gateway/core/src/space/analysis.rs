@@ -66,7 +66,8 @@ pub struct SpaceAnalysis<'a> {
 impl<'a> SpaceAnalysis<'a> {
     pub fn new(facts: ClusterFacts<'a>, level: ClusterLevel, is_backup_running: bool) -> Self {
         let spaces = SpaceByDisk::new(facts.overview, facts.reports);
-        let (mut file_systems, mut have_all_disks_reported) = (BTreeMap::<_, FileSystemUsage>::new(), true);
+        let mut file_systems = BTreeMap::<_, FileSystemUsage>::new();
+        let mut have_all_disks_reported = true;
         for disk in facts.overview.map.disks.iter().filter(|disk| disk.state != DiskState::Removed) {
             let Some(space) = spaces.disk_space(disk.id) else {
                 have_all_disks_reported = false;
@@ -82,7 +83,8 @@ impl<'a> SpaceAnalysis<'a> {
                 add(space, space.chunk_bytes.saturating_add(space.metadata_bytes));
             }
         }
-        let (collects_early, file_systems) = (level >= ClusterLevel::V6, file_systems.into_values().collect());
+        let collects_early = level >= ClusterLevel::V6;
+        let file_systems = file_systems.into_values().collect();
         let late_voters_problem = facts.diagnose_blocked_collection(level);
         let chunk_bytes = spaces.chunk_bytes();
         Self {
@@ -213,7 +215,8 @@ impl<'a> SpaceAnalysis<'a> {
         holders.retain(|holder| holder.kind != SpaceKind::OtherFiles && !holder.is_empty());
         holders.sort_by_key(|holder| Reverse(size(holder)));
         let threshold = holders.first().map_or(0, size).min(stored) / DOMINANCE_RATIO;
-        let (mut main, mut possible) = (Vec::new(), Vec::new());
+        let mut main = Vec::new();
+        let mut possible = Vec::new();
         for holder in &holders {
             match (holder.bound, size(holder) >= threshold) {
                 // A kind that exceeds all stored data is shared or compressed, so deleting it may free nothing.

@@ -50,7 +50,8 @@ async fn a_thousand_uploads_that_have_barely_begun_delay_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_uploads_keep_their_chunk_boundaries_while_memory_lasts() {
-    let (rig, data) = (ErasureRig::new("copies"), Bytes::from(sample_bytes(MAX_CHUNK_LEN + 5)));
+    let rig = ErasureRig::new("copies");
+    let data = Bytes::from(sample_bytes(MAX_CHUNK_LEN + 5));
     // These take so many full blocks that the next upload gets short ones.
     let _uploads: Vec<_> = (0..50).map(|_| spawn_upload(&rig.path, "begun".into(), (5, 64 * MIB), None)).collect();
     let slow = spawn_upload(&rig.path, data.clone(), (200_000, data.len()), None).await.unwrap().unwrap();
@@ -66,7 +67,8 @@ async fn run_uploads_beyond_pool(form: &str, rule: StorageRule, key: Option<Data
         let rate = 50_000 + 1_001 * usize::from(seed);
         (spawn_upload(&rig.path.with_storage_rule(rule), data.clone(), (rate, MIB), key.clone()), data)
     };
-    let (started, uploads) = (Instant::now(), (0..12).map(start).collect::<Vec<_>>());
+    let started = Instant::now();
+    let uploads = (0..12).map(start).collect::<Vec<_>>();
     for _ in 0..10 {
         sleep(2 * SECOND).await;
         let started = Instant::now();
@@ -97,7 +99,8 @@ async fn compressed_uploads_that_exceed_the_pool_all_keep_their_pace() {
 
 #[tokio::test(start_paused = true)]
 async fn half_filled_chunks_of_fast_uploads_do_not_deadlock() {
-    let (rig, data) = (rig_with_small_pool("4+2"), Bytes::from(sample_bytes(2 * MIB)));
+    let rig = rig_with_small_pool("4+2");
+    let data = Bytes::from(sample_bytes(2 * MIB));
     (0..6).for_each(|disk| rig.fake.set_faults(disk, |faults| faults.put_delay = SECOND / 10));
     let uploads: Vec<_> = (0..8).map(|_| spawn_upload(&rig.path, data.clone(), (MIB, data.len()), None)).collect();
     for upload in uploads {
@@ -127,13 +130,15 @@ async fn a_body_near_the_chunk_limit_ends_no_chunk_below_the_minimum_length() {
 async fn restored_chunks_that_have_barely_begun_delay_no_other() {
     let rig = ErasureRig::new("copies");
     let stalled = |_| {
-        let (path, id) = (rig.path.clone(), ChunkId::from_content(GROUP, b"another chunk"));
+        let path = rig.path.clone();
+        let id = ChunkId::from_content(GROUP, b"another chunk");
         let body = futures::stream::iter([Ok("begun".into())]).chain(futures::stream::pending());
         AbortOnDropHandle::new(tokio::spawn(async move { path.restore_chunk(id, MAX_CHUNK_LEN, body).await }))
     };
     let uploads: Vec<_> = (0..24).map(stalled).collect();
     sleep(SECOND).await;
-    let (started, data) = (Instant::now(), Bytes::from(sample_bytes(MIB)));
+    let started = Instant::now();
+    let data = Bytes::from(sample_bytes(MIB));
     rig.path.restore_chunk(ChunkId::from_content(GROUP, &data), MIB, futures::stream::iter([Ok(data)])).await.unwrap();
     assert!(started.elapsed() < SECOND && uploads.iter().all(|restore| !restore.is_finished()));
 }
@@ -141,13 +146,17 @@ async fn restored_chunks_that_have_barely_begun_delay_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_short_body_of_unknown_length_holds_only_its_bytes_while_a_disk_hangs() {
     for key in [None, DataKey::random(true)] {
-        let (rig, data) = (ErasureRig::new("copies"), Bytes::from(sample_bytes(20_000)));
+        let rig = ErasureRig::new("copies");
+        let data = Bytes::from(sample_bytes(20_000));
         rig.fake.set_faults(2, |faults| faults.put_delay = FOREVER);
-        let (sha256, md5, checksum) = (None, None, RequestedChecksum::default());
+        let sha256 = None;
+        let md5 = None;
+        let checksum = RequestedChecksum::default();
         let spec =
             BodySpec { length: 5 << 30, is_exact: false, sha256, md5, checksum, may_inline: true, key: key.clone() };
         let source = BodySource::Stream(futures::stream::iter([Ok(data.clone())]).boxed());
-        let (rule, commit) = (StorageRule::default(), store::CommitTiming::AfterAllPieces);
+        let rule = StorageRule::default();
+        let commit = store::CommitTiming::AfterAllPieces;
         let (stored, ..) = store::store_body(&rig.path.0, GROUP, source, spec, rule, commit).await.unwrap();
         assert!(
             (20_000..20_100).contains(&rig.path.0.upload_budget.bytes_in_use()),

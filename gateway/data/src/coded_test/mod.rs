@@ -78,7 +78,8 @@ impl ErasureRig {
     }
 
     async fn store(&self, data: &[u8], key: Option<DataKey>) -> Result<NewBody, S3Error> {
-        let (stream, len) = (futures::stream::iter([Ok(Bytes::copy_from_slice(data))]), data.len() as u64);
+        let stream = futures::stream::iter([Ok(Bytes::copy_from_slice(data))]);
+        let len = data.len() as u64;
         Ok(self.path.store_stream(GROUP, stream, len, RequestedChecksum::default(), false, key).await?.body)
     }
 
@@ -88,10 +89,12 @@ impl ErasureRig {
         range: Range<usize>,
         key: Option<DataKey>,
     ) -> Result<Vec<u8>, ReadError> {
-        let (first, last) = (range.start as u64, range.end as u64 - 1);
+        let first = range.start as u64;
+        let last = range.end as u64 - 1;
         let plan =
             ReadPlan { manifest: ManifestId::random(), spans: FakeDataCluster::spans_of_body(body), first, last, key };
-        let (mut pieces, mut read) = (std::pin::pin!(self.path.read_stream(GROUP, plan)), Vec::new());
+        let mut pieces = std::pin::pin!(self.path.read_stream(GROUP, plan));
+        let mut read = Vec::new();
         while let Some(piece) = pieces.next().await {
             read.extend_from_slice(&piece?);
         }

@@ -8,7 +8,8 @@ use super::*;
 use crate::fake::FOREVER;
 
 async fn store_coded_chunk() -> (ErasureRig, NewBody, Vec<u8>) {
-    let (rig, data) = (ErasureRig::new("4+2"), sample_bytes(CHUNK_LEN));
+    let rig = ErasureRig::new("4+2");
+    let data = sample_bytes(CHUNK_LEN);
     let body = rig.store(&data, None).await.unwrap();
     (rig, body, data)
 }
@@ -59,7 +60,9 @@ async fn every_range_survives_the_loss_of_any_two_shards_with_and_without_encryp
 
 #[tokio::test(start_paused = true)]
 async fn the_encrypted_length_decides_whether_a_chunk_is_coded() {
-    let (rig, data, key) = (ErasureRig::new("4+2"), sample_bytes((256 << 10) - 1), DataKey::random(false));
+    let rig = ErasureRig::new("4+2");
+    let data = sample_bytes((256 << 10) - 1);
+    let key = DataKey::random(false);
     let mut body = rig.store(&data, key.clone()).await.unwrap();
     assert_eq!((rig.holders("4+2").len(), rig.holders("copies").len()), (6, 0));
     assert!(rig.read_range(&body, 0..data.len(), key).await.unwrap() == data);
@@ -142,7 +145,8 @@ async fn degraded_reads_wait_for_their_own_budget() {
 async fn an_unconverted_object_misses_once_and_needs_no_repair() {
     for (old, new) in [("copies", "4+2"), ("2+2", "4+2"), ("2+2", "copies")] {
         let settings = DataSettings { chunk_size: 512 << 10, read_ahead_bytes: 0, ..DataSettings::default() };
-        let (rig, data) = (ErasureRig::with_nodes(&[1; 8], old, settings), sample_bytes(2 << 20));
+        let rig = ErasureRig::with_nodes(&[1; 8], old, settings);
+        let data = sample_bytes(2 << 20);
         let body = rig.store(&data, None).await.unwrap();
         rig.fake.change_map(|map| set_redundancy(map, new));
         rig.assert_reads(&body, &data).await;
@@ -203,7 +207,8 @@ async fn a_stale_map_is_refreshed_and_then_all_disks_are_searched() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_in_its_row_is_read_without_ranking_the_disks() {
-    let (rig, data) = (ErasureRig::new("copies"), sample_bytes(CHUNK_LEN));
+    let rig = ErasureRig::new("copies");
+    let data = sample_bytes(CHUNK_LEN);
     let body = rig.store(&data, None).await.unwrap();
     let path = DataPath::with_placement(rig.fake.client(), DataSettings::default(), |_, _| panic!("ranked"));
     rig.fake.set_local(2);

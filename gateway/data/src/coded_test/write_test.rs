@@ -41,7 +41,8 @@ async fn store_with_pause(
 
 #[tokio::test(start_paused = true)]
 async fn each_shard_goes_to_its_slot_and_equal_chunks_give_equal_shards() {
-    let (rig, data) = (ErasureRig::new("4+2"), sample_bytes(5_000_001));
+    let rig = ErasureRig::new("4+2");
+    let data = sample_bytes(5_000_001);
     for _ in 0..2 {
         assert_eq!(recorded_durability(&rig.store(&data, None).await.unwrap()), (6, false));
     }
@@ -77,7 +78,8 @@ async fn copies_are_written_at_once_if_the_slots_that_are_up_are_no_quorum() {
 #[tokio::test(start_paused = true)]
 async fn copies_are_written_after_shards_fail_or_are_refused() {
     for error in [DiskError::Full, DiskError::Refused("another scheme".into())] {
-        let (rig, data) = (ErasureRig::new("4+2"), sample_bytes(CHUNK_LEN));
+        let rig = ErasureRig::new("4+2");
+        let data = sample_bytes(CHUNK_LEN);
         [4, 5].into_iter().for_each(|disk| rig.fake.set_faults(disk, |faults| faults.put_error = Some(error.clone())));
         let body = rig.store(&data, None).await.unwrap();
         assert_eq!((rig.holders("copies"), rig.path.0.upload_budget.bytes_in_use()), (vec![0, 1, 2], 0));
@@ -115,7 +117,8 @@ async fn uploads_share_a_pool_that_barely_holds_a_chunk_with_or_without_its_pari
 #[tokio::test(start_paused = true)]
 async fn two_failures_wait_for_a_third_copy_on_a_stand_in() {
     for hung in [&[1][..], &[1, 2]] {
-        let (rig, started) = (rig_tolerating_two_failures(), Instant::now());
+        let rig = rig_tolerating_two_failures();
+        let started = Instant::now();
         hung.iter().for_each(|disk| rig.fake.set_faults(*disk, |faults| faults.put_delay = FOREVER));
         assert_eq!(recorded_durability(&rig.store(&sample_bytes(100), None).await.unwrap()), (3, true));
         assert_eq!(started.elapsed().as_secs(), 1);
@@ -178,7 +181,8 @@ async fn a_slow_upload_keeps_the_shards_that_replaced_its_copies() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retouch_finds_any_form_and_forms_never_add_up() {
-    let (rig, data) = (ErasureRig::new("2+2"), sample_bytes(CHUNK_LEN));
+    let rig = ErasureRig::new("2+2");
+    let data = sample_bytes(CHUNK_LEN);
     let mut body = rig.store(&data, None).await.unwrap();
     rig.fake.change_map(|map| set_redundancy(map, "4+2"));
     for (form, expected) in [("2+2", (0, true)), ("copies", (3, false)), ("4+2", (6, false))] {

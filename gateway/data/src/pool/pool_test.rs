@@ -92,7 +92,8 @@ async fn a_small_chunk_waits_for_one_turn_of_the_large_ones() {
 async fn the_pool_borrows_before_it_evicts_and_then_spares_new_and_small_chunks() {
     // Open chunks may hold 10 blocks of the pool's own, and 8 of the caches.
     let pool = UploadBufferBudget::new(16 * UPLOAD_BLOCK_LEN, 8 * UPLOAD_BLOCK_LEN, LONG_TIMEOUT);
-    let (mut chunks, mut held) = (Vec::new(), Vec::new());
+    let mut chunks = Vec::new();
+    let mut held = Vec::new();
     for count in [1, 5, 5, 7] {
         sleep(Duration::from_secs(1)).await;
         let mut chunk = open_chunk(&pool, MAX_CHUNK_LEN);

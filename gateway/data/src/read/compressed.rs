@@ -43,7 +43,8 @@ impl CompressedChunk {
         chunk_range: &ChunkRange,
         last_form: &LastSeenForm,
     ) -> Result<Vec<Bytes>, ReadError> {
-        let (len, stored_len) = (chunk_range.chunk_len as usize, self.stored_len as usize);
+        let len = chunk_range.chunk_len as usize;
+        let stored_len = self.stored_len as usize;
         let fetch = |range: Range<usize>| async move {
             let chunk_range = ChunkRange {
                 id: chunk_range.id,
@@ -73,7 +74,8 @@ impl CompressedChunk {
             Some(whole_chunk) => skip_bytes(whole_chunk, first.stored.start),
             None => fetch(first.stored.start..last.stored.end).await?,
         };
-        let (mut decompressor, mut buffers) = (FrameDecompressor::new()?, Vec::with_capacity(frames.len()));
+        let mut decompressor = FrameDecompressor::new()?;
+        let mut buffers = Vec::with_capacity(frames.len());
         for frame in frames {
             if !buffers.is_empty() {
                 // A frame takes about 0.1 ms, so other requests are not kept waiting for longer.

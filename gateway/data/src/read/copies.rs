@@ -40,7 +40,8 @@ impl<'a> CopyCandidates<'a> {
             row.iter().copied().filter(|holder| reader.is_responsive(holder)).collect();
         ranked.sort_by_key(|holder| !(holder.is_expected && reader.client.is_local(holder.disk)));
         reader.promote_least_loaded(&mut ranked);
-        let (tried_disks, retries) = (Vec::new(), VecDeque::new());
+        let tried_disks = Vec::new();
+        let retries = VecDeque::new();
         Self {
             reader,
             map,
@@ -72,7 +73,8 @@ impl<'a> CopyCandidates<'a> {
     /// accept chunks. It is then sorted to prefer disks that are up, then those not recently slow, then assigned disks
     /// in this process.
     fn rank_untried_disks(&self) -> Vec<CandidateDisk> {
-        let (map, client) = (self.map, &self.reader.client);
+        let map = self.map;
+        let client = &self.reader.client;
         let mut order = (self.reader.placement_fn)(&self.chunk_range.id, map);
         let assigned_count = if map.layout.uses_ranges() { 0 } else { map.copy_count() };
         let may_be_coded = holders::may_be_coded(&map.layout, self.chunk_range.chunk_len);
@@ -127,7 +129,9 @@ impl ChunkFetcher {
             (holder, attempt, self.read_from_disk(holder.disk, attempt, id, chunk_range.range.clone()).await)
         };
         let mut candidates = CopyCandidates::new(self, map, chunk_range, scope);
-        let (mut calls, mut hedges, mut damaged) = (FuturesUnordered::new(), Vec::new(), Vec::new());
+        let mut calls = FuturesUnordered::new();
+        let mut hedges = Vec::new();
+        let mut damaged = Vec::new();
         loop {
             if calls.is_empty() {
                 let Some(next) = candidates.next_holder() else { break };

@@ -46,7 +46,8 @@ impl DownloadRig {
         let key = DataKey::random(false).filter(|_| encoding == Encoding::Encrypted);
         let zstd = StorageRule { compression: Compression::Zstd, ..StorageRule::default() };
         let path = if encoding == Encoding::Compressed { path.with_storage_rule(zstd) } else { path };
-        let (body, len) = (futures::stream::iter([Ok(data.clone())]), data.len() as u64);
+        let body = futures::stream::iter([Ok(data.clone())]);
+        let len = data.len() as u64;
         let stored = path.store_stream(GROUP, body, len, RequestedChecksum::default(), false, key.clone()).await;
         let span = FakeDataCluster::spans_of_body(&stored.unwrap().body).remove(0);
         assert_eq!((span.len as usize, span.compressed_len.is_some()), (data.len(), encoding == Encoding::Compressed));
@@ -71,7 +72,9 @@ impl DownloadRig {
     /// Downloads an object at full speed. Returns the lengths of all disk reads meanwhile, and the peak charge.
     async fn download(&self, len: usize) -> (Vec<usize>, usize) {
         self.take_reads();
-        let (mut frames, mut position, mut peak) = (self.open(len).await.into_data_stream(), 0, 0);
+        let mut frames = self.open(len).await.into_data_stream();
+        let mut position = 0;
+        let mut peak = 0;
         while let Some(frame) = frames.next().await {
             self.assert_frame(&mut position, &frame.unwrap());
             peak = peak.max(self.budget_used());
@@ -82,7 +85,8 @@ impl DownloadRig {
 
     /// Reads as a connection to a client at 50 KiB/s: the socket takes the first bytes at once, and 128 KiB are queued.
     async fn download_slowly(self, progress: Arc<AtomicUsize>) {
-        let (mut frames, mut position) = (self.open(64 * MIB).await.into_data_stream(), 0);
+        let mut frames = self.open(64 * MIB).await.into_data_stream();
+        let mut position = 0;
         let mut queue = VecDeque::new();
         loop {
             while queue.iter().map(Bytes::len).sum::<usize>() < 128 << 10 {
@@ -179,7 +183,8 @@ async fn a_paused_reader_gives_back_its_read_ahead_and_resumes_at_the_right_byte
     for encoding in [Encoding::Plain, Encoding::Encrypted, Encoding::Compressed] {
         let rig = DownloadRig::new("copies", encoding, 1, 256).await;
         rig.set_latency(0..6, 30);
-        let (mut frames, mut position) = (rig.open(48 * MIB).await.into_data_stream(), 0);
+        let mut frames = rig.open(48 * MIB).await.into_data_stream();
+        let mut position = 0;
         for pause_at in [1, 30 * MIB + 1, 48 * MIB] {
             while position < pause_at {
                 rig.assert_frame(&mut position, &frames.next().await.unwrap().unwrap());
@@ -259,7 +264,8 @@ async fn a_short_body_can_be_collected_while_others_hold_the_long_frames() {
 async fn hedged_reads_are_limited_by_their_length() {
     let rig = DownloadRig::new("copies", Encoding::Plain, 8, 256).await;
     rig.set_latency(0..6, 30);
-    let (mut frames, mut position) = (rig.open(256 * MIB).await.into_data_stream(), 0);
+    let mut frames = rig.open(256 * MIB).await.into_data_stream();
+    let mut position = 0;
     while position < 64 * MIB {
         rig.assert_frame(&mut position, &frames.next().await.unwrap().unwrap());
     }

@@ -128,7 +128,8 @@ impl ChunkFetcher {
             metrics::counter!("cairn_recent_chunk_reads_total").increment(1);
             return Ok(buffers);
         }
-        let (map, diagnosis) = (self.client.map(), ReadDiagnosis::default());
+        let map = self.client.map();
+        let diagnosis = ReadDiagnosis::default();
         let result = match self.read_any_form(&map, chunk_range, last_form, ReadSearchScope::Likely, &diagnosis).await {
             Some(buffers) => Ok(buffers),
             None => Box::pin(self.search_all_disks(map, chunk_range, last_form, &diagnosis)).await,
@@ -156,7 +157,8 @@ impl ChunkFetcher {
         if !holders::may_be_coded(&map.layout, chunk_range.chunk_len) {
             return self.read_copies(map, chunk_range, scope, diagnosis).await;
         }
-        let (preferred_form, current_form) = (*last_form.0.lock(), map.layout.form_for(chunk_range.chunk_len));
+        let preferred_form = *last_form.0.lock();
+        let current_form = map.layout.form_for(chunk_range.chunk_len);
         for form in forms_to_try(&map.layout, chunk_range.chunk_len, preferred_form) {
             if form == current_form {
                 // Conversion may have stored the pieces that an earlier attempt missed.
@@ -256,7 +258,8 @@ impl ChunkFetcher {
         key: &DataKey,
         last_form: &LastSeenForm,
     ) -> Result<Vec<Bytes>, ReadError> {
-        let (start, end) = (chunk_range.range.start as usize, chunk_range.range.end as usize);
+        let start = chunk_range.range.start as usize;
+        let end = chunk_range.range.end as usize;
         let first_segment = start / PLAINTEXT_PER_SEGMENT;
         let len = encrypted_len(chunk_range.chunk_len as usize);
         let stored_offsets = [
@@ -310,7 +313,8 @@ impl ChunkFetcher {
         let Some(service) = self.client.disk(disk) else {
             return Err(DiskError::Unavailable("the disk is not in the cluster map".into()));
         };
-        let (tracked_read, _timer) = (self.loads.track_read(disk), PhaseTimer::start_disk_call(disk));
+        let tracked_read = self.loads.track_read(disk);
+        let _timer = PhaseTimer::start_disk_call(disk);
         match timeout(self.settings.disk_timeout, service.get(id, range.clone())).await {
             Ok(Ok(buffers)) if buffers.iter().map(Bytes::len).sum::<usize>() != range.len() => {
                 Err(DiskError::Refused("the response has the wrong length".into()))

@@ -121,7 +121,8 @@ impl ParkedReadReaper {
     }
 
     pub(super) fn register_stream(self: &Arc<Self>) -> Arc<ParkedReads> {
-        let (parked, mut streams) = (Arc::default(), self.streams.lock());
+        let parked = Arc::default();
+        let mut streams = self.streams.lock();
         if streams.is_empty() {
             tasks::READ_AHEAD_SWEEP.spawn(self.clone(), Self::run);
         }

@@ -279,7 +279,8 @@ async fn stalled_clients_stay_within_the_budget_and_do_not_block_others() {
     };
     assert_eq!(refused.code, Code::SlowDown);
     let waiting = tokio::spawn({
-        let (data_path, plan) = (data_path.clone(), plan.clone());
+        let data_path = data_path.clone();
+        let plan = plan.clone();
         async move { data_path.open_response_body(GROUP, plan).await.map(drop) }
     });
     sleep(Duration::from_secs(1)).await;
@@ -321,8 +322,10 @@ proptest! {
                 let id = ChunkId { group: GROUP, hash: spans[chunk.index(spans.len())].hash };
                 fake.disks[disk.index(4)].chunks.lock().remove(&id);
             }
-            let (a, b) = (range.0.index(whole.len()), range.1.index(whole.len()));
-            let (first, last) = (a.min(b), a.max(b));
+            let a = range.0.index(whole.len());
+            let b = range.1.index(whole.len());
+            let first = a.min(b);
+            let last = a.max(b);
             let overlapping = spans.into_iter().filter(|span| span.offset + u64::from(span.len) > first as u64);
             let spans = overlapping.take(known).collect();
             let plan = ReadPlan { manifest, spans, first: first as u64, last: last as u64, key: None };

@@ -58,7 +58,8 @@ impl ChunkFetcher {
         let mut reads = Vec::new();
         for range in split_range(chunk_range.range.clone(), payload) {
             let index = range.start / payload;
-            let (shard, offset) = (scheme.shard(index as usize)?, index * payload);
+            let shard = scheme.shard(index as usize)?;
+            let offset = index * payload;
             reads.push(read.read_data_shard(shard, range.start - offset..range.end - offset));
         }
         futures::future::join_all(reads).await.into_iter().collect::<Option<Vec<_>>>().map(|parts| parts.concat())
@@ -129,7 +130,8 @@ impl StripeRead<'_> {
 
     /// Reads a range of a data shard, or restores it if that fails or is slow.
     async fn read_data_shard(&self, shard: Shard, range: Range<u32>) -> Option<Vec<Bytes>> {
-        let (reader, source) = (self.reader, self.shard_source(shard));
+        let reader = self.reader;
+        let source = self.shard_source(shard);
         reader.shard_hedges.count_read();
         let mut direct_read =
             pin!(async { self.fetch_shard(&source, range.clone()).await.map(|fetched| fetched.bytes) });
@@ -156,7 +158,8 @@ impl StripeRead<'_> {
     /// Restores a range of a data shard from other shards, in windows that fit the memory budget.
     async fn reconstruct(&self, shard: Shard, range: Range<u32>) -> Option<Vec<Bytes>> {
         let window = u32::try_from(self.reader.budget.degraded_window_len(self.scheme.width())).ok()?;
-        let (mut reconstructed, mut trailer) = (Vec::new(), None);
+        let mut reconstructed = Vec::new();
+        let mut trailer = None;
         for range in split_range(range, window) {
             if let Some(bytes) = self.reconstruct_window(shard, range.clone(), &mut trailer).await {
                 reconstructed.push(bytes);
@@ -183,7 +186,9 @@ impl StripeRead<'_> {
         range: Range<u32>,
         trailer: &mut Option<ShardTrailer>,
     ) -> Option<Bytes> {
-        let (reader, scheme, block) = (self.reader, self.scheme, CHECKSUM_BLOCK_LEN as u32);
+        let reader = self.reader;
+        let scheme = self.scheme;
+        let block = CHECKSUM_BLOCK_LEN as u32;
         let end = range.end.next_multiple_of(block).min(shard_payload_len(scheme, self.chunk_range.chunk_len));
         let blocks = range.start - range.start % block..end;
         let mut sources: Vec<ShardCandidates> =
@@ -207,7 +212,8 @@ impl StripeRead<'_> {
             if trailer.is_none() || count > scheme.data_shards() {
                 *trailer = Some(self.read_trailer(&fetched).await?);
             }
-            let (checksums, blocks_read) = (trailer.clone()?, blocks.clone());
+            let checksums = trailer.clone()?;
+            let blocks_read = blocks.clone();
             let mut shards: Vec<_> = fetched.iter().map(|it| (it.shard.index(), it.bytes.clone())).collect();
             shards.sort_unstable_by_key(|(index, _)| *index);
             let reconstruct = move || {

@@ -149,7 +149,9 @@ impl ObjectReadStream {
 
     /// Waits until the consumer has dropped its earlier frames, and returns a copy of the next few bytes.
     async fn next_short_frame(&mut self) -> Result<(Bytes, ResponseReservation), ReadError> {
-        let (max_wait, started, held) = (self.reader.settings.pool_wait, Instant::now(), &self.held_frames);
+        let max_wait = self.reader.settings.pool_wait;
+        let started = Instant::now();
+        let held = &self.held_frames;
         if !self.is_collecting {
             let dropped = async {
                 let _timer = PhaseTimer::start(WaitPhase::Client);
@@ -216,9 +218,11 @@ impl ObjectReadStream {
 
     /// Starts reads: always the next range, once memory is available, and further ranges as far as the limits allow.
     async fn start_reads(&mut self, reads: &mut ReadAheadQueue, frame_len: usize) -> Result<(), ReadError> {
-        let (sizes, pace) = (self.read_sizes(), self.window.consumer_pace());
+        let sizes = self.read_sizes();
+        let pace = self.window.consumer_pace();
         while self.requested_end < self.end && reads.pending_count() < MAX_READS_IN_FLIGHT {
-            let (span, is_ahead) = (self.next_span().await?, reads.len() > 0);
+            let span = self.next_span().await?;
+            let is_ahead = reads.len() > 0;
             let mut step = sizes.read_len;
             let (chunk_range, memory) = loop {
                 let (mut chunk_range, cost) = self.next_chunk_range(&span, step);
@@ -256,8 +260,11 @@ impl ObjectReadStream {
         if self.compressed.as_ref().is_none_or(|(offset, _)| *offset != span.offset) {
             self.compressed = span.compressed_len.map(|len| (span.offset, Arc::new(CompressedChunk::new(len.get()))));
         }
-        let (reader, len) = (self.reader.clone(), chunk_range.range.len());
-        let (key, compressed, last_form) = (self.key.clone(), self.compressed.clone(), self.last_form.clone());
+        let reader = self.reader.clone();
+        let len = chunk_range.range.len();
+        let key = self.key.clone();
+        let compressed = self.compressed.clone();
+        let last_form = self.last_form.clone();
         let fetch = async move {
             let started = Instant::now();
             let buffers = match (key, compressed) {
@@ -286,7 +293,8 @@ impl ObjectReadStream {
     fn next_chunk_range(&self, span: &ChunkSpan, step: usize) -> (ChunkRange, usize) {
         // An encrypted block holds less data. Reads end with their blocks, so that none is read twice.
         let per_block = if self.key.is_some() { PLAINTEXT_PER_SEGMENT } else { CHECKSUM_BLOCK_LEN };
-        let (step, from) = (step / CHECKSUM_BLOCK_LEN * per_block, (self.requested_end - span.offset) as usize);
+        let step = step / CHECKSUM_BLOCK_LEN * per_block;
+        let from = (self.requested_end - span.offset) as usize;
         let to = ((from / step + 1) * step).min(u64::from(span.len).min(self.end - span.offset) as usize);
         let blocks = (to.div_ceil(per_block) - from / per_block) * CHECKSUM_BLOCK_LEN;
         let buffers = if blocks > CHECKSUM_BLOCK_LEN { blocks.next_multiple_of(BUFFER_LEN) } else { blocks };

@@ -71,13 +71,15 @@ impl ReadAheadWindow {
     /// Records that the consumer needed `time` for `bytes`. Time spent waiting for disks or memory does not count.
     pub(super) fn record_consumed(&mut self, bytes: usize, time: Duration) {
         self.consumed = self.consumed.saturating_add(bytes);
-        let (bytes, secs) = (self.recent_bytes + bytes as f64, self.recent_secs + time.as_secs_f64());
+        let bytes = self.recent_bytes + bytes as f64;
+        let secs = self.recent_secs + time.as_secs_f64();
         let excess = (bytes / SOCKET_BUFFER_BYTES as f64).max(secs / RATE_AVERAGE_SECS).max(1.0);
         (self.recent_bytes, self.recent_secs) = (bytes / excess, secs / excess);
     }
 
     pub(super) fn record_read(&mut self, bytes: usize, latency: Duration) {
-        let (ReadHistory { jitter, waits }, delay) = (&mut self.history, size_adjusted_delay(bytes, latency));
+        let ReadHistory { jitter, waits } = &mut self.history;
+        let delay = size_adjusted_delay(bytes, latency);
         if !jitter.accept_sample(delay) || delay <= MAX_PROMPT_DELAY {
             *waits = 0;
         } else if latency < QUEUEING_LATENCY {

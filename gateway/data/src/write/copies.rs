@@ -40,8 +40,10 @@ impl CopyFanOut {
         id: ChunkId,
         data: Vec<Bytes>,
     ) -> Self {
-        let (puts, copy_count) = (PiecePuts::new(writer.client.clone()), map.copy_count());
-        let (reported_down, late_disks) = (VecDeque::new(), Vec::new());
+        let puts = PiecePuts::new(writer.client.clone());
+        let copy_count = map.copy_count();
+        let reported_down = VecDeque::new();
+        let late_disks = Vec::new();
         Self { writer, id, data, copy_count, map, untried_disks: order.into(), reported_down, late_disks, puts }
     }
 

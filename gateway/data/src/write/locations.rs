@@ -26,7 +26,8 @@ pub(super) fn durability_in_form(map: &ClusterMap, form: StorageForm, pieces: &[
     let mut pieces: Vec<&PieceOnDisk> =
         pieces.iter().filter(|(disk, id)| id.form() == form && is_member_disk(map, *disk)).collect();
     pieces.sort_by_key(|piece| !is_on_its_slot(map, piece));
-    let (mut disks, mut ids) = (Vec::new(), Vec::new());
+    let mut disks = Vec::new();
+    let mut ids = Vec::new();
     for (disk, id) in pieces {
         if !disks.contains(disk) && (form == StorageForm::Copies || !ids.contains(id)) {
             disks.push(*disk);
@@ -96,7 +97,8 @@ pub(super) fn encode_disk_masks(chunks: &[AckedPlacement]) -> (Vec<DiskId>, Vec<
     };
     let all_bits = if disks.len() == MAX_LISTED_DISKS { u32::MAX } else { (1 << disks.len()) - 1 };
     let masks = chunks.iter().map(|chunk| {
-        let (acknowledged, mut assigned) = (bits(&chunk.0), bits(&chunk.1));
+        let acknowledged = bits(&chunk.0);
+        let mut assigned = bits(&chunk.1);
         if lacks_piece(&chunk) && assigned & !acknowledged == 0 {
             let others = all_bits & !acknowledged;
             assigned |= others & others.wrapping_neg();

@@ -212,8 +212,9 @@ impl ChunkSender {
         let queued =
             self.in_flight_budget.acquire(stored_len, SizeClass::for_len(stored_len.into()), stored_len as usize);
         let _permit = timeout(self.queue_timeout, queued).await.ok().flatten().ok_or(Code::SlowDown)?;
-        let (age_timer, gc_round, mut map) =
-            (AgeTimer::start(), self.gc_rounds.cached_rounds(id.group).current, self.client.map());
+        let age_timer = AgeTimer::start();
+        let gc_round = self.gc_rounds.cached_rounds(id.group).current;
+        let mut map = self.client.map();
         let mut started = Instant::now();
         let mut shard_puts = None;
         if let (StorageForm::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
@@ -226,7 +227,8 @@ impl ChunkSender {
         }
         let (form, assigned_disks, stored_pieces, held_bytes, remaining) = if let Some((scheme, puts)) = shard_puts {
             drop(data);
-            let (form, payload) = (StorageForm::Shards(scheme), shard_payload_len(scheme, stored_len));
+            let form = StorageForm::Shards(scheme);
+            let payload = shard_payload_len(scheme, stored_len);
             // A shard keeps alive the blocks at both of its ends.
             let held_bytes = puts.pending_disks.len() as u32 * (payload + 2 * UPLOAD_BLOCK_LEN as u32);
             let held_bytes = held_bytes.min(scheme.width() as u32 * payload);
@@ -268,7 +270,8 @@ impl ChunkSender {
         self.stragglers.lock().record_quorum(stored_pieces.lock().iter().map(|(disk, _)| *disk), started.elapsed());
         let pending = remaining.pending_disks().to_vec();
         let remaining = self.finish_in_background(remaining, held_bytes).await;
-        let (entry, intended_form) = (ChunkEntry::new(id.hash, len), map.layout.form_for(stored_len));
+        let entry = ChunkEntry::new(id.hash, len);
+        let intended_form = map.layout.form_for(stored_len);
         Ok(WrittenChunk {
             id,
             entry,
@@ -339,7 +342,8 @@ impl ChunkSender {
 
     async fn describe_body(&self, chunks: &[WrittenChunk]) -> Result<(NewBody, AgeTimer), S3Error> {
         let map = self.client.map();
-        let (mut placements, mut unverified) = (Vec::with_capacity(chunks.len()), Vec::new());
+        let mut placements = Vec::with_capacity(chunks.len());
+        let mut unverified = Vec::new();
         for chunk in chunks {
             match chunk.placement_under(&map, self.placement_fn) {
                 Some(disks) => placements.push(disks),

@@ -40,7 +40,8 @@ pub(super) struct PiecePuts {
 
 impl PiecePuts {
     pub(super) fn new(client: Client) -> Self {
-        let (calls, stored_pieces) = (FuturesUnordered::new(), Arc::default());
+        let calls = FuturesUnordered::new();
+        let stored_pieces = Arc::default();
         Self {
             client,
             calls,

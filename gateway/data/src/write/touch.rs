@@ -120,7 +120,8 @@ impl ChunkSender {
     /// Touches an ongoing upload's chunks in the background. This is best effort, so the chunks' age that is reported
     /// at commit still counts from when they were written.
     pub(crate) fn spawn_touch<'a>(&self, chunks: impl Iterator<Item = &'a WrittenChunk>) -> JoinHandle<()> {
-        let (writer, chunks): (_, Vec<TouchTarget>) = (self.clone(), chunks.map(WrittenChunk::touch_target).collect());
+        let writer: _ = self.clone();
+        let chunks: Vec<TouchTarget> = chunks.map(WrittenChunk::touch_target).collect();
         tokio::spawn(async move { writer.touch_likely_pieces(&chunks).await })
     }
 
@@ -140,8 +141,8 @@ impl ChunkSender {
         };
         metrics::counter!("cairn_gc_retouches_total").increment(1);
         // Both must be read before the touches.
-        let (current_round, age_timer) =
-            (self.gc_rounds.fetch_state(group, Vec::new()).await?.rounds.current, AgeTimer::start());
+        let current_round = self.gc_rounds.fetch_state(group, Vec::new()).await?.rounds.current;
+        let age_timer = AgeTimer::start();
         (*disks, *acknowledged, *assigned) =
             encode_disk_masks(&self.find_and_touch(self.client.map(), &targets).await?);
         (*oldest_touch_age_ms, *round, *is_pending) = (0, current_round, false);
@@ -153,7 +154,8 @@ impl ChunkSender {
         let map = self.client.map();
         let mut targets = Vec::with_capacity(chunks.len());
         for (at, chunk) in chunks.iter().enumerate() {
-            let (id, bits) = (ChunkId { group, hash: chunk.hash }, acknowledged.get(at).copied().unwrap_or(0));
+            let id = ChunkId { group, hash: chunk.hash };
+            let bits = acknowledged.get(at).copied().unwrap_or(0);
             let listed = disks.iter().take(MAX_LISTED_DISKS).enumerate().filter(|(bit, _)| bits >> bit & 1 == 1);
             let holders = listed.map(|(_, disk)| *disk).chain(locations::assigned_disks(
                 &map,

@@ -134,9 +134,12 @@ async fn chunks_beyond_the_limit_queue_in_the_gateway_and_a_small_one_overtakes_
             (faults.put_delay, faults.put_error) = (Duration::from_secs(5), Some(DiskError::Full))
         });
     }
-    let (writer, block) = (fake.data_path(settings()).0.writer.clone(), Bytes::from(vec![0; UPLOAD_BLOCK_LEN]));
+    let writer = fake.data_path(settings()).0.writer.clone();
+    let block = Bytes::from(vec![0; UPLOAD_BLOCK_LEN]);
     let write = |number: u8, blocks: usize| {
-        let (writer, data, id) = (writer.clone(), vec![block.clone(); blocks], ChunkId::from_content(GROUP, &[number]));
+        let writer = writer.clone();
+        let data = vec![block.clone(); blocks];
+        let id = ChunkId::from_content(GROUP, &[number]);
         tokio::spawn(async move {
             writer
                 .write_chunk(id, data, (blocks * UPLOAD_BLOCK_LEN) as u32, None, Instant::now())

@@ -53,7 +53,8 @@ struct MqttPublisher {
 #[async_trait]
 impl BrokerConnection for MqttPublisher {
     async fn publish(&mut self, event: &EventNotification) -> Result<()> {
-        let (topic, payload) = (self.topic.clone(), message::encode_for_broker(event));
+        let topic = self.topic.clone();
+        let payload = message::encode_for_broker(event);
         let notice = self.client.publish_tracked(topic, payload, PublishOptions::at_least_once()).await?;
         tokio::select! {
             acknowledged = notice.wait_completion_async() => Ok(acknowledged?),

@@ -77,7 +77,8 @@ struct NatsPublisher {
 #[async_trait]
 impl BrokerConnection for NatsPublisher {
     async fn publish(&mut self, event: &EventNotification) -> Result<()> {
-        let (subject, payload) = (self.subject.clone(), Bytes::from(message::encode_for_broker(event)));
+        let subject = self.subject.clone();
+        let payload = Bytes::from(message::encode_for_broker(event));
         let acknowledged = async {
             match &self.jetstream {
                 Some(jetstream) => publish_to_jetstream(jetstream, subject, payload).await,

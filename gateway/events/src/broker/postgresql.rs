@@ -111,8 +111,10 @@ impl PostgresWriter {
 impl BrokerConnection for PostgresWriter {
     async fn publish(&mut self, event: &EventNotification) -> Result<()> {
         // PostgreSQL's text cannot hold a NUL.
-        let (key, time) = (message::object_path(event).replace('\0', "\u{fffd}"), format_rfc_3339(event.at_ms));
-        let (table, value) = (&self.table.name, json!({ "Records": [message::minio_record(event)] }).to_string());
+        let key = message::object_path(event).replace('\0', "\u{fffd}");
+        let time = format_rfc_3339(event.at_ms);
+        let table = &self.table.name;
+        let value = json!({ "Records": [message::minio_record(event)] }).to_string();
         let (statement, values): (_, &[_]) = match self.table.format {
             TableFormat::Namespace if is_removal(event) => (format!("DELETE FROM {table} WHERE key = $1"), &[&key]),
             TableFormat::Namespace => {

@@ -67,7 +67,9 @@ struct RedisWriter {
 #[async_trait]
 impl BrokerConnection for RedisWriter {
     async fn publish(&mut self, event: &EventNotification) -> Result<()> {
-        let (key, field, record) = (&self.key.name, message::object_path(event), message::minio_record(event));
+        let key = &self.key.name;
+        let field = message::object_path(event);
+        let record = message::minio_record(event);
         let command = match self.key.format {
             TableFormat::Namespace if is_removal(event) => Cmd::hdel(key, field),
             TableFormat::Namespace => Cmd::hset(key, field, json!({ "Records": [record] }).to_string()),

@@ -48,8 +48,8 @@ impl ServerCertVerifier for ThumbprintVerifier {
         // Anyone can include a pinned certificate in a chain, so treat it as a CA that must have signed the leaf.
         let mut pinned = RootCertStore::empty();
         pinned.add_parsable_certificates(chain.iter().filter(|certificate| self.is_pinned(certificate)).cloned());
-        let (parsed, algorithms) =
-            (ParsedCertificate::try_from(leaf)?, self.crypto.signature_verification_algorithms.all);
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let algorithms = self.crypto.signature_verification_algorithms.all;
         if self.is_pinned(leaf)
             || verify_server_cert_signed_by_trust_anchor(&parsed, &pinned, chain, now, algorithms).is_ok()
         {

@@ -98,7 +98,8 @@ impl LdapDirectory {
         password: &str,
         count_attempt: impl Fn(&str) -> Result<(), S3Error>,
     ) -> Result<Option<DirectoryUser>, LdapLoginError> {
-        let (url, starttls) = (self.server_url(), self.url.starts_with(STARTTLS_SCHEME));
+        let url = self.server_url();
+        let starttls = self.url.starts_with(STARTTLS_SCHEME);
         let settings = LdapConnSettings::new().set_conn_timeout(LOGIN_TIMEOUT).set_starttls(starttls);
         let step = if starttls { "connect with StartTLS" } else { "connect" };
         let (connection, mut ldap) =

@@ -27,10 +27,12 @@ fn public_jwk(key: &EncodingKey, id: &str) -> Value {
 async fn start_provider() -> FakeProvider {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let issuer = format!("http://{}", listener.local_addr().unwrap());
-    let (keys, key_requests) = (Arc::<RwLock<Vec<Value>>>::default(), Arc::<AtomicUsize>::default());
+    let keys = Arc::<RwLock<Vec<Value>>>::default();
+    let key_requests = Arc::<AtomicUsize>::default();
     let discovery = json!({ "issuer": issuer, "jwks_uri": format!("{issuer}/jwks") }).to_string();
     let set = {
-        let (keys, key_requests) = (keys.clone(), key_requests.clone());
+        let keys = keys.clone();
+        let key_requests = key_requests.clone();
         move || async move {
             key_requests.fetch_add(1, Ordering::Relaxed);
             json!({ "keys": *keys.read() }).to_string()
@@ -61,7 +63,8 @@ fn sign_token(key: &EncodingKey, id: &str, claims: &Value) -> String {
 
 #[tokio::test]
 async fn a_token_needs_the_right_issuer_audience_and_validity_period() {
-    let (server, key) = (start_provider().await, new_key());
+    let server = start_provider().await;
+    let key = new_key();
     // A key of an unknown type is skipped.
     *server.keys.write() = vec![json!({ "kty": "new", "kid": "k" }), public_jwk(&key, "k")];
     let claims_with = |name: &str, value: Value| {
@@ -95,7 +98,8 @@ async fn a_token_needs_the_right_issuer_audience_and_validity_period() {
 
 #[tokio::test]
 async fn unsigned_and_hmac_signed_tokens_are_rejected() {
-    let (server, key) = (start_provider().await, new_key());
+    let server = start_provider().await;
+    let key = new_key();
     *server.keys.write() = vec![public_jwk(&key, "k")];
     let base64 = |text: &str| {
         use base64::Engine;
@@ -114,7 +118,9 @@ async fn unsigned_and_hmac_signed_tokens_are_rejected() {
 
 #[tokio::test]
 async fn a_new_key_is_fetched_and_made_up_ones_do_not_keep_the_provider_busy() {
-    let (server, old, new) = (start_provider().await, new_key(), new_key());
+    let server = start_provider().await;
+    let old = new_key();
+    let new = new_key();
     *server.keys.write() = vec![public_jwk(&old, "old")];
     for _ in 0..3 {
         assert!(server.verify_token(&sign_token(&old, "old", &server.claims())).await.is_ok());
@@ -140,7 +146,8 @@ async fn a_new_key_is_fetched_and_made_up_ones_do_not_keep_the_provider_busy() {
 async fn an_unreachable_provider_gives_a_communication_error() {
     let settings =
         OidcSettings { issuer: "http://127.0.0.1:1".to_owned(), client_ids: Vec::new(), claim: String::new() };
-    let (provider, key) = (OidcClient::new(settings, None), new_key());
+    let provider = OidcClient::new(settings, None);
+    let key = new_key();
     let token = sign_token(&key, "k", &json!({ "sub": "bob" }));
     assert_eq!(provider.verify_token(&token).await.unwrap_err().code, Code::IDPCommunicationError);
     // The same holds if it was reachable earlier, and may have rotated its keys since.

@@ -39,7 +39,8 @@ pub async fn abort_fork(gateway: &Gateway, request: GatewayRequest) -> Result<Ab
 
 /// Deletes objects until the step is over. Returns whether the bucket is empty.
 async fn delete_fork_objects(access: &BucketAccess) -> Result<bool, S3Error> {
-    let (deadline, mut after) = (StepDeadline::start(), None);
+    let deadline = StepDeadline::start();
+    let mut after = None;
     while !deadline.has_passed() {
         let keys = list_keys_after(access, after.as_deref()).await?;
         let Some(last) = keys.last() else { return Ok(true) };

@@ -109,7 +109,8 @@ async fn create_in_group(
     entry: &DirectoryEntry,
     state: &ForkState,
 ) -> Result<bool, S3Error> {
-    let (gateway, encoded_state) = (source.gateway(), state.encode()?);
+    let gateway = source.gateway();
+    let encoded_state = state.encode()?;
     // These settings are newer than the pin, so they have the keys of all its objects.
     let source_bucket = source.refresh_bucket().await?;
     let keyring = &gateway.settings().keyring;
@@ -124,7 +125,8 @@ async fn create_in_group(
         (BucketSetting::Fork, Some(encoded_state.clone())),
     ];
     let settings = settings.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect();
-    let (group, bucket) = (entry.group, BucketRecord::from(entry.clone()));
+    let group = entry.group;
+    let bucket = BucketRecord::from(entry.clone());
     let client = gateway.client(pass);
     match client.submit(group, Command::CreateBucketWith { bucket, settings }).await? {
         Ok(_) => {}

@@ -69,7 +69,8 @@ pub async fn run_fork_step(gateway: &Gateway, mut request: GatewayRequest) -> Re
         );
         return Err(S3Error::with(Code::InvalidBucketState, message));
     }
-    let (trail, failures) = (&request.trail, Vec::new());
+    let trail = &request.trail;
+    let failures = Vec::new();
     let mut fork =
         ForkJob { source: &source, target: &target, trail, state, copied_keys: 0, copied_bytes: 0, failures };
     check_not_aborted(&target.loaded_bucket())?;
@@ -185,7 +186,8 @@ impl ForkJob<'_> {
 
 /// Returns the state of a fork that can still be finished.
 fn check_not_aborted(fork_bucket: &Bucket) -> Result<ForkState, S3Error> {
-    let (state, name) = (ForkState::from_bucket(fork_bucket)?, &fork_bucket.entry.name);
+    let state = ForkState::from_bucket(fork_bucket)?;
+    let name = &fork_bucket.entry.name;
     if state.is_aborted {
         let message = format!("The fork {name} is being deleted. Finish that with `cairn fork --abort {name}`.");
         return Err(S3Error::with(Code::InvalidBucketState, message));

@@ -31,7 +31,8 @@ impl ForkState {
     /// # Errors
     /// `InvalidBucketState` if the bucket is not an unfinished fork, or its state cannot be decoded.
     pub fn from_bucket(bucket: &Bucket) -> Result<Self, S3Error> {
-        let (name, value) = (&bucket.entry.name, bucket.fork.as_deref().unwrap_or_default());
+        let name = &bucket.entry.name;
+        let value = bucket.fork.as_deref().unwrap_or_default();
         Self::decode(value).ok_or_else(|| match value.first() {
             Some(&RESTORING_FROM_BACKUP) => history::unfinished_fork_error(name, value),
             Some(_) => {
@@ -57,7 +58,8 @@ mod tests {
 
     #[test]
     fn the_stored_format_does_not_change() {
-        let (at, after) = (HistoryPoint::Snapshot("v1".to_owned()), Some("k".to_owned()));
+        let at = HistoryPoint::Snapshot("v1".to_owned());
+        let after = Some("k".to_owned());
         let state = ForkState { source: BucketId(7), at, pin: "p".to_owned(), after, is_aborted: true };
         let stored = b"\x01\x07\x01\x02v1\x01p\x01\x01k\x01";
         assert_eq!(state.encode().unwrap(), &stored[..]);

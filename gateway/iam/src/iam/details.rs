@@ -86,7 +86,8 @@ pub(super) fn create_entity_command(
     if let Some(stored_name) = input.stored_name(entity, name) {
         return Err(already_exists_error(entity, stored_name));
     }
-    let (path, tags) = (input.path_param()?, read_tags(input.params, entity)?);
+    let path = input.path_param()?;
+    let tags = read_tags(input.params, entity)?;
     let details = EntityDetails { path: path.clone().into(), tags: tags.clone(), ..EntityDetails::NONE };
     Ok((RootCommand::Create { new, path, tags }, details))
 }

@@ -66,7 +66,8 @@ pub(super) fn attach_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3E
 
 /// Handles `DetachUserPolicy`, `DetachGroupPolicy` and `DetachRolePolicy`.
 pub(super) fn detach_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (entity, (name, arn)) = (find_policy_holder(input)?, input.policy_name_and_arn()?);
+    let entity = find_policy_holder(input)?;
+    let (name, arn) = input.policy_name_and_arn()?;
     match input.entity_arn(IamEntityKind::Policy, name) == arn
         && entity.attached.iter().any(|attached| attached == name)
     {
@@ -100,7 +101,8 @@ pub(super) fn list_attached_policies(
 
 /// Handles `PutUserPolicy`, `PutGroupPolicy` and `PutRolePolicy`, which set an inline policy.
 pub(super) fn put_inline_policy(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (holder, name) = (find_policy_holder(input)?.holder, validate_entity_name(input.name_param("PolicyName")?)?);
+    let holder = find_policy_holder(input)?.holder;
+    let name = validate_entity_name(input.name_param("PolicyName")?)?;
     Ok(RootCommand::SetInline { holder, name, text: Some(policies::parse_policy_document(input)?) })
 }
 

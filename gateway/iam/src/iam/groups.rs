@@ -73,7 +73,8 @@ pub(super) fn add_user_to_group(input: &IamCallInput<'_>) -> Result<RootCommand,
 
 /// Handles `RemoveUserFromGroup`.
 pub(super) fn remove_user_from_group(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (group, user) = (input.requested_group()?, input.requested_user()?);
+    let group = input.requested_group()?;
+    let user = input.requested_user()?;
     match group.members.contains(&user.id) {
         true => Ok(set_member_command(group, user, false)),
         false => Err(no_such_entity("user", &user.name)),

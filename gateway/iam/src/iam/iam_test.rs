@@ -162,8 +162,8 @@ async fn a_caller_without_a_policy_can_read_only_its_own_identity() {
     assert_eq!(fixture.call_sts_action(&fixture.ann, "AssumeRoleWithSAML").await.0, 501);
     assert_eq!(fixture.call_sts_action(&fixture.ann, "GetUser").await.0, 400);
     // A user who is allowed every action on other resources is denied too.
-    let (bea, text) =
-        (("UserName", "bea"), policy_document("Allow", "iam:*", "arn:aws:iam::000000000000:user/other/*"));
+    let bea = ("UserName", "bea");
+    let text = policy_document("Allow", "iam:*", "arn:aws:iam::000000000000:user/other/*");
     fixture.call_as_root("CreateUser", &[bea]).await;
     fixture.call_as_root("PutUserPolicy", &[bea, ("PolicyName", "p"), ("PolicyDocument", &text)]).await;
     let other = fixture.create_access_key(&fixture.root, &[bea]).await;
@@ -436,7 +436,8 @@ async fn a_narrowed_key_of_root_is_no_administrator_and_one_of_a_user_is_narrowe
 #[tokio::test]
 async fn policies_are_created_attached_and_removed() {
     let fixture = new_fixture().await;
-    let (first, second) = (policy_document("Allow", "s3:GetObject", "*"), policy_document("Allow", "s3:*", "*"));
+    let first = policy_document("Allow", "s3:GetObject", "*");
+    let second = policy_document("Allow", "s3:*", "*");
     let arn = "arn:aws:iam::000000000000:policy/p";
     let params_by_name = [("PolicyArn", arn)];
     let new = [("PolicyName", "p"), ("PolicyDocument", first.as_str())];
@@ -556,7 +557,8 @@ async fn concurrent_changes_are_detected_when_the_command_is_applied() {
 #[tokio::test]
 async fn groups_have_members_and_policies() {
     let fixture = new_fixture().await;
-    let (staff, ann) = (("GroupName", "staff"), ("UserName", "ann"));
+    let staff = ("GroupName", "staff");
+    let ann = ("UserName", "ann");
     let text = policy_document("Allow", "iam:ListGroupsForUser", "*");
     let inline = [staff, ("PolicyName", "own"), ("PolicyDocument", text.as_str())];
     assert_eq!(
@@ -614,7 +616,8 @@ async fn lists_are_paginated() {
     for name in names {
         fixture.call_as_root("CreateGroup", &[("GroupName", name)]).await;
     }
-    let (mut listed_names, mut marker) = (Vec::new(), String::new());
+    let mut listed_names = Vec::new();
+    let mut marker = String::new();
     loop {
         let page = fixture.call_as_root("ListGroups", &[("MaxItems", "3"), ("Marker", &marker)]).await;
         listed_names.extend(page.split("<GroupName>").skip(1).map(|rest| rest[..1].to_owned()));

@@ -121,7 +121,8 @@ pub(super) fn delete_access_key(input: &IamCallInput<'_>) -> Result<RootCommand,
 /// Returns the user's additional access key that `AccessKeyId` names. Fails for the user's first key, which was created
 /// with the user, is stored with it, and cannot be changed separately.
 fn find_additional_key<'a>(input: &IamCallInput<'a>) -> Result<&'a AccessKey, S3Error> {
-    let (user, access_key) = (input.user_or_caller()?, input.name_param("AccessKeyId")?);
+    let user = input.user_or_caller()?;
+    let access_key = input.name_param("AccessKeyId")?;
     if user.access_key == access_key {
         let message = "A user's first key cannot be changed or removed separately; use additional keys.";
         return Err(S3Error::with(Code::UnmodifiableEntity, message));

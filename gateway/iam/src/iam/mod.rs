@@ -112,7 +112,8 @@ pub fn parse_call(api: &'static QueryApi, form: &str) -> Result<IamCall, S3Error
     if names.windows(2).any(|pair| pair.first() == pair.last()) {
         return Err(S3Error::with(Code::ValidationError, "A parameter appears more than once."));
     }
-    let (action, version) = (params.get("Action").unwrap_or_default(), params.get("Version").unwrap_or_default());
+    let action = params.get("Action").unwrap_or_default();
+    let version = params.get("Version").unwrap_or_default();
     if params.get("UserName") == Some("") {
         // An empty name would otherwise count as absent, and select the caller.
         return Err(S3Error::with(Code::ValidationError, "The parameter UserName is empty."));

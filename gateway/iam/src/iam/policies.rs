@@ -23,10 +23,8 @@ pub(super) fn parse_policy_document(input: &IamCallInput<'_>) -> Result<String, 
 
 /// Handles `CreatePolicy`.
 pub(super) fn create_policy(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
-    let (name, description) = (
-        validate_entity_name(input.name_param("PolicyName")?)?,
-        details::parse_description(input)?.unwrap_or_default(),
-    );
+    let name = validate_entity_name(input.name_param("PolicyName")?)?;
+    let description = details::parse_description(input)?.unwrap_or_default();
     let new =
         NewEntity::Policy { name: name.clone(), text: parse_policy_document(input)?, description: description.clone() };
     let (command, details) = details::create_entity_command(input, new)?;
@@ -60,8 +58,9 @@ pub(super) fn list_entities_for_policy(
     input: &IamCallInput<'_>,
     document: &mut XmlDocument,
 ) -> Result<Option<RootCommand>, S3Error> {
-    let (table, policy, includes_permissions) =
-        (input.table, lookup::requested_policy(input)?.name, includes_permissions_policies(input)?);
+    let table = input.table;
+    let policy = lookup::requested_policy(input)?.name;
+    let includes_permissions = includes_permissions_policies(input)?;
     let entity_filter =
         input.enum_param("EntityFilter", &["User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"])?;
     let has_policy = |policies: &[String]| includes_permissions && policies.iter().any(|name| name == policy);
@@ -117,8 +116,8 @@ pub(super) fn list_policies(
     let attached = count_attachments(input.table);
     let count = |policy: &ManagedPolicyView<'_>| attached.get(policy.name).copied().unwrap_or_default();
     let scope = input.enum_param("Scope", &["All", "AWS", "Local"])?.unwrap_or("All");
-    let (only_attached, includes_permissions) =
-        (input.bool_param("OnlyAttached")?, includes_permissions_policies(input)?);
+    let only_attached = input.bool_param("OnlyAttached")?;
+    let includes_permissions = includes_permissions_policies(input)?;
     let matches_filters = |policy: &ManagedPolicyView<'_>| {
         let is_in_scope = scope == "All" || (scope == "AWS") == policy.is_built_in;
         includes_permissions

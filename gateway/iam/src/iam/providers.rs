@@ -34,7 +34,8 @@ pub(super) fn get_provider(
     input: &IamCallInput<'_>,
     document: &mut XmlDocument,
 ) -> Result<Option<RootCommand>, S3Error> {
-    let (name, stored) = (lookup::requested_provider_name(input)?, lookup::modifiable_provider(input).ok());
+    let name = lookup::requested_provider_name(input)?;
+    let stored = lookup::modifiable_provider(input).ok();
     document.text("Url", name);
     let client_ids = stored.map(|stored| &stored.client_ids).or(input.oidc.map(|oidc| &oidc.client_ids));
     for (list, members) in [("ClientIDList", client_ids), ("ThumbprintList", stored.map(|stored| &stored.thumbprints))]

@@ -129,10 +129,8 @@ async fn a_session_of_root_is_no_administrator() {
 #[tokio::test]
 async fn a_token_is_valid_only_unmodified_and_with_its_key() {
     let fixture = new_fixture().await;
-    let (one, other) = (
-        fixture.create_session(&fixture.ann, "GetSessionToken", &[]).await,
-        fixture.create_session(&fixture.ann, "GetSessionToken", &[]).await,
-    );
+    let one = fixture.create_session(&fixture.ann, "GetSessionToken", &[]).await;
+    let other = fixture.create_session(&fixture.ann, "GetSessionToken", &[]).await;
     let (start, end) = one.token.split_at(one.token.len() / 2);
     let changed = format!("{start}{}{}", if end.starts_with('A') { 'B' } else { 'A' }, &end[1..]);
     for (keys, token) in [
@@ -210,10 +208,8 @@ async fn a_session_has_no_more_rights_than_its_policy_and_its_key() {
         crate::identities::apply_change_and_refresh(&fixture.cluster.gateway, root_test_pass(), command).await.unwrap();
     };
     narrow(&policy_document("Allow", "s3:ListBucket", "*")).await;
-    let (plain, narrowed) = (
-        fixture.create_session(&key, "GetSessionToken", &[]).await,
-        fixture.create_session(&key, "AssumeRole", &[("Policy", GET_OBJECT_POLICY)]).await,
-    );
+    let plain = fixture.create_session(&key, "GetSessionToken", &[]).await;
+    let narrowed = fixture.create_session(&key, "AssumeRole", &[("Policy", GET_OBJECT_POLICY)]).await;
     assert_eq!(fixture.send_s3(&plain, "GET", "/bucket").await.0, 200);
     assert_eq!(fixture.send_s3(&plain, "PUT", "/bucket/k").await.0, 403);
     assert_eq!(fixture.send_s3(&narrowed, "GET", "/bucket").await.0, 403);

@@ -34,7 +34,8 @@ pub(super) fn simulate_principal_policy(
     if caller.arn() != arn {
         return Err(no_such_entity("user", arn));
     }
-    let (actions, mut resources) = (input.list_param("ActionNames.member."), input.list_param("ResourceArns.member."));
+    let actions = input.list_param("ActionNames.member.");
+    let mut resources = input.list_param("ResourceArns.member.");
     if actions.is_empty() {
         return Err(validation_error("The parameter ActionNames is required."));
     }
@@ -81,7 +82,9 @@ fn parse_context_entries<'a>(input: &IamCallInput<'a>) -> Result<(ConditionConte
             "There are too many ContextEntries. The limit is {MAX_CONTEXT_PARAMETERS}."
         )));
     }
-    let (mut context, mut keys, mut max_values) = (ConditionContext::new(), Vec::new(), 1);
+    let mut context = ConditionContext::new();
+    let mut keys = Vec::new();
+    let mut max_values = 1;
     while remaining > 0 {
         let entry = format!("ContextEntries.member.{}.ContextKey", keys.len() + 1);
         let key = input.required_param(&format!("{entry}Name"))?.to_ascii_lowercase();

@@ -20,7 +20,8 @@ struct PolicyVersionView<'a> {
 
 /// Handles `CreatePolicyVersion`.
 pub(super) fn create_policy_version(input: &IamCallInput<'_>) -> Result<IamChange, S3Error> {
-    let (name, is_default) = (lookup::modifiable_policy_name(input)?.to_owned(), input.bool_param("SetAsDefault")?);
+    let name = lookup::modifiable_policy_name(input)?.to_owned();
+    let is_default = input.bool_param("SetAsDefault")?;
     let command =
         RootCommand::AddPolicyVersion { name, text: policies::parse_policy_document(input)?, as_default: is_default };
     Ok(IamChange::for_new_entity(command, "PolicyVersion", move |document, created_ms, number| {
@@ -67,7 +68,8 @@ pub(super) fn set_default_policy_version(input: &IamCallInput<'_>) -> Result<Roo
 
 /// Handles `DeletePolicyVersion`.
 pub(super) fn delete_policy_version(input: &IamCallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (name, version) = (lookup::modifiable_policy_name(input)?.to_owned(), requested_version(input)?);
+    let name = lookup::modifiable_policy_name(input)?.to_owned();
+    let version = requested_version(input)?;
     match version.is_default {
         true => Err(S3Error::with(Code::DeleteConflict, "Cannot delete the default version of a policy.")),
         false => Ok(RootCommand::RemovePolicyVersion { name, version: version.number }),

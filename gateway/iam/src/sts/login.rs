@@ -71,7 +71,9 @@ impl ConsoleLogin {
     }
 
     pub(super) fn for_guest(session: StsSession, name: &str) -> Self {
-        let (issuer, expires_ms, extras) = (session.by.clone(), session.expires_ms, session.extras.clone());
+        let issuer = session.by.clone();
+        let expires_ms = session.expires_ms;
+        let extras = session.extras.clone();
         let guest = OidcGuest { name: name.chars().take(64).collect(), session, extras };
         Self { id: rand::random(), by: issuer, expires_ms, guest: Some(Box::new(guest)) }
     }

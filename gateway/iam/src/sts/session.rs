@@ -127,7 +127,8 @@ fn token_seal_purpose(access_key: &str) -> String {
 impl StsSession {
     /// Creates a session that starts now.
     pub fn new(issuer: SessionIssuer, identity: SessionIdentity, policy: Option<String>, seconds: u64) -> Self {
-        let (began_ms, secret_key) = (now_ms(), generate_key_pair().1);
+        let began_ms = now_ms();
+        let secret_key = generate_key_pair().1;
         Self {
             secret_key,
             began_ms,

@@ -82,7 +82,8 @@ fn an_unbound_session_does_not_belong_to_a_younger_key() {
 /// Gateways of other releases read this format, so a change needs a new sealing purpose.
 #[test]
 fn the_encoding_of_a_session_is_frozen() {
-    let (secret_key, issuer) = ("s".to_owned(), sample_session().by);
+    let secret_key = "s".to_owned();
+    let issuer = sample_session().by;
     let facts = vec![("k".to_owned(), "v".to_owned())];
     let user = StsSession {
         secret_key,

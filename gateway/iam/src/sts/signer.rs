@@ -25,7 +25,8 @@ pub async fn resolve_signer(signer: &SignerCredentials, gateway: &Gateway) -> Re
     let issuer_identity = Box::pin(resolve_issuer(gateway, &session.by, Some(&session))).await?.ok_or_else(unknown)?;
     let caller = Box::pin(resolve_session_identity(gateway, &session, &issuer_identity)).await?.ok_or_else(unknown)?;
     let mut caller = caller.with_tags(&session.extras.tags.all);
-    let (inline, arns) = (session.policy.as_deref(), &session.extras.policy_arns);
+    let inline = session.policy.as_deref();
+    let arns = &session.extras.policy_arns;
     // A federated user without session policies gets none of the issuing user's permissions.
     if inline.is_some() || !arns.is_empty() || caller.is_federated() {
         let managed = Box::pin(gateway.users().find_policies_by_arn(arns)).await?.ok_or_else(unknown)?;

@@ -49,7 +49,8 @@ impl SessionTags {
 
     /// Parses a token's tags, nested or flattened. Returns `None` if they are malformed or a tag has several values.
     pub fn from_claims(claims: &TokenClaims) -> Option<Self> {
-        let (mut tags, mut transitive) = (Vec::new(), Vec::new());
+        let mut tags = Vec::new();
+        let mut transitive = Vec::new();
         let nested = match claims.get(CLAIM) {
             Some(claim) => Some(single_value(claim)?.as_object()?),
             None => None,

@@ -55,7 +55,8 @@ pub(super) async fn create_web_identity_session(
     if provider.fence.is_some() && !claim_strings(&claims, audience).any(is_client) {
         return Err(S3Error::with(Code::InvalidIdentityToken, "Incorrect token audience"));
     }
-    let (tags, subject) = (parse_session_tags(&claims)?, parse_subject(&claims)?);
+    let tags = parse_session_tags(&claims)?;
+    let subject = parse_subject(&claims)?;
     let (issuer, session_issuer) = match provider.fence.as_ref().map(|fence| &fence.record) {
         Some(record) => (
             record.name.as_str(),

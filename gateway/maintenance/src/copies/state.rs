@@ -109,7 +109,8 @@ impl ChunkPieces {
         let forms: HashSet<StorageForm> = self.all_pieces().map(|piece| piece.id.form()).collect();
         let form_tolerance = |form: StorageForm| {
             // Two shards on one disk, or one shard on two disks, count once.
-            let (mut disks, mut ids) = (Vec::new(), HashSet::new());
+            let mut disks = Vec::new();
+            let mut ids = HashSet::new();
             for piece in self.all_pieces().filter(|piece| piece.state == PieceState::Whole && piece.id.form() == form) {
                 if !disks.contains(&piece.disk) && (form == StorageForm::Copies || ids.insert(piece.id)) {
                     disks.push(piece.disk);

@@ -41,12 +41,16 @@ async fn check_chunks_unboxed(
         client.read(group, queries::References { after: after.map(parse_hash).transpose()?, limit: PAGE_SIZE }).await?;
     let next = hashes.last().filter(|_| hashes.len() == PAGE_SIZE as usize).map(hex::encode);
     let ids: Vec<ChunkId> = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
-    let (map, mut present, mut incomplete) = (client.map(), Vec::new(), Vec::new());
+    let map = client.map();
+    let mut present = Vec::new();
+    let mut incomplete = Vec::new();
     // For each absent chunk, `copies::locate_pieces` would search all disks.
     for (id, located) in ids.iter().zip(locate_pieces(client, &map, &ids, SearchScope::Rows).await) {
         if map.layout.uses_ranges() && located.pieces.is_empty() { incomplete.push(id.hash) } else { present.push(*id) }
     }
-    let (mut complete, mut unchecked, mut recoverable) = (0, 0, HashSet::new());
+    let mut complete = 0;
+    let mut unchecked = 0;
+    let mut recoverable = HashSet::new();
     for copies in copies::locate_pieces(client, &map, &present, false).await {
         match fsck::worst_problem(&copies) {
             Some(_) => {

@@ -93,7 +93,8 @@ pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: boo
         tracing::error!(%error, "failed to reseal secret keys");
         S3Error::with(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))
     })?;
-    let (planned_count, mut resealed_count) = (resealed.len(), 0);
+    let planned_count = resealed.len();
+    let mut resealed_count = 0;
     for part in resealed.chunks(KEYS_PER_COMMAND).take(KEYS_PER_REQUEST / KEYS_PER_COMMAND) {
         match client.submit(ROOT_GROUP, commands::SealAnew { secret_keys: part.to_vec() }).await? {
             Ok(count) => resealed_count += count as usize,
@@ -127,7 +128,8 @@ mod tests {
 
     fn user(number: usize) -> UserRecord {
         let name = format!("user{number}");
-        let (id, access_key) = (UserId::random(), format!("K{number}"));
+        let id = UserId::random();
+        let access_key = format!("K{number}");
         let secret_key = format!("secret {number}");
         UserRecord { id, display_name: name.clone(), name, access_key, secret_key, root: false, created_ms: 0 }
     }

@@ -161,7 +161,8 @@ async fn create_and_activate(
     let matches_request = read_initial_settings(gateway, pass, &entry)
         .await?
         .is_some_and(|values| values == requested.encode_settings(entry.owner));
-    let (name, bucket) = (entry.name.clone(), entry.id);
+    let name = entry.name.clone();
+    let bucket = entry.id;
     let command = match matches_request {
         true => RootCommand::ActivateBucket { name, bucket },
         false if requested.is_first_attempt => RootCommand::GiveUpBucket { name, bucket },
@@ -278,7 +279,8 @@ impl RequestedBucket {
             acl::RequestedAcl::Grants(acl_grants) => acl_grants.encode(owner),
         };
         let acl_grants = acl_grants.filter(|_| self.ownership.has_acls());
-        let (versioning, lock) = (Bytes::from_static(b"Enabled"), Bytes::from_static(b"{}"));
+        let versioning = Bytes::from_static(b"Enabled");
+        let lock = Bytes::from_static(b"{}");
         let if_lock_enabled = |value| self.has_object_lock.then_some(value);
         let values = [
             self.ownership.encode(),
@@ -383,7 +385,8 @@ mod tests {
 
     /// Simulates a concurrent or interrupted creation: performs every step except activation.
     async fn create_without_activating(cluster: &InMemoryCluster, name: &str) -> DirectoryEntry {
-        let (owner, group) = (cluster.caller.id, GroupId(1));
+        let owner = cluster.caller.id;
+        let group = GroupId(1);
         let reserve = RootCommand::ReserveBucket { name: name.to_owned(), owner, region: String::new(), group };
         let reserved = cluster.gateway.root_command(root_test_pass(), reserve).await.unwrap();
         let Ok(CommandOutcome::Directory(entry)) = reserved else { panic!("{reserved:?}") };
@@ -391,7 +394,9 @@ mod tests {
         let requested =
             RequestedBucket::from_headers(&HeaderMap::from_iter(headers), ObjectOwnership::default(), |_, _| false)
                 .unwrap();
-        let (id, name, region) = (entry.id, entry.name.clone(), String::new());
+        let id = entry.id;
+        let name = entry.name.clone();
+        let region = String::new();
         let bucket = BucketRecord { id, name, owner, region, created_ms: 0, sealed: false };
         let command = Command::CreateBucketWith { bucket, settings: requested.encode_settings(owner) };
         cluster.gateway.client(root_test_pass()).command(group, command).await.unwrap().unwrap();

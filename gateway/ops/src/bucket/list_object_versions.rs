@@ -209,7 +209,8 @@ mod tests {
         let marker =
             "<DeleteMarker><Key>a</Key><VersionId>000000000000000300000000</VersionId><IsLatest>true</IsLatest>";
         let version = "<Version><Key>a</Key><VersionId>null</VersionId><IsLatest>false</IsLatest><LastModified>";
-        let (marker, version) = (document.find(marker), document.find(version));
+        let marker = document.find(marker);
+        let version = document.find(version);
         assert!(marker.is_some() && marker < version, "{document}");
         for part in [
             "<KeyMarker></KeyMarker><VersionIdMarker></VersionIdMarker>",

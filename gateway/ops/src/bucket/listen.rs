@@ -48,7 +48,8 @@ pub async fn handle(gateway: &Gateway, pass: AuthorizedPass, request: GatewayReq
 }
 
 fn parse_subscription(query: &RequestParams) -> Result<EventSubscription, S3Error> {
-    let (mut events, mut unsupported_error) = (Vec::new(), None);
+    let mut events = Vec::new();
+    let mut unsupported_error = None;
     for (_, name) in query.0.iter().filter(|(parameter, _)| parameter == "events") {
         match validate_event_name(name) {
             Ok(name) if events.contains(&name) => {}

@@ -96,7 +96,8 @@ impl InventoryRow {
 
     /// Returns the values of the `EncryptionStatus` and `BucketKeyStatus` columns; `None` for a delete marker.
     fn encryption_statuses(&self) -> Option<(&'static str, &'static str)> {
-        let (attributes, mut headers) = (&self.object_record()?.attributes, HeaderMap::new());
+        let attributes = &self.object_record()?.attributes;
+        let mut headers = HeaderMap::new();
         encryption::insert_encryption_headers(&mut headers, attributes, &HeaderMap::new());
         let kind = match () {
             () if attributes.label(VersionLabel::Encryption).is_none() => "NOT-SSE",

@@ -63,7 +63,9 @@ impl InventoryReport<'_> {
     /// Any read or write error, or loss of the lease. Files already written remain, but no manifest lists them.
     pub async fn generate(&self, lease: &mut ReportLease<'_>) -> Result<(), S3Error> {
         let started_ms = now_ms();
-        let (mut files, mut rows, mut len) = (Vec::new(), Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut rows = Vec::new();
+        let mut len = 0;
         let mut next = Some((ListFrom::Start, None));
         while let Some(position) = next {
             lease.renew_if_due().await?;
@@ -99,7 +101,9 @@ impl InventoryReport<'_> {
         from: ListFrom,
         after: Option<VersionSelector>,
     ) -> Result<(Vec<InventoryRow>, bool), S3Error> {
-        let (prefix, from, limit) = (|| self.inventory.filter_prefix.clone(), || from.clone(), PAGE_SIZE);
+        let prefix = || self.inventory.filter_prefix.clone();
+        let from = || from.clone();
+        let limit = PAGE_SIZE;
         let row = |key, record: VersionRecord, is_latest| {
             Some(InventoryRow { bucket: self.access.bucket_name().to_owned(), key, record, is_latest })
         };
@@ -146,7 +150,8 @@ impl InventoryReport<'_> {
     }
 
     async fn put_data_file(&self, rows: Vec<InventoryRow>) -> Result<ReportFile, S3Error> {
-        let (format, columns) = (self.inventory.format, self.inventory.columns.clone());
+        let format = self.inventory.format;
+        let columns = self.inventory.columns.clone();
         let encoded = runtime::spawn_blocking(move || format.encode_rows(&columns, &rows)).await;
         let bytes = encoded.unwrap_or_else(|error| Err(error.into()));
         let bytes = bytes.map_err(|error| S3Error::with(Code::InternalError, error.to_string()))?;

@@ -204,7 +204,8 @@ fn object_checksum(parts: &[&PartRecord], upload_checksum: UploadChecksum) -> Re
     match computed {
         Some(checksum) => Ok(Some(checksum)),
         None => {
-            let (algorithm, kind) = (checksum::algorithm_name(algorithm), checksum_type_name(kind));
+            let algorithm = checksum::algorithm_name(algorithm);
+            let kind = checksum_type_name(kind);
             tracing::error!(algorithm, kind, "stored part lacks the checksum that its multipart upload requires");
             Err(Code::InternalError.into())
         }

@@ -128,9 +128,10 @@ async fn upload_limit_for_group(access: &BucketAccess) -> Result<u32, S3Error> {
     if user_limit == 0 {
         return Ok(0);
     }
-    let (client, user) = (access.gateway().client(access.pass()), access.caller().id);
-    let (allowance_cache, name) =
-        (access.gateway().upload_allowances(), format!("{user} {}", access.directory_entry().group));
+    let client = access.gateway().client(access.pass());
+    let user = access.caller().id;
+    let allowance_cache = access.gateway().upload_allowances();
+    let name = format!("{user} {}", access.directory_entry().group);
     if let Some(allowance) = allowance_cache.get(&name) {
         return Ok(allowance);
     }

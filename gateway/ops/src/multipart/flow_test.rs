@@ -115,7 +115,8 @@ async fn parts_become_an_object() {
 async fn invalid_parts_leave_the_upload_open() {
     let cluster = InMemoryCluster::new().await;
     let id = create_upload(&cluster, "key", &[]).await;
-    let (small, other) = (pseudorandom_bytes(100, 1), pseudorandom_bytes(200, 2));
+    let small = pseudorandom_bytes(100, 1);
+    let other = pseudorandom_bytes(200, 2);
     upload_part(&cluster, "key", &id, 1, &[], small.clone()).await;
     upload_part(&cluster, "key", &id, 2, &[], other.clone()).await;
     let target = format!("/bucket/key?uploadId={id}");
@@ -360,7 +361,8 @@ async fn open_uploads_are_listed() {
         if page.xml_element("IsTruncated") == "false" {
             break;
         }
-        let (key, id) = (page.xml_element("NextKeyMarker").replace(' ', "%20"), page.xml_element("NextUploadIdMarker"));
+        let key = page.xml_element("NextKeyMarker").replace(' ', "%20");
+        let id = page.xml_element("NextUploadIdMarker");
         markers = format!("key-marker={key}&upload-id-marker={id}");
     }
     assert_eq!(response, 5);

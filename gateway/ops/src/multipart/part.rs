@@ -42,13 +42,19 @@ pub async fn commit_part(
     let checksum = sse::encrypt_checksum(target.data_key.as_ref(), stored.checksum.as_ref())?;
     let stores_digests =
         target.data_key.is_none() && stored.size > 0 && target.access.gateway().cluster_level() >= ClusterLevel::V6;
-    let (upload, number, size, md5) = (target.upload, target.number, stored.size, stored.md5);
+    let upload = target.upload;
+    let number = target.number;
+    let size = stored.size;
+    let md5 = stored.md5;
     let command = |bucket, body| {
-        let (key, checksum) = (target.access.key().to_owned(), checksum.clone());
+        let key = target.access.key().to_owned();
+        let checksum = checksum.clone();
         if !stores_digests {
             return Either::Left(commands::PutPart { bucket, key, upload, number, id, size, md5, checksum, body });
         }
-        let (head, shared, tail) = (body, None, NewBody::Empty);
+        let head = body;
+        let shared = None;
+        let tail = NewBody::Empty;
         Either::Right(StorePart { bucket, key, upload, number, id, size, digests, checksum, head, shared, tail })
     };
     match metadata::commit_body(target.access, target.bucket_entry, stored.body.clone(), stored.since, command).await? {
@@ -65,7 +71,8 @@ pub(super) async fn commit_shared_part(
     copy: SharedCopy,
 ) -> Result<Option<PartRecord>, S3Error> {
     let Some((first, last)) = source_bytes.span else { return Ok(None) };
-    let (data_path, source) = (target.access.gateway().data_path(), &copy.chunks);
+    let data_path = target.access.gateway().data_path();
+    let source = &copy.chunks;
     let (head, head_timer) = rewrite_range(target, source.manifest, first..source.range.start).await?;
     let _protection = data_path.protect_from_gc(target.bucket_entry.group, &head);
     let (tail, tail_timer) = rewrite_range(target, source.manifest, source.range.end..last + 1).await?;
@@ -99,8 +106,10 @@ async fn rewrite_range(
     if range.is_empty() {
         return Ok((NewBody::Empty, AgeTimer::start()));
     }
-    let (data_path, group, first, last) =
-        (metadata::data_path_for_key(target.access), target.bucket_entry.group, range.start, range.end - 1);
+    let data_path = metadata::data_path_for_key(target.access);
+    let group = target.bucket_entry.group;
+    let first = range.start;
+    let last = range.end - 1;
     let location = BytesLocation::Chunks(ReadPlan { manifest, spans: Vec::new(), first, last, key: None });
     let stream = LocatedRange { span: Some((first, last)), part: None, location }.into_stream(&data_path, group);
     let stored =

@@ -79,7 +79,8 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     {
         record
     } else {
-        let (data_path, checksum) = (metadata::data_path_for_key(&access), RequestedChecksum::compute_only(algorithm));
+        let data_path = metadata::data_path_for_key(&access);
+        let checksum = RequestedChecksum::compute_only(algorithm);
         let stream = source_bytes.into_stream(&data_path, from.group);
         let (stored, digests) =
             data_path.store_part_stream(bucket_entry.group, stream, length, checksum, target.data_key.clone()).await?;

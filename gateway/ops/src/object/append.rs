@@ -98,7 +98,8 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     }
     sse::check_append_encryption(&access, &object.record.attributes, &headers).await?;
     let object = sse::decrypt_object(&access, object, None).await?;
-    let (record, data_key) = (object.record, object.key);
+    let record = object.record;
+    let data_key = object.key;
     let mut incoming = IncomingBody::from_headers(&headers, payload, body.into_body())?;
     check_put_length(&access, incoming.length)?;
     check_object_length(&access, record.size.saturating_add(incoming.length))?;
@@ -127,8 +128,8 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     let etag = ETag { md5: appended_etag_digest(&record.etag, &stored.md5), parts: Some(part_count + 1) };
     let object_checksum = appended_checksum(&record, stored.checksum.as_ref(), stored.size);
     let seal_checksum = |checksum: Option<&Checksum>| sse::encrypt_checksum(data_key.as_ref(), checksum);
-    let (part_checksum, object_checksum) =
-        (seal_checksum(stored.checksum.as_ref())?, seal_checksum(object_checksum.as_ref())?);
+    let part_checksum = seal_checksum(stored.checksum.as_ref())?;
+    let object_checksum = seal_checksum(object_checksum.as_ref())?;
     let manifest = ManifestId::random();
     let command = |bucket, body: NewBody| {
         let command = commands::AppendObject {
@@ -212,7 +213,8 @@ async fn authorize_and_load_current(
 
 /// Fetches the object's current version, if there is one, with its bytes if they are stored inline in the metadata.
 async fn load_current_version(access: &BucketAccess) -> Result<(Arc<DirectoryEntry>, Option<LocatedObject>), S3Error> {
-    let (selector, selection) = (VersionSelector::Current, ByteSelection::All);
+    let selector = VersionSelector::Current;
+    let selection = ByteSelection::All;
     let query =
         |bucket| queries::Object { bucket, key: access.key().to_owned(), which: selector, wanted: selection, limit: 0 };
     let (entry, lookup) = access.query_bucket_group(query).await?;
@@ -251,7 +253,8 @@ fn appended_etag_digest(old: &ETag, part: &[u8; 16]) -> [u8; 16] {
 /// Derives the whole object's checksum after an append. Returns `None` unless the object's and the new part's checksums
 /// are CRCs of the same algorithm.
 fn appended_checksum(record: &VersionRecord, part: Option<&Checksum>, size: u64) -> Option<Checksum> {
-    let (old, part) = (record.checksum.as_ref()?, part?);
+    let old = record.checksum.as_ref()?;
+    let part = part?;
     if old.algorithm != part.algorithm || old.kind != ChecksumKind::FullObject {
         return None;
     }

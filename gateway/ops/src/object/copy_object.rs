@@ -117,7 +117,8 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
         match result {
             Ok(Some(record)) => {
                 let mut response = build_response(&record, checksum.as_ref());
-                let (headers, source) = (response.headers_mut(), &object.record);
+                let headers = response.headers_mut();
+                let source = &object.record;
                 version::insert_new_version_id(headers, (record.version, record.null));
                 insert_expiration(headers, &access.loaded_bucket(), &request.key, &record);
                 let source_version = (source.version, source.null);
@@ -314,9 +315,11 @@ impl CopyOperation<'_> {
         encryption: Option<&ObjectEncryption>,
         may_share: bool,
     ) -> Result<(UploadedBody, Option<SharedChunks>), S3Error> {
-        let (record, target) = (&object.record, self.access.directory_entry().group);
+        let record = &object.record;
+        let target = self.access.directory_entry().group;
         let source_bytes = locate::locate_bytes(record, object.bytes.clone(), object.key.clone())?;
-        let (size, algorithm) = (source_bytes.len(), self.options.checksum_algorithm(record));
+        let size = source_bytes.len();
+        let algorithm = self.options.checksum_algorithm(record);
         // Copied annotations are encrypted under the new data key.
         let needs_new_key = encryption.is_some() && self.options.copies_annotations(record);
         // Requesting another checksum is a way to apply a storage rule to an existing object.
@@ -336,12 +339,14 @@ impl CopyOperation<'_> {
             .await?
         {
             let md5 = object.key.as_ref().map_or(shared.digests.md5, |key| key.etag_digest(shared.digests.md5));
-            let (checksum, body, age_timer) = (shared.checksum, NewBody::Empty, AgeTimer::start());
+            let checksum = shared.checksum;
+            let body = NewBody::Empty;
+            let age_timer = AgeTimer::start();
             return Ok((UploadedBody { size, md5, checksum, body, since: age_timer, seal: None }, Some(shared.chunks)));
         }
         let data_path = metadata::data_path_for_key(self.access);
-        let (stream, checksum) =
-            (source_bytes.into_stream(&data_path, source_entry.group), RequestedChecksum::compute_only(algorithm));
+        let stream = source_bytes.into_stream(&data_path, source_entry.group);
+        let checksum = RequestedChecksum::compute_only(algorithm);
         Ok((
             data_path
                 .store_stream(target, stream, size, checksum, true, encryption.map(ObjectEncryption::data_key))
@@ -406,8 +411,11 @@ impl CopyOperation<'_> {
         let id = ManifestId::time_ordered(now_ms());
         let command = |bucket, body: NewBody| {
             let (owner, labels) = self.owner_and_labels(record);
-            let (key, condition, checksum) = (access.key().to_owned(), condition.clone(), checksum.clone());
-            let (size, etag) = (stored.size, ETag { md5: stored.md5, parts: None });
+            let key = access.key().to_owned();
+            let condition = condition.clone();
+            let checksum = checksum.clone();
+            let size = stored.size;
+            let etag = ETag { md5: stored.md5, parts: None };
             let attributes = with_labels(stored_attributes.clone(), &labels);
             let annotations =
                 annotations.as_ref().map_or(Some(Vec::new()), |annotations| annotations.to_command_entries(access))?;

@@ -84,7 +84,8 @@ async fn receive_delete_marker(
         .or(provenance.replica.as_ref().map(Either::Right))
         .ok_or(Code::InvalidArgument)?;
     let command = |bucket| {
-        let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&RequestedAcl::Nothing));
+        let key = access.key().to_owned();
+        let (owner, _) = access.new_object_owner_and_acl(&RequestedAcl::Nothing);
         MaybeReplica(match marker_origin {
             Either::Left(arrival) => Either::Left(commands::ReceiveMarker {
                 bucket,

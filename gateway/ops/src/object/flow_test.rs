@@ -350,7 +350,8 @@ async fn too_much_metadata_is_refused_wherever_it_is_given() {
     let cluster = InMemoryCluster::new().await;
     put(&cluster, "/bucket/from", &[], "1").await;
     let long = "x".repeat(2_048);
-    let (meta, source) = (("x-amz-meta-a", long.as_str()), ("x-amz-copy-source", "bucket/from"));
+    let meta = ("x-amz-meta-a", long.as_str());
+    let source = ("x-amz-copy-source", "bucket/from");
     let replace = ("x-amz-metadata-directive", "REPLACE");
     for (method, target, headers) in [
         ("PUT", "/bucket/key", vec![meta]),

@@ -83,7 +83,8 @@ pub(super) async fn handle_find_copy(access: &BucketAccess, target_lineage: Line
         })
         .await?;
     let mut response = Response::new(Body::empty());
-    let (headers, site) = (response.headers_mut(), access.site_id());
+    let headers = response.headers_mut();
+    let site = access.site_id();
     lineage::insert_header(headers, SITE_HEADER, site);
     if let Some(record) = matching_version {
         version::insert_version_id(headers, &access.loaded_bucket(), &record);

@@ -101,7 +101,8 @@ async fn load_version_with_part(
 
 /// Fetches the ETag of the object's current version, if there is one.
 pub async fn load_current_etag(access: &BucketAccess) -> Result<Option<ETag>, S3Error> {
-    let (selector, selection) = (VersionSelector::Current, ByteSelection::Nothing);
+    let selector = VersionSelector::Current;
+    let selection = ByteSelection::Nothing;
     let query =
         |bucket| queries::Object { bucket, key: access.key().to_owned(), which: selector, wanted: selection, limit: 0 };
     Ok(access.query_bucket_group(query).await?.1.object.map(|object| object.record.etag))
@@ -252,7 +253,8 @@ async fn quota_headroom(access: &BucketAccess, part: Option<(UploadId, u16)>) ->
 
 /// Returns whether the bucket's and its owner's quotas allow `growth`.
 async fn quotas_allow(access: &BucketAccess, usage: &BucketUsage, growth: UsageAmount) -> bool {
-    let (client, bucket_state) = (access.gateway().client(access.pass()), access.loaded_bucket());
+    let client = access.gateway().client(access.pass());
+    let bucket_state = access.loaded_bucket();
     // Ignore groups that do not respond: the write may not need their share of the quota.
     let owner_quota = shares::quota_allows(client, bucket_state.entry.owner, bucket_state.entry.group, growth);
     usage.allows(growth, UsageAmount::default()) && owner_quota.await.unwrap_or(true)
@@ -268,7 +270,8 @@ async fn overwritten_usage(access: &BucketAccess, part: Option<(UploadId, u16)>)
             parts.entries.first().filter(|old| number == old.number).map_or(0, |old| old.size),
         ));
     }
-    let (selector, selection) = (VersionSelector::Null, ByteSelection::Nothing);
+    let selector = VersionSelector::Null;
+    let selection = ByteSelection::Nothing;
     let (_, lookup) = access
         .query_bucket_group(|bucket| queries::Object {
             bucket,
@@ -404,7 +407,8 @@ pub async fn replace_label(
 ) -> Result<bool, S3Error> {
     cairn_gateway_protocol::limits::check_label_change_size(&record.attributes, label, value.as_ref())?;
     let command = |bucket| {
-        let (key, expected) = (access.key().to_owned(), record.attributes.label(label).cloned());
+        let key = access.key().to_owned();
+        let expected = record.attributes.label(label).cloned();
         Command::SetLabel { bucket, key, version: record.version, label, expected, value: value.clone() }
     };
     submit_label_change(access, bucket_state, command).await

@@ -16,7 +16,8 @@ use super::*;
 async fn a_body_whose_chunks_were_swept_during_a_pause_is_not_committed() {
     let cluster = InMemoryCluster::new().await;
     let access = cluster.bucket_access().await;
-    let (entry, data) = (access.directory_entry(), cluster.gateway.data_path());
+    let entry = access.directory_entry();
+    let data = cluster.gateway.data_path();
     let bytes = stream::once(future::ok(pseudorandom_bytes(5, 1)));
     let stored =
         data.store_stream(entry.group, bytes, 5, checksum::RequestedChecksum::default(), false, None).await.unwrap();

@@ -19,7 +19,8 @@ pub fn parse_range(text: &str) -> Option<ByteSelection> {
         ("", last) => Some(ByteSelection::Suffix(parse_offset(last)?)),
         (first, "") => Some(ByteSelection::From(parse_offset(first)?)),
         (first, last) => {
-            let (first, last) = (parse_offset(first)?, parse_offset(last)?);
+            let first = parse_offset(first)?;
+            let last = parse_offset(last)?;
             (first <= last).then_some(ByteSelection::Between(first, last))
         }
     }
@@ -57,7 +58,8 @@ pub fn format_content_range((first, last): ByteSpan, size: u64) -> String {
 pub fn parse_copy_range(text: &str) -> Result<ByteSpan, S3Error> {
     let parse = || {
         let (first, last) = text.strip_prefix("bytes=")?.split_once('-')?;
-        let (first, last) = (parse_offset(first)?, parse_offset(last)?);
+        let first = parse_offset(first)?;
+        let last = parse_offset(last)?;
         (first <= last).then_some((first, last))
     };
     parse().ok_or_else(|| {

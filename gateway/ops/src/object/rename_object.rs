@@ -56,7 +56,8 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     if probes_etag || CONDITION_HEADERS[..3].iter().any(|name| headers.contains_key(*name)) {
         access.authorize_read(access.key()).await?;
     }
-    let (mut may_see_tags, mut may_see_annotations) = (false, false);
+    let mut may_see_tags = false;
+    let mut may_see_annotations = false;
     for _ in 0..MAX_ATTEMPTS {
         let source_lookup = metadata::load_version(&source_access, ByteSelection::Nothing).await;
         // Check the token after fetching the source, which a duplicate of this request may have just renamed.
@@ -183,7 +184,8 @@ async fn check_destination(access: &BucketAccess, headers: &HeaderMap) -> Result
     if CONDITION_HEADERS.iter().all(|name| !headers.contains_key(*name)) {
         return Ok(RenameOverwrite::Anything);
     }
-    let (selector, selection) = (VersionSelector::Current, ByteSelection::Nothing);
+    let selector = VersionSelector::Current;
+    let selection = ByteSelection::Nothing;
     let query =
         |bucket| queries::Object { bucket, key: access.key().to_owned(), which: selector, wanted: selection, limit: 0 };
     let object = access.query_bucket_group(query).await?.1.object;

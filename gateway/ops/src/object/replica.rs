@@ -159,8 +159,11 @@ mod tests {
         for by in [SealingKeyKind::Bucket, named, SealingKeyKind::Customer, SealingKeyKind::Object { tells_md5: true }]
         {
             for wrapped in [None, Some("w".to_owned())] {
-                let (data_key, attributes) = (Bytes::new(), Bytes::new());
-                let (by, asked, tells_md5) = (by.clone(), (true, true), true);
+                let data_key = Bytes::new();
+                let attributes = Bytes::new();
+                let by = by.clone();
+                let asked = (true, true);
+                let tells_md5 = true;
                 let stored = StoredEncryption { by, asked, tells_md5, data_key, seal: None, attributes, wrapped };
                 let labels = vec![(VersionLabel::Encryption, stored.encode().unwrap())];
                 let is_customer_key = has_customer_key(&ObjectAttributes { labels, ..ObjectAttributes::default() });

@@ -42,7 +42,8 @@ pub(crate) async fn prepare_shared_copy(
     if plan.key.is_none() && storage_rule_for_key(source) != storage_rule_for_key(target) {
         return Ok(None);
     }
-    let (manifest, range) = (plan.manifest, plan.first..plan.last.saturating_add(1));
+    let manifest = plan.manifest;
+    let range = plan.first..plan.last.saturating_add(1);
     let query = queries::Shareable { manifest, range: range.clone() };
     let Some(shareable) = gateway.client(source.pass()).read(source_entry.group, query).await? else { return Ok(None) };
     if shareable.range != range && shareable.chunks as usize > MAX_CHUNKS_PER_BODY - RESERVED_EDGE_CHUNKS {

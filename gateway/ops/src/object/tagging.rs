@@ -39,7 +39,9 @@ pub(super) async fn replace_object_tags(
         let (_, object) = metadata::load_version(access, ByteSelection::Nothing).await?;
         let bucket_state = access.loaded_bucket();
         let command = |bucket| {
-            let (key, version, value) = (access.key().to_owned(), object.record.version, value.clone());
+            let key = access.key().to_owned();
+            let version = object.record.version;
+            let value = value.clone();
             let expected = object.record.attributes.label(VersionLabel::Tags).cloned();
             let Some(Lineage { tags: revision, .. }) = lineage else {
                 return Command::SetLabel { bucket, key, version, label: VersionLabel::Tags, expected, value };

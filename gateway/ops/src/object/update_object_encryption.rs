@@ -50,7 +50,8 @@ fn parse_object_encryption(document: &[u8]) -> Result<(String, bool), S3Error> {
                            encryption type, and then try again.";
             return Err(S3Error::with(Code::InvalidRequest, problem));
         }
-        let (mut kms_key_id, mut bucket_key) = (None, None);
+        let mut kms_key_id = None;
+        let mut bucket_key = None;
         while let Some(name) = reader.next_child()? {
             let text = reader.read_text()?;
             match (name.as_str(), trim_xml_whitespace(&text)) {

@@ -34,7 +34,8 @@ pub(super) struct CanonicalVariants {
 impl CanonicalRequest<'_> {
     /// Returns the canonical request and its as-sent variant, for verification.
     pub(super) fn variants(&self) -> CanonicalVariants {
-        let (mut path, mut query) = (Vec::with_capacity(self.raw_path.len() + 16), Vec::new());
+        let mut path = Vec::with_capacity(self.raw_path.len() + 16);
+        let mut query = Vec::new();
         self.write_target(&mut path, &mut query);
         let canonical = self.assemble(&path, &query);
         // A presigned query cannot be signed as sent, because it contains the signature.
@@ -48,7 +49,8 @@ impl CanonicalRequest<'_> {
 
     /// Returns only the canonical form, for signing.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let (mut path, mut query) = (Vec::new(), Vec::new());
+        let mut path = Vec::new();
+        let mut query = Vec::new();
         self.write_target(&mut path, &mut query);
         self.assemble(&path, &query)
     }

@@ -267,7 +267,8 @@ impl AwsChunkedDecoder {
         }
         let malformed = AuthError::MalformedTrailer("a line is not a valid header");
         let colon = line.iter().position(|byte| *byte == b':').ok_or_else(|| malformed.clone())?;
-        let (name, value) = (&line[..colon], line[colon + 1..].trim_ascii());
+        let name = &line[..colon];
+        let value = line[colon + 1..].trim_ascii();
         let name = HeaderName::from_bytes(name).map_err(|_| malformed.clone())?;
         if name == TRAILER_SIGNATURE && self.payload.is_signed() {
             self.trailer_signature = Some(value.to_vec());

@@ -94,7 +94,9 @@ type DecodeOutcome = (Vec<u8>, Result<HeaderMap, AuthError>);
 /// Decodes a body that arrives in pieces whose lengths cycle through `cuts`.
 fn decode_chunked(kind: u8, body: &[u8], cuts: &[u8]) -> DecodeOutcome {
     let mut decoder = AwsChunkedDecoder::new(payload_of_kind(kind));
-    let (mut out, mut rest, mut cut_index) = (Vec::new(), body, 0);
+    let mut out = Vec::new();
+    let mut rest = body;
+    let mut cut_index = 0;
     let mut result = Ok(());
     while !rest.is_empty() && result.is_ok() {
         let len = cuts.get(cut_index).map_or(rest.len(), |len| usize::from(*len).clamp(1, rest.len()));
@@ -119,7 +121,8 @@ fn decode_chunked(kind: u8, body: &[u8], cuts: &[u8]) -> DecodeOutcome {
 #[allow(clippy::expect_used, reason = "this is a test")]
 pub fn aws_chunked(data: &[u8]) -> bool {
     let [kind, mode, cut, rest @ ..] = data else { return false };
-    let (kind, cuts) = (kind % 4, [*cut, cut >> 4, 1]);
+    let kind = kind % 4;
+    let cuts = [*cut, cut >> 4, 1];
     if mode % 3 == 0 {
         // Arbitrary input. Without the key, it cannot be a validly signed body.
         let whole = decode_chunked(kind, rest, &[]);
@@ -141,7 +144,8 @@ pub fn aws_chunked(data: &[u8]) -> bool {
     let (signed, has_trailers) = BODY_KINDS[usize::from(kind)];
     let (plan, script) = fuzz_head::split_at_nul(rest);
     let bytes: Vec<u8> = plan.iter().flat_map(|len| (0..*len).map(move |place| place ^ len)).collect();
-    let (mut chunks, mut remaining) = (Vec::new(), &bytes[..]);
+    let mut chunks = Vec::new();
+    let mut remaining = &bytes[..];
     for len in plan {
         let (chunk, tail) = remaining.split_at(usize::from(*len));
         chunks.push(chunk);

@@ -222,7 +222,8 @@ impl RecordedRequest {
     fn parse(lines: &str) -> Self {
         let mut lines = lines.lines();
         let mut words = lines.next().unwrap().split(' ');
-        let (method, target) = (words.next().unwrap().parse().unwrap(), words.next().unwrap().to_owned());
+        let method = words.next().unwrap().parse().unwrap();
+        let target = words.next().unwrap().to_owned();
         let mut headers = HeaderMap::new();
         for (name, value) in lines.map(|line| line.split_once(": ").unwrap()) {
             headers.append(name.parse::<HeaderName>().unwrap(), HeaderValue::from_str(value).unwrap());

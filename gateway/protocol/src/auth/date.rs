@@ -65,7 +65,9 @@ impl SigningTime {
     /// Formats the time as `2013-05-24T00:00:00Z`, the form used in S3's error details.
     pub(super) fn to_iso_extended(self) -> String {
         let at = self.0;
-        let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
+        let year = at.year();
+        let month = u8::from(at.month());
+        let day = at.day();
         format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", at.hour(), at.minute(), at.second())
     }
 }

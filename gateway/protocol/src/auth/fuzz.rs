@@ -134,15 +134,16 @@ pub fn canonical_request(data: &[u8]) -> bool {
         // A list of signed headers always includes the host.
         return false;
     }
-    let (one_forms, signed_fields) =
-        (canonical_variants(&one, &one_names, skip), SignedFieldsV4::from_head(&one, one_names.iter().copied(), skip));
+    let one_forms = canonical_variants(&one, &one_names, skip);
+    let signed_fields = SignedFieldsV4::from_head(&one, one_names.iter().copied(), skip);
     let text_of = |forms: &CanonicalVariants| String::from_utf8_lossy(&forms.canonical).into_owned();
     assert_eq!(text_of(&one_forms), String::from_utf8_lossy(&signed_fields.canonical()));
 
     // Canonicalization is idempotent.
     let text = text_of(&one_forms);
     let mut lines = text.split('\n').skip(1);
-    let (path, query) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let path = lines.next().unwrap_or_default();
+    let query = lines.next().unwrap_or_default();
     let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
     if path.starts_with('/')
         && let Ok(uri) = target.parse()

@@ -72,7 +72,8 @@ impl FuzzHead {
 
     /// Returns the head in the form that `auth` takes.
     pub fn as_request_head<'a>(&'a self, bucket_of_host: &'a str) -> RequestHead<'a> {
-        let (method, headers) = (&self.method, &self.headers);
+        let method = &self.method;
+        let headers = &self.headers;
         RequestHead { method, raw_path: self.path(), raw_query: self.query(), headers, bucket_of_host }
     }
 

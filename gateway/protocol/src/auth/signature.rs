@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_cached_key_serves_its_own_scope_only() {
-        let (cache, long) = (SigningKeyCache::default(), "r".repeat(MAX_CACHED_REGION_LEN + 1));
+        let cache = SigningKeyCache::default();
+        let long = "r".repeat(MAX_CACHED_REGION_LEN + 1);
         for (date, region, service) in [
             ("20130524", "a", "s3"),
             ("20130524", "a", "s3"),

@@ -137,7 +137,9 @@ fn is_accepted(head: &RequestHead, rules: &SignatureRules, name: &str) -> bool {
 fn each_case_is_signed_and_verified_in_the_header() {
     for case in cases() {
         let (raw_path, raw_query) = case.path_and_query();
-        let (method, mut headers, rules) = (case.method(), case.headers(), case.rules());
+        let method = case.method();
+        let mut headers = case.headers();
+        let rules = case.rules();
         if !case.session_token.is_empty() {
             headers.insert("x-amz-security-token", HeaderValue::from_static(case.session_token));
         }
@@ -160,7 +162,9 @@ fn each_case_is_signed_and_verified_in_the_header() {
 fn each_case_is_presigned_and_verified_in_the_query() {
     for case in cases().into_iter().filter(|case| !case.query_signature.is_empty()) {
         let (raw_path, raw_query) = case.path_and_query();
-        let (method, headers, rules) = (case.method(), case.headers(), case.rules());
+        let method = case.method();
+        let headers = case.headers();
+        let rules = case.rules();
         let mut raw_query = raw_query.to_owned();
         if !case.session_token.is_empty() {
             raw_query = format!("X-Amz-Security-Token={}", sign::uri_encode(case.session_token));
@@ -178,7 +182,9 @@ fn each_case_is_presigned_and_verified_in_the_query() {
 fn a_signature_of_the_normalised_path_does_not_hold_for_the_path_as_it_is() {
     let mut tried = 0;
     for case in cases().into_iter().filter(|case| case.normalise && case.target.contains("/.")) {
-        let (method, mut headers, rules) = (case.method(), case.headers(), case.rules());
+        let method = case.method();
+        let mut headers = case.headers();
+        let rules = case.rules();
         let request = RequestToSign { method: &method, raw_path: case.target, raw_query: "", headers: &headers };
         let added = sign::sign_headers(&request, &case.body_hash(), CREDENTIALS, &rules, NOW_MS).unwrap();
         headers.extend(added);

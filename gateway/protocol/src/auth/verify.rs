@@ -132,7 +132,9 @@ enum SignatureVersion {
 
 /// Returns the signature version that a query carries, if any.
 fn query_signature_version(raw_query: &str) -> Option<SignatureVersion> {
-    let (mut key, mut signature, mut expires) = (false, false, false);
+    let mut key = false;
+    let mut signature = false;
+    let mut expires = false;
     for (name, _) in query::decoded_pairs(raw_query) {
         match &*name {
             b"X-Amz-Algorithm" | b"X-Amz-Credential" | b"X-Amz-Signature" => return Some(SignatureVersion::Version4),
@@ -412,7 +414,8 @@ pub(super) fn check_scope_date(
     if signing_time.is_on_date(&scope.date) {
         return Ok(());
     }
-    let (scope_date, timestamp) = (&scope.date, signing_time.to_iso_basic());
+    let scope_date = &scope.date;
+    let timestamp = signing_time.to_iso_basic();
     let problem =
         format!("Invalid credential date \"{scope_date}\". This date is not the same as X-Amz-Date: \"{timestamp}\".");
     Err(AuthError::malformed(location, problem))
@@ -582,7 +585,8 @@ fn canonical_request<'a>(
     body_hash: &'a str,
 ) -> CanonicalRequest<'a> {
     let RequestHead { raw_path, raw_query, headers, .. } = *head;
-    let (method, normalise_path) = (head.method.as_str(), rules.normalise_path);
+    let method = head.method.as_str();
+    let normalise_path = rules.normalise_path;
     CanonicalRequest {
         method,
         raw_path,

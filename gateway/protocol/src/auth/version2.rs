@@ -131,7 +131,9 @@ pub(super) fn parse_header(head: &RequestHead, credentials: &str, now_ms: u64) -
 }
 
 pub(super) fn parse_query(head: &RequestHead, now_ms: u64) -> Result<V2Signature, AuthError> {
-    let (mut access_key, mut signature, mut expires) = (None, None, None);
+    let mut access_key = None;
+    let mut signature = None;
+    let mut expires = None;
     let mut headers = Vec::new();
     for (name, value) in query::decoded_pairs(head.raw_query) {
         let Ok(name) = std::str::from_utf8(&name) else { continue };

@@ -58,7 +58,8 @@ pub fn request_target(data: &[u8]) -> bool {
     let escaped: Vec<String> = key.split('/').map(uri_encode).collect();
     let escaped_query: Vec<String> =
         query.0.iter().map(|(name, value)| format!("{}={}", uri_encode(name), uri_encode(value))).collect();
-    let (escaped, escaped_query) = (escaped.join("/"), escaped_query.join("&"));
+    let escaped = escaped.join("/");
+    let escaped_query = escaped_query.join("&");
     let path_style = format!("/{}/{escaped}", uri_encode(bucket));
     let reencoded =
         if *virtual_host { (host.as_str(), format!("/{escaped}")) } else { (host.as_str(), path_style.clone()) };

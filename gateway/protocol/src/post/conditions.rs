@@ -41,7 +41,8 @@ pub fn check_post_policy(policy: &str, fields: &FormFields, now_ms: u64) -> Resu
     if now_ms > expiration {
         return denied("Policy expired.".to_owned());
     }
-    let (mut allowed_lengths, mut covered_fields) = (0..=u64::MAX, Vec::new());
+    let mut allowed_lengths = 0..=u64::MAX;
+    let mut covered_fields = Vec::new();
     for condition in conditions {
         let parsed =
             PostCondition::parse(condition).ok_or_else(|| invalid(&format!("Invalid Condition: {condition}.")))?;

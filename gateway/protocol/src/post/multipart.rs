@@ -168,7 +168,8 @@ fn header_parameter(line: &str, parameter_name: &str) -> Option<String> {
         let (name, value) = rest.split_once('=')?;
         let (text, after) = match value.trim_start().strip_prefix('"') {
             Some(quoted) => {
-                let (mut text, mut characters) = (String::new(), quoted.char_indices().peekable());
+                let mut text = String::new();
+                let mut characters = quoted.char_indices().peekable();
                 let end = loop {
                     match characters.next()? {
                         (at, '"') => break at,
@@ -220,7 +221,8 @@ impl FormFileReader {
         allowed_lengths: std::ops::RangeInclusive<u64>,
     ) -> impl Stream<Item = Result<Bytes, S3Error>> {
         futures::stream::try_unfold((Some(self), 0_u64), move |(file, mut len)| {
-            let (min, max) = (*allowed_lengths.start(), *allowed_lengths.end());
+            let min = *allowed_lengths.start();
+            let max = *allowed_lengths.end();
             async move {
                 let Some(mut file) = file else { return Ok(None) };
                 let (bytes, is_last) = file.next_bytes().await?;

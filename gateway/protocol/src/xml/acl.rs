@@ -33,7 +33,8 @@ impl AccessControlPolicy {
 
     fn read(document: &[u8]) -> Result<Self, S3Error> {
         XmlReader::new(document, "AccessControlPolicy")?.parse_with(|reader| {
-            let (mut owner, mut grants) = (None, None);
+            let mut owner = None;
+            let mut grants = None;
             while let Some(name) = reader.next_child()? {
                 match name.as_str() {
                     "Owner" => set_once(&mut owner, read_owner(reader)?)?,
@@ -77,7 +78,8 @@ pub fn read_grants(reader: &mut XmlReader<'_>) -> Result<Acl, S3Error> {
 }
 
 fn read_grant(reader: &mut XmlReader<'_>) -> Result<(Grantee, AclPermission), S3Error> {
-    let (mut grantee, mut permission) = (None, None);
+    let mut grantee = None;
+    let mut permission = None;
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "Grantee" => set_once(&mut grantee, read_grantee(reader)?)?,

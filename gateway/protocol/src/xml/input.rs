@@ -43,7 +43,8 @@ pub struct ObjectToDelete {
 impl DeleteRequest {
     pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         XmlReader::new(document, "Delete")?.parse_with(|reader| {
-            let (mut request, mut quiet) = (Self { objects: Vec::new(), quiet: false }, None);
+            let mut request = Self { objects: Vec::new(), quiet: false };
+            let mut quiet = None;
             while let Some(name) = reader.next_child()? {
                 match name.as_str() {
                     "Object" if request.objects.len() == MAX_DELETE_KEYS => {
@@ -64,7 +65,8 @@ impl DeleteRequest {
 impl ObjectToDelete {
     fn read(reader: &mut XmlReader<'_>) -> Result<Self, S3Error> {
         let mut object = Self::default();
-        let (mut key, mut size) = (None, None);
+        let mut key = None;
+        let mut size = None;
         while let Some(name) = reader.next_child()? {
             match name.as_str() {
                 "Key" => set_once(&mut key, reader.read_text()?)?,
@@ -116,7 +118,9 @@ impl CompleteMultipartUpload {
 
 impl CompletedPart {
     fn read(reader: &mut XmlReader<'_>) -> Result<Self, S3Error> {
-        let (mut number, mut etag, mut checksums) = (None, None, Vec::new());
+        let mut number = None;
+        let mut etag = None;
+        let mut checksums = Vec::new();
         while let Some(name) = reader.next_child()? {
             match name.as_str() {
                 "PartNumber" => set_once(&mut number, parse_part_number(&reader.read_text()?)?)?,
@@ -213,7 +217,8 @@ pub fn read_object_ownership(document: &[u8]) -> Result<String, S3Error> {
 /// Parses the body of PutBucketVersioning and returns `Status` and `MfaDelete`, unvalidated.
 pub fn read_versioning(document: &[u8]) -> Result<(Option<String>, Option<String>), S3Error> {
     XmlReader::new(document, "VersioningConfiguration")?.parse_with(|reader| {
-        let (mut status, mut mfa_delete) = (None, None);
+        let mut status = None;
+        let mut mfa_delete = None;
         while let Some(name) = reader.next_child()? {
             match name.as_str() {
                 "Status" => set_once(&mut status, reader.read_text()?)?,

@@ -59,8 +59,13 @@ pub fn read_lifecycle(document: &[u8]) -> Result<Vec<LifecycleRule>, S3Error> {
 }
 
 fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
-    let (mut id, mut status, mut old_prefix, mut filter) = (None, None, None, None);
-    let (mut expiration, mut noncurrent, mut abort) = (None, None, None);
+    let mut id = None;
+    let mut status = None;
+    let mut old_prefix = None;
+    let mut filter = None;
+    let mut expiration = None;
+    let mut noncurrent = None;
+    let mut abort = None;
     let mut transitions: Vec<Transition> = Vec::new();
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
@@ -114,7 +119,8 @@ fn read_rule(reader: &mut XmlReader<'_>) -> Result<LifecycleRule, S3Error> {
         let problem = "At least one action needs to be specified in a rule";
         return Err(S3Error::with(Code::InvalidRequest, problem));
     }
-    let (keeps_delete_markers, expiration) = (expiration == Some(None), expiration.flatten());
+    let keeps_delete_markers = expiration == Some(None);
+    let expiration = expiration.flatten();
     let untaggable_action = match (&expiration, &abort) {
         _ if filter.tags.is_empty() => None,
         (_, Some(_)) => Some("AbortIncompleteMultipartUpload"),
@@ -165,7 +171,8 @@ fn read_filter(reader: &mut XmlReader<'_>) -> Result<LifecycleFilter, S3Error> {
 
 /// Reads an `Expiration` element. Returns `None` if it has only `ExpiredObjectDeleteMarker: false`.
 fn read_expiration(reader: &mut XmlReader<'_>) -> Result<Option<Expiration>, S3Error> {
-    let (mut expiration, mut keeps_markers) = (None, None);
+    let mut expiration = None;
+    let mut keeps_markers = None;
     while let Some(name) = reader.next_child()? {
         let text = reader.read_text()?;
         let parsed = match name.as_str() {
@@ -187,7 +194,8 @@ fn read_expiration(reader: &mut XmlReader<'_>) -> Result<Option<Expiration>, S3E
 }
 
 fn read_noncurrent_expiration(reader: &mut XmlReader<'_>) -> Result<NoncurrentAge, S3Error> {
-    let (mut days, mut versions_to_keep) = (None, None);
+    let mut days = None;
+    let mut versions_to_keep = None;
     while let Some(name) = reader.next_child()? {
         let slot = match name.as_str() {
             "NoncurrentDays" => &mut days,
@@ -204,7 +212,9 @@ fn read_noncurrent_expiration(reader: &mut XmlReader<'_>) -> Result<NoncurrentAg
 }
 
 fn read_transition(reader: &mut XmlReader<'_>, is_for_current: bool) -> Result<Transition, S3Error> {
-    let (mut when, mut versions_to_keep, mut class) = (None, None, None);
+    let mut when = None;
+    let mut versions_to_keep = None;
+    let mut class = None;
     while let Some(name) = reader.next_child()? {
         let text = reader.read_text()?;
         // Unlike an expiration, a transition allows 0 days, which means the next midnight.

@@ -71,7 +71,10 @@ pub fn read_notification(document: &[u8]) -> Result<Vec<NotificationRule>, S3Err
 }
 
 fn read_rule(reader: &mut XmlReader<'_>, element: &str, target: &str) -> Result<NotificationRule, S3Error> {
-    let (mut id, mut arn, mut filters, mut events) = (None, None, None, Vec::<String>::new());
+    let mut id = None;
+    let mut arn = None;
+    let mut filters = None;
+    let mut events = Vec::<String>::new();
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "Id" => set_once(&mut id, reader.read_text()?)?,
@@ -97,7 +100,8 @@ fn read_rule(reader: &mut XmlReader<'_>, element: &str, target: &str) -> Result<
     if id.chars().count() > MAX_ID_LEN {
         return Err(invalid_argument("ID length should not exceed allowed limit of 255"));
     }
-    let (arn, filters) = (arn.ok_or_else(malformed_xml)?, filters.unwrap_or_default());
+    let arn = arn.ok_or_else(malformed_xml)?;
+    let filters = filters.unwrap_or_default();
     Ok(NotificationRule { id, target: String::new(), events, filters, arn, element: element.to_owned() })
 }
 
@@ -152,7 +156,8 @@ fn read_filter(reader: &mut XmlReader<'_>) -> Result<Vec<(String, String)>, S3Er
 }
 
 fn read_filter_rule(reader: &mut XmlReader<'_>) -> Result<(String, String), S3Error> {
-    let (mut name, mut value) = (None, None);
+    let mut name = None;
+    let mut value = None;
     while let Some(child) = reader.next_child()? {
         match child.as_str() {
             "Name" => set_once(&mut name, trim_xml_whitespace(&reader.read_text()?).to_owned())?,

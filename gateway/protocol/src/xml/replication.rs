@@ -142,7 +142,8 @@ fn read_rule(rule: &XmlElement, usable_targets: &[&str]) -> Result<ReplicationRu
     };
     let destination_xml = rule.child("Destination").ok_or_else(|| invalid_element_error("Rule/Destination"))?;
     let criterion = |name| rule.child("SourceSelectionCriteria").and_then(|criteria| is_child_enabled(criteria, name));
-    let (kms_objects, modifications) = (criterion("SseKmsEncryptedObjects"), criterion("ReplicaModifications"));
+    let kms_objects = criterion("SseKmsEncryptedObjects");
+    let modifications = criterion("ReplicaModifications");
     let unsupported = [
         (modifications == Some(true), "ReplicaModifications"),
         (destination_xml.child("EncryptionConfiguration").is_some(), "EncryptionConfiguration"),
@@ -227,10 +228,8 @@ fn read_destination(
     destination_xml: &XmlElement,
     usable_targets: &[&str],
 ) -> Result<(DestinationSyntax, ReplicationDestination), S3Error> {
-    let (arn, account) = (
-        trim_xml_whitespace(destination_xml.child_text("Bucket")),
-        destination_xml.child("Account").map(|account| trim_xml_whitespace(&account.text)),
-    );
+    let arn = trim_xml_whitespace(destination_xml.child_text("Bucket"));
+    let account = destination_xml.child("Account").map(|account| trim_xml_whitespace(&account.text));
     // An AWS account id names no target: the target's keys determine the account.
     let is_account_id = |text: &str| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
     let account = account.filter(|account| usable_targets.contains(account) || !is_account_id(account));
@@ -463,8 +462,10 @@ mod tests {
     fn an_approval_holds_for_one_source_and_destination_and_is_not_in_the_document() {
         let plain =
             read(&[rule_to_bucket("arn:aws:s3:::bbb", ""), rule_to_bucket("arn:aws:s3:::ccc", "")], &["t"]).unwrap();
-        let (approved, other) = (&plain.rules[0].destination, &plain.rules[1].destination);
-        let (mut rules, source) = (plain.clone(), (BucketId(1), UserId([1; 16])));
+        let approved = &plain.rules[0].destination;
+        let other = &plain.rules[1].destination;
+        let mut rules = plain.clone();
+        let source = (BucketId(1), UserId([1; 16]));
         rules.approve(source, approved);
         let rules = ReplicationConfig::decode(&rules.encode()).unwrap();
         assert!(rules.is_approved(source, approved) && !rules.is_approved(source, other));

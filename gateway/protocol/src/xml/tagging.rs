@@ -54,7 +54,8 @@ pub(super) fn read_tags(reader: &mut XmlReader<'_>) -> Result<Vec<(String, Strin
 }
 
 pub(super) fn read_tag(reader: &mut XmlReader<'_>) -> Result<(String, String), S3Error> {
-    let (mut key, mut value) = (None, None);
+    let mut key = None;
+    let mut value = None;
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "Key" => set_once(&mut key, reader.read_text()?)?,

@@ -13,7 +13,10 @@ use crate::website::{MAX_ROUTING_RULES, RoutingRule, WebsiteConfiguration, Websi
 /// `MalformedXML`, or the errors of [`WebsiteConfiguration::validate`].
 pub fn read_website(document: &[u8]) -> Result<WebsiteConfiguration, S3Error> {
     XmlReader::for_setting(document, "WebsiteConfiguration")?.parse_with(|reader| {
-        let (mut global_redirect, mut index, mut error, mut rules) = (None, None, None, None);
+        let mut global_redirect = None;
+        let mut index = None;
+        let mut error = None;
+        let mut rules = None;
         while let Some(name) = reader.next_child()? {
             match name.as_str() {
                 "RedirectAllRequestsTo" => {
@@ -31,7 +34,8 @@ pub fn read_website(document: &[u8]) -> Result<WebsiteConfiguration, S3Error> {
         {
             return Err(malformed_xml());
         }
-        let (index, rules) = (index.unwrap_or_default(), rules.unwrap_or_default());
+        let index = index.unwrap_or_default();
+        let rules = rules.unwrap_or_default();
         let website = WebsiteConfiguration { redirect_all: global_redirect, index, error, rules };
         website.validate()?;
         Ok(website)
@@ -59,7 +63,8 @@ fn read_rules(reader: &mut XmlReader<'_>) -> Result<Vec<RoutingRule>, S3Error> {
         if rules.len() == MAX_ROUTING_RULES {
             return Err(too_many_elements_error("RoutingRule", MAX_ROUTING_RULES));
         }
-        let (mut condition, mut redirect) = (None, None);
+        let mut condition = None;
+        let mut redirect = None;
         while let Some(name) = reader.next_child()? {
             match name.as_str() {
                 "Condition" => set_once(&mut condition, read_condition(reader)?)?,
@@ -80,7 +85,8 @@ fn read_rules(reader: &mut XmlReader<'_>) -> Result<Vec<RoutingRule>, S3Error> {
 
 /// Reads a routing rule's condition: the key prefix and the HTTP error code.
 fn read_condition(reader: &mut XmlReader<'_>) -> Result<(Option<String>, Option<u16>), S3Error> {
-    let (mut start, mut error) = (None, None);
+    let mut start = None;
+    let mut error = None;
     while let Some(name) = reader.next_child()? {
         match name.as_str() {
             "KeyPrefixEquals" => set_once(&mut start, reader.read_text()?)?,

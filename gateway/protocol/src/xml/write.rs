@@ -313,7 +313,8 @@ fn write_escaped(out: &mut Vec<u8>, text: &str) {
 /// Returns true if the bytes alone show that no character [`needs_escape`]. May return false for text that needs none.
 fn is_plain(text: &str) -> bool {
     static MAY_NEED_ESCAPE: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], 0);
+        let mut table = [false; 256];
+        let mut byte = 0;
         while byte < table.len() {
             // U+FFFE and U+FFFF begin with 0xEF.
             table[byte] = byte == 0xef || needs_escape(byte as u8 as char);
@@ -391,8 +392,10 @@ mod tests {
 
         #[test]
         fn numbers_ids_and_etags_are_written_as_they_are_displayed(number: u64, md5: [u8; 16], parts: Option<u16>) {
-            let (etag, id) = (ETag { md5, parts }, cairn_storage_base::types::UserId(md5));
-            let (mut fast, mut simple) = (XmlDocument::without_namespace("R"), XmlDocument::without_namespace("R"));
+            let etag = ETag { md5, parts };
+            let id = cairn_storage_base::types::UserId(md5);
+            let mut fast = XmlDocument::without_namespace("R");
+            let mut simple = XmlDocument::without_namespace("R");
             fast.number("N", number).hex_id("I", id.0).etag("E", etag).static_text("W", "A_1");
             simple.display("N", number).display("I", id).text("E", &format!("\"{etag}\"")).text("W", "A_1");
             prop_assert_eq!(fast.finish(), simple.finish());

@@ -85,7 +85,8 @@ async fn recheck_finding(
 
 /// Reads a version again, with the authorization that sending it would need.
 async fn is_version_unchanged(pair: &ComparisonPair<'_>, key: &str, original: &VersionRecord) -> Result<bool, S3Error> {
-    let (version, which) = (RequestedVersion::Id(original.version.to_string()), VersionSelector::Id(original.version));
+    let version = RequestedVersion::Id(original.version.to_string());
+    let which = VersionSelector::Id(original.version);
     let access = owner::authorize_replication_read(&pair.context.gateway, &pair.bucket, key, version).await?;
     let query =
         |bucket| queries::Object { bucket, key: key.to_owned(), which, wanted: ByteSelection::Nothing, limit: 1 };

@@ -76,8 +76,10 @@ pub(super) fn merge_pages_by_key<'a>(
         entries.chunk_by(|one, other| one.0 == other.0).map(|versions| (versions[0].0.as_str(), versions))
     }
     let end = unfinished_key(source).into_iter().chain(unfinished_key(target)).min();
-    let (mut originals, mut replicas) = (group_by_key(&source.entries), group_by_key(&target.entries));
-    let (mut original, mut replica) = (None, None);
+    let mut originals = group_by_key(&source.entries);
+    let mut replicas = group_by_key(&target.entries);
+    let mut original = None;
+    let mut replica = None;
     let merged = std::iter::from_fn(|| {
         (original, replica) = (original.or_else(|| originals.next()), replica.or_else(|| replicas.next()));
         take_lowest_key(&mut original, &mut replica)

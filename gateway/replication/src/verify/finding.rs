@@ -39,7 +39,8 @@ impl<'a> ReplicaFinding<'a> {
         change: ReplicationChange,
         detail: &'static str,
     ) -> Self {
-        let (kind, fix) = (Divergence::Changed, ReplicaFix::Resend(change));
+        let kind = Divergence::Changed;
+        let fix = ReplicaFix::Resend(change);
         Self {
             key,
             original: Some(original),

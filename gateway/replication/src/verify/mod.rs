@@ -174,7 +174,8 @@ impl DestinationComparer for ReplicaVerifier {
 
 /// Returns the cursor for the first page.
 async fn initial_cursor(pair: &ComparisonPair<'_>) -> Result<ComparisonCursor, S3Error> {
-    let (client, queue) = (&pair.context.client, (pair.bucket.id, &pair.rules.destination));
+    let client = &pair.context.client;
+    let queue = (pair.bucket.id, &pair.rules.destination);
     let audits = client.read(pair.group, queries::Audits {}).await?;
     let backlogs = client.read(pair.group, queries::Backlogs {}).await?;
     Ok(ComparisonCursor {
@@ -193,7 +194,8 @@ async fn queue_fixes(
     findings: &[ReplicaFinding<'_>],
     overwrite: bool,
 ) -> Result<u64, S3Error> {
-    let (mut versions, mut conflicts) = (Vec::new(), Vec::new());
+    let mut versions = Vec::new();
+    let mut conflicts = Vec::new();
     for finding in findings.iter().filter(|item| {
         item.remedy == DivergenceRemedy::Resend || overwrite && item.remedy == DivergenceRemedy::Overwrite
     }) {
@@ -204,8 +206,11 @@ async fn queue_fixes(
             ReplicaFix::Supersede(target_lineage) => conflicts.push(finding.to_conflict(target_lineage)),
         }
     }
-    let (client, bucket, owner) = (&pair.context.client, pair.bucket.id, pair.bucket.owner);
-    let (destination, mut queued) = (|| pair.rules.destination.clone(), 0);
+    let client = &pair.context.client;
+    let bucket = pair.bucket.id;
+    let owner = pair.bucket.owner;
+    let destination = || pair.rules.destination.clone();
+    let mut queued = 0;
     for batch in conflicts.chunks(MAX_QUEUE_ENTRIES) {
         let command = commands::Supersede { bucket, destination: destination(), owner, conflicts: batch.to_vec() };
         queued += u64::from(client.submit(pair.group, command).await?.map_err(unexpected_rejection)?);

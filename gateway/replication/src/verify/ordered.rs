@@ -80,8 +80,8 @@ impl OrderedComparison<'_> {
             target_summaries.insert(0, newest);
         }
         let original = |index: usize| &*originals[index - usize::from(is_continued)].1;
-        let (newest, target_newest) =
-            (originals.first().map(|original| &*original.1), target_summaries.first().map(|copy| copy.lineage));
+        let newest = originals.first().map(|original| &*original.1);
+        let target_newest = target_summaries.first().map(|copy| copy.lineage);
         let describe = |difference| match difference {
             LineageDifference::Missing { source } => Some(ReplicaFinding::missing_at_target(key, original(source))),
             LineageDifference::Stale { source } => {

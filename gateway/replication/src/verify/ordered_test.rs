@@ -63,7 +63,9 @@ fn list_page<T>(
 /// Returns the sorted differences, and the number of versions compared.
 fn compare_in_pages(source: &VersionList, target: &VersionList, limit: usize) -> (Vec<String>, u64) {
     let comparison = OrderedComparison { rules: &rules(), site: SiteId(1), target_site: SiteId(2), now_ms: 0 };
-    let (mut cursor, mut page, mut lines) = (ComparisonCursor::default(), ComparisonPage::default(), Vec::new());
+    let mut cursor = ComparisonCursor::default();
+    let mut page = ComparisonPage::default();
+    let mut lines = Vec::new();
     for _ in 0..=source.len() + target.len() {
         let at_source = list_page(source, (&cursor.source.0, cursor.source.1.map(|id| id.log_index)), limit, record);
         let after = cursor.target.1.as_ref().map(|id| id.parse().unwrap());

@@ -52,7 +52,9 @@ impl<'a> ComparisonPair<'a> {
         entry: &DirectoryEntry,
         destination: ReplicationDestination,
     ) -> Result<Self, S3Error> {
-        let (name, group, target) = (&entry.name, entry.group, &destination.target);
+        let name = &entry.name;
+        let group = entry.group;
+        let target = &destination.target;
         let stored_bucket = context.client.read(group, queries::Bucket { bucket: entry.id }).await?;
         let (bucket, _) = stored_bucket.ok_or_else(|| no_such_bucket(name))?;
         let settings = context.client.read(group, queries::BucketSettings { bucket: entry.id }).await?;
@@ -175,7 +177,8 @@ impl<'a> ComparisonPair<'a> {
     ) -> Result<QueuedVersions<'l>, S3Error> {
         let mut candidates: Vec<_> = listed.iter().map(|(key, record)| (key.as_str(), record.version)).collect();
         candidates.sort_unstable();
-        let (mut rest, mut queued) = (&candidates[..], QueuedVersions::new());
+        let mut rest = &candidates[..];
+        let mut queued = QueuedVersions::new();
         while let Some(&(key, VersionId { log_index, position })) = rest.first() {
             let (position, borrows) = position.overflowing_sub(1);
             let preceding = VersionId { log_index: log_index.saturating_sub(borrows.into()), position };
@@ -201,15 +204,16 @@ impl<'a> ComparisonPair<'a> {
 
     /// Reads a subresource of an object at the destination, or of the bucket if `key` is empty.
     pub(super) async fn get_target_subresource(&self, key: &str, name: &str) -> anyhow::Result<Vec<u8>> {
-        let (bucket, query) = (&self.rules.destination.bucket, vec![(name, String::new())]);
+        let bucket = &self.rules.destination.bucket;
+        let query = vec![(name, String::new())];
         let request = RemoteRequest { method: Method::GET, bucket, key, query, ..RemoteRequest::default() };
         read_short_body(self.store.send(&request, b"").await?).await
     }
 
     /// Whether the destination confirms that its versioning is enabled.
     pub(super) async fn is_target_versioned(&self) -> bool {
-        let (document, mut status) =
-            (self.get_target_subresource("", "versioning").await.unwrap_or_default(), String::new());
+        let document = self.get_target_subresource("", "versioning").await.unwrap_or_default();
+        let mut status = String::new();
         let parse_result = for_each_xml_child(&document, "VersioningConfiguration", |name, reader| match name {
             "Status" => reader.read_text().map(|text| status = text),
             _ => reader.skip_element(),

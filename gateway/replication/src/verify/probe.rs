@@ -102,7 +102,8 @@ impl TargetProbes {
         audit: ReplicationAudit,
         max_age: Duration,
     ) -> Option<ProbeHandle> {
-        let (mut latest, queue) = (self.latest.lock(), (audit.bucket, audit.destination.clone()));
+        let mut latest = self.latest.lock();
+        let queue = (audit.bucket, audit.destination.clone());
         let previous = match latest.get(&queue) {
             Some(probe) if probe.is_current(max_age) => return Some(probe.clone()),
             Some(probe) if probe.is_current(RESULT_LIFETIME) => probe.state.borrow().clone(),
@@ -111,12 +112,16 @@ impl TargetProbes {
                 DestinationState::Unchecked
             }
         };
-        let (context, target) = (self.context.clone(), &audit.destination.target);
-        let (link, permits) = (context.allowed_link(target, bucket)?.clone(), self.permits.get(target)?.clone());
+        let context = self.context.clone();
+        let target = &audit.destination.target;
+        let link = context.allowed_link(target, bucket)?.clone();
+        let permits = self.permits.get(target)?.clone();
         let (state_sender, state) = watch::channel(previous.clone());
-        let (kind, was_emptied) = (self.kind, previous == DestinationState::Emptied);
+        let kind = self.kind;
+        let was_emptied = previous == DestinationState::Emptied;
         tokio::spawn(async move {
-            let (store, queue) = (&link.store, (group, &audit));
+            let store = &link.store;
+            let queue = (group, &audit);
             let outcome = match kind {
                 ProbeKind::Contents => {
                     run_with_permit(&permits, Box::pin(probe_destination_contents(&context, store, queue, was_emptied)))
@@ -159,7 +164,9 @@ async fn probe_destination_contents(
     (group, audit): (GroupId, &ReplicationAudit),
     was_emptied: bool,
 ) -> Result<DestinationState> {
-    let (client, bucket, target_bucket) = (&context.client, audit.bucket, &audit.destination);
+    let client = &context.client;
+    let bucket = audit.bucket;
+    let target_bucket = &audit.destination;
     let settings = client.read(group, queries::BucketSettings { bucket }).await?;
     let rules = DestinationRules::from_settings(&settings, target_bucket.clone()).context("the rules have changed")?;
     let is_empty = match send_if_allowed(store, &first_key_request(&rules)).await? {
@@ -222,7 +229,9 @@ async fn find_replicated_key(
     (group, audit): (GroupId, &ReplicationAudit),
     rules: &DestinationRules,
 ) -> Result<Option<String>> {
-    let (bucket, prefix, from) = (audit.bucket, rules.common_prefix(), ListFrom::Start);
+    let bucket = audit.bucket;
+    let prefix = rules.common_prefix();
+    let from = ListFrom::Start;
     let query = queries::LabeledVersions { bucket, prefix, delimiter: None, from, after: None, limit: SAMPLE_LEN };
     let was_replicated = |key: &str, record: &VersionRecord| {
         let was_sent = ReplicationStatus::from_attributes(&record.attributes)

@@ -41,7 +41,8 @@ pub(super) async fn compare_current_objects<'a>(
     page: &mut ComparisonPage,
 ) -> Result<Vec<ReplicaFinding<'a>>, S3Error> {
     let comparer = ObjectComparer { pair, notes: Mutex::new(vec![ONLY_CURRENT_NOTE]) };
-    let (mut findings, mut checks) = (Vec::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut checks = Vec::new();
     for (key, originals, replicas) in merge_pages_by_key(source, target) {
         cursor.advance_past(key, !replicas.is_empty());
         let Some(((_, original), older)) = originals.split_first() else {
@@ -116,8 +117,8 @@ impl ObjectComparer<'_> {
             }));
         }
         let changed = |change, detail| Ok(Some(ReplicaFinding::stale_at_target(key, original, change, detail)));
-        let (lock, is_encrypted) =
-            (VersionLock::decode(original.attributes.label(VersionLabel::Lock)), is_encrypted(original));
+        let lock = VersionLock::decode(original.attributes.label(VersionLabel::Lock));
+        let is_encrypted = is_encrypted(original);
         let retention = LineageSummary::from_source_version(original, self.pair.site, true, now_ms()).retention;
         if (is_encrypted || lock.legal_hold.is_some() || retention.is_some())
             && let Some(headers) = self.head_copy(key).await?

@@ -65,7 +65,9 @@ async fn handle_grants_api(exchange: Exchange, mut incoming: IncomingRequest) ->
 async fn handle_history_api(exchange: Exchange, mut incoming: IncomingRequest) -> HandlerResult {
     let auth = incoming.authenticate(&exchange.server.signature_rules).await?;
     let (bucket, rest) = split_first_segment(split_first_segment(&incoming.target.key).1);
-    let (bucket, rest, trail) = (bucket.to_owned(), rest.to_owned(), exchange.trail());
+    let bucket = bucket.to_owned();
+    let rest = rest.to_owned();
+    let trail = exchange.trail();
     let operation = history::operation_name(&incoming.head.method, &rest);
     exchange.set_operation(operation);
     trail.record_operation(operation);

@@ -70,7 +70,9 @@ fn is_presigned(target: &RequestTarget) -> bool {
 /// Handles an IAM or STS call. The call needs a Signature Version 4 header for that service, unless it is one of the
 /// STS calls that accept unsigned requests.
 pub(super) async fn handle(IncomingRequest { exchange, mut head, target, body }: IncomingRequest) -> HandlerResult {
-    let (server, gateway, api) = (&exchange.server, &exchange.server.gateway, requested_api(&head.headers));
+    let server = &exchange.server;
+    let gateway = &exchange.server.gateway;
+    let api = requested_api(&head.headers);
     exchange.facts().error_format = ErrorFormat::Query(api);
     exchange.set_operation(api.name);
     if is_presigned(&target) {

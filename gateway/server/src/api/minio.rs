@@ -103,7 +103,8 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let document_len = api::MAX_BODY_LEN + minio_encryption::encryption_overhead(api::MAX_BODY_LEN);
     let request =
         GatewayRequest { document_len, signature, payload, ..incoming.into_request(caller.with_credentials(signer)) };
-    let (path, mut request) = (request.key.clone(), to_routable_request(gateway, None, request));
+    let path = request.key.clone();
+    let mut request = to_routable_request(gateway, None, request);
     request.extensions_mut().insert(exchange.clone());
     request.extensions_mut().insert(SigningKeys { access_key, secret_key });
     ROUTER.dispatch(&path, request).await

@@ -108,7 +108,8 @@ pub(crate) fn handle(request: Request) -> BoxFuture<'static, Result<Response, In
 
 async fn dispatch_to_api(request: Request) -> HandlerResult {
     let (mut head, body) = request.into_parts();
-    let (exchange, host) = (require_extension::<Exchange>(&head.extensions)?, host::extract_host(&mut head)?);
+    let exchange = require_extension::<Exchange>(&head.extensions)?;
+    let host = host::extract_host(&mut head)?;
     let (api, target) = select_api(exchange.server.port, exchange.server.gateway.settings(), &host, &head)?;
     if api != SelectedApi::Website && !s3::is_s3_control_request(&target, &head.headers) {
         // Those two have another target, which they record themselves.

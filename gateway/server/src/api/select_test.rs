@@ -5,7 +5,8 @@ const S3_CLIENT_AUTH: &str = "AWS4-HMAC-SHA256 Credential=key/20260101/us-east-1
 
 /// `request` is a method, and a host with a path.
 fn select_on(port: PortRole, request: &str, authorization: Option<&str>) -> (SelectedApi, RequestTarget) {
-    let (domains, website_domains) = (vec!["s3.test".to_owned()], vec!["web.test".to_owned()]);
+    let domains = vec!["s3.test".to_owned()];
+    let website_domains = vec!["web.test".to_owned()];
     let settings = GatewaySettings { console: true, domains, website_domains, ..GatewaySettings::default() };
     let (method, url) = request.split_once(' ').unwrap();
     let (host, uri) = url.split_at(url.find('/').unwrap());

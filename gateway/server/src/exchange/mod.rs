@@ -97,8 +97,11 @@ impl Exchange {
         path: &str,
         peer_and_headers: (Option<RemotePeer>, &HeaderMap),
     ) -> Self {
-        let (id, started, settings) = (RequestId::random(), Instant::now(), server.gateway.settings());
-        let (audit, proxies) = (&settings.audit, &settings.trusted_proxies);
+        let id = RequestId::random();
+        let started = Instant::now();
+        let settings = server.gateway.settings();
+        let audit = &settings.audit;
+        let proxies = &settings.trusted_proxies;
         let (context, trail) = match server.gateway.tracer().is_active() {
             true => (
                 RequestContext::with_tracing(id, started),

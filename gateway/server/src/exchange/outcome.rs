@@ -7,7 +7,8 @@ use super::{ExchangeFacts, ExchangeState};
 /// `is_aborted` tells that the server failed to produce the whole body.
 pub(crate) fn record_for_health(exchange: &ExchangeState, facts: &ExchangeFacts, is_aborted: bool) {
     let Some(kind) = facts.kind else { return };
-    let (errors, context) = (exchange.server.gateway.server_errors(), &exchange.context);
+    let errors = exchange.server.gateway.server_errors();
+    let context = &exchange.context;
     // Any client can cause `SlowDown` and `NotImplemented`, and the status reports full disks itself.
     let cause = match facts.error.as_deref() {
         Some(error) if matches!(error.code, Code::InternalError | Code::ServiceUnavailable) => {

@@ -112,7 +112,8 @@ async fn a_visitor_without_a_login_gets_only_the_login_page() {
 #[tokio::test]
 async fn a_page_shows_what_its_reader_may_see() {
     let setup = setup_with(GatewaySettings::default());
-    let (anna, ben) = (log_in(&setup, "anna").await, log_in(&setup, "ben").await);
+    let anna = log_in(&setup, "anna").await;
+    let ben = log_in(&setup, "ben").await;
     let response = send_as_browser(&setup, "GET", "", &anna, "", "").await;
     assert!(response.status == StatusCode::OK && response.body.contains(">annas<"), "{}", response.body);
     assert!(!send_as_browser(&setup, "GET", "", &ben, "", "").await.body.contains("annas"));

@@ -30,7 +30,9 @@ fn check_request_head(request: &Request) -> Result<(), S3Error> {
     if exchange.service_level == ServiceLevel::NotSecure {
         return Err(plain_http_error());
     }
-    let (limits, uri, headers) = (&exchange.server.hooks.limits, request.uri(), request.headers());
+    let limits = &exchange.server.hooks.limits;
+    let uri = request.uri();
+    let headers = request.headers();
     let header_len = |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len() + 4;
     let line_len = request.method().as_str().len() + uri.path().len() + uri.query().map_or(0, str::len) + 14;
     // In HTTP/2 the host is not one of the headers.

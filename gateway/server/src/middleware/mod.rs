@@ -71,10 +71,11 @@ impl GatewayService {
         mut request: http::Request<Body>,
         level: ServiceLevel,
     ) -> impl Future<Output = HandledRequest> + use<> {
-        let (state, mut stack) = (self.state.clone(), RouteService::clone(&self.stack));
+        let state = self.state.clone();
+        let mut stack = RouteService::clone(&self.stack);
         async move {
-            let (in_flight, peer_and_headers) =
-                (InFlightGuard::new(), (request.extensions().get().copied(), request.headers()));
+            let in_flight = InFlightGuard::new();
+            let peer_and_headers = (request.extensions().get().copied(), request.headers());
             let exchange = Exchange::begin(state, level, request.uri().path(), peer_and_headers);
             request.extensions_mut().insert(exchange.clone());
             // No layer applies backpressure, so the stack is always ready.
@@ -95,7 +96,8 @@ impl GatewayService {
         let exchange = Exchange::begin(self.state.clone(), ServiceLevel::Full, "/", (Some(peer), &HeaderMap::new()));
         tracing::debug!(request_id = exchange.id(), %error, "failed to parse HTTP request");
         let message = render::raw_error_response(&error, exchange.id(), &self.state.host_id, header_case);
-        let (status, facts) = (exchange.record_and_render_error(error).status().as_u16(), exchange.facts());
+        let status = exchange.record_and_render_error(error).status().as_u16();
+        let facts = exchange.facts();
         facts.trail.record_response(&ResponseSummary {
             operation: facts.operation,
             status,

@@ -108,9 +108,11 @@ impl OutboundBody {
         if let Ok(id) = HeaderValue::from_str(exchange.id()) {
             response.headers_mut().insert(REQUEST_ID, id);
         }
-        let (status, mut facts) = (response.status(), exchange.facts());
+        let status = response.status();
+        let mut facts = exchange.facts();
         facts.trail.record_version_id(response.headers().get(VERSION_ID));
-        let (received, reservation) = (facts.received_bytes, facts.reservation.take());
+        let received = facts.received_bytes;
+        let reservation = facts.reservation.take();
         if let Some(entry) = &mut facts.access_log {
             record_response_in_log(entry, status, response.headers(), received, exchange.started.elapsed());
         }
@@ -191,8 +193,10 @@ impl Drop for OutboundBody {
         if let Some(entry) = &mut facts.access_log {
             (entry.ended.sent, entry.ended.total_ms) = (self.sent_bytes, milliseconds(elapsed));
         }
-        let (operation, status, received, sent) =
-            (facts.operation, self.status.as_u16(), facts.received_bytes, self.sent_bytes);
+        let operation = facts.operation;
+        let status = self.status.as_u16();
+        let received = facts.received_bytes;
+        let sent = self.sent_bytes;
         let is_whole = self.has_ended || self.inner.is_end_stream();
         facts.trail.record_response(&ResponseSummary { operation, status, received, sent, is_whole });
         // The duration of a trace or an event listener is its client's choice, not a latency.

@@ -47,7 +47,8 @@ pub(super) fn render_and_reserve<S: InnerService>(
     request: Request,
     inner: &mut S,
 ) -> impl Future<Output = Response> + use<S> {
-    let (is_head, response) = (request.method() == Method::HEAD, inner.call(request));
+    let is_head = request.method() == Method::HEAD;
+    let response = inner.call(request);
     async move {
         let Ok(response) = response.await;
         let mut result = into_handler_result(response);

@@ -100,7 +100,8 @@ impl ServiceFixture {
         }
         if !user.is_empty() {
             let (raw_path, raw_query) = uri.split_once('?').unwrap_or((uri, ""));
-            let (access_key, secret_key) = (format!("KEY{user}"), format!("secret of {user}"));
+            let access_key = format!("KEY{user}");
+            let secret_key = format!("secret of {user}");
             let credentials = SigningCredentials { access_key: &access_key, secret_key: &secret_key };
             let unsigned = RequestToSign { method: &method, raw_path, raw_query, headers: &headers };
             let hash = payload_hash(body.as_bytes());
@@ -365,7 +366,9 @@ async fn an_expected_owner_has_to_be_the_owner() {
 async fn an_expected_owner_of_the_source_has_to_be_the_owner() {
     let setup = setup();
     let [anna_id, ben_id] = [1, 2].map(|number| setup.fake.0.lock().users[number].id);
-    let (anna, ben, nobody) = (anna_id.to_string(), ben_id.to_string(), String::new());
+    let anna = anna_id.to_string();
+    let ben = ben_id.to_string();
+    let nobody = String::new();
     for uri in ["/annas/copy", "/annas/copy?partNumber=1&uploadId=00000000000000000000000000000001"] {
         setup.fake.add_bucket("bens", ben_id);
         let copy = |source, owner| [("x-amz-copy-source", source), ("x-amz-source-expected-bucket-owner", owner)];

@@ -346,7 +346,8 @@ fn allowed_resources(operation: Operation, bucket: &str, key: &str) -> BTreeSet<
 #[tokio::test]
 async fn every_operation_accesses_only_its_resource_in_every_url_encoding() {
     let fixture = new_fixture().await;
-    let (stride, mut number) = (default_or_full(SAMPLING_STRIDE, 1), 0);
+    let stride = default_or_full(SAMPLING_STRIDE, 1);
+    let mut number = 0;
     for operation in implemented_operations().filter(|operation| *operation != Operation::ListBuckets) {
         let shape = request_shape(operation);
         let key = if shape.targets_bucket { "" } else { "b/secret" };
@@ -369,7 +370,8 @@ async fn every_operation_accesses_only_its_resource_in_every_url_encoding() {
                         "{operation:?} {method_of_signing:?} {line} {host}: {} {:?}",
                         response.status, response.accessed
                     );
-                    let (bucket, key) = ("aaa".to_owned(), key.to_owned());
+                    let bucket = "aaa".to_owned();
+                    let key = key.to_owned();
                     assert!(response.accessed.contains(&(bucket.clone(), key.clone())), "{context}");
                     assert!(response.accessed.is_subset(&allowed_resources(operation, &bucket, &key)), "{context}");
                     assert!(!matches!(response.status, 401 | 403), "{context}");
@@ -384,7 +386,8 @@ async fn no_second_host_moves_a_signature_to_another_resource() {
     let fixture = new_fixture().await;
     let mut others: Vec<String> = PATH_STYLE_HOSTS.iter().map(|host| (*host).to_owned()).collect();
     others.extend(["aaa", "bbb"].into_iter().flat_map(virtual_hosts));
-    let (stride, mut number) = (default_or_full(SAMPLING_STRIDE, 1), 0);
+    let stride = default_or_full(SAMPLING_STRIDE, 1);
+    let mut number = 0;
     for operation in implemented_operations() {
         let shape = request_shape(operation);
         // Each key names another resource, or the admin API, if the bucket moves between host and path.

@@ -221,8 +221,8 @@ async fn serve_connection(
     let lacks_tls = tls.is_some() && !opened.is_tls;
     let level = if lacks_tls { ServiceLevel::NotSecure } else { level };
     let ConnectionContext { handler, slots, shutdown_token, .. } = context;
-    let (peer_info, certificate) =
-        (RemotePeer { address: peer.ip(), secure: opened.is_tls }, opened.certificate.clone());
+    let peer_info = RemotePeer { address: peer.ip(), secure: opened.is_tls };
+    let certificate = opened.certificate.clone();
     if opened.is_http2 {
         let tls_version = opened.tls_version;
         metrics::counter!("cairn_s3_http2_connections_total").increment(1);

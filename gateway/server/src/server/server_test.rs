@@ -413,7 +413,8 @@ async fn a_body_with_two_lengths_is_refused() {
 #[tokio::test]
 async fn nothing_is_read_after_a_chunked_body_that_has_a_length_too() {
     let server = start_server(ServerLimits::default()).await;
-    let (chunked, length) = ("transfer-encoding: chunked\r\n", "content-length: 50\r\n");
+    let chunked = "transfer-encoding: chunked\r\n";
+    let length = "content-length: 50\r\n";
     for lengths in [[chunked, length], [length, chunked]] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         let head = format!("PUT /b/k HTTP/1.1\r\nhost: localhost\r\n{}\r\n0\r\n\r\n", lengths.concat());
@@ -479,17 +480,20 @@ async fn each_request_carries_its_peer() {
 }
 
 fn lifetime() -> ConnectionLifetime<'static> {
-    let (head_timeout, idle_timeout) = (Duration::from_secs(60), Duration::from_secs(180));
+    let head_timeout = Duration::from_secs(60);
+    let idle_timeout = Duration::from_secs(180);
     ConnectionLifetime { head_timeout, idle_timeout, slot: None, shutdown_token: ShutdownToken::default() }
 }
 
 /// Serves a connection in memory, whose buffer is smaller than any response.
 fn serve_in_memory() -> tokio::io::DuplexStream {
-    let ((client, server), limits) = (tokio::io::duplex(64), ServerLimits::default());
+    let (client, server) = tokio::io::duplex(64);
+    let limits = ServerLimits::default();
     let service = GatewayService::new(FakeCluster::default().gateway(), hooks(limits));
     let handler =
         move |request: http::Request<Incoming>| service.serve(request.map(axum::body::Body::new), ServiceLevel::Full);
-    let (peer, render_error) = (([127, 0, 0, 1], 1).into(), Box::new(|_| Bytes::new()));
+    let peer = ([127, 0, 0, 1], 1).into();
+    let render_error = Box::new(|_| Bytes::new());
     tokio::spawn(serve_http1(
         NegotiatedStream::plain(server),
         peer,
@@ -521,7 +525,8 @@ async fn the_idle_timeout_applies_between_requests_and_the_header_timeout_otherw
 
 #[tokio::test(start_paused = true)]
 async fn the_first_byte_does_not_restart_the_header_timeout_of_a_new_connection() {
-    let (mut client, start) = (serve_in_memory(), tokio::time::Instant::now());
+    let mut client = serve_in_memory();
+    let start = tokio::time::Instant::now();
     tokio::time::sleep(Duration::from_secs(50)).await;
     client.write_all(b"GET").await.unwrap();
     assert_eq!(client.read(&mut [0]).await.unwrap(), 0);

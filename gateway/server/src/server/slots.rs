@@ -187,7 +187,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_oldest_idle_connection_that_frees_a_usable_slot_is_evicted() {
-        let (slots, start) = (ConnectionSlots::new(4, 2), Instant::now());
+        let slots = ConnectionSlots::new(4, 2);
+        let start = Instant::now();
         let address = |host: u8| IpAddr::from([10, 0, 0, host]);
         let idle = [(1, 2), (1, 1), (2, 3), (2, 4)].map(|(host, second)| {
             let slot = slots.try_acquire(address(host));

@@ -184,7 +184,8 @@ impl Http1Stream {
     /// Reads and discards input after the write side has been shut down, because closing a socket with unread data
     /// resets the connection, which can lose the response. This holds no resources other than the connection.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let (remaining, min_rate) = (self.state.unread_bytes.load(Ordering::Relaxed), self.min_rate);
+        let remaining = self.state.unread_bytes.load(Ordering::Relaxed);
+        let min_rate = self.min_rate;
         let lingering = self.lingering.get_or_insert_with(|| LingerState {
             deadline: Box::pin(sleep(MAX_LINGER_TIME)),
             pace: MinRateTimer::new(min_rate, LINGER_STALL_TIMEOUT)

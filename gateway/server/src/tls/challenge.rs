@@ -46,7 +46,8 @@ impl AcmeChallenges {
     }
 
     pub(super) fn add_tls_alpn(&self, name: String, proof: &KeyAuthorization) -> Result<(), AcmeFailure> {
-        let (mut certificate, key) = (CertificateParams::new([name.clone()])?, KeyPair::generate()?);
+        let mut certificate = CertificateParams::new([name.clone()])?;
+        let key = KeyPair::generate()?;
         certificate.custom_extensions.push(CustomExtension::new_acme_identifier(proof.digest().as_ref()));
         let chain = vec![certificate.self_signed(&key)?.der().clone()];
         let key = crypto_provider().key_provider.load_private_key(PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;

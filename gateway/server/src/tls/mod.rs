@@ -250,9 +250,11 @@ impl TlsTerminator {
 
     /// Reloads changed certificate files and warns about upcoming expiry.
     async fn watch_files(&self) {
-        let (mut last_loaded, mut last_seen) = (self.initial_fingerprint, self.initial_fingerprint);
+        let mut last_loaded = self.initial_fingerprint;
+        let mut last_seen = self.initial_fingerprint;
         let mut last_attempted = self.initial_fingerprint;
-        let (mut next_notice, mut timer) = (Instant::now(), ReloadTimer::new(self.poll_interval));
+        let mut next_notice = Instant::now();
+        let mut timer = ReloadTimer::new(self.poll_interval);
         self.run_blocking(ServedCertificates::log_and_export).await;
         loop {
             if Instant::now() >= next_notice {
@@ -348,7 +350,8 @@ impl ServedCertificates {
 
     fn warn_of_expiry(&self) {
         for TlsCertificate { files, not_before: begins, not_after: expires, .. } in &*self.certificates.read() {
-            let (certificate, seconds_left) = (files.certificate.display(), expires.saturating_sub(now_seconds()));
+            let certificate = files.certificate.display();
+            let seconds_left = expires.saturating_sub(now_seconds());
             if seconds_left == 0 {
                 tracing::warn!(%certificate, "the TLS certificate has expired: clients refuse it");
             } else if *begins > now_seconds() {

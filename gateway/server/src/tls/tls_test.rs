@@ -131,7 +131,8 @@ async fn http_2_is_offered_to_connections_that_have_a_slot() {
     let server = start_server_with(ServerLimits { connections: 2, ..ServerLimits::default() }, Some(tls)).await;
     let mut open = Vec::new();
     for (version, agreed) in [(&TLS12, "h2"), (&TLS13, "h2"), (&TLS13, "http/1.1")] {
-        let (host, stream) = (ServerName::try_from("localhost").unwrap(), TcpStream::connect(server.address).await);
+        let host = ServerName::try_from("localhost").unwrap();
+        let stream = TcpStream::connect(server.address).await;
         let stream =
             connector(&[&files], &[version], &["h2", "http/1.1"]).connect(host, stream.unwrap()).await.unwrap();
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(agreed.as_bytes()));
@@ -143,7 +144,8 @@ async fn http_2_is_offered_to_connections_that_have_a_slot() {
 #[tokio::test]
 async fn keys_of_every_kind_are_served() {
     let issuer = TestIssuer::new();
-    let (rsa, ec) = (KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap(), KeyPair::generate().unwrap());
+    let rsa = KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap();
+    let ec = KeyPair::generate().unwrap();
     for (key, label) in [(&rsa, None), (&rsa, Some("RSA PRIVATE KEY")), (&ec, None), (&ec, Some("EC PRIVATE KEY"))] {
         let files = issuer.issue_with_key("key", &["localhost"], key, 2040);
         if let Some(label) = label {
@@ -334,7 +336,8 @@ async fn a_tls_client_that_stops_reading_is_disconnected() {
         let opening = tls.accept(PacedSocket::new(stream, 1, Duration::from_millis(500)), true);
         let host = ServerName::try_from("localhost").unwrap();
         let (opened, client) = tokio::join!(opening, connector(&[&files], &[&TLS13], &[]).connect(host, client));
-        let (opened, _client) = (opened.unwrap().unwrap(), client.unwrap());
+        let opened = opened.unwrap().unwrap();
+        let _client = client.unwrap();
         assert!(opened.is_tls);
         let mut stream = Http1Stream::new(opened.stream, 1, Arc::default(), Box::new(|_| bytes::Bytes::new()));
         let writing = async {
@@ -354,9 +357,11 @@ async fn a_tls_client_that_stops_reading_is_disconnected() {
 #[test]
 fn errors_name_the_invalid_file() {
     let issuer = TestIssuer::new();
-    let (good, other) = (issuer.issue("good", &["localhost"]), issuer.issue("other", &["localhost"]));
+    let good = issuer.issue("good", &["localhost"]);
+    let other = issuer.issue("other", &["localhost"]);
     let text = |path: &Path| fs::read_to_string(path).unwrap();
-    let (certificate, key) = (text(&good.certificate), text(&good.key));
+    let certificate = text(&good.certificate);
+    let key = text(&good.key);
     let cut = pem("CERTIFICATE", &certificate_of(&good)[..100]);
     for (spoilt_certificate, spoilt_key, wrong, why) in [
         (Some(""), None, "bad.crt", "no certificate"),

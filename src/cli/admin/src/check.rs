@@ -177,7 +177,8 @@ async fn run_scrub_unboxed(command: ScrubCommand) -> Result<()> {
         let state = disk.running.map_or("UNREACHABLE", |is_running| if is_running { "running" } else { "idle" });
         let [checked, chunks, corrupt] = [disk.checked, disk.chunks, disk.corrupt]
             .map(|count| count.map_or("?".to_owned(), |count| count.to_string()));
-        let (read, ended) = (format!("{checked} of {chunks}"), disk.finished.as_deref().unwrap_or("-"));
+        let read = format!("{checked} of {chunks}");
+        let ended = disk.finished.as_deref().unwrap_or("-");
         format!("{:<34}{state:<12}{read:<24}{corrupt:<10}{ended}\n", disk.disk)
     };
     let heading = format!("{:<34}{:<12}{:<24}{:<10}LAST FINISHED\n", "DISK", "STATE", "READ", "CORRUPT");

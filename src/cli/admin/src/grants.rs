@@ -128,7 +128,8 @@ async fn list_unboxed(args: ListGrantsArgs) -> Result<()> {
     let ListGrantsArgs { object, user, mut endpoint } = args;
     let location = object.as_deref().map(|object| endpoint.resolve_object_argument(object, false));
     let (bucket, key) = location.transpose()?.unwrap_or_default();
-    let (mut grants, mut after) = (Vec::new(), None::<String>);
+    let mut grants = Vec::new();
+    let mut after = None::<String>;
     loop {
         let call = if bucket.is_empty() {
             routes::all_grants().with_optional_query("after", after)
@@ -145,7 +146,8 @@ async fn list_unboxed(args: ListGrantsArgs) -> Result<()> {
     print_json_or_text(&endpoint, &json!({ "grants": grants }), || {
         outln!("{:<34}{:<8}{:<26}OBJECTS", "USER", "RIGHT", "UNTIL");
         for identities::GrantDetails { bucket, key, right, until, user, user_id } in &grants {
-            let (user, until) = (user.as_ref().unwrap_or(user_id), until.as_deref().unwrap_or("-"));
+            let user = user.as_ref().unwrap_or(user_id);
+            let until = until.as_deref().unwrap_or("-");
             outln!("{user:<34}{right:<8}{until:<26}s3://{bucket}/{key}");
         }
     });

@@ -78,7 +78,8 @@ fn describe_estimate(change: &LayoutChangeCost, placement: Option<&str>, name: &
             ByteSize(change.disk_bytes_before),
         ));
     }
-    let (needed, free) = (ByteSize(change.needed_free_bytes), change.free_bytes.map(ByteSize));
+    let needed = ByteSize(change.needed_free_bytes);
+    let free = change.free_bytes.map(ByteSize);
     let available = free.map(|free| format!("; moves may use {free}")).unwrap_or_default();
     lines.push(match needed.as_u64() {
         0 => format!("This needs free space only for the chunks in transit{available}."),
@@ -110,7 +111,8 @@ mod tests {
             };
             describe_estimate(&change, Some(placement), "redundancy", "copies")
         };
-        let (tight, ample) = (describe_for("rendezvous", 149), describe_for("ranges", 150));
+        let tight = describe_for("rendezvous", 149);
+        let ample = describe_for("ranges", 150);
         assert!(ample.contains("300 B will move") && ample.contains("up to 150 B of free space"), "{ample}");
         for part in ["may fill up", "no way back"] {
             assert!(tight.contains(part) && !ample.contains(part), "{part}");

@@ -22,7 +22,8 @@ pub(crate) fn render_status(status: &HealthReport) -> String {
     out = out + &render_nodes(status) + "\n" + &render_disks(status) + "\n" + &render_groups(status);
     out += &render_space(status.space);
     if let Some(deleted) = status.deleted_buckets.filter(|deleted| deleted.buckets > 0) {
-        let (buckets, size) = (deleted.buckets, ByteSize(deleted.bytes));
+        let buckets = deleted.buckets;
+        let size = ByteSize(deleted.bytes);
         out += &format!("Deleted buckets: {buckets}, holding {size}; see `cairn bucket deleted`\n");
     }
     out += &render_space_holders(&status.space_holders);
@@ -51,7 +52,8 @@ fn render_heading(status: &HealthReport) -> String {
         Health::Degraded => 33,
         Health::Unavailable => 31,
     };
-    let (name, copies) = (status.health.name(), status.copies);
+    let name = status.health.name();
+    let copies = status.copies;
     let health = if std::io::stdout().is_terminal() { format!("\x1b[{color}m{name}\x1b[0m") } else { name.to_owned() };
     let protection = match status.scheme() {
         Some(scheme) => format!("erasure coding {scheme}, and {copies} copies of each short chunk"),
@@ -172,7 +174,8 @@ fn format_seconds(seconds: u64) -> humantime::FormattedDuration {
 
 fn render_progress(status: &HealthReport) -> String {
     let HealthReport { misplaced, settled_per_minute, rows, rows_filling, rows_leaving, .. } = status;
-    let (mut out, repairs) = (String::new(), status.repairs_left());
+    let mut out = String::new();
+    let repairs = status.repairs_left();
     if repairs + misplaced > 0 {
         let eta_note =
             status.seconds_left.map(|seconds| format!(", about {} left", format_seconds(seconds))).unwrap_or_default();

@@ -94,7 +94,8 @@ async fn run_unboxed(command: BucketCommand) -> Result<()> {
         | BucketCommand::Unset { ref target, .. } => target,
         BucketCommand::Deleted(command) => return deleted_buckets::run(command).await,
     };
-    let (mut endpoint, mut name) = (target.endpoint.clone(), target.bucket.clone());
+    let mut endpoint = target.endpoint.clone();
+    let mut name = target.bucket.clone();
     let has_path = place::split_bucket_and_path(place::strip_alias_prefix(&name).trim_end_matches('/'))
         .is_ok_and(|(_, path)| !path.is_empty());
     ensure!(!has_path, "{name:?} is not a bucket name; to select some keys, use --prefix");
@@ -119,7 +120,8 @@ fn apply_rule_change(
     let old = rules.iter().position(|rule| rule.has_same_filter(&blank_rule)).map(|at| rules.remove(at));
     if let BucketCommand::Set { dedup, average_chunk, compression, .. } = command {
         let old = old.unwrap_or(blank_rule);
-        let (dedup, compression) = (dedup.or(old.dedup), compression.or(old.compression));
+        let dedup = dedup.or(old.dedup);
+        let compression = compression.or(old.compression);
         rules.push(BucketStorageRule { dedup, average_chunk: average_chunk.or(old.average_chunk), compression, ..old });
     } else {
         ensure!(
@@ -148,8 +150,9 @@ fn render_storage_rules(StorageRules { rules, default, encrypted, .. }: &Storage
     let mut out = "DEDUP    AVERAGE CHUNK  COMPRESSION  FOR\n".to_owned();
     out += &format!("{dedup:<9}{average_chunk:<15}{compression:<13}the cluster's default\n");
     for rule in rules.rules() {
-        let (dedup, average_chunk, compression) =
-            (display_or_dash(rule.dedup), display_or_dash(rule.average_chunk), display_or_dash(rule.compression));
+        let dedup = display_or_dash(rule.dedup);
+        let average_chunk = display_or_dash(rule.average_chunk);
+        let compression = display_or_dash(rule.compression);
         out += &format!("{dedup:<9}{average_chunk:<15}{compression:<13}{}\n", describe_key_filter(rule));
     }
     out += "\nThe last matching row decides each setting, for new writes only.\n";

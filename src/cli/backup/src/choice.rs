@@ -64,7 +64,8 @@ pub async fn choose_backup(repository: &Repository, name: Option<&str>, is_inter
 async fn newest_of_each_cluster(repository: &Repository, newest: &BackupIndex) -> Result<Vec<BackupIndex>> {
     let older = repository.list_backup_names().await?.into_iter().rev().filter(|name| *name < newest.name);
     let reads = stream::iter(older).map(|name| async move { repository.read_index(&name).await });
-    let (mut reads, mut indexes) = (reads.buffered(PARALLEL_REQUESTS), vec![newest.clone()]);
+    let mut reads = reads.buffered(PARALLEL_REQUESTS);
+    let mut indexes = vec![newest.clone()];
     while let Some(result) = reads.next().await {
         match result {
             Ok(index) if indexes.iter().all(|newer| newer.cluster != index.cluster) => indexes.push(index),

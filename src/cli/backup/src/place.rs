@@ -37,7 +37,8 @@ impl<'a> RepositoryAddress<'a> {
             !is_url && !text.is_empty(),
             "the location of backups must be a directory, ALIAS/BUCKET, or s3://BUCKET/PREFIX with `--s3-endpoint URL`"
         );
-        let (local, exists) = (quote_as_relative_path(text), Path::new(text).exists());
+        let local = quote_as_relative_path(text);
+        let exists = Path::new(text).exists();
         let has_endpoint = s3_endpoint.is_some_and(|url| !url.is_empty());
         let (first, rest) = split_first_segment(text);
         let error_context = || format!("cannot check whether {first} is an alias; write {local} for a directory");

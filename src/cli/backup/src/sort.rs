@@ -70,7 +70,8 @@ impl<const N: usize> ExternalSorter<N> {
 
 impl SortedRun {
     fn write<const N: usize>(sorted: impl Iterator<Item = Result<[u8; N]>>, level: u32) -> Result<Self> {
-        let (mut file, mut records) = (BufWriter::new(tempfile::tempfile()?), 0);
+        let mut file = BufWriter::new(tempfile::tempfile()?);
+        let mut records = 0;
         for record in sorted {
             file.write_all(&record?)?;
             records += 1;
@@ -174,8 +175,8 @@ mod tests {
     fn records_come_back_as_from_a_sorted_set_with_few_open_files() {
         for (seed, count) in [0, 1, 2, 3, 127, 128, 129, 1000, 8300].into_iter().enumerate() {
             let mut random = StdRng::seed_from_u64(seed as u64);
-            let (mut sorter, mut model) =
-                (ExternalSorter::<2> { run_len: 2, ..ExternalSorter::default() }, BTreeSet::new());
+            let mut sorter = ExternalSorter::<2> { run_len: 2, ..ExternalSorter::default() };
+            let mut model = BTreeSet::new();
             for _ in 0..count {
                 let record = random.random_range(0..5000u16).to_be_bytes();
                 sorter.push(&[&record]).unwrap();

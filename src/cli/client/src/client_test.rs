@@ -65,7 +65,8 @@ fn control_characters_are_escaped_without_changing_json() {
 
 #[test]
 fn the_largest_object_fits_into_the_parts_that_s3_allows() {
-    let (part_size, largest) = (8 << 20, 5_u64 << 40);
+    let part_size = 8 << 20;
+    let largest = 5_u64 << 40;
     let encrypted = largest + largest / 4096 + (1 << 20);
     for total in [Some(largest), None] {
         assert!(

@@ -46,7 +46,8 @@ pub async fn stream_object(
             verifier.update(&bytes);
         }
     }
-    let (object, etag) = (object.clone(), head.etag.clone());
+    let object = object.clone();
+    let etag = head.etag.clone();
     let range_bodies = stream::iter(split_into_ranges(start..head.size, session.options.part_size))
         .map(move |range| AbortOnDropHandle::new(tokio::spawn(fetch_range(object.clone(), etag.clone(), range))))
         .buffered(session.parallelism())

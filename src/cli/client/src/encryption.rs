@@ -206,7 +206,8 @@ impl Identity for FileKeyCapture<'_> {
 /// Reads an age header, and returns it with the offset of its last line, the MAC. Limits the header's length, which the
 /// `age` crate does not.
 fn read_header(reader: &mut dyn BufRead) -> Result<(Vec<u8>, usize)> {
-    let (mut reader, mut header) = (reader.take(MAX_AGE_HEADER_LEN), Vec::new());
+    let mut reader = reader.take(MAX_AGE_HEADER_LEN);
+    let mut header = Vec::new();
     reader.read_until(b'\n', &mut header)?;
     ensure!(header == AGE_MAGIC, "the object is not encrypted with age; to read it, omit --identity and --passphrase");
     loop {

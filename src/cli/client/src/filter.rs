@@ -34,7 +34,8 @@ impl PathGlob {
         // An empty pattern, such as from an unset shell variable, must not match everything.
         let is_empty = pattern.split('/').all(|segment| matches!(segment, "" | "."));
         anyhow::ensure!(!is_empty, "a pattern of --include or --exclude is empty");
-        let (only_folders, pattern) = (pattern.ends_with('/'), pattern.trim_end_matches('/'));
+        let only_folders = pattern.ends_with('/');
+        let pattern = pattern.trim_end_matches('/');
         let glob = if pattern.contains('/') {
             Self::new(pattern.trim_start_matches("./").trim_start_matches('/'))
         } else {

@@ -83,7 +83,8 @@ type SessionWork = Box<dyn for<'a> FnOnce(&'a ClientSession) -> LocalBoxFuture<'
 fn run_in_session(runtime: &Runtime, options: ClientOptions, work: SessionWork) -> u8 {
     let out = std::rc::Rc::new(ClientOutput::new(options.json, options.quiet, options.dry_run));
     out.finish(runtime.block_on(async {
-        let (session, shutdown) = (ClientSession::new(options, out.clone())?, ShutdownSignal::listen()?);
+        let session = ClientSession::new(options, out.clone())?;
+        let shutdown = ShutdownSignal::listen()?;
         out.exit_if_blocked_on_shutdown(shutdown.clone());
         let result = tokio::select! {
             biased;

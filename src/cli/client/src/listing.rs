@@ -22,8 +22,8 @@ use crate::session::ClientSession;
 
 impl ListedEntry {
     pub fn from_file(name: String, metadata: &Metadata) -> Result<Self> {
-        let (modified, etag) =
-            (metadata.modified()?.max(SystemTime::UNIX_EPOCH), Some(local::file_fingerprint(metadata)));
+        let modified = metadata.modified()?.max(SystemTime::UNIX_EPOCH);
+        let etag = Some(local::file_fingerprint(metadata));
         Ok(Self { size: metadata.len(), modified, etag, ..Self::new(ListedEntryKind::Object, name) })
     }
 
@@ -185,8 +185,10 @@ pub async fn select_entries<'a>(
     }
     if let Some(star) = place.path().find('*').filter(|_| !session.options.no_glob && query.version.is_none()) {
         let (folder, pattern) = place.path().split_at(split_folder_and_name(&place.path()[..star]).0.len());
-        let (folder, glob) = (place.with_path(folder), PathGlob::new(pattern)?);
-        let (recursive, browse) = (query.recursive, query.lists_children);
+        let folder = place.with_path(folder);
+        let glob = PathGlob::new(pattern)?;
+        let recursive = query.recursive;
+        let browse = query.lists_children;
         let deep = recursive || pattern.contains('/') || pattern.contains("**");
         let matching = list_folder(session, &folder, &SelectionQuery { recursive: deep, ..query.clone() }).try_filter(
             move |entry| {
@@ -249,7 +251,9 @@ async fn list_if_object(place: &ClientPath, query: &SelectionQuery) -> Result<Op
         ClientPath::Remote(object) if query.list_kind == ListKind::Objects => {
             let object = RemoteObject { version: query.version.clone(), ..object.clone() };
             let Some(head) = object.head_if_exists().await? else { return Ok(None) };
-            let (size, modified, etag) = (head.size, head.modified, Some(head.etag));
+            let size = head.size;
+            let modified = head.modified;
+            let etag = Some(head.etag);
             ListedEntry { size, modified, etag, id: object.version, ..ListedEntry::new(ListedEntryKind::Object, name) }
         }
         ClientPath::Remote(object) => {

@@ -201,7 +201,8 @@ impl ClientOutput {
     }
 
     fn print_and_classify(&self, error: &Error) -> u8 {
-        let (text, response) = (format_error_chain(error), error.downcast_ref::<StoreErrorResponse>());
+        let text = format_error_chain(error);
+        let response = error.downcast_ref::<StoreErrorResponse>();
         self.print_error(&text, &json!({ "error": text, "code": response.map(|response| &response.code) }));
         match response.map(|response| response.status) {
             Some(401 | 403) => status::DENIED,

@@ -148,7 +148,8 @@ impl PartSplitter {
 
     /// Returns the next `len` bytes, or fewer at the end of the stream.
     pub async fn next_part(&mut self, len: u64) -> Result<Bytes> {
-        let (len, mut part) = (usize::try_from(len)?, PartBuffer::default());
+        let len = usize::try_from(len)?;
+        let mut part = PartBuffer::default();
         while part.0.len() < len && !self.has_ended().await? {
             let data = self.unread.split_to(self.unread.len().min(len - part.0.len()));
             // Allocate a whole part only once the input is known not to be a small file.

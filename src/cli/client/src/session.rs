@@ -38,7 +38,8 @@ impl ClientSession {
     /// # Errors
     /// The aliases or the `--names-key` file cannot be read.
     pub fn new(options: ClientOptions, out: Rc<ClientOutput>) -> Result<Self> {
-        let (names, aliases) = (Arc::new(NameCipher::load(options.names_key.as_deref())?), alias::load()?);
+        let names = Arc::new(NameCipher::load(options.names_key.as_deref())?);
+        let aliases = alias::load()?;
         options.alias.as_deref().map(cairn_cli_common::alias::find).transpose()?;
         Ok(Self {
             options,

@@ -146,7 +146,8 @@ impl<'a> TransferContext<'a> {
 
     /// Copies the job's entry and prints the change. If `is_move` is set, removes the source once the copy is verified.
     pub async fn run_job(&self, job: &CopyJob, is_move: bool) -> Result<()> {
-        let (source, target) = (job.source_folder.join(&job.entry.name), job.target_folder.join(&job.target_name));
+        let source = job.source_folder.join(&job.entry.name);
+        let target = job.target_folder.join(&job.target_name);
         let text = format!("{source} -> {target}");
         let mut json = json!({ "source": source.to_string(), "target": target.to_string(), "size": job.entry.size });
         if self.should_skip_existing(&target).await.context(text.clone())? {
@@ -227,8 +228,8 @@ impl<'a> TransferContext<'a> {
         let mut edited_file = None;
         for _ in 0..if self.may_overwrite() { MAX_UPLOAD_ATTEMPTS } else { 1 } {
             let file = edited_file.as_ref().unwrap_or(first);
-            let (body, attributes) =
-                (self.stream_content(file).await?, guess_attributes(&[&target.key, &job.entry.name]));
+            let body = self.stream_content(file).await?;
+            let attributes = guess_attributes(&[&target.key, &job.entry.name]);
             let is_verified =
                 self.upload_stream(body, target, attributes, Some(file.size()), Some(file.fingerprint()), None).await?;
             let current_file = OpenedEntry::open(&job.source_folder, &job.entry.name, None).await.ok();
@@ -356,7 +357,8 @@ impl<'a> TransferContext<'a> {
         job: &CopyJob,
     ) -> Result<bool> {
         self.check_readable(source)?;
-        let (decrypts, progress) = (self.keys.can_decrypt(), self.session.out.progress());
+        let decrypts = self.keys.can_decrypt();
+        let progress = self.session.out.progress();
         // Reuse data from an earlier run only if a checksum will verify it.
         let resumable = !decrypts && head.checksum.is_some() && head.size > self.session.options.part_size;
         let fingerprint = resumable.then(|| blake3::hash(source.fingerprint().as_bytes()));
@@ -381,7 +383,8 @@ impl<'a> TransferContext<'a> {
         let write_result = write_result.await;
         partial.keep_on_drop &= !write_result.as_ref().is_err_and(|error| error.is::<ChecksumMismatch>());
         write_result?;
-        let (modified, replace) = (head.modified, self.may_overwrite());
+        let modified = head.modified;
+        let replace = self.may_overwrite();
         let file = pipe::run_blocking(move || partial.finish(modified, replace)).await?;
         let _ = job.downloaded_file.set(ListedEntry::from_file(job.target_name.clone(), &file)?);
         Ok(head.checksum.is_some() || decrypts)
@@ -441,7 +444,9 @@ impl<'a> TransferContext<'a> {
         {
             return Ok((head.size, crc));
         }
-        let (mut body, mut size, mut crc) = (self.stream_content(source).await?, 0, Crc64::default());
+        let mut body = self.stream_content(source).await?;
+        let mut size = 0;
+        let mut crc = Crc64::default();
         while let Some(bytes) = body.try_next().await? {
             size += bytes.len() as u64;
             crc = crc.combine(Crc64::compute(&bytes), bytes.len() as u64);

@@ -57,7 +57,8 @@ impl ObjectUpload<'_> {
         size: Option<u64>,
         fingerprint: Option<String>,
     ) -> Result<bool> {
-        let (mut splitter, options) = (PartSplitter::new(body), &self.session.options);
+        let mut splitter = PartSplitter::new(body);
+        let options = &self.session.options;
         let first = splitter.next_part(choose_part_size(options.part_size, size, 0)).await?;
         if splitter.has_ended().await? {
             let len = first.len() as u64;
@@ -120,7 +121,9 @@ impl ObjectUpload<'_> {
         mut stored_parts: BTreeMap<i32, SentPart>,
     ) -> Result<Vec<SentPart>> {
         let options = &self.session.options;
-        let (mut in_flight, mut parts, mut count) = (JoinSet::new(), Vec::new(), 0);
+        let mut in_flight = JoinSet::new();
+        let mut parts = Vec::new();
+        let mut count = 0;
         while !bytes.is_empty() {
             count += 1;
             ensure!(count <= MAX_PARTS, "the upload has more than {MAX_PARTS} parts; use a larger --part-size");

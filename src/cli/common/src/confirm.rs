@@ -54,7 +54,8 @@ pub async fn confirm_changes(destructive: Vec<String>, total: usize) -> Result<(
     for change in &destructive {
         writeln!(io::stderr(), "  {}", escape_for_terminal(change))?;
     }
-    let (total, listed) = (format_count(total as u64, "change"), destructive.len());
+    let total = format_count(total as u64, "change");
+    let listed = destructive.len();
     confirm_async(format!("This makes {total}, of which the {listed} above will replace or remove something.")).await
 }
 

@@ -113,7 +113,8 @@ impl LogOutputQueue {
 
 /// Writes the entries of a queue. Once the stream has caught up after a loss, it logs the number of dropped lines.
 fn drain_queue(entries: &mpsc::Receiver<LogQueueEntry>, stream: BorrowedFd<'_>, counts: &LogQueueCounters) {
-    let (mut reported_drops, mut is_mid_line) = (0, false);
+    let mut reported_drops = 0;
+    let mut is_mid_line = false;
     for entry in entries {
         // A blocked stream shows as dropped lines, not as a stuck task.
         supervisor::mark_thread_idle();

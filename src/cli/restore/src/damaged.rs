@@ -40,9 +40,11 @@ struct DamagedRestoreTotals {
 }
 
 pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result<()> {
-    let (endpoint, flags) = (&arguments.endpoint, arguments.endpoint.command_flags());
+    let endpoint = &arguments.endpoint;
+    let flags = arguments.endpoint.command_flags();
     let status = endpoint.call(routes::status()).await?;
-    let (groups, workers) = (api::metadata_groups(endpoint, &status)?, arguments.worker_count(status.disks.len()));
+    let groups = api::metadata_groups(endpoint, &status)?;
+    let workers = arguments.worker_count(status.disks.len());
     let mut metadata_faults = RestoreProblemList::default();
     for disk in status.disks.iter().filter(|disk| disk.up) {
         check_metadata(arguments, &disk.id, &mut metadata_faults).await?;
@@ -117,7 +119,9 @@ async fn restore_groups<'a>(
     };
     let mut has_more = true;
     while has_more {
-        let (mut queue, mut damaged_pages, started_at) = (RestoreChunkQueue::default(), Vec::new(), Instant::now());
+        let mut queue = RestoreChunkQueue::default();
+        let mut damaged_pages = Vec::new();
+        let started_at = Instant::now();
         while damaged_pages.len() < MAX_BATCH_PAGES && started_at.elapsed() < MAX_BATCH_DURATION {
             let Some((request, page)) = scan.next_finished_page(&check).await else {
                 has_more = false;

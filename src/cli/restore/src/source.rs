@@ -77,7 +77,8 @@ impl BackupBucket {
 
     /// Returns a version's whole record, for [`Self::resolve_stored_data`]. `None` if it is absent or a delete marker.
     pub fn find_object(&self, key: &str, selector: VersionSelector) -> Result<Option<LocatedObject>> {
-        let (bucket, key) = (self.entry.id, key.to_owned());
+        let bucket = self.entry.id;
+        let key = key.to_owned();
         let response = self.query(queries::Object {
             bucket,
             key,
@@ -91,9 +92,12 @@ impl BackupBucket {
     /// Returns the next keys after `after`, each with all of its versions. Empty at the end.
     pub fn list_keys_after(&self, after: Option<&str>) -> Result<Vec<BackupKeyVersions>> {
         let mut from = after.map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
-        let (mut keys, mut after) = (Vec::<BackupKeyVersions>::new(), None);
+        let mut keys = Vec::<BackupKeyVersions>::new();
+        let mut after = None;
         loop {
-            let (bucket, prefix, limit) = (self.entry.id, String::new(), MAX_KEYS_PER_STEP as u32);
+            let bucket = self.entry.id;
+            let prefix = String::new();
+            let limit = MAX_KEYS_PER_STEP as u32;
             let page = self.query(queries::LabeledVersions { bucket, prefix, delimiter: None, from, after, limit })?;
             let ListingPage { entries, more } = page;
             ensure!(!more || !entries.is_empty(), UNEXPECTED_RESULT);
@@ -119,7 +123,9 @@ impl BackupBucket {
 
     /// Returns a version's whole record, and its parts if it has any.
     pub fn record_and_parts(&self, key: &str, version: VersionId) -> Result<(VersionRecord, Vec<ObjectPart>)> {
-        let (bucket, key, selector) = (self.entry.id, key.to_owned(), VersionSelector::Id(version));
+        let bucket = self.entry.id;
+        let key = key.to_owned();
+        let selector = VersionSelector::Id(version);
         match self.query(queries::ObjectParts { bucket, key, which: selector, after: 0, limit: MAX_QUERY_ENTRIES })? {
             Some(ObjectPartsPage { record, page, .. }) if !page.more => Ok((*record, page.entries)),
             _ => bail!(UNEXPECTED_RESULT),
@@ -128,7 +134,9 @@ impl BackupBucket {
 
     /// Returns the stored bytes of a version, or of one of its parts.
     pub fn read_stored_data(&self, key: &str, version: VersionId, part: Option<u16>) -> Result<RestoreData> {
-        let (bucket, key, selector) = (self.entry.id, key.to_owned(), VersionSelector::Id(version));
+        let bucket = self.entry.id;
+        let key = key.to_owned();
+        let selector = VersionSelector::Id(version);
         let wanted = part.map_or(ByteSelection::All, ByteSelection::Part);
         let response =
             self.query(queries::Object { bucket, key, which: selector, wanted, limit: MAX_QUERY_ENTRIES })?;
@@ -142,8 +150,10 @@ impl BackupBucket {
         version: VersionId,
         after: String,
     ) -> Result<Option<(String, VersionRecord, RestoreData)>> {
-        let (bucket, key, selector, prefix) =
-            (self.entry.id, key.to_owned(), VersionSelector::Id(version), String::new());
+        let bucket = self.entry.id;
+        let key = key.to_owned();
+        let selector = VersionSelector::Id(version);
+        let prefix = String::new();
         let page = self.query(queries::Annotations {
             bucket,
             key,

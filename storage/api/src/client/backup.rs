@@ -267,8 +267,10 @@ async fn submit_backup_command(client: &Client, group: GroupId, command: BackupC
 }
 
 async fn capture_groups(client: &Client, id: u64) -> Result<BackupSession, BackupError> {
-    let (groups, deadline) = (all_groups(client), Instant::now() + CAPTURE_TIMEOUT);
-    let (mut attempt, mut pause_ms) = (0, FIRST_PAUSE_MS);
+    let groups = all_groups(client);
+    let deadline = Instant::now() + CAPTURE_TIMEOUT;
+    let mut attempt = 0;
+    let mut pause_ms = FIRST_PAUSE_MS;
     loop {
         let failure = match try_capture(client, &groups, (id, attempt), pause_ms).await {
             Err(failure @ (BackupError::Unsettled | BackupError::Service(_))) => failure,

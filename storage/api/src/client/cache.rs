@@ -58,7 +58,8 @@ pub struct ReadCacheGenerations {
 
 impl ReadCacheGenerations {
     pub fn new(max_bytes: usize, now: DualClockInstant) -> Self {
-        let (current, previous) = (HashMap::new(), HashMap::new());
+        let current = HashMap::new();
+        let previous = HashMap::new();
         Self { current, previous, started_at: now, remaining_bytes: max_bytes / 2, max_bytes, previous_bytes: 0 }
     }
 
@@ -148,7 +149,8 @@ impl CachingMetaService {
     async fn query_object(&self, key: ReadCacheKey) -> Result<QueryResponse, ServiceError> {
         let (lookup, requested_at) = {
             // Read the clock under the lock, so that the cache sees times in order.
-            let (mut generations, now) = (self.generations.lock(), DualClockInstant::now());
+            let mut generations = self.generations.lock();
+            let now = DualClockInstant::now();
             (generations.lookup(&key, now), now)
         };
         let query = match lookup {
@@ -199,7 +201,8 @@ mod tests {
     use crate::meta::record::VersionSelector;
 
     fn key(number: usize) -> ReadCacheKey {
-        let (bucket, key) = (BucketId(1), number.to_string());
+        let bucket = BucketId(1);
+        let key = number.to_string();
         (GroupId(1), ObjectQuery { bucket, key, which: VersionSelector::Current, wanted: ByteSelection::All, limit: 1 })
     }
 

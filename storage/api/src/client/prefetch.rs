@@ -48,7 +48,8 @@ mod tests {
 
     /// Returns the grace period of each attempt, if the leader always responds `Busy` after `delay`.
     async fn grace_of_each_attempt(delay: Duration) -> Vec<u64> {
-        let (operation, command) = (OperationId::new(), Command::CollectGarbage { limit: 1, grace_ms: 5 });
+        let operation = OperationId::new();
+        let command = Command::CollectGarbage { limit: 1, grace_ms: 5 };
         let (sender, receiver) = channel();
         let result = retry_while_prefetching(
             CommandEnvelope { operation, command, judged: Vec::new(), author: None },

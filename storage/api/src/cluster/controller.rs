@@ -363,7 +363,8 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
     fn pick_new_voter_disks(&self, healthy: &[Voter], may_reuse_lost: bool) -> Vec<DiskId> {
         let mut taken = self.entry.replicas.clone();
         taken.retain(|(replica, _)| !(may_reuse_lost && self.is_lost(*replica)));
-        let (taken, mut sites) = (self.disks.sites(&taken), self.disks.sites(healthy));
+        let taken = self.disks.sites(&taken);
+        let mut sites = self.disks.sites(healthy);
         while sites.len() < self.disks.target_voters {
             let free = self
                 .disks
@@ -389,7 +390,8 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
         let are_all_running = healthy.iter().all(|voter| self.is_running(voter));
         if are_all_running && healthy.len() >= self.disks.target_voters {
             // All surplus voters leave in one change, because four may survive fewer nodes than five or three.
-            let (mut staying, mut removed) = (healthy.to_vec(), unhealthy.to_vec());
+            let mut staying = healthy.to_vec();
+            let mut removed = unhealthy.to_vec();
             while staying.len() > self.disks.target_voters {
                 let Some((costliest, ..)) =
                     self.voter_costs(&staying).max_by_key(|(voter, _, cost, _)| (*cost, *voter))

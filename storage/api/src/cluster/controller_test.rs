@@ -454,7 +454,8 @@ fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
     map.disks.push(active_disk(4, 1));
     let joining = |free_mib: [u64; 4]| {
         let space = |(number, free): (u8, u64)| {
-            let (file_system, free) = (number.into(), free << 20);
+            let file_system = number.into();
+            let free = free << 20;
             let space =
                 DiskSpace { file_system, capacity: 1 << 30, free, metadata_bytes: 300 << 20, ..DiskSpace::default() };
             (NodeId(1), disk(number), space)

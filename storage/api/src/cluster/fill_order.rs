@@ -60,7 +60,8 @@ mod tests {
         let mut map = ClusterMap::default();
         map.layout.copies = PlacementTable::new(copies).map(Arc::new);
         map.layout.shards = Some(ShardTable { scheme, table: Arc::new(PlacementTable::new(shards).unwrap()) });
-        let (copies, shards) = (StorageForm::Copies, StorageForm::Shards(scheme));
+        let copies = StorageForm::Copies;
+        let shards = StorageForm::Shards(scheme);
         let order = rows_in_fill_order(&map, disk(1), |id| id < disk(8));
         assert_eq!(order, [(shards, 1), (copies, 3), (shards, 0), (copies, 2), (copies, 0)]);
         assert_eq!(rows_in_fill_order(&map, disk(2), |_| true), []);

@@ -99,7 +99,8 @@ impl RootCredentials {
     }
 
     fn to_text(&self) -> Zeroizing<String> {
-        let (access_key, secret_key) = (&self.access_key, &*self.secret_key);
+        let access_key = &self.access_key;
+        let secret_key = &*self.secret_key;
         Zeroizing::new(format!(
             "{ROOT_FILE_HEADER}\n{ACCESS_KEY_VARIABLE}={access_key}\n{SECRET_KEY_VARIABLE}={secret_key}\n"
         ))
@@ -215,7 +216,9 @@ fn read_first_usable<T>(
     name: &str,
     parse: impl Fn(&TextFile) -> Result<Option<T>, String>,
 ) -> Result<(Option<T>, Vec<PathBuf>), StartError> {
-    let (mut first, mut writable_dirs, mut unusable) = (None, Vec::new(), Vec::new());
+    let mut first = None;
+    let mut writable_dirs = Vec::new();
+    let mut unusable = Vec::new();
     for directory in directories {
         let path = directory.join(name);
         let parsed = match TextFile::open(&path, MAX_FILE_LEN) {

@@ -162,7 +162,8 @@ impl SpaceByDisk {
     /// Whether `to` has space for a voter that is on `from` now. Raft groups do not report their size, so this requires
     /// space for all the metadata of `from`. `None` if either disk does not report its space.
     pub fn fits_voter(&self, from: DiskId, to: DiskId) -> Option<bool> {
-        let (from, to) = (self.disk_space(from)?, self.metadata_space(to).or(self.disk_space(to))?);
+        let from = self.disk_space(from)?;
+        let to = self.metadata_space(to).or(self.disk_space(to))?;
         Some(to.spare_for_moves() >= i128::from(from.metadata_bytes) + MAX_CHUNK_LEN as i128)
     }
 
@@ -178,7 +179,8 @@ impl SpaceByDisk {
         let max_per_weight =
             per_weight.iter().map(|(_, bytes)| *bytes).max().filter(|max_per_weight| *max_per_weight > 0)?;
         let full = u128::from(DataLayout::FULL_SHARE);
-        let (mut shares, mut is_due) = (Vec::new(), false);
+        let mut shares = Vec::new();
+        let mut is_due = false;
         for (disk, bytes) in per_weight {
             let ideal = (u128::from(bytes) * full / u128::from(max_per_weight)).max(1);
             let ideal = if ideal * 10 >= full * 9 { full } else { ideal };

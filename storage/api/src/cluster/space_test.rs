@@ -14,7 +14,9 @@ fn cluster_with_space(disks: &[(u64, u64, u64)]) -> (ClusterMap, SpaceByDisk) {
     let mut spaces = Vec::new();
     for (number, (node, chunks, free)) in disks.iter().copied().enumerate() {
         map.disks.push(DiskEntry { id: disk_id(number), node: NodeId(node), weight: 100, state: DiskState::Active });
-        let (file_system, chunk_bytes, free) = (number as u64, chunks * GIB, free * GIB);
+        let file_system = number as u64;
+        let chunk_bytes = chunks * GIB;
+        let free = free * GIB;
         let space = DiskSpace { file_system, capacity: 100 * GIB, free, reserve: GIB, chunk_bytes, metadata_bytes: 0 };
         spaces.push((NodeId(node), disk_id(number), space));
     }

@@ -249,7 +249,8 @@ impl<'a> ToleranceModel<'a> {
             let lost = domain_sizes(&down, domain).into_iter().map(|size| size.min(copies + 1 - spanned));
             (spanned, lost.sum::<usize>())
         };
-        let ((nodes, lost_by_node), (racks, lost_by_rack)) = (spread(|site| site.node), spread(|site| site.rack));
+        let (nodes, lost_by_node) = spread(|site| site.node);
+        let (racks, lost_by_rack) = spread(|site| site.rack);
         let lost = lost_by_node.min(lost_by_rack);
         let disks = copies.checked_sub(lost + 1)?;
         Some(FailureTolerance { disks, nodes: nodes.saturating_sub(lost + 1), racks: racks.saturating_sub(lost + 1) })
@@ -268,7 +269,8 @@ impl<'a> ToleranceModel<'a> {
             0 | 1 => ("disk", tolerance.disks, members.len(), up.len()),
             present => ("node", tolerance.nodes, present, nodes(&up)),
         };
-        let (needed, down) = (2 * failures + 1, members.len() - up.len());
+        let needed = 2 * failures + 1;
+        let down = members.len() - up.len();
         // The operator of a small single node with the default setting knows that it has no redundancy.
         if survivable >= failures || (noun == "disk" && failures == 1 && present < needed && down == 0) {
             return None;

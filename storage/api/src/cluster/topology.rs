@@ -27,7 +27,8 @@ pub(super) struct DiskTopology<'a> {
 impl<'a> DiskTopology<'a> {
     pub fn from_map(map: &'a ClusterMap) -> Self {
         let rack_names: HashMap<_, _> = map.nodes.iter().map(|node| (node.id, node.rack.as_str())).collect();
-        let (mut nodes, mut racks) = (HashMap::new(), HashMap::new());
+        let mut nodes = HashMap::new();
+        let mut racks = HashMap::new();
         let sites = map.disks.iter().enumerate().map(|(disk, entry)| {
             let next_node = nodes.len();
             let (node, rack) = *nodes.entry(entry.node).or_insert_with(|| {
@@ -89,7 +90,8 @@ pub(super) fn tolerance_of_sites(sites: &[DiskSite], needed: usize) -> Option<Fa
         let mut spare = disks;
         sizes.into_iter().map_while(|size| spare.checked_sub(size).map(|left| spare = left)).count()
     };
-    let (nodes, racks) = (domain_sizes(sites, |site| site.node), domain_sizes(sites, |site| site.rack));
+    let nodes = domain_sizes(sites, |site| site.node);
+    let racks = domain_sizes(sites, |site| site.rack);
     Some(FailureTolerance {
         disks: losses(domain_sizes(sites, |site| site.device)),
         nodes: losses(nodes),

@@ -258,7 +258,8 @@ impl<'r> LifecycleEvaluator<'r> {
             // If the newer versions were not seen, it is unknown when this one became noncurrent.
             (self.successor_created_ms, self.newer_noncurrent) = (self.clock.now_ms, 0);
         }
-        let (since_ms, newer_noncurrent) = (self.noncurrent_since(record), self.newer_noncurrent);
+        let since_ms = self.noncurrent_since(record);
+        let newer_noncurrent = self.newer_noncurrent;
         self.successor_created_ms = record.modified_ms;
         let this_version = VersionSelector::Id(record.version);
         if !is_latest {

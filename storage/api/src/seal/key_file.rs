@@ -205,8 +205,10 @@ mod tests {
                 parameters.to_owned(),
             ),
         ] {
-            let (keyring, level) = (Keyring::parse(text.as_bytes()).unwrap(), Arc::new(AtomicU32::new(1)));
-            let (clone, current) = (keyring.clone(), level.clone());
+            let keyring = Keyring::parse(text.as_bytes()).unwrap();
+            let level = Arc::new(AtomicU32::new(1));
+            let clone = keyring.clone();
+            let current = level.clone();
             keyring.set_level_source(move || ClusterLevel(current.load(Ordering::Relaxed)));
             for (number, key) in [(1, old.as_str()), (2, KEY)] {
                 level.store(number, Ordering::Relaxed);
@@ -219,7 +221,8 @@ mod tests {
 
     #[test]
     fn a_text_that_the_old_release_refused_or_read_correctly_seals_under_its_key_at_once() {
-        let (hash, one_line) = ("#8fK2$generated-password", pem_text().replace('\n', " "));
+        let hash = "#8fK2$generated-password";
+        let one_line = pem_text().replace('\n', " ");
         for (text, key) in [
             (format!("# short\n{KEY}\n"), KEY),
             (format!("{KEY}\n{COMMENT}\n"), KEY),
@@ -258,8 +261,8 @@ mod tests {
     #[test]
     fn a_guessable_line_opens_stored_secrets_but_no_token_once_it_has_stopped_sealing() {
         let guessed = Keyring::new([BEGIN]).unwrap();
-        let (token, sealed_secret) =
-            (guessed.seal_to_base64("", b"x").unwrap(), guessed.seal_secret_key("AK", "s").unwrap());
+        let token = guessed.seal_to_base64("", b"x").unwrap();
+        let sealed_secret = guessed.seal_secret_key("AK", "s").unwrap();
         assert!(keyring_at_level(ClusterLevel::V1, &pem_text()).unseal_token("", &token).is_ok());
         assert_eq!(
             keyring_at_level(ClusterLevel::V2, &pem_text()).unseal_token("", &token).unwrap_err(),
@@ -278,8 +281,8 @@ mod tests {
             keyring.set_level_source(move || level);
             keyring
         };
-        let (stray, bare) =
-            (format!("{COMMENT}\n{KEY}"), cluster_keyring(KEY, ClusterLevel::V1).seal("", b"x").unwrap());
+        let stray = format!("{COMMENT}\n{KEY}");
+        let bare = cluster_keyring(KEY, ClusterLevel::V1).seal("", b"x").unwrap();
         let derived = blake3::derive_key("cairn 2026-12-17 master key of a cluster", stray.as_bytes());
         let old = Keyring::from_raw_keys([&derived[..]]).unwrap().seal("", b"x").unwrap();
         assert_eq!(cluster_keyring(&stray, ClusterLevel::V1).seal("", b"x").unwrap(), old);

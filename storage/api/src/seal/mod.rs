@@ -398,8 +398,9 @@ mod tests {
 
     #[test]
     fn a_new_key_seals_and_the_old_one_unseals_while_it_is_in_the_keyring() {
-        let (old_ring, both, new) =
-            (Keyring::new([OLD]).unwrap(), Keyring::new([NEW, OLD]).unwrap(), Keyring::new([NEW]).unwrap());
+        let old_ring = Keyring::new([OLD]).unwrap();
+        let both = Keyring::new([NEW, OLD]).unwrap();
+        let new = Keyring::new([NEW]).unwrap();
         let sealed = old_ring.seal_to_base64("", b"secret").unwrap();
         assert_eq!(*both.unseal_token("", &sealed).unwrap(), b"secret");
         assert_eq!(new.unseal_token("", &sealed).unwrap_err(), SealError::OtherKey);

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_portable_key_opens_the_old_clusters_secrets_and_never_seals() {
-        let (old_secret, new_secret) = (ClusterSecret::random(), ClusterSecret::random());
+        let old_secret = ClusterSecret::random();
+        let new_secret = ClusterSecret::random();
         let old = Keyring::default().with_cluster_keys(&old_secret).unwrap();
         let sealed = old.seal("purpose", b"secret").unwrap();
         let token = old.seal_to_base64("purpose", b"token").unwrap();
@@ -79,8 +80,8 @@ mod tests {
 
         let alone = Keyring::default().with_portable_key(&portable).unwrap();
         assert_eq!(alone.seal("purpose", b"secret").unwrap_err(), SealError::NoKey);
-        let (both, new) =
-            (alone.with_cluster_keys(&new_secret).unwrap(), Keyring::from_cluster_secret(&new_secret).unwrap());
+        let both = alone.with_cluster_keys(&new_secret).unwrap();
+        let new = Keyring::from_cluster_secret(&new_secret).unwrap();
         assert_eq!(*both.unseal("purpose", &sealed).unwrap(), b"secret");
         assert_eq!(new.unseal("purpose", &sealed).unwrap_err(), SealError::OtherKey);
         assert_eq!(both.unseal_token("purpose", &token).unwrap_err(), SealError::OtherKey);

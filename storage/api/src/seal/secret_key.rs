@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn the_master_key_is_identified_without_decrypting() {
-        let (old, new) = (Keyring::new([OLD]).unwrap(), Keyring::new([NEW, OLD]).unwrap());
+        let old = Keyring::new([OLD]).unwrap();
+        let new = Keyring::new([NEW, OLD]).unwrap();
         for secret_key in ["", "s", "a long secret key of forty letters......"] {
             let stored = new.seal_secret_key("AK", secret_key).unwrap();
             assert!(new.has_master_key_for(&stored) && !old.has_master_key_for(&stored));
@@ -95,8 +96,8 @@ mod tests {
     #[test]
     fn the_cluster_key_still_unseals_once_master_keys_are_set() {
         let secret = crate::cluster::ClusterSecret::new("the secret of the cluster").unwrap();
-        let (cluster_keys, operator_keys) =
-            (Keyring::from_cluster_secret(&secret).unwrap(), Keyring::new([NEW]).unwrap());
+        let cluster_keys = Keyring::from_cluster_secret(&secret).unwrap();
+        let operator_keys = Keyring::new([NEW]).unwrap();
         let all = operator_keys.with_cluster_keys(&secret).unwrap();
         let stored = cluster_keys.seal_secret_key("AK", "s").unwrap();
         assert_eq!(*all.unseal_secret_key("AK", &stored).unwrap(), "s");

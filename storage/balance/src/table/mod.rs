@@ -142,7 +142,8 @@ impl<'a> TablePlanner<'a> {
         let slot_disks: Vec<Vec<_>> =
             rows.iter().map(|row| row.slots.iter().map(|slot| topology.disk_index(slot.disk)).collect()).collect();
         let loads = TableLoads::new(&spread, needed, &slot_disks, slack_percent);
-        let (changed_rows, leavers) = (vec![false; rows.len()], upkeep::count_reachable_leavers(&rows, topology));
+        let changed_rows = vec![false; rows.len()];
+        let leavers = upkeep::count_reachable_leavers(&rows, topology);
         Self { topology, form, epoch, spread, loads, rows, slot_disks, changed_rows, reachable_leavers: leavers }
     }
 
@@ -196,7 +197,8 @@ impl<'a> TablePlanner<'a> {
         let mut leaving = self.rows[row_number].leaving.clone();
         leaving.retain(|leaver| !(leaver.disk == slot.disk && self.has_pieces_of(leaver, position)));
         self.reachable_leavers -= self.rows[row_number].leaving.len() - leaving.len();
-        let (row, members) = (&mut self.rows.to_mut()[row_number], &mut self.slot_disks[row_number]);
+        let row = &mut self.rows.to_mut()[row_number];
+        let members = &mut self.slot_disks[row_number];
         if position < row.slots.len() {
             let old = std::mem::replace(&mut row.slots[position], slot).disk;
             let role = self.topology.role(old);

@@ -71,7 +71,8 @@ impl TablePlanner<'_> {
     pub(super) fn restore_spread(&mut self) -> bool {
         let mut is_spread = true;
         for row_number in self.shuffled_row_numbers() {
-            let (mut size, width) = (self.draft_row(row_number, None).disk_count(), self.slot_disks[row_number].len());
+            let mut size = self.draft_row(row_number, None).disk_count();
+            let width = self.slot_disks[row_number].len();
             if size < width
                 && let Some((position, disk)) = self.find_spreading_move(row_number, size)
             {

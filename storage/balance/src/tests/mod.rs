@@ -112,7 +112,8 @@ fn check_row(
     let same_slot = |row: &PlacementRow, disk, position| {
         row.slot_of(disk).filter(|index| form == StorageForm::Copies || *index == position)
     };
-    let (mut moved, mut began_filling) = (0, false);
+    let mut moved = 0;
+    let mut began_filling = false;
     for (position, slot) in new.slots.iter().enumerate() {
         assert_eq!(new.slot_of(slot.disk), Some(position), "a disk has two slots");
         assert!(accepts(slot.disk) || slot.filling || state(slot.disk) == DiskState::Draining);
@@ -179,7 +180,8 @@ fn assert_balanced(map: &ClusterMap) {
     for (form, table) in map.layout.current_tables() {
         let counts = count_slots(table, 0..16);
         for (disk, share) in feasible_shares(map, form) {
-            let (actual, expected) = (*counts.get(&disk).unwrap_or(&0) as f64, share * table.rows().len() as f64);
+            let actual = *counts.get(&disk).unwrap_or(&0) as f64;
+            let expected = share * table.rows().len() as f64;
             assert!((actual - expected).abs() <= (expected * 0.05).max(1.01), "{form}: {actual} slots, not {expected}");
         }
     }

@@ -46,16 +46,16 @@ fn adding_or_losing_one_of_twelve_disks_moves_little_more_than_the_minimum() {
         for new_node in [0, nodes] {
             let mut map = start.clone();
             let added = add_disk(&mut map, 0, new_node, 16_000);
-            let (minimum, moved) =
-                (feasible_shares(&map, parse_form(redundancy))[&added], run_until_stable(&mut map).1);
+            let minimum = feasible_shares(&map, parse_form(redundancy))[&added];
+            let moved = run_until_stable(&mut map).1;
             assert!(moved <= 1.2 * minimum, "{nodes} nodes, {redundancy}: {moved} against {minimum}");
             assert_balanced(&map);
             assert_even_duties(&map, 0.12);
         }
         let mut map = start.clone();
         map.disks[5].state = DiskState::Out;
-        let (minimum, moved) =
-            (feasible_shares(&start, parse_form(redundancy))[&map.disks[5].id], run_until_stable(&mut map).1);
+        let minimum = feasible_shares(&start, parse_form(redundancy))[&map.disks[5].id];
+        let moved = run_until_stable(&mut map).1;
         assert!(moved <= 1.2 * minimum, "{nodes} nodes, {redundancy}: {moved} against {minimum}");
         assert_balanced(&map);
     }
@@ -92,7 +92,8 @@ fn many_disks_rebuild_a_lost_one_from_many_others() {
 fn a_disk_that_returns_gets_its_own_slots_back() {
     for (nodes, redundancy) in [(4, "copies"), (3, "4+2"), (12, "4+2")] {
         let start = with_tables(uniform_cluster(1, nodes, 12 / nodes), redundancy);
-        let (mut map, disk) = (start.clone(), start.disks[0].id);
+        let mut map = start.clone();
+        let disk = start.disks[0].id;
         map.disks[0].state = DiskState::Out;
         run_until_stable(&mut map);
         assert_eq!(disks_with_pending_moves(&map), []);
@@ -112,7 +113,8 @@ fn a_disk_that_returns_gets_its_own_slots_back() {
 #[test]
 fn an_undrained_disk_takes_over_from_its_lost_replacement() {
     let start = with_tables(uniform_cluster(1, 1, 8), "4+2");
-    let (mut map, drained) = (start.clone(), start.disks[0].id);
+    let mut map = start.clone();
+    let drained = start.disks[0].id;
     map.disks[0].state = DiskState::Draining;
     run_checked_step(&mut map, &[]).unwrap();
     let replaced = map.clone();
@@ -155,10 +157,11 @@ fn a_disk_that_kept_its_slots_while_away_fills_them_again() {
         let mut map = with_tables(uniform_cluster(1, 1, 4), "2+2");
         map.disks[0].state = state;
         run_until_stable(&mut map);
-        let (earlier, old_reports) = (map.clone(), {
+        let earlier = map.clone();
+        let old_reports = {
             map.disks[0].state = DiskState::Active;
             completion_reports(&map, || true)
-        });
+        };
         refill_returned_disks(&earlier, &mut map);
         let map = plan_placement_step(&map, &old_reports).unwrap();
         let is_filling = |row: &PlacementRow| row.slots[row.slot_of(map.disks[0].id).unwrap()].filling;

@@ -48,7 +48,8 @@ fn assert_settled(map: &ClusterMap) {
 
 fn apply_random_event(map: &mut ClusterMap, rng: &mut StdRng) {
     let chosen = rng.random_range(0..map.disks.len());
-    let (id, node) = (map.disks[chosen].id, map.disks[chosen].node);
+    let id = map.disks[chosen].id;
+    let node = map.disks[chosen].node;
     let state = match rng.random_range(0..8) {
         0 | 1 => {
             add_disk(map, rng.random_range(0..4), rng.random_range(0..12), rng.random_range(1..16) * 1000);
@@ -97,7 +98,8 @@ proptest! {
 
     #[test]
     fn tables_stay_safe_and_settle_after_any_events(map in any_cluster(16), redundancy in any_redundancy(), seed: u64) {
-        let (mut map, mut rng) = (with_tables(map, redundancy), StdRng::seed_from_u64(seed));
+        let mut map = with_tables(map, redundancy);
+        let mut rng = StdRng::seed_from_u64(seed);
         for _ in 0..6 {
             apply_random_event(&mut map, &mut rng);
             for _ in 0..rng.random_range(0..3) {

@@ -112,7 +112,8 @@ impl DiskTimeLedger {
         let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
         let mut used = 0.0;
         if self.background.in_flight_cost() > 0.0 {
-            let (background, clients) = (self.background.completed_bytes + 1.0, self.clients.completed_bytes);
+            let background = self.background.completed_bytes + 1.0;
+            let clients = self.clients.completed_bytes;
             used = if self.has_client_load() { background / (background + clients) } else { 0.0 };
             let decay = (-elapsed / LOAD_WINDOW.as_secs_f64()).exp();
             self.background.completed_bytes *= decay;
@@ -152,7 +153,8 @@ impl DiskTimeLedger {
     /// Starts a background operation, or returns how long it must wait unless another one finishes first.
     pub fn try_start_background_io(&mut self, io: DiskIo, priority: IoPriority, now: Instant) -> Result<(), Duration> {
         self.record_waiting(priority, now);
-        let (share, IoAccount { reads, writes, .. }) = (self.priority.0.disk_time_fraction(), &self.background);
+        let share = self.priority.0.disk_time_fraction();
+        let IoAccount { reads, writes, .. } = &self.background;
         let may_start = match io {
             // A short queue keeps an idle disk busy, and a client that arrives waits little.
             DiskIo::Read(_) if !self.has_client_load() => reads.bytes < SEEK_BYTES && reads.count < MAX_SHORT_READS,

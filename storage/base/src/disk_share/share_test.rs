@@ -15,7 +15,9 @@ async fn measure_background_share(
     pause: Duration,
     per_mebibyte: Duration,
 ) -> f64 {
-    let (scheduler, head, used) = (DiskScheduler::default(), tokio::sync::Mutex::new(()), Cell::new(Duration::ZERO));
+    let scheduler = DiskScheduler::default();
+    let head = tokio::sync::Mutex::new(());
+    let used = Cell::new(Duration::ZERO);
     let read = async |mebibytes: u32| {
         let time = per_mebibyte * (mebibytes + 1);
         let work = || async {
@@ -65,7 +67,9 @@ async fn background_work_gets_all_of_a_disk_that_clients_rarely_use() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_operation_times_out_and_delays_neither_clients_nor_later_work() {
-    let (scheduler, io, started) = (DiskScheduler::default(), DiskIo::Read(8 * MIB), Instant::now());
+    let scheduler = DiskScheduler::default();
+    let io = DiskIo::Read(8 * MIB);
+    let started = Instant::now();
     let hung = IoPriority::Repair.scope(scheduler.run_io(io, std::future::pending::<()>));
     let client = scheduler.run_io(io, || async { started.elapsed() });
     assert_eq!(tokio::join!(hung, client), (Err(DiskCongested), Ok(Duration::ZERO)));
@@ -77,7 +81,8 @@ async fn a_hung_operation_times_out_and_delays_neither_clients_nor_later_work() 
 
 #[tokio::test(start_paused = true)]
 async fn a_repair_overtakes_a_queue_of_verifications() {
-    let (scheduler, started) = (DiskScheduler::default(), Instant::now());
+    let scheduler = DiskScheduler::default();
+    let started = Instant::now();
     let read = async |priority: IoPriority| {
         priority.scope(scheduler.run_io(DiskIo::Read(8 * MIB), || sleep(Duration::from_secs(1)))).await.unwrap();
         started.elapsed().as_secs()

@@ -83,7 +83,8 @@ proptest! {
         let mut smaller_map = larger_map.clone();
         smaller_map.disks.pop();
         let joined = disk_id(weights.len() as u64 - 1);
-        let (before, after) = (ranked_disks(&chunk_id(number), &smaller_map), ranked_disks(&chunk_id(number), &larger_map));
+        let before = ranked_disks(&chunk_id(number), &smaller_map);
+        let after = ranked_disks(&chunk_id(number), &larger_map);
         let without: Vec<_> = after.into_iter().filter(|disk| *disk != joined).collect();
         prop_assert_eq!(before, without);
     }
@@ -122,7 +123,8 @@ fn in_full_with_many_disks_all_three_copies_follow_the_weights_within_3_percent(
     let weights: Vec<u32> = (0..60).map(|number| 1 + number % 2).collect();
     let map = single_rack_map(&weights);
     let chunks = 50_000u64;
-    let (mut light, mut heavy) = (0u64, 0u64);
+    let mut light = 0u64;
+    let mut heavy = 0u64;
     for number in 0..chunks {
         for home in assigned_disks(&chunk_id(number), &map) {
             match map.disk(home).unwrap().weight {
@@ -144,7 +146,8 @@ fn in_full_removing_one_of_a_thousand_disks_moves_only_its_chunks() {
     let mut moved = 0;
     let mut held = 0;
     for number in 0..3_000 {
-        let (before, after) = (assigned_disks(&chunk_id(number), &full), assigned_disks(&chunk_id(number), &smaller));
+        let before = assigned_disks(&chunk_id(number), &full);
+        let after = assigned_disks(&chunk_id(number), &smaller);
         held += usize::from(before.contains(&removed));
         moved += after.iter().filter(|disk| !before.contains(disk)).count();
     }

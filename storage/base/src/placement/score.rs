@@ -17,8 +17,10 @@ pub fn rendezvous_score(chunk: &ChunkId, disk: DiskId, weight: u32) -> u64 {
 
 /// Returns 64 pseudo-random bits from both ids. The chunk id is a hash and the disk id is random, so mixing is enough.
 fn hash_chunk_and_disk(chunk: &ChunkId, disk: DiskId) -> u64 {
-    let (c0, c1) = (read_u64_le(&chunk.hash[..8]), read_u64_le(&chunk.hash[8..16]));
-    let (d0, d1) = (read_u64_le(&disk.0[..8]), read_u64_le(&disk.0[8..]));
+    let c0 = read_u64_le(&chunk.hash[..8]);
+    let c1 = read_u64_le(&chunk.hash[8..16]);
+    let d0 = read_u64_le(&disk.0[..8]);
+    let d1 = read_u64_le(&disk.0[8..]);
     let first_mix = splitmix64_finalize(c0 ^ d0 ^ u64::from(chunk.group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     splitmix64_finalize(first_mix.rotate_left(32) ^ c1 ^ d1.wrapping_mul(0xd6e8_feb8_6659_fd93))
 }
@@ -46,7 +48,8 @@ fn negative_log2(bits: u64) -> u64 {
     let fraction = (bits << zeros) & (u64::MAX >> 1);
     let step = (fraction >> (63 - STEP_BITS)) as usize;
     let within = (fraction >> (63 - STEP_BITS - 32)) & u64::from(u32::MAX);
-    let (low, high) = (LOG2_TABLE[step], LOG2_TABLE[step + 1]);
+    let low = LOG2_TABLE[step];
+    let high = LOG2_TABLE[step + 1];
     let log2 = low + (((high - low) * within) >> 32);
     ((u64::from(zeros) + 1) << FRACTION_BITS) - log2
 }

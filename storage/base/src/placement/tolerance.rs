@@ -32,7 +32,8 @@ impl FailureTolerance {
     pub fn guaranteed(map: &ClusterMap) -> Self {
         let is_member = |state| matches!(state, DiskState::Active | DiskState::Out);
         let failures = usize::from(map.layout.failures);
-        let (mut nodes, mut disks) = (Vec::new(), 0usize);
+        let mut nodes = Vec::new();
+        let mut disks = 0usize;
         for disk in map.disks.iter().filter(|disk| disk.weight > 0 && is_member(disk.state)) {
             disks += 1;
             if !nodes.contains(&disk.node) {
@@ -58,7 +59,8 @@ impl FailureTolerance {
     /// Returns the lower of each count.
     #[must_use]
     pub fn weakest(self, other: Self) -> Self {
-        let (disks, nodes) = (self.disks.min(other.disks), self.nodes.min(other.nodes));
+        let disks = self.disks.min(other.disks);
+        let nodes = self.nodes.min(other.nodes);
         Self { disks, nodes, racks: self.racks.min(other.racks) }
     }
 }

@@ -127,7 +127,8 @@ mod tests {
         #[test]
         fn each_moment_counts_for_its_first_phase(waits in prop::collection::vec((0..PHASE_COUNT, 0..END, 1..END), 0..12)) {
             let started = Instant::now();
-            let (mut timeline, mut ids) = (RequestTimeline::new(started), BTreeMap::new());
+            let mut timeline = RequestTimeline::new(started);
+            let mut ids = BTreeMap::new();
             let mut expected = [Duration::ZERO; PHASE_COUNT];
             for tick in 0..END {
                 let now = started + TICK * tick;

@@ -69,7 +69,8 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_calls_occupy_no_more_threads_than_the_share_has() {
-        let (limit, disk) = (BlockingThreadLimit::new(3), Arc::new(tokio::sync::RwLock::new(())));
+        let limit = BlockingThreadLimit::new(3);
+        let disk = Arc::new(tokio::sync::RwLock::new(()));
         let hung = disk.write().await;
         for disk in std::iter::repeat_n(disk.clone(), 20) {
             assert!(limit.run_blocking(move || drop(disk.blocking_read())).now_or_never().is_none());

@@ -228,7 +228,8 @@ fn run_with_restarts(
         let registration = TaskRegistration::new(declaration, None);
         let mut panics = 0u32;
         loop {
-            let (started, create_task) = (Instant::now(), &mut create_task);
+            let started = Instant::now();
+            let create_task = &mut create_task;
             let Err(panicked) = poll_supervised(&registration, Box::pin(async move { create_task().await })).await
             else {
                 return;

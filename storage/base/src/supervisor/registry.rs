@@ -58,7 +58,8 @@ struct RunningTask {
 impl RunningTask {
     fn problem_at(&self, now: u64) -> Option<TaskProblem> {
         let progress = self.progress.load(Relaxed);
-        let (seconds, is_busy) = (now.saturating_sub(progress >> 1), progress & 1 == 1);
+        let seconds = now.saturating_sub(progress >> 1);
+        let is_busy = progress & 1 == 1;
         let is_stuck = (is_busy && seconds > MAX_BUSY_SECONDS)
             || self.declaration.max_idle_seconds.is_some_and(|limit| seconds > limit);
         let panic = self.last_panic.lock().clone().filter(|(at, _)| now < at + STABLE_AFTER.as_secs());

@@ -41,7 +41,10 @@ pub struct ShardTable {
 
 impl Default for DataLayout {
     fn default() -> Self {
-        let (copies, shards, retiring, shares) = (None, None, Vec::new(), Vec::new());
+        let copies = None;
+        let shards = None;
+        let retiring = Vec::new();
+        let shares = Vec::new();
         let redundancy = StorageForm::Copies;
         Self { failures: 1, redundancy, epoch: Epoch(0), copies, shards, retiring, extra_copies: 0, shares }
     }

@@ -82,7 +82,8 @@ impl ClusterGeneration {
     /// Returns how `other` relates to `self`.
     pub fn compare_peer(&self, other: &Self) -> GenerationRelation {
         let ids = |generation: &Self| generation.0.iter().map(|recovery| recovery.id).collect::<Vec<_>>();
-        let (local, other) = (ids(self), ids(other));
+        let local = ids(self);
+        let other = ids(other);
         if local == other {
             GenerationRelation::Same
         } else if local.starts_with(&other) {
@@ -106,7 +107,8 @@ mod tests {
     #[test]
     fn independently_recovered_generations_are_neither_older_nor_newer() {
         let first = ClusterGeneration::default();
-        let (left, right) = (first.with_recovery(recovery(7)), first.with_recovery(recovery(8)));
+        let left = first.with_recovery(recovery(7));
+        let right = first.with_recovery(recovery(8));
         let later = left.with_recovery(recovery(9));
         for (local, other, relation) in [
             (&first, &first, GenerationRelation::Same),

@@ -84,7 +84,8 @@ impl Serialize for ClusterMap {
                 new_buckets_need_policy: *new_buckets_need_policy,
             }
         } else if self.required_level() >= ClusterLevel::V5 {
-            let (extra_copies, shares) = (layout.extra_copies, Cow::from(&layout.shares));
+            let extra_copies = layout.extra_copies;
+            let shares = Cow::from(&layout.shares);
             EncodedMapTail::Level5 {
                 out_after_ms,
                 layout: Cow::Borrowed(layout),
@@ -100,7 +101,10 @@ impl Serialize for ClusterMap {
         } else {
             EncodedMapTail::Level3 { out_after_ms, layout: Cow::Borrowed(layout) }
         };
-        let (nodes, disks, groups, generation) = (nodes.into(), disks.into(), groups.into(), Cow::Borrowed(generation));
+        let nodes = nodes.into();
+        let disks = disks.into();
+        let groups = groups.into();
+        let generation = Cow::Borrowed(generation);
         EncodedClusterMap { cluster: *cluster, epoch: *epoch, nodes, disks, groups, generation, gc_grace_ms, tail }
             .serialize(serializer)
     }

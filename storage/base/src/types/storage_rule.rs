@@ -234,7 +234,8 @@ mod tests {
     use super::*;
 
     fn rule(prefix: &str, suffix: &str, compression: Compression) -> BucketStorageRule {
-        let (prefix, suffix) = (prefix.to_owned(), suffix.to_owned());
+        let prefix = prefix.to_owned();
+        let suffix = suffix.to_owned();
         BucketStorageRule { prefix, suffix, compression: Some(compression), ..BucketStorageRule::default() }
     }
 

@@ -115,7 +115,8 @@ struct EncodedRow {
 
 impl Serialize for PlacementTable {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (mut disks, mut indexes) = (Vec::new(), HashMap::new());
+        let mut disks = Vec::new();
+        let mut indexes = HashMap::new();
         let mut index = |disk: DiskId| {
             *indexes.entry(disk).or_insert_with(|| {
                 disks.push(disk);

@@ -32,7 +32,8 @@ proptest! {
     fn reads_match_the_database_despite_evictions_and_writes_during_scans(
         steps in vec((changes(), changes(), 0..3usize, 0..70u8, 0..50usize), 1..40),
     ) {
-        let (mut stored, cache) = (BTreeMap::new(), QueueCache::new(0));
+        let mut stored = BTreeMap::new();
+        let cache = QueueCache::new(0);
         for (before, during, kind, key, limit) in steps {
             write(&mut stored, &cache, &before);
             let start = [Bound::Unbounded, Bound::Included(key), Bound::Excluded(key)][kind];

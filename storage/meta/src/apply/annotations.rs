@@ -148,7 +148,9 @@ impl CommandApplier<'_> {
         content: &NewContent,
     ) -> Result<(), MetaError> {
         let NewContent { size, etag, checksum, attributes, body } = content.clone();
-        let (version, modified_ms, body) = (self.log_position, self.timestamp_ms, self.write_body(&body, size)?);
+        let version = self.log_position;
+        let modified_ms = self.timestamp_ms;
+        let body = self.write_body(&body, size)?;
         let record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null: true };
         self.overlay.put(self.keys.annotation(set.id, name), &record)?;
         set.count = set.count.saturating_add(1);

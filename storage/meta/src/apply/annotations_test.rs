@@ -22,8 +22,10 @@ fn current_version(rig: &GroupRig, key: &str) -> VersionId {
 }
 
 fn annotation_command(rig: &mut GroupRig, key: &str, name: &str, len: Option<u32>) -> Box<SetAnnotation> {
-    let (version, content) = (current_version(rig, key), len.map(|len| new_content(rig, len)));
-    let (key, name) = (key.to_owned(), name.to_owned());
+    let version = current_version(rig, key);
+    let content = len.map(|len| new_content(rig, len));
+    let key = key.to_owned();
+    let name = name.to_owned();
     Box::new(SetAnnotation { bucket: BUCKET, key, version, while_current: true, name, content, bypass: false })
 }
 
@@ -35,14 +37,19 @@ fn set_annotation(rig: &mut GroupRig, key: &str, name: &str, len: Option<u32>) -
 /// An object of one byte.
 fn put_annotated(rig: &mut GroupRig, key: &str, annotations: &BTreeMap<String, u32>) -> Result<(), Rejection> {
     let annotations = annotations.iter().map(|(name, len)| (name.clone(), new_content(rig, *len))).collect();
-    let (key, condition, object) = (key.to_owned(), WriteCondition::Always, new_content(rig, 1));
+    let key = key.to_owned();
+    let condition = WriteCondition::Always;
+    let object = new_content(rig, 1);
     let command =
         PutAnnotated { bucket: BUCKET, key, condition, owner: UserId::default(), object, read: None, annotations };
     rig.run(Command::PutAnnotated(Box::new(command))).map(drop)
 }
 
 fn list_annotations(rig: &GroupRig, key: &str) -> Option<BTreeMap<String, u32>> {
-    let (key, which, prefix, after) = (key.to_owned(), VersionSelector::Current, String::new(), String::new());
+    let key = key.to_owned();
+    let which = VersionSelector::Current;
+    let prefix = String::new();
+    let after = String::new();
     let query = Query::Annotations { bucket: BUCKET, key, which, prefix, after, limit: 1000, with_bytes: false };
     let QueryResponse::Annotations { record, entries, .. } = rig.query(query) else {
         panic!("unexpected query result")
@@ -84,7 +91,10 @@ fn an_annotation_for_the_current_version_is_not_set_on_an_older_one() {
 fn a_self_copy_does_not_lose_concurrently_added_annotations() {
     let mut rig = GroupRig::with_bucket();
     rig.put_bytes("a", b"object");
-    let (bucket, key, condition, owner) = (BUCKET, "a".to_owned(), WriteCondition::Always, UserId::default());
+    let bucket = BUCKET;
+    let key = "a".to_owned();
+    let condition = WriteCondition::Always;
+    let owner = UserId::default();
     let shared = Command::CopyObject {
         source_bucket: bucket,
         source_key: key.clone(),
@@ -119,7 +129,9 @@ proptest! {
         rig.run(Command::SetQuota { bucket: BUCKET, quota }).unwrap();
         let mut model: [Option<BTreeMap<String, u32>>; 2] = [None, None];
         for (kind, at, name, len) in steps {
-            let (key, other, name) = (["a", "b"][at], ["b", "a"][at], name.to_string());
+            let key = ["a", "b"][at];
+            let other = ["b", "a"][at];
+            let name = name.to_string();
             let mut next = model.clone();
             let result = match (kind, &mut next[at]) {
                 (0..4, Some(set_of_key)) => {
@@ -132,8 +144,11 @@ proptest! {
                 }
                 (5, Some(_)) => {
                     next[1 - at] = next[at].take();
-                    let (source_version, replaces) = (current_version(&rig, key), RenameOverwrite::Anything);
-                    let (bucket, source_key, key) = (BUCKET, key.to_owned(), other.to_owned());
+                    let source_version = current_version(&rig, key);
+                    let replaces = RenameOverwrite::Anything;
+                    let bucket = BUCKET;
+                    let source_key = key.to_owned();
+                    let key = other.to_owned();
                     rig.run(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None })
                         .map(drop)
                 }

@@ -34,7 +34,8 @@ fn append_command(rig: &mut GroupRig, key: &str, lens: &[u32]) -> Command {
 
 /// Returns the part numbers and sizes.
 fn list_parts(rig: &GroupRig, key: &str) -> Vec<(u16, u64)> {
-    let (bucket, key) = (BUCKET, key.to_owned());
+    let bucket = BUCKET;
+    let key = key.to_owned();
     match rig.query(Query::ObjectParts { bucket, key, which: VersionSelector::Current, after: 0, limit: 20_000 }) {
         QueryResponse::ObjectParts { parts, total, .. } => {
             assert_eq!(parts.len(), usize::from(total));
@@ -88,7 +89,8 @@ fn an_object_of_any_kind_grows_by_parts_and_leaves_nothing_behind() {
 fn only_one_of_two_concurrent_appends_succeeds() {
     let mut rig = GroupRig::with_bucket();
     rig.put_chunks("k", &[10]);
-    let (one, other) = (append_command(&mut rig, "k", &[1]), append_command(&mut rig, "k", &[2]));
+    let one = append_command(&mut rig, "k", &[1]);
+    let other = append_command(&mut rig, "k", &[2]);
     let one = rig.envelope(one);
     assert!(rig.apply(vec![one.clone()]).remove(0).is_ok());
     assert_eq!(rig.run(other), Err(Rejection::SourceChanged));
@@ -166,7 +168,8 @@ fn invalid_appends_are_rejected() {
     rig.put_bytes("short", b"12345");
     let mut command = append_command(&mut rig, "short", &[1]);
     let Command::AppendObject { moved, body, .. } = &mut command else { panic!() };
-    let (valid_moved, original_body) = (moved.take(), body.clone());
+    let valid_moved = moved.take();
+    let original_body = body.clone();
     assert_eq!(rig.run(command.clone()), Err(Rejection::Invalid), "its bytes would be lost");
     let command_with = |new_moved, new_body| {
         let mut command = command.clone();

@@ -270,7 +270,8 @@ impl CommandApplier<'_> {
             return Ok(());
         }
         let end = progress.end.ok_or(Rejection::PreconditionFailed)?;
-        let (loaded_state, version_base) = (end.decode_state()?, next_version_base(&end).ok_or(Rejection::Invalid)?);
+        let loaded_state = end.decode_state()?;
+        let version_base = next_version_base(&end).ok_or(Rejection::Invalid)?;
         self.state.next_bucket = loaded_state.next_bucket;
         self.state.statistics = loaded_state.statistics;
         // New records must not be dated before loaded ones. If this cluster's clocks are further behind than skew

@@ -77,7 +77,8 @@ fn a_deleted_bucket_is_unknown_to_every_command_and_query() {
     assert_eq!(rig.query(Query::Bucket { bucket: BUCKET }), QueryResponse::Bucket(None));
     let none = QueryResponse::BucketSettings { settings: None, values: Vec::new() };
     assert_eq!(rig.query(Query::BucketSettings { bucket: BUCKET }), none);
-    let (bucket, key) = (BUCKET, "k".to_owned());
+    let bucket = BUCKET;
+    let key = "k".to_owned();
     let query = Query::Object {
         bucket,
         key: key.clone(),

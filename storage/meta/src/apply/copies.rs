@@ -77,7 +77,9 @@ impl CommandApplier<'_> {
 
     /// Returns a body that passes `check_chunks_recently_touched`. Each chunk must come from `load_shared_chunks` or `check_written_chunks`.
     fn body_from_checked_chunks(&self, id: ManifestId, chunks: Vec<ChunkEntry>) -> ApplyResult<NewBody> {
-        let (acknowledged, homes, round) = (vec![0; chunks.len()], vec![0; chunks.len()], self.load_rounds()?.current);
+        let acknowledged = vec![0; chunks.len()];
+        let homes = vec![0; chunks.len()];
+        let round = self.load_rounds()?.current;
         Ok(NewBody::Chunks {
             id,
             chunks,

@@ -18,7 +18,8 @@ fn group_with_source(parts: &[&[u32]]) -> GroupRig {
     rig.run(Command::SetLevel { level: ClusterLevel::V6 }).unwrap();
     let upload = rig.start_upload("from");
     let part_refs = (1..).zip(parts).map(|(number, lens)| rig.upload_part("from", upload, number, lens)).collect();
-    let (manifest, size) = (rig.next_manifest_id(), parts.concat().into_iter().map(u64::from).sum());
+    let manifest = rig.next_manifest_id();
+    let size = parts.concat().into_iter().map(u64::from).sum();
     rig.run(complete_upload_command("from", upload, part_refs, manifest, size)).unwrap();
     rig
 }
@@ -38,7 +39,8 @@ fn query_shareable(rig: &GroupRig, key: &str, range: Range<u64>) -> Option<Share
 }
 
 fn copy_command(rig: &mut GroupRig, range: Range<u64>) -> Box<CopyChunks> {
-    let (size, attributes) = (range.end - range.start, ObjectAttributes::default());
+    let size = range.end - range.start;
+    let attributes = ObjectAttributes::default();
     let put = PutAnnotated {
         bucket: BUCKET,
         key: "to".to_owned(),
@@ -78,7 +80,8 @@ fn a_copy_keeps_its_chunks_after_the_source_is_collected() {
         query_shareable(&rig, "from", 1151..1199),
         Some(ShareableChunks { range: 1152..1198, chunks: 23, part: None })
     );
-    let (spans, command) = (rig.read_spans("from", ByteSelection::All, 1000), copy_command(&mut rig, 0..1200));
+    let spans = rig.read_spans("from", ByteSelection::All, 1000);
+    let command = copy_command(&mut rig, 0..1200);
     rig.run(Command::CopyChunks(command)).unwrap();
     rig.delete_object("from").unwrap();
     rig.collect_all_garbage(1000, 0);
@@ -137,7 +140,8 @@ fn the_written_chunks_of_a_part_are_fenced_and_repaired() {
 fn a_completed_part_keeps_its_digests() {
     let mut rig = group_with_source(&[&[5, 6], &[7]]);
     assert_eq!(query_shareable(&rig, "from", 0..11).unwrap().part, None);
-    let (command, manifest) = (store_part_command(&mut rig, 5..18), rig.next_manifest_id());
+    let command = store_part_command(&mut rig, 5..18);
+    let manifest = rig.next_manifest_id();
     rig.run(Command::StorePart(command.clone())).unwrap();
     rig.run(complete_upload_command(
         "to",
@@ -159,7 +163,9 @@ fn a_completed_part_keeps_its_digests() {
 #[test]
 fn encrypted_chunks_stay_encrypted_and_in_their_bucket() {
     let mut rig = group_with_source(&[&[5]]);
-    let (other, label, value) = (BucketId(8), VersionLabel::Encryption, Some(Bytes::from_static(b"key")));
+    let other = BucketId(8);
+    let label = VersionLabel::Encryption;
+    let value = Some(Bytes::from_static(b"key"));
     rig.run(create_bucket_command(other)).unwrap();
     let SharedChunks { bucket, key, version, .. } = shared_range(&rig, "from", 0..5);
     rig.run(Command::SetLabel { bucket, key, version, label, expected: None, value: value.clone() }).unwrap();

@@ -94,7 +94,8 @@ impl CommandApplier<'_> {
         let Some(StoredBucket::Kept { record, .. }) = self.overlay.load(&self.keys.bucket(bucket))? else {
             return Ok(());
         };
-        let (at_ms, place) = (self.timestamp_ms, self.log_position);
+        let at_ms = self.timestamp_ms;
+        let place = self.log_position;
         for (ordinal, change) in (0..).zip(changes) {
             let matching_rules: Vec<&NotificationRule> = match &change.kind {
                 // One test event per target, regardless of its rules' filters.

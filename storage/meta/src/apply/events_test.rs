@@ -45,7 +45,8 @@ fn delete_command(keys: &[&str]) -> Command {
             DeleteTarget { key: (*key).to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
         (target, VersionSelector::Current)
     };
-    let (bucket, owner) = (BUCKET, UserId([7; 16]));
+    let bucket = BUCKET;
+    let owner = UserId([7; 16]);
     Command::DeleteVersions { bucket, owner, targets: keys.iter().map(target).collect(), bypass: false }
 }
 
@@ -112,7 +113,9 @@ fn the_event_kind_follows_the_outcome_of_the_command() {
         panic!("a version")
     };
     let value = Some(bytes::Bytes::from_static(b"tags"));
-    let (key, version, label) = ("d".to_owned(), record.version, VersionLabel::Tags);
+    let key = "d".to_owned();
+    let version = record.version;
+    let label = VersionLabel::Tags;
     run_with_author(
         &mut rig,
         EventOrigin::Request,

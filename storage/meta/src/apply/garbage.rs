@@ -88,7 +88,8 @@ impl CommandApplier<'_> {
     /// Removes manifests that lost their last reference from a version or part no later than `horizon`. Returns whether
     /// more remain.
     pub(super) fn collect_manifests(&mut self, horizon: UnixMillis, remaining: &mut u32) -> Result<bool, MetaError> {
-        let (mut has_postponed, mut has_removed) = (false, false);
+        let mut has_postponed = false;
+        let mut has_removed = false;
         loop {
             let due_range = self.keys.garbage_between(self.state.garbage_from_ms, horizon.saturating_add(1));
             let dead_entries = self.overlay.scan(&due_range, SCAN_BATCH_LEN)?;

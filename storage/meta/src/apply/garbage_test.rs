@@ -74,7 +74,8 @@ fn collection_steps_are_bounded_and_terminate() {
 #[test]
 fn referenced_chunks_are_listed_once_each_in_hash_order() {
     let mut rig = GroupRig::with_bucket();
-    let (mut hashes, mut manifests) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut manifests = Vec::new();
     for (key, chunks) in [("a", 3), ("b", 2)] {
         let id = rig.put_chunks(key, &vec![5; chunks]);
         manifests.push(id);

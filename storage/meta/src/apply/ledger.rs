@@ -179,7 +179,8 @@ struct LedgerPlanner<'a, 'db> {
 
 impl LedgerPlanner<'_, '_> {
     fn apply_change(&mut self, change: HoldChange, content: &HeldContent<'_>) -> Result<(), MetaError> {
-        let (keys, (bucket, key)) = (self.applier.keys, self.object);
+        let keys = self.applier.keys;
+        let (bucket, key) = self.object;
         if let Some(set) = content.annotations.filter(|set| set.bytes > 0)
             && self.adjust_holders(keys.ledger_annotation_set(bucket, set.id), change)?
         {

@@ -44,7 +44,8 @@ mod tests {
 
     fn accepts_level(rig: &GroupRig, required: ClusterLevel) -> bool {
         let group = rig.store.group();
-        let (overlay, keys) = (WriteOverlay::new(&rig.store.db), KeyBuilder::new(group, FIRST_GENERATION));
+        let overlay = WriteOverlay::new(&rig.store.db);
+        let keys = KeyBuilder::new(group, FIRST_GENERATION);
         CommandApplier::new(overlay, keys, group, GroupState::default()).check_level(required).is_ok()
     }
 

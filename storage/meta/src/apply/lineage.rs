@@ -61,7 +61,8 @@ impl<'a> CommandApplier<'a> {
             return Ok(());
         }
         let Some((_, newest)) = self.key_versions(object).load_newest()? else { return Ok(()) };
-        let (lineage, covered_stamp) = (Lineage::from_record(record), Lineage::from_record(&newest).stamp);
+        let lineage = Lineage::from_record(record);
+        let covered_stamp = Lineage::from_record(&newest).stamp;
         if lineage.stamp <= covered_stamp {
             Lineage {
                 stamp: VersionStamp { time_ms: covered_stamp.time_ms.saturating_add(1), ..lineage.stamp },

@@ -171,13 +171,17 @@ impl<'a> CommandApplier<'a> {
             Command::CreateBucketWith { bucket, settings } => self.create_bucket_with_settings(bucket, settings),
             Command::PutObjectV1 { bucket, key, condition, owner, size, etag, checksum, attributes, body } => {
                 let attributes = attributes.clone().into();
-                let (size, etag, owner) = (*size, *etag, *owner);
+                let size = *size;
+                let etag = *etag;
+                let owner = *owner;
                 let content = objects::NewVersionFields { size, etag, checksum: checksum.clone(), owner, attributes };
                 self.put_object((*bucket, key), condition, content, body)
             }
             Command::PutObject { bucket, key, condition, owner, size, etag, checksum, attributes, body } => {
                 let attributes = attributes.clone();
-                let (size, etag, owner) = (*size, *etag, *owner);
+                let size = *size;
+                let etag = *etag;
+                let owner = *owner;
                 let content = objects::NewVersionFields { size, etag, checksum: checksum.clone(), owner, attributes };
                 self.put_object((*bucket, key), condition, content, body)
             }

@@ -220,7 +220,9 @@ impl CommandApplier<'_> {
         attributes.set_label(VersionLabel::Annotations, None);
         // A status belongs to the version that it was read from. The `replication` module sets the new one's.
         attributes.clear_replication();
-        let (version, modified_ms, null) = (self.log_position, self.timestamp_ms, versioning != Versioning::Enabled);
+        let version = self.log_position;
+        let modified_ms = self.timestamp_ms;
+        let null = versioning != Versioning::Enabled;
         let mut record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
         if let Some(arrival) = &arrival {
             self.adopt_arrival_lineage(&mut record, arrival);

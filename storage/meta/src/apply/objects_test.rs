@@ -387,14 +387,18 @@ fn listings_include_the_storage_class_and_no_other_attribute() {
             slot.clone_from(&attributes);
         }
         rig.run(command).unwrap();
-        let (prefix, delimiter, from) = (String::new(), None, ListFrom::Start);
+        let prefix = String::new();
+        let delimiter = None;
+        let from = ListFrom::Start;
         let objects = Query::List { bucket: BUCKET, prefix, delimiter, from, limit: 9 };
         let QueryResponse::List { entries, .. } = rig.query(objects) else { panic!() };
         let ListEntry::Key(_, record) = &entries[0] else { panic!() };
         let mut listed_attributes = ObjectAttributes::default();
         listed_attributes.set_label(VersionLabel::StorageClass, class);
         assert_eq!(record.attributes, listed_attributes);
-        let (prefix, delimiter, from) = (String::new(), None, ListFrom::Start);
+        let prefix = String::new();
+        let delimiter = None;
+        let from = ListFrom::Start;
         let versions = Query::Versions { bucket: BUCKET, prefix, delimiter, from, after: None, limit: 9 };
         let QueryResponse::Versions { entries, .. } = rig.query(versions) else { panic!() };
         let VersionEntry::Version { record, .. } = &entries[0] else { panic!() };

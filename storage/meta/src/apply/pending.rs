@@ -22,7 +22,8 @@ impl CommandApplier<'_> {
 
     /// Applies `Command::Pending`.
     pub(super) fn apply_pending_command(&mut self, command: &PendingCommand) -> ApplyResult<CommandOutcome> {
-        let (mut counts, mut outcome) = (self.load_pending_counts()?, CommandOutcome::Done);
+        let mut counts = self.load_pending_counts()?;
+        let mut outcome = CommandOutcome::Done;
         match command {
             PendingCommand::Confirm { manifests } => {
                 require_valid(manifests.len() <= MAX_WRITES_PER_COMMAND)?;
@@ -64,7 +65,8 @@ impl CommandApplier<'_> {
     fn expire_pending_writes(&mut self, counts: &mut PendingCounts) -> Result<CommandOutcome, MetaError> {
         let range = self.keys.pending_writes(counts.generation.wrapping_sub(1));
         let expired = self.overlay.scan(&range, if counts.previous > 0 { MAX_WRITES_PER_COMMAND } else { 0 })?;
-        let (taken, more) = (expired.len() as u32, expired.len() == MAX_WRITES_PER_COMMAND);
+        let taken = expired.len() as u32;
+        let more = expired.len() == MAX_WRITES_PER_COMMAND;
         for (key, value) in expired {
             self.queue_repair_for_pending(&stored::decode(&value, &key)?)?;
             self.overlay.delete(DbKey { cf: range.cf, bytes: key });

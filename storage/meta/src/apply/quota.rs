@@ -71,7 +71,8 @@ impl CommandApplier<'_> {
         if self.restore_state.is_loading || self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
-        let (mut usage_range, mut remaining) = (self.keys.all_usages(), INITIAL_COUNT_ROWS);
+        let mut usage_range = self.keys.all_usages();
+        let mut remaining = INITIAL_COUNT_ROWS;
         while let Some(page) = self.scan_next_page(&mut usage_range, &mut 0)? {
             for (raw, value) in page {
                 let bucket = parse_bucket_id(&raw).ok_or_else(|| MetaError::corrupt("usage", &raw))?;
@@ -176,7 +177,8 @@ impl CommandApplier<'_> {
     /// Enters an object key in the ledger, and returns the usage that its versions, history and open upload parts add.
     /// Subtracts the rows read from `remaining`.
     fn count_key_usage(&mut self, object: ObjectRef<'_>, remaining: &mut u32) -> Result<UsageAmount, MetaError> {
-        let (bucket, key) = (object.0, object.1.as_bytes());
+        let bucket = object.0;
+        let key = object.1.as_bytes();
         let UsageAmount { mut objects, mut bytes } = UsageAmount::default();
         let has_ledger = self.has_ledger(bucket)?;
         let mut add_holder = |applier: &mut Self, content: HeldContent<'_>| {

@@ -93,7 +93,8 @@ fn existing_contents_are_counted_in_steps_while_they_change() {
     }
     rig.delete_object("k0002").unwrap();
     rig.upload_part("k1400", upload, 1, &[9]);
-    let (id, part) = (rig.start_upload("k0003"), [3]);
+    let id = rig.start_upload("k0003");
+    let part = [3];
     rig.upload_part("k0003", id, 1, &part);
     check_invariants(&rig.store);
     rig.collect_all_garbage(100, 0);

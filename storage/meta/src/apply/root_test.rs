@@ -30,7 +30,8 @@ impl TestRootGroup {
     }
 
     fn reserve_bucket(&mut self, name: &str, owner: UserId) -> Result<DirectoryEntry, Rejection> {
-        let (name, region) = (name.to_owned(), "us-east-1".to_owned());
+        let name = name.to_owned();
+        let region = "us-east-1".to_owned();
         match self.run(RootCommand::ReserveBucket { name, owner, region, group: GroupId(1) }) {
             Ok(CommandOutcome::Directory(entry)) => Ok(entry),
             Ok(other) => panic!("{other:?}"),
@@ -49,7 +50,8 @@ impl TestRootGroup {
         after: Option<&str>,
         limit: u32,
     ) -> (Vec<String>, bool) {
-        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+        let prefix = prefix.to_owned();
+        let after = after.map(str::to_owned);
         bucket_names(self.rig.query(Query::DirectoryList { owner, prefix, after, limit }))
     }
 
@@ -295,7 +297,8 @@ fn a_reservation_can_be_cancelled_only_until_the_bucket_is_active() {
 #[test]
 fn buckets_are_listed_by_name_for_one_owner_or_for_all() {
     let mut root = TestRootGroup::new();
-    let (ann, bob) = (root.add_user("ann"), root.add_user("bob"));
+    let ann = root.add_user("ann");
+    let bob = root.add_user("bob");
     for (name, owner) in [("c", bob), ("a1", ann), ("a2", bob), ("b", ann), ("a3", ann)] {
         let entry = root.reserve_bucket(name, owner).unwrap();
         root.activate_bucket(name, entry.id).unwrap();

@@ -90,7 +90,8 @@ impl CommandApplier<'_> {
         if self.refresh_backup_holds()? {
             return Ok(CommandOutcome::Progress { taken: 0, more: false });
         }
-        let (before_ms, mut remaining) = (before_ms.min(self.load_rounds()?.horizon_ms()), limit);
+        let before_ms = before_ms.min(self.load_rounds()?.horizon_ms());
+        let mut remaining = limit;
         let is_unfinished = before_ms > 0 && self.collect_manifests(before_ms - 1, &mut remaining)?;
         let more = self.redate_future_garbage()? || is_unfinished;
         if !more {

@@ -67,7 +67,8 @@ impl CommandApplier<'_> {
     }
 
     fn list_buckets_owned_by(&self, user: UserId) -> Result<Vec<BucketId>, MetaError> {
-        let (mut bucket_range, mut owned) = (self.keys.all_buckets(), Vec::new());
+        let mut bucket_range = self.keys.all_buckets();
+        let mut owned = Vec::new();
         while let Some(page) = self.scan_next_page(&mut bucket_range, &mut 0)? {
             for (key, value) in page {
                 match stored::decode(&value, &key)? {

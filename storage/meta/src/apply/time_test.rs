@@ -243,13 +243,16 @@ fn a_clock_that_leaps_ahead_ends_no_retention_however_many_commands_come() {
     rig.set_setting(BucketSetting::ObjectLock, Some(b"{}")).unwrap();
     let Ok(CommandOutcome::Version(record)) = rig.put_object("k", NewBody::Empty, 0) else { panic!() };
     let retention = Retention { mode: LockMode::Compliance, until_ms: rig.now + DAY };
-    let (bucket, key, version) = (BUCKET, "k".to_owned(), record.version);
+    let bucket = BUCKET;
+    let key = "k".to_owned();
+    let version = record.version;
     let change = LockChange::Retention(Some(retention));
     rig.run(Command::SetLock { bucket, key: key.clone(), version, change, bypass: false }).unwrap();
     let delete = |rig: &mut GroupRig, stamp: UnixMillis| {
         let target =
             DeleteTarget { key: key.clone(), condition: WriteCondition::Always, modified_ms: None, size: None };
-        let (owner, targets) = (UserId::default(), vec![(target, VersionSelector::Id(version))]);
+        let owner = UserId::default();
+        let targets = vec![(target, VersionSelector::Id(version))];
         rig.now = stamp;
         match run_with_leader_time(rig, stamp, Command::DeleteVersions { bucket, owner, targets, bypass: true })
             .unwrap()
@@ -294,7 +297,9 @@ proptest! {
     #[test]
     fn a_wrong_clock_expires_things_early_by_at_most_the_time_it_was_wrong(shifts in clock_shifts()) {
         let mut rig = established_group();
-        let (mut real_now, mut early, mut wrong) = (rig.now, MAX_CLOCK_SKEW_MS, 0);
+        let mut real_now = rig.now;
+        let mut early = MAX_CLOCK_SKEW_MS;
+        let mut wrong = 0;
         for (mut lasts, offset) in shifts {
             early += 2 * MINUTE + if offset > 0 { lasts } else { 0 };
             wrong += lasts + 2 * MINUTE;

@@ -241,7 +241,8 @@ impl CommandApplier<'_> {
         listed: &[CompletedPartRef],
     ) -> ApplyResult<(Vec<PartEntry>, Vec<PartRecord>)> {
         let mut listed = listed.iter().peekable();
-        let (mut entries, mut unlisted) = (Vec::with_capacity(listed.len()), Vec::new());
+        let mut entries = Vec::with_capacity(listed.len());
+        let mut unlisted = Vec::new();
         for part in self.load_upload_parts(upload, usize::MAX)? {
             if listed.next_if(|listed| listed.number == part.number && listed.id == part.id).is_some() {
                 let PartRecord { number, size, body, checksum, .. } = part;

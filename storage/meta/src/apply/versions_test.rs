@@ -31,7 +31,8 @@ fn delete(rig: &mut GroupRig, selector: VersionSelector) -> DeleteOutcome {
 
 /// Returns the key's versions, newest first: the size (none for a delete marker) and whether it is the null version.
 fn list_versions(rig: &GroupRig) -> Vec<(Option<u64>, bool)> {
-    let (prefix, from) = (String::new(), ListFrom::Start);
+    let prefix = String::new();
+    let from = ListFrom::Start;
     let query = Query::Versions { bucket: BUCKET, prefix, delimiter: None, from, after: None, limit: 100 };
     let QueryResponse::Versions { entries, .. } = rig.query(query) else { panic!() };
     let summarize = |entry| match entry {
@@ -43,7 +44,9 @@ fn list_versions(rig: &GroupRig) -> Vec<(Option<u64>, bool)> {
 
 /// Lists the key's versions after the given one: each version, and whether it is the latest.
 fn list_versions_after(rig: &GroupRig, version: VersionId) -> Vec<(VersionId, bool)> {
-    let (prefix, from, after) = (String::new(), ListFrom::AfterKey("k".to_owned()), Some(VersionSelector::Id(version)));
+    let prefix = String::new();
+    let from = ListFrom::AfterKey("k".to_owned());
+    let after = Some(VersionSelector::Id(version));
     let query = Query::Versions { bucket: BUCKET, prefix, delimiter: None, from, after, limit: 100 };
     let QueryResponse::Versions { entries, .. } = rig.query(query) else { panic!() };
     let summarize = |entry| match entry {
@@ -110,7 +113,8 @@ fn a_version_that_became_the_newest_between_two_pages_is_the_latest() {
 fn ten_thousand_delete_markers_of_one_key_are_deleted_at_a_linear_cost() {
     let mut rig = bucket_with_versioning(b"Enabled");
     rig.put_bytes("k", b"1");
-    let (bucket, owner) = (BUCKET, UserId([7; 16]));
+    let bucket = BUCKET;
+    let owner = UserId([7; 16]);
     let target = DeleteTarget { key: "k".to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
     let run = |selector: VersionSelector| Command::DeleteVersions {
         bucket,
@@ -181,7 +185,8 @@ fn a_locked_version_cannot_be_deleted_but_can_be_hidden() {
     };
     let until = |rig: &GroupRig, mode, ms| LockChange::Retention(Some(Retention { mode, until_ms: rig.now + ms }));
     let remove = |rig: &mut GroupRig, bypass| {
-        let (key, condition) = ("k".to_owned(), WriteCondition::Always);
+        let key = "k".to_owned();
+        let condition = WriteCondition::Always;
         let targets =
             vec![(DeleteTarget { key, condition, modified_ms: None, size: None }, VersionSelector::Id(version))];
         let command = Command::DeleteVersions { bucket: BUCKET, owner: UserId::default(), targets, bypass };
@@ -224,11 +229,13 @@ fn expiration_by_tags_requires_the_tags_to_be_unchanged() {
     rig.put_bytes("k", b"1");
     let version = rig.read_object("k", ByteSelection::Nothing, 1).unwrap().0.version;
     let tags = Some(Bytes::from_static(b"[]"));
-    let (bucket, key) = (BUCKET, "k".to_owned());
+    let bucket = BUCKET;
+    let key = "k".to_owned();
     let expire = |rig: &mut GroupRig, tags: &Option<Bytes>| {
         let target =
             DeleteTarget { key: key.clone(), condition: WriteCondition::Always, modified_ms: None, size: None };
-        let (owner, targets) = (UserId::default(), vec![(target, VersionSelector::Current, tags.clone())]);
+        let owner = UserId::default();
+        let targets = vec![(target, VersionSelector::Current, tags.clone())];
         let Ok(CommandOutcome::Deletions(mut deletions)) = rig.run(Command::ExpireVersions { bucket, owner, targets })
         else {
             panic!()
@@ -236,7 +243,9 @@ fn expiration_by_tags_requires_the_tags_to_be_unchanged() {
         deletions.remove(0)
     };
     assert_eq!(expire(&mut rig, &tags), Err(Rejection::PreconditionFailed));
-    let (label, expected, value) = (VersionLabel::Tags, None, tags.clone());
+    let label = VersionLabel::Tags;
+    let expected = None;
+    let value = tags.clone();
     rig.run(Command::SetLabel { bucket, key: key.clone(), version, label, expected, value }).unwrap();
     assert_eq!(expire(&mut rig, &None), Err(Rejection::PreconditionFailed));
     assert_eq!(current_size(&rig), Some(1));
@@ -262,7 +271,8 @@ fn an_unreadable_lock_holds_forever() {
 fn a_key_is_read_and_listed_without_stepping_over_its_versions() {
     let mut rig = bucket_with_versioning(b"Enabled");
     let target = DeleteTarget { key: "k".to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
-    let (bucket, owner) = (BUCKET, UserId([7; 16]));
+    let bucket = BUCKET;
+    let owner = UserId([7; 16]);
     let hide = || Command::DeleteVersions {
         bucket,
         owner,

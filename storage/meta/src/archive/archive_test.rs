@@ -246,7 +246,8 @@ fn a_loaded_group_equals_the_old_one_after_collection_and_issues_greater_version
 fn a_loaded_root_group_keeps_its_users_and_never_reuses_a_bucket_id() {
     let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
     let [mut old, mut new] = [&dirs[0], &dirs[1]].map(|dir| new_cluster(dir, ROOT_GROUP));
-    let (owner, text) = (UserId([1; 16]), str::to_owned);
+    let owner = UserId([1; 16]);
+    let text = str::to_owned;
     let user = UserRecord { display_name: text("Anna"), ..UserRecord::new(owner, "anna", "AK", "secret") };
     let reserve = |rig: &mut GroupRig, name: &str| {
         let command = RootCommand::ReserveBucket { name: text(name), owner, region: text("r"), group: GroupId(1) };
@@ -311,9 +312,12 @@ fn a_load_takes_only_a_whole_stream_in_order_into_an_unused_group() {
 #[test]
 fn an_archive_serves_queries_and_keeps_nothing_of_a_truncated_stream() {
     let (rig, _) = populated_group();
-    let (group, frames, dir) = (rig.store.group(), export_frames(&rig), TempDir::new().unwrap());
+    let group = rig.store.group();
+    let frames = export_frames(&rig);
+    let dir = TempDir::new().unwrap();
     let archive = MetadataArchive::open(dir.path()).unwrap();
-    let (key, selector) = ("appended".to_owned(), VersionSelector::Current);
+    let key = "appended".to_owned();
+    let selector = VersionSelector::Current;
     let query = Query::Object { bucket: BUCKET, key, which: selector, wanted: ByteSelection::All, limit: 10 };
     archive.install_group(group, frames.iter().cloned().map(Ok)).unwrap();
     assert_eq!(archive.query(group, &query).unwrap(), rig.query(query.clone()));
@@ -404,7 +408,8 @@ fn the_time_of_any_version_can_be_set_but_not_to_the_future() {
         |version, modified_ms| BackupCommand::SetModified { bucket: BUCKET, key: "key".into(), version, modified_ms };
     for (version, modified_ms) in versions.into_iter().zip([5, 6]) {
         run_backup_command(&mut rig, set(version, modified_ms)).unwrap();
-        let (key, selector) = ("key".to_owned(), VersionSelector::Id(version));
+        let key = "key".to_owned();
+        let selector = VersionSelector::Id(version);
         let response =
             rig.query(Query::Object { bucket: BUCKET, key, which: selector, wanted: ByteSelection::Nothing, limit: 0 });
         assert!(
@@ -422,10 +427,12 @@ fn the_usage_in_a_backup_of_level_4_is_counted_again_at_level_5() {
         QueryResponse::Usage(Some(usage)) => (usage.quota, usage.bytes),
         other => panic!("{other:?}"),
     };
-    let (mut old, quota) = (raise_to_level_4(GroupRig::with_bucket()), Quota { bytes: Some(250), objects: None });
+    let mut old = raise_to_level_4(GroupRig::with_bucket());
+    let quota = Quota { bytes: Some(250), objects: None };
     old.run(Command::SetQuota { bucket: BUCKET, quota: Some(quota) }).unwrap();
     old.put_chunks("key", &[100]);
-    let (name, kind) = ("kept".to_owned(), SnapshotKind::Manual);
+    let name = "kept".to_owned();
+    let kind = SnapshotKind::Manual;
     let snapshot =
         HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: HistoryPoint::Now, kind, lifetime_ms: None };
     old.run(Command::History(Box::new(snapshot))).unwrap();
@@ -444,7 +451,8 @@ fn the_usage_in_a_backup_of_level_4_is_counted_again_at_level_5() {
     // The level rises before, during or after the load.
     for position in 0..=steps.len() {
         let dir = TempDir::new().unwrap();
-        let (mut new, mut commands) = (new_cluster(&dir, old.store.group()), steps.clone());
+        let mut new = new_cluster(&dir, old.store.group());
+        let mut commands = steps.clone();
         commands.insert(position, Command::SetLevel { level: ClusterLevel::V5 });
         for command in commands {
             new.run(command).unwrap();

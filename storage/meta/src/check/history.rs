@@ -72,10 +72,11 @@ fn check_bucket_history(
     let schedules: Option<StoredSchedules> = view.load(&keys.schedules(bucket)).unwrap();
     assert_eq!(schedules.is_some(), history.has_schedules);
 
-    let (mut rows, mut usage) = (BTreeSet::new(), (0, 0));
+    let mut rows = BTreeSet::new();
+    let mut usage = (0, 0);
     for (raw, value) in read_range(view, &keys.rows_with_prefix(bucket, b"")) {
-        let (mark, key) =
-            (parse_row_mark(&raw).unwrap(), String::from_utf8(parse_row_key(&raw).unwrap().to_vec()).unwrap());
+        let mark = parse_row_mark(&raw).unwrap();
+        let key = String::from_utf8(parse_row_key(&raw).unwrap().to_vec()).unwrap();
         assert!(mark <= history.top && mark.tick <= history.clock, "a row after the newest mark");
         let is_queued = history.sweep.as_ref().is_some_and(|(from, after)| (mark, &key) >= (*from, after));
         assert!(is_queued || marks.contains(&mark), "a row that would never be collected");

@@ -102,7 +102,9 @@ pub(crate) fn check_invariants(store: &GroupStore) -> usize {
 
 fn check_objects(store: &GroupStore, tally: &mut StateTally) {
     let view = store.view();
-    let (mut current, mut nulls, mut newest) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut current = BTreeMap::new();
+    let mut nulls = BTreeMap::new();
+    let mut newest = BTreeMap::new();
     for family in [MetaCf::Current, MetaCf::Versions] {
         view.scan(&view.keys.whole_family(family), usize::MAX, |key, value| {
             let head: VersionHead = stored::decode(value, key)?;
@@ -217,13 +219,19 @@ fn check_general_records(store: &GroupStore, tally: &mut StateTally) {
     let view = store.view();
     let mut handles = BTreeSet::new();
     let mut uploads = BTreeSet::new();
-    let (mut open, mut counted) = (BTreeMap::new(), BTreeMap::new());
-    let (mut open_per_user, mut counted_per_user) = (BTreeMap::new(), BTreeMap::new());
+    let mut open = BTreeMap::new();
+    let mut counted = BTreeMap::new();
+    let mut open_per_user = BTreeMap::new();
+    let mut counted_per_user = BTreeMap::new();
     let mut uploads_with_parts = BTreeSet::new();
-    let (mut completed, mut completed_order) = (BTreeSet::new(), BTreeSet::new());
-    let (mut repairs, mut repair_order) = (BTreeSet::new(), BTreeSet::new());
-    let (mut deleted, mut deleted_index) = (0, 0);
-    let (mut changed, mut settings) = (BTreeSet::new(), BTreeSet::new());
+    let mut completed = BTreeSet::new();
+    let mut completed_order = BTreeSet::new();
+    let mut repairs = BTreeSet::new();
+    let mut repair_order = BTreeSet::new();
+    let mut deleted = 0;
+    let mut deleted_index = 0;
+    let mut changed = BTreeSet::new();
+    let mut settings = BTreeSet::new();
     let bucket_in = |key: &[u8]| BucketId(u64::from_be_bytes(key[KEY_PREFIX_LEN + 1..][..8].try_into().unwrap()));
     view.scan(&view.keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
         let tag = key[KEY_PREFIX_LEN];
@@ -310,8 +318,11 @@ fn check_general_records(store: &GroupStore, tally: &mut StateTally) {
 fn check_identities(store: &GroupStore) {
     let view = store.view();
     let keys = view.keys;
-    let (mut users, mut records, mut indexes) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-    let (mut totals, mut users_len) = (IdentityTotals::default(), 0);
+    let mut users = BTreeMap::new();
+    let mut records = Vec::new();
+    let mut indexes = BTreeMap::new();
+    let mut totals = IdentityTotals::default();
+    let mut users_len = 0;
     view.scan(&keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
         let is_table = |tables: &[MetaTable]| tables.iter().any(|table| key[KEY_PREFIX_LEN] == *table as u8);
         if is_table(&[MetaTable::User]) {
@@ -414,8 +425,10 @@ fn check_usages(store: &GroupStore, tally: &StateTally) {
     let view = store.view();
     // Bucket, key, object count and bytes.
     let mut holders: Vec<(Vec<u8>, Vec<u8>, u64, u64)> = Vec::new();
-    let (mut uploads, mut parts) = (BTreeMap::new(), Vec::new());
-    let (mut versions, mut ledgers) = (Vec::new(), BTreeMap::<Vec<u8>, usize>::new());
+    let mut uploads = BTreeMap::new();
+    let mut parts = Vec::new();
+    let mut versions = Vec::new();
+    let mut ledgers = BTreeMap::<Vec<u8>, usize>::new();
     for family in [MetaCf::Current, MetaCf::Versions] {
         view.scan(&view.keys.whole_family(family), usize::MAX, |key, value| {
             let head: VersionHead = stored::decode(value, key)?;
@@ -438,9 +451,11 @@ fn check_usages(store: &GroupStore, tally: &StateTally) {
             .iter()
             .map(|(bucket, key, head)| (bucket.clone(), key.clone(), 0, history::size_with_annotations(head))),
     );
-    let (mut usages, mut uncounted) = (BTreeMap::new(), BTreeSet::new());
+    let mut usages = BTreeMap::new();
+    let mut uncounted = BTreeSet::new();
     view.scan(&view.keys.whole_family(MetaCf::General), usize::MAX, |key, value| {
-        let (tag, rest) = (key[KEY_PREFIX_LEN], key[KEY_PREFIX_LEN + 1..].to_vec());
+        let tag = key[KEY_PREFIX_LEN];
+        let rest = key[KEY_PREFIX_LEN + 1..].to_vec();
         if tag == MetaTable::Upload as u8 {
             let upload: UploadRecord = stored::decode(value, key)?;
             uploads.insert(upload.id, (rest[..8].to_vec(), upload.key.into_bytes()));

@@ -75,8 +75,8 @@ impl<'v> HistoryCursor<'v> {
             None => None,
         };
         let Some(key) = current.iter().chain(&row_object_key).min().map(|key| key.to_vec()) else { return Ok(None) };
-        let (is_current, is_saved) =
-            (current.as_deref() == Some(&key[..]), row_object_key.as_deref() == Some(&key[..]));
+        let is_current = current.as_deref() == Some(&key[..]);
+        let is_saved = row_object_key.as_deref() == Some(&key[..]);
 
         let mut row: Option<HistoryRow<T>> = None;
         if let Some((rows, mark)) = self.rows.as_mut().filter(|_| is_saved) {

@@ -47,7 +47,10 @@ pub(super) fn diff_from_empty(
 ) -> Result<DiffResultPage, MetaError> {
     let from = page.after.map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
     let mut cursor = HistoryCursor::new(view, (page.bucket, page.prefix), &from, mark)?;
-    let (mut entries, mut len, mut examined, mut last) = (Vec::new(), 0, 0, None);
+    let mut entries = Vec::new();
+    let mut len = 0;
+    let mut examined = 0;
+    let mut last = None;
     while let Some((mut key, version)) = cursor.next_key::<VersionRecord>()? {
         if entries.len() == page.clamped_limit() || len >= MAX_PAGE_LEN || examined >= MAX_EXAMINED_PER_PAGE {
             return Ok((entries, last));
@@ -83,7 +86,8 @@ pub(super) fn diff_between_marks(
         None => find_candidates_by_rows(view, page, first, end)?,
     };
     let mut rows = view.iter(&view.keys.rows_with_prefix(page.bucket, page.prefix.as_bytes()))?;
-    let (mut entries, mut len) = (Vec::<VersionDifference>::new(), 0);
+    let mut entries = Vec::<VersionDifference>::new();
+    let mut len = 0;
     for key in keys {
         if len >= MAX_PAGE_LEN {
             let last = entries.last().map(|entry| entry.key.clone());
@@ -148,7 +152,9 @@ fn find_candidates_by_rows(
     let bucket = page.bucket;
     let start = page.after.map(|key| view.keys.rows_for_key(bucket, key.as_bytes()).to).unwrap_or_default();
     let mut rows = view.iter(&view.keys.rows_with_prefix(bucket, page.prefix.as_bytes()).starting_at(start))?;
-    let (mut keys, mut examined, mut last) = (Vec::new(), 0, None);
+    let mut keys = Vec::new();
+    let mut examined = 0;
+    let mut last = None;
     while let Some(raw) = rows.key() {
         if keys.len() == page.clamped_limit() || examined == MAX_EXAMINED_PER_PAGE {
             return Ok((keys, last));

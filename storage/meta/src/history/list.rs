@@ -29,7 +29,8 @@ pub(super) fn list_objects_at(
     params: &ListingParams<'_>,
     mark: Option<HistoryMark>,
 ) -> Result<PastListing, MetaError> {
-    let (mut entries, mut skipped) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut skipped = 0;
     if params.limit == 0 {
         return Ok(PastListing::Page(entries, false));
     }

@@ -53,7 +53,9 @@ impl<'a> PastStateSearch<'a> {
         params: &ListingParams<'_>,
         start: &str,
     ) -> Result<DeletedKeys, MetaError> {
-        let (view, keys, bucket) = (self.view, self.view.keys, params.bucket);
+        let view = self.view;
+        let keys = self.view.keys;
+        let bucket = params.bucket;
         let start = keys.rows_for_key(bucket, start.as_bytes()).from;
         let mut rows = view.iter(&keys.rows_with_prefix(bucket, params.prefix.as_bytes()).starting_at(start))?;
         let mut page = DeletedKeys::default();
@@ -90,7 +92,8 @@ impl<'a> PastStateSearch<'a> {
         key: &[u8],
         current: Option<&VersionRecord>,
     ) -> Result<Option<PastState>, MetaError> {
-        let (mut candidate, mut examined) = (None::<(HistoryMark, PastState)>, 0);
+        let mut candidate = None::<(HistoryMark, PastState)>;
+        let mut examined = 0;
         self.view.scan_back(&self.view.keys.rows_for_key(self.timeline.bucket, key), |raw, value| {
             let mark = parse_row_mark(raw).ok_or_else(|| MetaError::corrupt("history row", raw))?;
             // A live mark shows the first row at or after it, so the next older row confirms or replaces a candidate.
@@ -102,7 +105,8 @@ impl<'a> PastStateSearch<'a> {
             let Some((live_mark, point)) = self.newest_live_mark_until(mark) else { return Ok(false) };
             let HistoryRow(version) = stored::decode::<HistoryRow<VersionRecord>>(value, raw)?;
             if !is_same_state(version.as_ref(), current) {
-                let (object, ended_s) = (version.as_ref().map(VersionSummary::from), self.second_in_window(mark));
+                let object = version.as_ref().map(VersionSummary::from);
+                let ended_s = self.second_in_window(mark);
                 candidate = Some((live_mark, PastState { point, object, ended_s }));
             }
             Ok(true)

@@ -32,7 +32,8 @@ impl ReferenceModel {
 
     fn shared_chunks(&self, source: SharedChunks) -> Result<ModelChunks, Rejection> {
         let source_version = self.find_version(&(source.bucket, source.key), VersionSelector::Id(source.version));
-        let (mut shared, mut offset) = (Vec::new(), 0);
+        let mut shared = Vec::new();
+        let mut offset = 0;
         for chunk in &source_version.ok_or(Rejection::SourceChanged)?.1.chunks {
             shared.extend(source.range.contains(&offset).then_some(*chunk));
             offset += u64::from(chunk.1);

@@ -18,16 +18,22 @@ fn pick_shared_chunks(run: &ModelRun, [version, skipped, taken]: [usize; 3]) -> 
 }
 
 fn copy_command(run: &mut ModelRun, source: SharedChunks, to: u8) -> Command {
-    let (id, size) = (run.next_id(), source.range.end - source.range.start);
+    let id = run.next_id();
+    let size = source.range.end - source.range.start;
     if let Some((bucket, key, upload)) = run.pick_upload(to).filter(|_| to.is_multiple_of(3)) {
-        let (head, shared, tail) =
-            (chunked_body(run.next_id(), &[1]).0, Some(source), chunked_body(run.next_id(), &[2]).0);
-        let (number, size, digests) = (u16::from(to % 4 + 1), size + 3, PartDigests { md5: id.0, crc64: None });
+        let head = chunked_body(run.next_id(), &[1]).0;
+        let shared = Some(source);
+        let tail = chunked_body(run.next_id(), &[2]).0;
+        let number = u16::from(to % 4 + 1);
+        let size = size + 3;
+        let digests = PartDigests { md5: id.0, crc64: None };
         let part = StorePart { bucket, key, upload, number, id, size, digests, checksum: None, head, shared, tail };
         return Command::StorePart(Box::new(part));
     }
-    let (condition, (bucket, key)) = (run.pick_condition(to, &bucket_and_key(to)), bucket_and_key(to));
-    let (owner, attributes) = (UserId([8; 16]), ObjectAttributes::default());
+    let condition = run.pick_condition(to, &bucket_and_key(to));
+    let (bucket, key) = bucket_and_key(to);
+    let owner = UserId([8; 16]);
+    let attributes = ObjectAttributes::default();
     let object = NewContent { size, etag: etag(run.ids), checksum: None, attributes, body: NewBody::Empty };
     let put = PutAnnotated { bucket, key, condition, owner, object, read: None, annotations: Vec::new() };
     Command::CopyChunks(Box::new(CopyChunks { source, id, put }))

@@ -162,9 +162,11 @@ impl ModelRun {
             };
             let mut expected: Vec<_> = objects.iter().filter_map(entry).collect();
             expected.dedup();
-            let (mut listed, mut from) = (Vec::new(), ListFrom::Start);
+            let mut listed = Vec::new();
+            let mut from = ListFrom::Start;
             loop {
-                let (prefix, delimiter) = (prefix.to_owned(), delimiter.map(str::to_owned));
+                let prefix = prefix.to_owned();
+                let delimiter = delimiter.map(str::to_owned);
                 let Reply::List { entries, more, .. } =
                     query_at_point(Query::List { bucket, prefix, delimiter, from, limit })
                 else {
@@ -206,9 +208,12 @@ impl ModelRun {
         let mut expected: Vec<_> =
             differing.map(|key| (key.to_owned(), version(from.1, key), version(to.1, key))).collect();
         expected.sort();
-        let (mut actual, mut after) = (Vec::new(), None);
+        let mut actual = Vec::new();
+        let mut after = None;
         loop {
-            let (from, to, prefix) = (from.0.cloned(), to.0.clone(), prefix.to_owned());
+            let from = from.0.cloned();
+            let to = to.0.clone();
+            let prefix = prefix.to_owned();
             let response = self.query_history(HistoryQuery::Diff { bucket, from, to, prefix, after, limit });
             let HistoryResponse::Diff { entries, next, .. } = response else { panic!("{response:?}") };
             assert!(entries.len() <= limit as usize);

@@ -171,7 +171,9 @@ impl ReferenceModel {
         if !VersionLock::decode(existing.attributes.label(VersionLabel::Lock)).allows_delete(self.time_ms, bypass) {
             return Err(Rejection::Locked);
         }
-        let (version, null, marker) = (existing.version, existing.null, existing.is_delete_marker());
+        let version = existing.version;
+        let null = existing.null;
+        let marker = existing.is_delete_marker();
         self.versions.entry(at).or_default().retain(|(old, _)| old.version != version);
         Ok(DeleteOutcome::Removed { version, null, marker })
     }
@@ -224,7 +226,8 @@ impl ReferenceModel {
                 self.check_condition(bucket, &key, &condition)?;
                 let (body, content) = model_body(&body);
                 let modified_ms = self.time_ms;
-                let (version, null) = (log_position, false);
+                let version = log_position;
+                let null = false;
                 let record =
                     VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
                 Ok(CommandOutcome::Version(Box::new(self.push_version((bucket, key), record, content))))
@@ -265,7 +268,8 @@ impl ReferenceModel {
                 if self.versioning(bucket) != Versioning::Unversioned || source_key == key {
                     return Err(Rejection::Invalid);
                 }
-                let (from, to) = ((bucket, source_key), (bucket, key));
+                let from = (bucket, source_key);
+                let to = (bucket, key);
                 let source =
                     self.current_version(&from).filter(|(record, _)| record.version == source_version).cloned();
                 let (record, content) = source.ok_or(Rejection::SourceChanged)?;
@@ -395,7 +399,8 @@ impl ReferenceModel {
                     StoredBody::Manifest(manifest)
                 };
                 self.multipart_bodies.push(body.clone());
-                let (size, modified_ms) = (old.size + size, self.time_ms);
+                let size = old.size + size;
+                let modified_ms = self.time_ms;
                 let record =
                     VersionRecord { version: log_position, modified_ms, size, etag, checksum: None, body, ..old };
                 Ok(CommandOutcome::Version(Box::new(self.push_version(at, record, content))))

@@ -24,7 +24,8 @@ const BUCKETS: [BucketId; 3] = [BucketId(1), BucketId(2), BucketId(3)];
 const KEYS: [&str; 4] = ["a", "a/", "a\0", "ÿ"];
 
 fn bucket_and_key(key_choice: u8) -> (BucketId, String) {
-    let (bucket, key) = (key_choice / 4, key_choice % 4);
+    let bucket = key_choice / 4;
+    let key = key_choice % 4;
     // Most things happen in one bucket.
     (BUCKETS[usize::from(if bucket < 48 { 0 } else { bucket % 3 })], KEYS[usize::from(key)].to_owned())
 }
@@ -53,7 +54,8 @@ struct ModelRun {
 impl ModelRun {
     fn new() -> Self {
         let store = fresh_store();
-        let (model, log) = (ReferenceModel::default(), Vec::new());
+        let model = ReferenceModel::default();
+        let log = Vec::new();
         let mut run = Self { store, model, now: START_MS, log, ids: 0, uploads: Vec::new(), sent: Vec::new() };
         let commands = BUCKETS[..2].iter().map(|bucket| create_bucket_command(*bucket)).collect();
         run.apply_commands(commands);
@@ -146,7 +148,8 @@ impl ModelRun {
                 }
             }
             CommandRecipe::Copy { from, to, stale, condition } => {
-                let (from, to) = (bucket_and_key(from), bucket_and_key(to));
+                let from = bucket_and_key(from);
+                let to = bucket_and_key(to);
                 let existing = self.model.find_version(&from, self.pick_version(condition, &from));
                 let version = existing.map(|(record, _)| record.version);
                 Command::CopyObject {
@@ -164,7 +167,8 @@ impl ModelRun {
                 }
             }
             CommandRecipe::Rename { from, to, stale, replaces } => {
-                let ((bucket, source_key), (_, key)) = (bucket_and_key(from), bucket_and_key(to));
+                let (bucket, source_key) = bucket_and_key(from);
+                let (_, key) = bucket_and_key(to);
                 let version_of = |key: &String| Some(self.model.current_version(&(bucket, key.clone()))?.0.version);
                 let source_version = version_of(&source_key).filter(|_| !stale).unwrap_or_default();
                 let replaces = match (replaces % 4, version_of(&key)) {
@@ -317,7 +321,8 @@ impl ModelRun {
     fn apply_steps(&mut self, steps: Vec<CommandRecipe>) {
         let index = self.log.len() as u64 + 1;
         self.model.begin_entry(self.now);
-        let (mut envelopes, mut expected) = (Vec::new(), Vec::new());
+        let mut envelopes = Vec::new();
+        let mut expected = Vec::new();
         for step in steps {
             let envelope = match step {
                 CommandRecipe::Repeat { back } => match self.sent.iter().rev().nth(usize::from(back % 16)) {
@@ -354,7 +359,8 @@ impl ModelRun {
     fn apply_commands(&mut self, commands: Vec<Command>) {
         let index = self.log.len() as u64 + 1;
         self.model.begin_entry(self.now);
-        let (mut envelopes, mut expected) = (Vec::new(), Vec::new());
+        let mut envelopes = Vec::new();
+        let mut expected = Vec::new();
         for command in commands {
             self.ids += 1;
             let operation = OperationId { issued_ms: self.now, random: self.ids };
@@ -458,9 +464,12 @@ impl ModelRun {
 
     /// Reads the store's listing page by page.
     fn stored_versions(&self, bucket: BucketId, limit: u32) -> Vec<(String, VersionId, bool, bool)> {
-        let (mut listed, mut from, mut after) = (Vec::new(), ListFrom::Start, None);
+        let mut listed = Vec::new();
+        let mut from = ListFrom::Start;
+        let mut after = None;
         loop {
-            let (prefix, delimiter) = (String::new(), None);
+            let prefix = String::new();
+            let delimiter = None;
             let query = Query::Versions { bucket, prefix, delimiter, from, after, limit };
             let cairn_storage_api::meta::QueryResponse::Versions { entries, more, .. } =
                 self.store.query(&query).unwrap()

@@ -23,7 +23,8 @@ impl ReferenceModel {
 
         let snapshots = self.history.buckets.get(&bucket).into_iter().flat_map(|history| history.snapshots.values());
         let saved = snapshots.flat_map(|(_, objects)| objects.values());
-        let (mut inline, mut chunks) = (BTreeMap::new(), BTreeMap::new());
+        let mut inline = BTreeMap::new();
+        let mut chunks = BTreeMap::new();
         for (record, content) in objects.iter().map(|(_, version)| *version).chain(saved) {
             if let StoredBody::Inline(id) = record.body {
                 inline.insert(id, record.size);
@@ -32,7 +33,8 @@ impl ReferenceModel {
         }
         bytes += inline.into_values().chain(chunks.into_values()).sum::<u64>();
         // Each write of the tests has its own ETag, which its copies keep.
-        let (mut writes, mut seen_copies) = (BTreeSet::new(), BTreeSet::new());
+        let mut writes = BTreeSet::new();
+        let mut seen_copies = BTreeSet::new();
         for (key, (record, content)) in &objects {
             if !content.chunks.is_empty()
                 && seen_copies.insert((record.etag.md5, key))
@@ -52,7 +54,8 @@ impl ReferenceModel {
         let exceeds =
             |quota: Option<u64>, before: u64, now: u64| quota.is_some_and(|quota| now > quota && now > before);
         let is_over_quota = |(bucket, before): &(BucketId, (u64, u64))| {
-            let (quota, now) = (self.quotas.get(bucket).copied().unwrap_or_default(), self.bucket_usage(*bucket));
+            let quota = self.quotas.get(bucket).copied().unwrap_or_default();
+            let now = self.bucket_usage(*bucket);
             exceeds(quota.objects, before.0, now.0) || exceeds(quota.bytes, before.1, now.1)
         };
         if !matches!(command, Command::History(_)) && usage_before.iter().any(is_over_quota) {

@@ -61,8 +61,10 @@ proptest! {
             run.compare_retained();
 
             // Sometimes the command is a delayed one.
-            let (bucket, incarnation) = (BUCKET, run.model.incarnation(BUCKET).saturating_sub((choice == 0).into()));
-            let (name, owner) = (format!("bucket-{bucket}"), UserId([9; 16]));
+            let bucket = BUCKET;
+            let incarnation = run.model.incarnation(BUCKET).saturating_sub((choice == 0).into());
+            let name = format!("bucket-{bucket}");
+            let owner = UserId([9; 16]);
             let command = match choice {
                 1 => HistoryCommand::DiscardDeleted { bucket, incarnation },
                 _ => HistoryCommand::Undelete { bucket, incarnation, name, owner },

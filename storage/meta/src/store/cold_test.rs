@@ -119,9 +119,11 @@ fn a_partly_cached_delete_is_prefetched_completely() {
 
 #[test]
 fn a_cancelled_query_reads_no_further_row_and_returns_no_partial_result() {
-    let (rig, cancelled) = (filled_rig(), AtomicBool::new(false));
+    let rig = filled_rig();
+    let cancelled = AtomicBool::new(false);
     flush(&rig);
-    let (view, mut rows) = (rig.store.view().with_cancellation(&cancelled), 0);
+    let view = rig.store.view().with_cancellation(&cancelled);
+    let mut rows = 0;
     let scan = view.scan(&view.keys.whole_family(MetaCf::Current), usize::MAX, |_, _| {
         rows += 1;
         cancelled.store(rows >= 3, Ordering::Relaxed);

@@ -105,7 +105,8 @@ impl GroupStore {
         entries: &[(u64, B)],
         marker: &[u8],
     ) -> Result<Vec<EntryResults>, MetaError> {
-        let (mut skipped, mut failed_position) = (Vec::new(), VersionId::default());
+        let mut skipped = Vec::new();
+        let mut failed_position = VersionId::default();
         loop {
             match self.apply_skipping(entries, marker, &skipped, &mut failed_position) {
                 Err(error) if error.is_damage() && !skipped.contains(&failed_position) => skipped.push(failed_position),
@@ -144,7 +145,8 @@ impl GroupStore {
             overlay.put(keys.group_state(), &state)?;
         }
         overlay.put(keys.applied_marker(), &AppliedMarker(bytes::Bytes::copy_from_slice(marker)))?;
-        let (batch, unsynced) = (overlay.into_batch()?, WriteOptions::default());
+        let batch = overlay.into_batch()?;
+        let unsynced = WriteOptions::default();
         if has_bucket_changes {
             self.write_bucket_changes(batch, &unsynced)?;
         } else {

@@ -17,7 +17,9 @@ fn a_reopened_store_has_the_same_state() {
     rig.run(create_bucket_command(BUCKET)).unwrap();
     rig.put_bytes("k", b"bytes");
     rig.put_chunks("large", &[5, 6]);
-    let (before, marker, log) = (dump_records(&rig.store), rig.store.applied_marker(), rig.log.clone());
+    let before = dump_records(&rig.store);
+    let marker = rig.store.applied_marker();
+    let log = rig.log.clone();
     drop(rig);
 
     let store = GroupStore::open(open_db(dir.path()), GroupId(1)).unwrap();

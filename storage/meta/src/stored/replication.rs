@@ -181,9 +181,12 @@ mod tests {
     #[test]
     fn the_database_keys_keep_their_bytes_and_decode() {
         let keys = KeyBuilder::new(GroupId(1), 2);
-        let (group, bucket, version) = ("0000000100000002", "0000000000000007", "000000000000012c00000002");
+        let group = "0000000100000002";
+        let bucket = "0000000000000007";
+        let version = "000000000000012c00000002";
         let queue = format!("{group}91{bucket}{version}01");
-        let (entry, age) = (keys.queue_entry(ID, 3, "k\0", VERSION).bytes, keys.queue_age(ID, (4, 5)).bytes);
+        let entry = keys.queue_entry(ID, 3, "k\0", VERSION).bytes;
+        let age = keys.queue_age(ID, (4, 5)).bytes;
         assert_eq!(hex::encode(keys.replication_state(ID.bucket).bytes), format!("{group}90{bucket}"));
         assert_eq!(hex::encode(&entry), format!("{queue}0100000000000000036b00ff0001{version}"));
         assert_eq!(hex::encode(&age), format!("{queue}0200000000000000040000000000000005"));

@@ -101,10 +101,12 @@ fn find_encoded_label(attributes: &[u8], target_label: VersionLabel) -> Option<&
         }
     }
     for _ in 0..fields.read_varint()? {
-        let (_name, _value) = (fields.read_bytes()?, fields.read_bytes()?);
+        let _name = fields.read_bytes()?;
+        let _value = fields.read_bytes()?;
     }
     for _ in 0..fields.read_varint()? {
-        let (label, value) = (fields.read_value::<VersionLabel>()?, fields.read_bytes()?);
+        let label = fields.read_value::<VersionLabel>()?;
+        let value = fields.read_bytes()?;
         if label == target_label {
             return Some(value);
         }
@@ -126,7 +128,8 @@ impl StoredValue for TrimmedVersion {
         let mut fields = PostcardReader(bytes);
         let version =
             VersionId { log_index: fields.read_varint()?, position: u32::try_from(fields.read_varint()?).ok()? };
-        let (modified_ms, size) = (fields.read_varint()?, fields.read_varint()?);
+        let modified_ms = fields.read_varint()?;
+        let size = fields.read_varint()?;
         let etag = ETag {
             md5: fields.read_array()?,
             parts: if fields.read_flag()? { Some(fields.read_value()?) } else { None },

@@ -54,7 +54,8 @@ proptest! {
         body in any_body(),
         attributes in any_attributes(),
     ) {
-        let (version, etag) = (VersionId { log_index, position }, ETag { md5, parts });
+        let version = VersionId { log_index, position };
+        let etag = ETag { md5, parts };
         let head = (version, modified_ms, size, etag, has_checksum.then(samples::checksum), UserId(owner), body);
         for (format, bytes) in [
             (1, postcard::to_stdvec(&(&head, samples::attributes_v1())).unwrap()),

@@ -189,7 +189,8 @@ mod tests {
             let mut world = ElectionSimulation::new(nodes, random.random_range(nodes / 2 + 1..=nodes));
             for _ in 0..random.random_range(0..80) {
                 let waiting: Vec<usize> = (0..nodes).filter(|node| !world.formed.contains(node)).collect();
-                let (node, other) = (*waiting.choose(random).unwrap(), *waiting.choose(random).unwrap());
+                let node = *waiting.choose(random).unwrap();
+                let other = *waiting.choose(random).unwrap();
                 match random.random_range(0..10) {
                     // The received ballots may be stale by the time the node acts.
                     0..6 => world.received[node].push(world.ballots[other]),
@@ -213,7 +214,8 @@ mod tests {
         let directory = directory.path().join("disk");
         let mut ballot = FormationBallot::load_or_create(&directory).unwrap();
         assert_eq!(FormationBallot::load_or_create(&directory).unwrap(), ballot);
-        let (low, lower) = (FormationBallot::new(1), FormationBallot::new(0));
+        let low = FormationBallot::new(1);
+        let lower = FormationBallot::new(0);
         ballot.own.node = 2;
         let BallotAction::Change(granting) = ballot.next_action(&[low], 2) else { panic!("it grants nobody") };
         assert_eq!(granting.granted, Some(low.own));

@@ -115,8 +115,10 @@ fn a_directory_of_a_newer_format_is_refused_untouched() {
 
 #[test]
 fn directories_of_two_clusters_are_refused_untouched() {
-    let (left, right) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (left, right) = (disk_paths(left.path(), 1), disk_paths(right.path(), 1));
+    let left = TempDir::new().unwrap();
+    let right = TempDir::new().unwrap();
+    let left = disk_paths(left.path(), 1);
+    let right = disk_paths(right.path(), 1);
     form_cluster(&left);
     form_cluster(&right);
     let both = [left[0].clone(), right[0].clone()];
@@ -190,7 +192,8 @@ fn a_disk_that_its_siblings_forgot_is_left_out_only_if_the_map_agrees() {
     let paths = disk_paths(dir.path(), 2);
     let ids = form_cluster(&paths);
     for (state, is_left_out) in [(DiskState::Removed, true), (DiskState::Active, false)] {
-        let (siblings, lives) = (ids[0].siblings[..1].to_vec(), Incarnation::extend_history(&ids[0].lives, 9));
+        let siblings = ids[0].siblings[..1].to_vec();
+        let lives = Incarnation::extend_history(&ids[0].lives, 9);
         DiskIdentity { formed: true, siblings, lives, ..ids[0].clone() }.write(&paths[0]).unwrap();
         let disks = vec![DiskEntry { id: ids[1].disk, node: ids[1].node, weight: 1, state }];
         SavedClusterState { map: ClusterMap { disks, ..ClusterMap::default() }, places: Vec::new() }
@@ -258,7 +261,8 @@ fn a_returning_disk_is_claimed_once_and_only_by_its_node() {
     let dir = TempDir::new().unwrap();
     let paths = disk_paths(dir.path(), 2);
     let ids = form_cluster(&paths);
-    let (cluster, node) = (ids[0].cluster, ids[0].node);
+    let cluster = ids[0].cluster;
+    let node = ids[0].node;
     assert!(rejoin_directory(&paths[1], cluster, node, &[ids[1].disk]).is_err());
     assert!(rejoin_directory(&paths[1], cairn_storage_base::types::ClusterId::random(), node, &[]).is_err());
     let reclaimed = rejoin_directory(&paths[1], cluster, node, &[ids[0].disk]).unwrap();

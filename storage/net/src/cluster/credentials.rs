@@ -62,7 +62,8 @@ impl ClusterCredentials {
         if let Some(shared) = SIMULATED.get().filter(|shared| shared.secret == *secret && operator_files.is_none()) {
             return Ok(shared.clone());
         }
-        let (secret, now) = (secret.clone(), now_ms());
+        let secret = secret.clone();
+        let now = now_ms();
         let Some(files) = operator_files else {
             let issue_error = |error| StartError::Settings(format!("failed to issue an internal certificate: {error}"));
             let authority = ClusterCa::new(&secret).map_err(issue_error)?;
@@ -138,9 +139,10 @@ async fn reload_certificates_loop(
 impl CertificateFiles {
     /// Loads the files into a TLS configuration. Also returns a hash of the certificates, for detecting changes.
     pub fn load(&self) -> Result<(ClusterTlsConfig, blake3::Hash), StartError> {
-        let (ca, own_certificate) = (read_pem(&self.ca)?, read_pem(&self.certificate)?);
-        let (authorities, chain) =
-            (parse_certificates(&self.ca, &ca)?, parse_certificates(&self.certificate, &own_certificate)?);
+        let ca = read_pem(&self.ca)?;
+        let own_certificate = read_pem(&self.certificate)?;
+        let authorities = parse_certificates(&self.ca, &ca)?;
+        let chain = parse_certificates(&self.certificate, &own_certificate)?;
         // The parser's error may quote the file.
         let key = PrivateKeyDer::from_pem_slice(&read_pem(&self.key)?);
         let key = key.map_err(|_| unusable_file_error(&self.key, "it contains no PEM private key"))?;

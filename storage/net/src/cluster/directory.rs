@@ -160,12 +160,15 @@ impl DirectoryInspection {
             if let Some((other, first)) = known.first()
                 && first.cluster != identity.cluster
             {
-                let (path, other) = (path.to_owned(), other.to_path_buf());
-                let (found, expected) = (identity.cluster, first.cluster);
+                let path = path.to_owned();
+                let other = other.to_path_buf();
+                let found = identity.cluster;
+                let expected = first.cluster;
                 return Err(StartError::OtherCluster { path, found, other, expected });
             }
             if let Some((other, _)) = known.iter().find(|(_, other)| other.disk == identity.disk) {
-                let (path, other) = (path.to_owned(), other.to_path_buf());
+                let path = path.to_owned();
+                let other = other.to_path_buf();
                 return Err(StartError::SameDisk { path, other, disk: identity.disk });
             }
             known.push((path, identity));
@@ -305,7 +308,8 @@ fn claim_existing(paths: &[PathBuf], inspection: &DirectoryInspection) -> Result
             }
             (DirectoryPlan::Open, DirectoryContents::Disk(previous)) => {
                 let lives = Incarnation::extend_history(&previous.lives, incarnation);
-                let (disk, founders) = (previous.disk, previous.founders.clone());
+                let disk = previous.disk;
+                let founders = previous.founders.clone();
                 let updated = DiskIdentity { disk, founders, lives, ..identity.clone() };
                 open_disk(path, previous, updated)?
             }
@@ -335,7 +339,8 @@ fn remap_shifted_disks(
     paths: &[PathBuf],
     inspection: &DirectoryInspection,
 ) -> Result<(), StartError> {
-    let (mut displaced, mut vacated) = (Vec::new(), Vec::new());
+    let mut displaced = Vec::new();
+    let mut vacated = Vec::new();
     for (path, contents) in paths.iter().zip(&inspection.0) {
         let place = resolve_path(path);
         let Some(last) = siblings.iter().rfind(|sibling| sibling.path == place) else { continue };

@@ -164,7 +164,8 @@ pub fn inspect_directory(path: &Path) -> Result<DirectoryContents, StartError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(DirectoryContents::Missing),
         Err(error) => return Ok(DirectoryContents::Unreadable(error.to_string())),
     };
-    let (mut has_other_entries, mut is_minio) = (false, false);
+    let mut has_other_entries = false;
+    let mut is_minio = false;
     for entry in entries {
         let name = match entry {
             Ok(entry) => entry.file_name(),

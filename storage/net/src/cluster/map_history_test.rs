@@ -54,7 +54,8 @@ fn wire_round_trip(update: &MapUpdate) -> MapUpdate {
 fn every_earlier_map_is_brought_up_to_date_after_any_changes() {
     let mut random = StdRng::seed_from_u64(1);
     let mut maps = vec![map(20, 256)];
-    let (mut history, mut deltas) = (MapHistory::new(maps[0].clone()), 0);
+    let mut history = MapHistory::new(maps[0].clone());
+    let mut deltas = 0;
     for _ in 0..80 {
         let number = random.random_range(0..1000);
         let newest = next_map(maps.last().unwrap(), |map| match random.random_range(0..12) {
@@ -92,7 +93,8 @@ fn a_changed_row_of_a_large_map_takes_few_bytes() {
     let new = next_map(&old, |map| row_mut(map, 5).slots[1].filling = true);
     let mut history = MapHistory::new(old.clone());
     history.push(new.clone());
-    let (whole, changes) = (digest_and_len(&*new).1, digest_and_len(&history.update_since(Some(old.epoch))).1);
+    let whole = digest_and_len(&*new).1;
+    let changes = digest_and_len(&history.update_since(Some(old.epoch))).1;
     eprintln!("whole map: {whole} bytes; one changed row: {changes} bytes");
     assert!(whole > 300_000 && changes < 200);
     assert!(differ_only_in_rows(&old, &new));

@@ -240,7 +240,8 @@ impl PlacementModel {
                 next.root = self.intern_map(map);
             }
             Step::Learn(number) => {
-                let (new, old) = (self.map(state.root), self.map(state.known_maps[number]));
+                let new = self.map(state.root);
+                let old = self.map(state.known_maps[number]);
                 let adopts = if self.uses_generations { new.supersedes(old) } else { new.epoch > old.epoch };
                 adopts.then_some(())?;
                 next.known_maps[number] = state.root;
@@ -253,7 +254,8 @@ impl PlacementModel {
                 next.copies = state.copies.with(to);
             }
             Step::Ask { by, home: assigned_disk } => {
-                let (own, other) = (self.map(state.known_maps[by]), self.map(state.known_maps[assigned_disk]));
+                let own = self.map(state.known_maps[by]);
+                let other = self.map(state.known_maps[assigned_disk]);
                 let holds = own.epoch == other.epoch
                     && state.copies.contains(assigned_disk)
                     && self.is_request_accepted(state, by, assigned_disk);
@@ -293,7 +295,8 @@ impl PlacementModel {
     }
 
     fn is_request_accepted(&self, state: &ModelState, from: usize, to: usize) -> bool {
-        let (own, other) = (self.map(state.known_maps[from]), self.map(state.known_maps[to]));
+        let own = self.map(state.known_maps[from]);
+        let other = self.map(state.known_maps[to]);
         let context = RpcContext { cluster: Some((own.cluster, own.generation.stamp())), ..RpcContext::default() };
         context.check_cluster(other.cluster, &other.generation).is_ok()
     }

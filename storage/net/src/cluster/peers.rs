@@ -200,7 +200,8 @@ pub struct PeerTable {
 impl PeerTable {
     pub fn new(own_node: NodeId, session: u64, disk_locations: Vec<DiskLocation>) -> Self {
         let disk_locations = disk_locations.into_iter().map(|location| (location.disk, location)).collect();
-        let (last_up_at, started_at) = (HashMap::new(), Instant::now());
+        let last_up_at = HashMap::new();
+        let started_at = Instant::now();
         Self {
             own_node,
             session,

@@ -44,7 +44,8 @@ fn a_disk_that_moved_is_found_where_it_started_last() {
 
 #[test]
 fn the_most_recently_elected_of_two_claimed_leaders_wins() {
-    let (mut peers, group) = (PeerTable::new(NodeId(1), 1, Vec::new()), GroupId(1));
+    let mut peers = PeerTable::new(NodeId(1), 1, Vec::new());
+    let group = GroupId(1);
     for (replica, term, believed) in [(2, 5, 2), (3, 6, 3), (2, 5, 3), (2, 7, 2), (3, 6, 2), (3, 7, 3), (2, 7, 3)] {
         let lead = LeaderClaim { group, term, replica: ReplicaId(replica), disk: disk(replica as u8) };
         peers.process_heartbeat(&FullHeartbeat { leads: vec![lead], ..heartbeat(10 - replica, 1, &[]) }, true).unwrap();
@@ -149,7 +150,8 @@ fn a_node_cannot_validate_its_own_stale_disk_through_its_location_list() {
     peers.process_heartbeat(&report, true).unwrap();
     let mut image = heartbeat(2, 2, &[]);
     image.node.address = "node2:1".to_owned();
-    let (address, life) = ("node2:1".to_owned(), Incarnation { incarnation: 4, instance: 104 });
+    let address = "node2:1".to_owned();
+    let life = Incarnation { incarnation: 4, instance: 104 };
     image.places = vec![DiskLocation { disk: disk(7), node: NodeId(2), address, life, synced: 10 }];
     peers.process_heartbeat(&image, true).unwrap();
     image.disks = heartbeat(2, 2, &[(7, 4)]).disks;

@@ -110,7 +110,8 @@ impl RecoveryRecord {
             if newest_map.generation == root_map.generation && newest_map.supersedes(root_map) {
                 map.clone_from(newest_map);
             }
-            let (last, first) = (map.epoch, Epoch(map.epoch.0.saturating_add(EPOCH_GAP)));
+            let last = map.epoch;
+            let first = Epoch(map.epoch.0.saturating_add(EPOCH_GAP));
             map.generation = map.generation.with_recovery(RecoveryEvent { id, last, first });
             map.epoch = first;
             // A lost map may have moved pieces, so no confirmation of a placement from before the recovery may hold.

@@ -276,7 +276,8 @@ impl PeerTable {
     fn build_delta_heartbeat(&mut self, own_state: &FullHeartbeat, to: Option<NodeId>) -> DeltaHeartbeat {
         let summary = NodeSummary::from_heartbeat(own_state, self.relaying.own_summary.as_ref());
         self.relaying.own_summary = Some(summary.clone());
-        let (link, version) = (to.and_then(|node| self.relaying.links.get(&node)), summary.version());
+        let link = to.and_then(|node| self.relaying.links.get(&node));
+        let version = summary.version();
         let rejected = link.into_iter().flat_map(|link| &link.stale_disks);
         DeltaHeartbeat {
             cluster: own_state.cluster,
@@ -304,7 +305,8 @@ impl PeerTable {
         beat: &DeltaHeartbeat,
         is_response: bool,
     ) -> Result<HeartbeatChanges, HeartbeatConflict> {
-        let (node, mut changes) = (beat.node.id, HeartbeatChanges::default());
+        let node = beat.node.id;
+        let mut changes = HeartbeatChanges::default();
         self.check_sender(&beat.node, beat.version.session)?;
         if node == self.own_node {
             return Ok(changes);
@@ -412,7 +414,8 @@ impl PeerTable {
 
     /// Adopts a relayed summary if it is news. It has the disks' histories, so it is checked like the node's own word.
     fn apply_feed_entry(&mut self, entry: &RelayFeedEntry, changes: &mut HeartbeatChanges) {
-        let (node, version) = (entry.summary.node(), entry.summary.version());
+        let node = entry.summary.node();
+        let version = entry.summary.version();
         let known = self.relaying.links.get(&node).and_then(|link| Some(link.summary.as_ref()?.version()));
         let is_other_process = known.is_some_and(|known| known.session != version.session);
         let is_newer =

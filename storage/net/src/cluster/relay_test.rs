@@ -43,7 +43,8 @@ fn heartbeat(node: usize) -> FullHeartbeat {
 }
 
 fn disk_locations(hello: &FullHeartbeat) -> Vec<DiskLocation> {
-    let (node, address) = (hello.node.id, &hello.node.address);
+    let node = hello.node.id;
+    let address = &hello.node.address;
     let place = |report: &DiskHeartbeatState| {
         let life = *report.lives.last().unwrap();
         DiskLocation { disk: report.id, node, address: address.clone(), life, synced: report.synced }
@@ -82,7 +83,9 @@ impl RelayTestCluster {
             ..ClusterMap::default()
         };
         let peers = heartbeats.iter().map(|hello| PeerTable::new(hello.node.id, hello.session, Vec::new())).collect();
-        let (up, bytes, random) = (vec![HashSet::new(); nodes], vec![0; nodes], StdRng::seed_from_u64(1));
+        let up = vec![HashSet::new(); nodes];
+        let bytes = vec![0; nodes];
+        let random = StdRng::seed_from_u64(1);
         let mut cluster =
             Self { map, heartbeats, peers, up, dead: HashSet::new(), firewalled: HashSet::new(), bytes, random };
         cluster.run_for_seconds(6).await;
@@ -185,7 +188,8 @@ async fn measure_traffic(nodes: usize) -> (usize, usize) {
     let mut cluster = RelayTestCluster::start(nodes).await;
     cluster.bytes.fill(0);
     cluster.run_for_seconds(3).await;
-    let (ordinary, relay) = (cluster.bytes[3..].iter().sum::<usize>() / (nodes - 3) / 3, cluster.bytes[0] / 3);
+    let ordinary = cluster.bytes[3..].iter().sum::<usize>() / (nodes - 3) / 3;
+    let relay = cluster.bytes[0] / 3;
     eprintln!("{nodes} nodes: {ordinary} B/s, relay {relay} B/s; full mesh: {} B/s", full_mesh_traffic(nodes));
     (ordinary, relay)
 }
@@ -199,7 +203,8 @@ fn full_mesh_traffic(nodes: usize) -> usize {
 #[tokio::test(start_paused = true)]
 async fn in_full_the_traffic_of_a_node_does_not_grow_with_the_cluster() {
     let nodes = std::env::var("CAIRN_HEARTBEAT_NODES").map_or(100, |text| text.parse().unwrap());
-    let (small, large) = (measure_traffic(17).await, measure_traffic(nodes).await);
+    let small = measure_traffic(17).await;
+    let large = measure_traffic(nodes).await;
     eprintln!("16 nodes: {} B/s", full_mesh_traffic(16));
     assert!(large.0 < small.0 * 3 / 2 && large.0 < full_mesh_traffic(16) / 10, "{small:?} {large:?}");
     assert!(large.1 / nodes <= small.1 / 17, "a relay's traffic is linear: {small:?} {large:?}");

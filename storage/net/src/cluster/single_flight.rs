@@ -58,7 +58,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_a_run_but_never_one_that_began_before_them() {
-        let (flight, starts) = (SingleFlight::new(SECOND / 10), parking_lot::Mutex::new(Vec::new()));
+        let flight = SingleFlight::new(SECOND / 10);
+        let starts = parking_lot::Mutex::new(Vec::new());
         let operation = async || {
             starts.lock().push(Instant::now());
             tokio::time::sleep(SECOND / 100).await;

@@ -70,7 +70,8 @@ async fn send_batch<Q, A, F: Future<Output = Vec<A>>>(
 ) {
     let slot = tokio::time::timeout(MAX_BATCH_DELAY, slots.acquire_owned()).await;
     batch.close();
-    let (mut queries, mut replies) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+    let mut queries = Vec::with_capacity(batch.len());
+    let mut replies = Vec::with_capacity(batch.len());
     while let Some((query, reply)) = batch.recv().await {
         if !reply.is_closed() {
             queries.push(query);
@@ -147,7 +148,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_queries_form_bounded_batches_that_do_not_wait_out_a_long_round_trip() {
-        let (echo, started) = (EchoBatcher::new(), Instant::now());
+        let echo = EchoBatcher::new();
+        let started = Instant::now();
         join_all((0..7).map(|query| echo.submit(query))).await;
         assert_eq!(echo.sent_batches(), [vec![0], vec![1], vec![2, 3, 4], vec![5, 6]]);
         assert!(started.elapsed() < ROUND_TRIP + 5 * MAX_BATCH_DELAY);
@@ -155,7 +157,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_goes_as_soon_as_a_slot_is_free() {
-        let (batcher, started) = (QueryBatcher::<u32, u32>::new(3), Instant::now());
+        let batcher = QueryBatcher::<u32, u32>::new(3);
+        let started = Instant::now();
         let send = |queries: Vec<u32>| tokio::spawn(std::future::ready(queries)).map(Result::unwrap);
         assert_eq!(join_all((0..4).map(|query| batcher.submit(query, send))).await, [0, 1, 2, 3].map(Some));
         assert_eq!(started.elapsed(), Duration::ZERO);

@@ -114,13 +114,15 @@ impl BulkPool {
         origin: &Arc<NodeConnection>,
     ) -> Option<(BulkConnection, OwnedSemaphorePermit)> {
         let acquire = |semaphore: &Arc<Semaphore>| semaphore.clone().try_acquire_owned().ok();
-        let (peer, disk_slot) = (origin.http2_peer()?.address, acquire(&self.disk_slots)?);
+        let peer = origin.http2_peer()?.address;
+        let disk_slot = acquire(&self.disk_slots)?;
         if let Some(connection) = self.node.take_idle(peer) {
             return Some((connection, disk_slot));
         }
         let opening = acquire(&self.opening)?;
         let slots = [acquire(&self.node.node_slots)?, acquire(&self.node.process_slots)?];
-        let (pool, origin) = (self.clone(), Arc::downgrade(origin));
+        let pool = self.clone();
+        let origin = Arc::downgrade(origin);
         tokio::spawn(async move {
             let opened = timeout(CONNECT_TIMEOUT, BulkConnection::open(&pool.connector, peer, origin, slots)).await;
             match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {

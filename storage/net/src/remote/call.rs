@@ -135,7 +135,8 @@ impl RpcClient {
         send_result: Result<RpcResponse, RpcError>,
     ) -> Result<RpcResponse, RpcError> {
         let response = send_result.inspect_err(|_| self.avoid_node(address))?;
-        let (status, headers) = (response.response.status(), response.response.headers());
+        let status = response.response.status();
+        let headers = response.response.headers();
         if status == StatusCode::OK {
             return Ok(response);
         }
@@ -199,7 +200,8 @@ impl RpcClient {
         body: RpcBody,
         deadline: Instant,
     ) -> Result<RpcResponse, RpcError> {
-        let (lane, context) = (choose_lane(target, &body, to), self.request_context(from, to));
+        let lane = choose_lane(target, &body, to);
+        let context = self.request_context(from, to);
         let (small_body, buffers) = match body {
             RpcBody::Empty => (Some(Bytes::new()), Vec::new()),
             RpcBody::Small(bytes) => (Some(bytes.into()), Vec::new()),

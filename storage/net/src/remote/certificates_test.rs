@@ -27,8 +27,8 @@ fn new_ca(name: &str) -> Ca {
 
 /// Writes a certificate from the first of the authorities, all of which are trusted.
 fn issue_certificate(dir: &TempDir, authorities: &[&Ca], change: fn(&mut CertificateParams)) -> CertificateFiles {
-    let (mut params, key) =
-        (CertificateParams::new([MEMBER_DNS_NAME.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::new([MEMBER_DNS_NAME.to_owned()]).unwrap();
+    let key = KeyPair::generate().unwrap();
     change(&mut params);
     let write = |name: &str, pem: String| {
         fs::write(dir.path().join(name), pem).unwrap();
@@ -66,7 +66,9 @@ fn assert_refused(response: Result<FormationBallot, RpcError>, reason: &str) {
 
 #[tokio::test]
 async fn operator_certificates_require_both_a_certificate_and_the_secret() {
-    let (secret, trusted_ca, foreign_ca) = (ClusterSecret::random(), new_ca("ours"), new_ca("theirs"));
+    let secret = ClusterSecret::random();
+    let trusted_ca = new_ca("ours");
+    let foreign_ca = new_ca("theirs");
     let server = serve(credentials_with_certificates(&secret, &[&trusted_ca])).await;
     let secret_alone = ClusterCredentials::new(&secret, None).unwrap();
     for protocol in ENCRYPTED {
@@ -97,12 +99,15 @@ async fn operator_certificates_require_both_a_certificate_and_the_secret() {
 
 #[tokio::test]
 async fn new_certificate_files_are_loaded_without_closing_connections() {
-    let (secret, old, new, dir) = (ClusterSecret::random(), new_ca("old"), new_ca("new"), TempDir::new().unwrap());
+    let secret = ClusterSecret::random();
+    let old = new_ca("old");
+    let new = new_ca("new");
+    let dir = TempDir::new().unwrap();
     let server =
         serve(ClusterCredentials::new(&secret, Some(&issue_certificate(&dir, &[&old], |_| {}))).unwrap()).await;
     // The files of these two are deleted immediately.
-    let (old_credentials, new_credentials) =
-        (credentials_with_certificates(&secret, &[&old, &new]), credentials_with_certificates(&secret, &[&new]));
+    let old_credentials = credentials_with_certificates(&secret, &[&old, &new]);
+    let new_credentials = credentials_with_certificates(&secret, &[&new]);
     let connected = RpcClient::new(old_credentials.clone(), "test", RpcProtocol::Http2);
     connected.fetch_ballot(&server.address.to_string()).await.unwrap();
     for (ca, welcome, refused) in
@@ -119,7 +124,8 @@ async fn new_certificate_files_are_loaded_without_closing_connections() {
 
 #[test]
 fn unusable_certificate_files_are_rejected_with_their_path() {
-    let (trusted_ca, dir) = (new_ca("ours"), TempDir::new().unwrap());
+    let trusted_ca = new_ca("ours");
+    let dir = TempDir::new().unwrap();
     let refusal = |files: CertificateFiles| files.load().err().unwrap().to_string();
     assert!(
         refusal(issue_certificate(&dir, &[&trusted_ca], |own| own.subject_alt_names.clear())).contains(MEMBER_DNS_NAME)
@@ -147,7 +153,8 @@ async fn a_certificate_follows_its_clock_and_clock_skew_is_distinguished_from_a_
     let secret = ClusterSecret::random();
     let [node, member, outsider] =
         [&secret, &secret, &ClusterSecret::random()].map(|of| ClusterCredentials::new(of, None).unwrap());
-    let (server, now) = (serve(node.clone()).await, now_ms());
+    let server = serve(node.clone()).await;
+    let now = now_ms();
     assert!(Arc::ptr_eq(&node.tls_config_at(now), &node.tls_config_at(now + 60_000)));
     assert!(
         !Arc::ptr_eq(&node.tls_config_at(now), &node.tls_config_at(now + HOUR_MS / 2)),

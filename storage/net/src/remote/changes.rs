@@ -82,7 +82,8 @@ impl RpcClient {
     }
 
     async fn fetch_view_changes(&self, address: &str, freshness: MapFreshness) -> Result<RoutingView, RpcError> {
-        let (known_map, cached) = (self.view.read().map.clone(), self.routes.lock().clone());
+        let known_map = self.view.read().map.clone();
+        let cached = self.routes.lock().clone();
         let map = MapRequest { known: Some(known_map.epoch), freshness };
         let request = ViewRequest { map, routes: cached.as_ref().map(|cached| cached.0) };
         let update: ViewUpdate = self.post_message(address, path::VIEW_CHANGES, &request, VIEW_TIMEOUT).await?;

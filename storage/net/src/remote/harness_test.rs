@@ -56,7 +56,8 @@ pub(super) async fn start_proxy(node: SocketAddr, cut: Arc<Notify>) -> SocketAdd
         }
     };
     tokio::spawn(async move {
-        let (mut packet, mut caller) = ([0; 2048], node);
+        let mut packet = [0; 2048];
+        let mut caller = node;
         loop {
             tokio::select! {
                 biased;

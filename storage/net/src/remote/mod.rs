@@ -326,7 +326,8 @@ impl RpcClient {
 
     /// Fetches the cluster map from the first node that provides it.
     async fn refresh_view(&self, freshness: MapFreshness) -> Result<(), RpcError> {
-        let (mut failure, mut auth_failure) = (None, None);
+        let mut failure = None;
+        let mut auth_failure = None;
         for address in self.node_addresses() {
             let view = self.fetch_current_view(&address, freshness).await;
             if view.as_ref().is_ok_and(|view| !has_root_majority(view, None)) {

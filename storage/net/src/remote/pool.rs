@@ -103,7 +103,8 @@ impl RpcConnectionPool {
     }
 
     async fn lease_exclusive(&self, address: String) -> Result<ConnectionLease, RpcError> {
-        let (connector, state) = (self.connector.clone(), self.state.clone());
+        let connector = self.connector.clone();
+        let state = self.state.clone();
         let idle = state.lock().take_idle(&address);
         if let Some(connection) = idle {
             return Ok(ConnectionLease { connection, kind: LeaseKind::Exclusive { state, address } });
@@ -127,7 +128,8 @@ impl RpcConnectionPool {
             let node = dedicated
                 .entry(address.to_owned())
                 .or_insert_with(|| NodeBulkConnections::new(self.bulk_slots.clone()));
-            let (connector, address) = (self.connector.clone(), address.to_owned());
+            let connector = self.connector.clone();
+            let address = address.to_owned();
             let connection = async move { connector.open(&address).await }.boxed().shared();
             tokio::spawn(connection.clone());
             let bulk = BulkPool::new(self.connector.clone(), node.clone());

@@ -114,7 +114,8 @@ impl SeedResponses {
     /// Logs the seeds that belong to another cluster than `chosen`.
     pub fn log_foreign_seeds(&self, chosen: &SeedNode) {
         for seed in self.foreign_seeds(chosen) {
-            let (address, cluster) = (&seed.address, seed.view.map.cluster);
+            let address = &seed.address;
+            let cluster = seed.view.map.cluster;
             tracing::warn!(address, %cluster, "ignoring a --join address that belongs to another cluster");
         }
     }

@@ -11,7 +11,8 @@ fn seed(cluster: u8, nodes: &[u8], up: &[u8], formation: FormationStatus) -> See
     let mut map = ClusterMap { cluster: ClusterId([cluster; 16]), epoch: Epoch(1), ..ClusterMap::default() };
     let mut voters = Vec::new();
     for &number in nodes {
-        let (node, id) = (NodeId(number.into()), DiskId([number; 16]));
+        let node = NodeId(number.into());
+        let id = DiskId([number; 16]);
         map.nodes.push(NodeEntry { id: node, address: format!("n{number}"), rack: String::new() });
         map.disks.push(DiskEntry { id, node, weight: 1, state: DiskState::Active });
         voters.push((ReplicaId(number.into()), id));

@@ -30,7 +30,8 @@ type Caller = harness::TestCaller<Arc<ServerObservations>>;
 /// A server that reads nothing of `/stall` and `/refuse`, and echoes elsewhere.
 async fn start_server(protocol: RpcProtocol) -> (RpcServer, Caller) {
     let observed = Arc::new(ServerObservations::default());
-    let (opened, stalling) = (observed.clone(), observed.clone());
+    let opened = observed.clone();
+    let stalling = observed.clone();
     let challenge = move || async move {
         opened.connections.fetch_add(1, SeqCst);
         [0u8; 16]

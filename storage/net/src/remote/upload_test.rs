@@ -34,7 +34,9 @@ fn noise(len: usize) -> Bytes {
 
 async fn start_server(protocol: RpcProtocol) -> (RpcServer, Caller) {
     let observed = Arc::new(UploadObservations::default());
-    let (opened, stalling, counting) = (observed.clone(), observed.clone(), observed.clone());
+    let opened = observed.clone();
+    let stalling = observed.clone();
+    let counting = observed.clone();
     let challenge = move |version: Version| async move {
         opened.connections.fetch_add(1, SeqCst);
         let is_rejected = version == Version::HTTP_11 && opened.rejects_http1.load(SeqCst);
@@ -94,7 +96,8 @@ impl Caller {
 
     /// Starts an upload that stalls, and waits until the server has it.
     async fn start_stalled_upload(&self, tasks: &mut JoinSet<Result<Vec<u8>, RpcError>>) {
-        let (own, before) = (self.clone(), Arc::strong_count(&self.observed.stalled));
+        let own = self.clone();
+        let before = Arc::strong_count(&self.observed.stalled);
         tasks.spawn(async move { own.upload("/stall", bulk::MIN_DEDICATED_UPLOAD_LEN).await });
         wait_until("the request stalls", async || Arc::strong_count(&self.observed.stalled) > before).await;
     }

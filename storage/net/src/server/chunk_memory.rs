@@ -115,7 +115,8 @@ impl PeerChunkBudget {
     /// Reserves `len` bytes until the result is dropped, or returns `None` after a timeout. `disk` must be one of this
     /// node's, because its entry is never removed.
     pub async fn reserve(&self, disk: DiskId, len: usize) -> Option<PeerChunkReservation> {
-        let (units, size) = (u32::try_from(len.div_ceil(BYTES_PER_PERMIT)).ok()?, SizeClass::for_len(len as u64));
+        let units = u32::try_from(len.div_ceil(BYTES_PER_PERMIT)).ok()?;
+        let size = SizeClass::for_len(len as u64);
         let background = match IoPriority::current() {
             Some(_) => {
                 let half = (self.units_per_disk / 2).max(MAX_RESERVATION_BYTES / BYTES_PER_PERMIT);
@@ -187,7 +188,9 @@ mod tests {
     async fn a_hung_disk_leaves_memory_for_the_largest_chunk_of_another() {
         let largest = ChunkAssembler::max_memory_for(MAX_CHUNK_LEN);
         for (bytes, len) in [(18 << 20, largest), (18 << 20, 100_000), (256 << 20, 1 << 20)] {
-            let (budget, hung, mut held) = (PeerChunkBudget::new(bytes), DiskId::random(), Vec::new());
+            let budget = PeerChunkBudget::new(bytes);
+            let hung = DiskId::random();
+            let mut held = Vec::new();
             while let Some(reservation) = budget.reserve(hung, len).await {
                 held.push(reservation);
             }

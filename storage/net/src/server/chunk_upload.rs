@@ -86,7 +86,8 @@ async fn collect_body(
     len: usize,
 ) -> Result<(Vec<Bytes>, UploadReservation), RpcRejection> {
     let mut buffers = ChunkAssembler::new(len, chunk_page_offset(len));
-    let (mut check, received) = (PieceVerifier::new(&chunk, len), AtomicUsize::new(0));
+    let mut check = PieceVerifier::new(&chunk, len);
+    let received = AtomicUsize::new(0);
     let mut charge = UploadReservation::Reserved(reservation);
     let mut delays_others = pin!(budget.wait_until_slow_and_contended(|| received.load(Relaxed)));
     loop {

@@ -31,12 +31,15 @@ pub(super) async fn put_chunk(
     Path((disk, chunk)): Path<(String, String)>,
     request: Request,
 ) -> Result<StatusCode, RpcRejection> {
-    let (id, disk, chunk) = (parse_disk_id(&disk)?, find_local_disk(&state, &disk)?, parse_chunk_id(&chunk)?);
+    let id = parse_disk_id(&disk)?;
+    let disk = find_local_disk(&state, &disk)?;
+    let chunk = parse_chunk_id(&chunk)?;
     let len = request.headers().get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let len = len
         .filter(|len| (1..=MAX_CHUNK_LEN).contains(len))
         .ok_or_else(|| RpcRejection::malformed("the chunk length must be between 1 byte and 8 MiB"))?;
-    let (sender, body) = (admission::peer_address(&request), request.into_body());
+    let sender = admission::peer_address(&request);
+    let body = request.into_body();
     let (mut data, memory) = chunk_upload::receive_chunk(&state.chunk_budget, sender, (id, chunk), body, len).await?;
     let _memory = memory.attach_to(&mut data);
     with_disk_timeout(disk.put(chunk, data)).await?;
@@ -55,7 +58,9 @@ pub(super) async fn get_chunk_range(
     Path((disk, chunk)): Path<(String, String)>,
     Query(ByteRangeQuery { start, end }): Query<ByteRangeQuery>,
 ) -> RpcResult {
-    let (id, disk, chunk) = (parse_disk_id(&disk)?, find_local_disk(&state, &disk)?, parse_chunk_id(&chunk)?);
+    let id = parse_disk_id(&disk)?;
+    let disk = find_local_disk(&state, &disk)?;
+    let chunk = parse_chunk_id(&chunk)?;
     let range: Range<u32> = start..end;
     if range.len() > MAX_CHUNK_LEN {
         return Err(RpcRejection::malformed("the range exceeds the maximum chunk length of 8 MiB"));
@@ -65,12 +70,14 @@ pub(super) async fn get_chunk_range(
 }
 
 pub(super) async fn touch_chunks(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {
-    let (disk, ids) = (find_local_disk(&state, &disk)?, decode_chunk_ids(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let ids = decode_chunk_ids(&body)?;
     encode_response(&with_disk_timeout(disk.touch(ids)).await?)
 }
 
 pub(super) async fn stat_chunks(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {
-    let (disk, ids) = (find_local_disk(&state, &disk)?, decode_chunk_ids(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let ids = decode_chunk_ids(&body)?;
     encode_response(&with_disk_timeout(disk.stat(ids)).await?)
 }
 
@@ -79,7 +86,8 @@ pub(super) async fn get_damaged_copies(
     Path(disk): Path<String>,
     body: Bytes,
 ) -> RpcResult {
-    let (disk, ids) = (find_local_disk(&state, &disk)?, decode_chunk_ids(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let ids = decode_chunk_ids(&body)?;
     encode_response(&with_disk_timeout(disk.damaged(ids)).await?)
 }
 
@@ -94,12 +102,14 @@ pub(super) async fn get_chunk_bytes(State(state): StateExtractor, Path(disk): Pa
 }
 
 pub(super) async fn check_metadata(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {
-    let (disk, start) = (find_local_disk(&state, &disk)?, decode_request(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let start = decode_request(&body)?;
     encode_response(&with_disk_timeout(disk.check_metadata(start)).await?)
 }
 
 pub(super) async fn list_chunks(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {
-    let (disk, (after, limit)) = (find_local_disk(&state, &disk)?, decode_request::<(_, u32)>(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let (after, limit) = decode_request::<(_, u32)>(&body)?;
     if limit as usize > message::MAX_CHUNK_IDS {
         return Err(RpcRejection::malformed(format!(
             "too many chunks in one request (limit {})",
@@ -110,17 +120,20 @@ pub(super) async fn list_chunks(State(state): StateExtractor, Path(disk): Path<S
 }
 
 pub(super) async fn scrub_disk(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {
-    let (disk, start) = (find_local_disk(&state, &disk)?, decode_request(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let start = decode_request(&body)?;
     encode_response(&with_disk_timeout(disk.scrub(start)).await?)
 }
 
 pub(super) async fn scan_disk(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {
-    let (disk, start) = (find_local_disk(&state, &disk)?, decode_request(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let start = decode_request(&body)?;
     encode_response(&with_disk_timeout(disk.walk(start)).await?)
 }
 
 pub(super) async fn early_sweep(State(state): StateExtractor, Path(disk): Path<String>, body: Bytes) -> RpcResult {
-    let (disk, start) = (find_local_disk(&state, &disk)?, decode_request(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let start = decode_request(&body)?;
     encode_response(&with_disk_timeout(disk.early_sweep(start)).await?)
 }
 
@@ -129,7 +142,8 @@ pub(super) async fn verify_chunk(
     Path(disk): Path<String>,
     body: Bytes,
 ) -> Result<StatusCode, RpcRejection> {
-    let (disk, id) = (find_local_disk(&state, &disk)?, decode_request(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let id = decode_request(&body)?;
     with_disk_timeout(disk.verify(id)).await?;
     Ok(StatusCode::OK)
 }
@@ -139,7 +153,8 @@ pub(super) async fn hold_chunk(
     Path(disk): Path<String>,
     body: Bytes,
 ) -> Result<StatusCode, RpcRejection> {
-    let (disk, (epoch, id)) = (find_local_disk(&state, &disk)?, decode_request(&body)?);
+    let disk = find_local_disk(&state, &disk)?;
+    let (epoch, id) = decode_request(&body)?;
     with_disk_timeout(disk.hold(id, epoch)).await?;
     Ok(StatusCode::OK)
 }

@@ -22,13 +22,15 @@ type RpcResult = Result<Response, RpcRejection>;
 
 pub(super) async fn run_command(State(state): StateExtractor, Path(group): Path<u32>, body: Bytes) -> RpcResult {
     let envelope: CommandEnvelope = decode_request(&body)?;
-    let (meta, group) = (state.backend.meta(), GroupId(group));
+    let meta = state.backend.meta();
+    let group = GroupId(group);
     Ok(with_leader_hint(encode_response(&meta.command(group, envelope).await?)?, meta.leader(group)))
 }
 
 pub(super) async fn run_query(State(state): StateExtractor, Path(group): Path<u32>, body: Bytes) -> RpcResult {
     let query: Query = decode_request(&body)?;
-    let (meta, group) = (state.backend.meta(), GroupId(group));
+    let meta = state.backend.meta();
+    let group = GroupId(group);
     Ok(with_leader_hint(encode_response(&meta.query(group, query).await?)?, meta.leader(group)))
 }
 
@@ -43,7 +45,8 @@ pub(super) async fn run_lookups(State(state): StateExtractor, Path(group): Path<
     if !(1..=MAX_LOOKUPS).contains(&count) {
         return Err(RpcRejection::malformed(format!("the batch has {count} queries; 1 to {MAX_LOOKUPS} are allowed")));
     }
-    let (meta, group) = (state.backend.meta(), GroupId(group));
+    let meta = state.backend.meta();
+    let group = GroupId(group);
     let extra_slots = state.group_lane.try_acquire_extra(count - 1);
     let admitted =
         join_all(queries.into_iter().take(1 + extra_slots.len()).map(|query| meta.query(group, query.into())));

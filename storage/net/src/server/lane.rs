@@ -75,7 +75,9 @@ impl RpcLaneBudget {
         let invalid =
             || RpcRejection::new(StatusCode::PAYLOAD_TOO_LARGE, "refused", "the request body is too long or truncated");
         let mut claim = self.memory.open_reservation((), max_len);
-        let (mut body, mut frames, mut len) = (body.into_data_stream(), Vec::new(), 0);
+        let mut body = body.into_data_stream();
+        let mut frames = Vec::new();
+        let mut len = 0;
         while let Some(frame) = body.try_next().await.map_err(|_| invalid())? {
             len += frame.len();
             if len > max_len {

@@ -42,7 +42,8 @@ fn log_response<B>(response: &Response<B>, latency: Duration, span: &Span) {
     if span.is_none() {
         return;
     }
-    let (status, duration_us) = (response.status().as_u16(), u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
+    let status = response.status().as_u16();
+    let duration_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
     let error = || response.headers().get(message::ERROR_HEADER)?.to_str().ok();
     if (latency >= SLOW_REQUEST_THRESHOLD || response.status().is_server_error()) && try_claim_warning() {
         tracing::warn!(status, error = error(), duration_us, "an internal request was slow or failed");

@@ -276,7 +276,8 @@ async fn serve_connection(
         Either::Left(_) => (plaintext_router, false),
         Either::Right(tls) => (state.router, tls.get_ref().1.alpn_protocol() == Some(RpcProtocol::Http2.alpn())),
     };
-    let (stream, service) = (TokioIo::new(stream), TowerToHyperService::new(Extension(connection_peer).layer(router)));
+    let stream = TokioIo::new(stream);
+    let service = TowerToHyperService::new(Extension(connection_peer).layer(router));
     if is_http2 {
         // A request that waits for memory buffers this much of its body.
         let stream_window = memory::scale_to_budget(protocol::STREAM_WINDOW as usize, protocol::FRAME_LEN as usize);

@@ -234,7 +234,8 @@ pub fn waiting_router(ballot: Arc<Mutex<FormationBallot>>, secret: &ClusterSecre
     let verifier = Arc::new(RpcVerifier::new(secret));
     let challenge = verifier.challenge();
     let serve_ballot = move |request: axum::extract::Request| {
-        let (verifier, ballot) = (verifier.clone(), ballot.clone());
+        let verifier = verifier.clone();
+        let ballot = ballot.clone();
         async move {
             admission::authenticate_with(&verifier, &request).map_err(admission::auth_error_response)?;
             let ballot = *ballot.lock();

@@ -18,7 +18,8 @@ pub(super) async fn run_range_operation(
     Path((disk, operation)): Path<(String, String)>,
     body: Bytes,
 ) -> Result<Response, RpcRejection> {
-    let (id, disk) = (parse_disk_id(&disk)?, find_local_disk(&state, &disk)?);
+    let id = parse_disk_id(&disk)?;
+    let disk = find_local_disk(&state, &disk)?;
     let disk = disk.ranges()?;
     match operation.as_str() {
         "list" => {

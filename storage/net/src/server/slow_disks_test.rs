@@ -23,7 +23,8 @@ async fn reserve_all(budget: &PeerChunkBudget, disk: DiskId) -> Vec<PeerChunkRes
 
 #[tokio::test(start_paused = true)]
 async fn five_hung_disks_of_twenty_leave_another_its_whole_share_of_memory() {
-    let (budget, mut reservations) = (PeerChunkBudget::new(POOL_BYTES).with_disk_count(20), Vec::new());
+    let budget = PeerChunkBudget::new(POOL_BYTES).with_disk_count(20);
+    let mut reservations = Vec::new();
     for _ in 0..6 {
         reservations.push(reserve_all(&budget, DiskId::random()).await);
     }
@@ -32,14 +33,16 @@ async fn five_hung_disks_of_twenty_leave_another_its_whole_share_of_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn background_work_leaves_half_of_a_disks_memory_to_clients() {
-    let (budget, disk) = (PeerChunkBudget::new(POOL_BYTES).with_disk_count(20), DiskId::random());
+    let budget = PeerChunkBudget::new(POOL_BYTES).with_disk_count(20);
+    let disk = DiskId::random();
     let background = IoPriority::Repair.scope(reserve_all(&budget, disk)).await;
     assert_eq!((background.len(), reserve_all(&budget, disk).await.len()), (9, 10));
 }
 
 #[tokio::test]
 async fn a_disk_that_fills_a_lane_leaves_slots_for_the_others() {
-    let (lane, spare) = (RpcLaneBudget::new(100, 1024), SpareDiskSlots::new());
+    let lane = RpcLaneBudget::new(100, 1024);
+    let spare = SpareDiskSlots::new();
     let fill = |target: String| -> Vec<_> {
         let enter = || lane.receive_body(Body::empty(), 0, || spare.try_take(&target)).now_or_never()?.ok();
         std::iter::from_fn(enter).collect()
@@ -50,7 +53,8 @@ async fn a_disk_that_fills_a_lane_leaves_slots_for_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_upload_stays_charged_until_it_is_written_or_its_disk_counts_as_hung() {
-    let (budget, moment) = (PeerChunkBudget::new(POOL_BYTES), Duration::from_millis(1));
+    let budget = PeerChunkBudget::new(POOL_BYTES);
+    let moment = Duration::from_millis(1);
     let mut queue = Vec::new();
     for _ in 0..2 {
         let mut data = vec![Bytes::from(vec![0; 1 << 20])];

@@ -55,7 +55,8 @@ impl DiskService for OneChunkDisk {
 
 fn stored_chunk(max_reads: usize) -> (StoredChunk, Arc<OneChunkDisk>) {
     let data = Bytes::from(b"0123456".repeat(MAX_CHUNK_LEN / 7 + 1)).slice(..MAX_CHUNK_LEN);
-    let (id, budget) = (ChunkId::from_content(GroupId(1), &data), Arc::new(PeerChunkBudget::new(POOL_BYTES)));
+    let id = ChunkId::from_content(GroupId(1), &data);
+    let budget = Arc::new(PeerChunkBudget::new(POOL_BYTES));
     let disk = Arc::new(OneChunkDisk { data, reads: AtomicUsize::new(0), max_reads });
     (StoredChunk { budget, disk: disk.clone(), disk_id: DiskId::random(), id }, disk)
 }
@@ -96,7 +97,8 @@ async fn slow_senders_of_more_chunks_than_fit_in_memory_are_overtaken_and_all_fi
 
 #[tokio::test(start_paused = true)]
 async fn stalled_receivers_stay_within_the_pool_block_nobody_and_can_resume() {
-    let ((chunk, disk), mut stalled) = (stored_chunk(usize::MAX), Vec::new());
+    let (chunk, disk) = stored_chunk(usize::MAX);
+    let mut stalled = Vec::new();
     for _ in 0..5 {
         let mut body = chunk.clone().download(WHOLE_CHUNK).await.ok().unwrap();
         body.frame().await.unwrap().unwrap();
@@ -134,7 +136,8 @@ async fn a_failed_second_read_aborts_the_response_and_a_dropped_response_frees_i
 async fn slow_bodies_in_a_lane_are_overtaken_and_all_finish() {
     let lane = Arc::new(RpcLaneBudget::new(16, 16 * BUFFER_LEN));
     let send = |len: usize, pause| {
-        let (lane, data) = (lane.clone(), Bytes::from(vec![1; len]));
+        let lane = lane.clone();
+        let data = Bytes::from(vec![1; len]);
         async move { lane.receive(paced_body(&data, pause), len).await.is_ok_and(|(body, _)| body == data) }
     };
     let mut slow: JoinSet<_> = (0..4).map(|_| send(8 * BUFFER_LEN, SLOW_PAUSE)).collect();

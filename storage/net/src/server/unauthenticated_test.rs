@@ -46,7 +46,8 @@ impl RpcBackend for UnreachableBackend {
 
 /// All routes, as they stand in the source: method and path.
 fn routes_from_source() -> Vec<(Method, String)> {
-    let (disk, chunk) = (DiskId::random(), ChunkId::from_content(GroupId(1), b"x").to_string());
+    let disk = DiskId::random();
+    let chunk = ChunkId::from_content(GroupId(1), b"x").to_string();
     let source = include_str!("mod.rs");
     let routes = source.lines().filter_map(|line| line.trim().strip_prefix(".route("));
     let read = |route: &str| {
@@ -110,7 +111,8 @@ fn test_waiting_router(secret: &ClusterSecret) -> Router {
 async fn unauthorized_statuses(address: SocketAddr, secret: &ClusterSecret, method: &Method, path: &str) -> Vec<u16> {
     let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
     let other = ClusterSecret::new("the secret of another cluster").unwrap();
-    let (now, context) = (now_ms(), RpcContext { cluster: None, from: None, to: None });
+    let now = now_ms();
+    let context = RpcContext { cluster: None, from: None, to: None };
     let proofs = [
         None,
         Some((&other, path, now)),
@@ -202,7 +204,8 @@ async fn begin_quic_handshake(node: SocketAddr, credentials: &ClusterCredentials
             .unwrap();
     let config = quinn::ClientConfig::new(Arc::new(tls));
     let _connecting = endpoint.connect_with(config, relay.local_addr().unwrap(), "stranger").unwrap();
-    let (mut packet, mut was_tested) = ([0; 2048], false);
+    let mut packet = [0; 2048];
+    let mut was_tested = false;
     loop {
         let (len, from) = relay.recv_from(&mut packet).await.unwrap();
         let is_retry = packet[0] & 0xb0 == 0xb0;
@@ -232,7 +235,8 @@ async fn a_replayed_request_is_rejected_even_after_a_restart() {
     let credentials = ClusterCredentials::new(&secret, None).unwrap();
     let sockets = RpcSockets::bind("127.0.0.1:0", RpcProtocol::Plain).await.unwrap();
     let start = || RpcServer::start(&sockets, test_waiting_router(&secret), credentials.clone()).unwrap();
-    let (server, address) = (start(), sockets.address);
+    let server = start();
+    let address = sockets.address;
     let member = RpcClient::new(credentials.clone(), "test", RpcProtocol::Plain);
     member.fetch_ballot(&address.to_string()).await.unwrap();
     let recorded = signed_request_text(&secret, fetch_challenge(address).await, path::WAITING);

@@ -105,7 +105,9 @@ impl RpcSigner {
         context: &RpcContext,
         now: UnixMillis,
     ) {
-        let (time, nonce, body) = (now.to_string(), hex::encode(rand::rng().random::<[u8; 12]>()), body.header_value());
+        let time = now.to_string();
+        let nonce = hex::encode(rand::rng().random::<[u8; 12]>());
+        let body = body.header_value();
         let context = context.to_header_value();
         let signature = hex::encode(self.compute_signature(method, target, [&time, &nonce, &body, &context]));
         let all = [
@@ -197,8 +199,9 @@ impl RpcVerifier {
         let header_text = |signature_prefix: HeaderName| {
             headers.get(signature_prefix).and_then(|value| value.to_str().ok()).ok_or(RpcAuthError::Missing)
         };
-        let (time, nonce, body) =
-            (header_text(TIME_HEADER)?, header_text(NONCE_HEADER)?, header_text(BODY_HASH_HEADER)?);
+        let time = header_text(TIME_HEADER)?;
+        let nonce = header_text(NONCE_HEADER)?;
+        let body = header_text(BODY_HASH_HEADER)?;
         let context = headers.get(CONTEXT_HEADER).and_then(|value| value.to_str().ok()).ok_or(RpcAuthError::Release)?;
         if header_text(CHALLENGE_HEADER).map_err(|_| RpcAuthError::Release)? != self.signer.challenge {
             return Err(RpcAuthError::OtherRun);

@@ -181,7 +181,8 @@ impl MapDelta {
             groups: self.groups.apply(&old.groups, Clone::clone)?,
             ..self.outline.clone()
         };
-        let (mut changes, mut forms) = (self.tables.iter(), Vec::new());
+        let mut changes = self.tables.iter();
+        let mut forms = Vec::new();
         for (form, table) in tables_mut(&mut new.layout) {
             // Each old table is copied at most once, so a short message cannot take much memory.
             if forms.contains(&form) {

@@ -71,7 +71,8 @@ pub fn body_from_packets(
     /// Spare bytes in a piece's buffer. More than a packet holds, so that a piece ends before its buffer would have to
     /// grow.
     const SLACK_BYTES: usize = 1500;
-    let (mut buffer, mut has_ended) = (BytesMut::new(), false);
+    let mut buffer = BytesMut::new();
+    let mut has_ended = false;
     Body::from_stream(futures::stream::poll_fn(move |context| {
         while !has_ended && buffer.len() < BUFFER_LEN - SLACK_BYTES {
             has_ended = ready!(receive(context, &mut buffer))?.is_none();

@@ -117,7 +117,8 @@ impl ClusterTlsConfig {
         authorities.into_iter().try_for_each(|authority| roots.add(authority))?;
         let mut provider = crypto_provider();
         provider.cipher_suites.retain(|suite| suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256);
-        let (roots, provider) = (Arc::new(roots), Arc::new(provider));
+        let roots = Arc::new(roots);
+        let provider = Arc::new(provider);
         let client_verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
         let client_verifier = client_verifier.build().map_err(general_error)?;
         let server_verifier = MemberCertVerifier {
@@ -246,8 +247,10 @@ mod tests {
 
     #[tokio::test]
     async fn each_side_requires_a_currently_valid_certificate_of_the_cluster() {
-        let (secret, now) = ("the secret of the cluster", now_ms());
-        let (one, mut same) = (tls_for_secret(secret, now), tls_for_secret(secret, now));
+        let secret = "the secret of the cluster";
+        let now = now_ms();
+        let one = tls_for_secret(secret, now);
+        let mut same = tls_for_secret(secret, now);
         assert_ne!(
             accepted_certificate(&one, &same).await.unwrap(),
             accepted_certificate(&same, &one).await.unwrap(),

@@ -22,8 +22,8 @@ use crate::node::{Node, NodeOptions};
 const BUCKET: BucketId = BucketId(1);
 
 async fn connect_gateway(node: &Node) -> Client {
-    let (credentials, addresses) =
-        (ClusterCredentials::new(node.secret(), None).unwrap(), [node.rpc_address().to_string()]);
+    let credentials = ClusterCredentials::new(node.secret(), None).unwrap();
+    let addresses = [node.rpc_address().to_string()];
     remote::connect_to_cluster(&addresses, credentials, RpcProtocol::Http2, Duration::from_secs(20)).await.unwrap()
 }
 
@@ -59,7 +59,8 @@ async fn count_exported_objects(
 async fn a_write_is_never_exported_without_an_earlier_one_in_another_group() {
     let dir = TempDir::new().unwrap();
     let first = start_node(&dir.path().join("first"), 3).await;
-    let (join, secret) = (vec![first.rpc_address().to_string()], Some(first.secret().clone()));
+    let join = vec![first.rpc_address().to_string()];
+    let secret = Some(first.secret().clone());
     let second =
         Node::start(NodeOptions { join, secret, ..test_options(&dir.path().join("second"), 1) }).await.unwrap();
     // An export ends when its replica leaves the group, which fails the backup.
@@ -67,13 +68,16 @@ async fn a_write_is_never_exported_without_an_earlier_one_in_another_group() {
     let clients = [first.client(), second.client(), connect_gateway(&second).await];
     let groups: Vec<GroupId> = first.map().metadata_groups().collect();
     for group in &groups {
-        let (name, region, owner) = ("bucket".to_owned(), "r".to_owned(), UserId::default());
+        let name = "bucket".to_owned();
+        let region = "r".to_owned();
+        let owner = UserId::default();
         let bucket = BucketRecord { id: BUCKET, name, owner, region, created_ms: 0, sealed: false };
         clients[0].command(*group, Command::CreateBucket { bucket }).await.unwrap().unwrap();
     }
 
     // Write n goes to group n modulo their number, after write n - 1 was acknowledged.
-    let (written, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let written = AtomicU64::new(0);
+    let is_done = AtomicBool::new(false);
     let write = async {
         for (number, group) in (0..).zip(groups.iter().cycle()).take_while(|_| !is_done.load(Ordering::Relaxed)) {
             put(&clients[0], *group, number).await;
@@ -110,8 +114,8 @@ async fn a_session_lasts_until_it_ends_and_its_completion_survives_a_restart() {
     let dir = TempDir::new().unwrap();
     let node = start_node(dir.path(), 1).await;
     let client = node.client();
-    let (session, abandoned) =
-        (backup::begin_backup(&client).await.unwrap(), backup::begin_backup(&client).await.unwrap());
+    let session = backup::begin_backup(&client).await.unwrap();
+    let abandoned = backup::begin_backup(&client).await.unwrap();
     let source = session.groups[1];
     assert_eq!(source.1.to_string().parse(), Ok(source.1));
     backup::renew_backup(&client, session.id).await.unwrap();

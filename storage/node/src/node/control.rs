@@ -37,7 +37,8 @@ pub async fn run_replica_placement(context: Arc<NodeContext>) {
     let mut epoch = state.epoch.subscribe();
     let mut last_inputs = None;
     loop {
-        let (map, disks) = (state.map(), state.local_disks());
+        let map = state.map();
+        let disks = state.local_disks();
         // Skip the work unless an input has changed. A disk's replica records change only when the disk is reopened, or
         // when a replica starts or retires.
         let incarnations: HashMap<_, _> =
@@ -76,7 +77,9 @@ async fn reconcile_disk_replicas(
     disk: Arc<LocalDisk>,
     map: Arc<ClusterMap>,
 ) -> Result<(), String> {
-    let (state, map, db) = (&*state, &*map, disk.db.clone());
+    let state = &*state;
+    let map = &*map;
+    let db = disk.db.clone();
     let records = runtime::spawn_blocking(move || db.list_replica_records()).await;
     let records = records.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     let running = running_replicas(state);

@@ -242,7 +242,9 @@ fn with_node_and_disks(map: &ClusterMap, node: &NodeEntry, disks: &[(DiskId, u32
             // The disk may have been moved here from another node.
             Some(disk) => disk.node = node.id,
             None => {
-                let (id, node, weight) = (*id, node.id, *weight);
+                let id = *id;
+                let node = node.id;
+                let weight = *weight;
                 map.disks.push(DiskEntry { id, node, weight, state: DiskState::Active });
             }
         }
@@ -268,7 +270,8 @@ pub async fn refresh_map(context: &NodeContext) -> Result<ClusterMap, ClusterUpd
 
 /// Stores the root user's keys. Returns whether that changed them.
 async fn set_root_user(context: &NodeContext, root_credentials: &RootCredentials) -> Result<bool, ClusterUpdateError> {
-    let (access_key, keyring) = (root_credentials.access_key.clone(), &context.state.options.master_keys);
+    let access_key = root_credentials.access_key.clone();
+    let keyring = &context.state.options.master_keys;
     if let Some(user) = context.client.read(ROOT_GROUP, queries::UserByAccessKey { access_key }).await?
         && user.root
     {

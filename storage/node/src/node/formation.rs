@@ -91,7 +91,8 @@ pub async fn record_formation(state: &NodeState) {
 
 /// Checks heartbeats from other clusters for an address conflict, until this node's cluster is established.
 pub async fn run_conflict_checks(context: Arc<NodeContext>) {
-    let (state, tracker) = (&*context.state, &context.state.formation);
+    let state = &*context.state;
+    let tracker = &context.state.formation;
     let started_at = Instant::now();
     let mut logged_at: Option<Instant> = None;
     while let FormationRecord::ProvisionalUntil(until_ms) = tracker.record() {
@@ -125,7 +126,8 @@ async fn save_record(state: &NodeState, record: FormationRecord) {
     *state.formation.record.lock() = record;
     let mut saves = Vec::new();
     for disk in state.local_disks().iter().filter(|disk| disk.is_up()) {
-        let (path, cluster) = (disk.path().to_owned(), state.cluster);
+        let path = disk.path().to_owned();
+        let cluster = state.cluster;
         saves.push(runtime::spawn_blocking(move || {
             if let Err(error) = record.save(&path, cluster) {
                 tracing::warn!(path = %path.display(), %error, "failed to save the record of the cluster's formation");

@@ -36,7 +36,8 @@ async fn nodes_with_and_without_a_replica_batch_lookups_to_the_leader_and_surviv
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = vec![start_node(&dir.path().join("0"), 1).await];
     for name in ["1", "2", "3"] {
-        let (join, secret) = (vec![nodes[0].rpc_address().to_string()], Some(nodes[0].secret().clone()));
+        let join = vec![nodes[0].rpc_address().to_string()];
+        let secret = Some(nodes[0].secret().clone());
         nodes.push(Node::start(NodeOptions { join, secret, ..test_options(&dir.path().join(name), 1) }).await.unwrap());
     }
     super::voters_tests::wait_until_voters_settle(&nodes.iter().collect::<Vec<_>>()).await;

@@ -80,7 +80,9 @@ pub async fn send_initial_heartbeats(state: &NodeState) {
 
 /// Returns the targets of a round of heartbeats in a large cluster, or `None` in a full mesh.
 fn begin_heartbeat_round(state: &NodeState, join_addresses: &[String]) -> Option<Vec<HeartbeatTarget>> {
-    let (map, level, local_disks) = (state.map(), state.level(), state.local_disks());
+    let map = state.map();
+    let level = state.level();
+    let local_disks = state.local_disks();
     let mut peers = state.peers.lock();
     peers.mark_local_disks_up(local_disks.iter().filter(|disk| disk.is_up()).map(|disk| disk.id()));
     let mut targets = peers.begin_heartbeat_round(&map, level, join_addresses, &mut rand::rng())?;
@@ -285,9 +287,11 @@ pub async fn run_map_saver(state: Arc<NodeState>) {
                 || (saved.eq_ignoring_sync_positions(&current) && age < SAVE_INTERVAL)
         };
         if current.map.epoch.0 > 0 && !saved.as_ref().is_some_and(is_saved) {
-            let (disks, shared) = (state.local_disks(), Arc::new(current.clone()));
+            let disks = state.local_disks();
+            let shared = Arc::new(current.clone());
             let saves = disks.iter().filter(|disk| disk.is_up()).map(|disk| {
-                let (path, to_save) = (disk.path().to_owned(), shared.clone());
+                let path = disk.path().to_owned();
+                let to_save = shared.clone();
                 disk.state_writes.run_blocking(move || {
                     if let Err(error) = to_save.save(&path) {
                         tracing::warn!(path = %path.display(), %error, "failed to save the cluster map");

@@ -22,7 +22,8 @@ async fn start_at_level_one(dir: &Path, disks: usize) -> Node {
 }
 
 async fn start_joined_node(dir: &Path, first: &Node) -> Node {
-    let (join, secret) = (vec![first.rpc_address().to_string()], Some(first.secret().clone()));
+    let join = vec![first.rpc_address().to_string()];
+    let secret = Some(first.secret().clone());
     Node::start(NodeOptions { join, secret, ..test_options(dir, 1) }).await.unwrap()
 }
 
@@ -47,7 +48,8 @@ async fn assert_groups_are_at(node: &Node, level: ClusterLevel) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_and_a_node_that_joins_it_start_at_the_newest_level() {
-    let (dir, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let other = TempDir::new().unwrap();
     let node = start_node(dir.path(), 1).await;
     assert_groups_are_at(&node, ClusterLevel::NEWEST).await;
     let joined = start_joined_node(other.path(), &node).await;
@@ -59,7 +61,8 @@ async fn a_new_cluster_and_a_node_that_joins_it_start_at_the_newest_level() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_finish_raises_the_level_of_an_existing_cluster() {
-    let (dir, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let other = TempDir::new().unwrap();
     start_at_level_one(dir.path(), 1).await.shutdown().await;
     let node = start_node(dir.path(), 1).await;
     let joined = start_joined_node(other.path(), &node).await;

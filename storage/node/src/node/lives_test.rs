@@ -40,14 +40,16 @@ async fn a_disk_that_another_process_has_opened_stops() {
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_disk_restored_from_an_old_image_neither_votes_nor_stores_data() {
     let dir = TempDir::new().unwrap();
-    let (disk, image) = (dir.path().join("disk2"), dir.path().join("image"));
+    let disk = dir.path().join("disk2");
+    let image = dir.path().join("image");
     let node = start_node(dir.path(), 3).await;
     let bucket = create_test_bucket(&node.client(), "things").await;
     node.shutdown().await;
     copy_dir(&disk, &image);
     let node = start_node(dir.path(), 3).await;
     let chunk = put_object(&node.client(), bucket, "since", b"since").await;
-    let (current, other) = (read_identity(&disk), [dir.path().join("disk1")]);
+    let current = read_identity(&disk);
+    let other = [dir.path().join("disk1")];
     wait_until("the other disks save its incarnation", || async {
         let is_current = |location: &wire::DiskLocation| {
             location.disk == current.disk && location.life == current.current_incarnation()

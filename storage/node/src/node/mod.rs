@@ -180,10 +180,12 @@ impl Node {
         let fallback_identity = present.first().map(|directory| directory.identity.clone());
         let (present, deferred) = run_blocking(move || lost_index::split_off_deferred(present)).await?;
         // Deriving the internal CA's key is slow by design, so open the disks meanwhile.
-        let (secret, certificates) = (secrets.cluster.clone(), options.certificates.clone());
+        let secret = secrets.cluster.clone();
+        let certificates = options.certificates.clone();
         let derive_credentials = run_blocking(move || ClusterCredentials::new(&secret, certificates.as_ref()));
         let (credentials, opened) = tokio::join!(derive_credentials, open_disks(present, &options, &resources));
-        let (credentials, (disks, failed)) = (credentials??, opened?);
+        let credentials = credentials??;
+        let (disks, failed) = opened?;
         // Start even if no disk opened, as long as one of the damaged disks can be repaired.
         let fallback_identity = fallback_identity
             .filter(|_| !deferred.is_empty() || failed.iter().any(|(_, why)| is_repairable(why, &options)));
@@ -231,7 +233,8 @@ impl Node {
         forming: bool,
         observer: &StartStageObserver,
     ) -> Result<Self, StartError> {
-        let (context, expected) = (self.context.clone(), disks.len());
+        let context = self.context.clone();
+        let expected = disks.len();
         let disks = exclude_stale_disks(&context.state, disks).await;
         level::adopt_from_peers(&context.state, &disks).await;
         let started = start_all_replicas(&context.state, disks, forming).await;
@@ -393,7 +396,8 @@ impl NodeSecrets {
     /// formed; a joining node need not know them, and a restored cluster gets its root user from the backup.
     async fn load(present: &[LockedDirectory], options: &NodeOptions, forming: bool) -> Result<Self, StartError> {
         let paths: Vec<PathBuf> = present.iter().map(|directory| directory.path.clone()).collect();
-        let (secret, root) = (options.secret.clone(), options.root.clone());
+        let secret = options.secret.clone();
+        let root = options.root.clone();
         let generates_root = forming && !options.is_restoring;
         run_blocking(move || {
             let cluster = secret::load_or_create_cluster_secret(&paths, secret)?;
@@ -411,11 +415,13 @@ async fn open_disks(
     resources: &DiskResources,
 ) -> Result<(Vec<Arc<LocalDisk>>, Vec<(PathBuf, DiskFailure)>), StartError> {
     let openings = present.into_iter().map(|directory| {
-        let (options, resources) = (options.clone(), resources.clone());
+        let options = options.clone();
+        let resources = resources.clone();
         let path = directory.path.clone();
         async move { (path, run_blocking(move || LocalDisk::open(directory, &options, &resources)).await) }
     });
-    let (mut disks, mut failed) = (Vec::new(), Vec::new());
+    let mut disks = Vec::new();
+    let mut failed = Vec::new();
     for (path, opened) in join_all(openings).await {
         match opened? {
             Ok(disk) => disks.push(disk),

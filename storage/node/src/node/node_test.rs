@@ -116,9 +116,11 @@ async fn a_node_of_three_disks_forms_a_cluster_and_keeps_its_data_across_a_resta
     assert!(node.is_ready());
     assert_eq!((node.map().copy_count(), node.map().groups.len()), (3, 5));
     assert!(node.map().groups.iter().all(|group| group.replicas.len() == 3));
-    let (root, is_generated) = (node.root_credentials().0.cloned(), node.root_credentials().1);
+    let root = node.root_credentials().0.cloned();
+    let is_generated = node.root_credentials().1;
     assert!(is_generated && root.is_some());
-    let (client, secret) = (node.client(), node.secret().clone());
+    let client = node.client();
+    let secret = node.secret().clone();
     let bucket = create_test_bucket(&client, "things").await;
     let chunk = put_object(&client, bucket, "a", b"the bytes of an object").await;
     node.shutdown().await;
@@ -165,7 +167,8 @@ async fn in_full_a_disk_that_is_lost_at_runtime_returns_and_is_repaired() {
     let bucket = create_test_bucket(&client, "things").await;
     put_object(&client, bucket, "before", b"before").await;
     let lost = node.status().disks[1].id;
-    let (disk_path, away_path) = (dir.path().join("disk2"), dir.path().join("away"));
+    let disk_path = dir.path().join("disk2");
+    let away_path = dir.path().join("away");
     std::fs::create_dir(&away_path).unwrap();
     std::process::Command::new("mv").arg(&disk_path).arg(&away_path).status().unwrap();
     wait_until("the loss is seen", || async { node.status().absent.len() == 1 }).await;
@@ -191,7 +194,8 @@ async fn a_disk_that_is_missing_at_a_start_is_absent_until_it_comes_back() {
     let bucket = create_test_bucket(&node.client(), "things").await;
     let ids: Vec<DiskId> = node.status().disks.iter().map(|disk| disk.id).collect();
     node.shutdown().await;
-    let (disk_path, away_path) = (dir.path().join("disk1"), dir.path().join("away"));
+    let disk_path = dir.path().join("disk1");
+    let away_path = dir.path().join("away");
     std::process::Command::new("mv").arg(&disk_path).arg(&away_path).status().unwrap();
 
     let node = start_node(dir.path(), 3).await;
@@ -223,7 +227,8 @@ async fn in_full_an_empty_directory_in_the_place_of_a_disk_is_filled_as_a_new_di
     std::fs::create_dir(&disk_path).unwrap();
 
     let node = start_node(dir.path(), 3).await;
-    let (client, new) = (node.client(), node.status().disks[1].id);
+    let client = node.client();
+    let new = node.status().disks[1].id;
     assert_ne!(new, lost);
     wait_until("the chunk is there", || has_chunk(&client, new, chunk, b"one")).await;
     wait_until("the new disk votes", || async {
@@ -385,11 +390,13 @@ async fn a_start_without_a_majority_waits_for_the_disks_that_are_missing() {
     start_node(dir.path(), 3).await.shutdown().await;
     let away_path = dir.path().join("away");
     std::fs::create_dir(&away_path).unwrap();
-    let (disks, out) = (["disk1", "disk3"], away_path.clone());
+    let disks = ["disk1", "disk3"];
+    let out = away_path.clone();
     for disk in disks {
         std::process::Command::new("mv").arg(dir.path().join(disk)).arg(&out).status().unwrap();
     }
-    let (starting, root) = (test_options(dir.path(), 3), dir.path().to_owned());
+    let starting = test_options(dir.path(), 3);
+    let root = dir.path().to_owned();
     let restore_disks = tokio::spawn(async move {
         tokio::time::sleep(Duration::from_secs(2)).await;
         for disk in disks {
@@ -461,7 +468,8 @@ async fn recovery_from_one_of_three_disks_keeps_the_writes_it_received() {
     assert!(matches!(still_present, Err(StartError::Recovery(why)) if why.contains("name it")));
     let move_disks = |from: &str, to: &str| {
         for disk in ["disk2", "disk3"] {
-            let (from, to) = (dir.path().join(from).join(disk), dir.path().join(to).join(disk));
+            let from = dir.path().join(from).join(disk);
+            let to = dir.path().join(to).join(disk);
             assert!(std::process::Command::new("mv").arg(from).arg(to).status().unwrap().success());
         }
     };
@@ -512,7 +520,8 @@ async fn directory_entry(client: &Client, name: &str) -> Option<cairn_storage_ap
 async fn interrupted_bucket_creations_and_deletions_are_completed() {
     let dir = TempDir::new().unwrap();
     let node = start_node(dir.path(), 1).await;
-    let (client, maintenance): (_, &dyn MaintenanceNode) = (node.client(), &*node.context);
+    let client: _ = node.client();
+    let maintenance: &dyn MaintenanceNode = &*node.context;
     let owner = root_user(&client).await;
     let reserve =
         |name: &str| RootCommand::ReserveBucket { name: name.to_owned(), owner, region: "r".to_owned(), group: GROUP };

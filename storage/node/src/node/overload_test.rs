@@ -57,7 +57,8 @@ async fn stalled_chunk_uploads_leave_a_node_up_and_trigger_no_scan() {
     let state = &second.context.state;
     let disk = first.map().disks[0].id;
     let is_quiet = || async {
-        let (map, other) = (first.map(), second.map());
+        let map = first.map();
+        let other = second.map();
         let mut rows = map.layout.tables().flat_map(|(_, table)| table.rows());
         let is_filled = rows.all(|row| row.slots.len() == 2 && row.slots.iter().all(|slot| !slot.filling));
         is_filled && map.copy_count() == 2 && map == other && map.groups.iter().all(|group| group.replicas.len() == 2)

@@ -81,7 +81,8 @@ pub async fn run_reachability_checks(state: Arc<NodeState>) {
         }
         let mut unreached_by = state.reachability.unreached_by.lock();
         if unreached_by.is_empty() && !suspects.is_empty() {
-            let (address, nodes) = (&state.node_entry.address, suspects.len());
+            let address = &state.node_entry.address;
+            let nodes = suspects.len();
             tracing::error!(address, nodes, "other nodes cannot reach this one; check its firewall and --advertise");
         }
         *unreached_by = suspects;

@@ -11,7 +11,8 @@ use super::tests::{start_node, test_options};
 use super::*;
 
 async fn start_joined_node(dir: &Path, first: &Node) -> Node {
-    let (join, secret) = (vec![first.rpc_address().to_string()], Some(first.secret().clone()));
+    let join = vec![first.rpc_address().to_string()];
+    let secret = Some(first.secret().clone());
     Node::start(NodeOptions { join, secret, segment_len: 16 << 20, ..test_options(dir, 1) }).await.unwrap()
 }
 
@@ -73,7 +74,8 @@ async fn in_full_all_of_18_nodes_notice_that_one_has_stopped() {
     })
     .await;
     let position = nodes.iter().rposition(depends_on_relays).unwrap();
-    let (stopped, lost) = (nodes.remove(position), disks[position]);
+    let stopped = nodes.remove(position);
+    let lost = disks[position];
     let observer = nodes.iter().rfind(|node| depends_on_relays(node)).unwrap();
     let mut clients: Vec<Client> = nodes.iter().map(Node::client).collect();
     clients.push(connect_gateway(observer).await);

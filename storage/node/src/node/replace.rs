@@ -76,7 +76,8 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Clus
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let disks: Vec<_> = up.filter_map(|disk| client.repair_disk(disk.id)).collect();
     for group in map.metadata_groups() {
-        let (mut after, mut failures) = (None, 0);
+        let mut after = None;
+        let mut failures = 0;
         loop {
             let hashes = match client.read(group, queries::References { after, limit: REFERENCE_PAGE_LEN }).await {
                 Err(ServiceError::Unavailable | ServiceError::Busy) if failures < MAX_PAGE_RETRIES => {
@@ -181,7 +182,8 @@ mod tests {
         use super::super::tests::{create_test_bucket, put_object, put_object_on, start_node};
         let dir = tempfile::tempdir().unwrap();
         let node = start_node(dir.path(), 2).await;
-        let (client, mut map) = (node.client(), (*node.map()).clone());
+        let client = node.client();
+        let mut map = (*node.map()).clone();
         let bucket = create_test_bucket(&client, "things").await;
         let both = put_object(&client, bucket, "both", b"on both disks").await;
         let replaced = map.disks.remove(0).id;
@@ -197,8 +199,8 @@ mod tests {
         let rebuilt = |slot: u8, filling: bool| {
             let mut overview = healthy_cluster(6);
             overview.nodes[5].up = false;
-            let (slots, leaving) =
-                (vec![Slot { disk: disk(slot), filling }], vec![Leaver { disk: disk(6), position: 0 }]);
+            let slots = vec![Slot { disk: disk(slot), filling }];
+            let leaving = vec![Leaver { disk: disk(6), position: 0 }];
             let table = PlacementTable::new(vec![PlacementRow { slots, leaving, ..PlacementRow::default() }]);
             Arc::make_mut(&mut overview.map).layout.copies = table.map(Arc::new);
             is_rebuilt(&overview.map, &overview, disk(6), 0)

@@ -71,7 +71,8 @@ pub fn has_metadata_directories(state: &NodeState) -> bool {
 
 /// Builds this node's diagnostic report.
 pub fn own_report(state: &NodeState) -> NodeReport {
-    let (disks, conflict) = (disk_reports(state), state.formation.conflict());
+    let disks = disk_reports(state);
+    let conflict = state.formation.conflict();
     let unreachable = state.reports.unreachable.lock().clone();
     // The threads of a hung disk are abandoned, and the disk itself is reported.
     let is_up = |id: &String| state.local_disks().iter().any(|disk| disk.is_up() && disk.id().to_string() == *id);
@@ -109,7 +110,10 @@ fn lost_replicas(state: &NodeState) -> Vec<(GroupId, ReplicaId)> {
 /// Reports on this node's open disks, the other disks that the cluster map expects here, and the configured directories
 /// that hold neither.
 pub fn disk_reports(state: &NodeState) -> Vec<DiskReport> {
-    let (reports, map, open, absent) = (&state.reports, state.map(), state.local_disks(), state.absent_disks());
+    let reports = &state.reports;
+    let map = state.map();
+    let open = state.local_disks();
+    let absent = state.absent_disks();
     let entry = |disk: Option<DiskId>, path: &Path, failure: Option<DiskFailure>| DiskReport {
         disk,
         path: path.display().to_string(),
@@ -218,7 +222,8 @@ async fn refresh_cached_reports(state: &NodeState, is_due: impl Fn(&NodeHeartbea
         (peers.node_reports(), peers.remote_disk_addresses())
     };
     nodes.retain(|status| status.up && map.node(status.id).is_some() && is_due(status));
-    let (map, addresses) = (&map, &addresses);
+    let map = &map;
+    let addresses = &addresses;
     let fetches = nodes.into_iter().map(|status| async move {
         let last_heard = status.disks.iter().find_map(|disk| addresses.get(&disk.id));
         let Some(address) = last_heard.or_else(|| map.node(status.id).map(|node| &node.address)) else { return };

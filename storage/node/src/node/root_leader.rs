@@ -37,7 +37,8 @@ type RangeReports = Arc<Vec<(DiskId, RangeReport)>>;
 
 /// Updates the cluster map whenever this node leads the root group. Runs until cancelled.
 pub async fn run(context: Arc<NodeContext>) {
-    let (disks_to_poll, reports) = (watch::Sender::default(), watch::Sender::default());
+    let disks_to_poll = watch::Sender::default();
+    let reports = watch::Sender::default();
     let polling = run_range_polling(&context, disks_to_poll.subscribe(), &reports);
     tokio::join!(polling, run_map_updates(&context, &disks_to_poll, reports.subscribe()));
 }
@@ -90,7 +91,8 @@ struct MapUpdater {
 impl MapUpdater {
     /// Plans all changes but those of the placement tables.
     async fn plan_controller_changes(&mut self, context: &NodeContext, map: &ClusterMap) -> Option<ClusterMap> {
-        let (state, overview) = (&*context.state, context.state.own_overview());
+        let state = &*context.state;
+        let overview = context.state.own_overview();
         let is_level_5 = context.client.level() >= ClusterLevel::V5;
         let mut planned = controller::plan_next_map(map, state);
         let mut shares = None;

@@ -16,7 +16,8 @@ use super::*;
 pub(super) async fn wait_until_voters_settle(nodes: &[&Node]) {
     let disks: Vec<_> = nodes.iter().flat_map(|node| node.context.state.local_disks()).map(|disk| disk.id()).collect();
     let is_settled = |node: &&Node| {
-        let (map, state) = (node.map(), &*node.context.state);
+        let map = node.map();
+        let state = &*node.context.state;
         let is_committed = |voters: &cairn_storage_api::cluster::report::CommittedVoters| {
             map.group(voters.group).unwrap().replicas.iter().all(|(replica, _)| voters.replicas.contains(replica))
         };

@@ -42,7 +42,9 @@ pub(super) fn list_log_files(db: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Reads a file up to its first bad record. Blocks the thread.
 pub(super) fn first_bad_record(path: &Path) -> io::Result<Option<BadLogRecord>> {
-    let (mut file, mut block, mut start) = (File::open(path)?, Vec::with_capacity(BLOCK_LEN), 0);
+    let mut file = File::open(path)?;
+    let mut block = Vec::with_capacity(BLOCK_LEN);
+    let mut start = 0;
     loop {
         block.clear();
         if (&mut file).take(BLOCK_LEN as u64).read_to_end(&mut block)? == 0 {
@@ -147,7 +149,8 @@ mod tests {
 
     #[test]
     fn any_wrong_byte_of_a_record_is_corrected() {
-        let (first, last) = (encode_record(b"the first record"), encode_record(b"the last"));
+        let first = encode_record(b"the first record");
+        let last = encode_record(b"the last");
         let whole = [first.clone(), last].concat();
         assert_eq!(find_bad_record_in(&whole), None);
         for (at, error) in (0..whole.len()).flat_map(|at| [1, 0x80, 0xff].map(|error| (at, error))) {

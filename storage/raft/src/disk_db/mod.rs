@@ -172,7 +172,8 @@ impl DiskDb {
             options = options.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS).map_err(db_error)?;
         }
         let db = DB::open_cf_descriptors(&options, path.join("db"), descriptors()).map_err(db_error)?;
-        let (opened_at, found) = (Instant::now(), db.latest_sequence_number());
+        let opened_at = Instant::now();
+        let found = db.latest_sequence_number();
         if found < promised {
             return Err(DiskDbOpenError::LostWrites { path: path.to_owned(), promised, found });
         }
@@ -183,9 +184,10 @@ impl DiskDb {
         let writer = RaftLogWriter::start(disk, db.clone(), RecentWatermarkFile::open(path)).map_err(io_error)?;
         recreate_empty_dir(&path.join("incoming")).map_err(io_error)?;
         let damage = DamageTracker::load(path, &names);
-        let (path, saved_watermark) = (path.to_owned(), AtomicU64::new(promised));
-        let (watermark_lock, readers) =
-            (Mutex::default(), Arc::new(Semaphore::new(memory::scale_to_budget(MAX_CONCURRENT_READERS, 8))));
+        let path = path.to_owned();
+        let saved_watermark = AtomicU64::new(promised);
+        let watermark_lock = Mutex::default();
+        let readers = Arc::new(Semaphore::new(memory::scale_to_budget(MAX_CONCURRENT_READERS, 8)));
         let compacting = AtomicBool::new(is_new);
         Ok(Arc::new(Self {
             disk,

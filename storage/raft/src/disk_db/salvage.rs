@@ -72,7 +72,8 @@ impl SalvagedDatabase {
         copy_durably(&self.original.join("format"), &self.copy.join("format"))?;
         for entry in fs::read_dir(self.original.join("db"))? {
             let entry = entry?;
-            let (from, to) = (entry.path(), db.join(entry.file_name()));
+            let from = entry.path();
+            let to = db.join(entry.file_name());
             let is_immutable = from.extension().is_some_and(|extension| extension == "sst" || extension == "blob");
             if entry.file_type()?.is_file() && !(is_immutable && fs::hard_link(&from, &to).is_ok()) {
                 copy_durably(&from, &to)?;

@@ -131,7 +131,8 @@ mod tests {
 
     /// Returns how many log files can be flushed during another family's compaction before writes are delayed.
     fn files_until_writes_slow_down(file_factor: i32) -> u64 {
-        let (dir, cache) = (tempfile::tempdir().unwrap(), Cache::new_lru_cache(1 << 20));
+        let dir = tempfile::tempdir().unwrap();
+        let cache = Cache::new_lru_cache(1 << 20);
         let (started, has_started) = mpsc::channel();
         let (finish, may_finish) = mpsc::channel::<()>();
         let mut slow = Options::default();
@@ -145,7 +146,8 @@ mod tests {
         let mut families = all_family_options(&cache, vec![("slow", slow)], 1 << 30, file_factor);
         families.iter_mut().for_each(|(_, options)| options.set_write_buffer_size(MEMTABLE_BYTES));
         let db = DB::open_cf_with_opts(&options, dir.path(), families).unwrap();
-        let (slow, log) = (db.cf_handle("slow").unwrap(), db.cf_handle(LOG_FAMILY).unwrap());
+        let slow = db.cf_handle("slow").unwrap();
+        let log = db.cf_handle(LOG_FAMILY).unwrap();
         db.put_cf(&slow, b"key", b"value").unwrap();
         let property = |name: &str| db.property_int_value_cf(&log, name).unwrap().unwrap();
         std::thread::scope(|scope| {

@@ -133,7 +133,8 @@ impl RaftLogWriter {
             #[cfg(test)]
             is_hung: Default::default(),
         });
-        let (runner, owner) = (writer.clone(), writer.clone());
+        let runner = writer.clone();
+        let owner = writer.clone();
         let stop_disk = move |panicked: TaskPanic| owner.mark_failed(&panicked.to_string());
         let thread = tasks::META_WRITER.start_thread(disk.to_string(), move || runner.run(&db), stop_disk)?;
         *writer.thread.lock() = Some(thread);

@@ -26,7 +26,8 @@ impl AppendSizer {
 
     /// Takes the sizes of the entries to send. Returns how many of them to send now, their bytes, and the timeout.
     pub(super) fn plan_append(&self, sizes: impl Iterator<Item = usize>) -> (usize, usize, Duration) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for size in sizes {
             if count > 0 && bytes + size > self.limit {
                 break;
@@ -58,7 +59,9 @@ mod tests {
 
     /// Sends 20 MiB in entries of `entry` bytes, and returns the numbers of appends and of timeouts.
     fn simulate_transfer(size: &mut AppendSizer, entry: usize, bytes_per_second: f64) -> (u32, u32) {
-        let (mut remaining, mut appends, mut timeouts) = ((20 << 20) / entry, 0, 0);
+        let mut remaining = (20 << 20) / entry;
+        let mut appends = 0;
+        let mut timeouts = 0;
         while remaining > 0 {
             let (count, bytes, timeout) =
                 size.plan_append(std::iter::repeat_n(entry, remaining.min((2 << 20) / entry)));

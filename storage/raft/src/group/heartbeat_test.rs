@@ -35,7 +35,8 @@ async fn quiescent_group() -> (RaftTestProcess, u64) {
         |replica: &Arc<Replica>| replica.heartbeat.idle_intervals.load(Relaxed) == IDLE_INTERVALS_TO_QUIESCE;
     process.wait_until("quiescence", |process| process.replicas.registry.all_replicas().iter().any(is_quiescent)).await;
     let leader = leader(&process);
-    let (term, silence) = (leader.status().term, Duration::from_millis(3 * test_settings().election_max_ms));
+    let term = leader.status().term;
+    let silence = Duration::from_millis(3 * test_settings().election_max_ms);
     process.wait_until("silence", |_| last_quorum_ack(&leader).is_some_and(|at| at.elapsed() > silence)).await;
     assert_eq!(leader.leader_term(), Some(term));
     (process, term)
@@ -113,7 +114,8 @@ async fn a_quiescent_leader_that_hangs_is_replaced_on_the_next_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_with_a_member_elsewhere_keeps_its_heartbeats() {
-    let (network, cluster) = (Arc::new(TestNetwork::default()), ClusterId::random());
+    let network = Arc::new(TestNetwork::default());
+    let cluster = ClusterId::random();
     let mut processes = Vec::new();
     for numbers in [&[1, 2][..], &[3]] {
         let transport: Arc<dyn RaftTransport> = network.clone();

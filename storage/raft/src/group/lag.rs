@@ -29,13 +29,15 @@ struct VoterLag {
 impl LagTracker {
     /// Samples the followers of those `replicas` that lead their groups.
     pub(crate) fn sample<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) {
-        let (now, mut sampled) = (Instant::now(), HashMap::new());
+        let now = Instant::now();
+        let mut sampled = HashMap::new();
         for replica in replicas {
             replica.with_metrics(|metrics| {
                 let committed = metrics.local_committed.as_ref().map_or(0, |id| id.index());
                 for (voter, matched) in metrics.replication.iter().flatten() {
                     if metrics.membership_config.voter_ids().any(|id| id == *voter) {
-                        let (key, matched) = ((replica.group, *voter), matched.as_ref().map_or(0, |id| id.index()));
+                        let key = (replica.group, *voter);
+                        let matched = matched.as_ref().map_or(0, |id| id.index());
                         sampled.extend(
                             update_lag(self.0.get(&key).copied(), matched, committed, now).map(|lag| (key, lag)),
                         );
@@ -88,7 +90,8 @@ mod tests {
 
     /// Returns, for each second, whether a voter with these matched indexes lags. The leader commits ten entries a second.
     fn lagging_by_second(matched: &[u64]) -> Vec<bool> {
-        let (start, mut lag) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut lag = None;
         let sample = |(matched, second): (&u64, u64)| {
             lag = update_lag(lag, *matched, 10 * (second + 1), start + Duration::from_secs(second));
             lag.is_some_and(|lag| lag.late_since.is_some())

@@ -337,7 +337,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaConnection {
         _: RPCOption,
     ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
         let Snapshot { meta, snapshot: frames } = snapshot;
-        let (group, replica) = (self.group, self.target);
+        let group = self.group;
+        let replica = self.target;
         let sender_state = self.registry.upgrade().and_then(|registry| {
             let sender = self.sending_replica()?;
             let hold = sender.log.holds().add_hold(replica, meta.last_log_id.as_ref().map_or(0, LogId::index));

@@ -107,7 +107,9 @@ impl LocalReplicas {
             .map_err(|_| "another disk is being repaired; will retry")?;
         let disk_replicas = self.registry.all_replicas().into_iter().filter(|replica| replica.db.disk() == db.disk());
         let replicas = disk_replicas.map(|replica| (replica, Vec::new())).collect();
-        let (registry, db, holder) = (self.registry.clone(), db.clone(), rand::random());
+        let registry = self.registry.clone();
+        let db = db.clone();
+        let holder = rand::random();
         let mut repair = PreparedMetadataRepair { registry, db, holder, holes, replicas, _repair_guard: repair_guard };
         match repair.pause_peers(may_contact).await {
             Ok(()) => Ok(repair),
@@ -137,7 +139,8 @@ impl PreparedMetadataRepair {
                 contacted.iter().map(|peer| self.registry.request_from_peer(replica.group, *peer, pause.clone())),
             )
             .await;
-            let (mut last, mut is_busy) = (0, false);
+            let mut last = 0;
+            let mut is_busy = false;
             for (peer, reply) in contacted.into_iter().zip(replies) {
                 is_busy |= matches!(reply, MetadataRepairReply::Busy);
                 if let MetadataRepairReply::Paused(index) = reply {
@@ -175,7 +178,9 @@ impl PreparedMetadataRepair {
     pub async fn fetch_patch(self) -> RepairPatch {
         let sequence = self.db.database().latest_sequence_number();
         let mut families: BTreeSet<_> = self.holes.iter().map(|hole| hole.family).collect();
-        let (mut records, mut obstacle, mut remaining_bytes) = (Vec::new(), None, MAX_PATCH_BYTES);
+        let mut records = Vec::new();
+        let mut obstacle = None;
+        let mut remaining_bytes = MAX_PATCH_BYTES;
         for (replica, peers) in &self.replicas {
             let prefix = replica.store.key_prefix();
             for (hole, from, to) in damaged_state_ranges(replica, &self.holes) {
@@ -255,7 +260,8 @@ impl PreparedMetadataRepair {
 
 /// Rebuilds a stopped replica's records from memory: its identity, vote and log positions.
 async fn rebuild_raft_records(cluster: ClusterId, replica: &Replica) -> io::Result<Vec<DbRecord>> {
-    let (group, log) = (replica.group, &replica.log);
+    let group = replica.group;
+    let log = &replica.log;
     let bounds = log.clone().get_log_state().await?;
     let mut records = vec![
         (
@@ -341,7 +347,8 @@ impl Replica {
         if *self.next_apply_index.borrow() <= index {
             tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await.ok()?.ok()?;
         }
-        let (store, db) = (self.store.clone(), self.db.clone());
+        let store = self.store.clone();
+        let db = self.db.clone();
         let permit = db.reader_permits().clone().acquire_owned().await.ok()?;
         let read = move || {
             let _permit = permit;
@@ -367,7 +374,8 @@ fn read_page(
     let end = to.map_or_else(|| key_after_prefix(prefix), |to| [prefix, to].concat());
     let mut cursor = uncached_iterator(db.database(), family, &end)?;
     cursor.seek([prefix, from].concat());
-    let (mut records, mut len) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut len = 0;
     while let Some((key, value)) = cursor.item().filter(|_| len < MAX_PAGE_BYTES) {
         len += key.len() + value.len();
         records.push((ByteBuf::from(key.get(prefix.len()..).unwrap_or_default()), ByteBuf::from(value)));

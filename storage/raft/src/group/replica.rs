@@ -133,7 +133,9 @@ impl Replica {
         };
         let broken = self.state_error.get();
         let why = broken.cloned().unwrap_or(why);
-        let (group, replica, disk) = (self.group, self.id, self.db.disk());
+        let group = self.group;
+        let replica = self.id;
+        let disk = self.db.disk();
         Some(StoppedLocalReplica { group, replica, disk, broken: broken.is_some(), is_lost: false, why })
     }
 

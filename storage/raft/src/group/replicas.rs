@@ -282,10 +282,12 @@ impl LocalReplicas {
         if !log.is_empty() {
             log.leases().record_restart(stopped_by);
         }
-        let (next_apply_index, installed_snapshots, state_error) =
-            (machine.watch_next_apply_index(), machine.installed_snapshots(), machine.state_error());
-        let (apply_gate, unrepeatable_index, entry_limit) =
-            (machine.apply_gate(), machine.unrepeatable_index(), machine.entry_limit());
+        let next_apply_index = machine.watch_next_apply_index();
+        let installed_snapshots = machine.installed_snapshots();
+        let state_error = machine.state_error();
+        let apply_gate = machine.apply_gate();
+        let unrepeatable_index = machine.unrepeatable_index();
+        let entry_limit = machine.entry_limit();
         let round_trips = Arc::new(RoundTripEstimator::default());
         let connections = ReplicaConnectionFactory {
             registry: Arc::downgrade(&self.registry),
@@ -302,7 +304,8 @@ impl LocalReplicas {
             None if log.is_damaged() => ReplicaStartError::Lost { group, replica, why: error.to_string() },
             None => failed_error(error.to_string()),
         })?;
-        let (settings, tasks) = (&self.registry.settings, ReplicaTasks::default());
+        let settings = &self.registry.settings;
+        let tasks = ReplicaTasks::default();
         let started = Arc::new(Replica {
             group,
             id: replica,

@@ -53,7 +53,9 @@ async fn concurrent_commands_share_entries_and_fsyncs() {
         futures::future::join_all(puts).await;
     }
     let after = counts();
-    let (entries, commands, syncs) = (after.0 - before.0, after.1 - before.1, after.2 - before.2);
+    let entries = after.0 - before.0;
+    let commands = after.1 - before.1;
+    let syncs = after.2 - before.2;
     // There can be more if a slow leader was replaced and commands were proposed again.
     assert!(commands >= rounds * 64);
     assert!(entries <= commands / 4, "{entries} entries for {commands} commands");
@@ -231,7 +233,8 @@ async fn nothing_acknowledged_is_lost_when_all_are_killed_at_once() {
             let more = acknowledged.load(Ordering::Acquire) + 20;
             process.wait_until("some commands", |_| acknowledged.load(Ordering::Acquire) >= more).await;
             expected.push(acknowledged.load(Ordering::Acquire));
-            let (from, to) = (process.dir.path().to_owned(), copies.path().join(copy.to_string()));
+            let from = process.dir.path().to_owned();
+            let to = copies.path().join(copy.to_string());
             runtime::spawn_blocking(move || copy_dir(&from, &to)).await.unwrap();
         }
         stop.store(true, Ordering::Relaxed);

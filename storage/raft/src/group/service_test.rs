@@ -83,7 +83,8 @@ async fn any_process_accepts_commands_and_queries() {
 async fn a_process_without_a_replica_tries_the_preferred_member_first() {
     let network =
         TestProcesses::form(RaftSettings { election_min_ms: 1_500, election_max_ms: 2_000, ..test_settings() }).await;
-    let (follower, leader) = (network.follower().await, network.leader().await);
+    let follower = network.follower().await;
+    let leader = network.leader().await;
     for (first, requests) in [(follower, 2), (leader, 1)] {
         network.gateway.replicas.prefer_member(GROUP, ReplicaId(first));
         network.transport.requests.store(0, Relaxed);
@@ -97,7 +98,8 @@ async fn a_process_without_a_replica_tries_the_preferred_member_first() {
 async fn a_query_to_a_silent_leader_is_retried_when_another_is_elected() {
     let network =
         TestProcesses::form(RaftSettings { election_min_ms: 1_500, election_max_ms: 2_000, ..test_settings() }).await;
-    let (follower, leader) = (network.follower().await, network.leader().await);
+    let follower = network.follower().await;
+    let leader = network.leader().await;
     let [follower, old] = [follower, leader].map(|number| &network.processes[number as usize - 1]);
     follower.submit_operation(1).await;
     *network.transport.hung_query_disk.lock() = Some(disk(leader));
@@ -116,7 +118,8 @@ async fn a_query_to_a_silent_leader_is_retried_when_another_is_elected() {
 async fn a_process_without_a_replica_leaves_a_silent_member_when_another_is_reported_as_leader() {
     let network =
         TestProcesses::form(RaftSettings { election_min_ms: 1_500, election_max_ms: 2_000, ..test_settings() }).await;
-    let (silent, leader) = (network.follower().await, network.leader().await);
+    let silent = network.follower().await;
+    let leader = network.leader().await;
     let gateway = &network.gateway;
     gateway.submit_operation(1).await;
     // Preferring the leader swaps the two, which puts the silent one where the second attempt would look.
@@ -327,7 +330,8 @@ async fn a_membership_change_as_leader_is_not_forwarded_to_another_leader() {
 async fn leadership_goes_to_another_voter_if_the_chosen_successor_is_gone() {
     let network = TestProcesses::form(test_settings()).await;
     let (leader, _) = wait_for_key_lease(&network).await;
-    let (term, gone) = (leader.leader_term(), leader.id.0 % 3 + 1);
+    let term = leader.leader_term();
+    let gone = leader.id.0 % 3 + 1;
     network.transport.disconnect(disk(gone));
     leader.transfer_leadership(|voter| voter.0 == gone).await;
     network
@@ -390,7 +394,8 @@ async fn throughput_of_three_replicas_in_one_process() {
         let status = process.replicas.group_status(GROUP).unwrap();
         let db = process.dbs.values().next().unwrap();
         let syncs = db.writer_statistics().syncs.load(Ordering::Relaxed);
-        let (commands, seconds) = (next.load(Ordering::Relaxed), started.elapsed().as_secs_f64());
+        let commands = next.load(Ordering::Relaxed);
+        let seconds = started.elapsed().as_secs_f64();
         eprintln!(
             "{} voters, {padding} bytes: {:.0} commands/s, {:.1} commands an entry, {:.0} fsyncs/s a disk",
             voters.len(),

@@ -23,7 +23,8 @@ impl StallTracker {
     pub(crate) fn sample(&mut self, replicas: &[Arc<Replica>], interval: Duration) {
         let previous = std::mem::take(&mut self.0);
         for replica in replicas.iter().filter(|replica| replica.leader_term().is_some()) {
-            let (key, next) = ((replica.group, replica.id), *replica.next_apply_index.borrow());
+            let key = (replica.group, replica.id);
+            let next = *replica.next_apply_index.borrow();
             if replica.proposer.has_queued_commands()
                 || replica.with_metrics(|metrics| metrics.last_log_index) >= Some(next)
             {

@@ -76,7 +76,8 @@ fn log_bytes_by_disk(registry: &ReplicaRegistry) -> HashMap<DiskId, u64> {
 }
 
 fn tightened_log_limits(settings: &RaftSettings) -> RaftSettings {
-    let (log_bytes, log_entries) = (settings.log_bytes / 16, settings.log_entries / 16);
+    let log_bytes = settings.log_bytes / 16;
+    let log_entries = settings.log_entries / 16;
     RaftSettings { log_bytes, log_entries, ..settings.clone() }
 }
 

@@ -30,7 +30,9 @@ struct EarlyGcLeader {
 
 /// Runs until cancelled.
 pub async fn lead_early_collection(node: &dyn MaintenanceNode, hints: &GarbageHintSender) {
-    let (client, mut leaders, mut has_work) = (node.client(), BTreeMap::<GroupId, EarlyGcLeader>::new(), false);
+    let client = node.client();
+    let mut leaders = BTreeMap::<GroupId, EarlyGcLeader>::new();
+    let mut has_work = false;
     loop {
         sleep(if has_work { STEP_DELAY } else { timer::until_next_tick(POLL_INTERVAL) }).await;
         if client.level() < ClusterLevel::V6 {
@@ -61,7 +63,8 @@ impl EarlyGcLeader {
     ) -> Result<bool, ServiceError> {
         let client = node.client();
         let state = client.read(group, garbage::State { manifests: Vec::new() }).await?;
-        let (rounds, current) = (&state.rounds, state.rounds.current);
+        let rounds = &state.rounds;
+        let current = state.rounds.current;
         self.round.take_if(|(round, _)| *round != current);
         let (_, round_seen_at) = *self.round.get_or_insert_with(|| (current, Instant::now()));
         let requested_ms = rounds.requested_ms.filter(|_| !state.is_held_for_backup);
@@ -88,7 +91,8 @@ impl EarlyGcLeader {
                 return Ok(true);
             }
             // After a failure, and after the last manifest, the next command is small again.
-            let (size, started) = (std::mem::take(&mut self.batch_size), Instant::now());
+            let size = std::mem::take(&mut self.batch_size);
+            let started = Instant::now();
             let has_more = collect_batch(node, hints, group, before_ms, size.0).await?;
             if has_more {
                 self.batch_size = size.adjusted_for(started.elapsed());
@@ -108,7 +112,8 @@ async fn collect_batch(
     before_ms: UnixMillis,
     limit: u32,
 ) -> Result<bool, ServiceError> {
-    let (client, _collecting) = (node.client(), hints.collection_lock.lock().await);
+    let client = node.client();
+    let _collecting = hints.collection_lock.lock().await;
     let (hashes, limit) = client.read(group, garbage::Due { before_ms, limit }).await?;
     hints.send_for_chunks(node, group, &hashes).await;
     let response = client.submit(group, garbage::Collect { before_ms, limit }).await;

@@ -21,7 +21,8 @@ fn is_nearly_full(node: &dyn MaintenanceNode, disk: DiskId) -> bool {
 
 /// Whether a disk that takes chunks is nearly full.
 pub(crate) fn is_any_disk_nearly_full(node: &dyn MaintenanceNode) -> bool {
-    let (client, map) = (node.client(), node.client().map());
+    let client = node.client();
+    let map = node.client().map();
     map.disks
         .iter()
         .any(|disk| disk.state == DiskState::Active && client.is_up(disk.id) && is_nearly_full(node, disk.id))

@@ -97,7 +97,9 @@ pub fn run_early_sweep(
 
 impl EarlySweeper {
     fn new(node: Arc<dyn MaintenanceNode>, disk: DiskId, store: Arc<ChunkStore>, progress: Arc<ScanProgress>) -> Self {
-        let (batches, noted, now) = (Vec::new(), HashSet::new(), Instant::now());
+        let batches = Vec::new();
+        let noted = HashSet::new();
+        let now = Instant::now();
         Self {
             node,
             disk,
@@ -156,14 +158,17 @@ impl EarlySweeper {
 
     /// Notes the next candidates. Returns the pass unless it has ended.
     async fn list_candidates(&mut self, mut pass: ListingPass) -> Result<Option<ListingPass>, DiskError> {
-        let (map, started) = (self.node.client().map(), Instant::now());
+        let map = self.node.client().map();
+        let started = Instant::now();
         for _ in 0..PAGES_PER_STEP {
             if self.candidates.len() >= memory::scale_to_budget(MAX_CANDIDATES, PAGE_LEN)
                 || started.elapsed() >= MAX_LISTING_TIME
             {
                 break;
             }
-            let (store, after, has_worklists) = (self.store.clone(), pass.after, map.layout.uses_ranges());
+            let store = self.store.clone();
+            let after = pass.after;
+            let has_worklists = map.layout.uses_ranges();
             let page = run_blocking(move || read_candidate_page(&store, after, has_worklists)).await??;
             let mut by_group: BTreeMap<GroupId, Vec<ChunkId>> = BTreeMap::new();
             for id in page.iter().filter(|id| !self.candidates.contains(id)) {
@@ -259,7 +264,8 @@ impl EarlySweeper {
     }
 
     async fn stat_pieces(&self, ids: &[ChunkId]) -> Result<Vec<Option<ChunkStat>>, DiskError> {
-        let (store, ids) = (self.store.clone(), ids.to_vec());
+        let store = self.store.clone();
+        let ids = ids.to_vec();
         run_blocking(move || ids.iter().map(|id| store.stat(id)).collect::<Result<Vec<_>, _>>()).await?
     }
 

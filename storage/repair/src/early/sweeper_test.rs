@@ -19,7 +19,8 @@ struct SweeperFixture {
 impl SweeperFixture {
     /// A disk with the unreferenced chunks 0 to 3.
     async fn new() -> Self {
-        let (directory, node) = (StoreDirectory::new(), FakeRepairNode::new(1));
+        let directory = StoreDirectory::new();
+        let node = FakeRepairNode::new(1);
         let options = ChunkStoreOptions { reserve_bytes: 0, segment_len: 1 << 20, ..ChunkStoreOptions::default() };
         let store = ChunkStore::open(directory.path(), options).unwrap();
         let sweeper = EarlySweeper::new(node.clone(), disk_id(1), store, Arc::default());

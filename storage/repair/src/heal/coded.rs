@@ -27,7 +27,8 @@ impl QueueRepairer<'_> {
         copy_work: RepairWork,
         mut located: LocatedPieces,
     ) -> RepairOutcome {
-        let (chunk, layout) = (self.chunk_id(entry), &self.map.layout);
+        let chunk = self.chunk_id(entry);
+        let layout = &self.map.layout;
         if located.readable_forms().is_empty() {
             // A gateway may have written to stand-ins, or under an older cluster map.
             located.pieces = self.locate_chunk(chunk, SearchScope::Everywhere).await.pieces;
@@ -77,7 +78,8 @@ impl QueueRepairer<'_> {
         located: &LocatedPieces,
         data: &mut Option<Vec<Bytes>>,
     ) -> RepairOutcome {
-        let (chunk, scheme) = (self.chunk_id(entry), shards.scheme);
+        let chunk = self.chunk_id(entry);
+        let scheme = shards.scheme;
         let slots: Vec<(DiskId, ChunkId)> =
             shard_slots(shards, chunk).filter(|(disk, _)| self.accepts_chunks(*disk)).collect();
         let state = |(disk, id): &(DiskId, ChunkId)| match located.piece_on(*disk, *id) {

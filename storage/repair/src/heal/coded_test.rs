@@ -38,7 +38,8 @@ impl CodedRepairFixture {
 
     /// Returns whether the entry was finished.
     async fn run_round(&self, chunk: ChunkId) -> bool {
-        let (map, options) = (self.node.client().map(), RepairOptions::default());
+        let map = self.node.client().map();
+        let options = RepairOptions::default();
         let repairer = QueueRepairer {
             node: &*self.node,
             options: &options,
@@ -88,7 +89,8 @@ async fn the_pieces_of_a_chunk_decide_which_form_is_completed() {
 #[tokio::test]
 async fn a_chunk_in_a_retiring_scheme_gets_the_current_form() {
     for is_coded in [true, false] {
-        let (fixture, old) = (CodedRepairFixture::new(), ErasureScheme::new(2, 1).unwrap());
+        let fixture = CodedRepairFixture::new();
+        let old = ErasureScheme::new(2, 1).unwrap();
         fixture.node.change_map(|map| {
             let table =
                 cairn_storage_base::types::PlacementTable::new(vec![placement_row(&[1, 2, 3], &[], &[])]).unwrap();

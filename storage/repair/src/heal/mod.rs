@@ -61,7 +61,8 @@ async fn process_queues(node: Arc<dyn MaintenanceNode>, options: RepairOptions) 
     let verified = VerifiedEntries::default();
     loop {
         let map = node.client().map();
-        let (mut made_progress, mut is_blocked) = (false, false);
+        let mut made_progress = false;
+        let mut is_blocked = false;
         for group in map.metadata_groups() {
             if !node.leads(group) {
                 first_seen.remove(&group);
@@ -143,7 +144,8 @@ impl QueueRepairer<'_> {
         }
         let entries = self.plan_repairs(entries).await?;
         let mut done: Vec<([u8; 32], UnixMillis)> = Vec::new();
-        let (mut waiting, mut lost) = (Vec::new(), Vec::new());
+        let mut waiting = Vec::new();
+        let mut lost = Vec::new();
         let mut failure = None;
         let referenced = entries.iter().filter(|(_, work)| work.is_some() && self.has_shards());
         let chunks: Vec<ChunkId> = referenced.map(|(entry, _)| self.chunk_id(entry)).collect();

@@ -37,7 +37,8 @@ pub async fn rebuild_from_damaged_shards(
     chunk: ChunkId,
     scheme: ErasureScheme,
 ) -> Result<Vec<Bytes>, DiskError> {
-    let (mut sources, mut shard_len) = (Vec::new(), None);
+    let mut sources = Vec::new();
+    let mut shard_len = None;
     for (disk, index) in holders {
         let Some(id) = scheme.shard(index).map(|shard| chunk.with_shard(shard)) else { continue };
         if let Ok([Some(damaged)]) = disk.damaged(vec![id]).await.as_deref() {
@@ -65,7 +66,8 @@ pub async fn rebuild_from_damaged_shards(
     let mut padded = vec![0; payload_len as usize * scheme.data_shards()];
     for block in blocks {
         let range = block * BLOCK_LEN..((block + 1) * BLOCK_LEN).min(payload_len);
-        let (mut good_blocks, mut failure) = (Vec::<(usize, Vec<Bytes>)>::new(), DiskError::Corrupt);
+        let mut good_blocks = Vec::<(usize, Vec<Bytes>)>::new();
+        let mut failure = DiskError::Corrupt;
         for source in &sources {
             if good_blocks.len() < scheme.data_shards()
                 && source.has_good_block(block)
@@ -80,7 +82,8 @@ pub async fn rebuild_from_damaged_shards(
         if good_blocks.len() < scheme.data_shards() {
             return Err(failure);
         }
-        let (trailer, block_range) = (trailer.clone(), range.clone());
+        let trailer = trailer.clone();
+        let block_range = range.clone();
         let slices = run_blocking(move || restore_data_blocks(scheme, &trailer, &good_blocks, block_range))
             .await?
             .ok_or(DiskError::Corrupt)?;

@@ -80,7 +80,9 @@ fn configuration() -> ReplicationConfig {
 }
 
 pub fn commands() -> Vec<Command> {
-    let (bucket, key, name) = (BUCKET, || "k".to_owned(), || "s".to_owned());
+    let bucket = BUCKET;
+    let key = || "k".to_owned();
+    let name = || "s".to_owned();
     let backup = [
         BackupCommand::Hold { id: 1, lease_ms: 2, renew: true },
         BackupCommand::Release { id: 1 },
@@ -155,8 +157,12 @@ pub fn results() -> Vec<Result<CommandOutcome, Rejection>> {
 }
 
 pub fn queries() -> Vec<Query> {
-    let (bucket, which, limit) = (BUCKET, VersionSelector::Id(VERSION), 9);
-    let (key, prefix, after) = (|| "k".to_owned(), || "p".to_owned(), || "a".to_owned());
+    let bucket = BUCKET;
+    let which = VersionSelector::Id(VERSION);
+    let limit = 9;
+    let key = || "k".to_owned();
+    let prefix = || "p".to_owned();
+    let after = || "a".to_owned();
     let reads = [
         PastRead::Object(ObjectQuery { bucket, key: key(), which, wanted: ByteSelection::All, limit }),
         PastRead::ObjectParts { bucket, key: key(), which, after: 3, limit },
@@ -164,7 +170,8 @@ pub fn queries() -> Vec<Query> {
         PastRead::List { bucket, prefix: prefix(), delimiter: Some("/".into()), from: ListFrom::Start, limit },
         PastRead::Versions { bucket, prefix: prefix(), delimiter: None, from: ListFrom::AfterKey(after()), limit },
     ];
-    let (from, to) = (Some(HistoryPoint::Time(5)), HistoryPoint::Now);
+    let from = Some(HistoryPoint::Time(5));
+    let to = HistoryPoint::Now;
     let history = reads.map(|read| HistoryQuery::Read { point: HistoryPoint::Time(5), read }).into_iter().chain([
         HistoryQuery::Overview { bucket },
         HistoryQuery::Diff { bucket, from, to, prefix: prefix(), after: Some(after()), limit },

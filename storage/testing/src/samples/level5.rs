@@ -26,7 +26,8 @@ const NEW: Bytes = Bytes::from_static(b"new");
 
 fn lineage(provenance: StampProvenance) -> Lineage {
     let stamp = VersionStamp { time_ms: 3, version: VERSION, step: 4, digest: 5 };
-    let (tags, legal_hold) = (LabelRevision::default(), LabelRevision::default());
+    let tags = LabelRevision::default();
+    let legal_hold = LabelRevision::default();
     Lineage { stamp, site: Some(SITE), provenance, tags, legal_hold, retention_changed: true }
 }
 
@@ -35,7 +36,10 @@ fn reservation() -> DirectoryEntry {
 }
 
 fn replication_commands() -> Vec<ReplicationCommand> {
-    let (bucket, version, owner, key) = (BUCKET, VERSION, OWNER, || "k".to_owned());
+    let bucket = BUCKET;
+    let version = VERSION;
+    let owner = OWNER;
+    let key = || "k".to_owned();
     let sent = SendOutcome::Refused { remote_version: Some("r".into()), has_content: true };
     let arrival = ReplicaArrival { modified_ms: 6, lineage: Some(lineage(StampProvenance::Expiration)) };
     let conflicts = vec![ReplicationConflict {
@@ -45,7 +49,8 @@ fn replication_commands() -> Vec<ReplicationCommand> {
     }];
     let merge =
         |value| ReplicationCommand::Merge { bucket, key: key(), version, revision: LabelRevision::default(), value };
-    let (condition, lineage) = (WriteCondition::Always, lineage(StampProvenance::Written));
+    let condition = WriteCondition::Always;
+    let lineage = lineage(StampProvenance::Written);
     let versions = vec![(key(), version, ReplicationChange::Metadata)];
     vec![
         ReplicationCommand::Serve {
@@ -88,8 +93,13 @@ pub fn results() -> Vec<Result<CommandOutcome, Rejection>> {
 }
 
 pub fn queries() -> Vec<Query> {
-    let (bucket, limit, from, after) = (BUCKET, 9, ListFrom::AfterKey("a".into()), Some(VersionSelector::Id(VERSION)));
-    let (key, prefix, delimiter) = (|| "k".to_owned(), || "p".to_owned(), || Some("/".to_owned()));
+    let bucket = BUCKET;
+    let limit = 9;
+    let from = ListFrom::AfterKey("a".into());
+    let after = Some(VersionSelector::Id(VERSION));
+    let key = || "k".to_owned();
+    let prefix = || "p".to_owned();
+    let delimiter = || Some("/".to_owned());
     let history = [
         HistoryQuery::Activity { bucket, from_s: 1, to_s: 2, bins: 3 },
         HistoryQuery::DeletedKeys { bucket, prefix: prefix(), delimiter: delimiter(), start: key(), limit },
@@ -111,7 +121,8 @@ pub fn queries() -> Vec<Query> {
 }
 
 pub fn responses() -> Vec<QueryResponse> {
-    let (settings, object) = (Some(3), Some(VersionSummary { size: 1, etag: ETAG, modified_ms: 2 }));
+    let settings = Some(3);
+    let object = Some(VersionSummary { size: 1, etag: ETAG, modified_ms: 2 });
     let bins = vec![ChangeCountBin { writes: 5, deletes: 6, first_delete_s: Some(7) }];
     let activity = BucketActivity { from_s: 1, to_s: 2, step_s: 4, bins, counted_from_s: Some(8) };
     let state = PastState { point: HistoryPoint::Time(5), object, ended_s: Some(6) };

@@ -32,7 +32,8 @@ fn chunked_body(round: u64, is_pending: bool) -> NewBody {
 
 fn put(body: NewBody) -> PutAnnotated {
     let object = NewContent { size: 9, etag: ETAG, checksum: Some(checksum()), attributes: attributes(), body };
-    let (key, condition) = ("k".to_owned(), WriteCondition::Absent);
+    let key = "k".to_owned();
+    let condition = WriteCondition::Absent;
     PutAnnotated { bucket: BUCKET, key, condition, owner: OWNER, object, read: None, annotations: Vec::new() }
 }
 

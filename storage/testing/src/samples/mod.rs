@@ -105,7 +105,8 @@ pub fn user() -> UserRecord {
 }
 
 pub fn bucket() -> BucketRecord {
-    let (name, region) = ("b".to_owned(), "r".to_owned());
+    let name = "b".to_owned();
+    let region = "r".to_owned();
     BucketRecord { id: BUCKET, name, owner: OWNER, region, created_ms: 5, sealed: true }
 }
 
@@ -193,7 +194,9 @@ pub fn commands() -> Vec<Command> {
         attributes: attributes(),
         body: body.clone(),
     };
-    let (bucket, key, owner) = (BUCKET, "a\0/b".to_owned(), OWNER);
+    let bucket = BUCKET;
+    let key = "a\0/b".to_owned();
+    let owner = OWNER;
     let chunks = NewBody::Chunks {
         id: MANIFEST,
         chunks: vec![ChunkEntry::new([8; 32], 8 << 20)],
@@ -523,7 +526,8 @@ pub fn policy() -> NamedPolicy {
 }
 
 pub fn provider() -> OidcProvider {
-    let (client_ids, thumbprints) = (vec!["c".to_owned()], vec!["t".to_owned()]);
+    let client_ids = vec!["c".to_owned()];
+    let thumbprints = vec!["t".to_owned()];
     OidcProvider { name: "n".to_owned(), client_ids, thumbprints, created_ms: 300 }
 }
 

@@ -37,8 +37,11 @@ pub async fn send_checked(
     gateway: HostId,
     request: ClientRequest,
 ) -> Option<ClientResponse> {
-    let (called_at, method, target) = (now(), request.method, request.target.clone());
-    let (limit, is_conditional) = (MAX_LATENCY + request.stall + request.transfer_time, !request.headers.is_empty());
+    let called_at = now();
+    let method = request.method;
+    let target = request.target.clone();
+    let limit = MAX_LATENCY + request.stall + request.transfer_time;
+    let is_conditional = !request.headers.is_empty();
     let is_required = || {
         let (since, faulty_hosts) = &*REQUIREMENT.lock();
         called_at >= *since && !faulty_hosts.contains(&gateway)

@@ -89,7 +89,8 @@ impl PieceLedger {
 
 impl PieceRecord {
     fn describe(&self) -> String {
-        let (state, (data, parity)) = (if self.damaged_at.is_some() { "damaged " } else { "" }, self.form);
+        let state = if self.damaged_at.is_some() { "damaged " } else { "" };
+        let (data, parity) = self.form;
         let piece = if parity == 0 { "copy".to_owned() } else { format!("shard {} of {data}+{parity}", self.index) };
         format!("{state}{piece} on {}", self.disk.path.display())
     }

@@ -20,7 +20,8 @@ pub fn json_items(array: &Value) -> &[Value] {
 pub async fn fetch_and_check(cluster: &'static SimCluster) -> Result<Value, String> {
     let called_at = now();
     let status = cluster.admin_request("GET", "status").await?;
-    let (mut disks, age) = (cluster.disks(), now() - called_at);
+    let mut disks = cluster.disks();
+    let age = now() - called_at;
     disks.retain(|disk| !disk.is_dead());
     let claimed = status["tolerance"]["disks"].as_u64().expect("a tolerance") as usize;
     if let Some(weak_chunk) = pieces::find_chunk_weaker_than(claimed, &disks, age) {

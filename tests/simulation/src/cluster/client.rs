@@ -77,7 +77,8 @@ impl fmt::Display for ClientResponse {
 
 impl SimCluster {
     pub async fn send(&'static self, gateway: HostId, request: ClientRequest) -> ClientResponse {
-        let (line, called_at) = (format!("{} {} via host {gateway}", request.method, request.target), now());
+        let line = format!("{} {} via host {gateway}", request.method, request.target);
+        let called_at = now();
         let response = self
             .send_to_handler(gateway, request)
             .await
@@ -108,7 +109,8 @@ impl SimCluster {
         let handling = async move {
             let (head, body) = service.handle_boxed(self.build_signed_request(request)).await.response.into_parts();
             let len = head.headers.get("content-length").and_then(|len| len.to_str().ok()?.parse::<u32>().ok());
-            let (mut frames, mut received) = (Body::new(body).into_data_stream(), Vec::new());
+            let mut frames = Body::new(body).into_data_stream();
+            let mut received = Vec::new();
             while let Some(frame) = frames.next().await {
                 let Ok(frame) = frame else { return ClientResponse::no_response("the response was cut off") };
                 received.extend_from_slice(&frame);
@@ -132,7 +134,8 @@ impl SimCluster {
         let request = Request::builder().method(method).uri(target).header("host", "cairn.test");
         let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         let (mut head, ()) = request.header("content-length", body.len()).body(()).expect("a request").into_parts();
-        let (raw_path, raw_query) = (head.uri.path(), head.uri.query().unwrap_or(""));
+        let raw_path = head.uri.path();
+        let raw_query = head.uri.query().unwrap_or("");
         let unsigned = RequestToSign { method: &head.method, raw_path, raw_query, headers: &head.headers };
         let keys = SigningCredentials { access_key: &self.root.access_key, secret_key: &self.root.secret_key };
         let signed = sign_headers(&unsigned, UNSIGNED_PAYLOAD, keys, &SignatureRules::for_s3("us-east-1"), now_ms());

@@ -61,7 +61,8 @@ pub fn read_disk_identity(disk: &HostDisk) -> Option<(String, u64)> {
 impl SimCluster {
     pub fn start(plan: SimulationPlan) -> &'static Self {
         network::LINK_SPEED.get_or_init(|| plan.link_speed);
-        let (secret, root) = (ClusterSecret::random(), RootCredentials::random());
+        let secret = ClusterSecret::random();
+        let root = RootCredentials::random();
         let (members, running) = Default::default();
         let cluster = &*Box::leak(Box::new(Self { plan, secret, root, members, running }));
         let plan = &cluster.plan;
@@ -180,7 +181,8 @@ impl SimCluster {
     }
 
     fn node_options(&self, member: &SimMember, join: Vec<String>) -> NodeOptions {
-        let (plan, ms) = (&self.plan, |time: Duration| Some(time.as_millis() as u64));
+        let plan = &self.plan;
+        let ms = |time: Duration| Some(time.as_millis() as u64);
         let mut options = NodeOptions {
             directories: member.disks.iter().map(|disk| disk.path.clone()).collect(),
             rpc: network::host_address(member.host).to_string(),

@@ -61,8 +61,11 @@ pub struct HostDiskFaults {
 pub fn mount(host: HostId, path: PathBuf, speed: TransferSpeed) -> &'static HostDisk {
     let _ = std::fs::remove_dir_all(&path);
     std::fs::create_dir(&path).expect("a directory");
-    let (mut disks, segments) = (DISKS.lock(), Mutex::new(SimDisk::new(rand::random())));
-    let (number, busy_until, faults) = (disks.len(), Mutex::default(), Mutex::default());
+    let mut disks = DISKS.lock();
+    let segments = Mutex::new(SimDisk::new(rand::random()));
+    let number = disks.len();
+    let busy_until = Mutex::default();
+    let faults = Mutex::default();
     let database_bytes = AtomicU64::new(0);
     disks.push(Box::leak(Box::new(HostDisk {
         number,

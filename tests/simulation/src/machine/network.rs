@@ -117,7 +117,8 @@ pub struct SimNetwork;
 
 impl simulated::SimulatedNetwork for SimNetwork {
     fn listen(&self, _: SocketAddr, router: Router, identify: fn(&mut Extensions, IpAddr)) -> BoxFuture<'static, ()> {
-        let (process, id) = (scheduler::current_process(), rand::random());
+        let process = scheduler::current_process();
+        let id = rand::random();
         let _replaced = LISTENERS.lock().insert(process.host, (id, SimListener { process, router, identify }));
         let close = ReplyOnDrop::<()>::new(move |_| {
             let _closed = LISTENERS.lock().extract_if(.., |_, (other, _)| *other == id).next();
@@ -131,7 +132,8 @@ impl simulated::SimulatedNetwork for SimNetwork {
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn simulated::SimulatedConnection>>> {
         Box::pin(async move {
             let IpAddr::V4(ip) = address.ip() else { return Err(ErrorKind::NetworkUnreachable.into()) };
-            let (client, host) = (scheduler::current_process(), ip.octets()[3].into());
+            let client = scheduler::current_process();
+            let host = ip.octets()[3].into();
             while is_blocked(client.host, host) {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -167,7 +169,9 @@ impl SimConnection {
 
     /// Sends a message to one end. `on_arrival` runs there, and learns whether the message was lost.
     fn transmit(self, to: SimPid, len: usize, on_arrival: Box<dyn FnOnce(bool) + Send>) {
-        let (mut speed, mut extra_delay, mut is_lost) = (*LINK_SPEED.wait(), Duration::ZERO, false);
+        let mut speed = *LINK_SPEED.wait();
+        let mut extra_delay = Duration::ZERO;
+        let mut is_lost = false;
         for effect in effects_between(self.client.host, self.server.host) {
             match effect {
                 NetworkEffect::Block if self.has_timed_out() => return,
@@ -189,8 +193,10 @@ impl SimConnection {
 
     /// Starts the handler of a request, in the server's process.
     fn spawn_handler(&self, mut request: Request<Body>, reply: ReplyOnDrop<Response<Body>>) -> Option<AbortHandle> {
-        let (SimListener { router, identify, .. }, caller) = (self.listener()?, host_address(self.client.host).ip());
-        let (uri, len) = (request.uri().clone(), body_len(request.body()));
+        let SimListener { router, identify, .. } = self.listener()?;
+        let caller = host_address(self.client.host).ip();
+        let uri = request.uri().clone();
+        let len = body_len(request.body());
         identify(request.extensions_mut(), caller);
         request.headers_mut().insert(header::CONTENT_LENGTH, len.into());
         let handler = tokio::spawn(async move {
@@ -207,15 +213,20 @@ impl SimConnection {
 
     async fn exchange(&self, request: Request<Body>) -> Option<Response<Body>> {
         let (sender, mut response) = oneshot::channel();
-        let (client, server, this) = (self.client, self.server, self.clone());
+        let client = self.client;
+        let server = self.server;
+        let this = self.clone();
         let reply = ReplyOnDrop::new(move |response: Option<Response<Body>>| {
             let len = response.as_ref().map_or(0, |response| body_len(response.body()));
             this.transmit(client, len, Box::new(|is_lost| drop(sender.send(response.filter(|_| !is_lost)))));
         });
         let (head, body) = request.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.ok()?.to_vec();
-        let (handler, must_pause) = (Arc::new(Mutex::new(None)), hits_breakpoint(&body));
-        let (len, this, started) = (body.len(), self.clone(), handler.clone());
+        let handler = Arc::new(Mutex::new(None));
+        let must_pause = hits_breakpoint(&body);
+        let len = body.len();
+        let this = self.clone();
+        let started = handler.clone();
         let on_arrival = move |is_lost: bool| {
             if !is_lost {
                 *started.lock() = this.spawn_handler(Request::from_parts(head, body.into()), reply);

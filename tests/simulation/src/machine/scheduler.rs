@@ -142,7 +142,8 @@ pub fn kill(id: HostId) {
         switch_to_host(id);
         let mut host = lock_host(id);
         (host.incarnation, host.next_timer) = (host.incarnation + 1, None);
-        let (runtime, deferred) = (host.runtime.take(), host.deferred_jobs.take());
+        let runtime = host.runtime.take();
+        let deferred = host.deferred_jobs.take();
         drop(host);
         // Queued jobs hold the process's databases open.
         let is_own = |_: &_, (pid, _): &mut (Option<SimPid>, ScheduledJob)| *pid == Some(current_process());
@@ -161,7 +162,8 @@ pub fn pause(id: HostId) {
 /// Ends a pause. What arrived meanwhile is handled before the overdue timers, or after them.
 pub fn resume(id: HostId) {
     let mut host = lock_host(id);
-    let (deferred, pid) = (host.deferred_jobs.take(), SimPid { host: id, incarnation: host.incarnation });
+    let deferred = host.deferred_jobs.take();
+    let pid = SimPid { host: id, incarnation: host.incarnation };
     drop(host);
     let delay = Duration::from_micros(rand::random_range(0..2));
     schedule(delay, Some(pid), || deferred.into_iter().flatten().for_each(|job| job()));
@@ -192,7 +194,8 @@ pub async fn run_in_process<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
     const LATENCY: Duration = Duration::from_micros(100);
-    let ((sender, result), caller) = (oneshot::channel(), current_process());
+    let (sender, result) = oneshot::channel();
+    let caller = current_process();
     let reply = ReplyOnDrop::new(move |value| schedule(LATENCY, Some(caller), || drop(sender.send(value))));
     schedule(LATENCY, Some(process), || drop(tokio::spawn(async { reply.send(task.await) })));
     result.await.ok()?

@@ -74,7 +74,8 @@ pub async fn run_slow_transfers(cluster: &'static SimCluster) {
 /// Pauses a gateway during an upload, for up to several collection cycles. In half of the cases, clocks step meanwhile.
 pub async fn pause_gateway(cluster: &'static SimCluster) {
     note!("== a paused gateway");
-    let (duration, has_clock_steps) = (random_seconds(10.0..120.0), rand::random());
+    let duration = random_seconds(10.0..120.0);
+    let has_clock_steps = rand::random();
     if has_clock_steps {
         availability::allow_failures();
     } else {

@@ -148,7 +148,8 @@ async fn run_client<F: Future<Output = ()>>(think_time: Duration, operation: imp
 /// Gives as many nodes a lasting fault as the cluster promises to survive.
 async fn inject_tolerated_faults(cluster: &'static SimCluster, kinds: &[SimFault]) {
     note!("== faults within the cluster's tolerance");
-    let (mut nodes, duration) = (cluster.nodes(), FAILOVER_TIMEOUT + random_seconds(12.0..20.0));
+    let mut nodes = cluster.nodes();
+    let duration = FAILOVER_TIMEOUT + random_seconds(12.0..20.0);
     nodes.shuffle(&mut rand::rng());
     nodes.truncate(cluster.plan.failures);
     availability::require_after_failover(nodes.iter().map(|node| node.host).collect());
@@ -179,7 +180,9 @@ async fn inject_tolerated_faults(cluster: &'static SimCluster, kinds: &[SimFault
 async fn inject_overlapping_faults(cluster: &'static SimCluster) {
     note!("== overlapping faults");
     availability::allow_failures();
-    let (mut running, mut may_destroy, gap) = (JoinSet::new(), true, pick_random(&[0.5, 2.0, 4.0]));
+    let mut running = JoinSet::new();
+    let mut may_destroy = true;
+    let gap = pick_random(&[0.5, 2.0, 4.0]);
     for _ in 0..rand::random_range(15..45) {
         let fault = pick_random(&cluster.plan.faults);
         let target = pick_random(&if fault.needs_disk() { cluster.nodes() } else { cluster.members() });
@@ -247,7 +250,8 @@ async fn delete_everything(cluster: &'static SimCluster) {
     }
     // A disk that has missed a hint finds the garbage in its next full scan, within seven grace times.
     let wait = if plan.collects_early { Duration::ZERO } else { grace * 10 };
-    let (deleted_at, limit) = (now(), wait + Duration::from_secs(300));
+    let deleted_at = now();
+    let limit = wait + Duration::from_secs(300);
     while let Some(leftover) = pieces::find_any_piece_on(&cluster.disks()) {
         if now() - deleted_at > limit {
             fail!("garbage: after {limit:?}, {leftover}");

@@ -72,7 +72,8 @@ pub async fn run_random_operation(cluster: &'static SimCluster, gateway: HostId)
 }
 
 async fn upload_new_object(cluster: &'static SimCluster, gateway: HostId, stall: Duration) -> Option<()> {
-    let (key, plan) = (new_key(), &cluster.plan);
+    let key = new_key();
+    let plan = &cluster.plan;
     // These contents are about to be marked, are marked, or are being swept.
     let ages = if plan.collects_early { EARLY_GARBAGE_AGES } else { [plan.grace.mul_f64(2.3), plan.grace] };
     let [oldest, newest] = ages.map(|age| now().saturating_sub(age));

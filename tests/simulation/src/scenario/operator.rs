@@ -35,7 +35,8 @@ async fn post_command(cluster: &'static SimCluster, route: &str) -> bool {
 
 /// Runs a random command, which the cluster may refuse.
 pub async fn run_random_command(cluster: &'static SimCluster) {
-    let (plan, nodes) = (&cluster.plan, cluster.nodes());
+    let plan = &cluster.plan;
+    let nodes = cluster.nodes();
     if !plan.has_commands {
         return;
     }
@@ -62,7 +63,8 @@ pub async fn run_random_command(cluster: &'static SimCluster) {
 
 /// Replaces dead disks, ends drains, and waits until the cluster is healthy.
 pub async fn restore_health(cluster: &'static SimCluster) {
-    let (started, mut last_state) = (now(), String::new());
+    let started = now();
+    let mut last_state = String::new();
     for node in cluster.nodes().into_iter().filter(|node| node.disks.iter().any(|disk| disk.is_dead())) {
         note!("operator: replaces the dead disk of {}", node.name);
         availability::allow_failures();
@@ -122,7 +124,8 @@ async fn end_drain(cluster: &'static SimCluster, status: &Value) -> bool {
         DRAINED_HOSTS.lock().clear();
         return false;
     };
-    let (id, nodes) = (&disk["node"], cluster.nodes());
+    let id = &disk["node"];
+    let nodes = cluster.nodes();
     let node =
         nodes.iter().find(|node| read_disk_identity(node.disks[0]).is_some_and(|it| *id == it.1)).expect("a member");
     if node.has_gateway || nodes.len() <= cluster.plan.nodes.max(4) || id.as_u64().is_some_and(|id| id % 4 == 0) {

@@ -144,7 +144,8 @@ async fn leader_is_cut_off(cluster: &'static SimCluster) {
 
 /// The node from which a gateway gets its map still responds, but reaches no other. Meanwhile, the cluster changes.
 async fn seed_is_cut_off(cluster: &'static SimCluster) {
-    let (gateway, seed) = (cluster.gateways()[1], nodes_by_role(cluster, 1).await.remove(0));
+    let gateway = cluster.gateways()[1];
+    let seed = nodes_by_role(cluster, 1).await.remove(0);
     let host = seed.host;
     cluster.restart(gateway);
     inject_network_fault(NetworkEffect::Block, 8 * SECOND, move |client, server| client == gateway && server != host)
@@ -197,7 +198,8 @@ async fn interrupt_snapshot(cluster: &'static SimCluster, is_abandoned: bool) {
     let received = || count("cairn_raft_snapshot_received_bytes_total");
     let installed = || count("cairn_raft_snapshots_installed_total");
     let voter = nodes_by_role(cluster, 1).await.remove(1);
-    let (host, spools) = (voter.host, voter.disks[0].path.join("meta/incoming"));
+    let host = voter.host;
+    let spools = voter.disks[0].path.join("meta/incoming");
     let spools = || std::fs::read_dir(&spools).expect("a directory").count();
     let involves_host = move |client, server| client == host || server == host;
     cluster.shut_down(host).await;
@@ -259,7 +261,9 @@ async fn commit_after_sweep(cluster: &'static SimCluster) {
 
 /// Slow transfers keep their chunks, while those of another object are swept.
 async fn slow_transfers(cluster: &'static SimCluster) {
-    let (gateway, key, body) = (cluster.gateways()[0], objects::new_key(), objects::unique_content(cluster, 0));
+    let gateway = cluster.gateways()[0];
+    let key = objects::new_key();
+    let body = objects::unique_content(cluster, 0);
     objects::put_private(cluster, gateway, &key, &body).await;
     objects::delete(cluster, gateway, &key).await;
     transfers::run_each_kind(cluster).await;
@@ -270,7 +274,9 @@ async fn slow_transfers(cluster: &'static SimCluster) {
 /// Deleted contents are uploaded again, at each second of their collection.
 async fn duplicate_uploads(cluster: &'static SimCluster) {
     let reupload = |delay: u32| async move {
-        let (gateway, key, body) = (cluster.gateways()[0], objects::new_key(), objects::unique_content(cluster, 0));
+        let gateway = cluster.gateways()[0];
+        let key = objects::new_key();
+        let body = objects::unique_content(cluster, 0);
         objects::put_private(cluster, gateway, &key, &body).await;
         objects::delete(cluster, gateway, &key).await;
         sleep(delay * SECOND).await;

@@ -49,7 +49,8 @@ pub async fn run_each_kind(cluster: &'static SimCluster) {
 
 /// Uploads slowly. A duplicate has the bytes of another object, which is deleted meanwhile.
 async fn upload_slowly(cluster: &'static SimCluster, gateway: HostId, is_duplicate: bool) -> Option<()> {
-    let (key, body) = (new_key(), unique_content(cluster, TRANSFER_CHUNKS));
+    let key = new_key();
+    let body = unique_content(cluster, TRANSFER_CHUNKS);
     let original = new_key();
     if is_duplicate {
         objects::put_private(cluster, gateway, &original, &body).await?;
@@ -76,7 +77,9 @@ async fn upload_slowly(cluster: &'static SimCluster, gateway: HostId, is_duplica
 
 /// Downloads an object slowly, while it is overwritten or deleted.
 async fn download_slowly(cluster: &'static SimCluster, gateway: HostId, is_overwritten: bool) -> Option<()> {
-    let (key, body, replacement) = (new_key(), unique_content(cluster, TRANSFER_CHUNKS), unique_content(cluster, 0));
+    let key = new_key();
+    let body = unique_content(cluster, TRANSFER_CHUNKS);
+    let replacement = unique_content(cluster, 0);
     objects::put_private(cluster, gateway, &key, &body).await?;
     let removing = async {
         sleep(random_seconds(1.0..10.0)).await;
@@ -100,7 +103,9 @@ async fn download_slowly(cluster: &'static SimCluster, gateway: HostId, is_overw
 
 /// Copies an object into a part, deletes it, and completes the upload much later.
 async fn copy_part_and_complete_late(cluster: &'static SimCluster, gateway: HostId) -> Option<()> {
-    let (source, key, body) = (new_key(), new_key(), unique_content(cluster, 2));
+    let source = new_key();
+    let key = new_key();
+    let body = unique_content(cluster, 2);
     objects::put_private(cluster, gateway, &source, &body).await?;
     let upload = SinglePartUpload::create(cluster, gateway, &key).await?;
     let (call, copied) = upload.copy_part_request(cluster, &source, &body);
@@ -133,14 +138,17 @@ pub struct PausedUpload {
 impl PausedUpload {
     /// Returns once the gateway is paused.
     pub async fn start(cluster: &'static SimCluster, point: PausePoint) -> Self {
-        let (gateway, key, body) = (cluster.gateways()[1], new_key(), unique_content(cluster, 0));
+        let gateway = cluster.gateways()[1];
+        let key = new_key();
+        let body = unique_content(cluster, 0);
         if let PausePoint::AtCommit = point {
             let name = key.rsplit('/').next().expect("a name");
             network::pause_before_sending(vec![name.into(), blake3::hash(&body).as_bytes().into()]);
         }
         let call = ClientRequest { body: body.clone(), has_long_timeout: true, ..ClientRequest::new("PUT", &key) };
         let request = tokio::spawn(async move {
-            let (key, body) = (call.target.clone(), call.body.clone());
+            let key = call.target.clone();
+            let body = call.body.clone();
             if send_checked(cluster, gateway, call).await.is_some() {
                 pieces::check_new_object(&key, &body, cluster.plan.chunk_len());
             }

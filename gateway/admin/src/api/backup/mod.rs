@@ -106,8 +106,10 @@ async fn begin_session(
     tracing::info!(session = id, "backup session started");
     let groups =
         session.groups.iter().map(|(group, source)| GroupExportSource { group: group.0, source: source.to_string() });
-    let (map, level) = (client.map(), client.level().0);
-    let (cluster, storage_rule) = (map.cluster.to_string(), map.storage_rule);
+    let map = client.map();
+    let level = client.level().0;
+    let cluster = map.cluster.to_string();
+    let storage_rule = map.storage_rule;
     Ok(SortedJson(BeginBackupResponse {
         id,
         cluster,
@@ -146,10 +148,11 @@ async fn get_frame(
     PathParams([id, group, number]): PathParams<3>,
     QueryParams(query): QueryParams,
 ) -> HandlerResult {
-    let (client, source) =
-        (gateway.client(pass), parse_parameter::<ExportSource>(query.get("source").unwrap_or_default(), "source")?);
-    let (id, group, number) =
-        (parse_session_id(&id)?, parse_group_id(client, &group)?, parse_parameter(&number, "frame number")?);
+    let client = gateway.client(pass);
+    let source = parse_parameter::<ExportSource>(query.get("source").unwrap_or_default(), "source")?;
+    let id = parse_session_id(&id)?;
+    let group = parse_group_id(client, &group)?;
+    let number = parse_parameter(&number, "frame number")?;
     let Some(frame) =
         backup::read_export_frame(client, id, (group, source), number).await.map_err(backup_error_to_s3)?
     else {

@@ -107,7 +107,8 @@ fn a_warning_appears_if_voters_will_share_one_of_several_machines() {
             DiskEntry { id: DiskId::random(), node: NodeId(*node), weight: 1, state }
         };
         let node = |id| NodeEntry { id: NodeId(id), address: String::new(), rack: String::new() };
-        let (disks, nodes) = (nodes.iter().map(entry).collect(), (1..=nodes[nodes.len() - 1]).map(node).collect());
+        let disks = nodes.iter().map(entry).collect();
+        let nodes = (1..=nodes[nodes.len() - 1]).map(node).collect();
         !layout::layout_warnings(&ClusterMap { disks, nodes, ..ClusterMap::default() }).is_empty()
     };
     assert!(has_warning(&[1, 1, 2, 3], 3) && has_warning(&[1, 1, 2], 0));

@@ -21,8 +21,8 @@ impl RowCounts {
         let disks_where = |predicate: fn(&DiskEntry) -> bool| -> HashSet<DiskId> {
             map.disks.iter().filter(|disk| predicate(disk)).map(|disk| disk.id).collect()
         };
-        let (accepting, out) =
-            (disks_where(DiskEntry::accepts_chunks), disks_where(|disk| disk.state == DiskState::Out));
+        let accepting = disks_where(DiskEntry::accepts_chunks);
+        let out = disks_where(|disk| disk.state == DiskState::Out);
         let mut rows = Self::default();
         for row in current_rows(map) {
             rows.total += 1;
@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_drain_must_leave_the_disks_that_the_scheme_needs() {
-        let (map, mut drained) = (erasure_coded_map(), erasure_coded_map());
+        let map = erasure_coded_map();
+        let mut drained = erasure_coded_map();
         drained.disks[5].state = DiskState::Draining;
         assert!(check_drain(&map, &drained).unwrap_err().contains("cairn config set redundancy"));
         assert_eq!(

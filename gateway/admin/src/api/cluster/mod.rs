@@ -167,7 +167,8 @@ fn status_after_change(mut status: HealthReport, map: &ClusterMap, new_map: &Clu
     if status.epoch < new_map.epoch.0 {
         status.health = status.health.max(Health::Degraded);
     }
-    let (before, after) = (map.copy_count(), new_map.copy_count());
+    let before = map.copy_count();
+    let after = new_map.copy_count();
     status.warnings = layout::layout_warnings(new_map);
     status.warnings.extend(
         (after < before).then(|| format!("copies of each chunk fall from {before} to {after}: add a node or a disk")),
@@ -231,7 +232,8 @@ fn check_drain_redundancy(map: &ClusterMap, new_map: &ClusterMap, change: DiskSt
     if change == DiskStateChange::Drain {
         layout::check_drain(map, new_map).map_err(|message| S3Error::with(Code::OperationAborted, message))?;
     }
-    let (before, after) = (map.copy_count(), new_map.copy_count());
+    let before = map.copy_count();
+    let after = new_map.copy_count();
     if change != DiskStateChange::Drain || after >= before {
         return Ok(());
     }

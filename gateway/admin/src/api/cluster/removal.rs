@@ -143,7 +143,8 @@ struct LostChunkSearch<'a> {
 impl LostChunkSearch<'_> {
     /// Looks up the chunks in doubt: the damaged and queued ones if the other disks hold all the rest, or else all.
     async fn collect_lost_chunks(&self, lost: &mut Vec<ChunkId>) -> Result<(), S3Error> {
-        let (observation, with_gaps) = (self.observation, self.observation.disks_with_gaps());
+        let observation = self.observation;
+        let with_gaps = self.observation.disks_with_gaps();
         let has_all_pieces =
             |disk| observation.is_up(disk) && !self.removed.contains(&disk) && !with_gaps.contains(&disk);
         let is_covered =

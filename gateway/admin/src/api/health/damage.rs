@@ -103,7 +103,8 @@ pub(super) fn add_damage_problems(
 }
 
 fn add_metadata_problem(findings: &mut HealthFindings, disk: &DiskEntry, condition: &DiskCondition) {
-    let (families, path) = (condition.metadata.families.join(", "), &condition.path);
+    let families = condition.metadata.families.join(", ");
+    let path = &condition.path;
     if families.is_empty() {
         return;
     }

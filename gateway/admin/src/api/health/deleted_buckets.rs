@@ -8,7 +8,8 @@ const PAGE_SIZE: u16 = 5_000;
 
 /// Returns `None` if a metadata group fails to respond.
 pub(super) async fn sum_deleted_buckets(client: &Client) -> Option<DeletedBucketTotals> {
-    let (mut totals, mut after) = (DeletedBucketTotals::default(), BucketId(0));
+    let mut totals = DeletedBucketTotals::default();
+    let mut after = BucketId(0);
     loop {
         let page = undelete::list_deleted_buckets(client, after, PAGE_SIZE).await.ok()?;
         for (_, bucket) in &page {

@@ -163,8 +163,8 @@ async fn examine_group(
     let map = &*observation.overview.map;
     let skipped = suspect_chunks.len().saturating_sub(MAX_EXAMINED_CHUNKS) as u64
         + queued.saturating_sub(MAX_EXAMINED_CHUNKS as u64);
-    let (mut chunks, mut reported_damaged): (BTreeSet<_>, _) =
-        (suspect_chunks.into_iter().take(MAX_EXAMINED_CHUNKS).collect(), HashSet::new());
+    let mut chunks: BTreeSet<_> = suspect_chunks.into_iter().take(MAX_EXAMINED_CHUNKS).collect();
+    let mut reported_damaged: _ = HashSet::new();
     if queued > 0 {
         let query = queries::Repairs { limit: MAX_EXAMINED_CHUNKS as u32 };
         let entries = client.read(group, query).await.ok()?;
@@ -198,8 +198,8 @@ async fn examine_group(
         unexplained = 0;
     }
     let summaries = located.iter().map(|copies| {
-        let (is_recoverable, may_be_elsewhere) =
-            (copies.is_recoverable(), copies.has_piece_in_state(PieceState::Unreachable));
+        let is_recoverable = copies.is_recoverable();
+        let may_be_elsewhere = copies.has_piece_in_state(PieceState::Unreachable);
         SuspectChunkSummary {
             lost: (!is_recoverable && !may_be_elsewhere && awaited != AwaitedChunks::Unknown).into(),
             unreachable: (!is_recoverable && may_be_elsewhere).into(),

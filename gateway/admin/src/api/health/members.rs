@@ -64,7 +64,8 @@ impl ClusterObservation {
 
     /// Whether a disk has yet to check its pieces under the current cluster map.
     pub(super) fn is_checking_placement(&self) -> bool {
-        let (map, has_chunks) = (&self.overview.map, self.has_chunks());
+        let map = &self.overview.map;
+        let has_chunks = self.has_chunks();
         self.overview.nodes.iter().filter(|node| node.up).any(|node| {
             // An empty cluster has no placement to check.
             let mut unchecked = node.disks.iter().filter(|disk| has_chunks && !disk.settled || node.epoch < map.epoch);
@@ -76,8 +77,8 @@ impl ClusterObservation {
 pub(super) fn describe_nodes(observation: &ClusterObservation) -> Vec<ReportedNode> {
     let node = |NodeEntry { id, address, rack }: &NodeEntry| {
         let heartbeat = observation.overview.nodes.iter().find(|heartbeat| heartbeat.id == *id);
-        let (up, version) =
-            (heartbeat.is_some_and(|heartbeat| heartbeat.up), heartbeat.map(|heartbeat| heartbeat.version.clone()));
+        let up = heartbeat.is_some_and(|heartbeat| heartbeat.up);
+        let version = heartbeat.map(|heartbeat| heartbeat.version.clone());
         ReportedNode { id: id.0, address: address.clone(), rack: rack.clone(), up, version }
     };
     observation.overview.map.nodes.iter().map(node).collect()

@@ -138,7 +138,8 @@ async fn build_report(
     }
     // Under steady writes the repair queues are never empty, because a commit does not wait for a chunk's last piece.
     let status = model::compute_report(&observation);
-    let (map, pending) = (&observation.overview.map, std::mem::take(&mut observation.pending_writes));
+    let map = &observation.overview.map;
+    let pending = std::mem::take(&mut observation.pending_writes);
     let is_in_flight = async {
         status.queued_repairs == 0
             || status.health == Health::Healthy && in_flight::are_all_repairs_in_flight(client, map).await
@@ -165,7 +166,8 @@ pub(super) async fn observe_cluster(client: &Client) -> Result<ClusterObservatio
         query_disk_conditions(client, &map),
         sum_physical_bytes(client, &map)
     );
-    let (mut statistics, mut pending_writes) = (HashMap::new(), HashMap::new());
+    let mut statistics = HashMap::new();
+    let mut pending_writes = HashMap::new();
     for (group, response) in map.groups.iter().zip(groups) {
         if let Ok(Some((pending, counts))) = response {
             pending_writes.insert(group.id, pending);

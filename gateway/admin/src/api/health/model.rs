@@ -126,7 +126,8 @@ pub(super) fn compute_report(observation: &ClusterObservation) -> HealthReport {
         () if findings.0.is_empty() && warnings.is_empty() && achieved.shortfall.is_none() => ClusterCondition::Good,
         () => ClusterCondition::NeedsAttention,
     };
-    let (health, layout) = (findings.worst_health(), &map.layout);
+    let health = findings.worst_health();
+    let layout = &map.layout;
     let problems = findings.0.into_iter();
     HealthReport {
         health,
@@ -235,7 +236,9 @@ fn describe_tolerance(
 fn add_replication_problems(findings: &mut HealthFindings, observation: &ClusterObservation) {
     for queue in observation.replication.iter().filter(|queue| queue.failed > 0 || queue.last_error.is_some()) {
         let reason = queue.last_error.as_deref().unwrap_or("the sending gateway's log has the error");
-        let (bucket, target, destination) = (&queue.bucket, &queue.target, &queue.destination);
+        let bucket = &queue.bucket;
+        let target = &queue.target;
+        let destination = &queue.destination;
         findings.add(
             Health::Healthy,
             "replication-failing",
@@ -247,7 +250,9 @@ fn add_replication_problems(findings: &mut HealthFindings, observation: &Cluster
         );
     }
     for queue in observation.replication.iter().filter(|queue| queue.held) {
-        let (bucket, target, destination) = (&queue.bucket, &queue.target, &queue.destination);
+        let bucket = &queue.bucket;
+        let target = &queue.target;
+        let destination = &queue.destination;
         findings.add(
             Health::Healthy,
             "replication-held",
@@ -256,7 +261,9 @@ fn add_replication_problems(findings: &mut HealthFindings, observation: &Cluster
         );
     }
     for queue in observation.replication.iter().filter(|queue| queue.needs_resync) {
-        let (bucket, target, destination) = (&queue.bucket, &queue.target, &queue.destination);
+        let bucket = &queue.bucket;
+        let target = &queue.target;
+        let destination = &queue.destination;
         findings.add(
             Health::Healthy,
             "replication-incomplete",

@@ -21,16 +21,20 @@ fn healthy_observation() -> ClusterObservation {
     map.groups =
         vec![GroupEntry::new(ROOT_GROUP, (0..5).map(|index| (ReplicaId(index.into()), disk(index))).collect())];
     let map = Arc::new(cairn_storage_balance::with_initial_tables(map));
-    let (capacity, free) = (100 * GIB, 50 * GIB);
+    let capacity = 100 * GIB;
+    let free = 50 * GIB;
     let heartbeat = |index| {
-        let (lives, ended) = (Vec::new(), Vec::new());
+        let lives = Vec::new();
+        let ended = Vec::new();
         DiskHeartbeatState {
             lives,
             ended,
             ..cairn_storage_testing::fixtures::disk_heartbeat_state(disk(index), capacity, free)
         }
     };
-    let (id, version, disks) = (NodeId(1), String::new(), (0..6).map(heartbeat).collect());
+    let id = NodeId(1);
+    let version = String::new();
+    let disks = (0..6).map(heartbeat).collect();
     let node = NodeHeartbeatState { id, up: true, version, epoch: map.epoch, settled_per_minute: 0, disks };
     let report = |index: u8| {
         let space = DiskSpace { file_system: index.into(), capacity, free, reserve: GIB, ..DiskSpace::default() };
@@ -153,7 +157,8 @@ fn the_health_is_unknown_until_recovered_metadata_has_been_audited() {
 
 #[test]
 fn chunks_that_a_disk_names_as_incomplete_are_looked_up_instead_of_being_unknown() {
-    let (mut observation, chunk) = (healthy_observation(), ChunkId { group: GroupId(1), hash: [7; 32] });
+    let mut observation = healthy_observation();
+    let chunk = ChunkId { group: GroupId(1), hash: [7; 32] };
     let work = &mut observation.reports[0].disks[0].work;
     (work.incomplete, work.incomplete_chunks) = (1, vec![chunk]);
     assert_eq!(
@@ -186,7 +191,8 @@ fn set_disk_state(observation: &mut ClusterObservation, disks: &[usize], state: 
 
 /// Stops disks, adds an empty one for each, and gives their slots away.
 fn replace_disks(observation: &mut ClusterObservation, dead: &[usize]) {
-    let (map, heartbeat) = (Arc::make_mut(&mut observation.overview.map), &mut observation.overview.nodes[0].disks);
+    let map = Arc::make_mut(&mut observation.overview.map);
+    let heartbeat = &mut observation.overview.nodes[0].disks;
     for id in (6..).map(disk).take(dead.len()) {
         map.disks.push(DiskEntry { id, node: NodeId(1), weight: 1, state: DiskState::Active });
         heartbeat.push(DiskHeartbeatState { id, chunks: 0, settled: false, ..heartbeat[0].clone() });
@@ -400,7 +406,8 @@ fn old_versions_that_share_their_chunks_do_not_hide_the_objects() {
 
 #[test]
 fn sizes_that_were_not_fully_measured_are_bounds_or_unknown() {
-    let (all_versions, old_versions) = (MeasuredBytes::exact(90 * GIB), MeasuredBytes { bytes: GIB, is_partial: true });
+    let all_versions = MeasuredBytes::exact(90 * GIB);
+    let old_versions = MeasuredBytes { bytes: GIB, is_partial: true };
     let usage = SpaceUsage { all_versions, old_versions, garbage: MeasuredBytes::UNKNOWN, ..SpaceUsage::default() };
     let status = report_with_full_disk(usage, |observation| observation.level = ClusterLevel::V5);
     assert_eq!(
@@ -471,7 +478,8 @@ fn a_memory_shortage_names_the_process_and_its_settings_and_leaves_the_cluster_h
     });
     assert_eq!((status.health, status.condition), (Health::Healthy, ClusterCondition::NeedsAttention));
     assert_eq!(problem_kinds(&status), ["memory-short"; 2]);
-    let (gateway, node) = (&status.problems[0], &status.problems[1]);
+    let gateway = &status.problems[0];
+    let node = &status.problems[1];
     assert!(gateway.cause.contains("this gateway") && gateway.action.contains("`--body-pool`"));
     assert!(node.cause.contains("node b:9100") && node.cause.contains("peer_chunks"));
     assert!(node.action.contains("`--memory`") && !node.action.contains("--body-pool"));

@@ -33,7 +33,8 @@ pub(super) fn evaluate_background_work(
     let misplaced: u64 = observation.disk_heartbeats().map(|disk| disk.misplaced).sum();
     let settled_per_minute: u64 =
         observation.overview.nodes.iter().filter(|node| node.up).map(|node| node.settled_per_minute).sum();
-    let (rows, conversion) = (RowCounts::from_map(map), conversion_progress(observation));
+    let rows = RowCounts::from_map(map);
+    let conversion = conversion_progress(observation);
 
     let mut parts = Vec::new();
     parts.extend(

@@ -66,7 +66,8 @@ pub(super) async fn verify_secret(
     let message = "The body must be JSON with the string fields \"salt\" and \"sha256\".";
     let proof: SecretProof = serde_json::from_slice(&request.read_document(&gateway).await?)
         .map_err(|_| S3Error::with(Code::InvalidArgument, message))?;
-    let (table, access_key) = (load_user_table(&gateway, pass).await?, key.as_str());
+    let table = load_user_table(&gateway, pass).await?;
+    let access_key = key.as_str();
     request.trail.record_key_and_owner(&table, access_key);
     let first_keys = table.users.iter().map(|user| (&user.access_key, &user.secret_key));
     let mut keys = first_keys.chain(table.keys.iter().map(|key| (&key.access_key, &key.secret_key)));

@@ -28,10 +28,8 @@ impl FromRequest<()> for IdentityEditor {
 
     async fn from_request(request: axum::extract::Request, (): &()) -> Result<Self, S3Error> {
         let (mut parts, body) = request.into_parts();
-        let (gateway, pass) = (
-            Gateway::from_request_parts(&mut parts, &()).await?,
-            AuthorizedPass::from_request_parts(&mut parts, &()).await?,
-        );
+        let gateway = Gateway::from_request_parts(&mut parts, &()).await?;
+        let pass = AuthorizedPass::from_request_parts(&mut parts, &()).await?;
         Ok(Self {
             gateway,
             pass,

@@ -46,8 +46,8 @@ pub(super) async fn put_inline(
     PathParams([kind, name, policy]): PathParams<3>,
     mut editor: IdentityEditor,
 ) -> HandlerResult {
-    let (policy, text) =
-        (validate_entity_name(&policy)?, validate_policy(&editor.read_body().await?, PolicyKind::Identity)?);
+    let policy = validate_entity_name(&policy)?;
+    let text = validate_policy(&editor.read_body().await?, PolicyKind::Identity)?;
     editor
         .authorize_and_apply(RootCommand::SetInline {
             holder: parse_holder(&kind, name),

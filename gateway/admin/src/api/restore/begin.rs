@@ -52,7 +52,8 @@ async fn resume_restore(
     request: &BeginRestoreRequest,
 ) -> Result<BeginRestoreResponse, S3Error> {
     if target.progress.source != request.source {
-        let (name, source) = (&target.entry.name, &target.progress.source);
+        let name = &target.entry.name;
+        let source = &target.progress.source;
         let message = format!(
             "The bucket {name} has an unfinished restore of {source}. Repeat that restore with --backup, or give it \
              up with --abandon."
@@ -184,7 +185,8 @@ fn choose_group(gateway: &Gateway, pass: AuthorizedPass, former_group: GroupId) 
 }
 
 async fn release_bucket_name(gateway: &Gateway, pass: AuthorizedPass, entry: DirectoryEntry) -> Result<(), S3Error> {
-    let (name, bucket) = (entry.name.clone(), entry.id);
+    let name = entry.name.clone();
+    let bucket = entry.id;
     let command = match entry.state {
         DirectoryState::Active => return gateway.free_bucket_name(pass, &entry).await,
         DirectoryState::Undeleting { .. } => return Err(bucket_exists_error(&name)),

@@ -84,7 +84,9 @@ pub async fn apply_restore_step(mut target: RestoringBucket<'_>, step: BucketRes
 }
 
 async fn count_existing_versions(target: &RestoringBucket<'_>, key: String) -> Result<ExistingVersions, S3Error> {
-    let (mut existing, mut after, mut limit) = (ExistingVersions::default(), None, 2);
+    let mut existing = ExistingVersions::default();
+    let mut after = None;
+    let mut limit = 2;
     loop {
         let from = after.map_or(ListFrom::Start, |_| ListFrom::AfterKey(key.clone()));
         let query =
@@ -127,7 +129,8 @@ async fn put_version(
     target: &RestoringBucket<'_>,
     RestoreVersion { key, record, content }: RestoreVersion,
 ) -> Result<VersionId, S3Error> {
-    let (modified_ms, lineage) = (record.modified_ms, Lineage::from_record(&record));
+    let modified_ms = record.modified_ms;
+    let lineage = Lineage::from_record(&record);
     let version = write_version(target, &key, record, content).await?;
     set_modified_time(target, &key, version, modified_ms, Some(lineage)).await?;
     Ok(version)
@@ -144,8 +147,8 @@ async fn write_version(
     let written = match content {
         RestoreContent::DeleteMarker => return put_delete_marker(target, key, owner).await,
         RestoreContent::Whole(data) => {
-            let (attributes, (body, touched_at)) =
-                (strip_cluster_labels(attributes), prepare_body(target, data).await?);
+            let attributes = strip_cluster_labels(attributes);
+            let (body, touched_at) = prepare_body(target, data).await?;
             let command = || commands::PutObject {
                 bucket,
                 key: key.to_owned(),
@@ -203,7 +206,8 @@ async fn set_modified_time(
 ) -> Result<(), S3Error> {
     // The old cluster's clock may have been ahead, and the state machine rejects a time in the future.
     let time = time.min(now_ms().saturating_add(MAX_CLOCK_AHEAD_MS));
-    let (bucket, key) = (target.entry.id, key.to_owned());
+    let bucket = target.entry.id;
+    let key = key.to_owned();
     let command = match lineage.filter(|_| target.gateway.cluster_level() >= ClusterLevel::V5) {
         Some(lineage) => Command::Replication(Box::new(ReplicationCommand::RestoreLineage {
             bucket,
@@ -223,8 +227,10 @@ async fn create_upload(
     owner: UserId,
     attributes: ObjectAttributes,
 ) -> Result<UploadId, S3Error> {
-    let (bucket, key, upload, attributes) =
-        (target.entry.id, key.to_owned(), UploadId::random(), strip_cluster_labels(attributes));
+    let bucket = target.entry.id;
+    let key = key.to_owned();
+    let upload = UploadId::random();
+    let attributes = strip_cluster_labels(attributes);
     let command = Command::CreateUpload { bucket, key, upload, owner, attributes, checksum: None };
     target.submit(|| command.clone()).await.map(|_| upload)
 }
@@ -262,7 +268,9 @@ async fn put_annotation(
 ) -> Result<(), S3Error> {
     let (body, touched_at) = prepare_body(target, data).await?;
     let command = || {
-        let (checksum, attributes, body) = (checksum.clone(), attributes.clone(), with_current_age(&body, &touched_at));
+        let checksum = checksum.clone();
+        let attributes = attributes.clone();
+        let body = with_current_age(&body, &touched_at);
         SetAnnotation {
             bucket: target.entry.id,
             key: key.to_owned(),
@@ -288,7 +296,8 @@ async fn finish_restore(
     if settings.iter().any(|(setting, _)| SettingRestorePhase::for_setting(*setting) != SettingRestorePhase::AtFinish) {
         return Err(invalid_argument("A restore cannot finish with one of the settings."));
     }
-    let (bucket, name) = (target.entry.id, target.entry.name.clone());
+    let bucket = target.entry.id;
+    let name = target.entry.name.clone();
     if quota.is_some() {
         target.submit(|| Command::SetQuota { bucket, quota }).await?;
     }

@@ -137,7 +137,8 @@ impl<'a> RestoringBucket<'a> {
     pub async fn abort_uploads(&self) -> Result<(), S3Error> {
         let bucket = self.entry.id;
         loop {
-            let (prefix, from) = (String::new(), ListFrom::Start);
+            let prefix = String::new();
+            let from = ListFrom::Start;
             let query = queries::Uploads { bucket, prefix, delimiter: None, from, after_upload: None, limit: 1_000 };
             let ListingPage { entries, more } = self.query(query).await?;
             for entry in entries {

@@ -104,7 +104,8 @@ pub(super) async fn export_bucket(
     };
     let rules =
         settings.get(BucketSetting::Replication).and_then(|value| ReplicationConfig::decode(value)).unwrap_or_default();
-    let (record, is_owned_by_root) = (entry.into(), users.iter().any(|user| user.root && user.id == owner));
+    let record = entry.into();
+    let is_owned_by_root = users.iter().any(|user| user.root && user.id == owner);
     let mut unapproved = rules.destinations();
     unapproved.retain(|destination| {
         !gateway.settings().replication.is_destination_approved(&record, is_owned_by_root, &rules, destination)
@@ -208,7 +209,8 @@ pub(super) async fn import_bucket(
     if !bucket_name::is_valid(name) {
         return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", name));
     }
-    let (client, owner) = (gateway.client(pass), user_id_by_name(users, &copy.owner).ok_or(Code::NoSuchUser)?);
+    let client = gateway.client(pass);
+    let owner = user_id_by_name(users, &copy.owner).ok_or(Code::NoSuchUser)?;
     let mut values = SettingValues::new();
     for (key, text) in &copy.settings {
         let setting = copied_settings().find(|setting| describe_setting(*setting).name == key);
@@ -219,7 +221,9 @@ pub(super) async fn import_bucket(
         values.extend([setting.zip(value).ok_or_else(|| S3Error::with(Code::InvalidArgument, message()))?]);
     }
     let entry = reserve_bucket_name(gateway, pass, name, owner).await?;
-    let (bucket, group, is_new) = (entry.id, entry.group, entry.state == DirectoryState::Creating);
+    let bucket = entry.id;
+    let group = entry.group;
+    let is_new = entry.state == DirectoryState::Creating;
     if is_new {
         let create = Command::CreateBucketWith { bucket: entry.into(), settings: values.clone().into_iter().collect() };
         client.submit(group, create).await?.map_err(settings_rejection_to_s3)?;

@@ -24,7 +24,8 @@ pub(super) async fn describe_site(
     table: &UserTable,
     salt: Option<&str>,
 ) -> Result<SiteDescription, S3Error> {
-    let (client, settings) = (gateway.client(pass), gateway.settings());
+    let client = gateway.client(pass);
+    let settings = gateway.settings();
     let mut site = SiteDescription {
         cluster: client.map().cluster.to_string(),
         level: gateway.cluster_level().0,

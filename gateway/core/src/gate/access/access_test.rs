@@ -56,7 +56,9 @@ async fn begin_deletion_as_user(
 async fn only_the_owner_and_root_may_use_a_bucket() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
-    let (anna, ben, root) = (fake.add_user("anna", false), fake.add_user("ben", false), fake.add_user("root", true));
+    let anna = fake.add_user("anna", false);
+    let ben = fake.add_user("ben", false);
+    let root = fake.add_user("root", true);
     fake.add_bucket("b", anna.id);
     for user in [&anna, &root] {
         assert_eq!(authorize_user(&gateway, user, "b").await.unwrap().directory_entry().owner, anna.id);
@@ -106,7 +108,8 @@ async fn a_bucket_being_deleted_is_missing_even_if_the_directory_lists_it() {
 async fn a_cached_entry_of_the_previous_owner_does_not_deny_the_new_owner() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
-    let (anna, ben) = (fake.add_user("anna", false), fake.add_user("ben", false));
+    let anna = fake.add_user("anna", false);
+    let ben = fake.add_user("ben", false);
     let old = fake.add_bucket("b", anna.id);
     authorize_user(&gateway, &anna, "b").await.unwrap();
     fake.0.lock().buckets.remove(&old);
@@ -145,7 +148,8 @@ async fn a_reloaded_bucket_is_reused_by_later_commands() {
 async fn the_expected_owner_is_checked_again_after_a_reload() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
-    let (anna, root) = (fake.add_user("anna", false), fake.add_user("root", true));
+    let anna = fake.add_user("anna", false);
+    let root = fake.add_user("root", true);
     let old = fake.add_bucket("b", anna.id);
     let caller = Arc::new(CallerIdentity::from(&*root));
     let expected = HeaderValue::try_from(anna.id.to_string()).unwrap();
@@ -177,7 +181,8 @@ async fn a_locked_write_fails_in_a_bucket_recreated_without_object_lock() {
 
 /// Builds a listing query, as an arbitrary query that reaches the group.
 fn list_query(bucket: BucketId) -> Query {
-    let (prefix, from) = (String::new(), cairn_storage_api::meta::query::ListFrom::Start);
+    let prefix = String::new();
+    let from = cairn_storage_api::meta::query::ListFrom::Start;
     Query::List { bucket, prefix, delimiter: None, from, limit: 1 }
 }
 
@@ -185,7 +190,8 @@ fn list_query(bucket: BucketId) -> Query {
 async fn a_policy_set_on_another_gateway_applies_to_the_next_response() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
-    let (anna, ben) = (fake.add_user("anna", false), fake.add_user("ben", false));
+    let anna = fake.add_user("anna", false);
+    let ben = fake.add_user("ben", false);
     let id = fake.add_bucket("b", anna.id);
     let access = authorize_user(&gateway, &anna, "b").await.unwrap();
     let set_policy =
@@ -219,7 +225,8 @@ async fn a_policy_set_on_another_gateway_applies_to_the_next_response() {
 async fn each_allowed_key_is_reauthorized_after_a_policy_change() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
-    let (anna, ben) = (fake.add_user("anna", false), fake.add_user("ben", false));
+    let anna = fake.add_user("anna", false);
+    let ben = fake.add_user("ben", false);
     let id = fake.add_bucket("b", anna.id);
     let set_policy = |text: String| fake.0.lock().set_bucket_setting(id, BucketSetting::Policy, Some(&text));
     set_policy(bucket_policy("Allow", "\"*\"", "s3:*", "b/*"));
@@ -273,7 +280,8 @@ async fn anonymous_callers_get_public_access_and_rate_limited_lookups() {
 async fn a_missing_key_is_reported_only_to_callers_who_may_list() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
-    let (anna, ben) = (fake.add_user("anna", false), fake.add_user("ben", false));
+    let anna = fake.add_user("anna", false);
+    let ben = fake.add_user("ben", false);
     let id = fake.add_bucket("b", anna.id);
     let no_such_key = || S3Error::from(Code::NoSuchKey);
     fake.0.lock().set_bucket_setting(
@@ -329,7 +337,8 @@ async fn a_setting_is_checked_again_after_a_concurrent_change() {
 async fn the_owner_can_always_replace_the_bucket_policy() {
     let fake = FakeCluster::default();
     let gateway = fake.gateway();
-    let (anna, root) = (fake.add_user("anna", false), fake.add_user("root", true));
+    let anna = fake.add_user("anna", false);
+    let root = fake.add_user("root", true);
     let id = fake.add_bucket("b", anna.id);
     let policy_text = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:*",
         "Resource": ["arn:aws:s3:::b", "arn:aws:s3:::b/*"]}}"#;
@@ -377,8 +386,8 @@ async fn a_copy_source_is_authorized_at_commit() {
     let gateway = fake.gateway();
     let anna = fake.add_user("anna", false);
     let (from, _) = (fake.add_bucket("from", anna.id), fake.add_bucket("to", anna.id));
-    let (source, target) =
-        (authorize_user(&gateway, &anna, "from").await.unwrap(), authorize_user(&gateway, &anna, "to").await.unwrap());
+    let source = authorize_user(&gateway, &anna, "from").await.unwrap();
+    let target = authorize_user(&gateway, &anna, "to").await.unwrap();
     let begin_deletion = |bucket| Command::SealBucket { bucket };
     fake.0.lock().set_bucket_setting(
         from,
@@ -427,7 +436,8 @@ async fn large_settings_are_loaded_once_per_change() {
     );
     for text in [bucket_policy("Allow", "\"*\"", "s3:*", "b/*"), long_policy] {
         fake.0.lock().set_bucket_setting(id, BucketSetting::Policy, Some(&text));
-        let (first, second) = (load_bucket().await, load_bucket().await);
+        let first = load_bucket().await;
+        let second = load_bucket().await;
         assert_eq!(first.policy.as_ref().unwrap().text(), text);
         assert_eq!(Arc::ptr_eq(&first, &second), text.len() > 4_000);
     }

@@ -105,7 +105,8 @@ impl BucketAccess {
         self.add_action_or_refresh(self.build_extra_action(action, key, version)).await?;
         if evaluation::depends_on_object(&self.caller, &self.loaded_bucket(), action, key) {
             // The decision depends on the object, and `read` evaluates it.
-            let (selector, wanted) = (version.to_selector()?, ByteSelection::Nothing);
+            let selector = version.to_selector()?;
+            let wanted = ByteSelection::Nothing;
             self.query_bucket_group(|bucket| queries::Object {
                 bucket,
                 key: key.to_owned(),
@@ -126,7 +127,8 @@ impl BucketAccess {
 
     /// Like [`Self::is_also_allowed`], for a version of any key of the bucket.
     pub fn is_allowed_on_version(&self, action: &str, key: &str, object: &VersionRecord) -> bool {
-        let (bucket, context) = (self.loaded_bucket(), || self.condition_values());
+        let bucket = self.loaded_bucket();
+        let context = || self.condition_values();
         match evaluation::authorize_on_bucket(&self.caller, action, &bucket, key, context, None) {
             ActionVerdict::Allowed => true,
             ActionVerdict::Denied => false,
@@ -142,7 +144,8 @@ impl BucketAccess {
 
     /// Checks that no policy of the caller denies a `kms:` action on the KMS key with this id. No Allow is needed.
     pub fn authorize_kms_action(&self, action: &str, key_id: &str) -> Result<(), S3Error> {
-        let (resource, trail) = (kms_key_arn(key_id), self.request_context().trail());
+        let resource = kms_key_arn(key_id);
+        let trail = self.request_context().trail();
         if !evaluation::is_denied_by_caller_policies(&self.caller, action, &resource, || self.condition_values(), trail)
         {
             return Ok(());

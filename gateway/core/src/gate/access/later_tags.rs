@@ -26,8 +26,9 @@ impl BucketAccess {
         key: &str,
         record: &VersionRecord,
     ) -> Result<Vec<TagSet>, S3Error> {
-        let (client, group, bucket) =
-            (self.gateway.client(self.pass()), loaded_bucket.entry.group, loaded_bucket.entry.id);
+        let client = self.gateway.client(self.pass());
+        let group = loaded_bucket.entry.group;
+        let bucket = loaded_bucket.entry.id;
         let mut later_tags = Vec::new();
         // A deletion moves the version through these places in this order, so a concurrent one cannot hide it.
         for selector in [VersionSelector::Current, VersionSelector::Id(record.version)] {
@@ -78,7 +79,8 @@ impl BucketAccess {
             self.requirements.lock().extra_actions.iter().filter(|extra| extra.key == key).map(|extra| extra.action),
         );
         let is_denied = any_with_later_tags(record, &later_tags, |facts| {
-            let (caller, context) = (&self.caller, || self.condition_values());
+            let caller = &self.caller;
+            let context = || self.condition_values();
             match actions.iter().find(|action| {
                 evaluation::is_explicitly_denied(caller, action, loaded_bucket, key, Some(facts), context)
             }) {

@@ -200,7 +200,9 @@ impl BucketAccess {
             }
         };
         // The view exists only if its moment can be read, which a lookup of any key shows.
-        let (key, which, wanted) = ("/".to_owned(), VersionSelector::Current, ByteSelection::Nothing);
+        let key = "/".to_owned();
+        let which = VersionSelector::Current;
+        let wanted = ByteSelection::Nothing;
         match client.read(group, at_point(Query::Object { bucket, key, which, wanted, limit: 0 })?).await? {
             failure @ QueryResponse::History(_) => Ok(failure),
             _ => Ok(client.read(group, query).await?),

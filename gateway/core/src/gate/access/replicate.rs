@@ -84,11 +84,13 @@ impl BucketAccess {
         old: &ReplicationConfig,
         new: &ReplicationConfig,
     ) -> Result<ReplicationConfig, S3Error> {
-        let (name, source) = (&loaded_bucket.entry.name, (loaded_bucket.entry.id, loaded_bucket.entry.owner));
+        let name = &loaded_bucket.entry.name;
+        let source = (loaded_bucket.entry.id, loaded_bucket.entry.owner);
         let is_root = self.caller.is_root() && self.caller.rights().narrowing.is_empty();
         let approves_added =
             is_root && !new.rules.iter().any(is_site_rule) && self.gateway.cluster_level() >= ClusterLevel::V5;
-        let (old_destinations, mut approved) = (old.destinations(), new.clone());
+        let old_destinations = old.destinations();
+        let mut approved = new.clone();
         for destination @ ReplicationDestination { target, bucket } in new.destinations() {
             let is_added = !old_destinations.contains(destination);
             if is_added && !is_root && !self.gateway.settings().replication.lists_bucket_by_name(target, name) {
@@ -119,7 +121,8 @@ impl BucketAccess {
     fn check_may_decrypt_all_keys(&self) -> Result<(), S3Error> {
         let mut context = self.condition_values().clone();
         context.extend_to_every_resource();
-        let (resource, trail) = (kms_key_arn("*"), self.request_context().trail());
+        let resource = kms_key_arn("*");
+        let trail = self.request_context().trail();
         if evaluation::is_denied_by_caller_policies(&self.caller, "kms:Decrypt", &resource, || &context, trail) {
             let problem = "Replication decrypts objects, and a policy denies you kms:Decrypt on a KMS key.";
             return Err(S3Error::with(Code::AccessDenied, problem));

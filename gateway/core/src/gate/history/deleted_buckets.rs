@@ -68,7 +68,8 @@ pub async fn authorize_undelete(
     sets_owner: bool,
 ) -> Result<AuthorizedDeletedBucket, S3Error> {
     let authorized = authorize_on_deleted_bucket(gateway, request, id, &["s3:RewindBucket"]).await?;
-    let (caller, request_context) = (&request.caller, RequestContext::for_history(request));
+    let caller = &request.caller;
+    let request_context = RequestContext::for_history(request);
     let context = request_context.condition_values(gateway.settings());
     let own_buckets = gateway.own_buckets_setting();
     let problem = if !evaluation::is_service_action_allowed(
@@ -126,8 +127,8 @@ async fn authorize_on_deleted_bucket(
         }
         // Root can replace the policy of any other bucket. This one cannot be changed, so it must not lock root out.
         let binding_settings = if is_unrestricted_root(request) { &[] } else { settings.as_slice() };
-        let (evaluable, request_context) =
-            (to_evaluable_bucket(gateway, group, &bucket, binding_settings), RequestContext::for_history(request));
+        let evaluable = to_evaluable_bucket(gateway, group, &bucket, binding_settings);
+        let request_context = RequestContext::for_history(request);
         let context = request_context.condition_values(gateway.settings());
         for action in actions {
             let verdict = evaluation::authorize_on_bucket(

@@ -120,7 +120,8 @@ impl<'a> KeyTransfer<'a> {
                 self.authorize_kms_key(record)?;
             }
             None => {
-                let (caller, action) = (self.target.caller(), "s3:DeleteObject");
+                let caller = self.target.caller();
+                let action = "s3:DeleteObject";
                 let verdict = evaluation::authorize_on_bucket(
                     caller,
                     action,
@@ -151,7 +152,9 @@ impl<'a> KeyTransfer<'a> {
     }
 
     fn authorize_read(&self, key: &str, record: &VersionRecord, later_tags: &[TagSet]) -> Result<(), S3Error> {
-        let (caller, bucket, context) = (self.source.caller(), &*self.source_bucket, || self.read_condition_values());
+        let caller = self.source.caller();
+        let bucket = &*self.source_bucket;
+        let context = || self.read_condition_values();
         let label_actions = guarded_labels(record).map(|guarded| guarded.read_action);
         std::iter::once("s3:GetObject").chain(label_actions).try_for_each(|action| {
             let is_allowed = match evaluation::authorize_on_bucket(caller, action, bucket, key, context, None) {
@@ -181,7 +184,8 @@ impl<'a> KeyTransfer<'a> {
             return Ok(());
         }
         let action = if tags.is_some() { "s3:PutObjectTagging" } else { "s3:DeleteObjectTagging" };
-        let (caller, context) = (self.target.caller(), self.write_condition_values(past)?);
+        let caller = self.target.caller();
+        let context = self.write_condition_values(past)?;
         let is_denied = with_object_facts(current, |facts| {
             evaluation::is_explicitly_denied(caller, action, &self.target_bucket, key, Some(facts), || &context)
         })?;
@@ -189,8 +193,10 @@ impl<'a> KeyTransfer<'a> {
     }
 
     fn authorize_write(&self, key: &str, record: &VersionRecord) -> Result<(), S3Error> {
-        let (caller, bucket) = (self.target.caller(), &*self.target_bucket);
-        let (context, failure) = (OnceLock::new(), OnceLock::new());
+        let caller = self.target.caller();
+        let bucket = &*self.target_bucket;
+        let context = OnceLock::new();
+        let failure = OnceLock::new();
         // Built only if a policy has a condition.
         let context = || {
             context.get_or_init(|| {
@@ -211,7 +217,8 @@ impl<'a> KeyTransfer<'a> {
 
     /// Returns the condition values of a PutObject that would create the copy.
     fn write_condition_values(&self, record: &VersionRecord) -> Result<ConditionContext<'static>, S3Error> {
-        let (mut attributes, mut owner) = (record.attributes.clone(), record.owner);
+        let mut attributes = record.attributes.clone();
+        let mut owner = record.owner;
         if self.is_fork() {
             attributes.set_label(VersionLabel::Acl, None);
             owner = self.target_bucket.entry.owner;
@@ -227,7 +234,8 @@ impl<'a> KeyTransfer<'a> {
         if !self.target_bucket.ownership.has_acls() {
             return Ok(false);
         }
-        let (label, bucket_owner) = (record.attributes.label(VersionLabel::Acl), self.target_bucket.entry.owner);
+        let label = record.attributes.label(VersionLabel::Acl);
+        let bucket_owner = self.target_bucket.entry.owner;
         let acl = Acl::decode(label, record.owner);
         self.target_bucket.check_stored_acl(&acl).map_err(|_| {
             S3Error::with(Code::AccessDenied, "Access Denied: the version has a public ACL, which the bucket blocks.")
@@ -247,7 +255,8 @@ impl<'a> KeyTransfer<'a> {
         else {
             return Ok(());
         };
-        let (resource, trail) = (kms_key_arn(&id), AuditTrail::default());
+        let resource = kms_key_arn(&id);
+        let trail = AuditTrail::default();
         ["kms:Decrypt", "kms:GenerateDataKey"].into_iter().try_for_each(|action| {
             require_permission(
                 action,
@@ -302,7 +311,8 @@ impl<'a> KeyTransfer<'a> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let (source, bucket) = (self.source_bucket.entry.id, self.target_bucket.entry.id);
+        let source = self.source_bucket.entry.id;
+        let bucket = self.target_bucket.entry.id;
         let owner = self.target_bucket.new_object_owner_and_acl(self.target.caller().owner, &Default::default()).0;
         let command = || Ok(commands::Copy { source, at: point.clone(), bucket, owner, keys: keys.to_vec() }.encode());
         // If the group did not know the source, use a value that matches no epoch.

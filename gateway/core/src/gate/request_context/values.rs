@@ -103,8 +103,8 @@ impl RequestContext {
     ) -> Result<Self, S3Error> {
         let stored =
             self.for_source_read(RequestedVersion::Current).with_stored_attributes(attributes, owner, bucket)?;
-        let (keys, lock) =
-            (ConditionKeySet::ATTRIBUTES.and(ConditionKeySet::CREATION), Some(lock::RequestedLock::default()));
+        let keys = ConditionKeySet::ATTRIBUTES.and(ConditionKeySet::CREATION);
+        let lock = Some(lock::RequestedLock::default());
         Ok(Self { keys, creates_object: true, lock, ..stored })
     }
 

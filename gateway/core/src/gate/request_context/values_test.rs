@@ -219,7 +219,8 @@ fn values_are_those_that_the_operation_uses() {
 
 #[test]
 fn no_key_stays_deferred_once_the_body_or_stored_attributes_are_known() {
-    let (empty, bucket) = (build_request("", &[]), Bucket::for_test(UserId([1; 16]), None, None));
+    let empty = build_request("", &[]);
+    let bucket = Bucket::for_test(UserId([1; 16]), None, None);
     for spec in OPERATION_TABLE.iter().filter(|spec| spec.deferred != ConditionKeySet::NONE) {
         let unresolved = RequestContext::for_operation(spec, &empty, RequestedVersion::Current);
         let resolved = match spec.deferred {

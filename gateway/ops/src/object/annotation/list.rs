@@ -14,7 +14,8 @@ use crate::token;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectAnnotations.html>
 pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerResult {
-    let (prefix, token) = (request.query.get("annotation-prefix"), request.query.get("continuation-token"));
+    let prefix = request.query.get("annotation-prefix");
+    let token = request.query.get("continuation-token");
     if prefix.is_some_and(|prefix| prefix.len() > MAX_ANNOTATION_NAME_LEN || !is_printable(prefix)) {
         return Err(Code::InvalidPrefix.into());
     }

@@ -64,7 +64,9 @@ impl AnnotationPage {
     ) -> Result<Self, S3Error> {
         let selector = access.requested_version().to_selector()?;
         let query = |bucket| {
-            let (key, prefix, after) = (access.key().to_owned(), prefix.to_owned(), after.to_owned());
+            let key = access.key().to_owned();
+            let prefix = prefix.to_owned();
+            let after = after.to_owned();
             queries::Annotations { bucket, key, which: selector, prefix, after, limit, with_bytes }
         };
         match access.query_bucket_group(query).await? {
@@ -139,8 +141,10 @@ impl AnnotationText {
         access: &BucketAccess,
         encryption: &ObjectEncryption,
     ) -> Result<(NewContent, Option<Checksum>), S3Error> {
-        let (data_path, group) = (access.gateway().data_path(), access.directory_entry().group);
-        let (requested_checksum, key) = (RequestedChecksum::compute_only(self.algorithm), Some(encryption.data_key()));
+        let data_path = access.gateway().data_path();
+        let group = access.directory_entry().group;
+        let requested_checksum = RequestedChecksum::compute_only(self.algorithm);
+        let key = Some(encryption.data_key());
         let stored = data_path
             .store_stream(group, self.bytes, self.len, requested_checksum, self.may_inline, key.clone())
             .await?;

@@ -34,7 +34,8 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         sse::authorize_kms_write(&access, &object.attributes)?;
         let encryption =
             AnnotationEncryption::for_stored_object(&access, &object).await?.for_new_annotation(&access).await?;
-        let (bytes, len) = (stream::once(future::ok(text.clone())).boxed(), text.len() as u64);
+        let bytes = stream::once(future::ok(text.clone())).boxed();
+        let len = text.len() as u64;
         let age_timer = AgeTimer::start();
         let (content, checksum) =
             AnnotationText { bytes, len, algorithm, may_inline: true }.encrypt_and_store(&access, &encryption).await?;

@@ -58,7 +58,8 @@ pub(in crate::api) async fn authenticate_certificate(
             "The client certificate names no user who may authenticate with a certificate.",
         )
     };
-    let (users, name) = (gateway.users(), certificate.name.as_deref().ok_or_else(no_such_user)?);
+    let users = gateway.users();
+    let name = certificate.name.as_deref().ok_or_else(no_such_user)?;
     let lookup = match users.find_by_name(name).await? {
         // The user may have just been created through another gateway.
         None if users.refresh().await => users.find_by_name(name).await?,

@@ -37,7 +37,8 @@ pub(super) fn verify_undoing_proxy_changes(
     let AuthError::SignatureDoesNotMatch(mismatch) = &error else { return Err(error.into()) };
     // Signature Version 2 covers neither header.
     let Some(signed_headers) = mismatch.signed_headers() else { return Err(error.into()) };
-    let (peer, trusted) = (head.extensions.get::<RemotePeer>(), &settings.trusted_proxies);
+    let peer = head.extensions.get::<RemotePeer>();
+    let trusted = &settings.trusted_proxies;
     let is_secure = peer.is_some_and(|peer| ClientOrigin::resolve(*peer, &head.headers, trusted).secure);
     let mut candidates = candidate_headers(&head.headers, &signed_headers, is_secure);
     if let Some(payload) = candidates.iter().find_map(&verify) {

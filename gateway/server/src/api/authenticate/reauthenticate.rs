@@ -22,14 +22,17 @@ pub(in crate::api) fn reauthentication_callback(
     certificate: Option<Arc<ClientCertificate>>,
 ) -> Reauthenticate {
     Box::new(move || {
-        let (gateway, key, certificate) = (gateway.clone(), key.clone(), certificate.clone());
+        let gateway = gateway.clone();
+        let key = key.clone();
+        let certificate = certificate.clone();
         Box::pin(async move {
             let Some((signer, original_key)) = key else {
                 let certificate = certificate.ok_or(Code::AccessDenied)?;
                 return certificate::authenticate_certificate(&gateway, &certificate, &AuditTrail::default()).await;
             };
             let current_key = resolve_signer(&signer, &gateway).await?;
-            let (keyring, key) = (&gateway.settings().keyring, &signer.access_key);
+            let keyring = &gateway.settings().keyring;
+            let key = &signer.access_key;
             if current_key.unseal_secret_key(keyring, key)? != original_key.unseal_secret_key(keyring, key)? {
                 return Err(Code::AccessDenied.into());
             }

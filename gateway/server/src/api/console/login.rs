@@ -56,7 +56,8 @@ pub(super) async fn complete_login(
     login: &ConsoleLogin,
     is_secure: bool,
 ) -> HandlerResult {
-    let (server, trail) = (&exchange.server, exchange.trail());
+    let server = &exchange.server;
+    let trail = exchange.trail();
     let sealed = login.seal(&server.gateway.settings().keyring)?;
     let (caller, access_key) = login.resolve_caller(&server.gateway).await?.ok_or(Code::AccessDenied)?;
     tracing::info!(request_id = exchange.id(), access_key, arn = caller.arn(), "user logged in to the console");
@@ -72,7 +73,10 @@ pub(super) async fn complete_login(
 
 /// Handles a login with an access key and secret key.
 pub(super) async fn log_in(exchange: Exchange, head: request::Parts, body: Body) -> HandlerResult {
-    let (server, gateway, head, trail) = (&exchange.server, &exchange.server.gateway, &head, exchange.trail());
+    let server = &exchange.server;
+    let gateway = &exchange.server.gateway;
+    let head = &head;
+    let trail = exchange.trail();
     exchange.set_operation("ConsoleLogin");
     let form = read_login_form(server, head, body).await?;
     let field = |name: &str| form.get(name).unwrap_or_default().trim();

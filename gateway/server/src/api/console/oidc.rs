@@ -30,7 +30,8 @@ const MAX_RETURN_URL_LEN: usize = 2_000;
 
 /// Starts an OIDC login by sending the browser to the identity provider. A layer has checked the request's `Origin`.
 pub(super) async fn begin_oidc_login(exchange: Exchange, head: request::Parts, body: Body) -> HandlerResult {
-    let (server, head) = (&exchange.server, &head);
+    let server = &exchange.server;
+    let head = &head;
     let form = read_login_form(server, head, body).await?;
     let next = Some(url_after_login(&form)).filter(|next| next.len() <= MAX_RETURN_URL_LEN).unwrap_or(CONSOLE_ROOT);
     let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
@@ -49,7 +50,10 @@ pub(super) async fn begin_oidc_login(exchange: Exchange, head: request::Parts, b
 pub(super) async fn finish_oidc_login(
     IncomingRequest { exchange, head, target, .. }: IncomingRequest,
 ) -> HandlerResult {
-    let (server, gateway, head, query) = (&exchange.server, &exchange.server.gateway, &head, &target.query);
+    let server = &exchange.server;
+    let gateway = &exchange.server.gateway;
+    let head = &head;
+    let query = &target.query;
     exchange.set_operation("ConsoleLogin");
     let denied = |message| S3Error::with(Code::AccessDenied, message);
     // Anyone can send this request, so the warning is subject to the per-address login rate limit.

@@ -40,7 +40,8 @@ pub(super) async fn require_same_origin(exchange: Exchange, request: Request, ne
 /// Supplies the [`ConsoleRequest`] that pages extract, or shows the login page instead.
 pub(super) async fn require_login(mut incoming: IncomingRequest, next: Next) -> HandlerResult {
     let Some(request) = authenticate_browser(&mut incoming).await? else { return login_page(&incoming) };
-    let (token, operation) = (request.login.csrf_token(), request.operation_name_getter());
+    let token = request.login.csrf_token();
+    let operation = request.operation_name_getter();
     let IncomingRequest { exchange, mut head, body, .. } = incoming;
     TakeOnce::insert(&mut head.extensions, request);
     let response = console::CSRF_TOKEN.scope(token, next.run(Request::from_parts(head, body))).await;
@@ -60,7 +61,8 @@ pub(super) async fn log_out(mut incoming: IncomingRequest) -> HandlerResult {
 async fn authenticate_browser(
     IncomingRequest { exchange, head, target, body }: &mut IncomingRequest,
 ) -> Result<Option<ConsoleRequest>, S3Error> {
-    let (server, trail) = (&exchange.server, exchange.trail());
+    let server = &exchange.server;
+    let trail = exchange.trail();
     let Some((login, caller, access_key)) = find_valid_login(server, head, &trail).await? else { return Ok(None) };
     trail.record_access_key(&access_key);
     trail.record_caller(&caller);
@@ -158,7 +160,8 @@ async fn check_csrf_token(request: &mut ConsoleRequest, head: &request::Parts, b
 /// `AccessDenied` if it does not.
 fn check_origin<'h>(headers: &'h HeaderMap, is_tls: bool) -> Result<(), S3Error> {
     let text = |value: Option<&'h HeaderValue>| value.and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (origin, host) = (text(headers.get(ORIGIN)), text(headers.get(HOST)));
+    let origin = text(headers.get(ORIGIN));
+    let host = text(headers.get(HOST));
     let plaintext = origin.strip_prefix("http://").filter(|_| !is_tls);
     let authority = origin.strip_prefix("https://").or(plaintext);
     if !host.is_empty() && authority.is_some_and(|authority| authority.eq_ignore_ascii_case(host)) {

@@ -51,7 +51,8 @@ fn get_or_create_entry<'f>(
             caller: None,
             signature: None,
         };
-        let (id, host_id) = (exchange.id().to_owned(), exchange.server.host_id.clone());
+        let id = exchange.id().to_owned();
+        let host_id = exchange.server.host_id.clone();
         let outcome = LoggedOutcome { id, host_id, at_ms: now_ms(), ..LoggedOutcome::default() };
         Box::new(AccessLogEntry::new(
             exchange.server.gateway.clone(),

@@ -45,7 +45,8 @@ pub(super) async fn dispatch_with_faults(
     finish: impl FnOnce(Response<Body>) -> HandlerResult,
 ) -> HandlerResult {
     let gateway = &exchange.server.gateway;
-    let (fault, is_head) = (select_fault(gateway, route, &request), request.method == Method::HEAD);
+    let fault = select_fault(gateway, route, &request);
+    let is_head = request.method == Method::HEAD;
     let operation = async move { finish(cairn_gateway_ops::dispatch::dispatch(gateway, route, request).await?) };
     let Some(InjectedFault { rule_id, delay, failure }) = fault else { return operation.await };
     tracing::info!(

@@ -145,7 +145,8 @@ pub fn check_headers_supported(spec: &OperationSpec, headers: &HeaderMap) -> Res
 /// syntax of each operation).
 fn operation_supports_header(spec: &OperationSpec, name: &str) -> bool {
     use cairn_gateway_protocol::operation::Operation as O;
-    let (operation, is_read_only) = (spec.operation, matches!(spec.method, "GET" | "HEAD"));
+    let operation = spec.operation;
+    let is_read_only = matches!(spec.method, "GET" | "HEAD");
     let supports = |promise| spec.promises.contains(&promise);
     match name {
         // These operations do not receive the object's bytes, so they cannot verify a checksum of them.

@@ -29,13 +29,15 @@ use crate::exchange::ErrorFormat;
 
 pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     let exchange = incoming.exchange.clone();
-    let (server, gateway) = (&*exchange.server, &exchange.server.gateway);
+    let server = &*exchange.server;
+    let gateway = &exchange.server.gateway;
     if let Some(arn) = control::tagging_arn(&incoming.target, &incoming.head.headers) {
         exchange.facts().error_format = ErrorFormat::Control;
         incoming.target = control::rewrite_target(arn, &incoming.target, &incoming.head.headers)?;
         exchange.trail().record_target(&incoming.head.method, &incoming.target);
     }
-    let (head, target) = (&incoming.head, &incoming.target);
+    let head = &incoming.head;
+    let target = &incoming.target;
     exchange.set_resource(&target.bucket, &target.key);
     if cors::is_preflight(gateway, head, target) {
         exchange.set_operation("Preflight");
@@ -43,7 +45,8 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
         return Box::pin(cors::handle_preflight(gateway, head, target)).await;
     }
     let cross_origin = CrossOriginRequest::from_request(head, target).map(Box::new);
-    let (is_cross_origin, header_count) = (cross_origin.is_some(), head.headers.len());
+    let is_cross_origin = cross_origin.is_some();
+    let header_count = head.headers.len();
     exchange.facts().cross_origin = cross_origin;
     let route = router::route(&head.method, target, &head.headers).ok();
     let mut rules = &server.signature_rules;
@@ -60,7 +63,9 @@ pub(super) async fn handle(mut incoming: IncomingRequest) -> HandlerResult {
     }
 
     let mut auth = incoming.authenticate(rules).await?;
-    let (head, target, trail) = (&incoming.head, &incoming.target, exchange.trail());
+    let head = &incoming.head;
+    let target = &incoming.target;
+    let trail = exchange.trail();
     if auth.caller.is_anonymous()
         && let Some(certificate) = certificate::usable_certificate(gateway, head)
     {

@@ -43,7 +43,9 @@ pub(super) async fn handle(
     route: &'static OperationSpec,
     IncomingRequest { exchange, head, target, mut body }: IncomingRequest,
 ) -> HandlerResult {
-    let (server, gateway, trail) = (&exchange.server, &exchange.server.gateway, exchange.trail());
+    let server = &exchange.server;
+    let gateway = &exchange.server.gateway;
+    let trail = exchange.trail();
     let length = head.headers.get(header::CONTENT_LENGTH).ok_or(Code::MissingContentLength)?;
     let length: u64 = length.to_str().ok().and_then(|text| text.trim().parse().ok()).ok_or(Code::BadRequest)?;
     for range in head.headers.get_all(header::CONTENT_RANGE) {
@@ -88,7 +90,8 @@ pub(super) async fn handle(
 
 /// Reads the fields that precede the file, and returns them with the number of bytes read.
 async fn read_fields(body: &mut Body, delimiter: &[u8]) -> Result<(FormFileStart, u64), S3Error> {
-    let (mut parser, mut bytes_read) = (FormParser::new(delimiter.to_vec()), 0);
+    let mut parser = FormParser::new(delimiter.to_vec());
+    let mut bytes_read = 0;
     loop {
         let frame = body.frame().await.ok_or(Code::IncompleteBody)?;
         let Ok(bytes) = frame.map_err(|error| body_read_error(&error))?.into_data() else { continue };
@@ -170,7 +173,9 @@ impl UploadedObject {
         let uri: Uri = page.parse().ok()?;
         let is_web = matches!(uri.scheme_str(), Some("http" | "https"));
         let separator = if page.contains('?') { '&' } else { '?' };
-        let (bucket, key, etag) = (uri_encode(&self.bucket), uri_encode(&self.key), uri_encode(etag));
+        let bucket = uri_encode(&self.bucket);
+        let key = uri_encode(&self.key);
+        let etag = uri_encode(etag);
         HeaderValue::from_str(&format!("{page}{separator}bucket={bucket}&key={key}&etag={etag}"))
             .ok()
             .filter(|_| is_web)

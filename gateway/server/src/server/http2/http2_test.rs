@@ -85,11 +85,13 @@ async fn test_handler(
 
 impl RawH2Client {
     fn without_preface(slots: Arc<ConnectionSlots>) -> Self {
-        let (limits, fake) = (ServerLimits::default(), FakeCluster::default());
+        let limits = ServerLimits::default();
+        let fake = FakeCluster::default();
         fake.add_bucket("b", fake.add_user("anna", false).id);
         let service = GatewayService::new(fake.gateway(), hooks(limits));
         let (io, server) = tokio::io::duplex(4 << 20);
-        let (shutdown_token, address) = (ShutdownToken::default(), [127, 0, 0, 1].into());
+        let shutdown_token = ShutdownToken::default();
+        let address = [127, 0, 0, 1].into();
         let slot = slots.try_acquire(address);
         let signal = shutdown_token.clone();
         let large = Arc::new(Bytes::from(vec![b'x'; 2 << 20]));
@@ -385,11 +387,9 @@ async fn a_failure_after_the_first_byte_resets_its_stream_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn idling_pings_and_partial_headers_do_not_keep_a_connection_open() {
-    let (silent, mut pinging, mut halfway) = (
-        RawH2Client::without_preface(ConnectionSlots::new(1, 0)),
-        RawH2Client::new(1).await,
-        RawH2Client::new(1).await,
-    );
+    let silent = RawH2Client::without_preface(ConnectionSlots::new(1, 0));
+    let mut pinging = RawH2Client::new(1).await;
+    let mut halfway = RawH2Client::new(1).await;
     halfway.send_frame(HEADERS, 0, 1, &[0x82]).await;
     for second in 1..=63 {
         sleep(SECOND).await;
@@ -468,7 +468,8 @@ async fn a_connection_that_has_served_a_request_gets_the_idle_timeout() {
 #[tokio::test(start_paused = true)]
 async fn a_stream_takes_the_slot_of_an_idle_connection_but_not_of_a_busy_one() {
     let slots = ConnectionSlots::new(3, 0);
-    let (mut busy, mut idle) = (RawH2Client::with_slots(&slots).await, RawH2Client::with_slots(&slots).await);
+    let mut busy = RawH2Client::with_slots(&slots).await;
+    let mut idle = RawH2Client::with_slots(&slots).await;
     let mut client = RawH2Client::with_slots(&slots).await;
     busy.send_headers("GET", "/never", &[LOCAL_AUTHORITY]).await;
     sleep(2 * SECOND).await;

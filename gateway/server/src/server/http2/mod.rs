@@ -119,21 +119,23 @@ impl Http2Connection<'_> {
     {
         // A full window takes many slots, of which an address with a low limit has few.
         let has_few_slots = self.slots.is_crowded() || self.slots.has_low_address_limit();
-        let (limits, window) = (self.limits, stream_window(has_few_slots));
+        let limits = self.limits;
+        let window = stream_window(has_few_slots);
         let preface = timeout(limits.head_timeout, h2_builder(&limits, window).handshake::<_, TrackedBytes>(batch));
         let Some(Ok(connection)) = self.shutdown_token.run_until_cancelled(preface).await else { return Ok(None) };
         let mut connection = connection?;
-        let (own_slot, overflow_permits) =
-            (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(MAX_OVERFLOW_STREAMS)));
+        let own_slot = Arc::new(Semaphore::new(1));
+        let overflow_permits = Arc::new(Semaphore::new(MAX_OVERFLOW_STREAMS));
         // While a stream holds this lock, no frame is read or written.
         let frame_lock = Arc::new(Mutex::new(()));
         let mut streams = JoinSet::new();
         let mut activity = ConnectionActivity { idle_since: Instant::now(), last_download: None };
-        let (mut idle_timeout, mut resets) = (limits.head_timeout, 0_u32);
+        let mut idle_timeout = limits.head_timeout;
+        let mut resets = 0_u32;
         let mut going_away_since = None;
         let reason = loop {
-            let (idle_since, evictable_at) =
-                (activity.idle_since, activity.deadline_after(MIN_IDLE_TIME, LINGER_STALL_TIMEOUT));
+            let idle_since = activity.idle_since;
+            let evictable_at = activity.deadline_after(MIN_IDLE_TIME, LINGER_STALL_TIMEOUT);
             let deadline = match going_away_since {
                 Some(since) => idle_since.max(since) + CLOSE_TIMEOUT,
                 None => idle_since + idle_timeout,
@@ -185,7 +187,9 @@ impl Http2Connection<'_> {
                         responder.send_reset(Reason::REFUSED_STREAM);
                         continue;
                     };
-                    let (handler, level, frame_lock) = (handler.clone(), admitted.level, frame_lock.clone());
+                    let handler = handler.clone();
+                    let level = admitted.level;
+                    let frame_lock = frame_lock.clone();
                     let shutdown_token = self.shutdown_token.clone();
                     streams.spawn(async move {
                         let _admitted = admitted;

@@ -41,7 +41,8 @@ pub(crate) struct UnsignedRequest {
 impl UnsignedRequest {
     /// A request for a bucket, or for the list of buckets if `bucket` is empty.
     pub fn for_bucket(method: Method, bucket: &str, query: &str) -> Self {
-        let (path, query) = (format!("/{}", uri_encode(bucket)), query.to_owned());
+        let path = format!("/{}", uri_encode(bucket));
+        let query = query.to_owned();
         Self { method, path, query, headers: Vec::new(), body: Zeroizing::default() }
     }
 
@@ -93,7 +94,8 @@ impl RetryingClient {
     /// The HTTP client cannot be set up.
     pub fn for_startup(transport: Box<dyn StoreTransport>, root: (&str, &str), region: &str) -> Result<Self> {
         // An IP address is under no `--domain`, so it never names a bucket.
-        let (base, keys) = (endpoint::parse_url("http://127.0.0.1")?, (root.0.to_owned(), root.1.to_owned()));
+        let base = endpoint::parse_url("http://127.0.0.1")?;
+        let keys = (root.0.to_owned(), root.1.to_owned());
         let store = RemoteStore::with_client(
             endpoint::build_http_client(&base, &ConnectOptions::default())?,
             base,
@@ -105,7 +107,8 @@ impl RetryingClient {
 
     /// Sends a request, and retries on throttling and transient failures. Returns the response body.
     pub(crate) async fn send(&self, call: &UnsignedRequest) -> Result<Bytes> {
-        let (mut failures, mut backoff) = (0, ThrottleBackoff::default());
+        let mut failures = 0;
+        let mut backoff = ThrottleBackoff::default();
         loop {
             let error = match self.send_once(call).await {
                 Ok(body) => return Ok(body),

@@ -73,7 +73,9 @@ async fn read_user(client: &RetryingClient, name: &str, current: &mut CurrentSta
     match call_api(client, routes::user(name)).await {
         Ok(UserDetails { user, permissions, groups, keys }) => {
             let is_policy_only = user.user_id.parse().is_ok_and(cairn_gateway_core::identity::is_policy_only_id);
-            let (root, access_key, groups) = (user.root, user.access_key, groups.into_iter().collect());
+            let root = user.root;
+            let access_key = user.access_key;
+            let groups = groups.into_iter().collect();
             let state =
                 CurrentUserOrGroup { is_root: root, is_policy_only, access_key, groups, keys, ..permissions.into() };
             current.users.insert(name.to_owned(), state);
@@ -109,7 +111,8 @@ async fn verify_key(client: &RetryingClient, name: &str, secret: &str) -> Result
 }
 
 async fn list_bucket_names(client: &RetryingClient) -> Result<Vec<String>> {
-    let (mut names, mut query) = (Vec::new(), String::new());
+    let mut names = Vec::new();
+    let mut query = String::new();
     loop {
         let token =
             read_bucket_names(&client.send(&UnsignedRequest::for_bucket(Method::GET, "", &query)).await?, &mut names)?;

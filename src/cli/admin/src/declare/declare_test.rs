@@ -35,7 +35,8 @@ fn state_with_user(policies: impl IntoIterator<Item = String>) -> CurrentState {
         created: None,
         updated: None,
     };
-    let (users, policies) = ([("app".to_owned(), user)].into(), [("readonly".to_owned(), policy)].into());
+    let users = [("app".to_owned(), user)].into();
+    let policies = [("readonly".to_owned(), policy)].into();
     CurrentState { users, policies, ..CurrentState::default() }
 }
 

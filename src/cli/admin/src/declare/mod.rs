@@ -171,7 +171,9 @@ pub async fn converge(
     declared: &DeclaredState,
     mut report: impl FnMut(&PlannedChange),
 ) -> Result<ConvergeOutcome> {
-    let (mut applied, mut round, mut conflict) = (0, 0, None);
+    let mut applied = 0;
+    let mut round = 0;
+    let mut conflict = None;
     loop {
         let current = current::read_for_declared(client, declared).await;
         let (changes, current) = match current

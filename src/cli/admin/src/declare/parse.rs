@@ -214,8 +214,8 @@ fn parse_user_or_group(mut table: TomlSection) -> Result<DeclaredUserOrGroup> {
         Some(take_names) if take_names.len() > max => Err(table.error(key, format!("the limit is {max} {key}"))),
         take_names => Ok(take_names),
     };
-    let (policies, groups) =
-        (take_names("policies", MAX_ATTACHED_POLICIES)?, take_names("groups", MAX_GROUPS_PER_USER)?);
+    let policies = take_names("policies", MAX_ATTACHED_POLICIES)?;
+    let groups = take_names("groups", MAX_GROUPS_PER_USER)?;
     Ok(DeclaredUserOrGroup { policies, groups, disabled: table.take_bool("disabled")? })
 }
 

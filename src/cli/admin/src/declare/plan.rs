@@ -122,7 +122,9 @@ impl ChangePlanner<'_> {
         description: impl Into<String>,
         call: UnsignedRequest,
     ) -> &mut PlannedChange {
-        let (setting, description, index) = (setting.to_owned(), description.into(), self.changes.len());
+        let setting = setting.to_owned();
+        let description = description.into();
+        let index = self.changes.len();
         self.changes.push(PlannedChange { setting, description, is_destructive: false, call });
         &mut self.changes[index]
     }
@@ -143,7 +145,9 @@ impl ChangePlanner<'_> {
 
     /// Plans a user or group. `kind` is `users` or `groups`.
     fn plan_user_or_group(&mut self, kind: &str, name: &str, desired: &DeclaredUserOrGroup) -> Result<()> {
-        let (declared, current, path) = (self.declared, self.current, dotted_key(kind, name));
+        let declared = self.declared;
+        let current = self.current;
+        let path = dotted_key(kind, name);
         let existing = if kind == "users" { current.users.get(name) } else { current.groups.get(name) };
         let new = CurrentUserOrGroup::default();
         let old = existing.unwrap_or(&new);
@@ -200,7 +204,10 @@ impl ChangePlanner<'_> {
     }
 
     fn plan_key(&mut self, name: &str, desired: &DeclaredAccessKey) -> Result<()> {
-        let (declared, current, path, user) = (self.declared, self.current, dotted_key("keys", name), &desired.user);
+        let declared = self.declared;
+        let current = self.current;
+        let path = dotted_key("keys", name);
+        let user = &desired.user;
         let owner = current.users.get(user);
         ensure!(
             owner.is_some() || declared.users.contains_key(user),
@@ -505,7 +512,8 @@ fn describe_transition<T>(old: Option<T>, new: Option<T>, show: impl Fn(T) -> St
 /// Describes how two different lists of rules differ. `label` identifies a rule.
 fn describe_rule_changes<T: PartialEq>(old: &[T], new: &[T], label: impl Fn(&T) -> String) -> String {
     let labels = |list: &[T]| list.iter().map(&label).collect::<BTreeSet<_>>();
-    let (old_labels, new_labels) = (labels(old), labels(new));
+    let old_labels = labels(old);
+    let new_labels = labels(new);
     let differing = new.iter().filter(|rule| !old.contains(rule)).chain(old.iter().filter(|rule| !new.contains(rule)));
     let steps = differing.map(&label).collect::<BTreeSet<_>>().into_iter().map(|label| {
         match (old_labels.contains(&label), new_labels.contains(&label)) {

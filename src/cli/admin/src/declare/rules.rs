@@ -104,7 +104,8 @@ fn parse_cors_rule(table: &mut TomlSection) -> Result<cors::CorsRule> {
         let values = table.take_strings::<Vec<String>>(key)?.filter(|values| !values.is_empty());
         values.ok_or_else(|| table.error(key, "at least one value is required"))
     };
-    let (origins, methods) = (take_required("origins")?, take_required("methods")?);
+    let origins = take_required("origins")?;
+    let methods = take_required("methods")?;
     let seconds = |value: Value| u32::try_from(value.as_integer()?).ok();
     let rule = cors::CorsRule {
         id: table.take_string("id")?,

@@ -116,7 +116,8 @@ impl FsckResults {
     }
 
     pub fn render(&self, repair: bool) -> String {
-        let (mut out, total) = (String::new(), self.problems.values().sum::<usize>());
+        let mut out = String::new();
+        let total = self.problems.values().sum::<usize>();
         for finding in self.findings.iter().take(MAX_PRINTED_FINDINGS) {
             out += &format!("{}: {} ({})\n", finding.problem, finding.chunk, finding.disks.join(", "));
         }

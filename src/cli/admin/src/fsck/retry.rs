@@ -35,12 +35,14 @@ impl FsckRetrier {
         send: &(dyn Fn() -> BoxFuture<'a, Result<R>> + Sync),
         lacks_disk: fn(&R) -> bool,
     ) -> Result<R> {
-        let (started_at, max_wait, mut attempts) =
-            (Instant::now(), self.run_started_at.elapsed().min(MAX_RETRY_DURATION), 0);
+        let started_at = Instant::now();
+        let max_wait = self.run_started_at.elapsed().min(MAX_RETRY_DURATION);
+        let mut attempts = 0;
         loop {
             let result = send().await;
             attempts += 1;
-            let (has_attempts, has_time) = (attempts < MIN_ATTEMPTS, started_at.elapsed() < max_wait);
+            let has_attempts = attempts < MIN_ATTEMPTS;
+            let has_time = started_at.elapsed() < max_wait;
             let should_retry = match &result {
                 Ok(response) if lacks_disk(response) => {
                     self.has_absent_disk.fetch_or(!has_attempts && !has_time, Ordering::Relaxed);

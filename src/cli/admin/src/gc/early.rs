@@ -151,7 +151,8 @@ fn pending_manifests(state: &EarlyCollection) -> u64 {
 }
 
 fn describe_stall(group: &GroupCollection) -> String {
-    let (group, time) = (group.group, format_duration(GROUP_STALL_TIMEOUT));
+    let group = group.group;
+    let time = format_duration(GROUP_STALL_TIMEOUT);
     format!("metadata group {group} collected nothing for {time}: check `cairn status` for a voter that lags")
 }
 

@@ -95,7 +95,8 @@ pub(crate) async fn run(mut command: DeletedBucketCommand) -> Result<()> {
 }
 
 async fn list_deleted_buckets(endpoint: &AdminEndpoint, name: Option<&str>) -> Result<Vec<DeletedBucket>> {
-    let (mut buckets, mut after) = (Vec::new(), None::<String>);
+    let mut buckets = Vec::new();
+    let mut after = None::<String>;
     loop {
         let page = endpoint
             .call(routes::deleted_buckets().with_optional_query("after", after).with_optional_query("bucket", name))
@@ -116,7 +117,8 @@ fn render_table(buckets: &[DeletedBucket]) -> Vec<String> {
         format!("{id:<7} {deleted:<21} {expires:<21} {size:<11} {owner:<15} {name}")
     };
     let rows = buckets.iter().map(|DeletedBucket { id, name, owner, deleted, expires, usage, .. }| {
-        let (size, owner) = (ByteSize(usage.bytes).to_string(), owner.as_deref().unwrap_or("(removed)"));
+        let size = ByteSize(usage.bytes).to_string();
+        let owner = owner.as_deref().unwrap_or("(removed)");
         line([&id.to_string(), &truncate_to_seconds(deleted), &truncate_to_seconds(expires), &size, owner, name])
     });
     std::iter::once(line(["ID", "DELETED", "KEPT UNTIL", "SIZE", "OWNER", "NAME"])).chain(rows).collect()
@@ -148,7 +150,8 @@ async fn undelete(
     empty: bool,
 ) -> Result<()> {
     let undeleted = endpoint.call(routes::undelete_bucket(&deleted.name, request)).await?;
-    let (mut output, bucket) = (HistoryOutput::new(endpoint), &undeleted.bucket);
+    let mut output = HistoryOutput::new(endpoint);
+    let bucket = &undeleted.bucket;
     for warning in &undeleted.warnings {
         output.print_note(&format!("warning: {warning}"));
     }
@@ -166,10 +169,8 @@ async fn undelete(
     output
         .print_result(&[message, format!("Restoring its objects as of {time}, before it was emptied.")], &undeleted)?;
     // Clients may already write again. Their objects stay, so there is nothing to confirm or to undo.
-    let (matching, consent) = (
-        RestoreMatchArgs { missing_only: true, skip_failed: true, ..RestoreMatchArgs::default() },
-        ConsentArgs { yes: true },
-    );
+    let matching = RestoreMatchArgs { missing_only: true, skip_failed: true, ..RestoreMatchArgs::default() };
+    let consent = ConsentArgs { yes: true };
     let options = RewindOptions { dry_run: false, no_undo: true, quiet: true, matching, consent };
     let target = HistoryTarget { bucket: bucket.clone(), prefix: String::new() };
     let result = restore::run(endpoint, &target, &MomentArgument::Snapshot(snapshot.clone()), options).await;
@@ -178,7 +179,8 @@ async fn undelete(
 
 async fn purge(endpoint: &AdminEndpoint, deleted: &DeletedBucket, consent: ConsentArgs) -> Result<()> {
     let DeletedBucket { id, name, usage, .. } = deleted;
-    let (time, versions) = (truncate_to_seconds(&deleted.deleted), format_count(usage.objects, "past version"));
+    let time = truncate_to_seconds(&deleted.deleted);
+    let versions = format_count(usage.objects, "past version");
     let subject = format!("the bucket {name} that was deleted at {time}, with {versions} ({})", ByteSize(usage.bytes));
     if needs_confirmation(consent.yes) {
         confirm(&format!("This discards {subject}, and cannot be undone."))?;

@@ -21,11 +21,14 @@ pub async fn run(
 ) -> Result<()> {
     let bucket = BucketHistoryClient { endpoint, name: &target.bucket };
     let start = bucket.resolve_moment(from).await?;
-    let (from, to) = (start.to_api_string(), bucket.resolve_moment(to).await?.to_api_string());
+    let from = start.to_api_string();
+    let to = bucket.resolve_moment(to).await?.to_api_string();
     let call = || {
         routes::diff(bucket.name).with_query("from", &from).with_query("to", &to).with_query("prefix", &target.prefix)
     };
-    let (mut output, mut after, mut total) = (HistoryOutput::new(endpoint), None, 0);
+    let mut output = HistoryOutput::new(endpoint);
+    let mut after = None;
+    let mut total = 0;
     loop {
         let page = bucket.call_with_retries(call().with_optional_query("after", after)).await?;
         total += page.changes.len() as u64;

@@ -35,7 +35,10 @@ async fn create_fork(endpoint: &AdminEndpoint, source: &ForkSourceArgument, name
          `cairn fork --abort {name}{flags}`"
     );
     let request = NamedPoint { name: name.to_owned(), at: Some(at.to_api_string()) };
-    let (mut output, mut copied, mut bytes, mut has_begun) = (HistoryOutput::new(endpoint), 0_u64, 0_u64, false);
+    let mut output = HistoryOutput::new(endpoint);
+    let mut copied = 0_u64;
+    let mut bytes = 0_u64;
+    let mut has_begun = false;
     loop {
         let step = match bucket.call_with_retries(routes::fork(bucket.name, &request)).await {
             Err(error) if has_begun => return Err(error.context(resume_advice)),

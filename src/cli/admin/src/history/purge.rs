@@ -22,7 +22,8 @@ pub async fn run(endpoint: &AdminEndpoint, object: &HistoryTarget, consent: Cons
         };
         confirm(&format!("This removes 1 key, {object}, from {snapshots} and the window, and cannot be undone."))?;
     }
-    let (mut output, mut removed) = (HistoryOutput::new(endpoint), 0_u64);
+    let mut output = HistoryOutput::new(endpoint);
+    let mut removed = 0_u64;
     loop {
         let step = bucket
             .call_with_retries(routes::purge(bucket.name, &PurgeKeyRequest { key: object.prefix.clone() }))

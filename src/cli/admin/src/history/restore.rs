@@ -50,7 +50,8 @@ impl RewindTotals {
             if dry_run { ["to restore", "to delete", "would fail"] } else { ["restored", "deleted", "failed"] };
         let failures =
             if self.failed == 0 { String::new() } else { format!(", {} {failed}", format_count(self.failed, "key")) };
-        let (objects, deleted_objects) = (format_count(self.restored, "object"), format_count(self.deleted, "object"));
+        let objects = format_count(self.restored, "object");
+        let deleted_objects = format_count(self.deleted, "object");
         format!("{objects} {restored} ({}), {deleted_objects} {deleted}{failures}", ByteSize(self.bytes))
     }
 }
@@ -80,7 +81,8 @@ pub async fn run(
         missing_only: options.matching.missing_only,
         output: HistoryOutput::new(endpoint),
     };
-    let (needs_confirmation, skip_failed) = (needs_confirmation(options.consent.yes), options.matching.skip_failed);
+    let needs_confirmation = needs_confirmation(options.consent.yes);
+    let skip_failed = options.matching.skip_failed;
     let mut preview = RewindTotals::default();
     if !options.dry_run && (needs_confirmation || !skip_failed) {
         preview = restore.run_pass(RewindOptions { dry_run: true, quiet: true, ..options }).await?;
@@ -123,7 +125,8 @@ impl RewindRun<'_> {
         };
         // The first step is not retried: a second undo snapshot could already contain some of the changes.
         let mut step = self.bucket.endpoint.call(routes::restore(self.bucket.name, &request)).await?;
-        let (mut totals, mut has_warned) = (RewindTotals::default(), false);
+        let mut totals = RewindTotals::default();
+        let mut has_warned = false;
         loop {
             totals.add(&step);
             if let (false, Some(warning)) = (has_warned, &step.warning) {
@@ -162,7 +165,8 @@ impl RewindRun<'_> {
 
     /// Prints the summary, and fails if any key failed.
     async fn report_outcome(&mut self, totals: &RewindTotals, dry_run: bool) -> Result<()> {
-        let (target, to) = (self.target, &self.to);
+        let target = self.target;
+        let to = &self.to;
         // Not a failure: a restore that has removed a new folder may be repeated.
         if totals.is_empty() && self.bucket.matches_nothing(to, &target.target.prefix, target.exact).await {
             self.output.print_note(&format!("Nothing matches {target} at {to}; nothing was changed."));

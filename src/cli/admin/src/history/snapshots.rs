@@ -71,8 +71,8 @@ pub async fn delete(endpoint: &AdminEndpoint, bucket: &str, names: &[String], co
             let exists = snapshots.iter().any(|snapshot| snapshot.name == *name);
             ensure!(exists, "{bucket} has no snapshot {name} (NoSuchSnapshot); nothing was changed");
         }
-        let (all_snapshots, versions) =
-            (format_count(snapshots.len() as u64, "snapshot"), format_count(usage.objects, "past version"));
+        let all_snapshots = format_count(snapshots.len() as u64, "snapshot");
+        let versions = format_count(usage.objects, "past version");
         usage_note =
             format!(" The bucket has {all_snapshots}, and its history holds {versions} ({}).", ByteSize(usage.bytes));
     }
@@ -129,10 +129,12 @@ fn schedule_change_warning(
     // A schedule also takes over the snapshots of a removed one that had its name.
     let old = overview.schedules.iter().find(|schedule| schedule.name == name);
     interval.reject_ambiguous_unit(old.map(|old| old.every_ms))?;
-    let (excess, span_ms) = (snapshot_count.saturating_sub(keep.into()), interval.ms.saturating_mul(keep.into()));
+    let excess = snapshot_count.saturating_sub(keep.into());
+    let span_ms = interval.ms.saturating_mul(keep.into());
     let is_shorter = old.is_none_or(|old| span_ms < old.every_ms.saturating_mul(old.keep.into()));
     Ok((excess > 0 || is_shorter).then(|| {
-        let (snapshot_count, span) = (format_count(snapshot_count, "snapshot"), format_duration_ms(span_ms));
+        let snapshot_count = format_count(snapshot_count, "snapshot");
+        let span = format_duration_ms(span_ms);
         format!("The schedule {name} has {snapshot_count}. This deletes {excess} now and the rest within {span}, and cannot be undone.")
     }))
 }

@@ -31,16 +31,16 @@ pub async fn set(
     consent: ConsentArgs,
 ) -> Result<()> {
     let bucket = BucketHistoryClient { endpoint, name: bucket };
-    let (window_ms, new) =
-        (bucket_window.map(|bucket_window| bucket_window.ms), bucket_window.unwrap_or(DurationArgument::ZERO));
+    let window_ms = bucket_window.map(|bucket_window| bucket_window.ms);
+    let new = bucket_window.unwrap_or(DurationArgument::ZERO);
     if needs_confirmation(consent.yes) || new.is_ambiguous {
         let overview = bucket.fetch_overview_if_allowed().await?;
         new.reject_ambiguous_unit(overview.as_ref().map(effective_window_ms))?;
         match overview {
             _ if !needs_confirmation(consent.yes) => {}
             Some(overview) => {
-                let (versions, bytes) =
-                    (format_count(overview.usage.objects, "past version"), ByteSize(overview.usage.bytes));
+                let versions = format_count(overview.usage.objects, "past version");
+                let bytes = ByteSize(overview.usage.bytes);
                 let subject = format!("{} (which holds {versions}, {bytes})", bucket.name);
                 confirm_if_shorter(
                     &subject,
@@ -91,7 +91,9 @@ async fn set_default_window_unboxed(
 
 /// Sums the history of the buckets that the caller can list and that follow the default window.
 async fn describe_default_window_usage(endpoint: &AdminEndpoint) -> Result<String> {
-    let (mut buckets, mut versions, mut bytes) = (0, 0_u64, 0_u64);
+    let mut buckets = 0;
+    let mut versions = 0_u64;
+    let mut bytes = 0_u64;
     let mut output = HistoryOutput::new(endpoint);
     for name in endpoint.connect()?.list_bucket_names().await? {
         output.set_progress(format!("Counting the history of {name}"));
@@ -102,7 +104,8 @@ async fn describe_default_window_usage(endpoint: &AdminEndpoint) -> Result<Strin
             (versions, bytes) = (versions.saturating_add(usage.objects), bytes.saturating_add(usage.bytes));
         }
     }
-    let (buckets, versions) = (format_count(buckets, "bucket"), format_count(versions, "past version"));
+    let buckets = format_count(buckets, "bucket");
+    let versions = format_count(versions, "past version");
     Ok(format!("among those that you can list: {buckets} with {versions}, {}", ByteSize(bytes)))
 }
 
@@ -136,7 +139,8 @@ fn describe_window(overview: &HistoryOverview) -> String {
 fn describe_overview(overview: &HistoryOverview) -> Vec<String> {
     let mut lines = vec![format!("Window     {}", describe_window(overview))];
     lines.extend(overview.oldest.as_ref().map(|oldest| format!("Rewinds to {} or later", truncate_to_seconds(oldest))));
-    let (objects, bytes) = (overview.usage.objects, overview.usage.bytes);
+    let objects = overview.usage.objects;
+    let bytes = overview.usage.bytes;
     lines.push(format!("Holds      {}, {}", format_count(objects, "past version"), ByteSize(bytes)));
     lines.extend(overview.schedules.iter().map(|schedule| {
         let interval = format_duration_ms(schedule.every_ms);

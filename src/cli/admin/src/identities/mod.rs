@@ -165,7 +165,8 @@ async fn run_key_command_unboxed(command: KeyCommand) -> Result<()> {
     match command {
         KeyCommand::Create(arguments) => application::create(arguments).await,
         KeyCommand::Add { user, description, expires, policy, endpoint } => {
-            let (policy, expires) = (policy.as_deref().map(read_policy_file).transpose()?, expires.map(format_rfc3339));
+            let policy = policy.as_deref().map(read_policy_file).transpose()?;
+            let expires = expires.map(format_rfc3339);
             let call = routes::add_key(&user, &AccessKeyFields { description, expires, policy });
             let new_key = endpoint
                 .call_and_print(call, |new_key| output::render_secret(&new_key.key.access_key, &new_key.secret_key))
@@ -246,7 +247,8 @@ fn format_rfc3339(at: humantime::Timestamp) -> String {
 
 /// Re-encrypts all stored secrets with the first master key, in batches.
 async fn rotate_master_key(endpoint: &AdminEndpoint, replace_lost: bool) -> Result<()> {
-    let (mut sealed, mut idle_batches) = (0, 0);
+    let mut sealed = 0;
+    let mut idle_batches = 0;
     let last_batch = loop {
         let batch = endpoint.call(routes::rotate_keys().with_flag("replace-lost", replace_lost)).await?;
         sealed += batch.sealed;

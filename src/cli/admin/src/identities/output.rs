@@ -49,7 +49,9 @@ pub fn render_users(UserList { users }: &UserList) -> String {
 }
 
 pub fn render_user(UserDetails { user, permissions, groups, keys: additional }: &UserDetails) -> String {
-    let (path, state, groups) = (&permissions.path, state_label(permissions.disabled), join_names(groups));
+    let path = &permissions.path;
+    let state = state_label(permissions.disabled);
+    let groups = join_names(groups);
     let first = first_access_key(user).map(|key| format!("{key:<24}(first access key)\n")).unwrap_or_default();
     format!("User      {}\nPath      {path}\nUser id   {}\nState     {state}\n", user.name, user.user_id)
         + &format!("Groups    {groups}\n{}\n{first}{}", render_attached_policies(permissions), render_keys(additional))
@@ -65,8 +67,8 @@ pub fn render_keys(keys: &[AccessKeyDetails]) -> String {
         format!("{key:<24}{state:<10}{expires:<26}{policy:<10}{description}\n")
     };
     let rows = keys.iter().map(|key| {
-        let (expires, policy) =
-            (key.expires.as_deref().unwrap_or("never"), if key.policy.is_some() { "yes" } else { "no" });
+        let expires = key.expires.as_deref().unwrap_or("never");
+        let policy = if key.policy.is_some() { "yes" } else { "no" };
         row([&key.access_key, key_state_label(key), expires, policy, &key.description])
     });
     row(["ACCESS KEY", "STATE", "EXPIRES", "POLICY", "DESCRIPTION"]) + &rows.collect::<String>()
@@ -94,7 +96,9 @@ pub fn render_groups(GroupList { groups }: &GroupList) -> String {
 }
 
 pub fn render_group(GroupDetails { name, members, permissions, .. }: &GroupDetails) -> String {
-    let (path, state, members) = (&permissions.path, state_label(permissions.disabled), join_names(members));
+    let path = &permissions.path;
+    let state = state_label(permissions.disabled);
+    let members = join_names(members);
     format!(
         "Group     {name}\nPath      {path}\nState     {state}\nMembers   {members}\n{}",
         render_attached_policies(permissions)

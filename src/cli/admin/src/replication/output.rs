@@ -29,7 +29,8 @@ pub(super) fn render_summary(report: &BucketComparison) -> String {
 }
 
 pub(super) fn render_advice(report: &BucketComparison, flags: &str) -> String {
-    let (bucket, versions) = (&report.bucket, pluralize(report.to_send, "version"));
+    let bucket = &report.bucket;
+    let versions = pluralize(report.to_send, "version");
     let send = (report.to_send > 0)
         .then(|| format!("  To send {versions}, run `cairn replication resync {bucket}{flags}`.\n"));
     send.unwrap_or_default() + &render_target_only_changes(report, false, flags)
@@ -49,7 +50,8 @@ pub(super) fn render_queued(report: &BucketComparison) -> String {
 
 /// Describes what becomes of the changes that only the target has.
 fn render_target_only_changes(report: &BucketComparison, overwrite: bool, flags: &str) -> String {
-    let (bucket, changes) = (&report.bucket, pluralize(report.to_overwrite, "change"));
+    let bucket = &report.bucket;
+    let changes = pluralize(report.to_overwrite, "change");
     let effect = match report.versioned {
         true => "The target keeps replaced objects as noncurrent versions.",
         false => "This destroys data: the target does not report versioning, so it loses those objects for good.",

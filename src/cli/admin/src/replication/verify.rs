@@ -60,7 +60,8 @@ pub(super) async fn run_comparison_pass(
     ensure!(!queues.is_empty(), "no bucket has replication rules{}", scope.target_clause());
     let mut report = ComparisonReport::default();
     for (queue, has_caught_up) in queues {
-        let (mut bucket, progress) = (BucketComparison::new(&queue), ProgressBar::new_spinner());
+        let mut bucket = BucketComparison::new(&queue);
+        let progress = ProgressBar::new_spinner();
         let result = compare_bucket(endpoint, (&queue, has_caught_up), pass, (&mut bucket, &progress)).await;
         progress.finish_and_clear();
         bucket.error = result.err().map(|error| format!("{}: {}", queue_label(&queue), format_error_chain(&error)));

@@ -31,7 +31,8 @@ pub async fn wait_until_sent(
     scope: &ReplicationScope,
     stall_timeout: Duration,
 ) -> Result<()> {
-    let (mut watcher, mut last_report_at) = (QueueWatcher::new(), Instant::now());
+    let mut watcher = QueueWatcher::new();
+    let mut last_report_at = Instant::now();
     loop {
         let mut lagging_queues = watcher.poll(endpoint, scope).await?;
         lagging_queues.retain(|(_, has_caught_up)| !has_caught_up);
@@ -39,7 +40,8 @@ pub async fn wait_until_sent(
             return Ok(());
         }
         for (queue, _) in &lagging_queues {
-            let (name, entries) = (queue_label(queue), queue.entries);
+            let name = queue_label(queue);
+            let entries = queue.entries;
             ensure!(!queue.paused, "replication of {name} is paused with {entries} queued; enable its rule");
             let transfer_secs = if is_failing(queue) { 0 } else { queue.bytes / entries.max(1) / MIN_BYTES_PER_SECOND };
             let stall_duration =

@@ -15,7 +15,8 @@ pub(super) fn render_request(request: &TracedRequest) -> String {
     let [user, address] = [&user, &request.address].map(|name| quote_if_needed(name.as_deref().unwrap_or("-")));
     let source =
         request.source.as_deref().map(|source| format!(" from {}", quote_if_needed(source))).unwrap_or_default();
-    let (path, total) = (quote_if_needed(&path) + &source, format_micros(request.duration_us));
+    let path = quote_if_needed(&path) + &source;
+    let total = format_micros(request.duration_us);
     let mut line =
         format!("{time} {id} {address} {user} {status} {operation} {path} {total} ({})", render_phases(request));
     let mut problem: Vec<&str> = [&request.error, &request.reason].into_iter().flatten().map(String::as_str).collect();

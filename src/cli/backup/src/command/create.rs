@@ -25,7 +25,8 @@ pub(super) async fn run(arguments: &CreateBackupArgs) -> Result<()> {
     lock.release().await;
     let (index, CopiedChunks { chunks, bytes, repaired }) = result?;
 
-    let (name, seconds) = (&index.name, started_at.elapsed().as_secs_f64());
+    let name = &index.name;
+    let seconds = started_at.elapsed().as_secs_f64();
     if arguments.endpoint.json {
         let mut summary = backup_to_json(&index);
         summary["new_repository"] = destination.is_new.into();

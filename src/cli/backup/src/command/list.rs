@@ -11,7 +11,8 @@ use cairn_cli_common::{errln, outln};
 
 pub(super) async fn run(destination: &BackupDestinationArgs) -> Result<()> {
     let repository = Repository::open(&destination.location, &destination.options).await?;
-    let (mut backups, mut damaged) = (Vec::new(), Vec::new());
+    let mut backups = Vec::new();
+    let mut damaged = Vec::new();
     for name in repository.list_backup_names().await? {
         match repository.read_index(&name).await {
             Ok(index) => backups.push(index),

@@ -42,7 +42,8 @@ async fn list_contents(repository: &Repository, arguments: &BackupLsArgs) -> Res
             print_note(arguments, "It has no buckets.");
         }
         return buckets.iter().try_for_each(|bucket| {
-            let (name, created) = (&bucket.name, format_time(bucket.created_ms));
+            let name = &bucket.name;
+            let created = format_time(bucket.created_ms);
             print_line(arguments, &json!({ "bucket": name, "created": created }), &format!("{created}  {name}"))
         });
     };
@@ -87,7 +88,8 @@ async fn list_contents(repository: &Repository, arguments: &BackupLsArgs) -> Res
 
 async fn list_damaged(repository: &Repository, index: &BackupIndex, arguments: &BackupLsArgs) -> Result<()> {
     let depth = if arguments.read_data { CheckDepth::Data } else { CheckDepth::Presence };
-    let (damage, mut print_result) = (BackupDamage::find(repository, index, depth).await?, Ok(()));
+    let damage = BackupDamage::find(repository, index, depth).await?;
+    let mut print_result = Ok(());
     if damage.is_empty() {
         let message_end =
             if arguments.read_data { " or damaged." } else { ". Add --read-data to check the chunks for damage." };
@@ -109,8 +111,9 @@ fn print_entry(arguments: &BackupLsArgs, entry: &VersionEntry) -> Result<()> {
         }
         VersionEntry::Version { key, record, is_latest } => (key, record, is_latest),
     };
-    let (modified, version, is_marker) =
-        (format_time(record.modified_ms), s3_version_id(record), record.is_delete_marker());
+    let modified = format_time(record.modified_ms);
+    let version = s3_version_id(record);
+    let is_marker = record.is_delete_marker();
     let value = json!({
         "key": key,
         "size": record.size,

@@ -122,7 +122,8 @@ async fn verify_backups(repository: &Repository, arguments: &VerifyBackupArgs) -
         names = vec![name.clone()];
     }
     ensure!(!names.is_empty(), "{repository} holds no complete backup");
-    let (mut indexes, mut verdicts) = (Vec::new(), Vec::new());
+    let mut indexes = Vec::new();
+    let mut verdicts = Vec::new();
     for name in &names {
         match repository.read_index(name).await {
             Ok(index) => indexes.push(index),

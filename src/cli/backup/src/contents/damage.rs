@@ -61,8 +61,8 @@ impl BackupDamage {
     }
 
     async fn check_metadata(&mut self, repository: &Repository, index: &BackupIndex) -> Result<NeededChunkSet> {
-        let (mut needed, progress) =
-            (NeededChunkSet::default(), ByteProgress::new("Checking metadata", Some(index.metadata_bytes())));
+        let mut needed = NeededChunkSet::default();
+        let progress = ByteProgress::new("Checking metadata", Some(index.metadata_bytes()));
         for group in index.groups.iter().map(|group| group.group) {
             let mut frames = repository.stream_frames(index, group);
             while let Some(frame) = frames.next().await {

@@ -34,7 +34,8 @@ impl UnpackedGroup {
     pub async fn unpack(repository: &Repository, index: &BackupIndex, group: GroupId) -> Result<Self> {
         let mut frames = repository.stream_frames(index, group);
         let total = index.groups.iter().find(|other| other.group == group).map(|group| group.frames.bytes);
-        let (runtime, progress) = (tokio::runtime::Handle::current(), ByteProgress::new("Reading metadata", total));
+        let runtime = tokio::runtime::Handle::current();
+        let progress = ByteProgress::new("Reading metadata", total);
         let directory =
             tempfile::Builder::new().prefix("cairn-restore-").permissions(Permissions::from_mode(0o700)).tempdir();
         // This future owns the directory, so a signal removes it without waiting for the blocking task.
@@ -110,7 +111,8 @@ impl UnpackedGroup {
 
     /// Starts a recursive listing of the current objects below `prefix`.
     pub fn list(&self, bucket: BucketId, prefix: &str) -> BackupListing<'_> {
-        let (prefix, next) = (prefix.to_owned(), Some((ListFrom::Start, None)));
+        let prefix = prefix.to_owned();
+        let next = Some((ListFrom::Start, None));
         BackupListing { group: self, bucket, prefix, delimiter: None, has_versions: false, next }
     }
 }
@@ -140,8 +142,10 @@ impl BackupListing<'_> {
     pub async fn next_page(&mut self) -> Result<Option<Vec<VersionEntry>>> {
         tokio::task::yield_now().await;
         let Some((from, after)) = self.next.take() else { return Ok(None) };
-        let (bucket, prefix, delimiter, limit) =
-            (self.bucket, self.prefix.clone(), self.delimiter.clone(), QUERY_PAGE_LEN);
+        let bucket = self.bucket;
+        let prefix = self.prefix.clone();
+        let delimiter = self.delimiter.clone();
+        let limit = QUERY_PAGE_LEN;
         let (entries, more) = if self.has_versions {
             let page = self.group.query(queries::Versions { bucket, prefix, delimiter, from, after, limit })?;
             (page.entries, page.more)

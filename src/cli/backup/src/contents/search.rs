@@ -122,9 +122,11 @@ impl LossSearch<'_> {
     }
 
     async fn search_uploads(&mut self) -> Result<()> {
-        let (bucket, mut next) = (self.bucket.id, Some((ListFrom::Start, None)));
+        let bucket = self.bucket.id;
+        let mut next = Some((ListFrom::Start, None));
         while let Some((from, after_upload)) = next.take() {
-            let (prefix, delimiter) = (String::new(), None);
+            let prefix = String::new();
+            let delimiter = None;
             let page = self.group.query(queries::Uploads {
                 bucket,
                 prefix,
@@ -172,7 +174,8 @@ impl LossSearch<'_> {
     /// Reports a body if one of its chunks is faulty.
     fn report_if_faulty(&mut self, key: &str, body: &StoredBody, size: u64, place: LossKind) -> Result<()> {
         let StoredBody::Manifest(manifest) = *body else { return Ok(()) };
-        let (mut offset, mut first_fault) = (0, None);
+        let mut offset = 0;
+        let mut first_fault = None;
         while offset < size {
             let spans = self.group.query(queries::Chunks { manifest, offset, limit: QUERY_PAGE_LEN })?;
             for (hash, fault) in spans.iter().filter_map(|span| self.faults.get_key_value(&span.hash)) {

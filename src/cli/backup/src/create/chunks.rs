@@ -36,7 +36,8 @@ pub(super) async fn copy_missing(
 ) -> Result<(BackupChunkTotals, CopiedChunks)> {
     let mut inventory = repository.list_stored_chunks().await?;
     let is_pending = |chunk: &NeededChunk| chunk.fault.is_some() || depth == CheckDepth::Data;
-    let (mut totals, mut pending_bytes) = (BackupChunkTotals::default(), 0);
+    let mut totals = BackupChunkTotals::default();
+    let mut pending_bytes = 0;
     for chunk in needed.compare_with(&mut inventory)? {
         let chunk = chunk?;
         totals.chunks += 1;

@@ -42,7 +42,8 @@ impl DestinationRepository {
         }
         let location = RepositoryLocation::examine(place, options).await?;
         ensure_other_cluster(&location, endpoint).await?;
-        let (address, is_new) = (location.address()?, !location.has_repository());
+        let address = location.address()?;
+        let is_new = !location.has_repository();
         let id = blake3::hash(address.as_bytes()).to_string();
         if is_new && !arguments.init {
             ensure_never_used(&address, &id, endpoint, place).await?;

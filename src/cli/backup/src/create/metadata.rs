@@ -73,7 +73,8 @@ impl MetadataExporter<'_> {
     async fn export_group(&self, export: &GroupExportSource) -> Result<BackupGroupIndex> {
         let group = GroupId(export.group);
         let error_context = || format!("the metadata of group {group} is not valid");
-        let (mut scanner, mut referenced) = (ChunkScanner::default(), ExternalSorter::<36>::default());
+        let mut scanner = ChunkScanner::default();
+        let mut referenced = ExternalSorter::<36>::default();
         let is_shared = ClusterLevel(self.session.description.level) >= ClusterLevel::V5;
         let mut frames = BackupFrameWriter::new(self.repository, self.backup, group, is_shared);
         for number in 0.. {

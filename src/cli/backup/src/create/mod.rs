@@ -43,7 +43,8 @@ pub(crate) async fn create_backup(
     lock: &RepositoryLock,
     shutdown: &ShutdownSignal,
 ) -> Result<(BackupIndex, CopiedChunks)> {
-    let (mut attempt, mut delay) = (1, RETRY_BACKOFF.first);
+    let mut attempt = 1;
+    let mut delay = RETRY_BACKOFF.first;
     loop {
         let session = shutdown
             .run_until_requested(BackupSessionClient::start(&arguments.endpoint, attempt == 1))
@@ -78,7 +79,8 @@ async fn write_backup(
     lock: &RepositoryLock,
 ) -> Result<(BackupIndex, CopiedChunks)> {
     let description = &session.description;
-    let (name, workers) = (new_backup_name(description.time_ms), usize::from(arguments.workers));
+    let name = new_backup_name(description.time_ms);
+    let workers = usize::from(arguments.workers);
     let CopiedMetadata { groups, needed, keys } =
         metadata::copy_all_groups(session, repository, &name, workers).await?;
     let depth = if arguments.repair { CheckDepth::Data } else { CheckDepth::Presence };

@@ -75,7 +75,8 @@ impl BackupSessionClient {
 
     /// Runs `work` while renewing the session, and stops it if the session lapses.
     pub async fn run_while_renewing<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let (endpoint, id) = (self.endpoint.clone(), self.description.id.clone());
+        let endpoint = self.endpoint.clone();
+        let id = self.description.id.clone();
         let interval = Duration::from_millis((self.description.lease_ms / RENEWALS_PER_LEASE).max(100));
         // A task of its own is not delayed while `work` sorts.
         let renewals = AbortOnDropHandle::new(tokio::spawn(async move {

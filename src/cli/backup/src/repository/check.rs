@@ -122,7 +122,8 @@ impl Repository {
         replaced: &[&BackupIndex],
         depth: CheckDepth,
     ) -> Result<Vec<BackupCheckReport>> {
-        let (mut reports, mut needed) = (Vec::new(), NeededChunkSet::default());
+        let mut reports = Vec::new();
+        let mut needed = NeededChunkSet::default();
         let total = indexes.iter().map(BackupIndex::metadata_bytes).fold(0, u64::saturating_add);
         let progress = ByteProgress::new("Checking metadata", Some(total));
         for (owner, index) in (0..).zip(indexes) {

@@ -52,7 +52,8 @@ impl NeededChunkSet {
         &'a mut self,
         inventory: &'a mut RepositoryInventory,
     ) -> Result<impl Iterator<Item = Result<NeededChunk>> + Send + 'a> {
-        let (mut needed, mut stored) = (self.0.iter_sorted()?, inventory.0.iter_sorted()?);
+        let mut needed = self.0.iter_sorted()?;
+        let mut stored = inventory.0.iter_sorted()?;
         Ok(std::iter::from_fn(move || next_needed(&mut needed, &mut stored).transpose()))
     }
 }
@@ -88,7 +89,8 @@ impl RepositoryInventory {
         &'a mut self,
         used: &'a mut ExternalSorter<32>,
     ) -> Result<impl Iterator<Item = Result<(ChunkName, u64)>> + 'a> {
-        let (stored, mut used) = (self.0.iter_sorted()?, used.iter_sorted()?);
+        let stored = self.0.iter_sorted()?;
+        let mut used = used.iter_sorted()?;
         let mut if_unused = move |record: Result<[u8; 40]>| {
             let (name, size) = decode_stored_record(&record?)?;
             anyhow::Ok(used.advance_to(&name)?.is_none().then_some((name, size)))
@@ -103,7 +105,8 @@ impl Repository {
     /// # Errors
     /// A [`RepositoryFault`], or the repository cannot be read.
     pub async fn read_chunk(&self, hash: &[u8; 32]) -> Result<Bytes> {
-        let (name, hash) = (layout::chunk_path(&self.keys.keyed_hash(hash)), *hash);
+        let name = layout::chunk_path(&self.keys.keyed_hash(hash));
+        let hash = *hash;
         let bytes = self.read_decrypted(name.clone()).await?;
         run_blocking(move || {
             ensure!(blake3::hash(&bytes) == hash, RepositoryFault::Damaged(name));
@@ -135,8 +138,9 @@ impl Repository {
 
     /// Stores a chunk, after checking it against its manifest entry.
     pub(crate) async fn write_chunk(&self, entry: &ChunkEntry, bytes: Bytes) -> Result<()> {
-        let (name, entry, keys) =
-            (layout::chunk_path(&self.keys.keyed_hash(&entry.hash)), entry.clone(), self.keys.clone());
+        let name = layout::chunk_path(&self.keys.keyed_hash(&entry.hash));
+        let entry = entry.clone();
+        let keys = self.keys.clone();
         let object = name.clone();
         let encrypted = run_blocking(move || {
             let is_intact = blake3::hash(&bytes) == entry.hash && is_valid_stored_len(&entry, bytes.len() as u64);

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn an_unusable_key_is_refused_with_its_cause_and_is_not_quoted() {
-        let (two, accent) = (format!("{KEY}\n{KEY}"), format!("{KEY}\u{e9}"));
+        let two = format!("{KEY}\n{KEY}");
+        let accent = format!("{KEY}\u{e9}");
         for (text, cause) in [(" \n", "empty"), ("horse", "fewer than 32"), (&two, "one line"), (&accent, "ASCII")] {
             let message = RepositorySecret::parse(text).err().unwrap().to_string();
             assert!(message.contains(cause) && !message.contains("horse"), "{message}");

@@ -128,7 +128,8 @@ impl Repository {
     }
 
     async fn write_encrypted(&self, name: String, bytes: Vec<u8>) -> Result<()> {
-        let (keys, object) = (self.keys.clone(), name.clone());
+        let keys = self.keys.clone();
+        let object = name.clone();
         self.medium.put(&name, run_blocking(move || keys.encrypt_object(&object, bytes)).await?.into()).await
     }
 }

@@ -34,7 +34,8 @@ async fn every_missing_truncated_or_changed_object_is_named() {
     let names = [fixture.list_files(METADATA_DIR), fixture.list_files(CHUNKS_DIR)].concat();
     assert_eq!(names.len(), 4);
     for name in names {
-        let (path, damaged) = (fixture.path(&name), [RepositoryFault::Damaged(name.clone())]);
+        let path = fixture.path(&name);
+        let damaged = [RepositoryFault::Damaged(name.clone())];
         let intact = fs::read(&path).unwrap();
         fs::remove_file(&path).unwrap();
         assert_eq!(faults(CheckDepth::Presence).await, [RepositoryFault::Missing(name.clone())]);
@@ -51,7 +52,8 @@ async fn every_missing_truncated_or_changed_object_is_named() {
 #[tokio::test]
 async fn a_chunk_is_stored_only_if_it_matches_its_entry() {
     let fixture = RepositoryFixture::new().await;
-    let (chunk, repository) = (vec![1; 128], &fixture.repository);
+    let chunk = vec![1; 128];
+    let repository = &fixture.repository;
     assert!(repository.write_chunk(&chunk_entry_for(&[2; 128]), chunk.clone().into()).await.is_err());
     let mut entry = chunk_entry_for(&chunk);
     entry.len = 127;
@@ -66,7 +68,8 @@ async fn a_chunk_is_stored_only_if_it_matches_its_entry() {
 #[tokio::test]
 async fn a_sweep_leaves_exactly_what_the_kept_backups_need() {
     let fixture = RepositoryFixture::new().await;
-    let (repository, mut random) = (&fixture.repository, StdRng::seed_from_u64(2));
+    let repository = &fixture.repository;
+    let mut random = StdRng::seed_from_u64(2);
     let lock = repository.lock(LockPurpose::Prune).await.unwrap();
     let mut model: Vec<(BackupIndex, Vec<Vec<u8>>)> = Vec::new();
     for time_ms in 0..12 {

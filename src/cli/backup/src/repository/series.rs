@@ -121,7 +121,8 @@ impl Repository {
             (Err(error), _) => return stream::iter([Err(error)]).boxed(),
         };
         let prefix = layout::series_prefix(&index.name, group, content);
-        let (repository, parts_prefix) = (self.clone(), prefix.clone());
+        let repository = self.clone();
+        let parts_prefix = prefix.clone();
         let parts = stream::iter(0..series.parts)
             .map(move |number| repository.clone().read_part(layout::part_path(&parts_prefix, number)))
             .buffered(READ_AHEAD_PARTS)

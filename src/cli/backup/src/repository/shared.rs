@@ -56,7 +56,9 @@ impl ParitySet {
     fn decode(mut bytes: &[u8]) -> Result<Self> {
         let mut parity_set = Self { parity: take_field(&mut bytes)?, members: Vec::new() };
         while !bytes.is_empty() {
-            let (hash, len, head_len) = (take_field(&mut bytes)?, bytes.try_get_u32()?, bytes.try_get_u32()?);
+            let hash = take_field(&mut bytes)?;
+            let len = bytes.try_get_u32()?;
+            let head_len = bytes.try_get_u32()?;
             let head = bytes.split_off(..head_len as usize).context("a list of metadata blocks is truncated")?;
             parity_set.members.push(ParitySetFrame { head: Bytes::copy_from_slice(head), len: len as usize, hash });
         }
@@ -138,7 +140,8 @@ impl<'a> BackupFrameWriter<'a> {
     }
 
     fn close_parity_set(&mut self) -> Result<Vec<SeriesPart>> {
-        let (mut parity_set, mut parity) = (std::mem::take(&mut self.parity_set), std::mem::take(&mut self.parity));
+        let mut parity_set = std::mem::take(&mut self.parity_set);
+        let mut parity = std::mem::take(&mut self.parity);
         let mut parts = Vec::new();
         if !parity.is_empty() {
             // Otherwise the parity of a single block would be the same file as that block.
@@ -197,7 +200,8 @@ impl Repository {
         let parity_set = ParitySet::decode(&item)?;
         let reads: Vec<_> =
             parity_set.block_hashes().iter().map(|hash| self.clone().read_part(self.block_name(hash))).collect();
-        let (mut blocks, mut lost_block) = (Vec::new(), None);
+        let mut blocks = Vec::new();
+        let mut lost_block = None;
         for result in join_all(reads).await {
             blocks.push(match result {
                 Ok(block) => Some(block),

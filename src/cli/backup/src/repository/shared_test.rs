@@ -24,7 +24,8 @@ fn frames_from_seeds(seeds: impl IntoIterator<Item = u8>) -> Vec<Vec<u8>> {
 
 async fn back_up(fixture: &RepositoryFixture, frames: &[Vec<u8>]) -> BackupIndex {
     let time_ms = fixture.list_files(METADATA_DIR).len() as u64;
-    let (repository, mut index) = (&fixture.repository, fixture.back_up(time_ms, &[], &[]).await);
+    let repository = &fixture.repository;
+    let mut index = fixture.back_up(time_ms, &[], &[]).await;
     let mut writer = BackupFrameWriter::new(repository, &index.name, GROUP, true);
     let parts: Vec<_> = frames.iter().flat_map(|frame| writer.push(frame).unwrap()).collect();
     let (last, series) = writer.finish().unwrap();
@@ -43,7 +44,8 @@ async fn read_frames(fixture: &RepositoryFixture, index: &BackupIndex) -> Result
 #[tokio::test]
 async fn an_inserted_frame_adds_its_block_and_parity_and_a_sweep_removes_exactly_those() {
     let fixture = RepositoryFixture::new().await;
-    let (original, longer) = (frames_from_seeds(1..60), frames_from_seeds(0..60));
+    let original = frames_from_seeds(1..60);
+    let longer = frames_from_seeds(0..60);
     let first = back_up(&fixture, &original).await;
     let before = fixture.list_files(BLOCKS_DIR);
     let second = back_up(&fixture, &longer).await;

@@ -30,7 +30,8 @@ impl RepositoryFixture {
 
     pub async fn with_files(files: &[(&str, Vec<u8>)]) -> anyhow::Result<Self> {
         let directory = tempfile::tempdir()?;
-        let (root, key_file) = (directory.path().join("repository"), directory.path().join("key"));
+        let root = directory.path().join("repository");
+        let key_file = directory.path().join("key");
         std::fs::write(&key_file, KEY)?;
         std::fs::set_permissions(&key_file, std::fs::Permissions::from_mode(0o600))?;
         for (name, bytes) in files {

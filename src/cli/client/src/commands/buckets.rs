@@ -55,7 +55,8 @@ pub async fn run_mb(session: &ClientSession, args: MbArgs) -> Result<()> {
 }
 
 pub async fn run_rb(session: &ClientSession, args: RbArgs) -> Result<()> {
-    let (bucket, name) = (resolve_bucket(session, &args.bucket).await?, &args.bucket);
+    let bucket = resolve_bucket(session, &args.bucket).await?;
+    let name = &args.bucket;
     let list_kind = match bucket.fetch_versioning().await {
         // Stores without versioning may not support listing versions.
         Ok(versioning) if versioning == "Off" => ListKind::Objects,

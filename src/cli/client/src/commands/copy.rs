@@ -60,7 +60,9 @@ pub async fn run(session: &ClientSession, args: CpArgs, verb: CopyVerb) -> Resul
     ensure!(into_folder || sources.len() == 1, "several sources need a folder as their target; write {target}/");
 
     // All sources are looked up before anything is changed.
-    let (mut jobs, mut folders, mut is_deep) = (Vec::new(), Vec::new(), recursive);
+    let mut jobs = Vec::new();
+    let mut folders = Vec::new();
+    let mut is_deep = recursive;
     let mut is_bulk = false;
     for source in sources {
         let place = session.resolve_path(source).await?;
@@ -90,7 +92,8 @@ pub async fn run(session: &ClientSession, args: CpArgs, verb: CopyVerb) -> Resul
     let jobs = stream::iter(jobs).flatten().map(|job| {
         let job = job?;
         if sources.len() > 1 && !job.entry.is_folder_marker() {
-            let (source, target) = (job.source_folder.join(&job.entry.name), job.target_folder.join(&job.target_name));
+            let source = job.source_folder.join(&job.entry.name);
+            let target = job.target_folder.join(&job.target_name);
             ensure!(
                 target_names.insert(blake3::hash(job.target_name.as_bytes())),
                 "skipping {source}: another source is copied to {target}"

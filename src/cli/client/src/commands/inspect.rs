@@ -152,7 +152,8 @@ pub async fn run_find(session: &ClientSession, args: FindArgs) -> Result<()> {
         SelectionQuery { recursive: true, filter: NameFilter::new(&args.patterns)?, ..SelectionQuery::default() };
     let EntrySelection { folder, mut entries, .. } =
         select_entries(session, &session.resolve_path(&args.path).await?, &query).await?;
-    let (now, prints_raw) = (SystemTime::now(), args.print0 && !std::io::stdout().is_terminal());
+    let now = SystemTime::now();
+    let prints_raw = args.print0 && !std::io::stdout().is_terminal();
     while let Some(entry) = entries.try_next().await? {
         let path = folder.join(&entry.name).to_string();
         match is_within_bounds(&args.bounds, &entry, now) {
@@ -203,7 +204,8 @@ pub async fn run_tree(session: &ClientSession, args: TreeArgs) -> Result<()> {
         session
             .out
             .print_result(&format!("{}{branch}{}", level.indent, entry.name), &entry_to_json(&level.folder, &entry));
-        let (subfolder, indent) = (level.folder.join(&entry.name), format!("{}{child_indent}", level.indent));
+        let subfolder = level.folder.join(&entry.name);
+        let indent = format!("{}{child_indent}", level.indent);
         levels.push(level);
         if entry.kind == ListedEntryKind::Folder && args.depth.is_none_or(|depth| levels.len() < depth) {
             let entries = list_folder(session, &subfolder, &query);

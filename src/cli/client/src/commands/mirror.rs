@@ -48,7 +48,9 @@ pub async fn run(session: &ClientSession, args: MirrorArgs) -> Result<()> {
 
 /// Asks before the first copy if anything would be removed. Returns the entries that may be removed.
 async fn confirm_before_copying(comparison: &FolderComparison<'_>, args: &MirrorArgs) -> Result<EntrySpool> {
-    let (mut preview, mut new_count, mut common_count) = (RemovalPreview::new()?, 0_u64, 0_u64);
+    let mut preview = RemovalPreview::new()?;
+    let mut new_count = 0_u64;
+    let mut common_count = 0_u64;
     let target_only = comparison.pair_entries(&args.sync.folders).await?.try_filter_map(|pair| {
         match pair {
             EntryPair::TargetOnly(entry) => {
@@ -67,8 +69,9 @@ async fn confirm_before_copying(comparison: &FolderComparison<'_>, args: &Mirror
             "{} is empty, so nothing was removed; to empty the target, use rm",
             comparison.source
         );
-        let (target, new_count, common_count) =
-            (&comparison.target, format_count(new_count, "object"), format_count(common_count, "object"));
+        let target = &comparison.target;
+        let new_count = format_count(new_count, "object");
+        let common_count = format_count(common_count, "object");
         confirm_async(format!(
             "This removes {totals} from {target}, adds {new_count}, and overwrites up to {common_count}."
         ))
@@ -84,7 +87,9 @@ async fn confirm_removals(
     target_only: &EntrySpool,
 ) -> Result<Option<EntrySpool>> {
     let mut offered_spool = BufWriter::new(EntrySpool::create_file()?);
-    let (mut entries, mut count, mut prompt) = (comparison.removable_entries(target_only)?, 0, String::new());
+    let mut entries = comparison.removable_entries(target_only)?;
+    let mut count = 0;
+    let mut prompt = String::new();
     while let Some(entry) = entries.try_next().await? {
         serde_json::to_writer(&mut offered_spool, &entry)?;
         count += 1;
@@ -176,7 +181,9 @@ impl MirrorWatcher<'_> {
     /// Copies what has changed, and removes what has been absent for long enough. A pass that fails records no absence,
     /// so the wait starts again.
     async fn run_pass(&mut self) -> Result<()> {
-        let (comparison, started_at, delay) = (self.comparison, Instant::now(), *self.args.remove_after);
+        let comparison = self.comparison;
+        let started_at = Instant::now();
+        let delay = *self.args.remove_after;
         let mut unmounted = self.unmounted_folders()?;
         let target_only =
             comparison.copy_changed(&self.args.sync.folders, TargetOnlyPolicy::Remove, Some(&self.mirrored)).await?;

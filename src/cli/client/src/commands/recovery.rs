@@ -70,8 +70,8 @@ impl RemovalProtection {
     }
 
     async fn query_store(folder: &RemoteObject) -> Option<Self> {
-        let (versioning, overview) =
-            (folder.fetch_versioning().await.ok()?, folder.fetch_history_overview().await.ok());
+        let versioning = folder.fetch_versioning().await.ok()?;
+        let overview = folder.fetch_history_overview().await.ok();
         if versioning == "Enabled" {
             return Some(Self::Versioning(overview.as_ref().and_then(NextServerSecond::from_overview)));
         }

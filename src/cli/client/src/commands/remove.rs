@@ -44,7 +44,8 @@ pub async fn remove_entries(
         next = batches.try_next().await?;
         // The SDK sends DeleteObjects with a CRC32, which stores that need Content-MD5 reject, so delete one by one
         // there.
-        let (one_by_one, mut removals) = (batch.len() == 1 || session.options.content_md5, Vec::new());
+        let one_by_one = batch.len() == 1 || session.options.content_md5;
+        let mut removals = Vec::new();
         for entry in batch {
             let object = entry.to_object_in(folder);
             let etag = entry.etag.filter(|_| guard == RemovalGuard::OnlyIfUnchanged && entry.id.is_none());

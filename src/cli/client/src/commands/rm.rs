@@ -49,7 +49,8 @@ pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
         "--versions removes versions permanently; preview with --dry-run, then pass --force"
     );
     let list_kind = if args.version_id.is_some() { ListKind::Versions } else { ListKind::from(&args.which) };
-    let (filter, version) = (NameFilter::new(&args.patterns)?, args.version_id.clone());
+    let filter = NameFilter::new(&args.patterns)?;
+    let version = args.version_id.clone();
     let query = SelectionQuery { recursive: args.recursive, list_kind, filter, version, ..SelectionQuery::default() };
     let mut objects = Vec::new();
     for path in &args.paths {
@@ -62,7 +63,8 @@ pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
         );
         objects.push(object);
     }
-    let (protections, attempts) = (HashMap::new(), Vec::new());
+    let protections = HashMap::new();
+    let attempts = Vec::new();
     let mut removal = RmRun { session, args: &args, query, now: SystemTime::now(), protections, attempts };
     if session.needs_confirmation() {
         Box::pin(removal.confirm_and_remove(&objects)).await?;
@@ -78,7 +80,8 @@ pub async fn run(session: &ClientSession, args: RmArgs) -> Result<()> {
 impl<'a> RmRun<'a> {
     /// Resolves a path. A path that does not exist has nothing to remove, so it does not stop the others.
     async fn resolve_path(&self, path: &RemoteObject) -> Result<Option<(RmTarget, EntryStream<'a>)>> {
-        let (args, now) = (self.args, self.now);
+        let args = self.args;
+        let now = self.now;
         match select_entries(self.session, &ClientPath::Remote(path.clone()), &self.query).await {
             Ok(EntrySelection { folder, shape, entries }) => {
                 let folder = path.with_key(folder.path());
@@ -123,7 +126,9 @@ impl<'a> RmRun<'a> {
 
     /// Lists everything first, and removes only the entries that the question has counted.
     async fn confirm_and_remove(&mut self, paths: &[RemoteObject]) -> Result<()> {
-        let (mut preview, mut targets, mut seen) = (RemovalPreview::new()?, Vec::new(), HashSet::new());
+        let mut preview = RemovalPreview::new()?;
+        let mut targets = Vec::new();
+        let mut seen = HashSet::new();
         for path in paths {
             let Some((target, entries)) = self.resolve_path(path).await? else { continue };
             let Some(entries) = none_if_empty(entries).await? else {
@@ -183,7 +188,8 @@ impl<'a> RmRun<'a> {
             self.report_no_match(&target.path);
             return Ok(());
         };
-        let (session, bounds) = (self.session, &self.args.bounds);
+        let session = self.session;
+        let bounds = &self.args.bounds;
         let is_filtered = bounds.older_than.is_some() || bounds.larger.or(bounds.smaller).is_some();
         let guard = if is_filtered { RemovalGuard::OnlyIfUnchanged } else { RemovalGuard::None };
         let promises_undo =
@@ -198,8 +204,8 @@ impl<'a> RmRun<'a> {
     /// Returns the line that tells how to restore the target. Waits for the [next second](super::recovery::NextServerSecond)
     /// if that line depends on it.
     async fn prepare_undo(&mut self, target: &RmTarget, first: &ListedEntry) -> Option<String> {
-        let (protection, is_single_object) =
-            (self.cached_protection(target).await, target.shape == SelectionShape::SingleObject);
+        let protection = self.cached_protection(target).await;
+        let is_single_object = target.shape == SelectionShape::SingleObject;
         let now = match protection {
             RemovalProtection::None | RemovalProtection::Unknown => return None,
             RemovalProtection::Snapshots | RemovalProtection::Versioning(None) => None,

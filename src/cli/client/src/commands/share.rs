@@ -30,7 +30,8 @@ pub async fn run(session: &ClientSession, args: ShareArgs) -> Result<()> {
         return print_presigned_url(session, &object, &args).await;
     }
     let secrets = DecryptionArgs { identity: args.identity.clone(), ..DecryptionArgs::default() };
-    let (keys, args) = (&AgeKeys::load(&args.add_recipient, &secrets, false)?, &args);
+    let keys = &AgeKeys::load(&args.add_recipient, &secrets, false)?;
+    let args = &args;
     let selection =
         select_entries(session, &place, &SelectionQuery { recursive: args.recursive, ..SelectionQuery::default() })
             .await?;
@@ -49,8 +50,8 @@ pub async fn run(session: &ClientSession, args: ShareArgs) -> Result<()> {
 }
 
 async fn print_presigned_url(session: &ClientSession, object: &RemoteObject, args: &ShareArgs) -> Result<()> {
-    let (expires, url) =
-        (format_time(SystemTime::now() + *args.expires), object.presign(args.upload, *args.expires).await?);
+    let expires = format_time(SystemTime::now() + *args.expires);
+    let url = object.presign(args.upload, *args.expires).await?;
     session.out.print_result(&url, &json!({ "path": object.to_string(), "url": url, "expires": expires }));
     Ok(())
 }
@@ -63,8 +64,8 @@ async fn add_recipients(session: &ClientSession, object: &RemoteObject, keys: &A
     let old = object.get_range(&head.etag, &(0..head.size.min(MIN_PART_SIZE))).await?;
     let new = keys.add_recipients_to_header(&old)?;
     if !session.options.dry_run {
-        let (attributes, condition) =
-            (object.fetch_attributes(&head).await?, ClientWriteCondition::ETag(head.etag.clone()));
+        let attributes = object.fetch_attributes(&head).await?;
+        let condition = ClientWriteCondition::ETag(head.etag.clone());
         ObjectUpload { session, target: object, attributes, condition }
             .copy_replacing_prefix(object, &head, &old, new.into())
             .await?;

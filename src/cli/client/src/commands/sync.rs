@@ -114,7 +114,8 @@ impl<'a> FolderComparison<'a> {
 
     async fn entries_differ(&self, source: &ListedEntry, target: &ListedEntry) -> Result<bool> {
         let keys = &self.transfer.keys;
-        let (is_download, is_upload) = (self.target.as_remote().is_none(), self.source.as_remote().is_none());
+        let is_download = self.target.as_remote().is_none();
+        let is_upload = self.source.as_remote().is_none();
         let mut compare_by = self.compare_by;
         if keys.can_encrypt() || keys.can_decrypt() {
             // Fetch the plaintext sizes, because a listing has only the ciphertext sizes.
@@ -139,7 +140,8 @@ impl<'a> FolderComparison<'a> {
                 compare_by = CompareBy::Content;
             }
         }
-        let (from, to) = (unix_seconds(source.modified), unix_seconds(target.modified));
+        let from = unix_seconds(source.modified);
+        let to = unix_seconds(target.modified);
         match compare_by {
             CompareBy::Size => Ok(false),
             // A downloaded file gets its object's modification time.
@@ -249,7 +251,9 @@ impl<'a> FolderComparison<'a> {
         let session = self.session;
         // Entries to remove are spooled to disk until all copies have succeeded.
         let spool = (target_only_policy == TargetOnlyPolicy::Remove).then(EntrySpool::create_file).transpose()?;
-        let (mut spool, mut has_source, mut has_target_only) = (spool.map(BufWriter::new), false, false);
+        let mut spool = spool.map(BufWriter::new);
+        let mut has_source = false;
+        let mut has_target_only = false;
         let mut classify = |pair| {
             let (entry, target_entry) = match pair {
                 EntryPair::SourceOnly(entry) => (entry, None),
@@ -361,7 +365,8 @@ pub async fn run_diff(session: &ClientSession, args: DiffArgs) -> Result<()> {
                 .then_some(('!', "differs", source.name)),
         })
     });
-    let (mut verdicts, mut has_differences) = (verdicts.try_buffered(session.parallelism()), false);
+    let mut verdicts = verdicts.try_buffered(session.parallelism());
+    let mut has_differences = false;
     let mut is_empty = true;
     while let Some(verdict) = verdicts.next().await {
         is_empty = false;

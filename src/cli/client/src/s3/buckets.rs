@@ -120,7 +120,8 @@ impl RemoteObject {
         let page = self.store.send(request.send()).await?;
         let mut entries = Vec::new();
         for object in page.contents.into_iter().flatten() {
-            let (size, modified) = (require_size(object.size)?, require_time(object.last_modified)?);
+            let size = require_size(object.size)?;
+            let modified = require_time(object.last_modified)?;
             entries.push(ListedEntry {
                 size,
                 modified,
@@ -138,8 +139,11 @@ impl RemoteObject {
         let page = self.store.send(request.set_key_marker(cursor.0).set_version_id_marker(cursor.1).send()).await?;
         let mut entries = Vec::new();
         for version in page.versions.into_iter().flatten() {
-            let (size, modified) = (require_size(version.size)?, require_time(version.last_modified)?);
-            let (etag, id, latest) = (version.e_tag, version.version_id, version.is_latest == Some(true));
+            let size = require_size(version.size)?;
+            let modified = require_time(version.last_modified)?;
+            let etag = version.e_tag;
+            let id = version.version_id;
+            let latest = version.is_latest == Some(true);
             entries.push(ListedEntry {
                 size,
                 modified,
@@ -150,8 +154,9 @@ impl RemoteObject {
             });
         }
         for marker in page.delete_markers.into_iter().flatten() {
-            let (modified, id, latest) =
-                (require_time(marker.last_modified)?, marker.version_id, marker.is_latest == Some(true));
+            let modified = require_time(marker.last_modified)?;
+            let id = marker.version_id;
+            let latest = marker.is_latest == Some(true);
             entries.push(ListedEntry {
                 modified,
                 id,

@@ -114,7 +114,8 @@ impl SdkStore {
         let credentials = sdk_config.credentials_provider().filter(|_| endpoint.is_some());
         let history = credentials
             .map(|keys| HistoryApiConnection::new(keys, ConnectOptions { ca, timeout: Some(options.timeout) }));
-        let (client, endpoint) = (aws_sdk_s3::Client::from_conf(config.build()), endpoint.unwrap_or("AWS".to_owned()));
+        let client = aws_sdk_s3::Client::from_conf(config.build());
+        let endpoint = endpoint.unwrap_or("AWS".to_owned());
         let flags = match alias {
             Some(_) => endpoint::alias_flags(label.trim_end_matches('/'), options.ca.as_deref()),
             None => endpoint::url_flags(&endpoint, options.ca.as_deref()),
@@ -199,8 +200,8 @@ fn build_http_client(url: Option<&Url>, ca: Option<&Path>) -> Result<SharedHttpC
 
 /// Loads CA certificates. Parses each one first, because the SDK panics on an invalid certificate.
 fn load_trust_store(file: &Path) -> Result<TrustStore> {
-    let (pem, mut roots) =
-        (text_file::read_pem(file).map_err(|error| error.problem)?.as_bytes().to_vec(), RootCertStore::empty());
+    let pem = text_file::read_pem(file).map_err(|error| error.problem)?.as_bytes().to_vec();
+    let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
         roots.add(certificate?)?;
     }

@@ -42,7 +42,8 @@ impl SdkStore {
         let causes: Vec<_> =
             std::iter::successors(Some(error), |error| (*error).source()).map(ToString::to_string).collect();
         let cause = causes.last().and_then(|cause| cause.lines().next()).unwrap_or_default();
-        let (endpoint, mentions) = (&self.endpoint, |word: &str| causes.iter().any(|cause| cause.contains(word)));
+        let endpoint = &self.endpoint;
+        let mentions = |word: &str| causes.iter().any(|cause| cause.contains(word));
         Error::new(StoreUnreachable(if mentions("credential") {
             // The list that this introduces is on the following lines.
             let cause = cause.trim_end_matches(". Attempted:");

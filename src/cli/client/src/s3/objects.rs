@@ -123,7 +123,8 @@ impl RemoteObject {
             metadata: head.metadata.into_iter().flatten().collect(),
             tags: BTreeMap::new(),
         });
-        let (size, modified) = (require_size(head.content_length)?, require_time(head.last_modified)?);
+        let size = require_size(head.content_length)?;
+        let modified = require_time(head.last_modified)?;
         Ok(RemoteHead {
             size,
             modified,
@@ -151,7 +152,8 @@ impl RemoteObject {
         let request = request!(self.get_object).set_version_id(self.version.clone());
         let mut response = self.store.send(request.if_match(etag).range(range_header(range)).send()).await?;
         ensure!(response.e_tag().is_none_or(|actual| actual == etag), "the object was changed concurrently; try again");
-        let (len, mut bytes) = (usize::try_from(range.end - range.start)?, PartBuffer::default());
+        let len = usize::try_from(range.end - range.start)?;
+        let mut bytes = PartBuffer::default();
         bytes.reserve(len)?;
         while let Some(data) = response.body.try_next().await.context("the response was truncated")? {
             ensure!(bytes.0.len() + data.len() <= len, "the store sent more than the requested range of {len} bytes");
@@ -246,7 +248,8 @@ impl RemoteObject {
     }
 
     pub async fn upload_part(&self, upload_id: &str, number: i32, bytes: Bytes, crc: Crc64) -> Result<SentPart> {
-        let (size, (crc_header, md5)) = (bytes.len() as u64, self.checksum_headers(&bytes, crc));
+        let size = bytes.len() as u64;
+        let (crc_header, md5) = self.checksum_headers(&bytes, crc);
         let request = request!(self.upload_part)
             .upload_id(upload_id)
             .part_number(number)
@@ -279,10 +282,12 @@ impl RemoteObject {
 
     /// Returns the uploaded parts by part number.
     pub async fn list_parts(&self, upload_id: &str) -> Result<BTreeMap<i32, SentPart>> {
-        let (mut parts, mut marker) = (BTreeMap::new(), None);
+        let mut parts = BTreeMap::new();
+        let mut marker = None;
         loop {
             let request = request!(self.list_parts).upload_id(upload_id).set_part_number_marker(marker);
-            let (page, previous_count) = (self.store.send(request.send()).await?, parts.len());
+            let page = self.store.send(request.send()).await?;
+            let previous_count = parts.len();
             for part in page.parts.into_iter().flatten() {
                 let (number, etag) = part.part_number.zip(part.e_tag).context("a part has no number or no ETag")?;
                 parts.insert(

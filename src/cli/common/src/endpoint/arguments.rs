@@ -97,7 +97,8 @@ impl AdminEndpoint {
     /// # Errors
     /// The alias does not exist or has no keys.
     pub fn for_other_alias(&self, name: &str) -> Result<Self> {
-        let (alias, explicit_options) = (alias::find(name)?, self.explicit_options().clone());
+        let alias = alias::find(name)?;
+        let explicit_options = self.explicit_options().clone();
         Ok(Self {
             keys: Some(alias.resolve_credentials()?),
             url: alias.url,

@@ -83,10 +83,8 @@ pub struct EndpointChoice {
 /// Chooses the cluster from the environment.
 pub fn choose_from_environment(kind: CommandKind<'_>) -> EndpointChoice {
     let read_variable = |name: &'static str| non_empty_var(name).map(|url| (url, name));
-    let (cairn, aws) = (
-        read_variable("CAIRN_ENDPOINT"),
-        read_variable("AWS_ENDPOINT_URL_S3").or_else(|| read_variable("AWS_ENDPOINT_URL")),
-    );
+    let cairn = read_variable("CAIRN_ENDPOINT");
+    let aws = read_variable("AWS_ENDPOINT_URL_S3").or_else(|| read_variable("AWS_ENDPOINT_URL"));
     let local = Some((LOCAL_URL.to_owned(), "the default"));
     // An empty value is probably a script's mistake, and must fail rather than select the local server.
     let cairn_or_empty = std::env::var("CAIRN_ENDPOINT").ok().map(|url| (url, "CAIRN_ENDPOINT"));

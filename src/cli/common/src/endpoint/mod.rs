@@ -132,7 +132,8 @@ impl AdminEndpoint {
         session_token: Option<String>,
         connection: ConnectOptions,
     ) -> Result<Self> {
-        let (keys, store) = (Some(ClientCredentials { pair, session_token }), SharedStore::default());
+        let keys = Some(ClientCredentials { pair, session_token });
+        let store = SharedStore::default();
         let endpoint = Self {
             url: url.to_owned(),
             region: None,
@@ -220,7 +221,8 @@ impl AdminEndpoint {
     /// Like [`Self::call`], but returns the response as soon as it begins. Its body may go on for any time.
     pub async fn call_streaming<R>(&self, call: AdminCall<R>) -> Result<reqwest::Response> {
         const UNLIMITED_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
-        let (store, request) = (self.connect()?, RawRequest::from(call.request));
+        let store = self.connect()?;
+        let request = RawRequest::from(call.request);
         let timeout = self.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into);
         let response =
             tokio::time::timeout(timeout, store.send_raw(&request, UNLIMITED_TIMEOUT, self.region.is_none())).await;
@@ -266,7 +268,8 @@ impl AdminEndpoint {
     #[inline(never)]
     fn send(&self, request: call::AdminRequestParts, timeout: Duration) -> BoxFuture<'_, Result<(StatusCode, Bytes)>> {
         let has_empty_name = request.segments.iter().any(String::is_empty);
-        let (request, timeout) = (RawRequest::from(request), self.connection.timeout.map_or(timeout, Into::into));
+        let request = RawRequest::from(request);
+        let timeout = self.connection.timeout.map_or(timeout, Into::into);
         Box::pin(async move {
             ensure!(!has_empty_name, "a name or id is empty");
             let store = match self.store.0.get() {

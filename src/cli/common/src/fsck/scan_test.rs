@@ -22,7 +22,8 @@ impl FsckClusterModel {
         let mut rows = vec![Vec::new(); (disks * 75 / width).next_power_of_two().max(256)];
         for slot in 0..width {
             rows.iter_mut().enumerate().for_each(|(number, row)| row.push((number * width + slot) % disks));
-            let (hasher, mut number) = (BuildHasherDefault::<DefaultHasher>::default(), 0);
+            let hasher = BuildHasherDefault::<DefaultHasher>::default();
+            let mut number = 0;
             rows.sort_by_cached_key(|_| {
                 number += 1;
                 hasher.hash_one((slot, number))
@@ -44,7 +45,8 @@ impl FsckClusterModel {
 
     async fn check(&self, page: FsckPageRequest) -> Result<FsckPage> {
         let chunks = self.chunks_of(&page);
-        let (count, last) = (chunks.end - chunks.start, (chunks.end - 1) * self.spacing());
+        let count = chunks.end - chunks.start;
+        let last = (chunks.end - 1) * self.spacing();
         let row = &self.rows[(last >> (64 - self.rows.len().ilog2())) as usize];
         join_all(row.iter().map(|disk| self.read(*disk, count as u32))).await;
         let next = (count == PAGE_LEN).then(|| format!("{last:016x}{}", "0".repeat(48)));
@@ -66,7 +68,8 @@ impl FsckClusterModel {
     /// Runs `pages` pages. Returns the mean number of busy disks, and the longest time that a page took.
     async fn run<'a>(&'a self, mut scan: FsckScheduler<'a>, pages: u32) -> (f64, Duration) {
         let work = *self.disks[0].lock().await * PAGE_LEN as u32 * self.rows[0].len() as u32 * pages;
-        let (started_at, mut longest) = (Instant::now(), Duration::ZERO);
+        let started_at = Instant::now();
+        let mut longest = Duration::ZERO;
         for _ in 0..pages {
             let oldest = scan.start_times.first().copied().unwrap_or_else(Instant::now);
             scan.next_finished_page(&|page| self.check(page.clone()).boxed()).await.unwrap().1.unwrap();
@@ -101,7 +104,8 @@ async fn pages_do_not_pile_up_on_a_slow_disk() {
 async fn every_chunk_is_checked_once() {
     for chunks in [1, 7, 8, 9, 16, 17, 1000, 1024, 40_000] {
         let model = FsckClusterModel::new(chunks, 3, 1, 0);
-        let (mut scan, mut checked) = (model.scan(), Vec::new());
+        let mut scan = model.scan();
+        let mut checked = Vec::new();
         while let Some((page, _)) = scan.next_finished_page(&|page| model.check(page.clone()).boxed()).await {
             checked.extend(model.chunks_of(&page));
         }

@@ -81,8 +81,11 @@ impl<'a> BucketRestorer<'a> {
         totals: &'a BucketRestoreTotals,
         workers: usize,
     ) -> Self {
-        let (bucket, chunk_permits) = (bucket.to_owned(), Semaphore::new(workers));
-        let (endpoint, allows_missing, faults) = (&arguments.endpoint, arguments.allow_missing, RefCell::default());
+        let bucket = bucket.to_owned();
+        let chunk_permits = Semaphore::new(workers);
+        let endpoint = &arguments.endpoint;
+        let allows_missing = arguments.allow_missing;
+        let faults = RefCell::default();
         Self {
             endpoint,
             bucket,
@@ -113,7 +116,8 @@ impl<'a> BucketRestorer<'a> {
             Err(error) if error_status(&error) == Some(StatusCode::BAD_REQUEST) => false,
             result => result.map(|()| true)?,
         };
-        let (mut after, mut versioning_state) = (self.restore_run.after.clone(), None);
+        let mut after = self.restore_run.after.clone();
+        let mut versioning_state = None;
         loop {
             let keys = self.source.list_keys_after(after.as_deref())?;
             let Some(last) = keys.last().map(|key| key.name.clone()) else { break };
@@ -153,7 +157,8 @@ impl<'a> BucketRestorer<'a> {
                 continue;
             }
             self.set_versioning(phase != VersionWritePhase::Null, versioning_state).await?;
-            let (mut batch, mut large_keys) = (RestoreVersionBatch::default(), Vec::new());
+            let mut batch = RestoreVersionBatch::default();
+            let mut large_keys = Vec::new();
             for (key, existing) in std::mem::take(&mut intact_keys) {
                 let Some(versions) = self.batchable_versions(&key.name, key.versions_to_write(phase, existing))? else {
                     large_keys.push((key, existing));
@@ -198,7 +203,8 @@ impl<'a> BucketRestorer<'a> {
     }
 
     async fn send_batch(&self, RestoreVersionBatch { versions, .. }: RestoreVersionBatch) -> Result<()> {
-        let (count, bytes) = (versions.len() as u64, versions.iter().map(|version| version.record.size).sum());
+        let count = versions.len() as u64;
+        let bytes = versions.iter().map(|version| version.record.size).sum();
         if count > 0 {
             self.send_step::<()>(BucketRestoreStep::PutMany { versions }).await?;
             self.totals.add(count, bytes);
@@ -229,7 +235,8 @@ impl<'a> BucketRestorer<'a> {
         let Some(version) = newest else { return Ok(()) };
         let backup_version = count.checked_sub(1).and_then(|at| key.versions.get(at));
         let backup_version = backup_version.context("the bucket has more versions than the backup")?;
-        let (modified_ms, lineage) = (backup_version.modified_ms, Lineage::from_record(backup_version));
+        let modified_ms = backup_version.modified_ms;
+        let lineage = Lineage::from_record(backup_version);
         if self
             .send_step::<()>(BucketRestoreStep::SetLineage { key: key.name.clone(), version, modified_ms, lineage })
             .await
@@ -284,7 +291,8 @@ impl<'a> BucketRestorer<'a> {
     }
 
     async fn copy_parts(&self, key: &str, record: &VersionRecord, parts: Vec<ObjectPart>) -> Result<RestoreContent> {
-        let (owner, attributes) = (record.owner, Box::new(record.attributes.clone()));
+        let owner = record.owner;
+        let attributes = Box::new(record.attributes.clone());
         let upload = self.send_step(BucketRestoreStep::CreateUpload { key: key.to_owned(), owner, attributes }).await?;
         let parts = stream::iter(parts).map(|part| async move {
             let data =
@@ -303,7 +311,8 @@ impl<'a> BucketRestorer<'a> {
                 format!("key {key:?}, annotation {name:?}")
             })?;
             let Some(data) = data else { continue };
-            let (key, record) = (key.to_owned(), Box::new(record));
+            let key = key.to_owned();
+            let record = Box::new(record);
             self.send_step::<()>(BucketRestoreStep::Annotate { key, version, name, record, data }).await?;
         }
         Ok(())
@@ -337,7 +346,8 @@ async fn run_for_keys<'k>(
     work: impl Iterator<Item = impl Future<Output = (&'k BackupKeyVersions, usize, Result<()>)>>,
     faults: &RefCell<RestoreProblemList>,
 ) -> Result<Vec<(&'k BackupKeyVersions, usize)>> {
-    let (mut results, mut intact_keys) = (stream::iter(work).buffer_unordered(CONCURRENT_KEYS), Vec::new());
+    let mut results = stream::iter(work).buffer_unordered(CONCURRENT_KEYS);
+    let mut intact_keys = Vec::new();
     while let Some((key, existing, result)) = results.next().await {
         match result.with_context(|| format!("key {:?}", key.name)) {
             Ok(()) => intact_keys.push((key, existing)),

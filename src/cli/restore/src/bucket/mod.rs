@@ -40,7 +40,8 @@ struct RestoredBucketSettings {
 }
 
 pub async fn restore(repository: &Repository, arguments: &RestoreArgs, old_name: &str) -> Result<()> {
-    let (endpoint, name) = (&arguments.endpoint, arguments.target_bucket_name(old_name)?);
+    let endpoint = &arguments.endpoint;
+    let name = arguments.target_bucket_name(old_name)?;
     // Not retried, so that a wrong endpoint or key is reported at once.
     let workers = arguments.worker_count(endpoint.call(routes::status()).await?.disks.len());
     let index = arguments.choose_backup(repository).await?;
@@ -110,7 +111,8 @@ pub async fn abandon(arguments: &RestoreArgs, old_name: &str) -> Result<()> {
 }
 
 fn plan_settings(source: &BackupBucket, name: &str, keeps_lifecycle: bool) -> Result<RestoredBucketSettings> {
-    let (mut settings, old_name) = (RestoredBucketSettings::default(), &source.entry.name);
+    let mut settings = RestoredBucketSettings::default();
+    let old_name = &source.entry.name;
     for (setting, value) in &source.settings {
         let mut value = value.clone();
         match setting {

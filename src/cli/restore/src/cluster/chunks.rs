@@ -68,11 +68,16 @@ impl<'a> ChunkRestoreTarget<'a> {
     ) -> Result<ChunkRestoreTotals> {
         // The check does not return lengths, so its progress is an estimate.
         let estimate = |chunks: u64| chunks.saturating_mul(index.chunk_bytes / index.chunks.max(1));
-        let (mut totals, mut was_stalled) = (ChunkRestoreTotals::default(), false);
+        let mut totals = ChunkRestoreTotals::default();
+        let mut was_stalled = false;
         for _ in 0..MAX_PASSES {
-            let (mut queue, mut complete, mut incomplete, mut unchecked) = (RestoreChunkQueue::default(), 0, 0, 0);
+            let mut queue = RestoreChunkQueue::default();
+            let mut complete = 0;
+            let mut incomplete = 0;
+            let mut unchecked = 0;
             let progress = ByteProgress::new("Checking the disks", Some(index.chunk_bytes));
-            let (mut degraded, epoch) = (RestoreChunkQueue::default(), self.fetch_map_epoch().await?);
+            let mut degraded = RestoreChunkQueue::default();
+            let epoch = self.fetch_map_epoch().await?;
             let mut pages = self.stream_check_pages(groups, false);
             while let Some(page) = pages.try_next().await? {
                 page.incomplete.iter().try_for_each(|id| queue.push(repository, id.parse()?))?;
@@ -85,8 +90,8 @@ impl<'a> ChunkRestoreTarget<'a> {
             }
             drop(progress);
 
-            let (progress, stored_before) =
-                (ByteProgress::new("Storing chunks", Some(estimate(incomplete))), totals.stored);
+            let progress = ByteProgress::new("Storing chunks", Some(estimate(incomplete)));
+            let stored_before = totals.stored;
             let copy = |(id, is_recoverable)| async move {
                 anyhow::Ok((id, is_recoverable, self.copy_chunk(repository, id).await))
             };
@@ -136,7 +141,8 @@ impl<'a> ChunkRestoreTarget<'a> {
     /// Ends the restore. Unless it `is_complete`, first queues the missing chunks for repair, and returns their number.
     /// Without `accepts_loss`, a chunk that is missing or cannot be checked leaves the restore unfinished.
     pub async fn finish_restore(&self, groups: &[GroupId], is_complete: bool, accepts_loss: bool) -> Result<u64> {
-        let (mut pages, mut missing) = (self.stream_check_pages(if is_complete { &[] } else { groups }, true), 0);
+        let mut pages = self.stream_check_pages(if is_complete { &[] } else { groups }, true);
+        let mut missing = 0;
         while let Some(page) = pages.try_next().await? {
             missing += page.incomplete.len() as u64;
             ensure!(

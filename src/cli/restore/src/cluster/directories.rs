@@ -82,7 +82,8 @@ impl RestoreDirectories {
     /// Creates, locks and marks the directories. Returns the stage of an earlier run with the same `plan` and
     /// directories. After any other, they are emptied.
     pub fn claim(paths: Vec<PathBuf>, plan: &str) -> Result<(Self, RestoreStage)> {
-        let (mut locks, mut resolved) = (Vec::new(), Vec::new());
+        let mut locks = Vec::new();
+        let mut resolved = Vec::new();
         for path in &paths {
             durable::create_dir(path).with_context(|| format!("cannot create {}", path.display()))?;
             let canonical = path.canonicalize().with_context(|| path.display().to_string())?;

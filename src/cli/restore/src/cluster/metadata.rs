@@ -86,7 +86,8 @@ async fn restore_cluster_defaults(client: &Client, index: &BackupIndex) -> Resul
         if restored == map {
             return Ok(());
         }
-        let (expected, map) = (map.epoch, restored);
+        let expected = map.epoch;
+        let map = restored;
         match client.submit(ROOT_GROUP, Command::Root(RootCommand::ReplaceMap { expected, map })).await {
             Ok(Ok(_)) => {}
             Ok(Err(Rejection::MapChanged)) | Err(ServiceError::Unavailable | ServiceError::Busy) => {

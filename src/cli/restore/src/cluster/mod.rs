@@ -49,7 +49,8 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ne
         report_losses(repository, &index, &damage, arguments).await?;
     }
 
-    let (paths, plan) = (new_node.directories.clone(), describe_plan(&index, arguments, &damage));
+    let paths = new_node.directories.clone();
+    let plan = describe_plan(&index, arguments, &damage);
     let (directories, stage) = run_blocking(move || RestoreDirectories::claim(paths, &plan)).await?;
     let summary = match stage {
         RestoreStage::Complete(summary) => summary,
@@ -173,7 +174,8 @@ async fn restore_into_node(
         }
     };
     summary.locked_keys = secrets::reseal(node, index, arguments.allow_locked_keys, locked_before).await?;
-    let (directories, loaded) = (directories.clone(), RestoreStage::Loaded(summary.clone()));
+    let directories = directories.clone();
+    let loaded = RestoreStage::Loaded(summary.clone());
     run_blocking(move || directories.record_stage(loaded)).await?;
 
     // From here on, a repeat continues with the same cluster.
@@ -184,8 +186,8 @@ async fn restore_into_node(
     };
 
     summary.metadata_only = arguments.metadata_only;
-    let (target, groups) =
-        (ChunkRestoreTarget::for_local_node(&client), Vec::from_iter(client.map().metadata_groups()));
+    let target = ChunkRestoreTarget::for_local_node(&client);
+    let groups = Vec::from_iter(client.map().metadata_groups());
     let mut needs_audit = false;
     if !summary.metadata_only {
         let workers = arguments.worker_count(new_node.directories.len());

@@ -48,7 +48,8 @@ pub async fn restore(repository: &Repository, arguments: &RestoreArgs) -> Result
     );
     ensure_chunks_fit(&status, index.chunk_bytes, &endpoint.command_flags())?;
 
-    let (workers, mut damage) = (arguments.worker_count(status.disks.len()), BackupDamage::default());
+    let workers = arguments.worker_count(status.disks.len());
+    let mut damage = BackupDamage::default();
     let ChunkRestoreTotals { complete, stored, bytes, needs_audit } = Box::pin(
         ChunkRestoreTarget::Remote(endpoint).restore_chunks(&groups, (repository, &index), workers, &mut damage),
     )
@@ -136,7 +137,8 @@ fn ensure_chunks_fit(status: &HealthReport, chunk_bytes: u64, flags: &str) -> Re
     // Objects may have been deleted to make the rest fit.
     let needed = chunk_bytes.min(status.space.logical_bytes.unwrap_or(u64::MAX)).saturating_mul(stored) / data;
     let capacity = up().map(|disk| disk.capacity.unwrap_or(u64::MAX)).fold(0, u64::saturating_add);
-    let (needed, capacity) = (ByteSize(needed), ByteSize(capacity));
+    let needed = ByteSize(needed);
+    let capacity = ByteSize(capacity);
     ensure!(
         needed <= capacity || up().count() == status.disks.len(),
         "the chunks need {needed} on the disks that are up, which hold {capacity}; start the other nodes, or {advice}"

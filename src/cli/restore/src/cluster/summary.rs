@@ -83,7 +83,8 @@ impl ClusterRestoreSummary {
             outln!("Lifecycle rules were disabled, so that nothing expires before you enable them, in: {buckets}");
         }
         if !self.replication_disabled.is_empty() {
-            let (buckets, dropped) = (format_bucket_list(&self.replication_disabled), self.replication_dropped);
+            let buckets = format_bucket_list(&self.replication_disabled);
+            let dropped = self.replication_dropped;
             outln!("Replication rules were disabled, and {dropped} queued entries were dropped, in: {buckets}");
         }
         if self.queued_events > 0 {

@@ -27,7 +27,8 @@ fn safe_relative_path(key: &str, size: u64) -> Result<&Path> {
 
 /// Returns whether the object would replace a file. Fails if it cannot be written below `directory`.
 pub fn would_replace_file(directory: &Path, object: &BackupObject) -> Result<bool> {
-    let (mut path, mut is_file) = (PathBuf::from(directory), false);
+    let mut path = PathBuf::from(directory);
+    let mut is_file = false;
     let mut names = safe_relative_path(&object.key, object.record.size)?.iter().peekable();
     while let Some(name) = names.next() {
         path.push(name);

@@ -33,7 +33,8 @@ pub struct OperatorKeys {
 }
 
 pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, keys: OperatorKeys) -> Result<()> {
-    let (name, options) = (arguments.bucket.as_deref().context("--bucket is required")?, &arguments.objects);
+    let name = arguments.bucket.as_deref().context("--bucket is required")?;
+    let options = &arguments.objects;
     let selector = match options.version_id.as_deref() {
         None => VersionSelector::Current,
         Some("null") => VersionSelector::Null,
@@ -42,7 +43,8 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ke
     let index = arguments.choose_backup(repository).await?;
     let source = BackupBucket::open(repository, &index, name).await?;
     let scope = resolve_scope(&source, &index, arguments, selector)?;
-    let (keys, progress) = (build_object_keys(&source, &index, keys)?, ByteProgress::new("Restoring", None));
+    let keys = build_object_keys(&source, &index, keys)?;
+    let progress = ByteProgress::new("Restoring", None);
     let reader = BackupObjectReader { repository, source: &source, keys, selector, progress };
     let target = match &options.to {
         Some(path) if path.as_os_str() == "-" => return print_object(&reader, &scope, arguments).await,
@@ -55,7 +57,8 @@ pub(crate) async fn restore(repository: &Repository, arguments: &RestoreArgs, ke
         }
     };
 
-    let (skips_existing, scope) = (options.skip_existing, &scope);
+    let skips_existing = options.skip_existing;
+    let scope = &scope;
     let check_pass = ObjectRestorePass {
         reader: &reader,
         target: &target,
@@ -101,7 +104,9 @@ fn resolve_scope(
         )
     };
     scope.with_context(|| {
-        let (backup, bucket, path) = (&index.name, &source.entry.name, escape_for_terminal(path));
+        let backup = &index.name;
+        let bucket = &source.entry.name;
+        let path = escape_for_terminal(path);
         format!(
             "backup {backup} has no {kind} s3://{bucket}/{path}; look for it with `cairn backup ls --versions`, or \
              choose an earlier backup with --backup"

@@ -60,7 +60,8 @@ impl BackupObjectReader<'_> {
             RestoreData::Chunks(chunks) => stream::iter(chunks.iter().cloned()),
         };
         let reads = chunks.map(move |chunk| async move {
-            let (stored, key) = (self.repository.read_chunk(&chunk.hash).await?, object.data_key.clone());
+            let stored = self.repository.read_chunk(&chunk.hash).await?;
+            let key = object.data_key.clone();
             self.progress.add_bytes(chunk.len.into());
             run_blocking(move || Ok(decode_chunk(&chunk, stored, key.as_ref())?)).await
         });

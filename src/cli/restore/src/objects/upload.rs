@@ -70,7 +70,8 @@ impl RestoreBucketClient {
         object: &BackupObject,
         replaces: bool,
     ) -> Result<()> {
-        let (record, mut headers) = (&object.record, attribute_headers(&object.record.attributes)?);
+        let record = &object.record;
+        let mut headers = attribute_headers(&object.record.attributes)?;
         let condition =
             HeaderMap::from_iter((!replaces).then(|| (header::IF_NONE_MATCH, HeaderValue::from_static("*"))));
         let (_, parts) = reader.source.record_and_parts(&object.key, record.version)?;
@@ -185,9 +186,11 @@ fn split_into_parts(
     chunks: &[ChunkEntry],
     mut original_sizes: impl Iterator<Item = u64>,
 ) -> Vec<(Vec<ChunkEntry>, u64)> {
-    let (mut parts, mut remaining) = (Vec::<(Vec<ChunkEntry>, u64)>::new(), 0);
+    let mut parts = Vec::<(Vec<ChunkEntry>, u64)>::new();
+    let mut remaining = 0;
     for chunk in chunks {
-        let (len, starts_part) = (u64::from(chunk.len), remaining == 0);
+        let len = u64::from(chunk.len);
+        let starts_part = remaining == 0;
         if starts_part {
             remaining = original_sizes.find(|size| *size > 0).unwrap_or(u64::MAX);
         }

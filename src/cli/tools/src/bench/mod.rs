@@ -147,10 +147,12 @@ async fn measure_case(
     spinner.set_message("Uploading test objects");
     objects.upload_missing(case.workload).await?;
     let tally = Arc::new(Mutex::new(BenchRecorder::new()?));
-    let (before, started_at) = (ResourceUsage::measure(pids)?, Instant::now());
+    let before = ResourceUsage::measure(pids)?;
+    let started_at = Instant::now();
     let mut connections = JoinSet::new();
     for _ in 0..case.connections {
-        let (objects, tally) = (objects.clone(), tally.clone());
+        let objects = objects.clone();
+        let tally = tally.clone();
         connections.spawn(async move {
             let mut state = workload::BenchConnectionState::default();
             loop {

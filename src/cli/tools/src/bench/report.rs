@@ -90,7 +90,8 @@ impl BenchRecorder {
     }
 
     pub fn to_measurement(&self, case: BenchCase, elapsed: Duration, usage: Option<ResourceUsage>) -> BenchMeasurement {
-        let (seconds, operations) = (elapsed.as_secs_f64(), self.latencies.len());
+        let seconds = elapsed.as_secs_f64();
+        let operations = self.latencies.len();
         let mib = (self.totals.bytes_read + self.totals.bytes_stored) as f64 / MIB;
         let latency = |quantile| self.latencies.value_at_quantile(quantile) as f64 / 1e3;
         let server = usage.map(|usage| ServerUsage {

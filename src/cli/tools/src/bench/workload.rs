@@ -102,7 +102,8 @@ impl BenchObjects {
     pub fn new(store: Arc<RemoteStore>, (bucket, prefix): (&str, &str), size: u64, count: u64) -> Self {
         let mut random_bytes = vec![0; RANDOM_BUFFER_LEN];
         rand::rng().fill_bytes(&mut random_bytes);
-        let (bucket, prefix) = (bucket.to_owned(), format!("{prefix}/"));
+        let bucket = bucket.to_owned();
+        let prefix = format!("{prefix}/");
         Self {
             store,
             bucket,
@@ -313,7 +314,8 @@ impl BenchObjects {
         }
         document.text("Quiet", "true");
         let text = document.finish();
-        let (query, headers) = (vec![("delete", String::new())], content_md5_headers(text.as_bytes())?);
+        let query = vec![("delete", String::new())];
+        let headers = content_md5_headers(text.as_bytes())?;
         let request = RemoteRequest { query, headers, ..self.build_request(Method::POST, "") };
         let response = self.store.send_streaming(request, text.len() as u64, text.into()).await?.text().await?;
         ensure!(!response.contains("<Error>"), "some keys were not deleted: DeleteObjects reported errors");

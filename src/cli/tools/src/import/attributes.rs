@@ -141,7 +141,8 @@ impl<'a> VersionRef<'a> {
         let tags = async { if may_have_tags { self.fetch_tags().await } else { Ok(ImportTags::new()) } };
         let (retention, legal_hold, tags) =
             tokio::join!(locks::read_retention(self, response), locks::read_legal_hold(self, response), tags);
-        let (retention, legal_hold) = (retention?, legal_hold?);
+        let retention = retention?;
+        let legal_hold = legal_hold?;
         Ok(VersionAttributes {
             metadata,
             tags: tags?,
@@ -181,7 +182,8 @@ impl<'a> VersionRef<'a> {
         };
         for_each_xml_child(&tagging, "Tagging", |_, reader| {
             while reader.next_child()?.is_some() {
-                let (mut name, mut value) = (String::new(), String::new());
+                let mut name = String::new();
+                let mut value = String::new();
                 while let Some(element) = reader.next_child()? {
                     let text = if element == "Key" { &mut name } else { &mut value };
                     *text = reader.read_text()?;

@@ -271,10 +271,8 @@ impl BucketPair {
                     Err(error) if backoff.wait_if_throttled(&error).await => continue,
                     put => put?,
                 };
-                let (etag, sum) = (
-                    verify_put_etag(&put, &md5)?,
-                    checksum.as_ref().map(ImportedChecksum::to_xml_element).unwrap_or_default(),
-                );
+                let etag = verify_put_etag(&put, &md5)?;
+                let sum = checksum.as_ref().map(ImportedChecksum::to_xml_element).unwrap_or_default();
                 return anyhow::Ok(format!(
                     "<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag>{sum}</Part>"
                 ));
@@ -285,7 +283,8 @@ impl BucketPair {
         let query = vec![("uploadId", upload_id.to_owned())];
         let complete = RemoteRequest { method: Method::POST, bucket: &self.bucket, key, query, headers };
         let completion = self.target.send(&complete, document.as_bytes()).await?;
-        let (response, completion) = (completion.headers().clone(), completion.bytes().await?);
+        let response = completion.headers().clone();
+        let completion = completion.bytes().await?;
         // A slow completion gets status 200 before it finishes, so the body may still be an error.
         let mut etag = String::new();
         for_each_xml_child(&completion, "CompleteMultipartUploadResult", |name, reader| {

@@ -78,7 +78,8 @@ impl MinioIamExport {
 
 fn read_zipped_json<T: DeserializeOwned>(zip: &[u8], name: &str) -> Result<T> {
     let path = format!("iam-assets/{name}.json");
-    let (mut archive, mut text) = (zip::ZipArchive::new(std::io::Cursor::new(zip))?, Vec::new());
+    let mut archive = zip::ZipArchive::new(std::io::Cursor::new(zip))?;
+    let mut text = Vec::new();
     let entry = archive.by_name(&path).with_context(|| format!("the export has no {path}"))?;
     entry.take(MAX_EXPORT_LEN as u64).read_to_end(&mut text)?;
     // Drop the parser's message, because it could quote a secret.

@@ -89,7 +89,8 @@ impl MinioAdminClient {
     }
 
     async fn set_policies(&self, name: &str, is_group: bool, policies: &BTreeSet<&str>) -> Result<()> {
-        let (is_group, policies) = (is_group.to_string(), Vec::from_iter(policies.iter().copied()).join(","));
+        let is_group = is_group.to_string();
+        let policies = Vec::from_iter(policies.iter().copied()).join(",");
         let query = [("isGroup", &*is_group), ("policyName", &policies), ("userOrGroup", name)];
         self.put("set-user-or-group-policy", &query, b"").await
     }

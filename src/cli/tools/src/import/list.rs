@@ -46,8 +46,10 @@ struct ReadAheadListing {
 
 impl ReadAheadListing {
     fn start(store: &Arc<RemoteStore>, bucket: &str, list_options: ImportListOptions) -> Self {
-        let (store, bucket) = (store.clone(), bucket.to_owned());
-        let ((sender, batches), mut task) = (mpsc::channel(BATCHES_AHEAD), JoinSet::new());
+        let store = store.clone();
+        let bucket = bucket.to_owned();
+        let (sender, batches) = mpsc::channel(BATCHES_AHEAD);
+        let mut task = JoinSet::new();
         task.spawn(async move {
             let lister = if list_options.only_current {
                 BucketLister::for_current_objects(&store, &bucket)
@@ -76,7 +78,9 @@ impl ReadAheadListing {
 }
 
 async fn read_batch(lister: &mut BucketLister<'_>) -> ListedKeyBatch {
-    let (mut keys, mut versions, mut error) = (Vec::new(), 0, None);
+    let mut keys = Vec::new();
+    let mut versions = 0;
+    let mut error = None;
     while versions < BATCH_VERSIONS && error.is_none() {
         match lister.next_key().await {
             Ok(Some(listed)) => {

@@ -339,7 +339,8 @@ impl BucketImport {
             while let Some(join_result) = copy_tasks.try_join_next() {
                 self.record_if_panicked(join_result);
             }
-            let (keys, bytes) = (self.counts.keys.load(Relaxed), self.counts.bytes.load(Relaxed));
+            let keys = self.counts.keys.load(Relaxed);
+            let bytes = self.counts.bytes.load(Relaxed);
             bar.set_message(format!("{bucket}: {} keys, {} copied", HumanCount(keys), HumanBytes(bytes)));
         }
         Ok(())

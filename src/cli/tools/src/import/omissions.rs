@@ -27,7 +27,8 @@ pub struct ImportOmissions {
 impl ImportOmissions {
     /// Records a description of something that was not copied, unless it is a duplicate.
     pub fn add(&self, line: impl Into<String>) {
-        let (line, mut lines) = (line.into(), self.lines.lock());
+        let line = line.into();
+        let mut lines = self.lines.lock();
         if !lines.contains(&line) {
             lines.push(line);
         }
@@ -149,7 +150,8 @@ async fn fetch_quota_flags(store: &RemoteStore, bucket: &str, product: StoreProd
                 .await?
         }
         StoreProduct::Minio => {
-            let (key, query) = ("admin/v3/get-bucket-quota", vec![("bucket", bucket.to_owned())]);
+            let key = "admin/v3/get-bucket-quota";
+            let query = vec![("bucket", bucket.to_owned())];
             match store
                 .fetch_document(&RemoteRequest {
                     method: Method::GET,

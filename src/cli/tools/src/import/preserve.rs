@@ -137,7 +137,8 @@ pub fn is_newer_in_target(versions: &[RemoteVersion], target_versions: &[RemoteV
     let stamps = |all: &[RemoteVersion]| {
         BTreeSet::from_iter(all.iter().filter_map(parse_lineage).map(|version_lineage| version_lineage.stamp))
     };
-    let (source, target) = (stamps(versions), stamps(target_versions));
+    let source = stamps(versions);
+    let target = stamps(target_versions);
     target.last() > source.last() && !source.is_disjoint(&target)
 }
 

@@ -67,6 +67,7 @@ impl BucketImport {
 
 /// Returns whether both are the same write, or `None` unless their lineages name the same site.
 fn same_lineage(version: &RemoteVersion, copy: &RemoteVersion) -> Option<bool> {
-    let (original, other) = (parse_lineage(version)?, parse_lineage(copy)?);
+    let original = parse_lineage(version)?;
+    let other = parse_lineage(copy)?;
     (original.site == other.site).then(|| original.is_same_version(&other))
 }

@@ -39,7 +39,8 @@ impl BucketImport {
         versions: &[RemoteVersion],
         target_versions: &[RemoteVersion],
     ) -> DamagedCopies {
-        let (bucket, mut damage) = (&self.pair.bucket, DamagedCopies::default());
+        let bucket = &self.pair.bucket;
+        let mut damage = DamagedCopies::default();
         for (index, (version, copy)) in versions.iter().zip(pair_with_copies(versions, target_versions)).enumerate() {
             let Some(copy) = copy.filter(|copy| !version.is_marker && is_copy_of_version(version, copy)) else {
                 continue;
@@ -106,7 +107,8 @@ impl BucketImport {
 /// # Errors
 /// The store rejects or throttles the request, which does not show whether the version is damaged.
 async fn find_read_failure(version: VersionRef<'_>, size: u64) -> Result<Option<anyhow::Error>> {
-    let (mut failures, mut backoff) = (0, ThrottleBackoff::default());
+    let mut failures = 0;
+    let mut backoff = ThrottleBackoff::default();
     loop {
         let Err(error) = read_to_end(version, size).await else { return Ok(None) };
         if backoff.wait_if_throttled(&error).await {

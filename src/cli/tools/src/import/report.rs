@@ -66,7 +66,8 @@ impl SignedImportReport {
         let path = std::path::absolute(path)?;
         let directory =
             path.parent().filter(|_| !path.is_dir()).context("--report must name a file, not a directory")?;
-        let (file, signature) = (BufWriter::new(NamedTempFile::new_in(directory)?), NamedTempFile::new_in(directory)?);
+        let file = BufWriter::new(NamedTempFile::new_in(directory)?);
+        let signature = NamedTempFile::new_in(directory)?;
         Ok(Self {
             path,
             key,
@@ -166,7 +167,8 @@ async fn compare_key(
                 return Ok(());
             }
             ensure!(version.size == copy.size, "the size differs");
-            let (from, to) = (pair.source_version(&key, &version.id), pair.target_version(&key, &copy.id));
+            let from = pair.source_version(&key, &version.id);
+            let to = pair.target_version(&key, &copy.id);
             if read_all || version.etag != copy.etag {
                 let (source_hash, target_hash) =
                     tokio::try_join!(download_sha256(from, version.size), download_sha256(to, copy.size))?;

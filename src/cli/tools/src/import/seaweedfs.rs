@@ -47,7 +47,8 @@ impl<'a> SeaweedfsListing<'a> {
     /// # Errors
     /// A listing fails, or there is no space for temporary files.
     pub async fn fetch_all(pair: &'a BucketPair) -> Result<Self> {
-        let (mut sorter, mut count) = (JsonSpillSorter::<SeaweedfsEntry>::new(ENTRIES_PER_RUN), 0_u64);
+        let mut sorter = JsonSpillSorter::<SeaweedfsEntry>::new(ENTRIES_PER_RUN);
+        let mut count = 0_u64;
         let mut add = |key: String, origin: SeaweedfsListingKind, version: RemoteVersion| {
             count += 1;
             sorter.push((key, origin, count, version))
@@ -69,7 +70,9 @@ impl<'a> SeaweedfsListing<'a> {
     /// An object's versions were not listed, so its history would be lost silently.
     pub async fn next(&mut self) -> Result<Option<RemoteKeyVersions>> {
         let Some(key) = self.sorted.peek().map(|entry| entry.0.clone()) else { return Ok(None) };
-        let (mut versions, mut current, mut seen) = (Vec::new(), None, HashSet::new());
+        let mut versions = Vec::new();
+        let mut current = None;
+        let mut seen = HashSet::new();
         while self.sorted.peek().is_some_and(|entry| entry.0 == key) {
             let Some((_, origin, _, version)) = self.sorted.pop()? else { break };
             if origin == SeaweedfsListingKind::Current {

@@ -56,7 +56,9 @@ impl<'a> BucketSettingsImporter<'a> {
         is_minio: bool,
     ) -> Self {
         let (problems, notes, differences, replaced) = Default::default();
-        let (target_exists, dry_run_plan, final_versioning) = (true, None, None);
+        let target_exists = true;
+        let dry_run_plan = None;
+        let final_versioning = None;
         Self {
             source,
             target,
@@ -271,7 +273,8 @@ impl<'a> BucketSettingsImporter<'a> {
             dry_run_plan.add(ImportAction::Configure, format!("{}: {subresource}", self.bucket));
             return Ok(());
         }
-        let (query, headers) = (vec![(subresource, String::new())], content_md5_headers(document)?);
+        let query = vec![(subresource, String::new())];
+        let headers = content_md5_headers(document)?;
         let request =
             RemoteRequest { method: Method::PUT, bucket: self.bucket, query, headers, ..RemoteRequest::default() };
         self.target.send(&request, document).await.map(drop)
@@ -289,7 +292,8 @@ impl<'a> BucketSettingsImporter<'a> {
 /// Returns the prefix, action and days of each enabled expiration by age; none if the rules cannot be read.
 async fn read_expirations(store: &RemoteStore, bucket: &str) -> BTreeSet<[String; 3]> {
     let document = read_setting(store, bucket, LIFECYCLE).await.ok().flatten().unwrap_or_default();
-    let (rules, mut expirations) = (XmlElement::parse(&document).unwrap_or_default(), BTreeSet::new());
+    let rules = XmlElement::parse(&document).unwrap_or_default();
+    let mut expirations = BTreeSet::new();
     for rule in rules.children_named("Rule").filter(|rule| rule.child_text("Status") == "Enabled") {
         let filter = rule.child("Filter").map_or(rule, |filter| filter.child("And").unwrap_or(filter));
         for (action, age) in [("Expiration", "Days"), ("NoncurrentVersionExpiration", "NoncurrentDays")] {

@@ -111,7 +111,8 @@ fn explain_outage(facts: &ClusterFacts<'_>, outage: OutageKind, groups: &[&Group
             groups.iter().flat_map(|group| voter_disks_in_state(facts, group, state)).collect();
         join_with_commas(disks.into_iter().map(|disk| facts.describe_disk(disk)))
     };
-    let (lost, absent) = (disks(VoterState::Lost), disks(VoterState::Absent));
+    let lost = disks(VoterState::Lost);
+    let absent = disks(VoterState::Absent);
     let list = |label: &str, disks: &str| if disks.is_empty() { String::new() } else { format!(" {label}: {disks}.") };
     let missing = list("Disks that are down", &absent) + &list("Disks whose metadata is missing or damaged", &lost);
     let no_majority = format!("There is no majority of voters for {names}, so reads and writes fail.{missing}");
@@ -189,7 +190,8 @@ fn explain_outage(facts: &ClusterFacts<'_>, outage: OutageKind, groups: &[&Group
 /// cluster map, so the node of its survivor comes first.
 fn recovery_instructions(facts: &ClusterFacts<'_>, groups: &[&GroupEntry]) -> String {
     let mut nodes: Vec<NodeId> = Vec::new();
-    let (mut is_spread, mut may_lose) = (false, false);
+    let mut is_spread = false;
+    let mut may_lose = false;
     for group in groups {
         let disks = voter_disks_in_state(facts, group, VoterState::Running);
         let full = full_voter_disks(facts, group);
@@ -283,8 +285,8 @@ pub(super) fn diagnose_stalled_leaders(facts: &ClusterFacts<'_>) -> Vec<ClusterP
     let problems = facts.reports.iter().filter(|report| facts.is_node_up(report.node)).filter_map(|report| {
         let stalled: Vec<_> = report.stalled.iter().filter(is_current).collect();
         let seconds = stalled.iter().map(|leader| leader.seconds).min()?;
-        let (names, address) =
-            (format_group_names(stalled.iter().map(|leader| leader.group)), facts.node_address(report.node));
+        let names = format_group_names(stalled.iter().map(|leader| leader.group));
+        let address = facts.node_address(report.node);
         Some(ClusterProblem::new(
             "no-commits",
             format!("Writes to {names} fail: the leader on {address} has committed nothing for {seconds} s."),

@@ -206,7 +206,9 @@ fn disk_down_problem(facts: &ClusterFacts<'_>, disk: DiskId, reason: &str, may_r
 }
 
 fn draining_problem(facts: &ClusterFacts<'_>, disk: &DiskEntry) -> ClusterProblem {
-    let (map, id, name) = (facts.map(), disk.id, facts.describe_disk(disk.id));
+    let map = facts.map();
+    let id = disk.id;
+    let name = facts.describe_disk(disk.id);
     let replicas = map.groups.iter().flat_map(GroupEntry::all_replicas).filter(|(_, member)| *member == id).count();
     let (misplaced, is_checked) = facts
         .heartbeat_status(id)
@@ -245,7 +247,8 @@ pub(super) fn diagnose_low_redundancy(facts: &ClusterFacts<'_>) -> Option<Cluste
 
 /// Returns a problem while a new cluster has fewer nodes than it was formed for.
 pub(super) fn diagnose_missing_nodes(facts: &ClusterFacts<'_>) -> Option<ClusterProblem> {
-    let (map, expected) = (facts.map(), facts.reports.iter().map(|report| report.expected_nodes).max()?);
+    let map = facts.map();
+    let expected = facts.reports.iter().map(|report| report.expected_nodes).max()?;
     let has_shrunk = map.disks.iter().any(|disk| disk.state == DiskState::Removed);
     (map.nodes.len() < expected && !has_shrunk).then(|| {
         let addresses = join_with_commas(map.nodes.iter().map(|node| &node.address));

@@ -185,7 +185,8 @@ impl Lineage {
 
     /// Whether both describe the same version of a key.
     pub fn is_same_version(&self, other: &Self) -> bool {
-        let (one, two) = (self.stamp, other.stamp);
+        let one = self.stamp;
+        let two = other.stamp;
         let is_estimated =
             self.provenance == StampProvenance::Estimated || other.provenance == StampProvenance::Estimated;
         one == two

@@ -97,7 +97,8 @@ mod tests {
     #[test]
     fn an_uncompressed_chunk_keeps_the_encoding_of_level_1() {
         for len in [1, 128, 8 << 20, u32::MAX] {
-            let (span, old) = (ChunkEntry::new([7; 32], len).to_span(5), encode(&(5u64, [7u8; 32], len)));
+            let span = ChunkEntry::new([7; 32], len).to_span(5);
+            let old = encode(&(5u64, [7u8; 32], len));
             assert_eq!(encode(&span), old);
             assert_eq!(postcard::from_bytes(&old), Ok(span));
         }

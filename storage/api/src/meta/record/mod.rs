@@ -362,7 +362,9 @@ pub struct UserRecord {
 impl UserRecord {
     /// Returns a user other than root, who is displayed by name and has no creation time.
     pub fn new(id: UserId, name: &str, access_key: impl Into<String>, secret_key: impl Into<String>) -> Self {
-        let (name, access_key, secret_key) = (name.to_owned(), access_key.into(), secret_key.into());
+        let name = name.to_owned();
+        let access_key = access_key.into();
+        let secret_key = secret_key.into();
         Self { id, display_name: name.clone(), name, access_key, secret_key, root: false, created_ms: 0 }
     }
 }
@@ -444,7 +446,9 @@ impl AccessKey {
         secret_key: impl Into<String>,
         created_ms: UnixMillis,
     ) -> Self {
-        let (access_key, secret_key, description) = (access_key.into(), secret_key.into(), String::new());
+        let access_key = access_key.into();
+        let secret_key = secret_key.into();
+        let description = String::new();
         Self { access_key, secret_key, user, description, created_ms, disabled: false, expires_ms: None, policy: None }
     }
 }

@@ -227,8 +227,10 @@ impl ModelCluster {
 
     /// Lets each disk fill its rows, one after the other, for one tick. Returns whether any disk worked.
     fn fill_rows(&mut self) -> bool {
-        let (map, tick_end_ms) = (self.map.clone(), self.now_ms + TICK_MS);
-        let (form, interval_ms) = (map.layout.redundancy, placement_step_interval(&map).as_millis() as u64);
+        let map = self.map.clone();
+        let tick_end_ms = self.now_ms + TICK_MS;
+        let form = map.layout.redundancy;
+        let interval_ms = placement_step_interval(&map).as_millis() as u64;
         let table = map.layout.table(form).unwrap();
         let assigned_piece =
             |disk, row_number: usize| Some(piece_at(form, disk, table.rows()[row_number].slot_of(disk)?));
@@ -241,7 +243,8 @@ impl ModelCluster {
             let mut order = rows_in_fill_order(&map, disk, |disk| self.is_up(disk))
                 .into_iter()
                 .filter(|(row_form, _)| *row_form == form);
-            let (mut current, mut free_ms) = (self.jobs.remove(&disk), self.now_ms);
+            let mut current = self.jobs.remove(&disk);
+            let mut free_ms = self.now_ms;
             while let Some(job) = current.take().or_else(|| {
                 order.find_map(|(_, row_number)| {
                     self.start_fill_job(row_number, assigned_piece(disk, row_number)?, free_ms)
@@ -268,7 +271,8 @@ impl ModelCluster {
     /// Starts to copy a piece of a row from the least busy disk that has it, or to decode it from k others. Returns
     /// `None` if the disk has the piece already, or the sources are not up.
     fn start_fill_job(&mut self, row_number: usize, piece: ModelPiece, start_ms: u64) -> Option<FillJob> {
-        let (form, bytes) = (self.map.layout.redundancy, self.slot_bytes());
+        let form = self.map.layout.redundancy;
+        let bytes = self.slot_bytes();
         let mut sources: Vec<ModelPiece> = self.contents.row_pieces(row_number).to_vec();
         if sources.contains(&piece) {
             return None;

@@ -136,11 +136,13 @@ fn simulate(setup: ModelSetup) -> ModelMetrics {
     cluster.start_disks(&stopped_disks);
     run_repair_until_day(&mut cluster, 30);
 
-    let (map, table) = (&cluster.map, cluster.table());
+    let map = &cluster.map;
+    let table = cluster.table();
     assert_balanced(map);
     assert!(cluster.largest_map_bytes < MAX_COMMAND_LEN);
     assert!(cluster.contents.has_only_assigned_pieces(table));
-    let (shares, rows) = (feasible_shares(map, map.layout.redundancy), table.rows().len() as f64);
+    let shares = feasible_shares(map, map.layout.redundancy);
+    let rows = table.rows().len() as f64;
     let fullness = count_slots(table, 0..16).into_iter().map(|(disk, slots)| slots as f64 / rows / shares[&disk]);
     let running = map.nodes.iter().filter(|node| !nodes.contains(&node.id));
     let (lost_objects, lost_samples) = cluster.contents.count_lost();
@@ -165,7 +167,10 @@ fn nothing_is_lost_within_the_tolerance() {
     let mut setups = vec![small_setup("copies", 1), small_setup("4+2", 2)];
     if std::env::var_os("CAIRN_SIMULATE_FULL").is_some() {
         let sizes = [100, 1_000].into_iter().flat_map(|nodes| ["copies", "4+2", "8+3"].map(|form| (nodes, form)));
-        let (racks, objects, samples, seed) = (20, 1_000_000_000, 100_000, 1);
+        let racks = 20;
+        let objects = 1_000_000_000;
+        let samples = 100_000;
+        let seed = 1;
         setups =
             sizes.map(|(nodes, redundancy)| ModelSetup { nodes, racks, objects, samples, redundancy, seed }).collect();
     }

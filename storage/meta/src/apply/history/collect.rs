@@ -36,7 +36,9 @@ impl CommandApplier<'_> {
         let from = saved_pass.map(|pass| self.keys.history(pass.next).bytes).unwrap_or_default();
         let mut is_behind = saved_pass.is_some_and(|pass| pass.is_behind);
         let row_limit = remaining.div_ceil(2);
-        let (mut rows_left, mut visits, mut next) = (row_limit, 0, None);
+        let mut rows_left = row_limit;
+        let mut visits = 0;
+        let mut next = None;
         for (raw, value) in self.overlay.scan(&self.keys.all_histories().starting_at(from), MAX_VISITS + 1)? {
             let bucket = parse_bucket_id(&raw).ok_or_else(|| MetaError::corrupt("bucket history", &raw))?;
             if visits >= MAX_VISITS {
@@ -87,7 +89,8 @@ impl CommandApplier<'_> {
         timeline: &mut BucketTimeline,
         remaining: &mut u32,
     ) -> Result<bool, MetaError> {
-        let (bucket, horizon) = (timeline.bucket, timeline.oldest_window_mark());
+        let bucket = timeline.bucket;
+        let horizon = timeline.oldest_window_mark();
         let is_expired = |mark: HistoryMark| horizon.is_none_or(|horizon| mark < horizon);
         if timeline.history.sweep.as_ref().is_some_and(|(mark, _)| is_expired(*mark))
             && self.sweep_activity(bucket, horizon, remaining)?

@@ -12,16 +12,21 @@ fn annotate(rig: &mut GroupRig, key: &str, name: &str, text: Option<&'static str
         attributes: ObjectAttributes::default(),
         body: NewBody::Inline { id: rig.next_manifest_id(), bytes: Bytes::from_static(text.as_bytes()) },
     });
-    let (version, key, name) = (current_record(rig, key).version, key.to_owned(), name.to_owned());
+    let version = current_record(rig, key).version;
+    let key = key.to_owned();
+    let name = name.to_owned();
     let command = SetAnnotation { bucket: BUCKET, key, version, while_current: true, name, content, bypass: false };
     rig.run(Command::SetAnnotation(Box::new(command))).unwrap();
 }
 
 /// Returns the annotations of the key `k` as `NAME=TEXT`.
 fn annotations_at(rig: &GroupRig, bucket: BucketId, point: &HistoryPoint) -> Vec<String> {
-    let (mut all, mut after) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut after = String::new();
     loop {
-        let (key, which, prefix) = ("k".to_owned(), VersionSelector::Current, String::new());
+        let key = "k".to_owned();
+        let which = VersionSelector::Current;
+        let prefix = String::new();
         let query = Query::Annotations { bucket, key, which, prefix, after, limit: 1, with_bytes: true };
         let QueryResponse::Annotations { mut entries, .. } = rig.query(query.at_point(point.clone()).unwrap()) else {
             panic!()
@@ -86,7 +91,8 @@ fn the_parts_of_a_deleted_object_are_needed_until_its_snapshot_is_collected() {
         };
         assert_eq!(parts.len(), expected);
     }
-    let (prefix, from) = (String::new(), ListFrom::Start);
+    let prefix = String::new();
+    let from = ListFrom::Start;
     let query = Query::Versions { bucket: BUCKET, prefix, delimiter: None, from, after: None, limit: 9 };
     let QueryResponse::Versions { entries, .. } = rig.query(query.at_point(point).unwrap()) else { panic!() };
     assert!(
@@ -209,7 +215,8 @@ fn a_listing_steps_over_a_bounded_number_of_later_keys_in_each_query() {
     let point = take_snapshot(&mut rig, "kept");
     put_many(&mut rig, 10, 1);
     let query = Query::List { bucket: BUCKET, prefix: String::new(), delimiter: None, from: ListFrom::Start, limit: 9 };
-    let (mut query, mut queries) = (query.at_point(point).unwrap(), 1);
+    let mut query = query.at_point(point).unwrap();
+    let mut queries = 1;
     while query.advance_past_skipped(&rig.query(query.clone())) {
         queries += 1;
     }
@@ -220,7 +227,8 @@ fn a_listing_steps_over_a_bounded_number_of_later_keys_in_each_query() {
 #[test]
 fn saved_states_are_listed_in_pages_until_a_purge_removes_even_the_name() {
     let saved_states = |rig: &GroupRig| {
-        let (mut all, mut after) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut after = None;
         loop {
             let response = query_history(rig, HistoryQuery::Saved { bucket: BUCKET, after, limit: 2 });
             let HistoryResponse::Saved { entries, more, .. } = response else { panic!("{response:?}") };
@@ -278,7 +286,9 @@ fn a_large_bucket_is_forked_and_restored_and_its_space_returns() {
                 replaces: (bucket == BUCKET).then(|| current_record(rig, &key).version),
                 key,
             });
-            let (at, owner, keys) = (point.clone(), UserId([6; 16]), keys.collect());
+            let at = point.clone();
+            let owner = UserId([6; 16]);
+            let keys = keys.collect();
             let started_at = Instant::now();
             run_history(rig, HistoryCommand::Copy { source: BUCKET, at, bucket, owner, keys }).unwrap();
             spent += started_at.elapsed();
@@ -293,7 +303,8 @@ fn a_large_bucket_is_forked_and_restored_and_its_space_returns() {
 }
 
 fn past_version(rig: &GroupRig, key: &str, point: &HistoryPoint) -> Option<VersionId> {
-    let (key, which) = (key.to_owned(), VersionSelector::Current);
+    let key = key.to_owned();
+    let which = VersionSelector::Current;
     let query = Query::Object { bucket: BUCKET, key, which, wanted: ByteSelection::Nothing, limit: 1 };
     let QueryResponse::Object { object, .. } = rig.query(query.at_point(point.clone()).unwrap()) else { panic!() };
     object.map(|object| object.record.version)

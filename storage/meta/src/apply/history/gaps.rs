@@ -32,7 +32,8 @@ impl CommandApplier<'_> {
         }
         let (mut new_keys, mut after) = self.find_new_keys_until((bucket, anchor))?;
         let Some(&(_, mark)) = new_keys.first() else { return Ok(()) };
-        let (from, to) = (self.current_version_key((bucket, &after)), self.current_version_key((bucket, anchor)));
+        let from = self.current_version_key((bucket, &after));
+        let to = self.current_version_key((bucket, anchor));
         self.overlay.scan_back(&KeyRange { cf: from.cf, from: from.bytes, to: to.bytes }, |raw, _| {
             let key = parse_current_key(raw).ok_or_else(|| MetaError::corrupt("key", raw))?;
             let is_new = new_keys.binary_search_by(|(new, _)| key[..].cmp(new.as_bytes())).is_ok();
@@ -53,7 +54,9 @@ impl CommandApplier<'_> {
             to: self.keys.rows_for_key(bucket, anchor.as_bytes()).to,
             ..self.keys.rows_with_prefix(bucket, b"")
         };
-        let (mut keys, mut is_last_new, mut examined) = (NewKeys::new(), true, 0);
+        let mut keys = NewKeys::new();
+        let mut is_last_new = true;
+        let mut examined = 0;
         self.overlay.scan_back(&range, |raw, value| {
             let (key, mark) =
                 parse_row_key(raw).zip(parse_row_mark(raw)).ok_or_else(|| MetaError::corrupt("history row", raw))?;
@@ -78,7 +81,8 @@ impl CommandApplier<'_> {
         mark: HistoryMark,
         to: Option<HistoryMark>,
     ) -> Result<(), MetaError> {
-        let (keys, key) = (self.keys, object.1.as_bytes());
+        let keys = self.keys;
+        let key = object.1.as_bytes();
         let gap_key = |mark| keys.history_gap(object.0, key, mark);
         if is_anchor(key) && self.overlay.contains(&gap_key(mark))? {
             match to {

@@ -40,7 +40,8 @@ fn run_history(rig: &mut GroupRig, command: HistoryCommand) -> Result<CommandOut
 }
 
 fn create_snapshot_command(name: &str, lifetime_ms: Option<u64>) -> HistoryCommand {
-    let (name, kind) = (name.to_owned(), SnapshotKind::Manual);
+    let name = name.to_owned();
+    let kind = SnapshotKind::Manual;
     HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: HistoryPoint::Now, kind, lifetime_ms }
 }
 
@@ -82,7 +83,8 @@ fn snapshot_names(rig: &GroupRig) -> Vec<String> {
 
 /// Reads an inline object at a point.
 fn read_at(rig: &GroupRig, key: &str, point: &HistoryPoint) -> Result<Option<Bytes>, HistoryError> {
-    let (key, which) = (key.to_owned(), VersionSelector::Current);
+    let key = key.to_owned();
+    let which = VersionSelector::Current;
     match rig.query(
         Query::Object { bucket: BUCKET, key, which, wanted: ByteSelection::All, limit: 9 }
             .at_point(point.clone())
@@ -132,7 +134,8 @@ fn copy_page_command(
 
 /// Restores [`BUCKET`] or forks it, and returns the result for each key.
 fn copy_all(rig: &mut GroupRig, at: &HistoryPoint, bucket: BucketId) -> Vec<Result<KeyCopyOutcome, Rejection>> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let (command, next) = copy_page_command(rig, at, bucket, after);
         let Ok(CommandOutcome::History(outcome)) = rig.run(command) else { panic!() };
@@ -235,7 +238,8 @@ fn only_times_within_the_window_can_be_read() {
     assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + 1999)), ok_text("one"));
     assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + 2000)), ok_text("two"));
     assert_eq!(read_at(&rig, "k", &HistoryPoint::Time(START_MS + HOUR_MS)), outside(START_MS + 1000));
-    let (name, at) = ("future".to_owned(), HistoryPoint::Time(rig.now + 1000));
+    let name = "future".to_owned();
+    let at = HistoryPoint::Time(rig.now + 1000);
     let early = HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at, kind: SnapshotKind::Job, lifetime_ms: None };
     assert!(matches!(run_history(&mut rig, early), Err(Rejection::History(HistoryError::OutsideWindow { .. }))));
 
@@ -255,7 +259,8 @@ fn a_clock_that_jumps_ahead_and_back_neither_erases_history_nor_stops_recording(
     set_window(&mut rig, HOUR_MS);
     run_history(&mut rig, create_snapshot_command("undo", Some(HOUR_MS))).unwrap();
     rig.put_bytes("k", b"one");
-    let (start, year_ms) = (rig.now, 365 * 24 * HOUR_MS);
+    let start = rig.now;
+    let year_ms = 365 * 24 * HOUR_MS;
     let body = NewBody::Inline { id: rig.next_manifest_id(), bytes: Bytes::from_static(b"two") };
     rig.now += year_ms;
     let commands = [put_command("k", body, 3), Command::CollectGarbage { limit: 100, grace_ms: HOUR_MS }];
@@ -418,7 +423,8 @@ fn stored_records_and_keys_keep_their_bytes() {
     };
     assert_encoding(history, "01 0101 02 03 04 010506 07 010809 0a0b 010c0d016b 0e 0f 01 0110 11 12");
     assert_encoding(DefaultWindow { window_ms: 2, since_s: 3, generation: 4 }, "01 02 03 04");
-    let (id, kind) = (VersionId { log_index: 5, position: 6 }, SnapshotKind::Scheduled("b".to_owned()));
+    let id = VersionId { log_index: 5, position: 6 };
+    let kind = SnapshotKind::Scheduled("b".to_owned());
     let snapshot = BucketSnapshot { name: "a".to_owned(), at_ms: 4, id, kind, expires_ms: Some(7) };
     assert_encoding(StoredSnapshot { mark: mark(2), snapshot }, "01 0203 0161 04 0506 010162 0107");
     assert_encoding(
@@ -429,7 +435,8 @@ fn stored_records_and_keys_keep_their_bytes() {
     assert_encoding(HistorySweepPass { next: BucketId(2), is_behind: true }, "01 02 01");
     assert_eq!(encode(&EncodedRow(vec![3, 9])).unwrap(), [1, 3, 9]);
 
-    let (keys, bucket) = (KeyBuilder::new(cairn_storage_base::types::GroupId(1), 1), "0000000000000007");
+    let keys = KeyBuilder::new(cairn_storage_base::types::GroupId(1), 1);
+    let bucket = "0000000000000007";
     let at = "0000000000000002 0000000000000003";
     for (key, expected) in [
         (keys.history(BUCKET), format!("80 {bucket}")),

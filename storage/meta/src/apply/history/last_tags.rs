@@ -24,7 +24,8 @@ const MAX_TAG_SETS: usize = 8;
 impl CommandApplier<'_> {
     /// Records the tags of a current version that is about to be removed or replaced. Its row must have been saved.
     pub(in crate::apply) fn save_last_tags(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
-        let (bucket, key) = (object.0, object.1.as_bytes());
+        let bucket = object.0;
+        let key = object.1.as_bytes();
         let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
         timeline.advance_clock();
         let Some(live_mark) = timeline.newest_live_mark() else { return Ok(()) };

@@ -22,7 +22,8 @@ fn used_bytes(rig: &GroupRig) -> Option<u64> {
 }
 
 fn append(rig: &mut GroupRig, key: &str, len: u32) {
-    let ((body, size), manifest) = (chunked_body(rig.next_manifest_id(), &[len]), rig.next_manifest_id());
+    let (body, size) = chunked_body(rig.next_manifest_id(), &[len]);
+    let manifest = rig.next_manifest_id();
     let command = Command::AppendObject {
         bucket: BUCKET,
         key: key.to_owned(),
@@ -52,8 +53,11 @@ fn a_level_4_bucket_is_counted_again_while_it_changes() {
     assert_eq!(used_bytes(&rig), Some(21_101));
 
     raise_level(&mut rig);
-    let (source_key, key, source_version) = ("a".to_owned(), "z".to_owned(), current_record(&rig, "a").version);
-    let (bucket, replaces) = (BUCKET, RenameOverwrite::Anything);
+    let source_key = "a".to_owned();
+    let key = "z".to_owned();
+    let source_version = current_record(&rig, "a").version;
+    let bucket = BUCKET;
+    let replaces = RenameOverwrite::Anything;
     rig.run(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None }).unwrap();
     append(&mut rig, "z", 2);
     assert_eq!(used_bytes(&rig), None);
@@ -97,7 +101,9 @@ fn replacing_an_annotation_that_history_keeps_needs_quota() {
         let body = NewBody::Inline { id: rig.next_manifest_id(), bytes: Bytes::from_static(b"123") };
         let content =
             Some(NewContent { size: 3, etag: etag(0), checksum: None, attributes: ObjectAttributes::default(), body });
-        let (version, key, name) = (current_record(rig, "k").version, "k".to_owned(), "a".to_owned());
+        let version = current_record(rig, "k").version;
+        let key = "k".to_owned();
+        let name = "a".to_owned();
         let command = SetAnnotation { bucket: BUCKET, key, version, while_current: true, name, content, bypass: false };
         rig.run(Command::SetAnnotation(Box::new(command))).map(|_| used_bytes(rig))
     };
@@ -114,7 +120,8 @@ fn replacing_an_annotation_that_history_keeps_needs_quota() {
 fn undo_and_job_snapshots_have_a_reserve_and_then_replace_their_oldest() {
     let mut rig = history_group();
     let take = |rig: &mut GroupRig, name: &str, kind, at| {
-        let (name, lifetime_ms) = (name.to_owned(), Some(HOUR_MS));
+        let name = name.to_owned();
+        let lifetime_ms = Some(HOUR_MS);
         run_history(rig, HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at, kind, lifetime_ms }).map(drop)
     };
     take_snapshot(&mut rig, "manual");

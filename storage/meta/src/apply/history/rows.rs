@@ -169,7 +169,9 @@ impl CommandApplier<'_> {
         let limit = limit.clamp(1, MAX_PURGED_ROWS);
         // The first row may be the one that the previous command left.
         let rows = self.overlay.scan(&self.keys.rows_for_key(object.0, object.1.as_bytes()), limit as usize + 2)?;
-        let (mut taken, mut last_mark, mut more) = (0, None, false);
+        let mut taken = 0;
+        let mut last_mark = None;
+        let mut more = false;
         for (examined, (raw, value)) in (0..).zip(rows) {
             if taken == limit || examined > limit {
                 more = true;

@@ -78,7 +78,8 @@ impl CommandApplier<'_> {
 
     /// Takes a snapshot for each schedule that has none in the current period. Returns whether any was due.
     pub(super) fn run_schedules(&mut self, timeline: &mut BucketTimeline) -> Result<bool, MetaError> {
-        let (bucket, now_ms) = (timeline.bucket, self.timestamp_ms);
+        let bucket = timeline.bucket;
+        let now_ms = self.timestamp_ms;
         let mut schedules = self.load_schedules(bucket)?;
         let mut was_due = false;
         for (schedule, taken_ms) in &mut schedules.0 {
@@ -143,6 +144,7 @@ fn scheduled_snapshot_name(schedule: &str, time_ms: UnixMillis) -> Option<String
     const YEAR_10000_S: i64 = 253_402_300_800;
     let second = i64::try_from(time_ms / 1000).ok().filter(|second| *second < YEAR_10000_S)?;
     let time = OffsetDateTime::from_unix_timestamp(second).ok()?;
-    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
+    let (year, month, day) = time.to_calendar_date();
+    let (hour, minute, second) = time.to_hms();
     Some(format!("{schedule}-{year:04}{:02}{day:02}-{hour:02}{minute:02}{second:02}", u8::from(month)))
 }

@@ -28,7 +28,8 @@ fn advance_one_second(rig: &mut GroupRig) -> HistoryPoint {
 
 /// Returns the keys at a point, and the number of queries that listing them took.
 fn list_at(rig: &GroupRig, point: &HistoryPoint) -> (Vec<String>, usize) {
-    let (mut keys, mut queries) = (Vec::<String>::new(), 0);
+    let mut keys = Vec::<String>::new();
+    let mut queries = 0;
     let after = |key: Option<&String>| {
         let from = key.cloned().map_or(ListFrom::Start, ListFrom::AfterKey);
         let query = Query::List { bucket: BUCKET, prefix: String::new(), delimiter: None, from, limit: 1000 };
@@ -61,7 +62,8 @@ fn previous_state(rig: &GroupRig, key: &str) -> Option<PastState> {
 fn deleted_keys(rig: &GroupRig, prefix: &str, delimiter: Option<&str>) -> DeletedKeys {
     let mut all = DeletedKeys { next: Some(String::new()), ..DeletedKeys::default() };
     while let Some(start) = all.next {
-        let (prefix, delimiter) = (prefix.to_owned(), delimiter.map(str::to_owned));
+        let prefix = prefix.to_owned();
+        let delimiter = delimiter.map(str::to_owned);
         let query = HistoryQuery::DeletedKeys { bucket: BUCKET, prefix, delimiter, start, limit: 2 };
         let HistoryResponse::DeletedKeys { page, .. } = query_history(rig, query) else { panic!() };
         assert!(page.keys.len() + page.prefixes.len() <= 2);
@@ -98,7 +100,8 @@ fn a_listing_skips_later_keys_in_whatever_order_they_were_created() {
             set_window(&mut rig, HOUR_MS);
         }
         rig.put_bytes("1000-old", b"old");
-        let (time, snapshot) = (advance_one_second(&mut rig), take_snapshot(&mut rig, "one"));
+        let time = advance_one_second(&mut rig);
+        let snapshot = take_snapshot(&mut rig, "one");
         for first in (0..KEYS).step_by(100) {
             let keys = (first..first + 100).map(|number| format!("{:04}", number * stride % KEYS));
             apply_all(&mut rig, keys.map(|key| put_command(&key, NewBody::Empty, 0)));
@@ -127,7 +130,8 @@ fn listings_and_deleted_keys_match_copies_of_a_bucket_whose_level_rises() {
             usize::from(u16::from_le_bytes(pair)) % bound
         };
         let name = |number: usize| format!("{}/{}\0{seed}", number % 7, number / 7);
-        let (mut rig, mut present) = (history_group(), BTreeSet::new());
+        let mut rig = history_group();
+        let mut present = BTreeSet::new();
         let mut copies: Vec<(HistoryPoint, BTreeSet<String>)> = Vec::new();
         for round in 0..16 {
             let mut commands = Vec::new();
@@ -191,7 +195,8 @@ fn the_previous_state_is_the_newest_readable_one_that_differs() {
     rig.put_bytes("k", b"1");
     assert_eq!(state(&rig), Some((empty.clone(), None)));
     set_window(&mut rig, HOUR_MS);
-    let (before, second) = (advance_one_second(&mut rig), rig.now / 1000);
+    let before = advance_one_second(&mut rig);
+    let second = rig.now / 1000;
     for _ in 0..2 {
         rig.put_bytes("k", b"22");
         advance_one_second(&mut rig);
@@ -214,7 +219,8 @@ fn activity_counts_the_writes_and_deletes_within_the_window() {
         assert_eq!(activity_counts(&rig, 9), []);
         set_window(&mut rig, 30_000);
         ["a", "a", "b"].iter().for_each(|key| rig.put_bytes(key, b"1"));
-        let (before, second) = (advance_one_second(&mut rig), rig.now / 1000);
+        let before = advance_one_second(&mut rig);
+        let second = rig.now / 1000;
         rig.run(delete_objects_command(&["a", "old", "missing"])).unwrap();
         rig.put_bytes("c", b"1");
         advance_one_second(&mut rig);

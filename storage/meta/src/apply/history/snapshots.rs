@@ -97,7 +97,8 @@ impl CommandApplier<'_> {
         timeline: &mut BucketTimeline,
         stored: &StoredSnapshot,
     ) -> Result<(), MetaError> {
-        let (StoredSnapshot { mark, snapshot }, history) = (stored, &mut timeline.history);
+        let StoredSnapshot { mark, snapshot } = stored;
+        let history = &mut timeline.history;
         history.snapshots = history.snapshots.saturating_add(1);
         history.newest_snapshot = history.newest_snapshot.max(Some(*mark));
         history.next_expiry_ms = history.next_expiry_ms.into_iter().chain(snapshot.expires_ms).min();
@@ -110,7 +111,8 @@ impl CommandApplier<'_> {
         timeline: &mut BucketTimeline,
         StoredSnapshot { mark, snapshot }: &StoredSnapshot,
     ) -> Result<(), MetaError> {
-        let (bucket, history) = (timeline.bucket, &mut timeline.history);
+        let bucket = timeline.bucket;
+        let history = &mut timeline.history;
         self.overlay.delete(self.keys.snapshot(bucket, &snapshot.name));
         self.overlay.delete(self.keys.snapshot_order(bucket, *mark, &snapshot.name));
         history.snapshots = subtract_or_zero(history.snapshots, 1);

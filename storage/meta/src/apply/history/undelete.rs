@@ -67,7 +67,8 @@ impl CommandApplier<'_> {
         let Ok(Some(mark)) = timeline.resolve_point(&self.overlay, &self.keys, &HistoryPoint::Time(at_ms))? else {
             return Ok(None);
         };
-        let (name, kind) = (BEFORE_DELETE_SNAPSHOT.to_owned(), SnapshotKind::Undo);
+        let name = BEFORE_DELETE_SNAPSHOT.to_owned();
+        let kind = SnapshotKind::Undo;
         let snapshot = BucketSnapshot { name, at_ms, id: self.log_position, kind, expires_ms: None };
         self.add_snapshot(timeline, &StoredSnapshot { mark, snapshot })?;
         Ok(Some(at_ms))

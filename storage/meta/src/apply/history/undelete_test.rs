@@ -127,10 +127,8 @@ fn schedules_and_replication_resume_but_a_renamed_bucket_does_not_replicate() {
     };
     let rules = ReplicationConfig { role: String::new(), rules: vec![rule] }.encode();
     for (name, queued) in [(format!("bucket-{BUCKET}"), 1), ("new".to_owned(), 0)] {
-        let (mut rig, schedule) = (
-            group_with_window(ClusterLevel::V5),
-            SnapshotSchedule { name: "often".to_owned(), every_ms: 1000, keep: 2 },
-        );
+        let mut rig = group_with_window(ClusterLevel::V5);
+        let schedule = SnapshotSchedule { name: "often".to_owned(), every_ms: 1000, keep: 2 };
         rig.run(delete_objects_command(&["a", "b"])).unwrap();
         rig.set_setting(BucketSetting::Versioning, Some(b"Enabled")).unwrap();
         rig.set_setting(BucketSetting::Replication, Some(&rules)).unwrap();

@@ -73,7 +73,8 @@ impl CommandApplier<'_> {
         path: &str,
         tags: &[(String, String)],
     ) -> ApplyResult<CommandOutcome> {
-        let ((entity, name), mut details) = (new.kind_and_name(), EntityDetails::NONE);
+        let (entity, name) = new.kind_and_name();
+        let mut details = EntityDetails::NONE;
         set_path(&mut details, path)?;
         set_tags(&mut details, entity, tags)?;
         if details != EntityDetails::NONE {
@@ -208,8 +209,8 @@ impl CommandApplier<'_> {
         name: &str,
         version: u32,
     ) -> ApplyResult<CommandOutcome> {
-        let (mut policy, mut details) =
-            (self.load_policy(name)?, self.load_entity_details(IamEntityKind::Policy, name)?);
+        let mut policy = self.load_policy(name)?;
+        let mut details = self.load_entity_details(IamEntityKind::Policy, name)?;
         if details.default_version == version {
             return Ok(CommandOutcome::Done);
         }

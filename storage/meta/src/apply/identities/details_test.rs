@@ -148,7 +148,8 @@ fn the_encodings_of_entity_commands_are_frozen() {
 
 #[test]
 fn iam_rejects_a_command_if_the_entity_changed_since_authorization() {
-    let (entity, name) = (IamEntityKind::User, "ann".to_owned());
+    let entity = IamEntityKind::User;
+    let name = "ann".to_owned();
     let moved = RootCommand::Rename { entity, name: name.clone(), new_name: None, new_path: Some("/a/".into()) };
     let authorized =
         AuthorizedEntity { entity, name, path: "/".into(), tags: Some(Vec::new()), user: Some(test_user("ann").id) };

@@ -173,7 +173,8 @@ fn in_full_the_largest_possible_user_table_can_be_queried() {
     let mut root = IdentityRig::new();
     let small = |number: u32| {
         let name = format!("{number:x}");
-        let (access_key, secret_key) = (format!("ACCESSKEY{number:011}"), "s".repeat(99));
+        let access_key = format!("ACCESSKEY{number:011}");
+        let secret_key = "s".repeat(99);
         UserRecord { access_key, secret_key, ..test_user(&name) }
     };
     let keys = root.rig.store.view().keys;

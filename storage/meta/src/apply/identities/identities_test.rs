@@ -23,7 +23,9 @@ fn session_limit_change(seconds: u32) -> RoleChange {
 }
 
 fn role(name: &str) -> IamRole {
-    let (name, description, trust) = (name.to_owned(), "d".to_owned(), "t".to_owned());
+    let name = name.to_owned();
+    let description = "d".to_owned();
+    let trust = "t".to_owned();
     IamRole { id: UserId([7; 16]), name, description, trust, max_session_seconds: 5, ..IamRole::default() }
 }
 
@@ -406,7 +408,8 @@ fn additions_need_free_space_and_removals_do_not() {
     let growing: Vec<bool> = one_of_each_command().into_iter().map(grows).collect();
     let expected = [true, false, true, false, true, true, true, false, true, false, false, true, false, true];
     assert_eq!(growing, [&expected[..], &[true, false, false, false, false, true]].concat());
-    let (name, text) = ("n".to_owned(), None);
+    let name = "n".to_owned();
+    let text = None;
     assert!(!grows(RootCommand::SetMember { group: name.clone(), user: name.clone(), member: false }));
     assert!(!grows(RootCommand::Attach { holder: ann(), policy: name.clone(), attached: false, builtin: false }));
     assert!(!grows(RootCommand::SetInline { holder: ann(), name, text }));
@@ -417,7 +420,8 @@ fn additions_need_free_space_and_removals_do_not() {
 
 /// One command of each variant, in encoding order.
 fn one_of_each_command() -> Vec<RootCommand> {
-    let (name, text) = ("n".to_owned(), "t".to_owned());
+    let name = "n".to_owned();
+    let text = "t".to_owned();
     vec![
         RootCommand::PutPolicy { name: name.clone(), text: text.clone() },
         RootCommand::RemovePolicy { name: name.clone() },

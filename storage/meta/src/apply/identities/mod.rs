@@ -35,7 +35,9 @@ impl CommandApplier<'_> {
         }
         check_limit(old.is_some() || self.load_identity_totals()?.policies < MAX_POLICIES)?;
 
-        let (name, text, updated_ms) = (name.to_owned(), text.to_owned(), self.timestamp_ms);
+        let name = name.to_owned();
+        let text = text.to_owned();
+        let updated_ms = self.timestamp_ms;
         let created_ms = old.as_ref().map_or(updated_ms, |old| old.created_ms);
         self.put_identity_record(db_key, Some(&NamedPolicy { name, text, created_ms, updated_ms }))?;
         self.update_identity_totals(|totals| totals.policies += u64::from(old.is_none()))
@@ -219,7 +221,8 @@ impl CommandApplier<'_> {
     pub(super) fn reseal_secrets(&mut self, secret_keys: &[ResealedSecret]) -> ApplyResult<CommandOutcome> {
         let is_valid = |secret: &ResealedSecret| is_sealed(&secret.new) && secret.new.len() <= MAX_SECRET_KEY_LEN;
         require_valid(secret_keys.iter().all(is_valid))?;
-        let (users, max_growth) = (self.total_user_bytes()?, (secret_keys.len() * MAX_SECRET_KEY_LEN) as u64);
+        let users = self.total_user_bytes()?;
+        let max_growth = (secret_keys.len() * MAX_SECRET_KEY_LEN) as u64;
         check_limit(users + self.load_identity_totals()?.bytes + max_growth <= MAX_RESEALED_TABLE_LEN)?;
 
         self.update_identity_totals(|totals| totals.users = Some(users))?;
@@ -386,7 +389,8 @@ impl CommandApplier<'_> {
         }
         let len =
             |value: Option<Vec<u8>>| value.map_or(0, |value| (key.bytes.len() - KEY_PREFIX_LEN + value.len()) as u64);
-        let (old, new) = (len(old), len(new));
+        let old = len(old);
+        let new = len(new);
         let bytes = subtract_or_zero(self.load_identity_totals()?.bytes, old).saturating_add(new);
         check_limit(new <= old || bytes <= max_bytes)?;
 

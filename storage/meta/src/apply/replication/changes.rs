@@ -125,8 +125,9 @@ impl CommandApplier<'_> {
     pub(super) fn queue_metadata_change(&mut self, object: ObjectRef<'_>, version: VersionId) -> Result<(), MetaError> {
         let Some(mut replication) = self.load_replication_state(object.0)? else { return Ok(()) };
         let Some((db_key, record)) = self.load_version_or_marker_by_id(object, version)? else { return Ok(()) };
-        let (rules, key, is_current) =
-            (self.replication_rules(object.0)?, object.1, db_key == self.current_version_key(object));
+        let rules = self.replication_rules(object.0)?;
+        let key = object.1;
+        let is_current = db_key == self.current_version_key(object);
         let mut is_queued = false;
         for queue in &mut replication.queues {
             let is_enabled = rules.enabled_rules(&queue.destination).any(|rule| key.starts_with(&rule.prefix));

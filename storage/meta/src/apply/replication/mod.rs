@@ -33,7 +33,8 @@ use crate::versions;
 impl CommandApplier<'_> {
     /// Applies an envelope's command, and queues what it changed for replication.
     pub(super) fn apply_and_replicate(&mut self, envelope: &CommandEnvelope) -> ApplyResult<CommandOutcome> {
-        let (command, author) = (&envelope.command, envelope.author.as_deref());
+        let command = &envelope.command;
+        let author = envelope.author.as_deref();
         match command {
             // Only this module sets the status, and only `SetBucketSetting` creates the queues.
             Command::SetLabel { label: VersionLabel::Replication | VersionLabel::Lineage, .. } => {

@@ -69,7 +69,8 @@ impl ReplicationModel {
 
     fn step(&mut self) {
         self.source.0.now += self.random_below(50) as u64;
-        let (key, target) = (KEYS[self.random_below(KEYS.len())], TARGETS[self.random_below(TARGETS.len())]);
+        let key = KEYS[self.random_below(KEYS.len())];
+        let target = TARGETS[self.random_below(TARGETS.len())];
         match self.random_below(20) {
             0..=4 => {
                 let is_tagged = self.random_below(2) == 0;
@@ -275,7 +276,8 @@ impl ReplicationModel {
 fn every_covered_version_reaches_its_destinations_in_order() {
     for seed in 0..cairn_storage_testing::default_or_full(10, 40) {
         eprintln!("seed {seed}");
-        let (source, rules) = (TestSourceBucket::new(&[]), Vec::new());
+        let source = TestSourceBucket::new(&[]);
+        let rules = Vec::new();
         let mut world =
             ReplicationModel { source, random: seed, rules, versions: BTreeMap::new(), remotes: BTreeMap::new() };
         for _ in 0..250 {
@@ -294,7 +296,8 @@ fn every_covered_version_reaches_its_destinations_in_order() {
         check_invariants(&world.source.0.store);
 
         // A replica that applies the whole log in one batch reaches the same state.
-        let (replica, log) = (fresh_store(), &world.source.0.log);
+        let replica = fresh_store();
+        let log = &world.source.0.log;
         replica.apply(log, &(log.len() as u64).to_be_bytes()).unwrap();
         assert!(dump_records(&replica) == dump_records(&world.source.0.store));
     }

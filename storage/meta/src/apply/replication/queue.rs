@@ -41,7 +41,8 @@ impl CommandApplier<'_> {
         }
         let age = (self.timestamp_ms, queue.next_number);
         let size = if change == ReplicationChange::Version { record.size } else { 0 };
-        let (revision, storage_class) = (self.log_position, storage_class.cloned());
+        let revision = self.log_position;
+        let storage_class = storage_class.cloned();
         let entry = QueuedEntry { change, age, size, first_revision: revision, revision, failed: false, storage_class };
         self.overlay.put(db_key, &entry)?;
         self.overlay.put(self.keys.queue_age(queue.id, age), &PresenceFlag)?;

@@ -121,7 +121,8 @@ fn a_replica_is_refused_unless_versioning_is_enabled() {
     let mut source = TestSourceBucket::new(&[]);
     source.0.set_setting(BucketSetting::Versioning, Some(b"Suspended")).unwrap();
     let null = source.put("k");
-    let (owner, marker) = (UserId::default(), replica_provenance("s", 2));
+    let owner = UserId::default();
+    let marker = replica_provenance("s", 2);
     let mark = ReplicationCommand::Mark { bucket: BUCKET, key: "k".into(), owner, replica: marker };
     assert_eq!(receive_replica(&mut source, &replica_provenance("s", 1)), Err(Rejection::Invalid));
     assert_eq!(source.run(mark), Err(Rejection::Invalid));
@@ -159,7 +160,8 @@ fn copies_and_completed_uploads_are_queued_and_inherit_no_status() {
 fn a_restore_queues_its_versions_and_markers() {
     let mut source = TestSourceBucket::new(&[]);
     let old = source.put("a");
-    let (name, kind) = ("s".to_owned(), SnapshotKind::Manual);
+    let name = "s".to_owned();
+    let kind = SnapshotKind::Manual;
     let snapshot =
         HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: HistoryPoint::Now, kind, lifetime_ms: None };
     source.0.run(Command::History(Box::new(snapshot))).unwrap();
@@ -167,7 +169,8 @@ fn a_restore_queues_its_versions_and_markers() {
         .map(|(key, old)| CopyKey { key: key.into(), source: old, replaces: Some(source.put(key)) })
         .to_vec();
     source.configure(&[rule("t", "")]).unwrap();
-    let (at, owner) = (HistoryPoint::Snapshot("s".into()), UserId::default());
+    let at = HistoryPoint::Snapshot("s".into());
+    let owner = UserId::default();
     let restore = HistoryCommand::Copy { source: BUCKET, at, bucket: BUCKET, owner, keys };
     source.0.run(Command::History(Box::new(restore))).unwrap();
     let entries = source.queue_entries("t");

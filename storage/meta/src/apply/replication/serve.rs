@@ -53,7 +53,8 @@ impl CommandApplier<'_> {
 
     /// Records the result of one attempt. Returns `false` if its entry is gone, or must be sent again regardless.
     fn record_send_report(&mut self, queue: &mut DestinationQueue, report: &SendReport) -> Result<bool, MetaError> {
-        let (key, version) = (report.id.key.as_str(), report.id.version);
+        let key = report.id.key.as_str();
+        let version = report.id.version;
         let db_key = queue.entry_key(&self.keys, key, version);
         let entry: Option<QueuedEntry> = self.overlay.load(&db_key)?;
         let matches_report = |entry: &QueuedEntry| (entry.first_revision..=entry.revision).contains(&report.revision);

@@ -95,7 +95,8 @@ impl TestSourceBucket {
         origin: EventOrigin,
     ) -> Result<DeleteOutcome, Rejection> {
         let target = DeleteTarget { key: key.into(), condition: WriteCondition::Always, modified_ms: None, size: None };
-        let (owner, targets) = (UserId::default(), vec![(target, selector)]);
+        let owner = UserId::default();
+        let targets = vec![(target, selector)];
         let mut envelope = self.0.envelope(Command::DeleteVersions { bucket: BUCKET, owner, targets, bypass: false });
         let author = EventAuthor { way: origin, user: String::new(), address: String::new(), request: String::new() };
         envelope.author = Some(Box::new(author));
@@ -114,7 +115,8 @@ impl TestSourceBucket {
     }
 
     pub fn record(&self, key: &str, version: VersionId) -> Option<VersionRecord> {
-        let (key, selector) = (key.to_owned(), VersionSelector::Id(version));
+        let key = key.to_owned();
+        let selector = VersionSelector::Id(version);
         match self.0.query(Query::Object {
             bucket: BUCKET,
             key,

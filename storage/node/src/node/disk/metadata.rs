@@ -45,7 +45,9 @@ impl MetadataScanner {
         if let Some((scan, _)) = last.as_ref().filter(|(_, finished)| !start || !finished.is_cancelled()) {
             return scan.clone();
         }
-        let (db, stop, finished) = (self.db.clone(), self.stop.clone(), CancellationToken::new());
+        let db = self.db.clone();
+        let stop = self.stop.clone();
+        let finished = CancellationToken::new();
         let guard = finished.clone().drop_guard();
         let task = runtime::spawn_blocking(move || {
             let _guard = guard;

@@ -123,7 +123,9 @@ impl DiskResources {
 /// directory instead, because the older one may reveal more about the cause. Blocks the thread.
 pub fn quarantine_metadata(disk: &Path) -> std::io::Result<()> {
     let disk = MetadataDir::locate(disk)?.path();
-    let (lost, quarantine, leftover) = (disk.join(META_DIR), disk.join(LOST_META_DIR), disk.join("meta.old"));
+    let lost = disk.join(META_DIR);
+    let quarantine = disk.join(LOST_META_DIR);
+    let leftover = disk.join("meta.old");
     match std::fs::remove_dir_all(&leftover) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -220,7 +222,8 @@ impl LocalDisk {
             false => classify_database_error(separate_path.as_deref(), error),
         })?;
         let device_id = resources.register_file_system(&directory.path).map_err(to_disk_failure)?;
-        let (metadata_path, index) = (metadata.path(), metadata.index_path());
+        let metadata_path = metadata.path();
+        let index = metadata.index_path();
         let volume = MetadataVolume::open(metadata, identity.disk, metadata_reserve);
         let volume = volume.map_err(|error| {
             error.downcast().unwrap_or_else(|error| classify_database_error(separate_path.as_deref(), error))
@@ -338,7 +341,8 @@ impl LocalDisk {
         }
         tracing::error!(disk = %self.id(), path = %self.path().display(), why, "taking a stale disk out of service");
         self.db.mark_failed(why);
-        let (path, file) = (self.path().to_owned(), self.identity_file.clone());
+        let path = self.path().to_owned();
+        let file = self.identity_file.clone();
         runtime::spawn_blocking(move || {
             if let Err(error) = file.update(|identity| identity.superseded = Some(why.to_owned())) {
                 tracing::warn!(path = %path.display(), %error, "failed to mark a disk as a stale copy");

@@ -47,7 +47,9 @@ impl RangeService for LocalDisk {
     ) -> BoxFuture<'_, Result<Vec<PieceStat>, DiskError>> {
         async move {
             self.require_serving()?;
-            let (store, ranges, limit) = (self.store.clone(), self.range_progress.clone(), limit as usize);
+            let store = self.store.clone();
+            let ranges = self.range_progress.clone();
+            let limit = limit as usize;
             let list = move || {
                 let mut listed = Vec::new();
                 for span in spans {
@@ -92,7 +94,8 @@ impl RangeService for LocalDisk {
                 return Err(DiskError::Refused(format!("one fetch is limited to {MAX_FETCH_BYTES} bytes")));
             }
             let store = self.require_serving()?;
-            let (count, deadline) = (pieces.len(), tokio::time::sleep(READ_TIMEOUT));
+            let count = pieces.len();
+            let deadline = tokio::time::sleep(READ_TIMEOUT);
             let reads = futures::stream::iter(pieces).map(|(id, len)| async move {
                 let mut parts = store.get(id, 0..len).await.ok()?;
                 if parts.len() == 1 { parts.pop() } else { Some(parts.concat().into()) }
@@ -107,7 +110,8 @@ impl RangeService for LocalDisk {
     fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         async move {
             let map = self.map.read().clone();
-            let (count, deadline) = (pieces.len(), tokio::time::sleep(READ_TIMEOUT));
+            let count = pieces.len();
+            let deadline = tokio::time::sleep(READ_TIMEOUT);
             let is_current = |id: &ChunkId, epoch| map.layout.uses_ranges() && map.layout.assignment_epoch(id) == epoch;
             // Wait for `release` calls that started under an earlier cluster map.
             drop(self.release_lock.write().await);

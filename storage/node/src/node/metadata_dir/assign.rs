@@ -61,7 +61,8 @@ pub fn assign_to_new_disks(present: &[LockedDirectory], roots: &[PathBuf]) -> Re
         return Ok(());
     }
     for new in present.iter().filter(|directory| is_new_data_dir(&directory.path)) {
-        let (roots, mut used) = (resolve_roots(roots)?, Vec::new());
+        let roots = resolve_roots(roots)?;
+        let mut used = Vec::new();
         for directory in present {
             // While one is missing, a root may be the bare mount point of its volume.
             let metadata = MetadataDir::locate(&directory.path).map_err(|error| StartError::Directory {

@@ -50,8 +50,8 @@ impl MetadataLink {
 
     /// Returns `None` if the disk has no separate metadata directory.
     pub fn read(data_dir: &Path) -> io::Result<Option<Self>> {
-        let (primary, backup) =
-            (Self::read_file(&data_dir.join(META_DIR).join(LINK_FILE)), data_dir.join(BACKUP_LINK_FILE));
+        let primary = Self::read_file(&data_dir.join(META_DIR).join(LINK_FILE));
+        let backup = data_dir.join(BACKUP_LINK_FILE);
         if matches!(primary, Ok(Some(_))) {
             return primary;
         }
@@ -110,7 +110,8 @@ impl MetadataLink {
             previous.display(),
             resolve_path(data_dir).display()
         );
-        let (primary, backup) = (data_dir.join(META_DIR).join(LINK_FILE), data_dir.join(BACKUP_LINK_FILE));
+        let primary = data_dir.join(META_DIR).join(LINK_FILE);
+        let backup = data_dir.join(BACKUP_LINK_FILE);
         let is_repair = backup.exists() && !matches!(Self::read_file(&primary), Ok(Some(_)));
         durable::create_dir(&data_dir.join(META_DIR))?;
         durable::write_atomic(&primary, text.as_bytes(), durable::PRIVATE_MODE)?;

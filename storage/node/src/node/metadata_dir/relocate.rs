@@ -60,7 +60,8 @@ impl MetadataMove {
         directory::find_cluster_id(directories)?;
         let moves = directories.iter().map(|data_dir| Self::plan_disk(data_dir, &root, is_lost));
         let moves = moves.collect::<Result<Vec<_>, _>>()?;
-        let (mut needed, mut free) = (0, ballast::free_bytes(&root).map_err(io_error)?);
+        let mut needed = 0;
+        let mut free = ballast::free_bytes(&root).map_err(io_error)?;
         for planned in &moves {
             match planned.kind {
                 MetadataMoveKind::Copy { bytes } => needed += bytes + SPACE_TO_OPEN_BYTES,
@@ -207,7 +208,8 @@ impl MetadataMove {
 
     /// Creates and fills a metadata directory, and links the disk to it.
     fn create_and_link(&self) -> io::Result<MetadataDir> {
-        let (data_dir, path) = (self.directory(), link::create_metadata_dir(&self.root, self.identity.disk)?);
+        let data_dir = self.directory();
+        let path = link::create_metadata_dir(&self.root, self.identity.disk)?;
         let mut link = MetadataLink::new(data_dir, relative_to_data_dir(data_dir, &path));
         if matches!(self.kind, MetadataMoveKind::Copy { .. }) {
             remove_original(&mut self.source.clone())?;
@@ -224,7 +226,8 @@ impl MetadataMove {
 
     /// Returns the copies that interrupted moves of this disk have left at the destination.
     fn unfinished_copies(&self) -> io::Result<Vec<PathBuf>> {
-        let (prefix, current) = (format!("{}.", self.identity.disk), self.source.path());
+        let prefix = format!("{}.", self.identity.disk);
+        let current = self.source.path();
         let mut copies = Vec::new();
         for entry in fs::read_dir(&self.root)? {
             let path = entry?.path();
@@ -334,7 +337,8 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     let len = fs::copy(from, to)?;
     durable::sync_all(&File::open(to)?)?;
-    let (mut original, copy) = (File::open(from)?, DirectReader::open(to)?);
+    let mut original = File::open(from)?;
+    let copy = DirectReader::open(to)?;
     for offset in (0..len).step_by(COMPARE_LEN) {
         let mut expected = vec![0; (len - offset).min(COMPARE_LEN as u64) as usize];
         let mut actual = expected.clone();

@@ -64,7 +64,8 @@ fn a_move_that_stops_after_any_step_leaves_complete_metadata_and_a_repeat_cleans
 fn a_stale_copy_is_refused_and_a_new_mount_point_is_adopted() {
     let (_parent, [disk, a, b]) = disk_at_level(ClusterLevel::V5);
     let path = plan_move(&disk, &a).unwrap().run().unwrap();
-    let (image, remounted) = (b.join("image"), b.join(link::dir_name(&path)));
+    let image = b.join("image");
+    let remounted = b.join(link::dir_name(&path));
     copy_tree(&path, &image).unwrap();
     MetadataDir::locate(&disk).unwrap().increment_open_count().unwrap();
     durable::rename(&path, &remounted).unwrap();
@@ -78,7 +79,8 @@ fn a_stale_copy_is_refused_and_a_new_mount_point_is_adopted() {
 fn a_snapshot_of_a_directory_in_use_becomes_stale() {
     let (_parent, [disk, a, b]) = disk_at_level(ClusterLevel::V5);
     let planned = plan_move(&disk, &a).unwrap();
-    let (id, path) = (planned.identity.disk, planned.run().unwrap());
+    let id = planned.identity.disk;
+    let path = planned.run().unwrap();
     let volume = MetadataVolume::open(MetadataDir::locate(&disk).unwrap(), id, 1 << 20).unwrap().unwrap();
     copy_tree(&path, &b).unwrap();
     for intervals in 1..=3 {
@@ -122,7 +124,8 @@ fn a_local_database_that_is_restored_beside_the_backup_link_is_not_ignored() {
 fn a_disk_that_has_lost_both_links_stays_closed_until_it_is_linked_again() {
     let (_parent, [disk, a, b]) = disk_at_level(ClusterLevel::V5);
     let planned = plan_move(&disk, &a).unwrap();
-    let (id, path) = (planned.identity.disk, planned.run().unwrap());
+    let id = planned.identity.disk;
+    let path = planned.run().unwrap();
     fs::remove_dir_all(disk.join(META_DIR)).unwrap();
     fs::write(disk.join(link::BACKUP_LINK_FILE), "junk").unwrap();
     assert!(MetadataDir::locate(&disk).unwrap_err().to_string().contains("both damaged"));

@@ -62,8 +62,8 @@ impl MetadataVolume {
         directory.increment_open_count()?;
         let path = directory.path();
         let sharing_disks = directory.count_sharing_disks()?;
-        let (file_system, capacity) =
-            (runtime::device_number(&path)?, directory::file_system_capacity(&path).unwrap_or(0));
+        let file_system = runtime::device_number(&path)?;
+        let capacity = directory::file_system_capacity(&path).unwrap_or(0);
         gauge!("cairn_metadata_directory_capacity_bytes", "disk" => disk.to_string()).set(capacity as f64);
         let volume = Self {
             current: Mutex::new((directory, Instant::now())),

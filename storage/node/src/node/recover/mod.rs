@@ -143,9 +143,11 @@ impl PlannedRecovery {
         let options = NodeOptions { directories, ..NodeOptions::default() };
         let resources = DiskResources::new(&options);
         let open = move || {
-            let (mut disks, mut damaged) = (Vec::new(), Vec::new());
+            let mut disks = Vec::new();
+            let mut damaged = Vec::new();
             for directory in present {
-                let (id, path) = (directory.identity.disk, directory.path.clone());
+                let id = directory.identity.disk;
+                let path = directory.path.clone();
                 match LocalDisk::open(directory, &options, &resources) {
                     Ok(disk) => disks.push(disk),
                     Err(DiskFailure { kind: DiskFailureKind::MetadataLost, why }) => damaged.push((id, why)),
@@ -403,7 +405,8 @@ impl PlannedRecovery {
                 .await?
                 .map_err(|error| StartError::from_io(disk.path(), &error))?;
             for record in records.into_iter().filter(|record| !record.retired) {
-                let (group, replica) = (record.group, record.replica);
+                let group = record.group;
+                let replica = record.replica;
                 match read_replica_view(disk.db.clone(), &store::open_group_store, group, replica).await {
                     Ok(view) => {
                         by_group.entry(group).or_default().push(OfflineReplica { replica, disk: disk.clone(), view });
@@ -453,7 +456,8 @@ impl PlannedRecovery {
                 .map_err(|error| recovery_error(error.to_string()))?;
         }
         for disk in &self.disks {
-            let (path, mut identity) = (disk.path().to_owned(), disk.identity().clone());
+            let path = disk.path().to_owned();
+            let mut identity = disk.identity().clone();
             identity.siblings.retain(|sibling| !left_out.contains(&sibling.disk));
             identity.founders.retain(|founder| !left_out.contains(&founder.disk));
             run_blocking(move || identity.write(&path).map_err(|error| StartError::from_io(path, &error))).await??;
@@ -470,7 +474,8 @@ async fn node_with_newer_log(
     alive: Vec<(ReplicaId, DiskId)>,
     local: (u64, u64),
 ) -> Result<Option<NodeEntry>, StartError> {
-    let (mut newest, mut newest_node) = (local, None);
+    let mut newest = local;
+    let mut newest_node = None;
     for (replica, disk) in alive {
         let node = peers.map.disk(disk).and_then(|disk| peers.map.node(disk.node));
         let Some(position) = peers.fetch_log_position(group, (replica, disk)).await else {

@@ -81,7 +81,8 @@ impl ProbedPeers {
             let addresses = map.disks.iter().filter_map(|disk| Some((disk.id, map.node(disk.node)?.address.clone())));
             rpc.set_disk_locations(addresses.collect(), &[]);
         }
-        let (http, caller) = (&http, rpc.as_deref());
+        let http = &http;
+        let caller = rpc.as_deref();
         let calls = map.nodes.iter().filter(|node| node.id != own_node).map(|node| async move {
             if let Some(network) = simulated::installed_network() {
                 tokio::time::timeout(RESPONSE_TIMEOUT, network.connect(node.address.parse().ok()?)).await.ok()?.ok()?;

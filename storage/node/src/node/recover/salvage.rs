@@ -66,7 +66,8 @@ impl PlannedSalvage {
         .await??;
         let mut salvaged = Vec::new();
         for (disk, directory, damage, copy) in copies {
-            let (corrected, lost_records) = (copy.corrected.clone(), copy.lost_records);
+            let corrected = copy.corrected.clone();
+            let lost_records = copy.lost_records;
             let last_write_ms =
                 if lost_records > 0 { last_write_time(&resources, disk, copy.path()).await? } else { None };
             salvaged.push((SalvageReport { directory, damage, corrected, lost_records, last_write_ms }, copy));
@@ -99,14 +100,17 @@ fn salvage_all(
     resources: &DiskResources,
     is_whole_cluster: bool,
 ) -> Vec<(DiskId, PathBuf, String, SalvagedDatabase)> {
-    let (mut complete, mut partial, mut any_opens) = (Vec::new(), Vec::new(), false);
+    let mut complete = Vec::new();
+    let mut partial = Vec::new();
+    let mut any_opens = false;
     for directory in present {
         let Ok(metadata) = MetadataDir::locate(&directory.path) else {
             // Its volume may return with intact replicas.
             any_opens = true;
             continue;
         };
-        let (disk, path) = (directory.identity.disk, metadata.database_path());
+        let disk = directory.identity.disk;
+        let path = metadata.database_path();
         if !path.join("db").exists() {
             continue;
         }
@@ -136,7 +140,8 @@ async fn last_write_time(
     disk: DiskId,
     path: &Path,
 ) -> Result<Option<UnixMillis>, StartError> {
-    let (resources, path) = (resources.clone(), path.to_owned());
+    let resources = resources.clone();
+    let path = path.to_owned();
     let Ok(db) = run_blocking(move || resources.open_db(disk, &path)).await? else { return Ok(None) };
     let mut latest = None;
     for record in db.list_replica_records().unwrap_or_default().into_iter().filter(|record| !record.retired) {

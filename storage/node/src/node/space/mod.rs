@@ -53,12 +53,14 @@ pub async fn run_space_monitor(state: Arc<NodeState>) {
                 .collect();
         }
         let mut levels = remote_levels.clone();
-        let (mut any_starved, mut is_far_from_full) = (false, true);
+        let mut any_starved = false;
+        let mut is_far_from_full = true;
         let shortages = state.replicas.space_shortages();
         for disk in state.local_disks() {
             disk.store.set_reserve(disk.reserve_bytes());
             let space_level = SpaceLevel::classify(disk.writable_bytes(), disk.reserve_bytes());
-            let (free, reserve) = (disk.free_for_metadata(), disk.metadata_reserve_bytes());
+            let free = disk.free_for_metadata();
+            let reserve = disk.metadata_reserve_bytes();
             disk.db.record_free_space(free);
             levels.insert(disk.id(), space_level);
             is_far_from_full &= disk.store.is_far_from_full() && free.saturating_sub(reserve) >= FAR_FROM_RESERVE_BYTES;
@@ -106,7 +108,8 @@ struct LastReclaimPass {
 
 impl DiskSpaceTasks {
     fn maintain(&mut self, disk: &LocalDisk, space_level: SpaceLevel, free: u64) {
-        let (volume, may_be_exhausted) = (disk.metadata_volume.clone(), disk.db.may_be_exhausted(free));
+        let volume = disk.metadata_volume.clone();
+        let may_be_exhausted = disk.db.may_be_exhausted(free);
         if (may_be_exhausted || volume.is_some()) && self.measure_task.as_ref().is_none_or(JoinHandle::is_finished) {
             let db = disk.db.clone();
             self.measure_task = Some(runtime::spawn_blocking(move || {
@@ -142,7 +145,8 @@ impl DiskSpaceTasks {
         } else if let Some(urgency) = self.begin_pass_if_due(space_level, db.database().latest_sequence_number()) {
             let metadata_bytes = disk.metadata_bytes.clone();
             self.reclaim_task = Some(runtime::spawn_blocking(move || {
-                let (started, result) = (Instant::now(), db.reclaim_space(urgency));
+                let started = Instant::now();
+                let result = db.reclaim_space(urgency);
                 metadata_bytes.store(db.stored_bytes(), Ordering::Relaxed);
                 Some((result, started.elapsed()))
             }));

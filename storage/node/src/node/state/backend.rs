@@ -115,7 +115,8 @@ impl RpcBackend for NodeContext {
     }
 
     fn is_caught_up(&self) -> BoxFuture<'_, bool> {
-        let (state, mut checks) = (&*self.state, Vec::new());
+        let state = &*self.state;
+        let mut checks = Vec::new();
         let map = state.map();
         for group in &map.groups {
             for (replica, disk) in &group.replicas {

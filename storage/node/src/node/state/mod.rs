@@ -203,7 +203,8 @@ impl NodeState {
     }
 
     fn local_disk_location(&self, disk: &LocalDisk) -> DiskLocation {
-        let (node, address) = (self.node_id, self.node_entry.address.clone());
+        let node = self.node_id;
+        let address = self.node_entry.address.clone();
         DiskLocation {
             disk: disk.id(),
             node,

@@ -58,7 +58,8 @@ pub struct PendingDiskRepairs {
 
 impl DiskRepairState {
     pub fn new() -> Self {
-        let (now, pending) = (Instant::now(), PendingDiskRepairs::default());
+        let now = Instant::now();
+        let pending = PendingDiskRepairs::default();
         Self {
             next_attempt: now,
             retry_delay: REPAIR_BACKOFF.first,
@@ -87,7 +88,8 @@ impl DiskRepairState {
             if Instant::now() < self.next_attempt && (known_holes.is_empty() || known_holes == self.holes) {
                 continue;
             }
-            let (scanned, stop) = (db.clone(), disk.stop.clone());
+            let scanned = db.clone();
+            let stop = disk.stop.clone();
             let holes = runtime::spawn_blocking(move || scanned.scan_for_damage(&stop)).await;
             self.holes = db.unreadable_ranges();
             let obstacle = match (holes.unwrap_or_else(|error| Err(error.into())), db.fatal_damage()) {

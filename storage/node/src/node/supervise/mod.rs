@@ -63,7 +63,8 @@ pub async fn supervise_disk(context: Arc<NodeContext>, path: PathBuf, disk: Opti
 }
 
 async fn monitor_disk(context: Arc<NodeContext>, path: PathBuf, mut disk: Option<Arc<LocalDisk>>) {
-    let (state, mut repair) = (&context.state, DiskRepairState::new());
+    let state = &context.state;
+    let mut repair = DiskRepairState::new();
     loop {
         let open = match disk.take() {
             Some(disk) => disk,
@@ -178,7 +179,9 @@ async fn wait_for_disk_failure(state: &NodeState, disk: &Arc<LocalDisk>) -> Clas
 }
 
 async fn take_down_disk(state: &NodeState, disk: Arc<LocalDisk>, failure: DiskFailure) {
-    let (id, path, why) = (disk.id(), disk.path(), &failure.why);
+    let id = disk.id();
+    let path = disk.path();
+    let why = &failure.why;
     tracing::error!(disk = %id, path = %path.display(), %why, "a disk is lost; continuing with the other disks");
     metrics::counter!("cairn_disk_failures_total").increment(1);
     if failure.kind.forbids_reopening() {
@@ -283,7 +286,8 @@ async fn try_reopen_disk(
     path: &Path,
     pending: PendingDiskRepairs,
 ) -> Result<Arc<LocalDisk>, ReopenError> {
-    let (node_state, path) = (state.clone(), path.to_owned());
+    let node_state = state.clone();
+    let path = path.to_owned();
     let open = move || {
         descriptors::check_free_for_disk().map_err(|error| {
             ReopenError::NotReady(DiskFailure::from_system_error(format!("it cannot be reopened: {error}")))

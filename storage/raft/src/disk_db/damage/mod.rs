@@ -136,7 +136,8 @@ impl DiskDb {
     /// Returns the names of S3 objects whose bodies the last scan could not read. Reads the affected Raft groups;
     /// blocks.
     pub fn damaged_objects(&self) -> Vec<String> {
-        let (holes, stores) = (self.unreadable_ranges(), self.damage.state.lock().stores.clone());
+        let holes = self.unreadable_ranges();
+        let stores = self.damage.state.lock().stores.clone();
         let mut objects = Vec::new();
         for store in stores.iter().filter_map(Weak::upgrade) {
             objects.extend(store.objects_in(&holes, MAX_NAMED_OBJECTS.saturating_sub(objects.len())));

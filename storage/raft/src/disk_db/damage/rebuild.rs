@@ -91,7 +91,8 @@ pub fn rebuild_damaged_families(
 /// Puts the old database back if its swap with a rebuilt one was cut off halfway, and removes the old one if the swap
 /// is complete.
 pub(crate) fn undo_interrupted_swap(path: &Path) -> io::Result<()> {
-    let (current, replaced) = (path.join("db"), path.join(REPLACED_DB_DIR));
+    let current = path.join("db");
+    let replaced = path.join(REPLACED_DB_DIR);
     match (replaced.try_exists()?, current.try_exists()?) {
         (true, false) => durable::rename(&replaced, &current),
         (true, true) => remove_directory(&replaced),
@@ -167,7 +168,8 @@ fn plan_log_salvage(old: &DiskDb, stores: &dyn StateMachineFactory) -> io::Resul
         let store = stores.open(old.database().clone(), record.group).map_err(io::Error::other)?;
         let marker = store.applied().map_err(io::Error::other)?;
         let applied = marker.map(|marker| codec::decode_marker(&marker)).transpose()?.and_then(|marker| marker.0);
-        let (purged, last) = (log_id(keys::PURGED)?, log_id(keys::LAST_LOG_ID)?);
+        let purged = log_id(keys::PURGED)?;
+        let last = log_id(keys::LAST_LOG_ID)?;
         let next_index = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index() + 1);
         let purged = std::cmp::max_by_key(purged, std::cmp::min_by_key(applied, last, next_index), next_index);
         for index in next_index(&purged)..next_index(&last) {

@@ -175,7 +175,8 @@ pub(crate) fn write_successor_key(key: &[u8], next: &mut Vec<u8>) {
 fn find_end_of_hole(from: &[u8], is_readable_from: impl Fn(&[u8]) -> io::Result<bool>) -> io::Result<Vec<u8>> {
     let width = from.len().min(2048) + EXTRA_KEY_LEN;
     let padded = |key: &[u8]| key.iter().copied().chain(std::iter::repeat(0)).take(width).collect::<Vec<u8>>();
-    let (mut bad, mut good) = (padded(from), padded(&END_KEY));
+    let mut bad = padded(from);
+    let mut good = padded(&END_KEY);
     let start = bad.clone();
     for length in (1..=width).rev().filter(|length| start[length - 1] < 0xff) {
         let mut step = padded(&start[..length]);

@@ -71,8 +71,8 @@ struct LeaderAndFollower {
 impl LeaderAndFollower {
     async fn form(level: ClusterLevel) -> Self {
         let (inner, held_appends, sent_entries, pipelined) = Default::default();
-        let (network, cluster) =
-            (Arc::new(DelayingNetwork { inner, level, held_appends, sent_entries, pipelined }), ClusterId::random());
+        let network = Arc::new(DelayingNetwork { inner, level, held_appends, sent_entries, pipelined });
+        let cluster = ClusterId::random();
         let settings =
             RaftSettings { heartbeat_ms: 1000, election_min_ms: 5000, election_max_ms: 6000, ..test_settings() };
         let process =
@@ -91,7 +91,8 @@ impl LeaderAndFollower {
     }
 
     fn start_writer(&mut self) {
-        let (replicas, number) = (self.processes[0].replicas.clone(), self.writers.len() as u64 + 1);
+        let replicas = self.processes[0].replicas.clone();
+        let number = self.writers.len() as u64 + 1;
         self.writers.push(tokio::spawn(async move { submit_operation(&replicas, number).await }));
     }
 

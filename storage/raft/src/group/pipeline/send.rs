@@ -113,7 +113,9 @@ impl AppendPipeline<'_> {
             let has_capacity = self.in_flight.is_empty()
                 || (self.in_flight_bytes() < self.window && self.in_flight.len() < MAX_APPENDS_IN_FLIGHT);
             let takes_input = has_capacity && !self.is_input_closed && self.unsent.is_none();
-            let (link, input, newest) = (self.link, &mut self.input, self.in_flight.back().map(|append| append.last));
+            let link = self.link;
+            let input = &mut self.input;
+            let newest = self.in_flight.back().map(|append| append.last);
             let request = async move {
                 if let Some(last) = newest {
                     link.wait_for_entry_after(last).await;
@@ -163,7 +165,8 @@ impl AppendPipeline<'_> {
         let timeout = if count == 0 && self.window == 0 && !is_pipelined { self.heartbeat_timeout } else { timeout };
         let backlog = self.in_flight_bytes() + bytes;
         self.in_flight.push_back(InFlightAppend { previous, last, bytes, backlog, is_pipelined, _memory: memory });
-        let (started, response) = (Instant::now(), self.link.append(request, is_pipelined, timeout));
+        let started = Instant::now();
+        let response = self.link.append(request, is_pipelined, timeout);
         self.responses.push_back(response.map(move |response| (response, started.elapsed())).boxed());
     }
 

@@ -70,14 +70,17 @@ fn success(round_trips: u32) -> (u32, AppendResult) {
 
 impl ScriptedFollower {
     fn new(script: fn(usize) -> (u32, AppendResult)) -> Self {
-        let (sizer, budget) = (Mutex::new(AppendSizer::new()), PipelinedAppendBudget(Arc::new(Semaphore::new(512))));
-        let (is_local, round_trip) = (false, Some(ROUND_TRIP));
+        let sizer = Mutex::new(AppendSizer::new());
+        let budget = PipelinedAppendBudget(Arc::new(Semaphore::new(512)));
+        let is_local = false;
+        let round_trip = Some(ROUND_TRIP);
         Self { is_local, round_trip, script, sizer, budget, sent_at: Mutex::default(), last_index: u64::MAX }
     }
 
     /// Returns each result's acknowledged index, or `None` for a failure, with the round trips until then.
     async fn run_pipeline(&self, requests: Vec<AppendRequest>) -> Vec<(Option<u64>, u128)> {
-        let (started, free) = (Instant::now(), self.budget.0.available_permits());
+        let started = Instant::now();
+        let free = self.budget.0.available_permits();
         let output = replicate(self, &self.sizer, &self.budget, ROUND_TRIP, stream::iter(requests).boxed());
         let index = |progress: AppendProgress| Some(progress.ok()?.ok()??.index());
         let round_trips = || started.elapsed().as_millis() / ROUND_TRIP.as_millis();

@@ -185,14 +185,16 @@ impl<'a> SnapshotSender<'a> {
 
     /// Sends the pending frames and then the unread ones, until the first failure. Returns the snapshot's digest.
     async fn send_frames(&mut self, reading: &mut FrameReadFuture) -> Result<[u8; 32], SnapshotSendError> {
-        let (mut calls, mut first_unsent) = (FuturesUnordered::new(), 0);
+        let mut calls = FuturesUnordered::new();
+        let mut first_unsent = 0;
         (self.window.limit, self.window.in_flight) = (0, 0);
         loop {
             self.check_hold()?;
             let may_send = calls.is_empty() || self.is_pipelined && self.window.in_flight < self.window.limit;
             if may_send && let Some((&offset, pending)) = self.pending.range(first_unsent..).next() {
-                let (bytes, round, started) =
-                    (spooled_len(&pending.frame), self.statistics.round_trips + 1, Instant::now());
+                let bytes = spooled_len(&pending.frame);
+                let round = self.statistics.round_trips + 1;
+                let started = Instant::now();
                 let call = self.peer.call(self.frame_message(offset, pending));
                 calls.push(call.map(move |reply| (reply, offset, bytes, round, started.elapsed())));
                 first_unsent = offset + bytes;

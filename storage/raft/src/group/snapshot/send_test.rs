@@ -53,7 +53,8 @@ impl SimulatedLink {
     }
 
     fn enqueue(&self) -> Instant {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let start = state.free_at.unwrap_or(now).max(now);
         state.longest_queue = state.longest_queue.max(start - now);
         *state.free_at.insert(start + self.time_per_frame)
@@ -84,7 +85,8 @@ impl SimulatedLink {
     }
 
     async fn send_snapshot(&self, is_pipelined: bool, budget: usize) -> Result<TransferStatistics, SnapshotSendError> {
-        let (dir, budget) = (tempfile::tempdir().unwrap(), Semaphore::new(budget));
+        let dir = tempfile::tempdir().unwrap();
+        let budget = Semaphore::new(budget);
         self.state.lock().spool = Some(SnapshotSpool::create(dir.path().join("spool"), 0).unwrap());
         let hold = Arc::new(LogHolds::default()).add_hold(ReplicaId(2), 7);
         let mut transfer = SnapshotSender::new(self, is_pipelined, &budget, hold);
@@ -142,7 +144,8 @@ async fn no_frame_arrives_twice_across_outages_during_the_transfer_and_the_insta
 #[tokio::test(start_paused = true)]
 async fn a_dead_receiver_is_abandoned() {
     for (dies_after, timeout) in [(Duration::ZERO, Duration::ZERO), (ROUND_TRIP * 4, SNAPSHOT_STALL_TIMEOUT)] {
-        let (started, outages) = (Instant::now(), vec![outage(dies_after, INSTALL_TIME)]);
+        let started = Instant::now();
+        let outages = vec![outage(dies_after, INSTALL_TIME)];
         assert!(SimulatedLink { outages, ..SimulatedLink::default() }.send_snapshot(true, 128).await.is_err());
         assert_eq!(started.elapsed().as_secs(), timeout.as_secs());
     }

@@ -88,7 +88,8 @@ impl DiskDb {
 
     /// Measures the file system's free space and updates [`DiskDb::is_exhausted`]. Blocks the thread.
     pub fn measure_space(&self) {
-        let (floor, directory) = (min_free_for_writes(self.reserve_bytes), self.path.parent().unwrap_or(&self.path));
+        let floor = min_free_for_writes(self.reserve_bytes);
+        let directory = self.path.parent().unwrap_or(&self.path);
         let Ok(mut free) = ballast::free_bytes(&self.path) else { return };
         if self.ballast_demand.is_requested.swap(false, Ordering::Relaxed) && free < floor {
             ballast::release_for_deletes(directory, self.reserve_bytes, floor + floor / 4 - free);
@@ -97,7 +98,8 @@ impl DiskDb {
         let is_enough = free + ballast::releasable_for_deletes(directory, self.reserve_bytes) >= floor;
         self.ballast_demand.is_enough.store(is_enough, Ordering::Relaxed);
         let is_exhausted = free < floor;
-        let (disk, path) = (self.disk(), self.path.display());
+        let disk = self.disk();
+        let path = self.path.display();
         match (self.writer().is_exhausted.swap(is_exhausted, Ordering::Relaxed), is_exhausted) {
             (false, true) => {
                 tracing::error!(%disk, %path, free, "a disk is full and refuses all writes; free space on its file system");

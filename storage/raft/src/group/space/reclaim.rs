@@ -182,7 +182,8 @@ impl ReclaimPass<'_> {
     /// Returns the bytes that the next step may write: half of the usable free space, and at most `limit`. Usable space
     /// is the reserve or the free space above it, whichever is larger, but never reaches below `min_free_for_writes`.
     fn step_limit_bytes(&self) -> u64 {
-        let (free, reserve) = (ballast::free_bytes(&self.db.path).unwrap_or(0), self.db.reserve_bytes);
+        let free = ballast::free_bytes(&self.db.path).unwrap_or(0);
+        let reserve = self.db.reserve_bytes;
         let usable = free.saturating_sub(min_free_for_writes(reserve)).min(reserve.max(free.saturating_sub(reserve)));
         self.max_step_bytes.min(usable / 2)
     }
@@ -231,7 +232,8 @@ impl ReclaimPass<'_> {
             self.db.int_property(family_name, &format!("rocksdb.num-{kind}-active-mem-table"))
                 + self.db.int_property(family_name, &format!("rocksdb.num-{kind}-imm-mem-tables"))
         };
-        let (mut entries, mut deletions) = (in_memory("entries"), in_memory("deletes"));
+        let mut entries = in_memory("entries");
+        let mut deletions = in_memory("deletes");
         for table in self.table_files(family_name) {
             entries += table.num_entries;
             deletions += table.num_deletions;

@@ -7,7 +7,8 @@ use crate::ReplicaOrigin;
 use crate::testing::*;
 
 fn growing_command(number: u64) -> CommandEnvelope {
-    let (name, region) = ("bucket".to_owned(), String::new());
+    let name = "bucket".to_owned();
+    let region = String::new();
     let command = RootCommand::ReserveBucket { name, owner: UserId([1; 16]), region, group: GROUP };
     CommandEnvelope { command: Command::Root(command), ..envelope(number, 0) }
 }

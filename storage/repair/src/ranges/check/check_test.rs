@@ -32,7 +32,8 @@ impl CheckFixture {
     fn open(fake: Arc<FakeRepairNode>, directory: StoreDirectory) -> Self {
         let options = ChunkStoreOptions { reserve_bytes: 0, segment_len: 16 << 20, ..ChunkStoreOptions::default() };
         let store = ChunkStore::open(directory.path(), options).unwrap();
-        let (node, id) = (fake.clone(), disk_id(1));
+        let node = fake.clone();
+        let id = disk_id(1);
         Self {
             fake,
             disk: RangeDisk { node, id, store, scan_progress: Arc::default(), progress: Arc::default() },
@@ -105,7 +106,8 @@ async fn wait_until(condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn new_pieces_are_collected_or_checked_for_placement_without_a_scan() {
-    let (fixture, scheme) = (CheckFixture::new(), ErasureScheme::new(2, 1).unwrap());
+    let fixture = CheckFixture::new();
+    let scheme = ErasureScheme::new(2, 1).unwrap();
     let shard = |number, index| chunk_id(2, number).piece_id(StorageForm::Shards(scheme), index).unwrap();
     fixture
         .fake
@@ -147,10 +149,8 @@ async fn new_pieces_are_collected_or_checked_for_placement_without_a_scan() {
 #[tokio::test]
 async fn a_hinted_piece_stays_listed_until_its_deleted_object_is_collected() {
     let fixture = CheckFixture::new();
-    let (shared, deleted) = (
-        fixture.store_referenced(chunk_id(1, 1), &[2, 3]).await,
-        fixture.store_referenced(chunk_id(1, 2), &[2, 3]).await,
-    );
+    let shared = fixture.store_referenced(chunk_id(1, 1), &[2, 3]).await;
+    let deleted = fixture.store_referenced(chunk_id(1, 2), &[2, 3]).await;
     fixture
         .run_with_check_task(async {
             wait_until(|| fixture.is_settled() && fixture.worklist_ids(Worklist::New).is_empty()).await;
@@ -206,8 +206,8 @@ async fn a_restart_causes_no_scan_but_pressure_a_request_and_a_new_layout_do() {
 #[tokio::test]
 async fn an_unresponsive_group_delays_the_end_of_a_scan_but_not_the_other_groups() {
     let fixture = CheckFixture::new();
-    let (unresponsive, other) =
-        (fixture.store_unreferenced(chunk_id(1, 1), &[]).await, fixture.store_unreferenced(chunk_id(2, 1), &[]).await);
+    let unresponsive = fixture.store_unreferenced(chunk_id(1, 1), &[]).await;
+    let other = fixture.store_unreferenced(chunk_id(2, 1), &[]).await;
     fixture.fake.cluster.unresponsive_groups.lock().insert(GroupId(1));
     fixture
         .run_with_check_task(async {
@@ -226,7 +226,8 @@ async fn a_write_under_the_previous_map_is_checked_on_the_new_slot_once_that_is_
     fixture.run_with_check_task(async {
         wait_until(|| fixture.is_settled()).await;
         fixture.fake.change_map(|map| map.layout.copies = Some(one_row_table(2, &[1, 2, 4], &[4])));
-        let (stale, marker) = (fixture.store_referenced(chunk_id(1, 1), &[2, 3]).await, chunk_id(1, 2));
+        let stale = fixture.store_referenced(chunk_id(1, 1), &[2, 3]).await;
+        let marker = chunk_id(1, 2);
         // Garbage collection goes on meanwhile.
         fixture.disk.store.update_worklists(Vec::new(), vec![(Worklist::Garbage, fixture.store_unreferenced(marker, &[]).await)]).await.unwrap();
         wait_until(|| !fixture.has_piece(marker)).await;
@@ -276,12 +277,10 @@ async fn a_segment_truncated_while_stopped_is_queued_and_reported_until_it_is_re
 
 #[tokio::test(start_paused = true)]
 async fn hints_go_out_before_and_after_a_collection_and_wait_for_a_disk_that_is_down() {
-    let (fake, hints, scheme, id) = (
-        FakeRepairNode::with_one_row(),
-        GarbageHintSender::default(),
-        ErasureScheme::new(2, 1).unwrap(),
-        chunk_id(1, 1),
-    );
+    let fake = FakeRepairNode::with_one_row();
+    let hints = GarbageHintSender::default();
+    let scheme = ErasureScheme::new(2, 1).unwrap();
+    let id = chunk_id(1, 1);
     let shard = |index| id.piece_id(StorageForm::Shards(scheme), index).unwrap();
     fake.change_map(|map| map.layout.retiring.push(ShardTable { scheme, table: one_row_table(1, &[3, 4, 5], &[]) }));
     fake.cluster.referenced.lock().extend([id.hash, chunk_id(1, 2).hash]);
@@ -305,8 +304,9 @@ async fn hints_go_out_before_and_after_a_collection_and_wait_for_a_disk_that_is_
 
 #[tokio::test]
 async fn scrub_reports_parity_that_passes_its_own_hash_but_does_not_decode() {
-    let (fake, scheme, data) =
-        (FakeRepairNode::with_one_row(), ErasureScheme::new(2, 1).unwrap(), Bytes::from(vec![3; 9_000]));
+    let fake = FakeRepairNode::with_one_row();
+    let scheme = ErasureScheme::new(2, 1).unwrap();
+    let data = Bytes::from(vec![3; 9_000]);
     let id = ChunkId::from_content(GroupId(1), &data);
     fake.change_map(|map| map.layout.shards = Some(ShardTable { scheme, table: one_row_table(1, &[1, 2, 3], &[]) }));
     let is_mismatch = || has_stripe_mismatch(&*fake, disk_id(3), id, scheme);
@@ -339,7 +339,8 @@ async fn a_long_scan_outlasts_any_number_of_short_outages() {
     fixture.disk.scan_progress.request_scan();
     fixture
         .run_with_check_task(async {
-            let (mut seen, mut outages) = (0, 0);
+            let mut seen = 0;
+            let mut outages = 0;
             while matches!(
                 fixture.disk.scan_progress.status(0).requested,
                 ScanRequestState::Waiting | ScanRequestState::Running

@@ -25,7 +25,8 @@ pub enum PlacementClass {
 
 /// Determines the place of the piece `id` of `len` bytes on `disk`.
 pub fn classify_placement(map: &ClusterMap, disk: DiskId, id: ChunkId, len: u32) -> PlacementClass {
-    let (layout, form) = (&map.layout, id.form());
+    let layout = &map.layout;
+    let form = id.form();
     let row = layout.table(form).map(|table| table.row_of(&id));
     if row.is_some() && matches!(form, StorageForm::Shards(scheme) if layout.scheme() != Some(scheme)) {
         return PlacementClass::Exempt;
@@ -36,7 +37,8 @@ pub fn classify_placement(map: &ClusterMap, disk: DiskId, id: ChunkId, len: u32)
         return PlacementClass::Exempt;
     }
     let is_usable = |slot: &Slot| map.disk(slot.disk).is_some_and(DiskEntry::accepts_chunks);
-    let (mut others, mut is_filling) = (Vec::new(), false);
+    let mut others = Vec::new();
+    let mut is_filling = false;
     for position in (own_slot + 1..row.slots.len()).chain(0..own_slot) {
         match &row.slots[position] {
             slot if !is_usable(slot) => {}
@@ -57,7 +59,8 @@ mod tests {
 
     #[test]
     fn a_piece_is_compared_with_the_following_usable_and_filled_slots() {
-        let (scheme, chunk) = (ErasureScheme::new(3, 2).unwrap(), ChunkId::from_content(GroupId(1), b"x"));
+        let scheme = ErasureScheme::new(3, 2).unwrap();
+        let chunk = ChunkId::from_content(GroupId(1), b"x");
         let shard = |index| chunk.piece_id(StorageForm::Shards(scheme), index).unwrap();
         let mut map = ClusterMap::clone(&FakeRepairNode::with_one_row().client().map());
         map.layout.shards = Some(ShardTable { scheme, table: one_row_table(1, &[1, 2, 3, 4, 5], &[5]) });

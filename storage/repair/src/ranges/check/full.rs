@@ -84,12 +84,14 @@ impl SavedScanState {
 
 /// Runs each full scan when it is due.
 pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedScanState) {
-    let (disk, lost_tracker) = (checker.disk, checker.disk.store.lost_segments());
+    let disk = checker.disk;
+    let lost_tracker = checker.disk.store.lost_segments();
     loop {
         let pressure_began = update_pressure(checker, &mut saved_state).await;
         let (map, change) = checker.map_and_change();
-        let (layout, losses_at_start, has_loss) =
-            (map.layout.epoch, lost_tracker.loss_count(), lost_tracker.needs_scan());
+        let layout = map.layout.epoch;
+        let losses_at_start = lost_tracker.loss_count();
+        let has_loss = lost_tracker.needs_scan();
         *disk.progress.check.scanned_epoch.lock() = saved_state.layout.filter(|_| !has_loss);
         let is_urgent = pressure_began || has_loss || disk.scan_progress.is_scan_requested();
         let Some(running) =
@@ -108,7 +110,8 @@ pub async fn run_full_scans(checker: &PieceChecker<'_>, mut saved_state: SavedSc
             running
         };
         disk.scan_progress.add_progress(running.checked, 0);
-        let (started, is_from_start) = (Instant::now(), running.after.is_none());
+        let started = Instant::now();
+        let is_from_start = running.after.is_none();
         if is_from_start {
             saved_state.started_ms = now_ms();
             metrics::counter!("cairn_full_scans_total").increment(1);
@@ -206,7 +209,8 @@ impl FullScan<'_, '_> {
     /// Scans the remaining pieces. An unresponsive group is resumed at the end, so that it does not block the others.
     async fn scan_all(&mut self) -> ScanOutcome {
         let mut runs = vec![(None, self.running.after.as_ref().and_then(|text| text.parse().ok()))];
-        let (mut retries, mut furthest) = (0, None);
+        let mut retries = 0;
+        let mut furthest = None;
         loop {
             for (only_group, after) in runs {
                 let outcome = self.scan_from(only_group, after).await;
@@ -271,7 +275,9 @@ impl FullScan<'_, '_> {
         only_group: Option<GroupId>,
         after: &mut Option<ChunkId>,
     ) -> Result<bool, DiskError> {
-        let (checker, disk, from) = (self.checker, self.checker.disk, *after);
+        let checker = self.checker;
+        let disk = self.checker.disk;
+        let from = *after;
         let _step_guard = checker.step_lock.lock().await;
         let pieces = checker.with_store_blocking(move |store| store.list_with_damage(from, PIECES_PER_STEP)).await?;
         metrics::counter!("cairn_index_entries_read_total").increment(pieces.len() as u64);
@@ -325,7 +331,8 @@ impl FullScan<'_, '_> {
 
     /// Sleeps for `delay` and returns `true`, or returns `false` early if another scan must replace this one.
     async fn sleep_unless_interrupted(&self, delay: Duration) -> bool {
-        let (disk, deadline) = (self.checker.disk, Instant::now() + delay);
+        let disk = self.checker.disk;
+        let deadline = Instant::now() + delay;
         while Instant::now() < deadline {
             tokio::time::sleep_until(deadline.min(Instant::now() + timer::until_next_tick(POLL_INTERVAL))).await;
             let pressure_began = !self.saved_state.pressure && disk.node.pressure().lock().active;
@@ -347,7 +354,8 @@ mod tests {
 
     #[test]
     fn a_scan_runs_only_with_a_reason_and_resumes_only_under_its_own_layout() {
-        let (period, layout) = (Duration::from_millis(100), Epoch(4));
+        let period = Duration::from_millis(100);
+        let layout = Epoch(4);
         let new_scan = |layout, is_paced| Some(UnfinishedScan { layout, is_paced, ..UnfinishedScan::default() });
         assert_eq!(SavedScanState::default().next_due_scan(layout, false, 0, period), new_scan(layout, false));
         let mut saved_state = SavedScanState { layout: Some(layout), started_ms: 500, ..SavedScanState::default() };

@@ -45,7 +45,8 @@ pub async fn run_new_piece_checks(checker: &PieceChecker<'_>) {
     let misplaced = metrics::gauge!("cairn_chunks_misplaced", "disk" => disk.id.to_string());
     loop {
         misplaced.set(disk.progress.misplaced_count() as f64);
-        let (started, additions) = (Instant::now(), disk.store.worklist_addition_count(Worklist::New));
+        let started = Instant::now();
+        let additions = disk.store.worklist_addition_count(Worklist::New);
         let (_, change) = checker.map_and_change();
         let pass = if empty_at == Some(additions) {
             Ok(WorklistPassResult::default())
@@ -78,11 +79,16 @@ pub async fn run_new_piece_checks(checker: &PieceChecker<'_>) {
 
 /// Marks and sweeps the pieces that may be garbage, and queues the damaged ones for repair.
 pub async fn run_garbage_checks(checker: &PieceChecker<'_>) {
-    let (disk, lost_tracker) = (checker.disk, checker.disk.store.lost_segments());
-    let (mut empty_at, mut seen_losses, mut recheck_delay) = (None, 0, None);
+    let disk = checker.disk;
+    let lost_tracker = checker.disk.store.lost_segments();
+    let mut empty_at = None;
+    let mut seen_losses = 0;
+    let mut recheck_delay = None;
     loop {
-        let (started, finished_ms) = (Instant::now(), disk.scan_progress.finished_ms());
-        let (losses, is_loss_listed) = (lost_tracker.loss_count(), !lost_tracker.needs_scan());
+        let started = Instant::now();
+        let finished_ms = disk.scan_progress.finished_ms();
+        let losses = lost_tracker.loss_count();
+        let is_loss_listed = !lost_tracker.needs_scan();
         let (_, corrupt) = disk.store.corrupt_copies(MAX_CORRUPT_PER_PASS);
         let result = async {
             if !corrupt.is_empty() {
@@ -156,7 +162,9 @@ fn awaits_grace((_, info, damage): &StoredPiece, grace_ms: u64) -> bool {
 /// Checks the pieces on `list` once. Those of a group that does not respond stay on it.
 async fn check_worklist(checker: &PieceChecker<'_>, list: Worklist) -> Result<WorklistPassResult, DiskError> {
     let disk = checker.disk;
-    let (mut pass, mut after, mut unresponsive) = (WorklistPassResult::default(), None, HashSet::new());
+    let mut pass = WorklistPassResult::default();
+    let mut after = None;
+    let mut unresponsive = HashSet::new();
     loop {
         let step_guard = checker.step_lock.lock().await;
         let page = checker.with_store_blocking(move |store| read_worklist_page(store, list, after)).await?;

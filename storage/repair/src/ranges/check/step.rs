@@ -41,14 +41,17 @@ impl PieceChecker<'_> {
         pieces: &[StoredPiece],
         mut items: Vec<WorklistItem>,
     ) -> Result<CheckStepResult, ScanStepError> {
-        let (disk, source_list) = (self.disk, items.first().map(|item| item.list));
+        let disk = self.disk;
+        let source_list = items.first().map(|item| item.list);
         let sweep_result = mark_and_sweep(&*disk.node, &disk.store, &disk.scan_progress, group, pieces).await?;
         let (map, change) = self.map_and_change();
-        let (now, delay) = (now_ms(), self.new_piece_delay(&change));
+        let now = now_ms();
+        let delay = self.new_piece_delay(&change);
         // The lists on which each piece must be after this step.
         let mut list_entries: HashSet<(Worklist, ChunkId)> = HashSet::new();
         let mut lookups: HashMap<DiskId, Vec<(ChunkId, ChunkId)>> = HashMap::new();
-        let (mut live, mut unchecked) = (Vec::new(), HashSet::new());
+        let mut live = Vec::new();
+        let mut unchecked = HashSet::new();
         for (piece, referenced) in pieces.iter().zip(sweep_result.referenced) {
             let (id, info, damage) = *piece;
             let placement = classify_placement(&map, disk.id, id, info.len);

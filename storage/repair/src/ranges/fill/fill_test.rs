@@ -106,7 +106,9 @@ async fn marked_copies_are_pulled_only_if_referenced_and_unreadable_ones_are_que
 #[tokio::test]
 async fn a_pass_stops_being_urgent_once_another_slot_is_complete() {
     let fixture = FillFixture::new(placement_row(&[1, 2, 3], &[1, 3], &[]), None);
-    let (id, filler, map) = (fixture.store_copies(0, 8, &[2]), fixture.filler(), fixture.node.client().map());
+    let id = fixture.store_copies(0, 8, &[2]);
+    let filler = fixture.filler();
+    let map = fixture.node.client().map();
     assert_eq!(filler.puller(&map).fetch_priority(id), IoPriority::Urgent);
     fixture.node.change_map(|map| map.layout.copies = Some(crate::fake::one_row_table(1, &[1, 2, 3], &[1])));
     assert_eq!(filler.puller(&map).fetch_priority(id), IoPriority::Repair);

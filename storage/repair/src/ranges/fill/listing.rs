@@ -31,7 +31,8 @@ impl SpanListing {
         let spans: Vec<_> = self.spans.iter().take(MAX_PIECES_PER_CALL).map(|(_, span)| span.clone()).collect();
         let requested = spans.len();
         let pieces = disk.list_spans(spans, PAGE_LEN as u32).await?;
-        let (mut page, mut finished_spans) = (Vec::with_capacity(pieces.len()), 0);
+        let mut page = Vec::with_capacity(pieces.len());
+        let mut finished_spans = 0;
         for piece in pieces {
             let mut spans = self.spans.iter().enumerate().take(requested).skip(finished_spans);
             let Some((index, (row, _))) = spans.find(|(_, (_, span))| span.contains(&piece.id)) else {

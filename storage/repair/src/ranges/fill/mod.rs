@@ -139,11 +139,13 @@ fn accepts_pieces(map: &ClusterMap, disk: DiskId) -> bool {
 
 /// Fills the disk's rows until cancelled.
 pub async fn run_fill(disk: &RangeDisk) {
-    let (node, progress) = (&*disk.node, &disk.progress.fill);
+    let node = &*disk.node;
+    let progress = &disk.progress.fill;
     let filler = RowFiller::new(node, disk.id, progress);
     let mut backoff = RETRY_BACKOFF.first;
     loop {
-        let (change_count, map) = (node.generation(), node.client().map());
+        let change_count = node.generation();
+        let map = node.client().map();
         let outcome = run_pass_and_save(disk, &filler, &map).await.unwrap_or_else(|error| {
             tracing::warn!(disk = %disk.id, %error, "failed to access the note on filled rows; will retry");
             FillPassOutcome::Stuck

@@ -113,7 +113,9 @@ impl PiecePuller<'_> {
         };
         let ids: Vec<ChunkId> = batch.iter().map(|copy| copy.id).collect();
         let check = move || {
-            let (mut intact, mut unfetched, mut fetched) = (Vec::new(), Vec::new(), fetched.into_iter());
+            let mut intact = Vec::new();
+            let mut unfetched = Vec::new();
+            let mut fetched = fetched.into_iter();
             for id in ids {
                 match fetched.next().flatten().filter(|data| is_piece_intact(&id, data)) {
                     Some(data) => intact.push((id, data)),
@@ -197,7 +199,8 @@ impl PiecePuller<'_> {
         // A pass keeps its map while other disks finish filling.
         let map = self.node.client().map();
         let Some(table) = map.layout.table(id.form()) else { return IoPriority::Repair };
-        let (row, needed) = (table.row_of(&id), id.shard().map_or(1, |shard| shard.scheme().data_shards()));
+        let row = table.row_of(&id);
+        let needed = id.shard().map_or(1, |shard| shard.scheme().data_shards());
         let spare = count_spare_pieces(id.form(), row, |disk| disk != self.disk && self.node.client().is_up(disk));
         if needed.saturating_add_signed(spare) >= row.slots.len() {
             IoPriority::Low
@@ -208,12 +211,15 @@ impl PiecePuller<'_> {
 
     async fn store_pieces(&self, pieces: Vec<(ChunkId, Vec<Bytes>)>) -> Result<(), FillError> {
         let local_disk = require_disk_service(self.node, self.disk)?;
-        let (mut puts, mut lens) = (Vec::new(), Vec::new());
+        let mut puts = Vec::new();
+        let mut lens = Vec::new();
         for (id, data) in pieces {
             lens.push(data.iter().map(Bytes::len).sum::<usize>() as u64);
             puts.push(local_disk.put(id, data));
         }
-        let (mut count, mut bytes, mut result) = (0, 0, Ok(()));
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut result = Ok(());
         for (put, len) in futures::future::join_all(puts).await.into_iter().zip(lens) {
             match put {
                 Ok(()) => (count, bytes) = (count + 1, bytes + len),

@@ -49,7 +49,8 @@ async fn measure_fill_rate(node: &FakeRepairNode, clients: usize) -> f64 {
         }
     };
     let progress = FillProgress { has_filled_note: true.into(), ..FillProgress::default() };
-    let (filler, started) = (RowFiller::new(node, disk_id(1), &progress), Instant::now());
+    let filler = RowFiller::new(node, disk_id(1), &progress);
+    let started = Instant::now();
     tokio::select! {
         biased;
         _ = join_all((0..clients * disks.len()).map(client)), if clients > 0 => {}
@@ -83,7 +84,8 @@ async fn shards_are_rebuilt_at_a_share_of_the_disk_unless_a_rate_caps_the_traffi
         Some(ErasureScheme::new(4, 2).unwrap()),
         &[2, 3, 4, 5, 6],
     );
-    let (idle, loaded) = (measure_fill_rate(&node, 0).await, measure_fill_rate(&node, 4).await);
+    let idle = measure_fill_rate(&node, 0).await;
+    let loaded = measure_fill_rate(&node, 4).await;
     assert!(idle >= 0.6 && (0.25..0.5).contains(&loaded), "{idle}, {loaded}");
     Arc::get_mut(&mut node).unwrap().limiter = RepairLimiter::new(1, 20_000_000);
     let traffic = 4.0 * measure_fill_rate(&node, 0).await * BYTES_PER_SECOND;

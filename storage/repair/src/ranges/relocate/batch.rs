@@ -148,7 +148,9 @@ impl RelocationBatch<'_> {
         let is_up = |disk| node.client().is_up(disk);
         let mut jobs = Vec::new();
         for (batch_index, located) in indexes.into_iter().zip(located) {
-            let (map, disk, piece) = (self.map, self.disk.id, pieces[batch_index]);
+            let map = self.map;
+            let disk = self.disk.id;
+            let piece = pieces[batch_index];
             let Some(chunk_len) = self.determine_chunk_len(&piece, &located).await else { continue };
             let is_repair =
                 map.layout.belongs_on(&piece.id, piece.len, disk) || conversion_frees_space(map, &piece, chunk_len);
@@ -309,7 +311,8 @@ impl RelocationBatch<'_> {
             if job.plan.changes_form()
                 && let Err(error) = self.transfer_for(&job).verify_parity_decodes(&job.plan.target, &job.located).await
             {
-                let (disk, chunk) = (self.disk.id, job.piece.id.chunk_id());
+                let disk = self.disk.id;
+                let chunk = job.piece.id.chunk_id();
                 tracing::warn!(%disk, %chunk, %error, "failed to decode a chunk's new shards; keeping its old form");
                 return None;
             }
@@ -339,7 +342,8 @@ impl RelocationBatch<'_> {
         for (disk, id, request) in requests {
             by_disk.entry(disk).or_default().push((id, request));
         }
-        let (mut calls, mut sent_ids) = (Vec::new(), Vec::new());
+        let mut calls = Vec::new();
+        let mut sent_ids = Vec::new();
         for (disk, requests) in by_disk {
             let Ok(service) = self.disk_service(disk) else { continue };
             for part in requests.chunks(MAX_PIECES_PER_CALL) {

@@ -50,7 +50,8 @@ pub struct RelocationPlanner<'a> {
 
 impl RelocationPlanner<'_> {
     pub fn plan(&self) -> RelocationPlan {
-        let (layout, id) = (&self.map.layout, self.piece.id);
+        let layout = &self.map.layout;
+        let id = self.piece.id;
         let form = layout.form_for(self.chunk_len);
         let target = self.assigned_locations(form);
         if layout.belongs_on(&id, self.piece.len, self.disk) {

@@ -143,10 +143,13 @@ fn tally_or_blocked(disk: &RangeDisk, result: Result<PassTally, DiskError>) -> P
 
 /// Hands over the pieces of the rows that the disk is leaving.
 async fn hand_over_leaving_rows(worker: &RelocationWorker<'_>) {
-    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
-    let (mut schedule, mut finished_epoch) = (PassSchedule::default(), None);
+    let disk = worker.disk;
+    let state = &worker.disk.progress.relocate.0;
+    let mut schedule = PassSchedule::default();
+    let mut finished_epoch = None;
     loop {
-        let (map, started) = (disk.node.client().map(), Instant::now());
+        let map = disk.node.client().map();
+        let started = Instant::now();
         let change_count = disk.node.generation();
         if finished_epoch != Some(map.epoch) && schedule.is_due(change_count, false, started) {
             let mut rows: Vec<(RowVersion, &PlacementRow)> = leaving_rows(&map.layout, disk.id).collect();
@@ -167,9 +170,11 @@ async fn release_rows(
     map: &ClusterMap,
     rows: &[(RowVersion, &PlacementRow)],
 ) -> PassTally {
-    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
+    let disk = worker.disk;
+    let state = &worker.disk.progress.relocate.0;
     let per_row = disk.store.usage().chunks.div_ceil(rows_naming(map.layout.tables(), disk.id).max(1) as u64);
-    let (mut tally, mut unlisted) = (PassTally::default(), rows.len() as u64);
+    let mut tally = PassTally::default();
+    let mut unlisted = rows.len() as u64;
     for rows in rows.chunks(ROWS_PER_PASS) {
         state.lock().in_rows = tally.unfinished() + unlisted * per_row;
         let mut unfinished = HashSet::new();
@@ -210,10 +215,13 @@ fn leaving_spans(map: &ClusterMap, disk: DiskId, rows: &[(RowVersion, &Placement
 
 /// Works through `Worklist::Placement`.
 async fn drain_worklist(worker: &RelocationWorker<'_>) {
-    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
-    let (mut schedule, mut last_inputs) = (PassSchedule::default(), None);
+    let disk = worker.disk;
+    let state = &worker.disk.progress.relocate.0;
+    let mut schedule = PassSchedule::default();
+    let mut last_inputs = None;
     loop {
-        let (change_count, started) = (disk.node.generation(), Instant::now());
+        let change_count = disk.node.generation();
+        let started = Instant::now();
         let signal_count = disk.progress.placement_work.count();
         // `retire_schemes` converts these shards. Any that remain afterwards are handled here.
         let excluded_forms: Vec<StorageForm> =
@@ -242,10 +250,12 @@ async fn drain_worklist(worker: &RelocationWorker<'_>) {
 
 /// Converts the shards of retiring schemes.
 async fn retire_schemes(worker: &RelocationWorker<'_>) {
-    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
+    let disk = worker.disk;
+    let state = &worker.disk.progress.relocate.0;
     let mut schedule = PassSchedule::default();
     loop {
-        let (change_count, started) = (disk.node.generation(), Instant::now());
+        let change_count = disk.node.generation();
+        let started = Instant::now();
         let map = disk.node.client().map();
         let is_current = |(scheme, epoch): &(ErasureScheme, Epoch)| {
             *epoch == map.layout.epoch && map.layout.retiring.iter().any(|shards| shards.scheme == *scheme)

@@ -63,8 +63,9 @@ impl Hasher for FastHasher {
 
 /// Returns a reachable state in which the chunk is lost, if there is one.
 fn find_loss<S: Copy + Eq + Hash>(start: S, step: impl Fn(S, &mut Vec<S>), is_lost: impl Fn(&S) -> bool) -> Option<S> {
-    let (mut seen, mut open, mut next) =
-        (HashSet::<S, BuildHasherDefault<FastHasher>>::default(), vec![start], Vec::new());
+    let mut seen = HashSet::<S, BuildHasherDefault<FastHasher>>::default();
+    let mut open = vec![start];
+    let mut next = Vec::new();
     while let Some(state) = open.pop() {
         if is_lost(&state) {
             return Some(state);
@@ -157,7 +158,8 @@ struct ConversionModel {
 impl ConversionModel {
     /// The maps prescribe shards, then copies, then shards again.
     fn new(removed_guard: Option<ConversionGuard>, maps: u64, last_tick: u8) -> Self {
-        let (scheme, chunk) = (ErasureScheme::new(2, 1).unwrap(), ChunkId::from_content(GroupId(1), b"x"));
+        let scheme = ErasureScheme::new(2, 1).unwrap();
+        let chunk = ChunkId::from_content(GroupId(1), b"x");
         let table = |disks: &[u8]| {
             let slots = disks.iter().map(|disk| Slot { disk: DiskId([*disk; 16]), filling: false }).collect();
             Arc::new(PlacementTable::new(vec![PlacementRow { epoch: Epoch(1), slots, leaving: Vec::new() }]).unwrap())
@@ -166,7 +168,9 @@ impl ConversionModel {
         let describe = |epoch: u64| {
             let shards = Some(ShardTable { scheme, table: table(&[1, 2, 3]) });
             let (shards, retiring) = if epoch % 2 == 1 { (shards, None) } else { (None, shards) };
-            let (epoch, copies, retiring) = (Epoch(epoch), Some(table(&[0])), retiring.into_iter().collect());
+            let epoch = Epoch(epoch);
+            let copies = Some(table(&[0]));
+            let retiring = retiring.into_iter().collect();
             let layout = DataLayout { epoch, copies, shards, retiring, ..DataLayout::default() };
             let belongs = |disk: &usize| layout.belongs_on(&ids[*disk], CHUNK_LEN, DiskId([*disk as u8; 16]));
             let targets: Vec<usize> = [COPY, STRIPE].into_iter().filter(belongs).collect();
@@ -229,7 +233,9 @@ impl ConversionModel {
 
     fn step_converter(&self, mut state: Conversion, version: usize) -> Option<Conversion> {
         let (epoch, target) = self.maps[version];
-        let (old, new, now) = (state.disks[1 - target], state.disks[target], state.now);
+        let old = state.disks[1 - target];
+        let new = state.disks[target];
+        let now = state.now;
         let agrees = |disk: ModelDisk, guard| !self.has_guard(guard) || self.maps[usize::from(disk.map)].0 == epoch;
         state.converters[version] = match state.converters[version] {
             Converter::Idle => Converter::LookedUp(self.last_touch(old)?),
@@ -276,7 +282,8 @@ fn step_collector(mut disk: ModelDisk, is_referenced: bool, now: u8) -> ModelDis
     if std::mem::take(&mut disk.is_sweeping) {
         disk.piece.take_if(|piece| piece.marked.is_some_and(|since| now - since >= GRACE));
     } else if let Some(piece) = &mut disk.piece {
-        let (touched_ms, marked_ms) = (piece.touched.into(), piece.marked.map(u64::from));
+        let touched_ms = piece.touched.into();
+        let marked_ms = piece.marked.map(u64::from);
         let info = ChunkStat { len: CHUNK_LEN, stored_ms: 0, touched_ms, condemned_ms: marked_ms };
         match gc_verdict(&info, is_referenced, now.into(), GRACE.into()) {
             GcVerdict::Keep => {}

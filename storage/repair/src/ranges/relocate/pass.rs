@@ -146,8 +146,10 @@ impl<'a> RelocationWorker<'a> {
         on_count: Option<&(dyn Fn(RemainingPieces) + Sync)>,
         on_unfinished: &mut (dyn FnMut(ChunkId) + Send),
     ) -> Result<PassTally, DiskError> {
-        let (mut tally, mut after) = (PassTally::default(), None);
-        let (mut remaining, mut next_count) = (RemainingPieces::default(), Instant::now());
+        let mut tally = PassTally::default();
+        let mut after = None;
+        let mut remaining = RemainingPieces::default();
+        let mut next_count = Instant::now();
         loop {
             let PiecePage { pieces, next } = self.read_page(source, after, MAX_BATCH_PIECES).await?;
             let mut rest = &pieces[..];
@@ -192,9 +194,11 @@ impl<'a> RelocationWorker<'a> {
         let mut logged = self.batch_lock.lock().await;
         let throttled_time = parking_lot::Mutex::new(started.elapsed());
         // Look the pieces up again: other disks release them too, and large chunks take long.
-        let (store, ids) = (self.disk.store.clone(), listed.iter().map(|entry| entry.0).collect::<Vec<_>>());
+        let store = self.disk.store.clone();
+        let ids = listed.iter().map(|entry| entry.0).collect::<Vec<_>>();
         let infos = run_blocking(move || ids.iter().map(|id| store.stat(id)).collect::<Result<Vec<_>, _>>()).await??;
-        let (mut pieces, mut items) = (Vec::new(), Vec::new());
+        let mut pieces = Vec::new();
+        let mut items = Vec::new();
         for ((id, _, item), info) in listed.iter().zip(infos) {
             let Some(info) = info else { continue };
             pieces.push(self.disk.progress.fence.piece_info(*id, info));
@@ -204,7 +208,9 @@ impl<'a> RelocationWorker<'a> {
         let outcomes = RelocationBatch { disk: self.disk, map: &map, options, throttled_time: &throttled_time }
             .relocate(&pieces, &mut logged)
             .await;
-        let (mut tally, mut finished, mut added) = (PassTally::default(), Vec::new(), Vec::new());
+        let mut tally = PassTally::default();
+        let mut finished = Vec::new();
+        let mut added = Vec::new();
         for ((piece, item), outcome) in pieces.iter().zip(items).zip(outcomes) {
             match outcome {
                 RelocationOutcome::Done => {}
@@ -234,12 +240,15 @@ impl<'a> RelocationWorker<'a> {
         after: Option<ChunkId>,
         limit: usize,
     ) -> Result<PiecePage, DiskError> {
-        let (store, source) = (self.disk.store.clone(), source.clone());
+        let store = self.disk.store.clone();
+        let source = source.clone();
         run_blocking(move || source.read_page(&store, after, limit)).await?
     }
 
     async fn count_remaining(&self, source: &RelocationSource) -> Result<RemainingPieces, DiskError> {
-        let (mut count, mut after, map) = (RemainingPieces::default(), None, self.disk.node.client().map());
+        let mut count = RemainingPieces::default();
+        let mut after = None;
+        let map = self.disk.node.client().map();
         loop {
             let page = self.read_page(source, after, COUNT_PAGE_LEN).await?;
             for (id, info, _) in &page.pieces {

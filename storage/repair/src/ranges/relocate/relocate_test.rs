@@ -65,7 +65,8 @@ impl RelocationFixture {
 
     fn range_disk(self: &Arc<Self>, at: usize) -> RangeDisk {
         let FixtureDisk { id, store, progress, .. } = self.disk(at);
-        let (store, progress) = (store.clone(), progress.clone());
+        let store = store.clone();
+        let progress = progress.clone();
         RangeDisk { node: self.clone(), id: *id, store, scan_progress: Arc::default(), progress }
     }
 
@@ -210,8 +211,10 @@ async fn pieces_that_another_disk_releases_during_a_batch_are_finished_and_use_n
         let ids = [fixture.put_copies(0, len, &[0]).await, fixture.put_copies(1, len, &[0]).await];
         fixture.set_scheme(Some(scheme(2, 2)));
         fixture.add_all_to_worklist([0]).await;
-        let (disk, source) = (fixture.range_disk(0), RelocationSource::Worklist { excluded_forms: Vec::new() });
-        let (worker, mut on_unfinished) = (RelocationWorker::new(&disk), |_| {});
+        let disk = fixture.range_disk(0);
+        let source = RelocationSource::Worklist { excluded_forms: Vec::new() };
+        let worker = RelocationWorker::new(&disk);
+        let mut on_unfinished = |_| {};
         let mut pass = pin!(worker.run_pass(
             &source,
             RelocationOptions { is_retiring: false, may_defer: false },
@@ -283,8 +286,8 @@ async fn while_a_slot_is_down_or_full_a_chunk_is_not_converted_but_keeps_three_c
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     assert!((0..5).all(|at| fixture.disk(at).reads.load(Relaxed) == 0) && !fixture.is_settled(0));
 
-    let (lacking, stray) =
-        (fixture.put_copies(1, LONG_CHUNK_LEN, &[0]).await, fixture.put_copies(2, LONG_CHUNK_LEN, &[4]).await);
+    let lacking = fixture.put_copies(1, LONG_CHUNK_LEN, &[0]).await;
+    let stray = fixture.put_copies(2, LONG_CHUNK_LEN, &[4]).await;
     fixture.add_all_to_worklist([0, 4]).await;
     let has_copies = |id| fixture.piece_locations(id) == locations_on(0..3, StorageForm::Copies);
     wait_until("the copies are restored", || [whole, lacking, stray].into_iter().all(has_copies)).await;
@@ -297,16 +300,18 @@ async fn while_a_slot_is_down_or_full_a_chunk_is_not_converted_but_keeps_three_c
 
 #[tokio::test]
 async fn nothing_is_released_without_a_confirmation_or_against_wrong_parity() {
-    let (fixture, scheme) = (fixture(), scheme(2, 1));
+    let fixture = fixture();
+    let scheme = scheme(2, 1);
     fixture.set_scheme(Some(scheme));
-    let (unconfirmed, miscoded) =
-        (fixture.put_copies(0, 100, &[3]).await, fixture.put_copies(1, LONG_CHUNK_LEN, &[4]).await);
+    let unconfirmed = fixture.put_copies(0, 100, &[3]).await;
+    let miscoded = fixture.put_copies(1, LONG_CHUNK_LEN, &[4]).await;
     fixture.put_shards(1, scheme, 2).await;
     // The parity shard passes its own check, but has the payload of a data shard.
     let data =
         Bytes::from(stripe::encode_shards(miscoded, scheme, &[sample_chunk(1, LONG_CHUNK_LEN).1]).unwrap()[0].concat());
     let (payload, trailer) = data.split_at(trailer_offset(data.len() as u32) as usize);
-    let (id, payload) = (miscoded.piece_id(StorageForm::Shards(scheme), 2).unwrap(), Bytes::copy_from_slice(payload));
+    let id = miscoded.piece_id(StorageForm::Shards(scheme), 2).unwrap();
+    let payload = Bytes::copy_from_slice(payload);
     let trailer = ShardTrailer::decode(scheme, trailer).unwrap().encode(&id, std::slice::from_ref(&payload));
     fixture.disk(2).store.put(id, vec![payload, trailer]).await.unwrap();
 
@@ -324,7 +329,8 @@ async fn nothing_is_released_without_a_confirmation_or_against_wrong_parity() {
 
 #[tokio::test]
 async fn a_scheme_retires_once_no_readable_or_needed_stripe_is_left() {
-    let (fixture, old) = (fixture(), scheme(2, 2));
+    let fixture = fixture();
+    let old = scheme(2, 2);
     fixture.set_scheme(Some(old));
     let uncommitted = fixture.put_shards(0, old, 3).await;
     let unreadable = fixture.put_shards(1, old, 1).await;
@@ -349,14 +355,16 @@ async fn a_scheme_retires_once_no_readable_or_needed_stripe_is_left() {
     fixture.wait_until_settled().await;
     assert_eq!(fixture.garbage_worklist(0), [unreadable]);
 
-    let (reopened, epoch) = (RangeProgress::default(), fixture.client().map().layout.epoch);
+    let reopened = RangeProgress::default();
+    let epoch = fixture.client().map().layout.epoch;
     assert!(reopened.fence.accepts_shards_under(&disk.store, epoch).await.unwrap());
     assert!(!reopened.fence.accepts_shards_under(&disk.store, Epoch(epoch.0 - 1)).await.unwrap());
 }
 
 #[tokio::test]
 async fn a_draining_disk_settles_while_only_a_retiring_table_names_it() {
-    let (fixture, old) = (fixture(), scheme(2, 2));
+    let fixture = fixture();
+    let old = scheme(2, 2);
     fixture.set_scheme(Some(old));
     let chunk = fixture.put_shards(0, old, 4).await;
     fixture.cluster.referenced.lock().insert(chunk.hash);
@@ -372,9 +380,11 @@ async fn a_draining_disk_settles_while_only_a_retiring_table_names_it() {
 
 #[tokio::test]
 async fn a_missing_shard_is_rebuilt_a_stray_one_is_moved_and_a_forgotten_scheme_is_converted() {
-    let (fixture, current) = (fixture(), scheme(2, 2));
+    let fixture = fixture();
+    let current = scheme(2, 2);
     fixture.set_scheme(Some(current));
-    let (lacking, stray) = (fixture.put_shards(0, current, 3).await, fixture.put_shards(1, current, 3).await);
+    let lacking = fixture.put_shards(0, current, 3).await;
+    let stray = fixture.put_shards(1, current, 3).await;
     let last = stripe::encode_shards(stray, current, &[sample_chunk(1, LONG_CHUNK_LEN).1]).unwrap().pop().unwrap();
     fixture.disk(4).store.put(stray.piece_id(StorageForm::Shards(current), 3).unwrap(), last).await.unwrap();
     let forgotten = fixture.put_shards(2, scheme(2, 1), 3).await;
@@ -391,7 +401,8 @@ async fn a_missing_shard_is_rebuilt_a_stray_one_is_moved_and_a_forgotten_scheme_
 
 #[test]
 fn a_stuck_source_backs_off_and_takes_over_only_without_progress() {
-    let (mut schedule, start) = (PassSchedule::default(), Instant::now());
+    let mut schedule = PassSchedule::default();
+    let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
     for (second, deferred, may_defer) in [(0, 9, true), (3, 8, true), (6, 8, true), (7, 9, false), (8, 0, true)] {
         schedule.record_pass(0, PassTally { deferred, ..PassTally::default() }, at(second), at(second));
@@ -406,7 +417,8 @@ fn a_stuck_source_backs_off_and_takes_over_only_without_progress() {
 
 #[test]
 fn a_source_that_was_blocked_does_its_own_share_before_it_takes_over() {
-    let (mut schedule, start) = (PassSchedule::default(), Instant::now());
+    let mut schedule = PassSchedule::default();
+    let start = Instant::now();
     let late = start + Duration::from_secs(10);
     schedule.record_pass(0, PassTally { deferred: 1, blocked: 9, ..PassTally::default() }, start, start);
     assert!(!schedule.may_defer(0, late) && schedule.may_defer(1, late));
@@ -416,7 +428,8 @@ fn a_source_that_was_blocked_does_its_own_share_before_it_takes_over() {
 
 #[test]
 fn a_stuck_source_is_delayed_by_its_busy_time_but_not_by_its_waits() {
-    let (mut schedule, start) = (PassSchedule::default(), Instant::now());
+    let mut schedule = PassSchedule::default();
+    let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
     schedule.record_pass(
         0,
@@ -437,7 +450,8 @@ async fn copies_are_not_replaced_by_shards_that_one_node_could_destroy() {
         let map = fixture.client().map();
         let located = locate_pieces(fixture.client(), &map, &[id], SearchScope::Rows).await.remove(0);
         let (disk, piece) = located.pieces[0];
-        let (is_up, has_space) = (&|_| true, &|_, _| true);
+        let is_up = &|_| true;
+        let has_space = &|_, _| true;
         let plan =
             RelocationPlanner { map: &map, disk, piece, chunk_len: piece.len, located: &located, is_up, has_space }
                 .plan();
@@ -455,8 +469,11 @@ async fn a_third_copy_stays_while_only_two_disks_are_in_service() {
             map.disks[2..].iter_mut().for_each(|disk| disk.state = others);
             map.layout.copies = Some(one_row_table(&[0, 1], map.epoch));
         });
-        let (map, disk, piece) = (fixture.client().map(), disk_id(2), located.pieces[0].1);
-        let (is_up, has_space) = (&|_| true, &|_, _| true);
+        let map = fixture.client().map();
+        let disk = disk_id(2);
+        let piece = located.pieces[0].1;
+        let is_up = &|_| true;
+        let has_space = &|_, _| true;
         let plan =
             RelocationPlanner { map: &map, disk, piece, chunk_len: piece.len, located: &located, is_up, has_space }
                 .plan();

@@ -72,7 +72,8 @@ impl ChunkTransfer<'_> {
         {
             return Ok(vec![data; missing.len()]);
         }
-        let (chunk, data) = (self.piece.id.chunk_id(), self.read_whole_chunk(located).await?);
+        let chunk = self.piece.id.chunk_id();
+        let data = self.read_whole_chunk(located).await?;
         let Some(scheme) = missing.first().and_then(|(_, id)| id.shard()).map(|shard| shard.scheme()) else {
             return Ok(vec![data; missing.len()]);
         };

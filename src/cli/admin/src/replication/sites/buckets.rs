@@ -81,7 +81,8 @@ pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteStat
 /// Returns the source's settings, with the destination's own in place of those that `--except` names.
 fn desired_settings(plan: &SiteSyncPlan, name: &str, source: &BucketCopy, old: Option<&SiteBucket>) -> BucketCopy {
     let is_excepted = |setting: &str| plan.is_excepted("buckets", &format!("{name}.{setting}"));
-    let (mut new, old) = (source.clone(), old.map(|old| old.copy.clone()).unwrap_or_default());
+    let mut new = source.clone();
+    let old = old.map(|old| old.copy.clone()).unwrap_or_default();
     new.settings.retain(|setting, _| !is_excepted(setting));
     new.settings.extend(old.settings.into_iter().filter(|(setting, _)| is_excepted(setting)));
     new.settings.insert(describe_setting(BucketSetting::Versioning).name.to_owned(), hex::encode("Enabled"));

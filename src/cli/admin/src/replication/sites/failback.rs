@@ -33,7 +33,8 @@ pub struct FailbackArgs {
 }
 
 pub async fn run(FailbackArgs { common, enable_versioning, accept_missing, standby_name }: FailbackArgs) -> Result<()> {
-    let (mut standby, target) = (SiteConnection::connect(&common.endpoint).await?, &common.target);
+    let mut standby = SiteConnection::connect(&common.endpoint).await?;
+    let target = &common.target;
     let mut names = standby.state.select_buckets(&common)?;
     let role = |name: &String| standby.state.role(name, target);
     if let Some(name) = names.iter().find(|name| role(name) == Some(SiteRole::Primary)) {
@@ -139,7 +140,8 @@ fn plan_two_way_replication(
     forward: &ReplicationLink<'_>,
     names: &BTreeSet<String>,
 ) {
-    let (standby, primary) = (back.sender, forward.sender);
+    let standby = back.sender;
+    let primary = forward.sender;
     back.plan_replica_policy(plan, primary, names);
     forward.plan_replica_policy(plan, standby, names);
     for name in names {

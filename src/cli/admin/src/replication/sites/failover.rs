@@ -33,8 +33,10 @@ pub struct FailoverArgs {
 }
 
 pub async fn run(arguments: FailoverArgs) -> Result<()> {
-    let (common, target) = (&arguments.common, &arguments.common.target);
-    let (mut standby, mut outcome) = (SiteConnection::connect(&common.endpoint).await?, SiteSyncOutcome::default());
+    let common = &arguments.common;
+    let target = &arguments.common.target;
+    let mut standby = SiteConnection::connect(&common.endpoint).await?;
+    let mut outcome = SiteSyncOutcome::default();
     let is_versioned =
         |name: &String| standby.state.buckets.get(name).is_some_and(|bucket| bucket.versioned && !bucket.unfinished);
     let (names, unversioned): (BTreeSet<_>, BTreeSet<_>) =
@@ -87,7 +89,8 @@ async fn sync_from_primary(
     names: &BTreeSet<String>,
     outcome: &mut SiteSyncOutcome,
 ) -> Result<()> {
-    let (common, target) = (&arguments.common, &arguments.common.target);
+    let common = &arguments.common;
+    let target = &arguments.common.target;
     let mut primary = standby.connect_to_target(target, &common.other.site).await?;
     check_exceptions(&common.other.except, [&primary.state, &standby.state])?;
     outcome.warnings.extend(identities::describe_uncopied_items(&primary.state, &standby.state, "this site"));

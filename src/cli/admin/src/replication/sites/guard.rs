@@ -16,9 +16,11 @@ pub async fn check_overwrite(
     scope: &ReplicationScope,
     options: &OtherSiteArgs,
 ) -> Result<()> {
-    let (local, mut standbys) = (SiteConnection::connect(endpoint).await?, BTreeSet::new());
+    let local = SiteConnection::connect(endpoint).await?;
+    let mut standbys = BTreeSet::new();
     for queue in scope.fetch_state(endpoint).await?.buckets {
-        let (bucket, target) = (&queue.bucket, &queue.target);
+        let bucket = &queue.bucket;
+        let target = &queue.target;
         let role = local.state.role(bucket, target);
         ensure!(
             role != Some(SiteRole::Standby),

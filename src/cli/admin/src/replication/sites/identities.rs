@@ -38,7 +38,8 @@ pub(super) fn plan_copy(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteStat
 pub(super) fn plan_revocations(plan: &mut SiteSyncPlan, from: &SiteState, to: &SiteState) {
     let mut planner = IdentityPlanner { plan, from: &from.site, to: to.clone(), shared_until_ms: 0 };
     planner.exclude_replication_users();
-    let (from, to) = (&from.site, &to.site);
+    let from = &from.site;
+    let to = &to.site;
     let is_rotated = |key: &String| from.digests.get(key).is_some_and(|digest| to.digests.get(key) != Some(digest));
     for (name, old) in &to.users {
         if old.rights.disabled || plan.is_excepted("users", name) {
@@ -138,7 +139,9 @@ impl IdentityPlanner<'_> {
     }
 
     fn revoke_missing_identities(&mut self) {
-        let (plan, from, to) = (&mut *self.plan, self.from, &mut self.to.site);
+        let plan = &mut *self.plan;
+        let from = self.from;
+        let to = &mut self.to.site;
         for (name, user) in &to.users {
             if !(from.users.contains_key(name) || user.rights.disabled || plan.is_excepted("users", name)) {
                 let step = SiteSyncStep::at_destination(routes::switch_user(name, "disable"));
@@ -168,7 +171,8 @@ impl IdentityPlanner<'_> {
 
     fn plan_policies_and_groups(&mut self) {
         for (name, text) in &self.from.policies {
-            let (item, old) = (format!("policies.{name}"), self.to.site.policies.get(name));
+            let item = format!("policies.{name}");
+            let old = self.to.site.policies.get(name);
             if old == Some(text) || self.plan.is_excepted("policies", name) {
                 continue;
             }
@@ -180,7 +184,8 @@ impl IdentityPlanner<'_> {
             self.to.site.policies.insert(name.clone(), text.clone());
         }
         for (name, group) in &self.from.groups {
-            let (item, old) = (format!("groups.{name}"), self.to.site.groups.get(name));
+            let item = format!("groups.{name}");
+            let old = self.to.site.groups.get(name);
             let description =
                 old.map_or_else(|| Some("create".to_owned()), |old| describe_replaced_parts(diff_rights(old, group)));
             if let Some(description) = description.filter(|_| !self.plan.is_excepted("groups", name)) {
@@ -208,7 +213,8 @@ impl IdentityPlanner<'_> {
         if self.to.site.users.get(name).is_some_and(|old| !old.can_become(user)) {
             self.remove_namesake(&item, name);
         }
-        let (old, mut user) = (self.to.site.users.get(name), user.clone());
+        let old = self.to.site.users.get(name);
+        let mut user = user.clone();
         user.rights.inline.remove(REPLICATION_POLICY_NAME);
         user.rights.inline.extend(
             old.and_then(|old| old.rights.inline.get(REPLICATION_POLICY_NAME))

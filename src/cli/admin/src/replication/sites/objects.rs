@@ -57,14 +57,16 @@ pub(super) async fn resync_to_target(
     let report =
         report.with_context(|| format!("failed to bring the objects to {target}; the command can be repeated"))?;
     for bucket in report.buckets.iter().filter(|_| !is_json) {
-        let (compared, behind, ahead) =
-            (pluralize(bucket.compared, "version"), bucket.missing + bucket.changed, bucket.extra + bucket.newer);
+        let compared = pluralize(bucket.compared, "version");
+        let behind = bucket.missing + bucket.changed;
+        let ahead = bucket.extra + bucket.newer;
         outln!("{}: {compared} compared, {behind} lacking, {ahead} only there", bucket.name());
         for note in &bucket.notes {
             outln!("  {}", escape_for_terminal(note));
         }
     }
-    let (lacking, url) = (report.missing_or_changed(), &sender.endpoint.url);
+    let lacking = report.missing_or_changed();
+    let url = &sender.endpoint.url;
     outcome.objects.push(report);
     Ok((lacking > 0).then(|| {
         format!(

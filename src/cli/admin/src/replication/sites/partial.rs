@@ -24,7 +24,8 @@ pub(super) async fn converge(
 ) -> Result<Option<BTreeSet<String>>> {
     // Each repetition has fewer buckets.
     loop {
-        let (mut trial, count) = (SiteSyncPlan::new(&common.other.except), names.len());
+        let mut trial = SiteSyncPlan::new(&common.other.except);
+        let count = names.len();
         build_plan(&mut trial, &from.state, &to.state, &names);
         for (bucket, problem) in trial.blocked_buckets {
             names.remove(&bucket);

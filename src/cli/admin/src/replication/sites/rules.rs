@@ -165,8 +165,9 @@ impl ReplicationLink<'_> {
         (role, existing_objects): (SiteRole, bool),
         overwrite_reason: Option<&str>,
     ) {
-        let (item, target, old) =
-            (format!("buckets.{bucket}"), self.target, self.sender.rules_to_target(bucket, self.target));
+        let item = format!("buckets.{bucket}");
+        let target = self.target;
+        let old = self.sender.rules_to_target(bucket, self.target);
         let covers_bucket =
             |rule: &ReplicationRule| rule.prefix.is_empty() && rule.tags.is_empty() && rule.delete_markers;
         let id = role.rule_id(target, &self.sender.site.cluster);
@@ -235,11 +236,13 @@ impl ReplicationLink<'_> {
     ///
     /// A pair with one owner gets no approval, so that it stops if someone else takes the name at `receiver`.
     pub fn plan_approval(&self, plan: &mut SiteSyncPlan, receiver: &SiteState, bucket: &str) {
-        let (item, destination) = (format!("buckets.{bucket}"), format!("{}/{bucket}", self.target));
+        let item = format!("buckets.{bucket}");
+        let destination = format!("{}/{bucket}", self.target);
         let (Some(local_bucket), Some(other)) = (self.sender.buckets.get(bucket), receiver.buckets.get(bucket)) else {
             return;
         };
-        let (owner, other_owner) = (&local_bucket.copy.owner, &other.copy.owner);
+        let owner = &local_bucket.copy.owner;
+        let other_owner = &other.copy.owner;
         let users = self.sender.site.users.get(owner).zip(receiver.site.users.get(other_owner));
         if !local_bucket.unapproved.contains(&destination) || users.is_some_and(|(one, other)| one.id == other.id) {
             return;

@@ -77,7 +77,8 @@ impl SiteConnection {
 
     /// Returns the endpoint of a target. Its keys are empty if neither an alias nor the environment has any.
     pub fn target_endpoint(&self, target: &str, options: &OtherSiteArgs) -> Result<AdminEndpoint> {
-        let (url, ca) = (self.target_url(target, options)?, self.endpoint.explicit_options().ca.clone());
+        let url = self.target_url(target, options)?;
+        let ca = self.endpoint.explicit_options().ca.clone();
         let from_variables = || self.endpoint.for_other_cluster(url, target_keys_from_env().unwrap_or_default(), ca);
         let mut endpoint = self.target_alias_endpoint(target, options)?.unwrap_or_else(from_variables);
         if options.target_ca.is_some() {
@@ -171,7 +172,8 @@ impl SiteState {
     /// Like [`Self::select_buckets`], but returns the problems of the named buckets unless no bucket is usable.
     pub fn select_usable_buckets(&self, common: &SiteCommandArgs) -> Result<(BTreeSet<String>, Vec<String>)> {
         let SiteCommandArgs { target: name, buckets, other, .. } = common;
-        let (target, mut problems) = (self.target(name)?, Vec::new());
+        let target = self.target(name)?;
+        let mut problems = Vec::new();
         for bucket in buckets {
             if !self.buckets.contains_key(bucket) {
                 problems.push(format!("there is no bucket {bucket}"));

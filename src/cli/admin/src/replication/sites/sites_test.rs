@@ -45,14 +45,16 @@ fn a_shared_replication_user_is_copied_and_separate_ones_are_left_alone() {
 
 #[test]
 fn a_user_from_before_the_failover_is_not_revived_without_overwrite() {
-    let (standby, primary) = (site_with_users(&[("anna", "A")], ""), site_with_users(&[], ""));
+    let standby = site_with_users(&[("anna", "A")], "");
+    let primary = site_with_users(&[], "");
     assert!(plan_identities(&standby, &primary, 5).ensure_applicable(false).is_ok());
     assert!(plan_identities(&standby, &primary, 6).ensure_applicable(false).is_err());
 }
 
 #[test]
 fn a_namesake_is_replaced_unless_it_owns_a_bucket() {
-    let (from, mut to) = (site_with_users(&[("anna", "NEW")], ""), site_with_users(&[("anna", "OLD")], ""));
+    let from = site_with_users(&[("anna", "NEW")], "");
+    let mut to = site_with_users(&[("anna", "OLD")], "");
     assert!(
         plan_identities(&from, &to, 0).ensure_applicable(false).is_err()
             && plan_identities(&from, &to, 0).ensure_applicable(true).is_ok()
@@ -66,9 +68,10 @@ fn a_namesake_is_replaced_unless_it_owns_a_bucket() {
 #[test]
 fn a_grant_names_its_buckets_while_they_fit() {
     for (count, is_exact) in [(2, true), (1_000, false)] {
-        let (sender, mut receiver) = (site_with_users(&[], "A"), site_with_users(&[("replicator", "A")], ""));
-        let (link, mut plan) =
-            (ReplicationLink { sender: &sender, side: SiteSide::Source, target: "other" }, SiteSyncPlan::default());
+        let sender = site_with_users(&[], "A");
+        let mut receiver = site_with_users(&[("replicator", "A")], "");
+        let link = ReplicationLink { sender: &sender, side: SiteSide::Source, target: "other" };
+        let mut plan = SiteSyncPlan::default();
         let buckets = (0..count).map(|number| format!("logs-{number}")).collect();
         link.plan_replica_policy(&mut plan, &receiver, &buckets);
         let SiteSyncStep::Send(SiteSide::Destination, call) = plan.changes.remove(0).step else {

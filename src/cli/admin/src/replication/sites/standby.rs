@@ -30,7 +30,8 @@ pub struct StandbyArgs {
 }
 
 pub async fn run(StandbyArgs { common, enable_versioning, adopt }: StandbyArgs) -> Result<()> {
-    let (mut primary, target) = (SiteConnection::connect(&common.endpoint).await?, &common.target);
+    let mut primary = SiteConnection::connect(&common.endpoint).await?;
+    let target = &common.target;
     let (mut names, problems) = primary.state.select_usable_buckets(&common)?;
     // A rule with this cluster's own id shows that an earlier run settled the direction.
     let is_established = primary.state.buckets.keys().any(|name| {

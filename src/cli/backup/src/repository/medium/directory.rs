@@ -63,12 +63,14 @@ impl DirectoryMedium {
     }
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let (root, path) = (self.root.clone(), self.root.join(name));
+        let root = self.root.clone();
+        let path = self.root.join(name);
         run_blocking(move || Ok(rename_into_place(write_temporary(&root, &bytes)?, &path)?)).await
     }
 
     pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let (root, path) = (self.root.clone(), self.root.join(name));
+        let root = self.root.clone();
+        let path = self.root.join(name);
         run_blocking(move || {
             durable::create_dir(&root)?;
             match write_temporary(&root, &bytes)?.persist_noclobber(&path) {

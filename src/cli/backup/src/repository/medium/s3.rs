@@ -64,8 +64,10 @@ impl S3Medium {
 
     /// Like [`Self::new`], with the URL and the credentials of an alias.
     pub fn from_alias(name: &str, location: &str, options: &RepositoryOptions) -> Result<Self> {
-        let ((bucket, prefix), alias) = (split_bucket_and_prefix(location)?, alias::find(name)?);
-        let (url, keys) = (parse_url(&alias.url)?, alias.resolve_credentials()?);
+        let (bucket, prefix) = split_bucket_and_prefix(location)?;
+        let alias = alias::find(name)?;
+        let url = parse_url(&alias.url)?;
+        let keys = alias.resolve_credentials()?;
         ensure!(
             url.username().is_empty() && url.password().is_none(),
             "the URL of alias {name} must not include credentials"
@@ -136,7 +138,8 @@ impl S3Medium {
     }
 
     async fn upload(&self, name: &str, bytes: Bytes, only_if_absent: bool) -> Result<()> {
-        let (key, body) = (self.object_key(name), bytes.clone());
+        let key = self.object_key(name);
+        let body = bytes.clone();
         // The store verifies the digest, and requires it if the bucket has Object Lock.
         let mut headers = run_blocking(move || content_md5_headers(&body)).await?;
         if only_if_absent {
@@ -209,7 +212,9 @@ async fn read_body(mut response: Response, limit: usize) -> Result<Vec<u8>> {
 
 /// Parses a page of ListObjectsV2. A value that cannot be parsed is an error, because pruning and locking rely on it.
 fn parse_page(document: &[u8], prefix: &str) -> Result<MediumPage> {
-    let (mut raw_entries, mut token, mut is_truncated) = (Vec::new(), String::new(), false);
+    let mut raw_entries = Vec::new();
+    let mut token = String::new();
+    let mut is_truncated = false;
     for_each_xml_child(document, "ListBucketResult", |element, reader| {
         match element {
             "IsTruncated" => is_truncated = reader.read_text()?.trim() == "true",

@@ -73,7 +73,8 @@ pub async fn undelete_unversioned(
     };
     let first_skipped = &OnceCell::new();
     let check = |deleted_key: DeletedKey| async move {
-        let (object, removed_at) = (path.with_key(&deleted_key.key), parse_time(deleted_key.deleted.as_deref()));
+        let object = path.with_key(&deleted_key.key);
+        let removed_at = parse_time(deleted_key.deleted.as_deref());
         // A key that has a delete marker was already handled with its versions.
         if (removed_at.is_some() && !period.contains(removed_at)) || object.latest_version().await?.is_some() {
             return anyhow::Ok(None);
@@ -249,7 +250,8 @@ async fn restore_key_to_point(
         no_undo: !overwrites,
         cursor: None,
     };
-    let (mut is_changed, mut failure) = (false, None);
+    let mut is_changed = false;
+    let mut failure = None;
     let undo = loop {
         let mut step = object.store.call_history_api(routes::restore(&object.bucket, &request)).await?;
         is_changed |= !step.changes.is_empty();

@@ -96,7 +96,8 @@ impl<'a> TwoSiteModel<'a> {
             self.sites[site_index].bucket.0.now += [0, 0, 1, 1, 2, 700][self.random_below(6)];
         }
         let site_index = if self.random_below(4) == 0 { 1 - self.active } else { self.active };
-        let (key, choice) = (KEYS[self.random_below(KEYS.len())], self.random_below(120));
+        let key = KEYS[self.random_below(KEYS.len())];
+        let choice = self.random_below(120);
         match self.random_below(40) {
             0..10 => {
                 self.supersessions
@@ -120,7 +121,8 @@ impl<'a> TwoSiteModel<'a> {
             20..28 => {
                 let [from, to] = self.sites_mut(site_index);
                 from.bucket.scan_step(3);
-                let (name, sent) = (from.name.clone(), from.send_entries(to, 1 + choice as u32 % 5, choice % 4 > 0));
+                let name = from.name.clone();
+                let sent = from.send_entries(to, 1 + choice as u32 % 5, choice % 4 > 0);
                 self.delayed.extend(sent.into_iter().map(|(key, record)| (1 - site_index, name.clone(), key, record)));
             }
             28..30 if !self.delayed.is_empty() => {
@@ -155,7 +157,9 @@ impl<'a> TwoSiteModel<'a> {
     fn change_metadata(&mut self, site_index: usize, key: &str, (number, choice): (u8, usize)) {
         let objects = object_versions(&self.sites[site_index], key);
         let Some(record) = objects.get(self.random_below(3)).or(objects.first()) else { return };
-        let (site, version, current_lock) = (&mut self.sites[site_index], record.version, version_lock(record));
+        let site = &mut self.sites[site_index];
+        let version = record.version;
+        let current_lock = version_lock(record);
         match choice % 4 {
             0 => site.set_lock(key, version, LockChange::LegalHold(current_lock.legal_hold != Some(true))),
             1 => {
@@ -168,7 +172,8 @@ impl<'a> TwoSiteModel<'a> {
                 );
             }
             _ => {
-                let (expected, value) = (visible_state(record).1, Some(Bytes::from(vec![number])));
+                let expected = visible_state(record).1;
+                let value = Some(Bytes::from(vec![number]));
                 self.supersessions.insert((number, expected.as_ref().map_or(0, |old| old[0])));
                 site.bucket
                     .0
@@ -226,7 +231,8 @@ impl<'a> TwoSiteModel<'a> {
             KEYS.iter().for_each(|key| from.resync(to, key, false));
         }
         for (key, before) in KEYS.into_iter().zip(before) {
-            let (context, is_undone) = (format!("seed {}, key {key}", self.seed), self.undone.contains(key));
+            let context = format!("seed {}, key {key}", self.seed);
+            let is_undone = self.undone.contains(key);
             if !is_undone {
                 self.check_union(key, &before, &context);
             }

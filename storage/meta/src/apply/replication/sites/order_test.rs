@@ -181,7 +181,8 @@ fn a_paused_rule_queues_and_a_disabled_one_skips() {
 fn omissions_end_with_their_version_or_with_a_clean_verification_that_saw_them() {
     let [mut one, _] = replicating_pair();
     let encrypted = one.bucket.put_with("sealed", vec![(VersionLabel::Encryption, Bytes::from_static(&[1, 2]))]);
-    let (skips, refused) = (one.audit().skips, one.write("refused", 1));
+    let skips = one.audit().skips;
+    let refused = one.write("refused", 1);
     let entry = one.bucket.queue_entries(PEER).remove(0);
     one.bucket.submit_reports(vec![report(&entry, SendOutcome::Refused { remote_version: None, has_content: false })]);
     assert_eq!(

@@ -84,7 +84,8 @@ impl TestSite {
 
     /// Returns a key's versions and delete markers, newest first.
     pub fn versions(&self, key: &str) -> Vec<VersionRecord> {
-        let (prefix, from) = (key.to_owned(), ListFrom::Start);
+        let prefix = key.to_owned();
+        let from = ListFrom::Start;
         let page = self.read(queries::LabeledVersions {
             bucket: BUCKET,
             prefix,
@@ -127,7 +128,9 @@ impl TestSite {
         let replica =
             is_replica.then(|| ReplicaProvenance { origin: format!("{from}/{}", record.version), modified_ms: None });
         if record.is_delete_marker() {
-            let (key, owner, condition) = (key.to_owned(), UserId::default(), WriteCondition::Always);
+            let key = key.to_owned();
+            let owner = UserId::default();
+            let condition = WriteCondition::Always;
             self.bucket
                 .run(ReplicationCommand::ReceiveMarker { bucket: BUCKET, key, owner, condition, replica, arrival })
                 .unwrap();
@@ -180,7 +183,8 @@ impl TestSite {
 
     /// Sends up to `limit` entries, and returns what it sent. Unless `is_reported`, the responses are lost.
     pub fn send_entries(&mut self, to: &mut Self, limit: u32, is_reported: bool) -> Vec<(String, VersionRecord)> {
-        let (mut sent, mut reports) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut reports = Vec::new();
         for entry in self.bucket.queue_page(PEER, None, limit).0 {
             let version = self.versions(&entry.id.key).into_iter().find(|record| record.version == entry.id.version);
             reports.push(report(
@@ -226,13 +230,15 @@ impl TestSite {
         if differences.is_empty() {
             return;
         }
-        let (local_versions, remote_versions) = (self.versions(key), to.versions(key));
+        let local_versions = self.versions(key);
+        let remote_versions = to.versions(key);
         let conflict = |source: usize, target: usize| ReplicationConflict {
             key: key.into(),
             version: local_versions.get(source).map(|record| record.version),
             theirs: remote_versions.get(target).map(|record| Lineage::from_record(record).with_default_site(to.id())),
         };
-        let (mut versions, mut conflicts) = (Vec::new(), Vec::new());
+        let mut versions = Vec::new();
+        let mut conflicts = Vec::new();
         for difference in differences {
             match difference {
                 LineageDifference::Missing { source } => {
@@ -249,7 +255,8 @@ impl TestSite {
             .run(ReplicationCommand::Resend { bucket: BUCKET, destination: destination(PEER), versions })
             .unwrap();
         if overwrite {
-            let (destination, owner) = (destination(PEER), UserId::default());
+            let destination = destination(PEER);
+            let owner = UserId::default();
             self.bucket.run(ReplicationCommand::Supersede { bucket: BUCKET, destination, owner, conflicts }).unwrap();
         }
         self.drain_queue(to);
