@@ -77,8 +77,12 @@ impl DiskOrderCursor {
     }
 
     fn begin_segment(&self, shared: &ChunkStoreState) -> Option<SegmentCursor> {
-        let number =
-            shared.segments.numbers_to_check(self.next_segment, 1).1.pop().filter(|number| *number <= self.end.0)?;
+        let number = shared
+            .segments
+            .numbers_to_check(self.next_segment, 1)
+            .numbers
+            .pop()
+            .filter(|number| *number <= self.end.0)?;
         // Read the position before the count, so that the count includes every chunk below it.
         let committed = *shared.committed.lock();
         let end = if committed.segment == number { committed.offset } else { u64::MAX };

@@ -27,20 +27,20 @@
 //! direct write reports its own error.
 //!
 //! # Garbage collection
-//! A chunk is first *condemned* (marked as garbage) and later *dropped* (deleted). A touch must durably clear the mark,
-//! so the touch of a marked chunk is fsynced. Other touches are not, because a crash has no mark to restore. (An entry
-//! that was not yet synced is rebuilt from the record, unmarked.) A mark is not fsynced: losing it only keeps the chunk
-//! longer. A drop is fsynced, with a note of the space to reclaim, before the record is punched out, so a crash in
-//! between leaks nothing.
+//! A chunk is first *marked* as garbage and later *swept* (deleted). A touch must durably clear the mark, so the touch
+//! of a marked chunk is fsynced. Other touches are not, because a crash has no mark to restore. (An entry that was not
+//! yet synced is rebuilt from the record, unmarked.) A mark is not fsynced: losing it only keeps the chunk longer. A
+//! sweep is fsynced, with a note of the space to reclaim, before the record is punched out, so a crash in between leaks
+//! nothing.
 //!
-//! A rebuilt index restores dropped records that were not yet punched out, and has no marks. Both only keep extra data.
+//! A rebuilt index restores swept records that were not yet punched out, and has no marks. Both only keep extra data.
 //!
 //! All changes of the index go through one thread, in one order; see [`commit`].
 //!
 //! # Reads
 //! The index entry has the checksum of each 64 KiB block, so a read needs one index lookup and only the blocks that it
 //! covers. A corrupt or unreadable copy is kept until the next put of the chunk replaces it; see [`damage`]. A long
-//! range of a sealed segment that was not read recently bypasses the page cache; see [`cold`]. A repeated short read
+//! range of a closed segment that was not read recently bypasses the page cache; see [`cold`]. A repeated short read
 //! stays on the caller's thread; see [`hot`].
 
 // The repair crate's tests compile `sim.rs` too, so it imports this crate's items by their public paths.
@@ -83,6 +83,8 @@ mod headers_test;
 mod sim;
 #[cfg(test)]
 mod store_test;
+#[cfg(test)]
+mod sweep_test;
 
 use std::sync::Arc;
 
@@ -107,7 +109,7 @@ pub type ChunkStoreClock = Arc<dyn Fn() -> UnixMillis + Send + Sync>;
 pub struct ChunkStoreOptions {
     /// The disk's name in logs and metrics.
     pub label: String,
-    /// The size in bytes at which a segment is sealed and the next one begins. A small volume that cannot punch holes
+    /// The size in bytes at which a segment is closed and the next one begins. A small volume that cannot punch holes
     /// gets shorter segments.
     pub segment_len: u64,
     /// The free space, in bytes, that puts must leave for the index and for deletes.

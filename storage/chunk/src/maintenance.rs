@@ -16,7 +16,7 @@ use crate::format::FIRST_RECORD_OFFSET;
 use crate::holes;
 use crate::index::{FreedRecord, IndexChanges, RecordLocation};
 use crate::scan::{read_segment_header, scan_records};
-use crate::segments::SegmentLoss;
+use crate::segments::{SegmentLoss, SegmentsToCheck};
 use crate::shared::ChunkStoreState;
 
 /// How often free space is refreshed: normally, and on a disk that is far from full.
@@ -87,7 +87,7 @@ pub fn probe_hole_punching(shared: &ChunkStoreState, directory: &Path) -> bool {
 /// Checks the files of the active segment and of up to `limit` segments from `from` on. Returns the segment number at
 /// which the next call continues.
 pub fn check_segment_files(shared: &ChunkStoreState, from: u64, limit: usize) -> u64 {
-    let (active, numbers) = shared.segments.numbers_to_check(from, limit);
+    let SegmentsToCheck { active, numbers } = shared.segments.numbers_to_check(from, limit);
     numbers.iter().chain(&active).for_each(|number| check_segment_file(shared, *number));
     numbers.last().filter(|_| numbers.len() == limit).map_or(0, |last| last.saturating_add(1))
 }

@@ -29,20 +29,26 @@ pub struct SegmentTable {
 struct SegmentTableState {
     /// Every segment that has a file or indexed chunks.
     segments: BTreeMap<u64, SegmentState>,
-    /// The segment being appended to; all others are sealed.
+    /// The segment being appended to; all others are closed.
     active: Option<u64>,
     live_total: LiveTotals,
-    open_files: HashMap<u64, (Arc<dyn SegmentFile>, u64)>,
+    open_files: HashMap<u64, CachedSegmentFile>,
     lru_clock: u64,
+}
+
+struct CachedSegmentFile {
+    file: Arc<dyn SegmentFile>,
+    /// The value of `lru_clock` at the last use.
+    last_used: u64,
 }
 
 impl SegmentTableState {
     /// Returns an open file, and marks it as the most recently used.
     fn use_file(&mut self, number: u64) -> Option<Arc<dyn SegmentFile>> {
         self.lru_clock += 1;
-        let (file, last_used) = self.open_files.get_mut(&number)?;
-        *last_used = self.lru_clock;
-        Some(file.clone())
+        let cached = self.open_files.get_mut(&number)?;
+        cached.last_used = self.lru_clock;
+        Some(cached.file.clone())
     }
 }
 
@@ -65,6 +71,12 @@ struct SegmentState {
 pub enum SegmentLoss {
     Deleted,
     Truncated,
+}
+
+/// The result of [`SegmentTable::numbers_to_check`].
+pub struct SegmentsToCheck {
+    pub active: Option<u64>,
+    pub numbers: Vec<u64>,
 }
 
 impl SegmentTable {
@@ -95,17 +107,16 @@ impl SegmentTable {
         let mut state = self.state.lock();
         let mut evicted = None;
         if state.open_files.len() >= descriptors::installed_limits().per_cache / DESCRIPTORS_PER_SEGMENT {
-            let oldest =
-                state.open_files.iter().min_by_key(|(_, (_, last_used))| *last_used).map(|(number, _)| *number);
+            let oldest = state.open_files.iter().min_by_key(|(_, cached)| cached.last_used).map(|(number, _)| *number);
             evicted = oldest.and_then(|oldest| state.open_files.remove(&oldest));
         }
         let now = state.lru_clock;
-        let replaced = state.open_files.insert(number, (file, now));
+        let replaced = state.open_files.insert(number, CachedSegmentFile { file, last_used: now });
         drop(state);
         drop((evicted, replaced));
     }
 
-    /// Registers a segment. It counts as sealed (no longer appended to) unless [`SegmentTable::activate`] is called.
+    /// Registers a segment. It counts as closed (no longer appended to) unless [`SegmentTable::activate`] is called.
     pub fn register(&self, number: u64) {
         self.state.lock().segments.entry(number).or_default();
     }
@@ -199,9 +210,10 @@ impl SegmentTable {
 
     /// Returns the segments to check for deletion or truncation: the active one, and up to `limit` segments numbered
     /// `from` or higher.
-    pub fn numbers_to_check(&self, from: u64, limit: usize) -> (Option<u64>, Vec<u64>) {
+    pub fn numbers_to_check(&self, from: u64, limit: usize) -> SegmentsToCheck {
         let state = self.state.lock();
-        (state.active, state.segments.range(from..).take(limit).map(|(number, _)| *number).collect())
+        let numbers = state.segments.range(from..).take(limit).map(|(number, _)| *number).collect();
+        SegmentsToCheck { active: state.active, numbers }
     }
 
     /// The known damage of the copy that `entry` describes. Reads nothing.

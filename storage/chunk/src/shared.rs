@@ -101,7 +101,7 @@ impl ChunkStoreState {
         }
     }
 
-    /// Returns the size in bytes at which a segment is sealed.
+    /// Returns the size in bytes at which a segment is closed.
     pub fn segment_len(&self) -> u64 {
         match self.free_space.current().capacity / MIN_SEGMENTS_WITHOUT_HOLES {
             share if share > 0 && !self.can_punch_holes.load(Ordering::Relaxed) => self.options.segment_len.min(share),

@@ -27,7 +27,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use crate::wire::auth::SignedBody;
 use crate::wire::beat::{DeltaHeartbeat, HeartbeatDiskCounters, NodeSummary, RelayFeed, RelayFeedEntry};
 use crate::wire::map_delta::{
-    DiskRoutes, MapDelta, MapFreshness, MapRequest, MapUpdate, ViewRequest, ViewUpdate, digest_and_len,
+    DiskRoutes, MapDelta, MapFreshness, MapRequest, MapUpdate, ViewRequest, ViewUpdate, message_digest,
 };
 use crate::wire::message::{DiskLocation, FullHeartbeat, ObjectLookupResult, RoutingView};
 use crate::wire::{RpcAuthError, RpcContext, RpcSigner, RpcVerifier, decode, encode};
@@ -194,7 +194,7 @@ fn map_with_tables(rows: usize) -> ClusterMap {
 fn map_updates() -> [MapUpdate; 3] {
     let new = map_with_tables(4);
     let changes =
-        MapUpdate::Changes(vec![Arc::new(MapDelta::between(&map_with_tables(2), &new))], digest_and_len(&new).0);
+        MapUpdate::Changes(vec![Arc::new(MapDelta::between(&map_with_tables(2), &new))], message_digest(&new));
     [changes, MapUpdate::Whole(Arc::new(new)), MapUpdate::Unchanged]
 }
 
@@ -207,7 +207,7 @@ pub fn map_update(data: &[u8]) -> bool {
     let Ok(update) = decode::<MapUpdate>(data) else { return false };
     let expected = if let MapUpdate::Changes(_, expected) = &update { Some(*expected) } else { None };
     if let Some(map) = update.apply(&Arc::new(map_with_tables(2))) {
-        assert!(expected.is_none_or(|expected| digest_and_len(&*map).0 == expected));
+        assert!(expected.is_none_or(|expected| message_digest(&*map) == expected));
         assert_eq!(encode(&map).and_then(|bytes| decode(&bytes)), Ok(map));
     }
     true
@@ -279,7 +279,7 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     let mut seeds = vec![
         seed(0, &RoutingView { map: Arc::new(map_with_tables(2)), up: Vec::new(), places: Vec::new() }),
         seed(18, &sample_delta_heartbeat(&hello)),
-        seed(19, &ViewRequest { map: request, routes: Some(digest_and_len(&routes).0) }),
+        seed(19, &ViewRequest { map: request, routes: Some(message_digest(&routes)) }),
         seed(20, &ViewUpdate { map: MapUpdate::Unchanged, routes: Some(routes) }),
         seed(22, &vec![PieceRelease { id: chunk, epoch: Epoch(2), touched_ms: 5 }]),
         seed(23, &vec![None, Some(PieceStat { id: chunk, len: 1, stored_ms: 5, touched_ms: 6, is_marked: true })]),

@@ -8,8 +8,8 @@
 //! resume from the same value, or where the monotonic clock jumps ahead.
 //!
 //! **The leader lease** (Raft dissertation, 6.4.1) starts before a ReadIndex round is sent, and is used for
-//! `LEADER_LEASE / MAX_DRIFT`. Consider the next leader to be elected. As with ReadIndex itself, one of its voters
-//! confirmed that round. That voter did not vote while the lease was in use:
+//! `LEADER_LEASE / MAX_CLOCK_DRIFT`. Consider the next leader to be elected. As with ReadIndex itself, one of its
+//! voters confirmed that round. That voter did not vote while the lease was in use:
 //!
 //! 1. After an append, a follower rejects votes for `election_max_ms`, and waits even longer before it campaigns.
 //!    `LocalReplicas::new` rejects election timeouts below [`LEADER_LEASE`], so nodes may use different timeouts. Cairn

@@ -152,10 +152,16 @@ pub(crate) struct LogSizeTracker {
     /// The bytes of all entries ever added, and of those since purged.
     added: u64,
     removed: u64,
-    /// Pairs of an index and the value of `added` right after it, in ascending order.
-    marks: VecDeque<(u64, u64)>,
+    /// In ascending order.
+    marks: VecDeque<LogSizeMark>,
     /// The distance between marks.
     mark_bytes: u64,
+}
+
+/// A log index, and the value of [`LogSizeTracker::added`] right after its entry.
+struct LogSizeMark {
+    index: u64,
+    added: u64,
 }
 
 const MARK_BYTES: u64 = 1 << 20;
@@ -173,24 +179,24 @@ impl LogSizeTracker {
 
     pub(crate) fn add(&mut self, index: u64, bytes: u64) {
         self.added += bytes;
-        let last = self.marks.back().map_or(self.removed, |mark| mark.1);
+        let last = self.marks.back().map_or(self.removed, |mark| mark.added);
         if self.added - last >= self.mark_bytes {
-            self.marks.push_back((index, self.added));
+            self.marks.push_back(LogSizeMark { index, added: self.added });
         }
     }
 
     /// Records the removal of the entries from `index` on.
     pub(crate) fn truncate(&mut self, index: u64) {
-        while self.marks.back().is_some_and(|mark| mark.0 >= index) {
+        while self.marks.back().is_some_and(|mark| mark.index >= index) {
             self.marks.pop_back();
         }
-        self.added = self.marks.back().map_or(self.removed, |mark| mark.1);
+        self.added = self.marks.back().map_or(self.removed, |mark| mark.added);
     }
 
     /// Records the removal of the entries up to and including `index`.
     pub(crate) fn purge(&mut self, index: u64) {
-        while let Some(mark) = self.marks.front().filter(|mark| mark.0 <= index) {
-            self.removed = mark.1;
+        while let Some(mark) = self.marks.front().filter(|mark| mark.index <= index) {
+            self.removed = mark.added;
             self.marks.pop_front();
         }
     }
@@ -205,9 +211,9 @@ impl LogSizeTracker {
     pub(crate) fn purge_index(&self, keep_bytes: u64, max_index: u64) -> Option<u64> {
         self.marks
             .iter()
-            .take_while(|mark| self.added - mark.1 >= keep_bytes && mark.0 <= max_index)
+            .take_while(|mark| self.added - mark.added >= keep_bytes && mark.index <= max_index)
             .last()
-            .map(|mark| mark.0)
+            .map(|mark| mark.index)
     }
 }
 

@@ -23,7 +23,8 @@ pub(crate) struct RoundTripEstimator(Mutex<BTreeMap<ReplicaId, RoundTripSamples>
 
 struct RoundTripSamples {
     /// The minimum of the previous period, and of the current one.
-    fastest: (Duration, Duration),
+    previous_fastest: Duration,
+    current_fastest: Duration,
     period_start: Instant,
     latest_at: Instant,
 }
@@ -34,21 +35,24 @@ impl RoundTripEstimator {
         let mut by_follower = self.0.lock();
         by_follower.retain(|_, samples| now - samples.latest_at < SAMPLE_PERIOD);
         let samples = by_follower.entry(follower).or_insert(RoundTripSamples {
-            fastest: (elapsed, elapsed),
+            previous_fastest: elapsed,
+            current_fastest: elapsed,
             period_start: now,
             latest_at: now,
         });
         if now - samples.period_start >= SAMPLE_PERIOD {
-            (samples.fastest, samples.period_start) = ((samples.fastest.1, elapsed), now);
+            samples.previous_fastest = samples.current_fastest;
+            samples.current_fastest = elapsed;
+            samples.period_start = now;
         }
-        (samples.fastest.1, samples.latest_at) = (samples.fastest.1.min(elapsed), now);
+        samples.current_fastest = samples.current_fastest.min(elapsed);
+        samples.latest_at = now;
     }
 
     pub(crate) fn to_follower(&self, follower: ReplicaId, now: Instant) -> Option<Duration> {
         let by_follower = self.0.lock();
-        let (previous, current) =
-            by_follower.get(&follower).filter(|samples| now - samples.latest_at < MAX_SILENCE)?.fastest;
-        Some(previous.min(current))
+        let samples = by_follower.get(&follower).filter(|samples| now - samples.latest_at < MAX_SILENCE)?;
+        Some(samples.previous_fastest.min(samples.current_fastest))
     }
 
     /// Returns the round-trip time to the nearest responding majority of `voters`, which include the leader.

@@ -134,8 +134,10 @@ fn term_and_index(last: Option<LogId>) -> (u64, u64) {
 /// [`OfflineReplicaView::last`]. Returns `None` if the replica does not respond.
 pub async fn fetch_log_position(
     transport: &dyn RaftTransport,
-    (cluster, group): (ClusterId, GroupId),
-    (replica, disk): (ReplicaId, DiskId),
+    cluster: ClusterId,
+    group: GroupId,
+    replica: ReplicaId,
+    disk: DiskId,
     timeout: Duration,
 ) -> Option<(u64, u64)> {
     // A pre-vote changes nothing at the receiver, and every release replies to it with its last entry.

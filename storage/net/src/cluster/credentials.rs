@@ -42,13 +42,24 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
+/// The TLS configuration in use, and when it was created.
+struct CurrentTlsConfig {
+    config: Arc<ClusterTlsConfig>,
+    created_ms: UnixMillis,
+}
+
+impl CurrentTlsConfig {
+    fn new(config: ClusterTlsConfig, created_ms: UnixMillis) -> Self {
+        Self { config: Arc::new(config), created_ms }
+    }
+}
+
 /// The cluster secret and the TLS certificate with which a process authenticates to the cluster.
 pub struct ClusterCredentials {
     secret: ClusterSecret,
     /// The CA derived from the cluster secret, or `None` if the operator provides the certificates.
     authority: Option<ClusterCa>,
-    /// The current TLS configuration and when it was created.
-    current: Mutex<(Arc<ClusterTlsConfig>, UnixMillis)>,
+    current: Mutex<CurrentTlsConfig>,
 }
 
 impl ClusterCredentials {
@@ -67,7 +78,8 @@ impl ClusterCredentials {
         let Some(files) = operator_files else {
             let issue_error = |error| StartError::Settings(format!("failed to issue an internal certificate: {error}"));
             let authority = ClusterCa::new(&secret).map_err(issue_error)?;
-            let current = Mutex::new((Arc::new(authority.issue_certificate(now).map_err(issue_error)?), now));
+            let current =
+                Mutex::new(CurrentTlsConfig::new(authority.issue_certificate(now).map_err(issue_error)?, now));
             let credentials = Arc::new(Self { secret, authority: Some(authority), current });
             if runtime::is_simulated() {
                 SIMULATED.get_or_init(|| credentials.clone());
@@ -75,7 +87,8 @@ impl ClusterCredentials {
             return Ok(credentials);
         };
         let (tls, fingerprint) = files.load()?;
-        let credentials = Arc::new(Self { secret, authority: None, current: Mutex::new((Arc::new(tls), now)) });
+        let credentials =
+            Arc::new(Self { secret, authority: None, current: Mutex::new(CurrentTlsConfig::new(tls, now)) });
         let state = (Arc::downgrade(&credentials), files.clone());
         tasks::INTERNAL_CERTIFICATES
             .spawn(state, move |(credentials, files)| reload_certificates_loop(credentials, files, fingerprint));
@@ -96,14 +109,14 @@ impl ClusterCredentials {
     pub fn tls_config_at(&self, now: UnixMillis) -> Arc<ClusterTlsConfig> {
         let mut current = self.current.lock();
         if let Some(authority) = &self.authority
-            && now.abs_diff(current.1) > RENEWAL_AGE_MS
+            && now.abs_diff(current.created_ms) > RENEWAL_AGE_MS
         {
             match authority.issue_certificate(now) {
-                Ok(tls) => *current = (Arc::new(tls), now),
+                Ok(tls) => *current = CurrentTlsConfig::new(tls, now),
                 Err(error) => tracing::warn!(%error, "failed to renew the internal certificate; keeping the old one"),
             }
         }
-        current.0.clone()
+        current.config.clone()
     }
 }
 
@@ -125,7 +138,7 @@ async fn reload_certificates_loop(
         match loaded {
             Ok((tls, fingerprint)) if fingerprint != loaded_fingerprint => {
                 loaded_fingerprint = fingerprint;
-                *credentials.current.lock() = (Arc::new(tls), now_ms());
+                *credentials.current.lock() = CurrentTlsConfig::new(tls, now_ms());
                 tracing::info!("reloaded the internal certificates");
             }
             Err(error) if !was_failing => {

@@ -17,8 +17,16 @@ pub struct MapHistory {
     map: Arc<ClusterMap>,
     /// The digest and encoded length of `map`, once a caller has needed them.
     digest: Option<(MessageDigest, usize)>,
-    /// Oldest first: the epoch before the change, the change, and its encoded length.
-    changes: VecDeque<(Epoch, Arc<MapDelta>, usize)>,
+    /// Oldest first.
+    changes: VecDeque<MapChange>,
+}
+
+#[derive(Debug)]
+struct MapChange {
+    /// The epoch before the change.
+    from_epoch: Epoch,
+    delta: Arc<MapDelta>,
+    encoded_len: usize,
 }
 
 impl MapHistory {
@@ -30,17 +38,18 @@ impl MapHistory {
     pub fn push(&mut self, map: Arc<ClusterMap>) {
         if map.generation == self.map.generation && self.map.epoch > Epoch(0) {
             let delta = MapDelta::between(&self.map, &map);
-            let len = digest_and_len(&delta).1;
-            self.changes.push_back((self.map.epoch, Arc::new(delta), len));
+            let (_, encoded_len) = digest_and_len(&delta);
+            self.changes.push_back(MapChange { from_epoch: self.map.epoch, delta: Arc::new(delta), encoded_len });
         } else {
             self.changes.clear();
         }
         while self.changes.len() > MAX_CHANGES
-            || self.changes.iter().map(|change| change.2).sum::<usize>() > MAX_HISTORY_BYTES
+            || self.changes.iter().map(|change| change.encoded_len).sum::<usize>() > MAX_HISTORY_BYTES
         {
             self.changes.pop_front();
         }
-        (self.map, self.digest) = (map, None);
+        self.map = map;
+        self.digest = None;
     }
 
     /// Returns the shortest update for a caller whose map has the epoch `known_epoch`.
@@ -48,17 +57,17 @@ impl MapHistory {
         if known_epoch.is_some_and(|known_epoch| known_epoch >= self.map.epoch) {
             return MapUpdate::Unchanged;
         }
-        let Some(known_epoch) =
-            known_epoch.filter(|known_epoch| self.changes.front().is_some_and(|oldest| oldest.0 <= *known_epoch))
+        let Some(known_epoch) = known_epoch
+            .filter(|known_epoch| self.changes.front().is_some_and(|oldest| oldest.from_epoch <= *known_epoch))
         else {
             return MapUpdate::Whole(self.map.clone());
         };
         let (digest, whole_len) = *self.digest.get_or_insert_with(|| digest_and_len(&*self.map));
-        let missed = self.changes.iter().filter(|(_, delta, _)| delta.epoch() > known_epoch);
-        if missed.clone().map(|change| change.2).sum::<usize>() >= whole_len {
+        let missed = self.changes.iter().filter(|change| change.delta.epoch() > known_epoch);
+        if missed.clone().map(|change| change.encoded_len).sum::<usize>() >= whole_len {
             return MapUpdate::Whole(self.map.clone());
         }
-        MapUpdate::Changes(missed.map(|(_, delta, _)| delta.clone()).collect(), digest)
+        MapUpdate::Changes(missed.map(|change| change.delta.clone()).collect(), digest)
     }
 }
 

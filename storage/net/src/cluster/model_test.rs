@@ -76,7 +76,7 @@ struct ModelState {
     root: u16,
     known_maps: [u16; MAX_DISKS],
     copies: DiskSet,
-    /// For each disk, who has promised to hold the chunk under the map that it knows.
+    /// For each disk, the disks that have confirmed that they hold the chunk under the map that it knows.
     promised: [DiskSet; MAX_DISKS],
     changes: u8,
     recoveries: u8,
@@ -190,7 +190,7 @@ impl PlacementModel {
             }
         }
         if self.violation == Violation::Replica {
-            // Copies and promises have nothing to do with it.
+            // Copies and confirmations have nothing to do with it.
             steps.retain(|step| matches!(step, Step::Touch | Step::Drain(_) | Step::Learn(_) | Step::Recover(_)));
             steps.push(Step::Plan);
         }

@@ -20,7 +20,8 @@ pub struct SingleFlight {
 struct LastRun {
     began_at: Option<Instant>,
     /// The number of the last run that finished, and whether it succeeded.
-    finished: (u64, bool),
+    finished_number: u64,
+    succeeded: bool,
 }
 
 impl SingleFlight {
@@ -34,15 +35,16 @@ impl SingleFlight {
         let earlier_runs = self.started_runs.load(Ordering::SeqCst);
         let shared = async {
             let mut last = self.last_run.lock().await;
-            if last.finished.0 <= earlier_runs {
+            if last.finished_number <= earlier_runs {
                 if let Some(due) = last.began_at.map(|at| at + self.min_interval).filter(|due| *due > Instant::now()) {
                     tokio::time::sleep_until(due).await;
                 }
                 last.began_at = Some(Instant::now());
                 let number = self.started_runs.fetch_add(1, Ordering::SeqCst) + 1;
-                last.finished = (number, operation.await);
+                last.succeeded = operation.await;
+                last.finished_number = number;
             }
-            last.finished.1
+            last.succeeded
         };
         tokio::time::timeout(timeout, shared).await.unwrap_or(false)
     }

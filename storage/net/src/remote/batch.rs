@@ -106,7 +106,7 @@ mod tests {
 
     const ROUND_TRIP: Duration = Duration::from_secs(1);
 
-    /// Answers each query with itself.
+    /// Returns each query as its own response.
     struct EchoBatcher {
         batcher: QueryBatcher<u32, u32>,
         sent: Arc<Mutex<Vec<Vec<u32>>>>,

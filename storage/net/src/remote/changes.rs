@@ -11,11 +11,19 @@ use serde::de::DeserializeOwned;
 use super::call::RpcBody;
 use super::{HEARTBEAT_TIMEOUT, RpcClient, RpcError, VIEW_TIMEOUT};
 use crate::wire::beat::DeltaHeartbeat;
-use crate::wire::map_delta::{MapFreshness, MapRequest, MapUpdate, ViewRequest, ViewUpdate, digest_and_len};
+use crate::wire::map_delta::{
+    DiskRoutes, MapFreshness, MapRequest, MapUpdate, MessageDigest, ViewRequest, ViewUpdate, message_digest,
+};
 use crate::wire::{DiskLocation, RoutingView, message, path};
 
 fn delta_mismatch_error() -> RpcError {
     RpcError::Refused("the node sent changes that do not apply to the known cluster map".to_owned())
+}
+
+/// The routes that a gateway last received, with their digest.
+pub(super) struct CachedRoutes {
+    digest: MessageDigest,
+    routes: DiskRoutes,
 }
 
 impl RpcClient {
@@ -85,15 +93,15 @@ impl RpcClient {
         let known_map = self.view.read().map.clone();
         let cached = self.routes.lock().clone();
         let map = MapRequest { known: Some(known_map.epoch), freshness };
-        let request = ViewRequest { map, routes: cached.as_ref().map(|cached| cached.0) };
+        let request = ViewRequest { map, routes: cached.as_ref().map(|cached| cached.digest) };
         let update: ViewUpdate = self.post_message(address, path::VIEW_CHANGES, &request, VIEW_TIMEOUT).await?;
         let map = update.map.apply(&known_map).ok_or_else(delta_mismatch_error)?;
         let current = update
             .routes
-            .map(|routes| Arc::new((digest_and_len(&routes).0, routes)))
+            .map(|routes| Arc::new(CachedRoutes { digest: message_digest(&routes), routes }))
             .or(cached)
             .ok_or_else(delta_mismatch_error)?;
-        let view = RoutingView { map, up: current.1.up.clone(), places: current.1.places.clone() };
+        let view = RoutingView { map, up: current.routes.up.clone(), places: current.routes.places.clone() };
         *self.routes.lock() = Some(current);
         Ok(view)
     }

@@ -75,7 +75,7 @@ impl DiskService for RemoteDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
         async move {
             let target = path::chunk(self.id, &id);
-            self.remote.upload_chunk((self.id, &self.address()?), &target, data, CHUNK_TIMEOUT).await?;
+            self.remote.upload_chunk(self.id, &self.address()?, &target, data, CHUNK_TIMEOUT).await?;
             Ok(())
         }
         .boxed()

@@ -40,18 +40,24 @@ pub(super) struct LeaderCache {
     leader_disks: HashMap<GroupId, DiskId>,
     /// The disks of leaders whose last request failed, and when it failed.
     failed_at: HashMap<DiskId, Instant>,
-    /// Each Raft group's batcher for object lookups, with the disk that the batcher sends to.
-    batchers: HashMap<GroupId, (DiskId, Arc<LookupBatcher>)>,
+    /// Each Raft group's batcher for object lookups.
+    batchers: HashMap<GroupId, LeaderBatcher>,
+}
+
+/// A batcher for object lookups, with the disk that it sends to.
+struct LeaderBatcher {
+    disk: DiskId,
+    batcher: Arc<LookupBatcher>,
 }
 
 impl LeaderCache {
     fn lookup_batcher(&mut self, group: GroupId, disk: DiskId) -> Arc<LookupBatcher> {
-        let new = || (disk, Arc::new(LookupBatcher::new(message::MAX_LOOKUPS)));
+        let new = || LeaderBatcher { disk, batcher: Arc::new(LookupBatcher::new(message::MAX_LOOKUPS)) };
         let entry = self.batchers.entry(group).or_insert_with(new);
-        if entry.0 != disk {
+        if entry.disk != disk {
             *entry = new();
         }
-        entry.1.clone()
+        entry.batcher.clone()
     }
 }
 
@@ -117,7 +123,7 @@ impl RpcClient {
         let started = Instant::now();
         let leader = self.cached_leader(group);
         if let Some((disk, address)) = leader.clone()
-            && let Some(response) = self.look_up_in_batch((disk, address), group, &query).await
+            && let Some(response) = self.look_up_in_batch(disk, address, group, &query).await
         {
             return response;
         }
@@ -134,7 +140,7 @@ impl RpcClient {
         group: GroupId,
         query: &ObjectQuery,
     ) -> Option<Result<QueryResponse, ServiceError>> {
-        self.look_up_in_batch((disk, self.usable_leader_address(disk)?), group, query).await
+        self.look_up_in_batch(disk, self.usable_leader_address(disk)?, group, query).await
     }
 
     /// Returns the disk that got the Raft group's last batch of lookups, if it responded as the leader and has not
@@ -142,13 +148,14 @@ impl RpcClient {
     #[doc(hidden)]
     pub fn last_batch_leader(&self, group: GroupId) -> Option<DiskId> {
         let leaders = self.leaders.lock();
-        let (disk, _) = leaders.batchers.get(&group)?;
+        let disk = &leaders.batchers.get(&group)?.disk;
         (leaders.leader_disks.get(&group) == Some(disk) && !leaders.failed_at.contains_key(disk)).then_some(*disk)
     }
 
     async fn look_up_in_batch(
         self: &Arc<Self>,
-        (disk, address): (DiskId, String),
+        disk: DiskId,
+        address: String,
         group: GroupId,
         query: &ObjectQuery,
     ) -> Option<Result<QueryResponse, ServiceError>> {

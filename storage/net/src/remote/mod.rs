@@ -43,7 +43,7 @@ use pool::RpcConnectionPool;
 use crate::cluster::formation::has_root_majority;
 use crate::cluster::{ClusterCredentials, FormationBallot, SingleFlight};
 use crate::mdns;
-use crate::wire::map_delta::{DiskRoutes, MapFreshness, MessageDigest};
+use crate::wire::map_delta::MapFreshness;
 use crate::wire::{DiskLocation, FullHeartbeat, RoutingView, RpcContext, RpcProtocol, message, path};
 pub use call::RpcError;
 pub use connection::refuses_connections;
@@ -94,13 +94,13 @@ async fn connect_to_cluster_unboxed(
     addresses: &[String],
     credentials: Arc<ClusterCredentials>,
     protocol: RpcProtocol,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Client, ClusterConnectError> {
     if addresses.is_empty() {
         return Err(ClusterConnectError::NoAddress);
     }
     let remote = Arc::new(RpcClient::new(credentials, "gateway", protocol));
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut has_warned = false;
     loop {
         match remote.choose_cluster(addresses).await {
@@ -114,7 +114,7 @@ async fn connect_to_cluster_unboxed(
             }
             Err(error) => {
                 if !has_warned {
-                    tracing::warn!(%error, patience = ?patience, "no node has responded yet; still trying");
+                    tracing::warn!(%error, patience = ?timeout, "no node has responded yet; still trying");
                     has_warned = true;
                 }
                 tokio::time::sleep(Duration::from_millis(200)).await;
@@ -190,7 +190,7 @@ pub struct RpcClient {
     /// The highest [`ClusterLevel`] that a node of the cluster has reported as active.
     active_level: AtomicU32,
     /// The routes that a gateway last received, with their digest.
-    routes: Mutex<Option<Arc<(MessageDigest, DiskRoutes)>>>,
+    routes: Mutex<Option<Arc<changes::CachedRoutes>>>,
     extra_refreshes: SingleFlight,
 }
 

@@ -18,7 +18,8 @@ impl RpcClient {
     /// Sends a chunk to `disk` at `address`. It may arrive twice, which is harmless because its name is its hash.
     pub(super) async fn upload_chunk(
         &self,
-        (disk, address): (DiskId, &str),
+        disk: DiskId,
+        address: &str,
         target: &str,
         buffers: Vec<Bytes>,
         timeout: Duration,
@@ -29,7 +30,7 @@ impl RpcClient {
             && buffers.iter().map(Bytes::len).sum::<usize>() >= bulk::MIN_DEDICATED_UPLOAD_LEN
         {
             send_result =
-                Box::pin(self.send_dedicated((disk, address), target, buffers.clone(), deadline)).await.transpose();
+                Box::pin(self.send_dedicated(disk, address, target, buffers.clone(), deadline)).await.transpose();
         }
         let send_result = match send_result {
             Some(send_result) => send_result,
@@ -46,7 +47,8 @@ impl RpcClient {
     /// connection, and only HTTP/2 reliably delivers its reason.
     async fn send_dedicated(
         &self,
-        (disk, address): (DiskId, &str),
+        disk: DiskId,
+        address: &str,
         target: &str,
         buffers: Vec<Bytes>,
         deadline: Instant,

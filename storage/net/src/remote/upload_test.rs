@@ -70,7 +70,7 @@ impl Caller {
     async fn upload(&self, target: &str, len: usize) -> Result<Vec<u8>, RpcError> {
         let pieces = vec![NOISE.slice(..1), NOISE.slice(1..len)];
         self.remote
-            .upload_chunk((self.disk, &self.address.to_string()), target, pieces, LONG_TIMEOUT)
+            .upload_chunk(self.disk, &self.address.to_string(), target, pieces, LONG_TIMEOUT)
             .await?
             .read_bytes(100)
             .await

@@ -38,8 +38,15 @@ pub(super) async fn admit_heartbeat(
     request: Request,
     next: Next,
 ) -> RpcResult {
-    let limits = (message::MAX_REQUEST_LEN, HEARTBEAT_BODY_TIMEOUT);
-    admit_with_buffered_body(&state, &state.heartbeat_lane, limits, request, next).await
+    admit_with_buffered_body(
+        &state,
+        &state.heartbeat_lane,
+        message::MAX_REQUEST_LEN,
+        HEARTBEAT_BODY_TIMEOUT,
+        request,
+        next,
+    )
+    .await
 }
 
 /// Admits commands and queries.
@@ -48,8 +55,7 @@ pub(super) async fn admit_group_request(
     request: Request,
     next: Next,
 ) -> RpcResult {
-    let limits = (message::MAX_REQUEST_LEN, BODY_TIMEOUT);
-    admit_with_buffered_body(&state, &state.group_lane, limits, request, next).await
+    admit_with_buffered_body(&state, &state.group_lane, message::MAX_REQUEST_LEN, BODY_TIMEOUT, request, next).await
 }
 
 /// Admits disk requests with a small or empty body.
@@ -58,8 +64,7 @@ pub(super) async fn admit_disk_request(
     request: Request,
     next: Next,
 ) -> RpcResult {
-    let limits = (message::MAX_REQUEST_LEN, BODY_TIMEOUT);
-    admit_with_buffered_body(&state, &state.disk_lane, limits, request, next).await
+    admit_with_buffered_body(&state, &state.disk_lane, message::MAX_REQUEST_LEN, BODY_TIMEOUT, request, next).await
 }
 
 /// Admits Raft messages.
@@ -68,8 +73,7 @@ pub(super) async fn admit_raft_message(
     request: Request,
     next: Next,
 ) -> RpcResult {
-    let limits = (message::MAX_RAFT_MESSAGE_LEN, BODY_TIMEOUT);
-    admit_with_buffered_body(&state, &state.raft_lane, limits, request, next).await
+    admit_with_buffered_body(&state, &state.raft_lane, message::MAX_RAFT_MESSAGE_LEN, BODY_TIMEOUT, request, next).await
 }
 
 /// Admits chunk uploads. The body's hash is in the path, and the handler checks it.
@@ -109,7 +113,8 @@ pub(super) async fn allow_only_health_check(request: Request, next: Next) -> Rpc
 async fn admit_with_buffered_body(
     state: &super::RpcServerState,
     lane: &RpcLaneBudget,
-    (max_len, read_timeout): (usize, Duration),
+    max_len: usize,
+    read_timeout: Duration,
     request: Request,
     next: Next,
 ) -> RpcResult {

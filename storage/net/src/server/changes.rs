@@ -9,7 +9,7 @@ use http::StatusCode;
 
 use super::reply::{RpcRejection, decode_request, encode_response};
 use crate::wire::DiskLocation;
-use crate::wire::map_delta::{DiskRoutes, ViewRequest, ViewUpdate, digest_and_len};
+use crate::wire::map_delta::{DiskRoutes, ViewRequest, ViewUpdate, message_digest};
 
 type StateExtractor = State<Arc<super::RpcServerState>>;
 type RpcResult = Result<Response, RpcRejection>;
@@ -29,6 +29,6 @@ pub(super) async fn get_view_changes(State(state): StateExtractor, body: Bytes) 
     let disks = state.backend.disks();
     let up = disks.map().disks.iter().map(|disk| disk.id).filter(|disk| disks.is_up(*disk)).collect();
     let places = state.backend.places().into_iter().map(|location| DiskLocation { synced: 0, ..location }).collect();
-    let routes = Some(DiskRoutes { up, places }).filter(|routes| request.routes != Some(digest_and_len(routes).0));
+    let routes = Some(DiskRoutes { up, places }).filter(|routes| request.routes != Some(message_digest(routes)));
     encode_response(&ViewUpdate { map, routes })
 }

@@ -68,7 +68,8 @@ impl AsRef<[u8]> for DropNotifyingBytes {
 pub(super) async fn receive_chunk(
     budget: &PeerChunkBudget,
     sender: SenderAddress,
-    (disk, chunk): (DiskId, ChunkId),
+    disk: DiskId,
+    chunk: ChunkId,
     body: Body,
     len: usize,
 ) -> Result<(Vec<Bytes>, UploadReservation), RpcRejection> {

@@ -40,7 +40,7 @@ pub(super) async fn put_chunk(
         .ok_or_else(|| RpcRejection::malformed("the chunk length must be between 1 byte and 8 MiB"))?;
     let sender = admission::peer_address(&request);
     let body = request.into_body();
-    let (mut data, memory) = chunk_upload::receive_chunk(&state.chunk_budget, sender, (id, chunk), body, len).await?;
+    let (mut data, memory) = chunk_upload::receive_chunk(&state.chunk_budget, sender, id, chunk, body, len).await?;
     let _memory = memory.attach_to(&mut data);
     with_disk_timeout(disk.put(chunk, data)).await?;
     Ok(StatusCode::OK)

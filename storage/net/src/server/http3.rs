@@ -20,13 +20,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use super::listen::{AcceptState, ConnectionPeer, HANDSHAKE_TIMEOUT, evict_unauthenticated};
+use super::listen::{AcceptState, ConnectionPeer, HANDSHAKE_TIMEOUT, RpcConnectionLimits, evict_unauthenticated};
 use crate::cluster::ClusterCredentials;
 use crate::wire::protocol::{MAX_CONNECTION_AGE, MAX_HEADERS_LEN, RpcProtocol};
 use crate::wire::quic::{self, ResetOnDrop};
 
-/// Maximum number of pending connection attempts, and of the bytes that they buffer beyond their first packets.
-const MAX_INCOMING: (usize, u64) = (1024, 16 << 20);
+/// Maximum number of pending connection attempts.
+const MAX_PENDING_CONNECTIONS: usize = 1024;
+/// Maximum number of bytes that pending connection attempts buffer beyond their first packets.
+const MAX_PENDING_BYTES: u64 = 16 << 20;
 /// Timeout for a request's headers, which fit in one packet.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper bound on the timeout that a caller may request.
@@ -45,13 +47,14 @@ fn server_config(credentials: &ClusterCredentials) -> io::Result<ServerConfig> {
     let mut config = ServerConfig::with_crypto(Arc::new(tls.map_err(io::Error::other)?));
     config
         .transport_config(quic::transport_config())
-        .max_incoming(MAX_INCOMING.0)
-        .incoming_buffer_size_total(MAX_INCOMING.1);
+        .max_incoming(MAX_PENDING_CONNECTIONS)
+        .incoming_buffer_size_total(MAX_PENDING_BYTES);
     Ok(config)
 }
 
 pub(super) async fn accept_connections(endpoint: Endpoint, state: AcceptState) {
-    let AcceptState { router, credentials, stop, limits: (max_connections, max_unauthenticated) } = state;
+    let AcceptState { router, credentials, stop, limits } = state;
+    let RpcConnectionLimits { total: max_connections, unauthenticated: max_unauthenticated } = limits;
     let mut connections = JoinSet::new();
     let mut unauthenticated = VecDeque::new();
     while let Some(Some(incoming)) = stop.run_until_cancelled(endpoint.accept()).await {

@@ -91,6 +91,13 @@ impl RpcSockets {
     }
 }
 
+/// The maximum numbers of open connections of one accept loop.
+#[derive(Clone, Copy)]
+pub(super) struct RpcConnectionLimits {
+    pub total: usize,
+    pub unauthenticated: usize,
+}
+
 /// The shared state of an accept loop.
 #[derive(Clone)]
 pub(super) struct AcceptState {
@@ -98,7 +105,7 @@ pub(super) struct AcceptState {
     pub credentials: Arc<ClusterCredentials>,
     pub stop: CancellationToken,
     /// Maximum number of connections, and of unauthenticated ones among them.
-    pub limits: (usize, usize),
+    pub limits: RpcConnectionLimits,
 }
 
 impl RpcServer {
@@ -114,7 +121,12 @@ impl RpcServer {
     ) -> Result<Self, StartError> {
         let connections = descriptors::installed_limits().internal_connections;
         let unauthenticated = MAX_UNAUTHENTICATED_CONNECTIONS.min(connections / 2);
-        Self::start_with_limits(sockets, router, credentials, (connections, unauthenticated))
+        Self::start_with_limits(
+            sockets,
+            router,
+            credentials,
+            RpcConnectionLimits { total: connections, unauthenticated },
+        )
     }
 
     /// Starts serving, as [`RpcServer::start`] does, with the given connection limits.
@@ -122,7 +134,7 @@ impl RpcServer {
         sockets: &RpcSockets,
         router: Router,
         credentials: Arc<ClusterCredentials>,
-        limits: (usize, usize),
+        limits: RpcConnectionLimits,
     ) -> Result<Self, StartError> {
         let listen_error = |source| StartError::Listen { address: sockets.address.to_string(), source };
         let (tcp, udp) = match &sockets.bound {
@@ -161,7 +173,7 @@ impl RpcServer {
 }
 
 async fn accept_connections(listener: TcpListener, state: AcceptState) {
-    let (connections, max_unauthenticated) = state.limits;
+    let RpcConnectionLimits { total: connections, unauthenticated: max_unauthenticated } = state.limits;
     let plaintext_router = match state.credentials.uses_operator_certificates() {
         true => state.router.clone().layer(axum::middleware::from_fn(admission::allow_only_health_check)),
         false => state.router.clone(),
@@ -202,20 +214,23 @@ async fn accept_connections(listener: TcpListener, state: AcceptState) {
 
 /// The peer of a connection: whether it has authenticated, and its address. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct ConnectionPeer(Arc<AtomicBool>, Option<IpAddr>);
+pub(super) struct ConnectionPeer {
+    is_authenticated: Arc<AtomicBool>,
+    address: Option<IpAddr>,
+}
 
 impl ConnectionPeer {
     pub(super) fn new(address: IpAddr) -> Self {
-        Self(Arc::default(), Some(address))
+        Self { is_authenticated: Arc::default(), address: Some(address) }
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
-        self.1
+        self.address
     }
 
     /// Marks the peer as authenticated.
     pub(super) fn mark_authenticated(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.is_authenticated.store(true, Ordering::Relaxed);
     }
 }
 
@@ -226,8 +241,9 @@ pub(super) fn evict_unauthenticated(
     limit: usize,
 ) {
     if unauthenticated.len() >= limit {
-        unauthenticated
-            .retain(|(_, connection_peer, task)| !connection_peer.0.load(Ordering::Relaxed) && !task.is_finished());
+        unauthenticated.retain(|(_, connection_peer, task)| {
+            !connection_peer.is_authenticated.load(Ordering::Relaxed) && !task.is_finished()
+        });
     }
     if unauthenticated.len() < limit {
         return;

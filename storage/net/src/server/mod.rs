@@ -44,13 +44,20 @@ use crate::wire::map_delta::{MapRequest, MapUpdate};
 use crate::wire::{DiskLocation, FullHeartbeat, RpcContext, RpcVerifier, StaleContextError, message, path};
 pub use listen::{RpcServer, RpcSockets};
 
-/// Limits of each class of requests (lane): concurrent requests, and total body bytes. Excess requests fail as busy.
+/// The limits of one class of requests (lane). Excess requests fail as busy.
+struct LaneLimits {
+    /// The number of concurrent requests.
+    requests: usize,
+    /// The total size of their bodies.
+    body_bytes: usize,
+}
+
 /// Heartbeats and Raft messages have their own lanes because all progress depends on them.
-const HEARTBEAT_LANE_LIMITS: (usize, usize) = (256, 32 << 20);
-const RAFT_LANE_LIMITS: (usize, usize) = (1024, 256 << 20);
-const GROUP_LANE_LIMITS: (usize, usize) = (1024, 128 << 20);
+const HEARTBEAT_LANE_LIMITS: LaneLimits = LaneLimits { requests: 256, body_bytes: 32 << 20 };
+const RAFT_LANE_LIMITS: LaneLimits = LaneLimits { requests: 1024, body_bytes: 256 << 20 };
+const GROUP_LANE_LIMITS: LaneLimits = LaneLimits { requests: 1024, body_bytes: 128 << 20 };
 /// Limits of the lane for disk requests. It is separate, so that a hung disk does not block metadata commands.
-const DISK_LANE_LIMITS: (usize, usize) = (1024, 64 << 20);
+const DISK_LANE_LIMITS: LaneLimits = LaneLimits { requests: 1024, body_bytes: 64 << 20 };
 /// Maximum number of concurrent chunk uploads, and of those from one address, so that a slow link cannot hold them all.
 const MAX_CHUNK_UPLOADS: usize = 1280;
 const MAX_CHUNK_UPLOADS_PER_ADDRESS: usize = 1024;
@@ -154,7 +161,9 @@ struct RpcServerState {
 
 /// Builds the router of a running node.
 pub fn rpc_router(backend: Arc<dyn RpcBackend>, secret: &ClusterSecret) -> Router {
-    let lane = |(slots, bytes), max_len: usize| RpcLaneBudget::new(slots, memory::scale_to_budget(bytes, 2 * max_len));
+    let lane = |limits: LaneLimits, max_len: usize| {
+        RpcLaneBudget::new(limits.requests, memory::scale_to_budget(limits.body_bytes, 2 * max_len))
+    };
     let chunk_budget =
         Arc::new(PeerChunkBudget::new(memory::limit(MemoryPart::PeerChunks)).with_disk_count(memory::disk_count()));
     memory::register_meter(MemoryPart::PeerChunks, &chunk_budget, PeerChunkBudget::used_bytes);

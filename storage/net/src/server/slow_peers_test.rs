@@ -63,13 +63,8 @@ fn stored_chunk(max_reads: usize) -> (StoredChunk, Arc<OneChunkDisk>) {
 
 /// Returns whether the chunk arrived intact.
 async fn upload(chunk: StoredChunk, data: Bytes, pause: Duration) -> bool {
-    let received = chunk_upload::receive_chunk(
-        &chunk.budget,
-        None,
-        (chunk.disk_id, chunk.id),
-        paced_body(&data, pause),
-        data.len(),
-    );
+    let received =
+        chunk_upload::receive_chunk(&chunk.budget, None, chunk.disk_id, chunk.id, paced_body(&data, pause), data.len());
     received.await.is_ok_and(|(pieces, _)| pieces.concat() == data)
 }
 

@@ -56,8 +56,8 @@ fn routes_from_source() -> Vec<(Method, String)> {
             "path::VIEW" => path::VIEW,
             "path::LEVEL" => path::LEVEL,
             "path::RAISE_LEVEL" => path::RAISE_LEVEL,
-            "report::PATH" => report::NODE_REPORT_PATH,
-            "report::ALL_PATH" => report::ALL_REPORTS_PATH,
+            "report::NODE_REPORT_PATH" => report::NODE_REPORT_PATH,
+            "report::ALL_REPORTS_PATH" => report::ALL_REPORTS_PATH,
             "path::FORMATION" => path::FORMATION,
             "path::SCARCE_MEMORY" => path::SCARCE_MEMORY,
             "path::HELLO" => path::HELLO,
@@ -83,8 +83,9 @@ fn routes_from_source() -> Vec<(Method, String)> {
 
 async fn serve(router: Router, secret: &ClusterSecret) -> (RpcServer, SocketAddr) {
     let sockets = RpcSockets::bind("127.0.0.1:0", RpcProtocol::Http3).await.unwrap();
+    let limits = listen::RpcConnectionLimits { total: 8, unauthenticated: 4 };
     let server =
-        RpcServer::start_with_limits(&sockets, router, ClusterCredentials::new(secret, None).unwrap(), (8, 4)).unwrap();
+        RpcServer::start_with_limits(&sockets, router, ClusterCredentials::new(secret, None).unwrap(), limits).unwrap();
     let address = server.address;
     (server, address)
 }

@@ -16,6 +16,12 @@ use super::{DiskLocation, encode};
 /// The BLAKE3 hash of an encoded value.
 pub type MessageDigest = [u8; 32];
 
+/// Returns the digest of a value.
+pub fn message_digest<T: Serialize>(value: &T) -> MessageDigest {
+    let (digest, _) = digest_and_len(value);
+    digest
+}
+
 /// Returns the digest of a value, and the length of its encoding in bytes.
 pub fn digest_and_len<T: Serialize>(value: &T) -> (MessageDigest, usize) {
     let bytes = encode(value).unwrap_or_default();
@@ -51,7 +57,7 @@ pub enum MapUpdate {
     Whole(Arc<ClusterMap>),
 }
 
-/// A gateway's request for the changes of a node's [`super::View`].
+/// A gateway's request for the changes of a node's [`super::RoutingView`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewRequest {
     pub map: MapRequest,
@@ -203,7 +209,7 @@ impl MapUpdate {
             Self::Whole(map) => Some(map),
             Self::Changes(deltas, expected) => {
                 let map = deltas.iter().try_fold(known_map.clone(), |map, delta| delta.apply(&map).map(Arc::new))?;
-                (digest_and_len(&*map).0 == expected).then_some(map)
+                (message_digest(&*map) == expected).then_some(map)
             }
         }
     }

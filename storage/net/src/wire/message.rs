@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 /// The format version, which is the first byte of every encoded message. The rest is encoded with postcard.
 const MESSAGE_VERSION: u8 = 4;
 
-/// Maximum size in bytes of a request body other than a chunk or a Raft message: the longest command, plus room for its
-/// envelope.
+/// Maximum size in bytes of a request body other than a chunk or a Raft message: the longest command, plus space for
+/// its envelope.
 pub const MAX_REQUEST_LEN: usize = cairn_storage_base::types::MAX_COMMAND_LEN + (64 << 10);
 /// Maximum size in bytes of a response that a client reads. The limit is well above the largest expected responses:
 /// all users with their permissions, or a listing of a thousand objects with all their attributes.

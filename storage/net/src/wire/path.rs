@@ -8,11 +8,11 @@ use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
 pub const HEALTH: &str = "/v1/health";
 /// GET, unauthenticated: the node's current [`super::auth::AuthChallenge`], as raw bytes.
 pub const CHALLENGE: &str = "/v1/challenge";
-/// GET: returns the node's [`super::View`] of the cluster.
+/// GET: returns the node's [`super::RoutingView`] of the cluster.
 pub const VIEW: &str = "/v1/map";
 /// POST: takes the sender's heartbeat, a [`super::FullHeartbeat`], and returns the receiver's.
 pub const HELLO: &str = "/v1/hello";
-/// GET: returns the node's [`cairn_storage_api::status::Overview`] of the cluster.
+/// GET: returns the node's [`cairn_storage_api::status::ClusterOverview`] of the cluster.
 pub const OVERVIEW: &str = "/v1/overview";
 /// GET: like [`OVERVIEW`], but the node does not pass the request on to a relay. Cluster level 3.
 pub const OWN_OVERVIEW: &str = "/v1/overview/own";
@@ -56,7 +56,7 @@ pub fn touch(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/touch")
 }
 
-/// POST: takes chunk ids, and returns a [`cairn_storage_api::status::Stat`] for each that exists.
+/// POST: takes chunk ids, and returns a [`cairn_storage_api::status::ChunkCopyStat`] for each that exists.
 pub fn stat(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/stat")
 }

@@ -277,12 +277,16 @@ fn auth_failure_error(address: &str, text: &str) -> StartError {
     })
 }
 
-/// Carries Raft's messages to other nodes. Only a running node has levels.
-pub struct RaftRpcTransport(pub Arc<RpcClient>, pub Option<Arc<NodeLevels>>);
+/// Carries Raft's messages to other nodes.
+pub struct RaftRpcTransport {
+    pub rpc: Arc<RpcClient>,
+    /// Only a running node has levels.
+    pub levels: Option<Arc<NodeLevels>>,
+}
 
 impl cairn_storage_raft::RaftTransport for RaftRpcTransport {
     fn level(&self) -> ClusterLevel {
-        self.1.as_ref().map_or(ClusterLevel::V1, |levels| levels.current().active)
+        self.levels.as_ref().map_or(ClusterLevel::V1, |levels| levels.current().active)
     }
 
     fn send(
@@ -293,7 +297,7 @@ impl cairn_storage_raft::RaftTransport for RaftRpcTransport {
         timeout: Duration,
     ) -> futures::future::BoxFuture<'_, Result<bytes::Bytes, cairn_storage_raft::RaftTransportError>> {
         Box::pin(async move {
-            let sent = self.0.send_raft_message(from, disk, message, timeout).await;
+            let sent = self.rpc.send_raft_message(from, disk, message, timeout).await;
             sent.map_err(|error| cairn_storage_raft::RaftTransportError(error.to_string()))
         })
     }

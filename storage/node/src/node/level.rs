@@ -24,7 +24,7 @@ use super::state::{NodeContext, NodeState};
 
 /// How often a node below the newest cluster level checks whether the cluster's level was raised.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How many other nodes are asked for their cluster level in each poll.
+/// How many other nodes are queried for their cluster level in each poll.
 const POLLED_PEERS: usize = 2;
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a disk may take to record a new format version (cluster level) in its identity file.

@@ -457,7 +457,7 @@ fn build_context(
 ) -> Result<Arc<NodeContext>, StartError> {
     let rpc = Arc::new(RpcClient::new(credentials, &format!("node-{}", identity.node), options.protocol));
     let levels = Arc::new(level::NodeLevels::new(identity.levels));
-    let transport = Arc::new(join::RaftRpcTransport(rpc.clone(), Some(levels.clone())));
+    let transport = Arc::new(join::RaftRpcTransport { rpc: rpc.clone(), levels: Some(levels.clone()) });
     let replicas =
         LocalReplicas::new(identity.cluster, Some(transport), options.raft.clone(), Arc::new(store::open_group_store))
             .map_err(StartError::Settings)?;
@@ -556,8 +556,12 @@ mod join_tests;
 mod voters_tests;
 
 #[cfg(test)]
-#[path = "lives_test.rs"]
-mod lives_tests;
+#[path = "incarnations_test.rs"]
+mod incarnations_tests;
+
+#[cfg(test)]
+#[path = "recovery_test.rs"]
+mod recovery_tests;
 
 #[cfg(test)]
 #[path = "overload_test.rs"]

@@ -56,7 +56,7 @@ pub struct NodeOptions {
     pub master_keys: Keyring,
     /// How many metadata groups a new cluster has beside the root group, 1 to 64.
     pub metadata_groups: u32,
-    /// The size in bytes at which a segment file is sealed; see [`chunk::ChunkStoreOptions::segment_len`].
+    /// The size in bytes at which a segment file is closed; see [`chunk::ChunkStoreOptions::segment_len`].
     pub segment_len: u64,
     /// The bytes to keep free on each disk; see [`chunk::ChunkStoreOptions::reserve_bytes`]. The default value shrinks on
     /// volumes under 10 GiB, unless it is passed to [`Node::start_with_reserve`](super::Node::start_with_reserve).
@@ -153,7 +153,7 @@ impl NodeOptions {
         }
     }
 
-    /// The layout that a new cluster is asked to have, without its placement tables.
+    /// The requested layout of a new cluster, without its placement tables.
     pub(super) fn requested_layout(&self) -> DataLayout {
         let default = DataLayout::default();
         let failures = self.failures.unwrap_or(default.failures);

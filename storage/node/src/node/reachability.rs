@@ -1,7 +1,7 @@
 //! Detects that other nodes cannot reach this one, as behind a one-way firewall, and gives up its leaderships.
 //!
 //! Such a leader's heartbeats still arrive and prevent an election, while no request reaches it. The sign is a peer that
-//! responds but has stopped calling. Only then are the peers asked for their view, so a sound cluster sends nothing.
+//! responds but has stopped calling. Only then are the peers queried for their view, so a sound cluster sends nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Lets deletes ask for a part of an exhausted disk's ballast, which `group::space` releases.
+//! Lets deletes request a part of an exhausted disk's ballast, which `group::space` releases.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

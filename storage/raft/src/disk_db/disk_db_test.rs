@@ -1,4 +1,4 @@
-//! Tests of the metadata database: format checks, the promise file, and write failures.
+//! Tests of the metadata database: format checks, the watermark file, and write failures.
 
 use cairn_storage_base::types::{GroupId, ReplicaId};
 
@@ -64,7 +64,7 @@ async fn a_database_that_lost_acknowledged_writes_is_rejected() {
         db.writer().write(vec![vote_change(1)], true).await.unwrap();
         db.close();
     }
-    // Restore an old copy of the database under a newer promise file.
+    // Restore an old copy of the database under a newer watermark file.
     let copy = |from: &Path, to: &Path| {
         let status = std::process::Command::new("cp").arg("-r").arg(from).arg(to).status().unwrap();
         assert!(status.success());

@@ -9,7 +9,7 @@
 //!
 //! Two checks detect the loss of acknowledged writes between starts. First, each batch of the writer records the
 //! replica's last log id, which must match the last entry found (`log_store`). Second, the fsynced sequence number
-//! is saved next to the database (`promise`). A database that opens with a lower number has
+//! is saved next to the database (`watermark`). A database that opens with a lower number has
 //! lost writes, and none of its replicas is started. If the groups continue without them, the node creates new replicas
 //! on the disk.
 
@@ -106,7 +106,7 @@ pub struct DiskDb {
     pub(crate) path: PathBuf,
     db: Arc<DB>,
     writer: Arc<RaftLogWriter>,
-    /// The fsynced sequence number last saved in the promise file, by which the next start detects lost writes.
+    /// The fsynced sequence number last saved in the watermark file, by which the next start detects lost writes.
     saved_watermark: AtomicU64,
     watermark_lock: Mutex<()>,
     /// Limits the number of concurrent queries that read the disk.
@@ -400,7 +400,7 @@ impl DiskDb {
             && !self.is_exhausted()
     }
 
-    /// Saves the fsynced sequence number in the promise file if it has grown, so that the next start can detect lost
+    /// Saves the fsynced sequence number in the watermark file if it has grown, so that the next start can detect lost
     /// writes. Called every few seconds. Blocks the thread.
     pub(crate) fn save_watermark(&self) {
         // Do not queue behind an earlier call that hangs.

@@ -104,7 +104,8 @@ impl SalvagedDatabase {
         let mut unused = names.filter(|name| !name.exists());
         let backup_dir =
             unused.next().ok_or_else(|| io::Error::other("too many damaged databases are kept already"))?;
-        // Only `db` is replaced. If this is interrupted, the promise files keep the disk from starting as an empty one.
+        // Only `db` is replaced. If this is interrupted, the watermark files keep the disk from starting as an empty
+        // one.
         durable::create_dir(&backup_dir)?;
         durable::rename(&self.original.join("db"), &backup_dir.join("db"))?;
         durable::rename(&self.copy.join("db"), &self.original.join("db"))?;

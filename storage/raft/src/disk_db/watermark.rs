@@ -1,4 +1,4 @@
-//! The promise files, which record the last fsynced sequence number of a metadata database so that the next start can
+//! The watermark files, which record the last fsynced sequence number of a metadata database so that the next start can
 //! detect lost writes.
 //!
 //! `promise` is fsynced every few seconds. `promise.recent` is overwritten after every fsync of the database, but not

@@ -25,7 +25,7 @@ use crate::store::SnapshotFrames;
 
 /// The longest pause that an export may request.
 const MAX_EXPORT_PAUSE: Duration = Duration::from_secs(3);
-/// How long a request waits for a frame before it is told to ask again. Below the timeouts of remote calls.
+/// How long a request waits for a frame before the caller must retry. Below the timeouts of remote calls.
 const FRAME_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a replica with an open export checks whether the backup has ended.
 const HOLD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -119,7 +119,7 @@ pub(super) async fn serve_export_step(
             )
             .await;
         }
-        ExportStep::Open(paused) => open_export(leader, replicas, (id, attempt), paused).await,
+        ExportStep::Open(paused) => open_export(leader, replicas, id, attempt, paused).await,
         ExportStep::Resume => Ok(ExportResponse::Done),
         ExportStep::Frame { .. } => {
             return Err(GroupRequestError::Refused("only its source serves a frame".to_owned()));
@@ -147,7 +147,8 @@ async fn pause_for_export(
 async fn open_export(
     leader: &Arc<Replica>,
     replicas: &[Arc<Replica>],
-    (id, attempt): (u64, u32),
+    id: u64,
+    attempt: u32,
     paused: PausePosition,
 ) -> Result<ExportResponse, GroupRequestError> {
     if leader.id != paused.replica {

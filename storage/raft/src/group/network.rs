@@ -156,7 +156,7 @@ impl ReplicaConnection {
 
     async fn offer_snapshot(&self) -> bool {
         let Some((registry, sender)) = self.registry.upgrade().zip(self.sending_replica()) else { return false };
-        registry.offer_snapshot(&sender, (self.target, self.target_disk)).await
+        registry.offer_snapshot(&sender, self.target, self.target_disk).await
     }
 
     async fn send_remote(

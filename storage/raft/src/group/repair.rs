@@ -35,7 +35,12 @@ const MAX_PAGE_BYTES: usize = 1 << 20;
 /// The maximum bytes of database records, fetched from peers, that one repair holds in memory.
 const MAX_PATCH_BYTES: usize = 256 << 20;
 
-type RepairPeer = (ReplicaId, DiskId);
+/// Another member of a damaged replica's group.
+#[derive(Clone, Copy)]
+struct RepairPeer {
+    replica: ReplicaId,
+    disk: DiskId,
+}
 
 /// A damaged replica's request to a peer. Sent to other processes only at cluster level 2 or higher.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -131,10 +136,13 @@ impl PreparedMetadataRepair {
                 continue;
             }
             let membership = replica.membership();
-            let peers: Vec<_> =
-                membership.nodes().map(|(id, disk)| (*id, *disk)).filter(|peer| peer.0 != replica.id).collect();
+            let peers: Vec<_> = membership
+                .nodes()
+                .map(|(id, disk)| RepairPeer { replica: *id, disk: *disk })
+                .filter(|peer| peer.replica != replica.id)
+                .collect();
             let pause = MetadataRepairRequest::Pause { holder: self.holder };
-            let contacted: Vec<_> = peers.iter().copied().filter(|peer| may_contact(peer.1)).collect();
+            let contacted: Vec<_> = peers.iter().copied().filter(|peer| may_contact(peer.disk)).collect();
             let replies = join_all(
                 contacted.iter().map(|peer| self.registry.request_from_peer(replica.group, *peer, pause.clone())),
             )
@@ -187,7 +195,7 @@ impl PreparedMetadataRepair {
                 if !families.contains(hole.family) {
                     continue;
                 }
-                match self.fetch_range(replica, peers, hole.family, (from, to), &mut remaining_bytes).await {
+                match self.fetch_range(replica, peers, hole.family, from, to, &mut remaining_bytes).await {
                     Ok(fetched) => records.extend(
                         fetched
                             .into_iter()
@@ -223,7 +231,8 @@ impl PreparedMetadataRepair {
         replica: &Replica,
         peers: &[RepairPeer],
         family: &str,
-        (mut from, to): (Vec<u8>, Option<Vec<u8>>),
+        mut from: Vec<u8>,
+        to: Option<Vec<u8>>,
         remaining_bytes: &mut usize,
     ) -> Result<Vec<(ByteBuf, ByteBuf)>, &'static str> {
         let marker = replica.store.applied().ok().flatten().ok_or("the replica has applied no log entry yet")?;
@@ -298,13 +307,16 @@ impl ReplicaRegistry {
     async fn request_from_peer(
         &self,
         group: GroupId,
-        (peer, disk): RepairPeer,
+        peer: RepairPeer,
         request: MetadataRepairRequest,
     ) -> MetadataRepairReply {
-        if let Some(local) = self.find_replica(group, peer) {
+        if let Some(local) = self.find_replica(group, peer.replica) {
             return local.serve_repair(request).await;
         }
-        match self.send_request_within(group, peer, disk, RaftMessageBody::Repair(request), REQUEST_TIMEOUT).await {
+        match self
+            .send_request_within(group, peer.replica, peer.disk, RaftMessageBody::Repair(request), REQUEST_TIMEOUT)
+            .await
+        {
             Ok(RaftReply::Repair(reply)) => reply,
             _ => MetadataRepairReply::Unavailable,
         }

@@ -49,7 +49,7 @@ pub(crate) struct Replica {
     pub(crate) installed_snapshots: Arc<AtomicU64>,
     pub(crate) state_error: StateErrorCell,
     pub(crate) apply_gate: Arc<ApplyGate>,
-    /// The last entry whose commands may have been rejected because of damage on this disk; see `StateMachine`.
+    /// The last entry whose commands may have been rejected because of damage on this disk; see `StateMachineAdapter`.
     pub(crate) unrepeatable_index: Arc<AtomicU64>,
     pub(crate) snapshot_receiver: SnapshotReceiver,
     pub(super) shortage: ShortageTracker,

@@ -209,8 +209,8 @@ impl LocalReplicas {
     }
 
     async fn query_with_retries(&self, group: GroupId, query: Query) -> Result<QueryResponse, ServiceError> {
-        if let Some(source) = export::frame_source(&query) {
-            return Box::pin(self.query_export_source(group, source, query)).await;
+        if let Some((replica, disk)) = export::frame_source(&query) {
+            return Box::pin(self.query_export_source(group, replica, disk, query)).await;
         }
         let mut retry = RetryState::new(&self.registry, group);
         loop {
@@ -251,7 +251,8 @@ impl LocalReplicas {
     async fn query_export_source(
         &self,
         group: GroupId,
-        (replica, disk): (ReplicaId, DiskId),
+        replica: ReplicaId,
+        disk: DiskId,
         query: Query,
     ) -> Result<QueryResponse, ServiceError> {
         if let Some(source) = self.registry.find_replica(group, replica) {

@@ -16,7 +16,12 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// For each leader with waiting commands, the next index to apply, and for how long that has not changed.
 #[derive(Default)]
-pub(crate) struct StallTracker(BTreeMap<(GroupId, ReplicaId), (u64, Duration)>);
+pub(crate) struct StallTracker(BTreeMap<(GroupId, ReplicaId), ApplyProgress>);
+
+struct ApplyProgress {
+    next_index: u64,
+    stalled_for: Duration,
+}
 
 impl StallTracker {
     /// Samples those `replicas` that lead their groups. Adding up `interval` leaves out the pauses of this process.
@@ -28,9 +33,9 @@ impl StallTracker {
             if replica.proposer.has_queued_commands()
                 || replica.with_metrics(|metrics| metrics.last_log_index) >= Some(next)
             {
-                let unchanged = previous.get(&key).filter(|(index, _)| *index == next);
-                self.0
-                    .insert(key, (next, unchanged.map_or(Duration::ZERO, |(_, stalled_for)| *stalled_for + interval)));
+                let unchanged = previous.get(&key).filter(|progress| progress.next_index == next);
+                let stalled_for = unchanged.map_or(Duration::ZERO, |progress| progress.stalled_for + interval);
+                self.0.insert(key, ApplyProgress { next_index: next, stalled_for });
             }
         }
     }
@@ -40,12 +45,12 @@ impl LocalReplicas {
     /// Returns the leaders in this process that cannot commit.
     pub fn stalled_leaders(&self) -> Vec<StalledLeader> {
         let stalls = self.registry.stalls.lock();
-        let stalled = stalls.0.iter().filter(|(_, (_, stalled_for))| *stalled_for >= STALL_THRESHOLD);
+        let stalled = stalls.0.iter().filter(|(_, progress)| progress.stalled_for >= STALL_THRESHOLD);
         stalled
-            .map(|(&(group, replica), (_, stalled_for))| StalledLeader {
+            .map(|(&(group, replica), progress)| StalledLeader {
                 group,
                 replica,
-                seconds: stalled_for.as_secs(),
+                seconds: progress.stalled_for.as_secs(),
             })
             .collect()
     }

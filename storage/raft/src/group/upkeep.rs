@@ -1,5 +1,5 @@
 //! Periodic Raft maintenance: purges long logs, detects stopped replicas and records each disk's fsynced position in
-//! its promise file.
+//! its watermark file.
 
 use std::collections::HashMap;
 use std::sync::Weak;
@@ -14,7 +14,7 @@ use super::space::SpaceLevel;
 use crate::retention::LogUsage;
 use crate::settings::RaftSettings;
 
-/// The number of maintenance rounds between updates of the promise files, which record each disk's fsynced position.
+/// The number of maintenance rounds between updates of the watermark files, which record each disk's fsynced position.
 const ROUNDS_PER_WATERMARK: u32 = 6;
 
 pub(crate) async fn run(registry: Weak<ReplicaRegistry>) {

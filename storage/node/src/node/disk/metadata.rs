@@ -1,4 +1,4 @@
-//! Runs the scans of a disk's metadata that `fsck --verify` and the scrub ask for, one at a time.
+//! Runs the scans of a disk's metadata that `fsck --verify` and the scrub request, one at a time.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -173,8 +173,8 @@ pub struct LocalDisk {
     pub metadata_bytes: Arc<AtomicU64>,
     /// Number of chunks that the last scan found to be assigned to other disks.
     pub misplaced_chunks: AtomicU64,
-    /// The placement generation (`World::generation`) in which a scan found each of this disk's chunks on all of its
-    /// assigned disks; `u64::MAX` if there is none.
+    /// The placement generation (`MaintenanceNode::generation`) in which a scan found each of this disk's chunks on all
+    /// of its assigned disks; `u64::MAX` if there is none.
     pub settled_generation: AtomicU64,
     map: Arc<RwLock<Arc<ClusterMap>>>,
     /// Why this is a stale copy of the disk, once that is known.
@@ -182,6 +182,12 @@ pub struct LocalDisk {
     /// Read-locked by `release` from its epoch check to the deletion. `hold` write-locks it to wait for such deletions
     /// in progress.
     release_lock: tokio::sync::RwLock<()>,
+}
+
+/// The result of [`LocalDisk::placement_status`].
+pub struct DiskPlacementStatus {
+    pub misplaced: u64,
+    pub settled: bool,
 }
 
 impl LocalDisk {
@@ -305,11 +311,17 @@ impl LocalDisk {
 
     /// Returns how many pieces are known to be misplaced, and whether the disk has checked that all are in place.
     /// `generation` is the node's placement generation.
-    pub fn placement_status(&self, map: &ClusterMap, generation: u64) -> (u64, bool) {
+    pub fn placement_status(&self, map: &ClusterMap, generation: u64) -> DiskPlacementStatus {
         if map.layout.uses_ranges() {
-            return (self.range_progress.misplaced_count(), self.range_progress.is_settled(map, self.id()));
+            return DiskPlacementStatus {
+                misplaced: self.range_progress.misplaced_count(),
+                settled: self.range_progress.is_settled(map, self.id()),
+            };
         }
-        (self.misplaced_chunks.load(Ordering::Acquire), self.settled_generation.load(Ordering::Acquire) == generation)
+        DiskPlacementStatus {
+            misplaced: self.misplaced_chunks.load(Ordering::Acquire),
+            settled: self.settled_generation.load(Ordering::Acquire) == generation,
+        }
     }
 
     pub fn id(&self) -> DiskId {

@@ -79,7 +79,8 @@ impl MetadataMove {
     }
 
     fn plan_disk(data_dir: &Path, root: &Path, is_lost: bool) -> Result<Self, StartError> {
-        let (data_dir, io_error) = (directory::resolve_path(data_dir), |error| StartError::from_io(data_dir, &error));
+        let io_error = |error| StartError::from_io(data_dir, &error);
+        let data_dir = directory::resolve_path(data_dir);
         let identity = match identity::inspect_directory(&data_dir)? {
             DirectoryContents::Disk(identity) if identity.formed && !data_dir.join(RESTORING_FILE).exists() => identity,
             DirectoryContents::Disk(_) => {

@@ -20,10 +20,17 @@ use crate::node::reserve::ReserveRule;
 /// the next start, and undo votes and acknowledged writes.
 pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
+/// A metadata directory, and when it last counted an opening.
+#[derive(Clone)]
+struct RenewedDirectory {
+    directory: MetadataDir,
+    renewed_at: Instant,
+}
+
 /// A separate metadata directory that is in use.
 pub struct MetadataVolume {
-    /// The directory, and when it last counted an opening. Not locked during I/O.
-    current: Mutex<(MetadataDir, Instant)>,
+    /// Not locked during I/O.
+    current: Mutex<RenewedDirectory>,
     probe: DiskProbe,
     ballast: Ballast,
     /// The figures that do not change while the disk is open.
@@ -66,7 +73,7 @@ impl MetadataVolume {
         let capacity = directory::file_system_capacity(&path).unwrap_or(0);
         gauge!("cairn_metadata_directory_capacity_bytes", "disk" => disk.to_string()).set(capacity as f64);
         let volume = Self {
-            current: Mutex::new((directory, Instant::now())),
+            current: Mutex::new(RenewedDirectory { directory, renewed_at: Instant::now() }),
             probe: DiskProbe::new(&path),
             ballast: Ballast::new(&path, reserve),
             fixed_space: DiskSpace {
@@ -94,15 +101,15 @@ impl MetadataVolume {
     }
 
     pub(super) fn renew_if_due(&self, now: Instant) -> io::Result<()> {
-        let (mut directory, renewed_at) = self.current.lock().clone();
+        let RenewedDirectory { mut directory, renewed_at } = self.current.lock().clone();
         if now.duration_since(renewed_at) < RENEWAL_INTERVAL {
             return Ok(());
         }
         match directory.increment_open_count() {
-            Ok(()) => *self.current.lock() = (directory, now),
+            Ok(()) => *self.current.lock() = RenewedDirectory { directory, renewed_at: now },
             // A full disk still serves reads. The next attempt writes the same count.
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
-                self.current.lock().1 = now
+                self.current.lock().renewed_at = now
             }
             Err(error) => return Err(error),
         }
@@ -110,7 +117,7 @@ impl MetadataVolume {
     }
 
     fn directory(&self) -> MetadataDir {
-        self.current.lock().0.clone()
+        self.current.lock().directory.clone()
     }
 
     /// Measures the free space, and adjusts the ballast to it. The health check reports a missing directory.

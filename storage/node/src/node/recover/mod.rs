@@ -478,7 +478,7 @@ async fn node_with_newer_log(
     let mut newest_node = None;
     for (replica, disk) in alive {
         let node = peers.map.disk(disk).and_then(|disk| peers.map.node(disk.node));
-        let Some(position) = peers.fetch_log_position(group, (replica, disk)).await else {
+        let Some(position) = peers.fetch_log_position(group, replica, disk).await else {
             return Err(recovery_error(format!(
                 "a voter of group {group} on the node at {} may have newer data, but its log cannot be compared. Set \
                  CAIRN_CLUSTER_SECRET, or restart that node, and try again",

@@ -92,12 +92,17 @@ impl ProbedPeers {
             Some((node.id, fetch_disk_details(caller, node).await))
         });
         let nodes = join_all(calls).await.into_iter().flatten().collect();
-        Ok(Self { map, nodes, transport: rpc.map(|rpc| RaftRpcTransport(rpc, None)) })
+        Ok(Self { map, nodes, transport: rpc.map(|rpc| RaftRpcTransport { rpc, levels: None }) })
     }
 
     /// Returns the term and index of the last log entry of a voter on another node, if that voter responds.
-    pub(super) async fn fetch_log_position(&self, group: GroupId, voter: (ReplicaId, DiskId)) -> Option<(u64, u64)> {
-        fetch_log_position(self.transport.as_ref()?, (self.map.cluster, group), voter, RESPONSE_TIMEOUT).await
+    pub(super) async fn fetch_log_position(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        disk: DiskId,
+    ) -> Option<(u64, u64)> {
+        fetch_log_position(self.transport.as_ref()?, self.map.cluster, group, replica, disk, RESPONSE_TIMEOUT).await
     }
 
     pub(super) fn voter_state(

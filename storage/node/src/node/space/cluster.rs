@@ -18,8 +18,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Caches the figures of the nodes' reports. Heartbeats have only each disk's capacity and free space.
 #[derive(Default)]
 pub struct ClusterSpaceCache {
-    fetched: Option<(Instant, SpaceByDisk)>,
+    fetched: Option<FetchedSpace>,
     last_check: Option<Instant>,
+}
+
+struct FetchedSpace {
+    at: Instant,
+    spaces: SpaceByDisk,
 }
 
 impl ClusterSpaceCache {
@@ -41,15 +46,15 @@ impl ClusterSpaceCache {
         if is_due {
             self.last_check = None;
         }
-        is_due || self.fetched.as_ref().is_some_and(|(_, spaces)| spaces.has_refused_snapshots())
+        is_due || self.fetched.as_ref().is_some_and(|fetched| fetched.spaces.has_refused_snapshots())
     }
 
     pub async fn get_or_fetch(&mut self, state: &NodeState, overview: &ClusterOverview) -> &SpaceByDisk {
         let lifetime = CACHE_TTL * overview.nodes.len().div_ceil(NODES_PER_TTL).min(30) as u32;
-        let fetched = match self.fetched.take().filter(|(at, _)| at.elapsed() < lifetime) {
+        let fetched = match self.fetched.take().filter(|fetched| fetched.at.elapsed() < lifetime) {
             Some(fresh) => fresh,
-            None => (Instant::now(), SpaceByDisk::new(overview, &state.reports().await)),
+            None => FetchedSpace { at: Instant::now(), spaces: SpaceByDisk::new(overview, &state.reports().await) },
         };
-        &self.fetched.insert(fetched).1
+        &self.fetched.insert(fetched).spaces
     }
 }

@@ -13,9 +13,9 @@ use cairn_storage_net::wire::beat::DeltaHeartbeat;
 use cairn_storage_net::wire::{FullHeartbeat, StaleContextError};
 
 use super::NodeState;
-use crate::node::disk::LocalDisk;
+use crate::node::disk::{DiskPlacementStatus, LocalDisk};
 
-/// How many relays are asked for their overview, one after the other.
+/// How many relays are queried for their overview, one after the other.
 const MAX_OVERVIEW_ATTEMPTS: usize = 2;
 
 /// The error code and message with which a heartbeat is rejected.
@@ -36,7 +36,8 @@ impl NodeState {
             let usage = disk.store.usage();
             let stopped =
                 stopped.iter().filter(|(disk_id, _)| *disk_id == disk.id()).map(|(_, stopped)| stopped.clone());
-            let (misplaced, settled) = disk.placement_status(&map, self.cluster_change_count.load(Ordering::Acquire));
+            let DiskPlacementStatus { misplaced, settled } =
+                disk.placement_status(&map, self.cluster_change_count.load(Ordering::Acquire));
             DiskHeartbeatState {
                 id: disk.id(),
                 lives: disk.identity().lives.clone(),

@@ -42,7 +42,8 @@ pub struct DiskRepairState {
     /// The repairs to carry out before the disk is next opened.
     pending: PendingDiskRepairs,
     /// The number of consecutive metadata failures caused by damage, and the time of the last one.
-    failures: (u32, Instant),
+    failure_count: u32,
+    last_failure_at: Instant,
     /// The disk's id, if its metadata has failed again after a rebuild. Its replicas must then be replaced.
     unrepairable: Option<DiskId>,
 }
@@ -65,7 +66,8 @@ impl DiskRepairState {
             retry_delay: REPAIR_BACKOFF.first,
             holes: Vec::new(),
             pending,
-            failures: (0, now),
+            failure_count: 0,
+            last_failure_at: now,
             unrepairable: None,
         }
     }
@@ -143,10 +145,10 @@ impl DiskRepairState {
             self.pending.rebuild_index = true;
         } else if disk.db.record_if_damage(cause.database_error, &cause.failure.why) {
             mark_damaged_families(&disk.db).await;
-            let (count, last) = self.failures;
-            self.failures =
-                (if last.elapsed() < FAILURE_RESET_INTERVAL { count.saturating_add(1) } else { 1 }, Instant::now());
-            self.unrepairable = (self.failures.0 > 1).then(|| disk.id());
+            let is_consecutive = self.last_failure_at.elapsed() < FAILURE_RESET_INTERVAL;
+            self.failure_count = if is_consecutive { self.failure_count.saturating_add(1) } else { 1 };
+            self.last_failure_at = Instant::now();
+            self.unrepairable = (self.failure_count > 1).then(|| disk.id());
         }
         cause.database_error.is_damage()
     }

@@ -87,7 +87,7 @@ impl ReplicaRegistry {
         let membership = leader.membership();
         let Some(disk) = membership.get_node(&voter).copied() else { return };
         let request = SpaceRequest::RaiseRecoveryFloor { disk, floor: (&floor).into() };
-        if self.send_space_request(leader.group, (voter, disk), request).await == Some(SpaceReply::Accepted) {
+        if self.send_space_request(leader.group, voter, disk, request).await == Some(SpaceReply::Accepted) {
             let mut indexes = leader.peer_floors.indexes.lock();
             indexes.retain(|member, _| membership.get_node(member).is_some());
             indexes.insert(voter, floor.index());
@@ -99,7 +99,8 @@ impl ReplicaRegistry {
     pub(super) async fn raise_recovery_floor(
         &self,
         group: GroupId,
-        (replica, disk): (ReplicaId, DiskId),
+        replica: ReplicaId,
+        disk: DiskId,
         floor: LogId,
     ) -> io::Result<SpaceReply> {
         let Some(db) = self.disk_db(disk) else { return Ok(SpaceReply::Declined) };

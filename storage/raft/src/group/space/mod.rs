@@ -224,7 +224,8 @@ impl ReplicaRegistry {
     async fn send_space_request(
         &self,
         group: GroupId,
-        (replica, disk): (ReplicaId, DiskId),
+        replica: ReplicaId,
+        disk: DiskId,
         request: SpaceRequest,
     ) -> Option<SpaceReply> {
         let reply = if self.has_disk(disk) {
@@ -243,7 +244,7 @@ impl ReplicaRegistry {
     ) -> RaftReply {
         let reply = match (request, self.find_replica(group, replica)) {
             (SpaceRequest::RaiseRecoveryFloor { disk, floor }, _) => {
-                self.raise_recovery_floor(group, (replica, disk), floor.into()).await
+                self.raise_recovery_floor(group, replica, disk, floor.into()).await
             }
             (SpaceRequest::OfferSnapshot { bytes, is_measured }, Some(target)) => {
                 target.handle_snapshot_offer(bytes, is_measured).await

@@ -57,7 +57,7 @@ impl SnapshotSpace {
 
 impl ReplicaRegistry {
     /// Returns whether the member has accepted a snapshot from `leader`. Lets it resign if that is the only way.
-    pub(crate) async fn offer_snapshot(&self, leader: &Arc<Replica>, member: (ReplicaId, DiskId)) -> bool {
+    pub(crate) async fn offer_snapshot(&self, leader: &Arc<Replica>, member: ReplicaId, disk: DiskId) -> bool {
         let offer = match leader.measured_state_bytes() {
             Some(bytes) => SpaceRequest::OfferSnapshot { bytes, is_measured: true },
             None => {
@@ -69,12 +69,12 @@ impl ReplicaRegistry {
                 }
             }
         };
-        match self.send_space_request(leader.group, member, offer).await {
+        match self.send_space_request(leader.group, member, disk, offer).await {
             Some(SpaceReply::Accepted) => return true,
             Some(SpaceReply::Declined) => leader.start_measuring_state(),
             Some(SpaceReply::FitsWithoutState) => {
                 leader.start_measuring_state();
-                self.request_resignation(leader, member).await;
+                self.request_resignation(leader, member, disk).await;
             }
             None => {}
         }
@@ -103,23 +103,24 @@ impl ReplicaRegistry {
         let leader = leader.clone();
         tokio::spawn(async move {
             let _check_guard = check_guard;
-            let check = async |member| {
-                let reply =
-                    registry.send_space_request(leader.group, member, SpaceRequest::CheckSnapshot { bytes }).await;
+            let check = async |(member, disk)| {
+                let reply = registry
+                    .send_space_request(leader.group, member, disk, SpaceRequest::CheckSnapshot { bytes })
+                    .await;
                 if reply == Some(SpaceReply::FitsWithoutState) {
-                    registry.request_resignation(&leader, member).await;
+                    registry.request_resignation(&leader, member, disk).await;
                 }
             };
             join_all(starved.into_iter().map(check)).await;
         });
     }
 
-    async fn request_resignation(&self, leader: &Replica, member: (ReplicaId, DiskId)) {
+    async fn request_resignation(&self, leader: &Replica, member: ReplicaId, disk: DiskId) {
         if leader.purge_first_entry().await
-            && let Some(committed) = self.commit_entry_without(leader, member.0).await
+            && let Some(committed) = self.commit_entry_without(leader, member).await
         {
             let request = SpaceRequest::Resign { committed: (&committed).into() };
-            self.send_space_request(leader.group, member, request).await;
+            self.send_space_request(leader.group, member, disk, request).await;
         }
     }
 

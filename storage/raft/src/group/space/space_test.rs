@@ -100,7 +100,7 @@ async fn only_a_voter_that_cannot_catch_up_accepts_a_recovery_floor() {
     let floor = inner.group_replicas(GROUP).iter().find_map(|replica| replica.log.last_log_id()).unwrap();
     let request = async |number| {
         let request = SpaceRequest::RaiseRecoveryFloor { disk: disk(number), floor: (&floor).into() };
-        inner.send_space_request(GROUP, (ReplicaId(number), disk(number)), request).await
+        inner.send_space_request(GROUP, ReplicaId(number), disk(number), request).await
     };
     assert_eq!(request(1).await, Some(SpaceReply::Declined), "it has space");
     process.replicas.stop_replica(GROUP, ReplicaId(1)).await;
