@@ -42,8 +42,8 @@ impl BoundaryFinder {
     }
 }
 
-/// Whether a body that has `chunk_count` chunks can afford another of any length, with `remaining` bytes to come. If not,
-/// long chunks at fixed offsets hold the rest.
+/// Whether a body that has `chunk_count` chunks can afford another of any length, with `remaining` bytes to come. If
+/// not, long chunks at fixed offsets hold the rest.
 pub(crate) fn can_afford_short_chunk(remaining: u64, chunk_count: usize) -> bool {
     remaining.div_ceil(MAX_CHUNK_LEN as u64 / 2) < MAX_CHUNKS_PER_BODY.saturating_sub(chunk_count) as u64
 }

@@ -11,9 +11,9 @@ use cairn_storage_base::memory::{self, MemoryPart};
 use cairn_storage_base::types::ChunkId;
 use parking_lot::Mutex;
 
-/// The length and alignment of the pieces in which a chunk is cached, in bytes. A chunk's last piece may be shorter.
+/// The length and alignment of the blocks in which a chunk is cached, in bytes. A chunk's last block may be shorter.
 const CACHE_BLOCK_LEN: usize = 256 << 10;
-/// Estimated per-piece overhead, in bytes.
+/// Estimated per-block overhead, in bytes.
 const ENTRY_OVERHEAD: usize = 256;
 /// The cache remembers one missed read for each this many bytes of its memory, within [`REMEMBERED_MISSES`].
 const BYTES_PER_MISS: usize = 16 << 10;
@@ -22,27 +22,34 @@ const REMEMBERED_MISSES: (usize, usize) = (1 << 9, 1 << 20);
 const MISS_WAYS: usize = 4;
 /// The number of misses after which a range may take free capacity.
 const MISSES_TO_FILL: u32 = 2;
-/// The number of misses after which a range may evict pieces that were not used since the first of them.
+/// The number of misses after which a range may evict blocks that were not used since the first of them.
 const MISSES_TO_EVICT: u32 = 4;
 /// Chunks of at least this many bytes are not cached when they are written, because the copy slows bulk uploads.
 const LARGE_UPLOAD_LEN: usize = 1 << 20;
-/// Uploads that nobody has read may take the capacity divided by this, or free capacity up to [`MIN_PROBATION_BYTES`] bytes.
+/// Uploads that nobody has read may take the capacity divided by this, or free capacity up to [`MIN_PROBATION_BYTES`]
+/// bytes.
 const PROBATION_DIVISOR: usize = 8;
 const MIN_PROBATION_BYTES: usize = 8 << 20;
 
-/// A chunk, its stored length, and the number of one of its pieces. The length determines where shards begin, so a
-/// reader that guesses it wrongly, as a backup may, gets other bytes. Those must not reach other readers.
-type CacheBlockKey = (ChunkId, usize, usize);
+/// Identifies one block of a chunk.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct CacheBlockKey {
+    id: ChunkId,
+    /// The chunk's stored length. It determines where shards begin, so a reader that guesses it wrongly, as a backup
+    /// may, gets other bytes. Those must not reach other readers.
+    chunk_len: usize,
+    number: usize,
+}
 
-/// A logical time, which advances with each miss and each use of a piece.
+/// A logical time, which advances with each miss and each use of a block.
 type CacheTick = u64;
 
 /// A chunk cache with LRU eviction. Caching a range costs a copy, so a full cache admits only ranges that are read
 /// several times as often as their victims. Scans and cyclic reads therefore replace nothing, and uniform reads little.
-/// Uploads enter on probation, and stay only if they are read, so that bulk ingest evicts little. The cache shrinks when
-/// requests bring the process near its budget.
+/// Uploads enter on probation, and stay only if they are read, so that bulk ingest evicts little. The cache shrinks
+/// when requests bring the process near its budget.
 pub(crate) struct ChunkCache {
-    /// Maximum memory use of the pieces, in bytes. 0 disables the cache.
+    /// Maximum memory use of the blocks, in bytes. 0 disables the cache.
     capacity: usize,
     hasher: RandomState,
     state: Arc<Mutex<ChunkCacheState>>,
@@ -57,12 +64,12 @@ enum CacheOrigin {
 #[derive(Default)]
 struct ChunkCacheState {
     blocks: HashMap<CacheBlockKey, CacheBlock>,
-    /// All pieces by their last use.
+    /// All blocks by their last use.
     lru_order: BTreeMap<CacheTick, CacheBlockKey>,
     /// The entries of `lru_order` that are on probation, and their part of `cost`.
     probation: BTreeMap<CacheTick, CacheBlockKey>,
     probation_cost: usize,
-    /// The memory use of all pieces, in bytes.
+    /// The memory use of all blocks, in bytes.
     cost: usize,
     /// A set-associative table of recently missed reads.
     misses: Vec<[MissRecord; MISS_WAYS]>,
@@ -119,7 +126,7 @@ impl ChunkCache {
         let start = start as usize;
         let end = start + buffers.iter().map(Bytes::len).sum::<usize>();
         let mut state = self.state.lock();
-        // This also marks the range's cached pieces as used, so that the others do not evict them.
+        // This also marks the range's cached blocks as used, so that the others do not evict them.
         let absent = whole_blocks(id, chunk_len, start..end).filter(|(key, _)| state.get_block(key).is_none());
         let cost = absent.map(|(_, range)| ENTRY_OVERHEAD + range.len()).sum();
         let should_cache = cost > 0 && state.should_cache_miss(hash, cost, memory::cache_allowance(self.capacity));
@@ -129,7 +136,7 @@ impl ChunkCache {
         }
     }
 
-    /// Caches the whole pieces among `bytes`, which start at byte `start` of a chunk. The bytes are copied because the
+    /// Caches the whole blocks among `bytes`, which start at byte `start` of a chunk. The bytes are copied because the
     /// originals count against the memory budgets of uploads and responses.
     fn insert(&self, id: ChunkId, chunk_len: usize, start: usize, bytes: &[Bytes], origin: CacheOrigin) {
         let end = start + bytes.iter().map(Bytes::len).sum::<usize>();
@@ -154,8 +161,10 @@ impl ChunkCache {
         let end = range.end as usize;
         let numbers = start / CACHE_BLOCK_LEN..end.div_ceil(CACHE_BLOCK_LEN);
         let mut state = self.state.lock();
-        let cached: Vec<Bytes> =
-            numbers.clone().map(|number| state.get_block(&(*id, chunk_len as usize, number))).collect::<Option<_>>()?;
+        let cached: Vec<Bytes> = numbers
+            .clone()
+            .map(|number| state.get_block(&CacheBlockKey { id: *id, chunk_len: chunk_len as usize, number }))
+            .collect::<Option<_>>()?;
         drop(state);
         let slice_block = |(block, number): (Bytes, usize)| {
             let part = block.get(
@@ -169,7 +178,7 @@ impl ChunkCache {
 }
 
 impl ChunkCacheState {
-    /// Returns a piece, marks it as used, and ends its probation.
+    /// Returns a block, marks it as used, and ends its probation.
     fn get_block(&mut self, key: &CacheBlockKey) -> Option<Bytes> {
         let block = self.blocks.get_mut(key)?;
         self.lru_order.remove(&block.last_used);
@@ -242,7 +251,7 @@ impl ChunkCacheState {
         self.blocks.insert(key, block);
     }
 
-    /// Evicts pieces until the rest fit into `capacity`.
+    /// Evicts blocks until the rest fit into `capacity`.
     fn shrink_to(&mut self, capacity: usize) {
         while self.cost > capacity {
             let surplus = self.probation.values().next().filter(|_| self.probation_cost > capacity / PROBATION_DIVISOR);
@@ -261,7 +270,7 @@ impl ChunkCacheState {
     }
 }
 
-/// Returns the key and the byte range of each piece that lies wholly within `range` of a chunk.
+/// Returns the key and the byte range of each block that lies wholly within `range` of a chunk.
 fn whole_blocks(
     id: ChunkId,
     chunk_len: usize,
@@ -269,7 +278,10 @@ fn whole_blocks(
 ) -> impl Iterator<Item = (CacheBlockKey, Range<usize>)> {
     (range.start.div_ceil(CACHE_BLOCK_LEN)..range.end.div_ceil(CACHE_BLOCK_LEN))
         .map(move |number| {
-            ((id, chunk_len, number), number * CACHE_BLOCK_LEN..chunk_len.min((number + 1) * CACHE_BLOCK_LEN))
+            (
+                CacheBlockKey { id, chunk_len, number },
+                number * CACHE_BLOCK_LEN..chunk_len.min((number + 1) * CACHE_BLOCK_LEN),
+            )
         })
         .filter(move |(_, block)| !block.is_empty() && block.end <= range.end)
 }
@@ -367,7 +379,8 @@ mod tests {
                 hits += 1;
             } else {
                 cache.record_miss(id, 4, 0, &FOUR_BYTES);
-                copies += usize::from(cache.state.lock().blocks.contains_key(&(id, 4, 0)));
+                copies +=
+                    usize::from(cache.state.lock().blocks.contains_key(&CacheBlockKey { id, chunk_len: 4, number: 0 }));
             }
         }
         (hits, copies)
@@ -431,7 +444,7 @@ mod tests {
         assert!(cache.read_range(&chunk_id(0), len, &range).unwrap() == [noise(CACHE_BLOCK_LEN, 2)]);
     }
 
-    /// An offset at or near a piece's boundary, or anywhere.
+    /// An offset at or near a block's boundary, or anywhere.
     fn any_offset() -> impl Strategy<Value = usize> {
         prop_oneof![
             (0..4usize, 0..3usize).prop_map(|(block, by)| (block * CACHE_BLOCK_LEN + by).saturating_sub(1)),
@@ -461,7 +474,7 @@ mod tests {
             let cache = ChunkCache::new(capacity);
             let chunks = [0, 1].map(|seed| noise(len, seed));
             for (number, start, end) in reads {
-                let (start, end) = (start.min(end).min(len), start.max(end).min(len));
+                let [start, end] = [start.min(end), start.max(end)].map(|offset| offset.min(len));
                 let expected = &chunks[usize::from(number)][start..end];
                 for _ in 0..3 {
                     match cache.read_range(&chunk_id(number), len as u32, &(start as u32..end as u32)) {

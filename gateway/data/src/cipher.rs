@@ -35,7 +35,8 @@ const PLAINTEXT_PER_BUFFER: usize = BUFFER_LEN / CIPHER_SEGMENT_LEN * PLAINTEXT_
 /// The nonce and tag of a ciphertext, stored separately from it.
 pub type NonceAndTag = [u8; NONCE_AND_TAG_LEN];
 
-/// Associated data that binds a ciphertext to its purpose: `INLINE_AAD` for an inline body, `METADATA_AAD` for metadata.
+/// Associated data that binds a ciphertext to its purpose: `INLINE_AAD` for an inline body, `METADATA_AAD` for
+/// metadata.
 const INLINE_AAD: &[u8] = b"inline";
 const METADATA_AAD: &[u8] = b"apart";
 
@@ -109,7 +110,7 @@ impl DataKey {
     /// Decrypts an inline body. Returns `None` if authentication fails.
     pub fn decrypt_inline(&self, ciphertext: &[u8], nonce_and_tag: &NonceAndTag) -> Option<Vec<u8>> {
         let mut plaintext = vec![0; ciphertext.len()];
-        self.decrypt_into(INLINE_AAD, (ciphertext, nonce_and_tag), &mut plaintext).then_some(plaintext)
+        self.decrypt_into(INLINE_AAD, ciphertext, nonce_and_tag, &mut plaintext).then_some(plaintext)
     }
 
     /// Encrypts object metadata, and appends the nonce and tag.
@@ -123,12 +124,12 @@ impl DataKey {
     pub fn unseal_metadata(&self, ciphertext: &[u8]) -> Option<Vec<u8>> {
         let (ciphertext, nonce_and_tag) = ciphertext.split_last_chunk()?;
         let mut plaintext = vec![0; ciphertext.len()];
-        self.decrypt_into(METADATA_AAD, (ciphertext, nonce_and_tag), &mut plaintext).then_some(plaintext)
+        self.decrypt_into(METADATA_AAD, ciphertext, nonce_and_tag, &mut plaintext).then_some(plaintext)
     }
 
-    /// Encrypts `bytes[..len]`, a piece of a chunk, in place, to [`encrypted_len`] bytes. The piece begins at segment
-    /// `first_segment`, and every piece but the last must consist of full segments. Returns false if `bytes` is too short or the
-    /// crypto library fails.
+    /// Encrypts `bytes[..len]`, a buffer of a chunk, in place, to [`encrypted_len`] bytes. The buffer begins at segment
+    /// `first_segment`, and every buffer but the last must consist of full segments. Returns false if `bytes` is too
+    /// short or the crypto library fails.
     pub(super) fn encrypt_segments(&self, first_segment: usize, bytes: &mut [u8], len: usize) -> bool {
         let Some(bytes) = bytes.get_mut(..encrypted_len(len)) else { return false };
         // From the last to the first, so that none is overwritten before it has moved.
@@ -163,7 +164,7 @@ impl DataKey {
                 let mut nonce_and_tag = [0; NONCE_AND_TAG_LEN];
                 nonce_and_tag[..NONCE_LEN].copy_from_slice(nonce);
                 nonce_and_tag[NONCE_LEN..].copy_from_slice(tag);
-                if !self.decrypt_into(&segment_aad(segment), (body, &nonce_and_tag), out) {
+                if !self.decrypt_into(&segment_aad(segment), body, &nonce_and_tag, out) {
                     return Err(ReadError::Sealed);
                 }
                 segment += 1;
@@ -171,7 +172,7 @@ impl DataKey {
             Ok(())
         };
         let mut plaintexts = Vec::new();
-        // Decrypting a piece frees its buffer, which is reused for the next plaintext while still in the CPU cache.
+        // Decrypting a buffer frees it, and it is reused for the next plaintext while still in the CPU cache.
         while remaining >= PLAINTEXT_PER_BUFFER {
             let mut buffer = PooledBuffer::from_pool();
             decrypt_next(&mut buffer.as_mut()[..PLAINTEXT_PER_BUFFER])?;
@@ -196,19 +197,14 @@ impl DataKey {
         Some(nonce_and_tag)
     }
 
-    fn decrypt_into(
-        &self,
-        aad: &[u8],
-        (ciphertext, nonce_and_tag): (&[u8], &NonceAndTag),
-        plaintext: &mut [u8],
-    ) -> bool {
+    fn decrypt_into(&self, aad: &[u8], ciphertext: &[u8], nonce_and_tag: &NonceAndTag, plaintext: &mut [u8]) -> bool {
         let (nonce, tag) = nonce_and_tag.split_at(NONCE_LEN);
         let Ok(nonce) = Nonce::try_assume_unique_for_key(nonce) else { return false };
         self.0.cipher.open_separate_gather(nonce, Aad::from(aad), ciphertext, tag, plaintext).is_ok()
     }
 }
 
-/// Removes `len` bytes from the front of `buffers` and returns them. Most segments are within one piece and need no
+/// Removes `len` bytes from the front of `buffers` and returns them. Most segments are within one buffer and need no
 /// copy.
 pub(crate) fn take_front_bytes(buffers: &mut VecDeque<Bytes>, len: usize) -> Option<Bytes> {
     let mut gathered = Vec::new();

@@ -1,8 +1,9 @@
 //! The format of a compressed chunk. Pure.
 //!
-//! The chunk's data is split into frames of [`COMPRESSION_FRAME_LEN`] bytes, so that a range read decompresses only what it needs. Each
-//! is stored as one zstd frame, or unchanged if that saves too little. The index follows: each frame's stored length as
-//! a little-endian `u32`, then the byte [`FORMAT_VERSION`]. A frame is compressed exactly if it is shorter than its data.
+//! The chunk's data is split into frames of [`COMPRESSION_FRAME_LEN`] bytes, so that a range read decompresses only
+//! what it needs. Each is stored as one zstd frame, or unchanged if that saves too little. The index follows: each
+//! frame's stored length as a little-endian `u32`, then the byte [`FORMAT_VERSION`]. A frame is compressed exactly if
+//! it is shorter than its data.
 //!
 //! A chunk's id is the hash of these stored bytes, and only its manifest entry says that they are compressed. Disks can
 //! therefore verify and repair it like any other chunk, and another version of zstd can only produce another id.
@@ -34,7 +35,8 @@ pub(crate) fn looks_compressible(data: &[u8]) -> bool {
     data.chunks(COMPRESSION_FRAME_LEN).any(frame_looks_compressible)
 }
 
-/// Tests whether a sample has clearly more pairs of equal bytes than random data. Compressed and encrypted data has not.
+/// Tests whether a sample has clearly more pairs of equal bytes than random data. Compressed and encrypted data has
+/// not.
 fn frame_looks_compressible(frame: &[u8]) -> bool {
     let mut counts = [0u32; 256];
     let mut sampled = 0u32;
@@ -50,7 +52,7 @@ fn frame_looks_compressible(frame: &[u8]) -> bool {
     pairs > expected + expected / 8
 }
 
-/// Builds one chunk, piece by piece. Every piece but the last must hold whole frames.
+/// Builds one chunk, buffer by buffer. Every buffer but the last must hold whole frames.
 #[derive(Default)]
 pub(crate) struct ChunkCompressor {
     index: Vec<u8>,
@@ -65,7 +67,7 @@ impl ChunkCompressor {
             .for_each(|start| self.add_frame(COMPRESSION_FRAME_LEN.min(len - start)));
     }
 
-    /// Compresses a piece in place. Returns its new length.
+    /// Compresses a buffer in place. Returns its new length.
     pub(crate) fn compress_in_place(&mut self, block: &mut [u8]) -> usize {
         let mut compressor = Compressor::new(ZSTD_LEVEL).ok();
         let mut buffer = vec![0; block.len().min(COMPRESSION_FRAME_LEN)];
@@ -147,8 +149,8 @@ impl FrameDecompressor {
         Decompressor::new().map(Self).map_err(|_| ReadError::Busy)
     }
 
-    /// Returns the part of a frame's data that lies in the range `requested_range` of the chunk. The output is limited to the
-    /// frame's recorded length, whatever `stored` claims.
+    /// Returns the part of a frame's data that lies in the range `requested_range` of the chunk. The output is limited
+    /// to the frame's recorded length, whatever `stored` claims.
     pub(crate) fn decompress_frame(
         &mut self,
         frame: &FrameExtent,

@@ -59,7 +59,7 @@ impl HashScheduler {
         len >= MIN_PARALLEL_LEN && 2 * (self.jobs.len() + 1) <= self.cpus
     }
 
-    /// Hashes a body of `len` bytes that is already stored. Drops each piece before it requests the next.
+    /// Hashes a body of `len` bytes that is already stored. Drops each buffer before it requests the next.
     pub(super) async fn hash_stream(
         &self,
         mut buffers: BoxStream<'static, Result<Bytes, ReadError>>,
@@ -150,7 +150,7 @@ impl BodyHasher {
         self.update_except_md5(bytes);
     }
 
-    /// Adds the pieces to all hashes of the body. Batches above `MAX_IN_PLACE_LEN` may wait for other bodies' MD5, so
+    /// Adds the buffers to all hashes of the body. Batches above `MAX_IN_PLACE_LEN` may wait for other bodies' MD5, so
     /// they never run on an async worker.
     fn update_batch(&mut self, buffers: &[Bytes], permit: HashPermit) {
         if buffers.iter().map(Bytes::len).sum::<usize>() > MAX_IN_PLACE_LEN {
@@ -163,8 +163,8 @@ impl BodyHasher {
         }
     }
 
-    /// Adds the pieces to all hashes of the body, with a thread each for MD5 and SHA-256. The calling thread first runs
-    /// `caller_work`, and then computes the checksums.
+    /// Adds the buffers to all hashes of the body, with a thread each for MD5 and SHA-256. The calling thread first
+    /// runs `caller_work`, and then computes the checksums.
     fn update_in_parallel(&mut self, buffers: &[&[u8]], caller_work: &mut dyn FnMut()) {
         let Self { md5, sha256, checksum, crc64, .. } = self;
         let mut checksums = || {
@@ -276,10 +276,10 @@ impl PipelineHashers {
     }
 }
 
-/// Transforms, hashes and collects the pieces of one chunk after another.
+/// Transforms, hashes and collects the buffers of one chunk after another.
 struct ChunkBuilder {
     hasher: blake3::Hasher,
-    /// The pieces of the current chunk that have been hashed.
+    /// The buffers of the current chunk that have been hashed.
     buffers: Vec<Bytes>,
     /// Total length of `buffers`, in bytes.
     length: usize,

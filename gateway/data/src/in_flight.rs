@@ -127,8 +127,8 @@ fn is_complete(map: &ClusterMap, chunk: ChunkId, entry: &RepairEntry, located: &
     })
 }
 
-/// Waits until the disk `assigned_disk` has a good copy (see [`is_trusted_copy`]) of every chunk in `queued`. Returns `false` if the disk
-/// does not respond.
+/// Waits until the disk `assigned_disk` has a good copy (see [`is_trusted_copy`]) of every chunk in `queued`. Returns
+/// `false` if the disk does not respond.
 async fn await_arrival_on_disk(
     client: &Client,
     group: GroupId,
@@ -147,7 +147,8 @@ async fn await_arrival_on_disk(
     }
 }
 
-/// Returns whether the copy on the disk `assigned_disk` can be trusted to be good, so that `entry` needs no repair there.
+/// Returns whether the copy on the disk `assigned_disk` can be trusted to be good, so that `entry` needs no repair
+/// there.
 fn is_trusted_copy(entry: &RepairEntry, assigned_disk: DiskId, stat: ChunkCopyStat) -> bool {
     stat.is_trusted(assigned_disk, &entry.known, entry.queued_ms)
 }

@@ -1,4 +1,4 @@
-//! Reads and decodes an incoming request body, piece by piece.
+//! Reads and decodes an incoming request body, buffer by buffer.
 
 use std::collections::VecDeque;
 
@@ -139,7 +139,7 @@ pub(crate) enum BodySource {
     Chunked {
         body: Body,
         decoder: Box<AwsChunkedDecoder>,
-        /// Decoded pieces that have not been consumed yet.
+        /// Decoded buffers that have not been consumed yet.
         decoded_buffers: VecDeque<Bytes>,
     },
     /// Data read from within the cluster.

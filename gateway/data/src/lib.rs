@@ -83,7 +83,11 @@ pub use self::write::PendingPieces;
 
 /// The data path of this process. One for each process; cheap to clone.
 #[derive(Clone)]
-pub struct DataPath(Arc<DataPathState>, StorageRule);
+pub struct DataPath {
+    shared: Arc<DataPathState>,
+    /// How unencrypted bodies are stored.
+    storage_rule: StorageRule,
+}
 
 impl DataPath {
     /// Creates the data path. The settings must be valid; see [`DataSettings::validate`].
@@ -112,30 +116,30 @@ impl DataPath {
             hashing_resumed: Notify::new(),
             settings,
         });
-        Self(shared, StorageRule::default())
+        Self { shared, storage_rule: StorageRule::default() }
     }
 
-    /// Returns a handle to the same data path that stores unencrypted bodies under `rule`. A rule other than the default
-    /// needs cluster level 4.
+    /// Returns a handle to the same data path that stores unencrypted bodies under `rule`. A rule other than the
+    /// default needs cluster level 4.
     #[must_use]
     pub fn with_storage_rule(&self, rule: StorageRule) -> Self {
-        Self(self.0.clone(), rule)
+        Self { shared: self.shared.clone(), storage_rule: rule }
     }
 
     /// The cluster's default storage rule.
     pub fn default_storage_rule(&self) -> StorageRule {
-        self.0.client.map().storage_rule
+        self.shared.client.map().storage_rule
     }
 
     /// The cluster level, which limits the formats that may be stored.
     pub fn cluster_level(&self) -> ClusterLevel {
-        self.0.client.level()
+        self.shared.client.level()
     }
 
     /// Fails with `ServiceUnavailable` if a new object could reach only one node of a cluster that requires two.
     /// [`Self::store_body`] checks this itself; operations that create an object from stored data must call it.
     pub fn require_second_node(&self) -> Result<(), S3Error> {
-        self.0.writer.require_second_node()
+        self.shared.writer.require_second_node()
     }
 
     /// Reads a whole body, verifies its declared length and checksums, and stores it. On success its chunks are fsynced
@@ -147,8 +151,8 @@ impl DataPath {
         self.store_with_digests(group, incoming).await.map(|(stored, _)| stored)
     }
 
-    /// Like [`Self::store_body`], and also returns the digests. They include the CRC64NVME if it was requested or the body is
-    /// an unencrypted part.
+    /// Like [`Self::store_body`], and also returns the digests. They include the CRC64NVME if it was requested or the
+    /// body is an unencrypted part.
     pub async fn store_with_digests(
         &self,
         group: GroupId,
@@ -165,7 +169,7 @@ impl DataPath {
         incoming: IncomingBody,
     ) -> BoxFuture<'_, Result<(UploadedBody, PartDigests, PendingPieces), S3Error>> {
         let (source, spec) = incoming.into_source_and_spec();
-        Box::pin(store::store_body(&self.0, group, source, spec, self.1, CommitTiming::AtQuorum))
+        Box::pin(store::store_body(&self.shared, group, source, spec, self.storage_rule, CommitTiming::AtQuorum))
     }
 
     /// Boxed, so that each calling crate does not compile the write path again.
@@ -175,12 +179,13 @@ impl DataPath {
         source: BodySource,
         spec: BodySpec,
     ) -> BoxFuture<'_, Result<(UploadedBody, PartDigests), S3Error>> {
-        let store_future = store::store_body(&self.0, group, source, spec, self.1, CommitTiming::AfterAllPieces);
+        let store_future =
+            store::store_body(&self.shared, group, source, spec, self.storage_rule, CommitTiming::AfterAllPieces);
         Box::pin(store_future.map_ok(|(stored, digests, _)| (stored, digests)))
     }
 
-    /// Stores data from within the cluster, as [`Self::store_body`] does a request body. Used for copies between metadata
-    /// groups, and for UploadPartCopy. The stream must yield exactly `length` bytes.
+    /// Stores data from within the cluster, as [`Self::store_body`] does a request body. Used for copies between
+    /// metadata groups, and for UploadPartCopy. The stream must yield exactly `length` bytes.
     pub async fn store_stream(
         &self,
         group: GroupId,
@@ -217,18 +222,18 @@ impl DataPath {
         len: usize,
         bytes: impl Stream<Item = Result<Bytes, S3Error>>,
     ) -> Result<bool, S3Error> {
-        Box::pin(restore::restore_chunk(&self.0, id, len, bytes)).await
+        Box::pin(restore::restore_chunk(&self.shared, id, len, bytes)).await
     }
 
     /// Streams the byte range that `plan` describes, with read-ahead, for a server-side copy. The source disk verifies
-    /// each piece. The stream ends after an error. Each piece must be dropped before the next is requested, because the
-    /// stream waits for that when memory is scarce.
+    /// each buffer. The stream ends after an error. Each buffer must be dropped before the next is requested, because
+    /// the stream waits for that when memory is scarce.
     pub fn read_stream(
         &self,
         group: GroupId,
         plan: ReadPlan,
     ) -> impl Stream<Item = Result<Bytes, ReadError>> + Send + 'static + use<> {
-        ObjectReadStream::new(self.0.reader.clone(), group, plan).into_stream()
+        ObjectReadStream::new(self.shared.reader.clone(), group, plan).into_stream()
     }
 
     /// Reads the byte range that `plan` describes, and returns the digests and checksum of its plaintext.
@@ -240,7 +245,8 @@ impl DataPath {
     ) -> Result<(PartDigests, Option<Checksum>), S3Error> {
         let len = plan.last.saturating_add(1).saturating_sub(plan.first);
         let body_hasher = Box::new(BodyHasher::for_part(false, Some(algorithm)));
-        let hashes = self.0.hash_scheduler.hash_stream(self.read_stream(group, plan).boxed(), len, body_hasher).await?;
+        let hashes =
+            self.shared.hash_scheduler.hash_stream(self.read_stream(group, plan).boxed(), len, body_hasher).await?;
         Ok((PartDigests { md5: hashes.md5, crc64: hashes.crc64 }, hashes.checksum))
     }
 
@@ -248,41 +254,49 @@ impl DataPath {
     /// arrived. A failure before then is `ServiceUnavailable`, `SlowDown` or `InternalError`; a later one aborts the
     /// connection. When memory is scarce, the body waits for each frame to be dropped before it yields the next.
     pub async fn open_response_body(&self, group: GroupId, plan: ReadPlan) -> Result<Body, S3Error> {
-        Ok(ObjectReadStream::new(self.0.reader.clone(), group, plan).into_body().await?)
+        Ok(ObjectReadStream::new(self.shared.reader.clone(), group, plan).into_body().await?)
     }
 
     /// Reserves memory budget for a response of `len` bytes that is already in memory. Returns `None` if too many
     /// responses are waiting for their clients.
     pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.response_budget.reserve_buffered(len, ResponseClass::for_len(len), self.0.settings.pool_wait).await
+        self.shared
+            .response_budget
+            .reserve_buffered(len, ResponseClass::for_len(len), self.shared.settings.pool_wait)
+            .await
     }
 
     /// Like [`Self::reserve_response`], for a backup's data. A slow backup then delays no other response.
     pub async fn reserve_backup_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.response_budget.reserve_buffered(len, ResponseClass::Backup, self.0.settings.pool_wait).await
+        self.shared.response_budget.reserve_buffered(len, ResponseClass::Backup, self.shared.settings.pool_wait).await
     }
 
     /// Protects the chunks of a stored body, if it has any, from early garbage collection while its commit is delayed.
     pub fn protect_from_gc(&self, group: GroupId, body: &NewBody) -> Option<GcProtection> {
         matches!(body, NewBody::Chunks { .. })
-            .then(|| self.0.protector.protect(group, ProtectedTransfer::Commit(body.clone())))
+            .then(|| self.shared.protector.protect(group, ProtectedTransfer::Commit(body.clone())))
     }
 
     /// Protects an object's chunks from early garbage collection between several reads of `plan`.
     pub fn protect_source_from_gc(&self, group: GroupId, plan: &ReadPlan) -> GcProtection {
-        self.0.protector.protect(group, ProtectedTransfer::Download(plan.manifest))
+        self.shared.protector.protect(group, ProtectedTransfer::Download(plan.manifest))
     }
 
-    /// Pauses a write that found the disks full, which the caller then tries again. `since` is `None` in the first call.
+    /// Pauses a write that found the disks full, which the caller then tries again. `since` is `None` in the first
+    /// call.
     /// Fails with `StorageFull` unless garbage collection is freeing space, and with `SlowDown` if that takes too long.
     pub async fn wait_for_space(&self, since: &mut Option<Instant>) -> Result<(), S3Error> {
-        self.0.writer.space_waiter.wait_for_space(since).await
+        self.shared.writer.space_waiter.wait_for_space(since).await
     }
 
     /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with
-    /// `Rejection::TouchTooOld`, and updates their disks and age in `body`. Returns the new [`UploadedBody::since`]. Fails
-    /// with `ServiceUnavailable` if too few disks still have a chunk; the client must then upload the body again.
+    /// `Rejection::TouchTooOld`, and updates their disks and age in `body`. Returns the new [`UploadedBody::since`].
+    /// Fails with `ServiceUnavailable` if too few disks still have a chunk; the client must then upload the body again.
     pub async fn retouch_chunks(&self, group: GroupId, body: &mut NewBody) -> Result<AgeTimer, S3Error> {
-        self.0.writer.retouch_chunks(group, body).await.inspect(|_| self.0.protector.release_restored(group, body))
+        self.shared
+            .writer
+            .retouch_chunks(group, body)
+            .await
+            .inspect(|_| self.shared.protector.release_restored(group, body))
     }
 }

@@ -1,6 +1,6 @@
 //! Multi-buffer MD5. MD5 costs more CPU than all other processing of a body, and its steps are serially dependent. But
 //! hashing sixteen bodies in parallel SIMD lanes takes less time than hashing two in sequence. A job starts immediately
-//! if a hashing slot is free; otherwise it joins a running batch of jobs when that batch starts its next pieces of
+//! if a hashing slot is free; otherwise it joins a running batch of jobs when that batch starts its next buffers of
 //! input.
 
 use std::collections::VecDeque;
@@ -97,12 +97,17 @@ enum Wakeup {
 /// body. With more slots, no jobs would queue up to be batched.
 static MD5_QUEUE: LazyLock<Md5Queue> = LazyLock::new(|| Md5Queue::new(runtime::cpu_count().div_ceil(2)));
 
-/// The waiting jobs, and the number of free hashing slots.
-struct Md5Queue(Mutex<(VecDeque<QueuedJob>, usize)>);
+/// Hands out hashing slots, and queues the jobs that find none free.
+struct Md5Queue(Mutex<Md5QueueState>);
+
+struct Md5QueueState {
+    waiting: VecDeque<QueuedJob>,
+    free_slots: usize,
+}
 
 impl Md5Queue {
     fn new(threads: usize) -> Self {
-        Self(Mutex::new((VecDeque::new(), threads)))
+        Self(Mutex::new(Md5QueueState { waiting: VecDeque::new(), free_slots: threads }))
     }
 
     /// Runs a job to completion. Returns `None` if another thread took the job into its batch and then panicked.
@@ -128,7 +133,7 @@ impl Md5Queue {
     fn acquire_slot(&self, job: Md5Job) -> Option<Wakeup> {
         let (waker, receiver) = mpsc::sync_channel(1);
         {
-            let (waiting, free_slots) = &mut *self.0.lock();
+            let Md5QueueState { waiting, free_slots } = &mut *self.0.lock();
             if *free_slots > 0 {
                 *free_slots -= 1;
                 return Some(Wakeup::Lead(job));
@@ -149,7 +154,7 @@ struct HashingSlot<'a> {
 impl HashingSlot<'_> {
     /// Fills the free SIMD lanes with waiting jobs.
     fn fill_lanes(&mut self) {
-        let waiting = &mut self.queue.0.lock().0;
+        let waiting = &mut self.queue.0.lock().waiting;
         let count = waiting.len().min(MAX_LANES - 1 - self.batch.len());
         self.batch.extend(waiting.drain(..count));
     }
@@ -158,10 +163,10 @@ impl HashingSlot<'_> {
 impl Drop for HashingSlot<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // Their jobs may be in the middle of a piece.
+            // Their jobs may be in the middle of a buffer.
             self.batch.clear();
         }
-        let (waiting, free_slots) = &mut *self.queue.0.lock();
+        let Md5QueueState { waiting, free_slots } = &mut *self.queue.0.lock();
         self.batch.drain(..).rev().for_each(|unfinished| waiting.push_front(unfinished));
         *free_slots += 1;
         while *free_slots > 0
@@ -172,7 +177,7 @@ impl Drop for HashingSlot<'_> {
     }
 }
 
-/// Hashes one piece of each of at most [`MAX_LANES`] jobs.
+/// Hashes one buffer of each of at most [`MAX_LANES`] jobs.
 fn hash_next_buffers<'a>(jobs: impl Iterator<Item = &'a mut Md5Job>) {
     let mut next: Vec<_> = jobs.filter_map(|job| Some((job.buffers.pop_front()?, &mut job.md5))).collect();
     let lanes = next.iter_mut().map(|(buffer, md5)| {
@@ -378,10 +383,10 @@ mod tests {
         Md5Job { md5: BatchedMd5::new(), buffers: buffers.iter().cloned().collect() }
     }
 
-    /// Queues a job although a slot is free, as if it had arrived just after the next call to `hash`.
+    /// Queues a job although a slot is free, as if it had arrived just after the next call to `run_job`.
     fn enqueue_job(queue: &Md5Queue, buffers: &[Bytes]) -> mpsc::Receiver<Wakeup> {
         let (waker, receiver) = mpsc::sync_channel(1);
-        queue.0.lock().0.push_back((job(buffers), waker));
+        queue.0.lock().waiting.push_back((job(buffers), waker));
         receiver
     }
 
@@ -397,7 +402,7 @@ mod tests {
         let Ok(Wakeup::Lead(Md5Job { mut md5, buffers: left })) = longer.try_recv() else {
             panic!("the longer job did not get the slot")
         };
-        assert_eq!((left.len(), queue.0.lock().1), (3, 0));
+        assert_eq!((left.len(), queue.0.lock().free_slots), (3, 0));
         left.iter().for_each(|buffer| md5.update(buffer));
         assert_eq!(md5.finish(), reference_md5(&buffers.concat()));
     }
@@ -413,6 +418,6 @@ mod tests {
         };
         assert!(std::thread::scope(|scope| scope.spawn(lead).join()).is_err());
         assert!(receiver.recv().is_err());
-        assert_eq!(queue.0.lock().1, 1);
+        assert_eq!(queue.0.lock().free_slots, 1);
     }
 }

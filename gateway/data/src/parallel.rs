@@ -2,9 +2,9 @@
 
 use cairn_storage_base::runtime;
 
-/// Runs `on_caller` on the calling thread and `on_new_thread` on a new one, and waits for both. Unlike a job of the blocking pool, a
-/// scoped thread can borrow its input and never waits in a queue. Starting it takes about 0.1 ms. If none can be
-/// started, or in a simulation, the caller runs both.
+/// Runs `on_caller` on the calling thread and `on_new_thread` on a new one, and waits for both. Unlike a job of the
+/// blocking pool, a scoped thread can borrow its input and never waits in a queue. Starting it takes about 0.1 ms. If
+/// none can be started, or in a simulation, the caller runs both.
 pub(crate) fn run_both(on_caller: &mut dyn FnMut(), on_new_thread: &mut (dyn FnMut() + Send)) {
     let has_run = std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().name("hash".to_owned());

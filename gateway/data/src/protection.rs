@@ -1,7 +1,8 @@
 //! Protects transfers in progress from [early garbage collection](cairn_storage_api::meta::garbage). One task for each
 //! group holds the manifests of downloads and touches the chunks of uploads, for all transfers at once.
 //!
-//! A short transfer costs no request. A long one costs only queries, unless its object is deleted or rounds are passing.
+//! A short transfer costs no request. A long one costs only queries, unless its object is deleted or rounds are
+//! passing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -42,8 +43,13 @@ pub(crate) enum ProtectedTransfer {
 struct GroupTransfers {
     next_id: u64,
     transfers: HashMap<u64, (Instant, ProtectedTransfer)>,
-    /// The uncommitted chunks of restores by their hashes, and when the last one arrived.
-    restored_chunks: Option<(Instant, BTreeMap<[u8; 32], TouchTarget>)>,
+    restored_chunks: Option<RestoredChunks>,
+}
+
+/// The uncommitted chunks of restores.
+struct RestoredChunks {
+    last_arrival: Instant,
+    by_hash: BTreeMap<[u8; 32], TouchTarget>,
 }
 
 pub(crate) struct GcProtector {
@@ -96,23 +102,22 @@ impl GcProtector {
 
     pub(crate) fn protect_restored(self: &Arc<Self>, id: ChunkId, chunk: TouchTarget) {
         self.update_group(id.group, |group| {
-            let mut chunks = group.restored_chunks.take().map(|(_, chunks)| chunks).unwrap_or_default();
+            let mut chunks = group.restored_chunks.take().map(|restored| restored.by_hash).unwrap_or_default();
             if chunks.len() >= MAX_RESTORED_CHUNKS {
                 chunks.pop_first();
             }
             chunks.insert(id.hash, chunk);
-            group.restored_chunks = Some((Instant::now(), chunks));
+            group.restored_chunks = Some(RestoredChunks { last_arrival: Instant::now(), by_hash: chunks });
         });
     }
 
     /// Ends the protection of the restored chunks of a body that is about to be committed.
     pub(crate) fn release_restored(&self, group: GroupId, body: &NewBody) {
         if let NewBody::Chunks { chunks, .. } = body
-            && let Some((_, restored)) =
-                self.groups.lock().get_mut(&group).and_then(|group| group.restored_chunks.as_mut())
+            && let Some(restored) = self.groups.lock().get_mut(&group).and_then(|group| group.restored_chunks.as_mut())
         {
             for chunk in chunks {
-                restored.remove(&chunk.hash);
+                restored.by_hash.remove(&chunk.hash);
             }
         }
     }
@@ -139,7 +144,7 @@ impl GcProtector {
         let Some(group) = groups.get_mut(&id) else { return true };
         group
             .restored_chunks
-            .take_if(|(last_arrival, chunks)| chunks.is_empty() || last_arrival.elapsed() >= RESTORE_IDLE_TIMEOUT);
+            .take_if(|restored| restored.by_hash.is_empty() || restored.last_arrival.elapsed() >= RESTORE_IDLE_TIMEOUT);
         group.transfers.is_empty() && group.restored_chunks.is_none() && groups.remove(&id).is_some()
     }
 
@@ -192,7 +197,7 @@ impl GcProtector {
         let mut chunks = Vec::new();
         let mut bodies = Vec::new();
         if let Some(group) = self.groups.lock().get(&id) {
-            chunks.extend(group.restored_chunks.iter().flat_map(|(_, restored)| restored.values()).cloned());
+            chunks.extend(group.restored_chunks.iter().flat_map(|restored| restored.by_hash.values()).cloned());
             for (_, transfer) in group.transfers.values() {
                 match transfer {
                     ProtectedTransfer::Download(_) => {}

@@ -15,8 +15,8 @@ pub(crate) enum Durability {
 
 /// The rule for how many disks must acknowledge a chunk in one form, under one cluster map.
 ///
-/// The acknowledged pieces must survive the failures that the cluster promises to survive, and at least the loss of one
-/// disk unless it has only one. If several nodes take chunks, or the cluster has three counting those that are out,
+/// The acknowledged pieces must survive the failures that the cluster guarantees to survive, and at least the loss of
+/// one disk unless it has only one. If several nodes take chunks, or the cluster has three counting those that are out,
 /// copies must also be on two nodes. Rather than refuse writes that the metadata groups accept, copies may fall back to
 /// surviving one failure, and to a single node in a cluster of only two.
 #[derive(Debug, Clone, Copy)]
@@ -52,8 +52,8 @@ impl<'a> WriteQuorum<'a> {
         Self { map, pieces_to_read: 1, sufficient, fallback }
     }
 
-    /// Returns how durable a chunk is once these disks have acknowledged it. `disks` must be distinct, and have distinct
-    /// shards.
+    /// Returns how durable a chunk is once these disks have acknowledged it. `disks` must be distinct, and have
+    /// distinct shards.
     pub(super) fn durability(&self, disks: &[DiskId]) -> Durability {
         if disks.len() < self.pieces_to_read + self.fallback.disks {
             return Durability::Insufficient;

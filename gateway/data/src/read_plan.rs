@@ -5,7 +5,8 @@ use cairn_storage_base::types::ManifestId;
 
 use crate::cipher::DataKey;
 
-/// The byte range to read and the first chunks that hold it, as `Answer::Object` returns them for a chunked object.
+/// The byte range to read and the first chunks that hold it, as `QueryResponse::Object` returns them for a chunked
+/// object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadPlan {
     /// The id of the object's chunk list, which is queried for chunks beyond `spans`.

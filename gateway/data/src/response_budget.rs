@@ -1,9 +1,10 @@
-//! Memory budget for response data that consumers have not taken yet. A consumer is a client's connection, a server-side
-//! copy or replication.
+//! Memory budget for response data that consumers have not taken yet. A consumer is a client's connection, a
+//! server-side copy or replication.
 //!
 //! An object's bytes are charged first as a *read*, which can be discarded and repeated, and then as a *frame*, which
-//! the consumer holds for as long as it likes. A *long* frame is a disk's buffer, passed on without a copy. Nobody waits
-//! for one: when they run out, each stream gets one *short* frame at a time, whose length falls as streams multiply.
+//! the consumer holds for as long as it likes. A *long* frame is a disk's buffer, passed on without a copy. Nobody
+//! waits for one: when they run out, each stream gets one *short* frame at a time, whose length falls as streams
+//! multiply.
 //! Short frames never take all the memory of reads.
 //!
 //! Degraded reads have a part of their own for the shards that they decode, which they hold only while they wait for
@@ -95,7 +96,8 @@ pub(crate) struct ResponseBudget {
     consumer_held: ResponseShareBudget,
     long_frames: ResponseShareBudget,
     degraded_reads: ResponseShareBudget,
-    /// The memory and the waiters of the in-memory responses that cannot borrow from `reads_and_frames`, by [`ResponseClass`].
+    /// The memory and the waiters of the in-memory responses that cannot borrow from `reads_and_frames`, by
+    /// [`ResponseClass`].
     buffered: [(ResponseShareBudget, Semaphore); 3],
 }
 
@@ -103,8 +105,13 @@ impl ResponseBudget {
     /// Creates a budget of `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.min(Semaphore::MAX_PERMITS);
-        let [shared, long_frames, degraded, small, large, backup] =
-            [22, 4, 3, 1, 1, 1].map(|parts| ResponseShareBudget::metered(capacity / 32 * parts));
+        let share = |thirty_seconds| ResponseShareBudget::metered(capacity / 32 * thirty_seconds);
+        let shared = share(22);
+        let long_frames = share(4);
+        let degraded = share(3);
+        let small = share(1);
+        let large = share(1);
+        let backup = share(1);
         let total = shared.total / 4 * 3;
         let held = ResponseShareBudget { permits: Arc::new(Semaphore::new(total)), total };
         let buffered = [small, large, backup].map(|limit| (limit, Semaphore::new(MAX_BUFFERED_WAITERS)));
@@ -162,8 +169,8 @@ impl ResponseBudget {
         self.long_frames.try_reserve(len.max(BUFFER_LEN), self.long_frame_floor(pace))
     }
 
-    /// Allows one of `stream_count` streams a short frame of as many bytes as the result has permits. The frame's memory comes
-    /// from its read or from [`Self::try_reserve_copy`]. Returns `None` on timeout.
+    /// Allows one of `stream_count` streams a short frame of as many bytes as the result has permits. The frame's
+    /// memory comes from its read or from [`Self::try_reserve_copy`]. Returns `None` on timeout.
     pub(super) async fn reserve_short_frame(
         &self,
         pace: ConsumerPace,

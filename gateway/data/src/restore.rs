@@ -40,7 +40,7 @@ pub(crate) async fn restore_chunk(
     }
     let written_chunk = shared.writer.write_chunk(id, buffers, stored_len, parity, tokio::time::Instant::now()).await?;
     shared.protector.protect_restored(id, written_chunk.touch_target());
-    let (body, _) = shared.writer.finish_body(vec![written_chunk], shared.settings.disk_timeout).await?;
+    let body = shared.writer.finish_body(vec![written_chunk], shared.settings.disk_timeout).await?.body;
     let NewBody::Chunks { acknowledged, homes: assigned, .. } = body else { return Err(Code::InternalError.into()) };
     Ok(acknowledged.iter().zip(&assigned).all(|(acknowledged, assigned)| acknowledged & assigned == *assigned))
 }

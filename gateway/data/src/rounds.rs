@@ -1,5 +1,5 @@
-//! This process's knowledge of each group's [rounds](cairn_storage_api::meta::garbage) of early garbage collection. It may
-//! be stale: a commit with an old round is rejected, and then repeated.
+//! This process's knowledge of each group's [rounds](cairn_storage_api::meta::garbage) of early garbage collection. It
+//! may be stale: a commit with an old round is rejected, and then repeated.
 
 use std::collections::HashMap;
 

@@ -131,7 +131,7 @@ fn the_longest_put_fits_in_a_command_even_if_every_boundary_comes_at_once() {
     while remaining > 0 {
         let len = match can_afford_short_chunk(remaining, chunks) {
             true => 16 * KIB,
-            false => next_chunk_len((256 * KIB, MAX_CHUNK_LEN), remaining, chunks).unwrap(),
+            false => next_chunk_len(256 * KIB, MAX_CHUNK_LEN, remaining, chunks).unwrap(),
         };
         (remaining, chunks) = (remaining.saturating_sub(len as u64), chunks + 1);
     }

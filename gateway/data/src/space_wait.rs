@@ -56,8 +56,8 @@ impl FreeSpaceWaiter {
         self.abandoned.lock().insert(group, Instant::now());
     }
 
-    /// Returns since when an upload that `upload_started` has been waiting, if a write that held memory ahead of it has just been
-    /// refused. Otherwise, the waits of queued uploads would add up.
+    /// Returns since when an upload that `upload_started` has been waiting, if a write that held memory ahead of it has
+    /// just been refused. Otherwise, the waits of queued uploads would add up.
     pub(crate) fn inherited_wait_start(&self, upload_started: Instant) -> Option<Instant> {
         let last_expired_wait = self.last_expired_wait.lock().clone()?;
         (upload_started < last_expired_wait.end && last_expired_wait.end.elapsed() < QUEUE_DRAIN_TIME)

@@ -21,7 +21,7 @@ use super::cipher::{CIPHER_SEGMENT_LEN, encrypted_len, max_plaintext_len};
 use super::hash::{BodyHasher, BodyHashes, ChunkTransform, HashPipeline, HashedChunk};
 use super::incoming_body::BodySource;
 use super::pool::{ChunkAllocator, NextBlockError, UPLOAD_BLOCK_LEN, UploadBlock, UploadBufferReservation};
-use super::write::{PendingPieces, WrittenChunk};
+use super::write::{DescribedBody, PendingPieces, WrittenChunk};
 use super::{AgeTimer, DataPathState, UploadedBody};
 use crate::boundaries::{BoundaryFinder, SEARCH_WINDOW_LEN, can_afford_short_chunk};
 use crate::compression::{COMPRESSION_FRAME_LEN, ChunkCompressor};
@@ -32,7 +32,8 @@ use crate::protection::{GcProtection, ProtectedTransfer};
 /// 5 GiB, that leaves over 6,000 chunks to spare.
 const RESERVE_CHUNK_LEN: u64 = 512 << 10;
 
-/// A client gets full blocks even when memory is short if it has sent [`RATE_SAMPLE_BYTES`] bytes at this many per second.
+/// A client gets full blocks even when memory is short if it has sent [`RATE_SAMPLE_BYTES`] bytes at this many per
+/// second.
 const FAST_CLIENT_RATE: f64 = UPLOAD_BLOCK_LEN as f64;
 const RATE_SAMPLE_BYTES: u64 = 256 << 10;
 
@@ -62,7 +63,7 @@ pub(crate) async fn store_body(
     let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
     let mut nonce_and_tag = None;
     let mut pending = PendingPieces::default();
-    let (hashes, size, (body, age_timer)) = if inline || spec.length == 0 {
+    let (hashes, size, DescribedBody { body, age_timer }) = if inline || spec.length == 0 {
         let (hashes, mut bytes) = read_inline_body(shared, &mut source, body_hasher, &spec).await?;
         spec.verify(source, &hashes)?;
         let size = bytes.len() as u64;
@@ -70,7 +71,7 @@ pub(crate) async fn store_body(
             nonce_and_tag = Some(key.encrypt_inline(&mut bytes).ok_or(Code::InternalError)?);
         }
         let inline = NewBody::Inline { id: ManifestId::time_ordered(now_ms()), bytes: bytes.freeze() };
-        (hashes, size, (if size == 0 { NewBody::Empty } else { inline }, AgeTimer::start()))
+        (hashes, size, DescribedBody::without_chunks(if size == 0 { NewBody::Empty } else { inline }))
     } else {
         let mut chunker = BodyChunker::new(shared.clone(), group, body_hasher, &spec, rule);
         chunker.consume_source(&mut source, spec.is_exact).await?;
@@ -82,7 +83,7 @@ pub(crate) async fn store_body(
         let min_wait = shared.settings.third_copy_wait;
         let body;
         match commit_timing {
-            _ if size == 0 => body = (NewBody::Empty, AgeTimer::start()),
+            _ if size == 0 => body = DescribedBody::without_chunks(NewBody::Empty),
             CommitTiming::AfterAllPieces => body = shared.writer.finish_body(written, min_wait).await?,
             CommitTiming::AtQuorum => (body, pending) = shared.writer.finish_body_at_quorum(written, min_wait).await?,
         }
@@ -94,7 +95,7 @@ pub(crate) async fn store_body(
     Ok((stored, PartDigests { md5, crc64: hashes.crc64 }, pending))
 }
 
-/// Reads a short body into its own buffer, since the incoming pieces may be slices that pin large buffers.
+/// Reads a short body into its own buffer, since the incoming buffers may be slices that pin larger ones.
 async fn read_inline_body(
     shared: &DataPathState,
     source: &mut BodySource,
@@ -131,11 +132,12 @@ fn body_too_long_error(is_exact: bool) -> S3Error {
     S3Error::with(Code::IncompleteBody, "The request body is longer than the length declared in its headers.")
 }
 
-/// Returns the next chunk's length in bytes, at most `max_chunk_len`, given the `remaining` bytes and the `chunk_count` written so
-/// far. Aims to use half of the maximum chunk count, leaving slack for chunks that end early. Returns `None` if the
-/// rest of the body cannot fit.
+/// Returns the next chunk's length in bytes, at most `max_chunk_len`, given the `remaining` bytes and the `chunk_count`
+/// written so far. Aims to use half of the maximum chunk count, leaving slack for chunks that end early. Returns `None`
+/// if the rest of the body cannot fit.
 pub(crate) fn next_chunk_len(
-    (preferred, max_chunk_len): (usize, usize),
+    preferred: usize,
+    max_chunk_len: usize,
     remaining: u64,
     chunk_count: usize,
 ) -> Option<usize> {
@@ -299,8 +301,8 @@ impl BodyChunker {
         self.end_chunk().await
     }
 
-    /// Moves bytes from the front of `buffer` into the open chunk, at most to the end of a block. If the chunk then turns
-    /// out to have ended earlier, returns the bytes that belong to the next one.
+    /// Moves bytes from the front of `buffer` into the open chunk, at most to the end of a block. If the chunk then
+    /// turns out to have ended earlier, returns the bytes that belong to the next one.
     async fn fill_chunk(&mut self, buffer: &mut Bytes) -> Result<Bytes, S3Error> {
         let chunk = match &mut self.current_chunk {
             Some(chunk) => chunk,
@@ -355,7 +357,7 @@ impl BodyChunker {
             // Return to the usual boundaries after an eviction, so that the later chunks deduplicate.
             let past_boundary = if self.was_evicted { (self.consumed % self.chunk_size as u64) as usize } else { 0 };
             let target_len =
-                next_chunk_len((self.chunk_size - past_boundary, self.max_chunk_len), remaining, self.chunk_count);
+                next_chunk_len(self.chunk_size - past_boundary, self.max_chunk_len, remaining, self.chunk_count);
             (target_len.ok_or(Code::EntityTooLarge)?, min_chunk_len(remaining, self.chunk_count))
         };
         let [len, min_len] = [target_len, min_len].map(|len| if self.is_encrypted { encrypted_len(len) } else { len });
@@ -396,8 +398,10 @@ struct ChunkWrites {
     max_in_flight: usize,
     started_count: usize,
     finished: Vec<(usize, WrittenChunk)>,
-    /// When the finished chunks' protection from garbage collection was last renewed, and the task that renews it.
-    last_touch: (AgeTimer, Option<AbortOnDropHandle<()>>),
+    /// When the finished chunks' protection from garbage collection was last renewed.
+    last_touch: AgeTimer,
+    /// The task that renews the protection. Dropping it cancels the task.
+    touch_task: Option<AbortOnDropHandle<()>>,
     touch_interval_ms: u64,
     protection: Arc<GcProtection>,
     upload_started: Instant,
@@ -416,7 +420,7 @@ impl Drop for ChunkWrites {
 
 impl ChunkWrites {
     fn new(shared: Arc<DataPathState>, group: GroupId, max_in_flight: usize) -> Self {
-        let last_touch = (AgeTimer::start(), None);
+        let last_touch = AgeTimer::start();
         let touch_interval_ms = shared.writer.touch_interval_ms();
         Self {
             protection: Arc::new(shared.protector.protect(group, ProtectedTransfer::Upload(Vec::new()))),
@@ -427,6 +431,7 @@ impl ChunkWrites {
             started_count: 0,
             finished: Vec::new(),
             last_touch,
+            touch_task: None,
             touch_interval_ms,
             upload_started: Instant::now(),
             was_refused: false,
@@ -436,10 +441,11 @@ impl ChunkWrites {
     /// Periodically renews the finished chunks' protection from garbage collection, so that a slow upload does not lose
     /// its first chunks.
     fn touch_if_due(&mut self) -> Result<(), S3Error> {
-        if self.last_touch.0.age_ms() >= self.touch_interval_ms {
+        if self.last_touch.age_ms() >= self.touch_interval_ms {
             self.collect_finished()?;
             let task = self.shared.writer.spawn_touch(self.finished.iter().map(|(_, written)| written));
-            self.last_touch = (AgeTimer::start(), Some(AbortOnDropHandle::new(task)));
+            self.last_touch = AgeTimer::start();
+            self.touch_task = Some(AbortOnDropHandle::new(task));
         }
         Ok(())
     }
@@ -482,8 +488,8 @@ impl ChunkWrites {
         Ok(self.tasks.len() >= self.max_in_flight.max(2))
     }
 
-    /// Waits until at most a third of the allowed writes are in flight, if the pool holds memory of the caches. A longer
-    /// queue for the disks is not worth evicting cached data.
+    /// Waits until at most a third of the allowed writes are in flight, if the pool holds memory of the caches. A
+    /// longer queue for the disks is not worth evicting cached data.
     async fn drain_while_borrowing(&mut self) -> Result<(), S3Error> {
         while self.shared.upload_budget.is_borrowing() && self.tasks.len() > self.max_in_flight.div_ceil(3) {
             self.wait_for_one().await?;

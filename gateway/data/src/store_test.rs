@@ -58,7 +58,7 @@ fn chunk_lens(body: &NewBody) -> Vec<usize> {
 
 /// Waits until cancelled and background tasks have released their buffers.
 async fn wait_for_buffer_release(data_path: &DataPath) {
-    while data_path.0.upload_budget.bytes_in_use() > 0 {
+    while data_path.shared.upload_budget.bytes_in_use() > 0 {
         tokio::task::yield_now().await;
     }
 }
@@ -306,7 +306,7 @@ proptest! {
         let mut remaining = length;
         let mut chunks = 0;
         while remaining > 0 {
-            let len = next_chunk_len((1, MAX_CHUNK_LEN), remaining, chunks);
+            let len = next_chunk_len(1, MAX_CHUNK_LEN, remaining, chunks);
             let min_len = min_chunk_len(remaining, chunks);
             prop_assert!(Some(min_len) <= len && min_len as u64 <= RESERVE_CHUNK_LEN);
             remaining = remaining.saturating_sub(evicted_at.max(min_len) as u64);
@@ -325,7 +325,7 @@ proptest! {
         let mut chunks = 0;
         let mut cuts = cuts.into_iter().peekable();
         while remaining > 0 {
-            let len = next_chunk_len((preferred, MAX_CHUNK_LEN), remaining, chunks).unwrap();
+            let len = next_chunk_len(preferred, MAX_CHUNK_LEN, remaining, chunks).unwrap();
             prop_assert!(len as u64 <= remaining && (1..=MAX_CHUNK_LEN).contains(&len));
             let cut = cuts.next_if(|(after, _)| chunks >= *after).map(|(_, cut)| cut.min(len));
             remaining -= cut.unwrap_or(len) as u64;

@@ -37,7 +37,8 @@ pub async fn read_requested_acl(
 /// # Errors
 /// `AccessDenied` if the request names a different owner: ownership cannot be transferred.
 pub fn build_acl(
-    (requested_acl, claimed_owner): (&RequestedAcl, Option<&str>),
+    requested_acl: &RequestedAcl,
+    claimed_owner: Option<&str>,
     owner: UserId,
     bucket_owner: UserId,
 ) -> Result<Acl, S3Error> {
@@ -58,7 +59,8 @@ pub fn build_acl(
 /// `AccessControlListNotSupported`.
 pub async fn check_owner_only_acl(
     access: &BucketAccess,
-    (requested_acl, claimed_owner): (&RequestedAcl, Option<&str>),
+    requested_acl: &RequestedAcl,
+    claimed_owner: Option<&str>,
 ) -> Result<(), S3Error> {
     let bucket_owner = access.loaded_bucket().entry.owner;
     let is_owner_only = match requested_acl {

@@ -31,8 +31,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct DeferredReply(Arc<Mutex<Option<BoxFuture<'static, HandlerResult>>>>);
 
-/// Returns the reply of `work` if it finishes within [`EARLY_RESPONSE_DELAY`], otherwise a `200` with the work attached as
-/// [`DeferredReply`].
+/// Returns the reply of `work` if it finishes within [`EARLY_RESPONSE_DELAY`], otherwise a `200` with the work attached
+/// as [`DeferredReply`].
 pub(crate) async fn defer_if_slow(mut work: BoxFuture<'static, HandlerResult>) -> HandlerResult {
     if let Ok(reply) = timeout(EARLY_RESPONSE_DELAY, &mut work).await {
         return reply;

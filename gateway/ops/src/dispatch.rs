@@ -34,7 +34,7 @@ macro_rules! bucket {
 }
 
 /// Builds a bucket handler for a potentially slow operation, which sends its `200` early if it runs long.
-macro_rules! patient {
+macro_rules! deferred {
     ($handle:path) => {
         OperationHandler::Bucket(|access, request| Box::pin(defer_if_slow(Box::pin($handle(access, request)))))
     };
@@ -48,9 +48,9 @@ macro_rules! configuration {
 }
 
 /// Builds a handler for a configuration that Cairn does not support. The handler responds as if it were unset.
-macro_rules! not_there {
-    (|$access:ident| $answer:ident($($argument:expr),*)) => {
-        OperationHandler::Bucket(|$access, _| Box::pin(bucket::unsupported::$answer($($argument),*)))
+macro_rules! unset_configuration {
+    (|$access:ident| $handle:ident($($argument:expr),*)) => {
+        OperationHandler::Bucket(|$access, _| Box::pin(bucket::unsupported::$handle($($argument),*)))
     };
 }
 
@@ -125,7 +125,7 @@ fn handler_for(operation: Operation) -> OperationHandler {
         O::UpdateObjectEncryption => bucket!(object::update_object_encryption::handle),
         O::PutObjectTagging => bucket!(object::put_object_tagging::handle),
         O::DeleteObjectTagging => bucket!(object::delete_object_tagging::handle),
-        O::CopyObject => patient!(object::copy_object::handle),
+        O::CopyObject => deferred!(object::copy_object::handle),
         O::RenameObject => bucket!(object::rename_object::handle),
         O::PutObject => bucket!(object::put_object::handle),
         O::PostObject => bucket!(object::post_object::handle),
@@ -135,9 +135,9 @@ fn handler_for(operation: Operation) -> OperationHandler {
         O::PutObjectAnnotation => bucket!(annotation::put::handle),
         O::DeleteObjectAnnotation => bucket!(annotation::delete::handle),
         O::CreateMultipartUpload => bucket!(multipart::create::handle),
-        O::UploadPartCopy => patient!(multipart::upload_part_copy::handle),
+        O::UploadPartCopy => deferred!(multipart::upload_part_copy::handle),
         O::UploadPart => bucket!(multipart::upload_part::handle),
-        O::CompleteMultipartUpload => patient!(multipart::complete::handle),
+        O::CompleteMultipartUpload => deferred!(multipart::complete::handle),
         O::AbortMultipartUpload => bucket!(multipart::abort::handle),
         O::ListParts => bucket!(multipart::list_parts::handle),
         O::GetBucketInventoryConfiguration => configuration!(get, INVENTORY),
@@ -158,17 +158,20 @@ fn handler_for(operation: Operation) -> OperationHandler {
         O::PutBucketAccelerateConfiguration => bucket!(bucket::unsupported::put_acceleration),
         O::PutBucketRequestPayment => bucket!(bucket::unsupported::put_request_payment),
         O::DeleteBucketIntelligentTieringConfiguration => {
-            not_there!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
+            unset_configuration!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
         }
         O::GetBucketAccelerateConfiguration => {
-            not_there!(|access| empty_configuration(access, "AccelerateConfiguration"))
+            unset_configuration!(|access| empty_configuration(access, "AccelerateConfiguration"))
         }
-        O::GetBucketRequestPayment => not_there!(|access| get_request_payment(access)),
+        O::GetBucketRequestPayment => unset_configuration!(|access| get_request_payment(access)),
         O::GetBucketIntelligentTieringConfiguration => {
-            not_there!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
+            unset_configuration!(|access| unset_configuration_error(access, Code::NoSuchConfiguration))
         }
         O::ListBucketIntelligentTieringConfigurations => {
-            not_there!(|access| empty_configuration_list(access, "ListBucketIntelligentTieringConfigurationsOutput"))
+            unset_configuration!(|access| empty_configuration_list(
+                access,
+                "ListBucketIntelligentTieringConfigurationsOutput"
+            ))
         }
         O::GetPart
         | O::GetBucketDefaultStorageClass

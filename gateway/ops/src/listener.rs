@@ -56,8 +56,10 @@ pub type Reauthenticate = Box<dyn Fn() -> BoxFuture<'static, Result<Caller, S3Er
 /// A client's event filter and keep-alive settings.
 pub(crate) struct EventSubscription {
     pub rule: NotificationRule,
-    /// The bytes sent at the start and after each idle period, and the length of that period.
-    pub keep_alive: (&'static [u8], Duration),
+    /// The bytes sent at the start and after each idle period.
+    pub keep_alive_bytes: &'static [u8],
+    /// The length of an idle period.
+    pub keep_alive_interval: Duration,
 }
 
 /// The read position in each bucket's event feed, by Raft group. `None` if the feed has not been read yet.
@@ -86,7 +88,7 @@ impl PendingEventStream {
     pub fn into_body(self, reauthenticate: Reauthenticate) -> Body {
         let Some(listener) = self.0.lock().take() else { return Body::empty() };
         let shutdown = listener.gateway.listeners().closing.clone().cancelled_owned();
-        let first = stream::iter([Ok(listener.subscription.keep_alive.0.to_vec())]);
+        let first = stream::iter([Ok(listener.subscription.keep_alive_bytes.to_vec())]);
         let rest = stream::try_unfold((listener, reauthenticate), |(mut listener, reauthenticate)| async move {
             match Box::pin(listener.next_lines(&reauthenticate)).await {
                 Ok(lines) => Ok(Some((lines, (listener, reauthenticate)))),
@@ -106,7 +108,8 @@ fn is_access_lost(error: &S3Error) -> bool {
 }
 
 /// Returns the error for a deleted bucket's last events, which cannot be authorized without the bucket's settings. The
-/// code is deliberately one that `is_access_lost` does not match, so that the stream is aborted rather than ended normally.
+/// code is deliberately one that `is_access_lost` does not match, so that the stream is aborted rather than ended
+/// normally.
 fn bucket_deleted_error() -> S3Error {
     S3Error::with(Code::SlowDown, "A bucket was deleted before its last events were sent.")
 }
@@ -147,7 +150,7 @@ impl EventListener {
     /// Returns the next event lines for the client, or the keep-alive after an idle period.
     async fn next_lines(&mut self, reauthenticate: &Reauthenticate) -> Result<Vec<u8>, S3Error> {
         let started = Instant::now();
-        let (keep_alive, keep_alive_interval) = self.subscription.keep_alive;
+        let EventSubscription { keep_alive_bytes, keep_alive_interval, .. } = self.subscription;
         while started.elapsed() < keep_alive_interval {
             if !self.is_behind {
                 sleep(POLL_INTERVAL).await;
@@ -181,7 +184,7 @@ impl EventListener {
                 return Ok(lines);
             }
         }
-        Ok(keep_alive.to_vec())
+        Ok(keep_alive_bytes.to_vec())
     }
 
     /// Re-authorizes the listener, looks up its buckets, and starts or renews the leases on their event feeds.

@@ -151,8 +151,8 @@ pub fn to_header_value(text: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&encode_latin_1(text)?).ok()
 }
 
-/// Converts stored user metadata to a header value. Unlike in `to_header_value`, UTF-8 is returned as encoded words (User
-/// Guide, "Working with object metadata").
+/// Converts stored user metadata to a header value. Unlike in `to_header_value`, UTF-8 is returned as encoded words
+/// (User Guide, "Working with object metadata").
 fn user_metadata_header_value(text: &str) -> Option<HeaderValue> {
     match String::from_utf8(encode_latin_1(text)?) {
         Ok(text) if !text.is_ascii() => HeaderValue::try_from(encode_rfc2047_words(&text)).ok(),

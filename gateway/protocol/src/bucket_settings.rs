@@ -1,7 +1,8 @@
 //! The name of every bucket setting, and how a client reads it.
 //!
-//! Code that copies buckets (export, import, restore, the standby) goes through `BucketSetting::ALL` with a `match` that has
-//! no wildcard. A new setting therefore does not compile until each of them carries it or names it as left out.
+//! Code that copies buckets (export, import, restore, the standby) goes through `BucketSetting::ALL` with a `match`
+//! that has no wildcard. A new setting therefore does not compile until each of them carries it or names it as left
+//! out.
 
 use cairn_storage_api::meta::record::BucketSetting;
 

@@ -29,7 +29,7 @@ pub const ALGORITHMS: [ChecksumAlgorithm; 10] = [
     ChecksumAlgorithm::XxHash128,
 ];
 
-/// The algorithm that S3 uses when the client requests none; reads that ask for checksums return its value. It takes a
+/// The algorithm that S3 uses when the client requests none; reads that request checksums return its value. It takes a
 /// few percent of MD5's CPU time. [`RequestedChecksum::from_headers`] does not apply this default; each operation does.
 pub const DEFAULT_ALGORITHM: ChecksumAlgorithm = ChecksumAlgorithm::Crc64Nvme;
 
@@ -223,7 +223,8 @@ impl RequestedChecksum {
         Ok(requested)
     }
 
-    /// Falls back to `algorithm` (the multipart upload's algorithm, or [`DEFAULT_ALGORITHM`]) if the request specified none.
+    /// Falls back to `algorithm` (the multipart upload's algorithm, or [`DEFAULT_ALGORITHM`]) if the request specified
+    /// none.
     pub fn or_algorithm(mut self, algorithm: ChecksumAlgorithm) -> Self {
         self.algorithm.get_or_insert(algorithm);
         self
@@ -293,19 +294,18 @@ pub enum ChecksumHasher {
 
 impl ChecksumHasher {
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
-        use ChecksumAlgorithm as Of;
         let crc = |kind| Self::Crc(algorithm, crc_fast::Digest::new(kind));
         match algorithm {
-            Of::Crc32 => crc(CRC32),
-            Of::Crc32c => crc(CRC32C),
-            Of::Crc64Nvme => crc(CRC64NVME),
-            Of::Sha1 => Self::Sha1(sha1::Sha1::new()),
-            Of::Sha256 => Self::Sha256(sha2::Sha256::new()),
-            Of::Sha512 => Self::Sha512(sha2::Sha512::new()),
-            Of::Md5 => Self::Md5(md5::Md5::new()),
-            Of::XxHash64 => Self::XxHash64(Xxh64::new(0)),
-            Of::XxHash3 => Self::XxHash3(Box::new(Xxh3::new())),
-            Of::XxHash128 => Self::XxHash128(Box::new(Xxh3::new())),
+            ChecksumAlgorithm::Crc32 => crc(CRC32),
+            ChecksumAlgorithm::Crc32c => crc(CRC32C),
+            ChecksumAlgorithm::Crc64Nvme => crc(CRC64NVME),
+            ChecksumAlgorithm::Sha1 => Self::Sha1(sha1::Sha1::new()),
+            ChecksumAlgorithm::Sha256 => Self::Sha256(sha2::Sha256::new()),
+            ChecksumAlgorithm::Sha512 => Self::Sha512(sha2::Sha512::new()),
+            ChecksumAlgorithm::Md5 => Self::Md5(md5::Md5::new()),
+            ChecksumAlgorithm::XxHash64 => Self::XxHash64(Xxh64::new(0)),
+            ChecksumAlgorithm::XxHash3 => Self::XxHash3(Box::new(Xxh3::new())),
+            ChecksumAlgorithm::XxHash128 => Self::XxHash128(Box::new(Xxh3::new())),
         }
     }
 
@@ -323,17 +323,16 @@ impl ChecksumHasher {
 
     /// Returns the checksum. XXHash values are in their canonical, big-endian form.
     pub fn finish(self) -> Checksum {
-        use ChecksumAlgorithm as Of;
         let copy_bytes = Bytes::copy_from_slice;
         let (algorithm, value) = match self {
             Self::Crc(algorithm, digest) => (algorithm, crc_bytes(algorithm, digest.finalize())),
-            Self::Md5(digest) => (Of::Md5, copy_bytes(&digest.finalize())),
-            Self::Sha1(digest) => (Of::Sha1, copy_bytes(&digest.finalize())),
-            Self::Sha256(digest) => (Of::Sha256, copy_bytes(&digest.finalize())),
-            Self::Sha512(digest) => (Of::Sha512, copy_bytes(&digest.finalize())),
-            Self::XxHash64(digest) => (Of::XxHash64, copy_bytes(&digest.digest().to_be_bytes())),
-            Self::XxHash3(digest) => (Of::XxHash3, copy_bytes(&digest.digest().to_be_bytes())),
-            Self::XxHash128(digest) => (Of::XxHash128, copy_bytes(&digest.digest128().to_be_bytes())),
+            Self::Md5(digest) => (ChecksumAlgorithm::Md5, copy_bytes(&digest.finalize())),
+            Self::Sha1(digest) => (ChecksumAlgorithm::Sha1, copy_bytes(&digest.finalize())),
+            Self::Sha256(digest) => (ChecksumAlgorithm::Sha256, copy_bytes(&digest.finalize())),
+            Self::Sha512(digest) => (ChecksumAlgorithm::Sha512, copy_bytes(&digest.finalize())),
+            Self::XxHash64(digest) => (ChecksumAlgorithm::XxHash64, copy_bytes(&digest.digest().to_be_bytes())),
+            Self::XxHash3(digest) => (ChecksumAlgorithm::XxHash3, copy_bytes(&digest.digest().to_be_bytes())),
+            Self::XxHash128(digest) => (ChecksumAlgorithm::XxHash128, copy_bytes(&digest.digest128().to_be_bytes())),
         };
         Checksum { algorithm, kind: ChecksumKind::FullObject, value }
     }

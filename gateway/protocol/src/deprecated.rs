@@ -1,4 +1,4 @@
-//! The released names of renamed methods and constants. No other code in the workspace uses them.
+//! The released names of renamed types, methods and constants. No other code in the workspace uses them.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -351,4 +351,9 @@ impl<'a> XmlReader<'a> {
     pub fn end(&mut self) -> Result<(), S3Error> {
         self.expect_end()
     }
+}
+
+pub(crate) mod table {
+    #[deprecated(note = "renamed to `OperationSpec`")]
+    pub type Row = crate::table::OperationSpec;
 }

@@ -18,7 +18,8 @@ pub const READ_LINEAGE_HEADER: &str = "x-cairn-read-lineage";
 pub const SITE_HEADER: &str = "x-cairn-site";
 /// Requests the cluster's id from ListObjectsV2, and holds it in the response.
 pub const CLUSTER_HEADER: &str = "x-cairn-cluster";
-/// A version's [`Lineage`]. On a write it places the version, and on a change of tags or legal hold it dates the change.
+/// A version's [`Lineage`]. On a write it places the version, and on a change of tags or legal hold it dates the
+/// change.
 pub const LINEAGE_HEADER: &str = "x-cairn-lineage";
 /// Turns a HeadObject into a search for the copy of the version with this [`Lineage`]. The response is a 200 with
 /// [`SITE_HEADER`] and, if there is a copy, its version id, lineage and lock.

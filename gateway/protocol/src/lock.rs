@@ -119,8 +119,8 @@ impl RequestedLock {
         Ok(Self { retention, legal_hold })
     }
 
-    /// Adds the values of the condition keys in [`LOCK_CONDITION_KEYS`] to the policy `context`. Remaining days are rounded up, with a
-    /// tolerance of one second.
+    /// Adds the values of the condition keys in [`LOCK_CONDITION_KEYS`] to the policy `context`. Remaining days are
+    /// rounded up, with a tolerance of one second.
     pub fn add_condition_keys(&self, context: &mut ConditionContext<'static>, now_ms: u64) {
         let [mode, until, days, hold] = LOCK_CONDITION_KEYS;
         if let Some(retention) = self.retention {

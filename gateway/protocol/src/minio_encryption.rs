@@ -108,7 +108,8 @@ fn encrypt_with_header(secret: &str, header: &[u8; HEADER_LEN], plaintext: &[u8]
     Some(ciphertext)
 }
 
-/// Decrypts a payload. Returns `None` if it is malformed or encrypted with another secret. Costs as much as [`encrypt_payload`].
+/// Decrypts a payload. Returns `None` if it is malformed or encrypted with another secret. Costs as much as
+/// [`encrypt_payload`].
 pub fn decrypt_payload(secret: &str, ciphertext: &[u8]) -> Option<Vec<u8>> {
     let (header, body) = ciphertext.split_first_chunk::<HEADER_LEN>()?;
     if body.len() < TAG_LEN {

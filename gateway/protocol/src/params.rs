@@ -41,8 +41,8 @@ fn invalid_parameter(name: &str, value: &str, problem: String) -> S3Error {
     S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name).detail("ArgumentValue", value)
 }
 
-/// Returns whether the header `name`, which directs what a copy does with `subject`, is `alternative` rather than `COPY`, the
-/// default for an absent or empty header.
+/// Returns whether the header `name`, which directs what a copy does with `subject`, is `alternative` rather than
+/// `COPY`, the default for an absent or empty header.
 ///
 /// # Errors
 /// `InvalidArgument` for any other value.

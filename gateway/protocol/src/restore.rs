@@ -16,7 +16,7 @@ pub const MAX_RESTORE_REQUEST_LEN: usize = 6 << 20;
 /// The most keys in [`BucketRestoreStep::Count`], and the most versions in [`BucketRestoreStep::PutMany`].
 pub const MAX_KEYS_PER_STEP: usize = 1_000;
 
-/// Asks for a key that only the client and the cluster know. The response is an [`AgreedKey`].
+/// Requests a key that only the client and the cluster know. The response is an [`AgreedKey`].
 #[derive(Serialize, Deserialize)]
 pub struct KeyAgreementRequest {
     /// The client's ephemeral X25519 key.

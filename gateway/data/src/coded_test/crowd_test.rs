@@ -17,7 +17,8 @@ const SECOND: Duration = Duration::from_secs(1);
 fn spawn_upload(
     path: &DataPath,
     data: Bytes,
-    (rate, declared): (usize, usize),
+    rate: usize,
+    declared: usize,
     key: Option<DataKey>,
 ) -> AbortOnDropHandle<Result<NewBody, S3Error>> {
     let stall = futures::stream::pending().take(declared - data.len());
@@ -40,7 +41,7 @@ fn rig_with_small_pool(form: &str) -> ErasureRig {
 async fn a_thousand_uploads_that_have_barely_begun_delay_nobody() {
     for form in ["copies", "4+2"] {
         let rig = ErasureRig::new(form);
-        let uploads: Vec<_> = (0..1_000).map(|_| spawn_upload(&rig.path, "begun".into(), (5, 5 << 30), None)).collect();
+        let uploads: Vec<_> = (0..1_000).map(|_| spawn_upload(&rig.path, "begun".into(), 5, 5 << 30, None)).collect();
         sleep(2 * SECOND).await;
         let started = Instant::now();
         rig.store(&sample_bytes(100_000), None).await.unwrap();
@@ -53,8 +54,8 @@ async fn slow_uploads_keep_their_chunk_boundaries_while_memory_lasts() {
     let rig = ErasureRig::new("copies");
     let data = Bytes::from(sample_bytes(MAX_CHUNK_LEN + 5));
     // These take so many full blocks that the next upload gets short ones.
-    let _uploads: Vec<_> = (0..50).map(|_| spawn_upload(&rig.path, "begun".into(), (5, 64 * MIB), None)).collect();
-    let slow = spawn_upload(&rig.path, data.clone(), (200_000, data.len()), None).await.unwrap().unwrap();
+    let _uploads: Vec<_> = (0..50).map(|_| spawn_upload(&rig.path, "begun".into(), 5, 64 * MIB, None)).collect();
+    let slow = spawn_upload(&rig.path, data.clone(), 200_000, data.len(), None).await.unwrap().unwrap();
     let hashes: Vec<_> = data.chunks(MAX_CHUNK_LEN).map(|chunk| ChunkId::from_content(GROUP, chunk).hash).collect();
     assert_eq!(FakeDataCluster::spans_of_body(&slow).iter().map(|span| span.hash).collect::<Vec<_>>(), hashes);
 }
@@ -65,7 +66,7 @@ async fn run_uploads_beyond_pool(form: &str, rule: StorageRule, key: Option<Data
     let start = |seed: u8| {
         let data: Bytes = pseudorandom_bytes(MIB, seed).into_iter().map(|byte| byte % 16).collect();
         let rate = 50_000 + 1_001 * usize::from(seed);
-        (spawn_upload(&rig.path.with_storage_rule(rule), data.clone(), (rate, MIB), key.clone()), data)
+        (spawn_upload(&rig.path.with_storage_rule(rule), data.clone(), rate, MIB, key.clone()), data)
     };
     let started = Instant::now();
     let uploads = (0..12).map(start).collect::<Vec<_>>();
@@ -83,7 +84,7 @@ async fn run_uploads_beyond_pool(form: &str, rule: StorageRule, key: Option<Data
     }
     assert!(started.elapsed() < 24 * SECOND, "the slowest client needs 22 s");
     assert!((13..72).contains(&chunks), "{chunks}");
-    assert_eq!(rig.path.0.upload_budget.bytes_in_use(), 0);
+    assert_eq!(rig.path.shared.upload_budget.bytes_in_use(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,7 +103,7 @@ async fn half_filled_chunks_of_fast_uploads_do_not_deadlock() {
     let rig = rig_with_small_pool("4+2");
     let data = Bytes::from(sample_bytes(2 * MIB));
     (0..6).for_each(|disk| rig.fake.set_faults(disk, |faults| faults.put_delay = SECOND / 10));
-    let uploads: Vec<_> = (0..8).map(|_| spawn_upload(&rig.path, data.clone(), (MIB, data.len()), None)).collect();
+    let uploads: Vec<_> = (0..8).map(|_| spawn_upload(&rig.path, data.clone(), MIB, data.len(), None)).collect();
     for upload in uploads {
         rig.assert_reads(&upload.await.unwrap().unwrap(), &data).await;
     }
@@ -113,12 +114,7 @@ async fn a_body_near_the_chunk_limit_ends_no_chunk_below_the_minimum_length() {
     const MIN_LEN: usize = 600_000;
     let rig = rig_with_small_pool("copies");
     let start = |seed| {
-        spawn_upload(
-            &rig.path,
-            pseudorandom_bytes(2 * MIB, seed).into(),
-            (100_000, MIN_LEN * MAX_CHUNKS_PER_BODY),
-            None,
-        )
+        spawn_upload(&rig.path, pseudorandom_bytes(2 * MIB, seed).into(), 100_000, MIN_LEN * MAX_CHUNKS_PER_BODY, None)
     };
     let _uploads: Vec<_> = (0..20).map(start).collect();
     sleep(30 * SECOND).await;
@@ -157,11 +153,11 @@ async fn a_short_body_of_unknown_length_holds_only_its_bytes_while_a_disk_hangs(
         let source = BodySource::Stream(futures::stream::iter([Ok(data.clone())]).boxed());
         let rule = StorageRule::default();
         let commit = store::CommitTiming::AfterAllPieces;
-        let (stored, ..) = store::store_body(&rig.path.0, GROUP, source, spec, rule, commit).await.unwrap();
+        let (stored, ..) = store::store_body(&rig.path.shared, GROUP, source, spec, rule, commit).await.unwrap();
         assert!(
-            (20_000..20_100).contains(&rig.path.0.upload_budget.bytes_in_use()),
+            (20_000..20_100).contains(&rig.path.shared.upload_budget.bytes_in_use()),
             "{}",
-            rig.path.0.upload_budget.bytes_in_use()
+            rig.path.shared.upload_budget.bytes_in_use()
         );
         assert!(rig.read_range(&stored.body, 0..data.len(), key).await.unwrap() == data);
     }

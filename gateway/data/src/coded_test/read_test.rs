@@ -134,7 +134,7 @@ async fn a_degraded_read_does_not_wait_for_a_hung_disk() {
 async fn degraded_reads_wait_for_their_own_budget() {
     let (rig, body, data) = store_coded_chunk().await;
     rig.fake.set_down(0);
-    let reservation = rig.path.0.response_budget.reserve_degraded_read(usize::MAX, FOREVER).await.unwrap();
+    let reservation = rig.path.shared.response_budget.reserve_degraded_read(usize::MAX, FOREVER).await.unwrap();
     assert!(matches!(rig.read_range(&body, 0..10, None).await, Err(ReadError::Busy)));
     assert!(rig.read_range(&body, SHARD_PAYLOAD_LEN..CHUNK_LEN, None).await.unwrap() == data[SHARD_PAYLOAD_LEN..]);
     drop(reservation);

@@ -46,7 +46,7 @@ async fn each_shard_goes_to_its_slot_and_equal_chunks_give_equal_shards() {
     for _ in 0..2 {
         assert_eq!(recorded_durability(&rig.store(&data, None).await.unwrap()), (6, false));
     }
-    assert_eq!(rig.path.0.upload_budget.bytes_in_use(), 0);
+    assert_eq!(rig.path.shared.upload_budget.bytes_in_use(), 0);
     let id = ChunkId::from_content(GROUP, &data);
     for (shard, expected) in
         parse_scheme("4+2").shards().zip(stripe::encode_shards(id, parse_scheme("4+2"), &[data.into()]).unwrap())
@@ -60,9 +60,9 @@ async fn the_last_shard_finishes_in_the_background_and_its_parity_counts() {
     let rig = ErasureRig::new("4+2");
     rig.fake.set_faults(5, |faults| faults.put_delay = Duration::from_secs(9));
     assert_eq!(recorded_durability(&rig.store(&sample_bytes(CHUNK_LEN), None).await.unwrap()), (5, true));
-    assert_eq!(rig.path.0.upload_budget.bytes_in_use(), SHARD_PAYLOAD_LEN);
+    assert_eq!(rig.path.shared.upload_budget.bytes_in_use(), SHARD_PAYLOAD_LEN);
     sleep(Duration::from_secs(10)).await;
-    assert_eq!((rig.holders("4+2").len(), rig.path.0.upload_budget.bytes_in_use()), (6, 0));
+    assert_eq!((rig.holders("4+2").len(), rig.path.shared.upload_budget.bytes_in_use()), (6, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,7 +82,7 @@ async fn copies_are_written_after_shards_fail_or_are_refused() {
         let data = sample_bytes(CHUNK_LEN);
         [4, 5].into_iter().for_each(|disk| rig.fake.set_faults(disk, |faults| faults.put_error = Some(error.clone())));
         let body = rig.store(&data, None).await.unwrap();
-        assert_eq!((rig.holders("copies"), rig.path.0.upload_budget.bytes_in_use()), (vec![0, 1, 2], 0));
+        assert_eq!((rig.holders("copies"), rig.path.shared.upload_budget.bytes_in_use()), (vec![0, 1, 2], 0));
         rig.assert_reads(&body, &data).await;
     }
 }
@@ -166,7 +166,7 @@ async fn shards_of_a_forgotten_scheme_are_committed_only_if_they_were_converted(
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_upload_keeps_the_shards_that_replaced_its_copies() {
-    let pause = Duration::from_millis(2 * ErasureRig::new("copies").path.0.writer.touch_interval_ms());
+    let pause = Duration::from_millis(2 * ErasureRig::new("copies").path.shared.writer.touch_interval_ms());
     let convert = |rig: &ErasureRig| {
         rig.fake.change_map(|map| set_redundancy(map, "4+2"));
         rig.convert_chunk(&sample_bytes(CHUNK_LEN), "4+2");

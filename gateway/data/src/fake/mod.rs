@@ -53,7 +53,7 @@ pub(super) struct TrafficMeter {
     in_flight: Mutex<HashMap<ChunkId, (usize, usize)>>,
     /// Peak total size of distinct chunks being written concurrently.
     pub peak_bytes: AtomicUsize,
-    /// Total size of the pieces that were read and are still referenced.
+    /// Total size of the buffers that were read and are still referenced.
     pub pinned_bytes: AtomicUsize,
 }
 

@@ -32,8 +32,8 @@ impl UploadBufferReservation {
         Some(Self { permit: self.permit.split(bytes)?, page_offset: self.page_offset })
     }
 
-    /// Returns the next empty block: [`UPLOAD_BLOCK_LEN`] bytes, or the rest of the reservation. With `will_encrypt`, the block
-    /// accepts less data, so that the data still fits after encryption.
+    /// Returns the next empty block: [`UPLOAD_BLOCK_LEN`] bytes, or the rest of the reservation. With `will_encrypt`,
+    /// the block accepts less data, so that the data still fits after encryption.
     pub(crate) fn take_block(&mut self, will_encrypt: bool) -> Option<UploadBlock> {
         let capacity = self.permit.num_permits().min(UPLOAD_BLOCK_LEN);
         let permit = self.permit.split(capacity).filter(|_| capacity > 0)?;
@@ -96,7 +96,7 @@ impl UploadBlock {
         self.limit = len;
     }
 
-    /// Encrypts the block as the piece of its chunk that begins at encryption segment `first_segment`. Returns false on
+    /// Encrypts the block as the part of its chunk that begins at encryption segment `first_segment`. Returns false on
     /// failure.
     pub(crate) fn encrypt(&mut self, key: &DataKey, first_segment: usize) -> bool {
         let len = self.as_ref().len();

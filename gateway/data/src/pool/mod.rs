@@ -56,7 +56,8 @@ pub(crate) struct UploadBufferBudget {
 }
 
 impl UploadBufferBudget {
-    /// Creates a pool of `own_capacity` bytes that may take `borrowable` more from the caches. Each wait lasts at most `max_wait`.
+    /// Creates a pool of `own_capacity` bytes that may take `borrowable` more from the caches. Each wait lasts at most
+    /// `max_wait`.
     pub(crate) fn new(own_capacity: usize, borrowable: usize, max_wait: Duration) -> Arc<Self> {
         let capacity = own_capacity.saturating_add(borrowable).min(Semaphore::MAX_PERMITS);
         // In all but the smallest pools, the headroom exceeds what background writes to a hung disk can hold.

@@ -13,7 +13,7 @@ use super::diagnosis::ReadDiagnosis;
 use super::holders::{self, CandidateDisk, ReadSearchScope};
 use super::{ChunkFetcher, ChunkRange, MAX_BUSY_ATTEMPTS};
 
-/// The disks that a read has yet to ask. Those outside the chunk's row are ranked only when they are needed, because
+/// The disks that a read has yet to try. Those outside the chunk's row are ranked only when they are needed, because
 /// that takes time in proportion to the size of the cluster.
 struct CopyCandidates<'a> {
     reader: &'a ChunkFetcher,
@@ -55,7 +55,7 @@ impl<'a> CopyCandidates<'a> {
         }
     }
 
-    /// Returns the next disk to ask, and the number of the attempt on it.
+    /// Returns the next disk to try, and the number of the attempt on it.
     fn next_holder(&mut self) -> Option<(CandidateDisk, u32)> {
         if self.ranked.is_empty() && !std::mem::replace(&mut self.has_ranked_all, true) {
             self.ranked = self.rank_untried_disks().into();
@@ -69,7 +69,7 @@ impl<'a> CopyCandidates<'a> {
         !(self.has_ranked_all && self.ranked.is_empty() && self.retries.is_empty())
     }
 
-    /// Ranks the disks that were not asked yet. The base order is the row, placement order, and disks that no longer
+    /// Ranks the disks that were not tried yet. The base order is the row, placement order, and disks that no longer
     /// accept chunks. It is then sorted to prefer disks that are up, then those not recently slow, then assigned disks
     /// in this process.
     fn rank_untried_disks(&self) -> Vec<CandidateDisk> {
@@ -114,8 +114,8 @@ impl ChunkFetcher {
         self.loads.promote_best(&mut ranked[..choices]);
     }
 
-    /// Reads a range of a chunk from the first disk that returns it. Fails over on errors, and also asks one more disk
-    /// (a hedged read) whenever those already asked are slow. If no copy is intact, reads each block from a copy in
+    /// Reads a range of a chunk from the first disk that returns it. Fails over on errors, and also tries one more disk
+    /// (a hedged read) whenever those already tried are slow. If no copy is intact, reads each block from a copy in
     /// which that block is intact.
     pub(super) async fn read_copies(
         &self,

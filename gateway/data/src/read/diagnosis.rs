@@ -46,7 +46,7 @@ impl ReadDiagnosis {
         self.0.lock().is_damaged = true;
     }
 
-    /// Records that a disk that may have a piece could not be asked.
+    /// Records that a disk that may have a piece could not be reached.
     pub(super) fn record_unreachable(&self) {
         self.0.lock().is_transient = true;
     }
@@ -65,7 +65,7 @@ impl ReadDiagnosis {
         (state.is_missing, state.intact_disk) = (false, None);
     }
 
-    /// Forgets all but damage, before the disks are asked again.
+    /// Forgets all but damage, before the disks are tried again.
     pub(super) fn reset_for_retry(&self) {
         let mut state = self.0.lock();
         (state.is_missing, state.is_transient) = (false, false);
@@ -91,7 +91,7 @@ impl ReadDiagnosis {
         (state.is_damaged || state.is_missing).then(|| intact_disk.into_iter().collect())
     }
 
-    /// Returns the error of a read that has no disk left to ask.
+    /// Returns the error of a read that has no disk left to try.
     pub(super) fn to_read_error(&self) -> ReadError {
         match *self.0.lock() {
             DiagnosisState { is_out_of_memory: true, .. } => ReadError::Busy,

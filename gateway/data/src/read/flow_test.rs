@@ -108,7 +108,7 @@ impl DownloadRig {
     }
 
     fn budget_used(&self) -> usize {
-        self.path.0.response_budget.used_bytes()
+        self.path.shared.response_budget.used_bytes()
     }
 
     fn set_latency(&self, disks: Range<usize>, ms: u64) {
@@ -145,7 +145,7 @@ fn count_long_reads(reads: &[usize]) -> usize {
 #[tokio::test(start_paused = true)]
 async fn many_slow_readers_progress_and_leave_long_reads_to_a_fast_reader() {
     assert_eq!(count_long_reads(&run_slow_readers("copies", Encoding::Plain, 24).await), 16);
-    // Here the fast reader starts while the crowd's reads hold the memory, so its first MiB comes in pieces.
+    // Here the fast reader starts while the crowd's reads hold the memory, so its first MiB comes in short frames.
     assert_eq!(count_long_reads(&run_slow_readers("copies", Encoding::Plain, 80).await), 15);
 }
 
@@ -254,7 +254,7 @@ async fn a_burst_of_late_reads_keeps_the_copy_and_the_read_length_but_lasting_la
 async fn a_short_body_can_be_collected_while_others_hold_the_long_frames() {
     let rig = DownloadRig::new("copies", Encoding::Plain, 1, 32).await;
     let _held: Vec<_> =
-        std::iter::from_fn(|| rig.path.0.response_budget.try_reserve_long_frame(1, ConsumerPace::Fast)).collect();
+        std::iter::from_fn(|| rig.path.shared.response_budget.try_reserve_long_frame(1, ConsumerPace::Fast)).collect();
     let collecting = axum::body::to_bytes(rig.open(MIB).await, usize::MAX);
     let collected = timeout(2 * DataSettings::default().pool_wait, collecting).await;
     assert!(collected.unwrap().unwrap() == rig.data);

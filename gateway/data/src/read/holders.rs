@@ -3,7 +3,7 @@
 use cairn_storage_base::types::{ChunkId, ClusterMap, DataLayout, DiskId, DiskState, StorageForm};
 use cairn_storage_erasure::locate::LocatedPieces;
 
-/// Which disks a read of a chunk that may be coded asks. A chunk that can only be in copies is sought on all disks.
+/// The disks to try for a chunk that may be coded. A chunk that can only be in copies is sought on all disks.
 #[derive(Clone, Copy)]
 pub(super) enum ReadSearchScope<'a> {
     /// The disks on which placement puts the chunk, if they are up.
@@ -33,8 +33,9 @@ pub(super) fn may_be_coded(layout: &DataLayout, len: u32) -> bool {
     layout.shards.iter().chain(&layout.retiring).any(|shards| shards.scheme.applies_to_len(len))
 }
 
-/// Returns the forms in which to seek a chunk of `len` stored bytes: `preferred_form` if it is possible, then the current form,
-/// copies and the retiring forms, then the current form again, because conversion may have overtaken the read.
+/// Returns the forms in which to seek a chunk of `len` stored bytes: `preferred_form` if it is possible, then the
+/// current form, copies and the retiring forms, then the current form again, because conversion may have overtaken the
+/// read.
 pub(super) fn forms_to_try(layout: &DataLayout, len: u32, preferred_form: Option<StorageForm>) -> Vec<StorageForm> {
     let applies = |form: &StorageForm| !matches!(form, StorageForm::Shards(scheme) if !scheme.applies_to_len(len));
     let mut forms: Vec<StorageForm> = layout.tables().map(|(form, _)| form).filter(applies).collect();

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-/// The longest [`size_adjusted_delay`] of a prompt read. It is above a scheduler's time slice, and below a hard disk's seek.
+/// The longest [`size_adjusted_delay`] of a prompt read. It is above a scheduler's time slice, and below a hard disk's
+/// seek.
 pub(super) const MAX_PROMPT_DELAY: Duration = Duration::from_millis(5);
 
 /// Each prompt read excuses this many late ones, so delays count once over two thirds of the reads are late.

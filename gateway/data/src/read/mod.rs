@@ -60,8 +60,8 @@ const MAX_BUSY_ATTEMPTS: u32 = 4;
 /// The delay before the first retry of a read on a busy disk.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// A range within a chunk of `chunk_len` bytes. A stream counts the object's bytes, and [`ChunkFetcher::fetch_range`] the stored ones,
-/// which differ for an encrypted or compressed chunk.
+/// A range within a chunk of `chunk_len` bytes. A stream counts the object's bytes, and [`ChunkFetcher::fetch_range`]
+/// the stored ones, which differ for an encrypted or compressed chunk.
 struct ChunkRange {
     id: ChunkId,
     range: Range<u32>,
@@ -198,7 +198,7 @@ impl ChunkFetcher {
         let disk_timeout = self.settings.disk_timeout;
         let map = timeout(disk_timeout, self.client.refresh_map()).await.unwrap_or_else(|_| self.client.map());
         let may_be_coded = holders::may_be_coded(&map.layout, chunk_range.chunk_len);
-        // A copy may have moved from a disk that was asked late to one that was asked early.
+        // A copy may have moved from a disk that was tried late to one that was tried early.
         let may_have_moved = !may_be_coded && map.layout.uses_ranges() && !diagnosis.is_transient();
         if map.epoch != stale_map.epoch || may_have_moved {
             diagnosis.reset_for_retry();
@@ -251,7 +251,8 @@ impl ChunkFetcher {
         Err(error)
     }
 
-    /// Reads a range of an encrypted chunk with [`ChunkFetcher::fetch_range`], and decrypts it. The range refers to the plaintext.
+    /// Reads a range of an encrypted chunk with [`ChunkFetcher::fetch_range`], and decrypts it. The range refers to the
+    /// plaintext.
     async fn fetch_and_decrypt(
         &self,
         chunk_range: ChunkRange,

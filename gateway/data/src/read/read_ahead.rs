@@ -51,7 +51,7 @@ impl ReadAheadQueue {
         self.pending.len()
     }
 
-    /// Returns the length of the next piece, if it has arrived.
+    /// Returns the length of the next buffer, if it has arrived.
     pub(super) fn next_buffer_len(&self) -> Option<usize> {
         self.ready.front().map(Bytes::len)
     }
@@ -73,7 +73,7 @@ impl ReadAheadQueue {
         Ok((read.len, latency))
     }
 
-    /// Removes the next piece, for which the caller has reserved other memory.
+    /// Removes the next buffer, for which the caller has reserved other memory.
     pub(super) fn take_buffer(&mut self) -> Option<Bytes> {
         let buffer = self.ready.pop_front()?;
         self.len -= buffer.len();

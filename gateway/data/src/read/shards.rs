@@ -1,4 +1,4 @@
-//! Reads a range of an erasure-coded chunk. A healthy read asks only the data shards that hold the range. A degraded
+//! Reads a range of an erasure-coded chunk. A healthy read fetches only the data shards that hold the range. A degraded
 //! read fetches the same blocks of k other shards, restores the range from them, and verifies it.
 
 use std::ops::Range;
@@ -72,7 +72,7 @@ fn split_range(range: Range<u32>, step: u32) -> Vec<Range<u32>> {
     steps.map(|at| (at * step).max(range.start)..(at + 1).saturating_mul(step).min(range.end)).collect()
 }
 
-/// One shard, and the disks to ask for it in order.
+/// One shard, and the disks to try for it in order.
 struct ShardCandidates {
     shard: Shard,
     holders: Vec<CandidateDisk>,
@@ -243,8 +243,8 @@ impl StripeRead<'_> {
         None
     }
 
-    /// Fetches `blocks` of further shards until `fetched` has `count`. Asks one more shard whenever those asked are
-    /// slow. Returns `None` as soon as too few are left.
+    /// Fetches `blocks` of further shards until `fetched` has `count`. Requests one more shard whenever those requested
+    /// are slow. Returns `None` as soon as too few are left.
     async fn gather_shards(
         &self,
         sources: &[ShardCandidates],

@@ -1,5 +1,5 @@
-//! Streams a byte range of an object: splits it into reads of chunks, keeps a window of them in flight, and passes their
-//! bytes to the consumer in frames. `response_budget` describes how both are charged.
+//! Streams a byte range of an object: splits it into reads of chunks, keeps a window of them in flight, and passes
+//! their bytes to the consumer in frames. `response_budget` describes how both are charged.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -78,12 +78,16 @@ struct HeldFrames {
     dropped: Notify,
 }
 
-struct HeldFrame(Arc<HeldFrames>, usize);
+/// Counts a frame of `len` bytes in `held_frames` until the consumer drops it.
+struct HeldFrame {
+    held_frames: Arc<HeldFrames>,
+    len: usize,
+}
 
 impl Drop for HeldFrame {
     fn drop(&mut self) {
-        self.0.bytes.fetch_sub(self.1, Ordering::AcqRel);
-        self.0.dropped.notify_one();
+        self.held_frames.bytes.fetch_sub(self.len, Ordering::AcqRel);
+        self.held_frames.dropped.notify_one();
     }
 }
 
@@ -131,10 +135,10 @@ impl ObjectReadStream {
         self.position += len as u64;
         self.last_frame = Some((len, Instant::now()));
         self.held_frames.bytes.fetch_add(len, Ordering::AcqRel);
-        Ok(Some(attach_guard(bytes, (reservation, HeldFrame(self.held_frames.clone(), len)))))
+        Ok(Some(attach_guard(bytes, (reservation, HeldFrame { held_frames: self.held_frames.clone(), len }))))
     }
 
-    /// Returns the next piece as it was read, if the budget allows that.
+    /// Returns the next buffer as it was read, if the budget allows that.
     async fn try_next_long_frame(&mut self) -> Result<Option<(Bytes, ResponseReservation)>, ReadError> {
         let pace = self.window.consumer_pace();
         if !self.reader.budget.can_afford_long_frame(pace) {
@@ -202,7 +206,7 @@ impl ObjectReadStream {
             .read_sizes(self.reader.budget.read_capacity() / 8 * 5 / sharers, self.reader.settings.read_ahead_bytes)
     }
 
-    /// Returns the stream's reads once their next piece has arrived. Reads only `frame_len` bytes if memory is scarce.
+    /// Returns the stream's reads once their next buffer has arrived. Reads only `frame_len` bytes if memory is scarce.
     async fn await_next_buffer(&mut self, frame_len: usize) -> Result<ReadAheadQueue, ReadError> {
         let mut reads = self.unpark_reads();
         if reads.next_buffer_len().is_none() {
@@ -308,7 +312,7 @@ impl ObjectReadStream {
         (ChunkRange { id, range: from as u32..to as u32, chunk_len: span.len }, buffers + decode_overhead)
     }
 
-    /// Returns the chunk that contains byte `requested`. Fetches more of the object's chunk list if needed.
+    /// Returns the chunk that contains byte `requested_end`. Fetches more of the object's chunk list if needed.
     async fn next_span(&mut self) -> Result<ChunkSpan, ReadError> {
         let ends_before = |offset: u64| move |span: &ChunkSpan| span.offset + u64::from(span.len) <= offset;
         self.spans.drain(..self.spans.partition_point(ends_before(self.position)));

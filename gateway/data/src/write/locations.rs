@@ -13,9 +13,27 @@ pub(super) const MAX_LISTED_DISKS: usize = 32;
 /// A disk, and the id of a copy or shard on it.
 pub(super) type PieceOnDisk = (DiskId, ChunkId);
 
-/// The disks that have their piece of a chunk, and the chunk's assigned disks. The commit queues a repair unless the
-/// first list contains the second.
-pub(super) type AckedPlacement = (Vec<DiskId>, Vec<DiskId>);
+/// Where a chunk's pieces are, and where they belong.
+#[derive(Default)]
+pub(super) struct AckedPlacement {
+    /// The disks that have their piece.
+    pub(super) acknowledged: Vec<DiskId>,
+    pub(super) assigned: Vec<DiskId>,
+}
+
+impl AckedPlacement {
+    /// Whether an assigned disk lacks its piece, in which case the commit queues a repair.
+    pub(super) fn lacks_piece(&self) -> bool {
+        self.assigned.iter().any(|disk| !self.acknowledged.contains(disk))
+    }
+}
+
+/// The placements of a body's chunks, as one mask of each kind per chunk. Bit `n` of a mask stands for `disks[n]`.
+pub(super) struct DiskMasks {
+    pub(super) disks: Vec<DiskId>,
+    pub(super) acknowledged: Vec<u32>,
+    pub(super) assigned: Vec<u32>,
+}
 
 /// Returns how durable a chunk is with those of its `pieces` that have this form. Each disk and each shard counts once.
 /// Pieces on removed disks, and shards of a scheme that the map no longer has, do not count.
@@ -75,15 +93,12 @@ pub(super) fn disks_with_piece(map: &ClusterMap, form: StorageForm, pieces: &[Pi
 /// Encodes each chunk's (acknowledged, assigned) disks as bitmasks over a list of at most 32 disks. The disks of chunks
 /// with a missing piece are listed first, so that every needed repair can be expressed. If even those disks do not fit,
 /// an unlisted assigned disk is replaced by a listed one that did not acknowledge, which still queues the repair.
-pub(super) fn encode_disk_masks(chunks: &[AckedPlacement]) -> (Vec<DiskId>, Vec<u32>, Vec<u32>) {
-    let lacks_piece = |(acknowledged, assigned): &&AckedPlacement| {
-        assigned.iter().any(|assigned_disk| !acknowledged.contains(assigned_disk))
-    };
-    let lacking = chunks.iter().filter(lacks_piece);
-    let complete = chunks.iter().filter(|chunk| !lacks_piece(chunk));
+pub(super) fn encode_disk_masks(chunks: &[AckedPlacement]) -> DiskMasks {
+    let lacking = chunks.iter().filter(|chunk| chunk.lacks_piece());
+    let complete = chunks.iter().filter(|chunk| !chunk.lacks_piece());
     let mut seen = HashSet::new();
     let mut disks = Vec::new();
-    for disk in lacking.chain(complete).flat_map(|(acknowledged, assigned)| assigned.iter().chain(acknowledged)) {
+    for disk in lacking.chain(complete).flat_map(|chunk| chunk.assigned.iter().chain(&chunk.acknowledged)) {
         if disks.len() == MAX_LISTED_DISKS {
             break;
         }
@@ -97,14 +112,14 @@ pub(super) fn encode_disk_masks(chunks: &[AckedPlacement]) -> (Vec<DiskId>, Vec<
     };
     let all_bits = if disks.len() == MAX_LISTED_DISKS { u32::MAX } else { (1 << disks.len()) - 1 };
     let masks = chunks.iter().map(|chunk| {
-        let acknowledged = bits(&chunk.0);
-        let mut assigned = bits(&chunk.1);
-        if lacks_piece(&chunk) && assigned & !acknowledged == 0 {
+        let acknowledged = bits(&chunk.acknowledged);
+        let mut assigned = bits(&chunk.assigned);
+        if chunk.lacks_piece() && assigned & !acknowledged == 0 {
             let others = all_bits & !acknowledged;
             assigned |= others & others.wrapping_neg();
         }
         (acknowledged, assigned)
     });
     let (acknowledged, assigned) = masks.unzip();
-    (disks, acknowledged, assigned)
+    DiskMasks { disks, acknowledged, assigned }
 }

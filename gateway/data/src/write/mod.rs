@@ -30,7 +30,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::copies::CopyFanOut;
-use self::locations::{AckedPlacement, PieceOnDisk, encode_disk_masks};
+use self::locations::{AckedPlacement, DiskMasks, PieceOnDisk, encode_disk_masks};
 use self::pending::PendingConfirmations;
 pub use self::pending::PendingPieces;
 use self::puts::PiecePuts;
@@ -73,6 +73,20 @@ pub(crate) struct ChunkSender {
     pub(crate) space_waiter: Arc<FreeSpaceWaiter>,
 }
 
+/// A stored body, as its metadata command describes it.
+pub(crate) struct DescribedBody {
+    pub(crate) body: NewBody,
+    /// Started when `body` was built. The commit adds the elapsed time to the age of the body's chunks.
+    pub(crate) age_timer: AgeTimer,
+}
+
+impl DescribedBody {
+    /// Describes an empty or inline body.
+    pub(crate) fn without_chunks(body: NewBody) -> Self {
+        Self { body, age_timer: AgeTimer::start() }
+    }
+}
+
 /// A chunk that a quorum of disks has fsynced.
 pub(crate) struct WrittenChunk {
     id: ChunkId,
@@ -80,7 +94,7 @@ pub(crate) struct WrittenChunk {
     /// The chunk's length after encryption or compression.
     stored_len: u32,
     form: StorageForm,
-    /// The form that the cluster map of `epoch` asked for.
+    /// The form that the cluster map of `epoch` prescribed.
     intended_form: StorageForm,
     /// The disks assigned to `form`, according to the cluster map of `epoch`.
     assigned_disks: Vec<DiskId>,
@@ -112,7 +126,10 @@ impl WrittenChunk {
     fn placement_under(&self, map: &ClusterMap, placement_fn: PlacementFn) -> Option<AckedPlacement> {
         let stored_pieces = self.stored_pieces.lock().clone();
         if self.epoch == map.epoch {
-            return Some((stored_pieces.into_iter().map(|(disk, _)| disk).collect(), self.assigned_disks.clone()));
+            return Some(AckedPlacement {
+                acknowledged: stored_pieces.into_iter().map(|(disk, _)| disk).collect(),
+                assigned: self.assigned_disks.clone(),
+            });
         }
         let target_form = map.layout.form_for(self.stored_len);
         let is_retiring = self.form != StorageForm::Copies && self.form != target_form;
@@ -125,10 +142,10 @@ impl WrittenChunk {
         }
         // After a change of scheme, no disk has a piece of the new form, which queues a repair.
         let form = if target_form == self.intended_form { self.form } else { target_form };
-        Some((
-            locations::disks_with_piece(map, form, &stored_pieces),
-            locations::assigned_disks(map, placement_fn, &self.id, form),
-        ))
+        Some(AckedPlacement {
+            acknowledged: locations::disks_with_piece(map, form, &stored_pieces),
+            assigned: locations::assigned_disks(map, placement_fn, &self.id, form),
+        })
     }
 }
 
@@ -186,8 +203,8 @@ impl ChunkSender {
         }
     }
 
-    /// Fails with `ServiceUnavailable` if a new body could reach only one node of a cluster that requires two. This holds
-    /// for inline bodies too, because voters also move off the disks that are out.
+    /// Fails with `ServiceUnavailable` if a new body could reach only one node of a cluster that requires two. This
+    /// holds for inline bodies too, because voters also move off the disks that are out.
     pub(super) fn require_second_node(&self) -> Result<(), S3Error> {
         if self.client.map().lacks_second_node() {
             let message = "An upload must be stored on two nodes, and too many nodes are out. See `cairn status`.";
@@ -218,7 +235,7 @@ impl ChunkSender {
         let mut started = Instant::now();
         let mut shard_puts = None;
         if let (StorageForm::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
-            let puts = Box::pin(self.write_shards(&map, (id, &data, stored_len), scheme, parity)).await;
+            let puts = Box::pin(self.write_shards(&map, id, &data, stored_len, scheme, parity)).await;
             shard_puts = puts.map(|puts| (scheme, puts));
             if shard_puts.is_none() {
                 metrics::counter!("cairn_shard_writes_given_up_total").increment(1);
@@ -288,9 +305,9 @@ impl ChunkSender {
         })
     }
 
-    /// Writes the pieces of a chunk beyond its quorum, which hold `bytes` of memory, in a background task as soon as the
-    /// memory budget allows. If they neither finish nor fit the budget in time, they are left to the repair process,
-    /// because one slow disk must not stall all uploads.
+    /// Writes the pieces of a chunk beyond its quorum, which hold `bytes` of memory, in a background task as soon as
+    /// the memory budget allows. If they neither finish nor fit the budget in time, they are left to the repair
+    /// process, because one slow disk must not stall all uploads.
     async fn finish_in_background(&self, mut remaining: UnwrittenPieces, bytes: u32) -> Option<JoinHandle<()>> {
         let reservation = tokio::select! {
             biased;
@@ -335,12 +352,12 @@ impl ChunkSender {
         &self,
         mut chunks: Vec<WrittenChunk>,
         min_wait: Duration,
-    ) -> Result<(NewBody, AgeTimer), S3Error> {
+    ) -> Result<DescribedBody, S3Error> {
         self.wait_for_stragglers(&mut chunks, min_wait).await;
         self.describe_body(&chunks).await
     }
 
-    async fn describe_body(&self, chunks: &[WrittenChunk]) -> Result<(NewBody, AgeTimer), S3Error> {
+    async fn describe_body(&self, chunks: &[WrittenChunk]) -> Result<DescribedBody, S3Error> {
         let map = self.client.map();
         let mut placements = Vec::with_capacity(chunks.len());
         let mut unverified = Vec::new();
@@ -358,7 +375,7 @@ impl ChunkSender {
             let verified = Box::pin(self.find_and_touch(map, &targets)).await?;
             unverified.into_iter().zip(verified).for_each(|(at, disks)| placements[at] = disks);
         }
-        let (disks, acknowledged, homes) = encode_disk_masks(&placements);
+        let DiskMasks { disks, acknowledged, assigned } = encode_disk_masks(&placements);
         let age_timer = AgeTimer::start();
         let chunks_age_ms = chunks.iter().map(|chunk| chunk.age_timer.age_ms()).max().unwrap_or(0);
         let body = NewBody::Chunks {
@@ -367,11 +384,11 @@ impl ChunkSender {
             chunks: chunks.iter().map(|chunk| chunk.entry.clone()).collect(),
             disks,
             acknowledged,
-            homes,
+            homes: assigned,
             oldest_touch_age_ms: chunks_age_ms,
             is_pending: false,
         };
-        Ok((body, age_timer))
+        Ok(DescribedBody { body, age_timer })
     }
 }
 

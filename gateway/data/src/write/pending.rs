@@ -10,8 +10,7 @@ use cairn_storage_base::types::{ClusterLevel, GroupId, ManifestId};
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{ChunkSender, WrittenChunk, pending_disks};
-use crate::age_timer::AgeTimer;
+use super::{ChunkSender, DescribedBody, WrittenChunk, pending_disks};
 
 /// How long confirmations are collected for one command, which costs every voter an fsync.
 const CONFIRM_DELAY: Duration = Duration::from_millis(500);
@@ -52,7 +51,7 @@ impl PendingWrite {
             writer.stragglers.lock().record_timeout(&pending_disks(std::slice::from_ref(&chunk)), Instant::now());
         }
         let placement = chunk.placement_under(&writer.client.map(), writer.placement_fn);
-        if placement.is_some_and(|(stored, assigned)| assigned.iter().all(|disk| stored.contains(disk))) {
+        if placement.is_some_and(|placement| !placement.lacks_piece()) {
             writer.queue_confirmation(chunk.id.group, manifest);
         } else {
             // The object is committed either way. If this fails, the write expires.
@@ -62,13 +61,13 @@ impl PendingWrite {
 }
 
 impl ChunkSender {
-    /// Like [`Self::finish_body`], but returns at once if the body has one chunk, and its missing pieces are expected soon. A
-    /// longer body would gain too little.
+    /// Like [`Self::finish_body`], but returns at once if the body has one chunk, and its missing pieces are expected
+    /// soon. A longer body would gain too little.
     pub(crate) async fn finish_body_at_quorum(
         &self,
         mut chunks: Vec<WrittenChunk>,
         min_wait: Duration,
-    ) -> Result<((NewBody, AgeTimer), PendingPieces), S3Error> {
+    ) -> Result<(DescribedBody, PendingPieces), S3Error> {
         let may_overlap =
             self.client.level() >= ClusterLevel::V6 && matches!(&chunks[..], [chunk] if is_completing(chunk));
         let wait = if may_overlap { self.straggler_timeout(&chunks) } else { Duration::ZERO };
@@ -76,13 +75,13 @@ impl ChunkSender {
             return Ok((self.finish_body(chunks, min_wait).await?, PendingPieces::default()));
         }
         let deadline = Instant::now() + wait.max(min_wait);
-        let (mut body, age_timer) = self.describe_body(&chunks).await?;
+        let mut described = self.describe_body(&chunks).await?;
         let mut write = None;
-        if let (NewBody::Chunks { id, is_pending, .. }, Some(chunk)) = (&mut body, chunks.pop()) {
+        if let (NewBody::Chunks { id, is_pending, .. }, Some(chunk)) = (&mut described.body, chunks.pop()) {
             *is_pending = true;
             write = Some(Box::new(PendingWrite { writer: self.clone(), manifest: *id, chunk, deadline }));
         }
-        Ok(((body, age_timer), PendingPieces(write)))
+        Ok((described, PendingPieces(write)))
     }
 
     fn queue_confirmation(self, group: GroupId, manifest: ManifestId) {

@@ -48,7 +48,9 @@ impl ChunkSender {
     pub(super) async fn write_shards(
         &self,
         map: &ClusterMap,
-        (id, data, len): (ChunkId, &[Bytes], u32),
+        id: ChunkId,
+        data: &[Bytes],
+        len: u32,
         scheme: ErasureScheme,
         mut parity: UploadBufferReservation,
     ) -> Option<PiecePuts> {

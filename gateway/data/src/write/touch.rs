@@ -1,5 +1,5 @@
-//! Renews the protection of an upload's chunks from garbage collection (a touch), wherever they are now: rebalancing and
-//! conversion may have replaced the pieces that the upload wrote.
+//! Renews the protection of an upload's chunks from garbage collection (a touch), wherever they are now: rebalancing
+//! and conversion may have replaced the pieces that the upload wrote.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::quorum::Durability;
 /// Maximum number of pieces in one call.
 const MAX_TOUCH_BATCH: usize = 1_024;
 
-/// Maximum number of disks that are asked concurrently.
+/// Maximum number of disks that are contacted concurrently.
 const MAX_CONCURRENT_TOUCHES: usize = 32;
 
 /// How long a commit waits for further disks once all its chunks have a quorum. It must follow within two rounds.
@@ -95,7 +95,7 @@ fn group_by_disk(pieces: impl Iterator<Item = (usize, Vec<PieceOnDisk>)>) -> BTr
 struct TouchResults {
     /// The pieces that exist, for each chunk.
     pieces: Vec<Vec<PieceOnDisk>>,
-    /// The disks that did not respond, and are not asked again.
+    /// The disks that did not respond, and are not tried again.
     failed_disks: HashSet<DiskId>,
 }
 
@@ -143,9 +143,13 @@ impl ChunkSender {
         // Both must be read before the touches.
         let current_round = self.gc_rounds.fetch_state(group, Vec::new()).await?.rounds.current;
         let age_timer = AgeTimer::start();
-        (*disks, *acknowledged, *assigned) =
-            encode_disk_masks(&self.find_and_touch(self.client.map(), &targets).await?);
-        (*oldest_touch_age_ms, *round, *is_pending) = (0, current_round, false);
+        let masks = encode_disk_masks(&self.find_and_touch(self.client.map(), &targets).await?);
+        *disks = masks.disks;
+        *acknowledged = masks.acknowledged;
+        *assigned = masks.assigned;
+        *oldest_touch_age_ms = 0;
+        *round = current_round;
+        *is_pending = false;
         Ok(age_timer)
     }
 
@@ -171,8 +175,8 @@ impl ChunkSender {
         targets
     }
 
-    /// Touches a quorum of each chunk's pieces in some form, and returns their disks. Tries the likely disks first, then
-    /// all others. Fails with `ServiceUnavailable` if a chunk has no quorum.
+    /// Touches a quorum of each chunk's pieces in some form, and returns their disks. Tries the likely disks first,
+    /// then all others. Fails with `ServiceUnavailable` if a chunk has no quorum.
     pub(super) async fn find_and_touch(
         &self,
         mut map: Arc<ClusterMap>,
@@ -204,15 +208,16 @@ impl ChunkSender {
                 tracing::warn!(chunk = %chunk.id, "too few copies or shards of an upload's chunk remain to commit it");
                 return Err(Code::ServiceUnavailable.into());
             }
-            placements.push((
-                locations::disks_with_piece(&map, form, pieces),
-                locations::assigned_disks(&map, self.placement_fn, &chunk.id, form),
-            ));
+            placements.push(AckedPlacement {
+                acknowledged: locations::disks_with_piece(&map, form, pieces),
+                assigned: locations::assigned_disks(&map, self.placement_fn, &chunk.id, form),
+            });
         }
         Ok(placements)
     }
 
-    /// Touches pieces on their disks, and records the results. Leaves out slow disks if all `required_chunks` chunks have a quorum.
+    /// Touches pieces on their disks, and records the results. Leaves out slow disks if all `required_chunks` chunks
+    /// have a quorum.
     async fn touch_batches(
         &self,
         map: &ClusterMap,

@@ -63,10 +63,10 @@ async fn two_acknowledgements_suffice_and_the_third_copy_follows() {
     let stored = store_chunks(&data_path, 2).await.unwrap();
     assert!(started.elapsed() < Duration::from_secs(1));
     assert_eq!(recorded_disks(&stored.body, 0), (vec![0, 2], vec![0, 1, 2]));
-    assert!(data_path.0.upload_budget.bytes_in_use() > 0, "the third copy's buffer is still counted");
+    assert!(data_path.shared.upload_budget.bytes_in_use() > 0, "the third copy's buffer is still counted");
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(holders(&fake), [0, 1, 2]);
-    assert_eq!(data_path.0.upload_budget.bytes_in_use(), 0);
+    assert_eq!(data_path.shared.upload_budget.bytes_in_use(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -122,7 +122,7 @@ async fn past_the_budget_a_third_copy_that_takes_long_is_left_to_repair() {
     assert_eq!(started.elapsed().as_secs(), 2);
     assert_eq!(recorded_disks(&stored.body, 0), (vec![0, 1], vec![0, 1, 2]));
     drop(stored);
-    assert_eq!(data_path.0.upload_budget.bytes_in_use(), 0);
+    assert_eq!(data_path.shared.upload_budget.bytes_in_use(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -134,7 +134,7 @@ async fn chunks_beyond_the_limit_queue_in_the_gateway_and_a_small_one_overtakes_
             (faults.put_delay, faults.put_error) = (Duration::from_secs(5), Some(DiskError::Full))
         });
     }
-    let writer = fake.data_path(settings()).0.writer.clone();
+    let writer = fake.data_path(settings()).shared.writer.clone();
     let block = Bytes::from(vec![0; UPLOAD_BLOCK_LEN]);
     let write = |number: u8, blocks: usize| {
         let writer = writer.clone();
@@ -434,19 +434,22 @@ proptest! {
         chunks in prop::collection::vec((prop::collection::vec(0u8..60, 1..4), prop::collection::vec(0u8..60, 3)), 1..80),
     ) {
         let disk = |number: &u8| DiskId([*number; 16]);
-        let chunks: Vec<(Vec<DiskId>, Vec<DiskId>)> = chunks
+        let chunks: Vec<AckedPlacement> = chunks
             .iter()
-            .map(|(acknowledged, assigned)| (acknowledged.iter().map(disk).collect(), assigned.iter().map(disk).collect()))
+            .map(|(acknowledged, assigned)| AckedPlacement {
+                acknowledged: acknowledged.iter().map(disk).collect(),
+                assigned: assigned.iter().map(disk).collect(),
+            })
             .collect();
-        let (disks, acknowledged, assigned) = encode_disk_masks(&chunks);
+        let DiskMasks { disks, acknowledged, assigned } = encode_disk_masks(&chunks);
         prop_assert!(disks.len() <= MAX_LISTED_DISKS);
         prop_assert_eq!(acknowledged.len(), chunks.len());
         prop_assert_eq!(assigned.len(), chunks.len());
         for (place, chunk) in chunks.iter().enumerate() {
             for (bit, disk) in disks.iter().enumerate() {
-                prop_assert_eq!(acknowledged[place] >> bit & 1 == 1, chunk.0.contains(disk));
+                prop_assert_eq!(acknowledged[place] >> bit & 1 == 1, chunk.acknowledged.contains(disk));
             }
-            let lacks = chunk.1.iter().any(|assigned_disk| !chunk.0.contains(assigned_disk));
+            let lacks = chunk.assigned.iter().any(|assigned_disk| !chunk.acknowledged.contains(assigned_disk));
             prop_assert_eq!(assigned[place] & !acknowledged[place] != 0, lacks);
         }
     }

@@ -1,7 +1,7 @@
 //! CreateBucket, in three steps: the root Raft group reserves the name, the bucket's Raft group creates the bucket, and
 //! the root group activates the name. An interrupted creation is resumed by the next request for that name.
 //!
-//! If CreateBucket succeeds, the bucket has all the settings that the request asked for.
+//! If CreateBucket succeeds, the bucket has all the settings that the request specified.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -217,8 +217,8 @@ struct RequestedBucket {
     /// Whether Object Lock is enabled, which implies versioning.
     has_object_lock: bool,
     /// Whether this is the request's first attempt to create the bucket. If an unfinished CreateBucket has reserved the
-    /// name with different [`Self::INITIAL_SETTINGS`], only the first attempt cancels that reservation; later ones fail with
-    /// `OperationAborted`.
+    /// name with different [`Self::INITIAL_SETTINGS`], only the first attempt cancels that reservation; later ones fail
+    /// with `OperationAborted`.
     is_first_attempt: bool,
 }
 

@@ -13,8 +13,8 @@ use http::{HeaderValue, Response};
 
 use crate::no_content;
 
-/// Header that selects the default minimum size of an object to transition: `ALL_CLASSES_128K` (the default) or `VARIES_BY_CLASS`. In
-/// S3, the two values differ only for archive storage classes.
+/// Header that selects the default minimum size of an object to transition: `ALL_CLASSES_128K` (the default) or
+/// `VARIES_BY_CLASS`. In S3, the two values differ only for archive storage classes.
 const MIN_SIZE_HEADER: &str = "x-amz-transition-default-minimum-object-size";
 const ALL_CLASSES_128K: &str = "all_storage_classes_128K";
 const VARIES_BY_CLASS: &str = "varies_by_storage_class";

@@ -101,8 +101,8 @@ pub fn parse_encoding_type(query: &RequestParams) -> Result<KeyEncoding, S3Error
     }
 }
 
-/// Returns the encoding to use: `requested`, or minimal URL encoding if none was requested and a parameter or name contains
-/// characters that XML cannot represent.
+/// Returns the encoding to use: `requested`, or minimal URL encoding if none was requested and a parameter or name
+/// contains characters that XML cannot represent.
 pub fn effective_encoding<'a>(
     requested: KeyEncoding,
     query: &RequestParams,
@@ -136,7 +136,7 @@ impl ObjectListPage {
             from: from.clone(),
             limit: params.max_keys,
         };
-        let queries::ListingPage { mut entries, more } = access.query_bucket_group(query).await?.1;
+        let (_, queries::ListingPage { mut entries, more }) = access.query_bucket_group(query).await?;
         let bucket_state = access.loaded_bucket();
         if !bucket_state.ownership.has_acls() {
             // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.

@@ -33,7 +33,7 @@ pub async fn handle(gateway: &Gateway, pass: AuthorizedPass, request: GatewayReq
     };
     let prefix = request.query.get("prefix").unwrap_or_default();
     let visible = VisibleBuckets::authorize_listing(gateway, &request)?;
-    let (entries, more) = list_visible_buckets(gateway, pass, &visible, (prefix, after), limit).await?;
+    let (entries, more) = list_visible_buckets(gateway, pass, &visible, prefix, after, limit).await?;
     Ok(build_document(&request.caller, &request.query, &entries, more).into_response())
 }
 
@@ -45,7 +45,8 @@ async fn list_visible_buckets(
     gateway: &Gateway,
     pass: AuthorizedPass,
     visible: &VisibleBuckets,
-    (prefix, mut after): (&str, Option<String>),
+    prefix: &str,
+    mut after: Option<String>,
     limit: u32,
 ) -> Result<(Vec<DirectoryEntry>, bool), S3Error> {
     let is_filtered = matches!(visible, VisibleBuckets::Listable(..));

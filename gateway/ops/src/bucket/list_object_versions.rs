@@ -158,8 +158,8 @@ fn build_document(
             metadata.write_entry(&mut document, key, record);
             document.static_text("StorageClass", storage_class::from_attributes(&record.attributes));
         }
-        if let Some(site) = site {
-            lineage::write_lineage_elements(&mut document, site, key, record);
+        if let Some((access, site)) = site {
+            lineage::write_lineage_elements(&mut document, access, site, key, record);
         }
         owners.write_owner(&mut document, record.owner);
         document.close();

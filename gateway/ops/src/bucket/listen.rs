@@ -70,5 +70,5 @@ fn parse_subscription(query: &RequestParams) -> Result<EventSubscription, S3Erro
         Some(_) => return Err(S3Error::with(Code::InvalidArgument, "ping must be a number of seconds, at least 1.")),
     };
     let rule = NotificationRule { events, filters: filters.into(), ..NotificationRule::default() };
-    Ok(EventSubscription { rule, keep_alive: (keep_alive_bytes, Duration::from_secs(seconds)) })
+    Ok(EventSubscription { rule, keep_alive_bytes, keep_alive_interval: Duration::from_secs(seconds) })
 }

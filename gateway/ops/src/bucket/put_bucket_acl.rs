@@ -18,10 +18,10 @@ pub async fn handle(mut access: BucketAccess, mut request: GatewayRequest) -> Ha
     let bucket = access.refresh_bucket().await?;
     let owner = bucket.entry.owner;
     if !bucket.ownership.has_acls() {
-        acl::check_owner_only_acl(&access, (&requested_acl, claimed_owner.as_deref())).await?;
+        acl::check_owner_only_acl(&access, &requested_acl, claimed_owner.as_deref()).await?;
         return Ok(Response::new(Body::empty()));
     }
-    let new_acl = acl::build_acl((&requested_acl, claimed_owner.as_deref()), owner, owner)?;
+    let new_acl = acl::build_acl(&requested_acl, claimed_owner.as_deref(), owner, owner)?;
     access.gateway().check_grantees_exist(&new_acl).await?;
     let value = new_acl.encode(owner);
     let requested_acl = RequestedAcl::Grants(new_acl);

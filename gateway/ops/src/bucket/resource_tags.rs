@@ -32,7 +32,8 @@ pub async fn untag(access: BucketAccess, request: GatewayRequest) -> HandlerResu
     replace_bucket_tags(access, &request_tags, &TagSet::default()).await
 }
 
-/// Removes the tags whose keys are in `request_tags` and adds `added_tags`. Policy conditions see `request_tags` as the request's tags.
+/// Removes the tags whose keys are in `request_tags` and adds `added_tags`. Policy conditions see `request_tags` as the
+/// request's tags.
 async fn replace_bucket_tags(access: BucketAccess, request_tags: &TagSet, added_tags: &TagSet) -> HandlerResult {
     let apply_change = |bucket: &Bucket| {
         let retained = bucket.tags.iter().filter(|(key, _)| request_tags.iter().all(|(other, _)| other != *key));

@@ -62,13 +62,13 @@ static OPTIONAL_COLUMNS: &[InventoryColumn] = &[
     listing_column("StorageClass", Text(|row| Some(storage_class::from_attributes(&row.object_record()?.attributes).into()))),
     listing_column("IsMultipartUploaded", Flag(|row| Some(row.object_record()?.etag.parts.is_some()))),
     label_column("ReplicationStatus", Text(|row| Some(ReplicationStatus::from_attributes(&row.record.attributes)?.header_value().into()))),
-    label_column("EncryptionStatus", Text(|row| Some(row.encryption_statuses()?.0.into()))),
+    label_column("EncryptionStatus", Text(|row| Some(row.encryption_statuses()?.encryption.into()))),
     label_column("ObjectLockRetainUntilDate", Time(|row| Some(row.object_lock().retention?.until_ms))),
     label_column("ObjectLockMode", Text(|row| Some(lock_mode_name(row.object_lock().retention?.mode).into()))),
     label_column("ObjectLockLegalHoldStatus", Text(|row| Some(legal_hold_name(row.object_lock().legal_hold?).into()))),
     // Cairn has no access tiers.
     listing_column("IntelligentTieringAccessTier", Text(|_| None)),
-    label_column("BucketKeyStatus", Text(|row| Some(row.encryption_statuses()?.1.into()))),
+    label_column("BucketKeyStatus", Text(|row| Some(row.encryption_statuses()?.bucket_key.into()))),
     listing_column("ChecksumAlgorithm", Text(|row| Some(checksum::algorithm_name(row.record.checksum.as_ref()?.algorithm).into()))),
     listing_column("ObjectOwner", Text(|row| Some(row.record.owner.to_string()))),
 ];
@@ -94,8 +94,8 @@ impl InventoryRow {
         VersionLock::decode(self.record.attributes.label(VersionLabel::Lock))
     }
 
-    /// Returns the values of the `EncryptionStatus` and `BucketKeyStatus` columns; `None` for a delete marker.
-    fn encryption_statuses(&self) -> Option<(&'static str, &'static str)> {
+    /// Returns `None` for a delete marker.
+    fn encryption_statuses(&self) -> Option<EncryptionStatuses> {
         let attributes = &self.object_record()?.attributes;
         let mut headers = HeaderMap::new();
         encryption::insert_encryption_headers(&mut headers, attributes, &HeaderMap::new());
@@ -105,6 +105,13 @@ impl InventoryRow {
             () if headers.contains_key(encryption::SSE_HEADER) => "SSE-S3",
             () => "SSE-C",
         };
-        Some((kind, if headers.contains_key(encryption::BUCKET_KEY_HEADER) { "ENABLED" } else { "DISABLED" }))
+        let bucket_key = if headers.contains_key(encryption::BUCKET_KEY_HEADER) { "ENABLED" } else { "DISABLED" };
+        Some(EncryptionStatuses { encryption: kind, bucket_key })
     }
+}
+
+/// The values of the `EncryptionStatus` and `BucketKeyStatus` columns.
+struct EncryptionStatuses {
+    encryption: &'static str,
+    bucket_key: &'static str,
 }

@@ -118,11 +118,11 @@ impl InventoryReport<'_> {
         if self.inventory.all_versions {
             let query =
                 |bucket| queries::Versions { bucket, prefix: prefix(), delimiter: None, from: from(), after, limit };
-            let ListingPage { entries, more } = self.access.query_bucket_group(query).await?.1;
+            let (_, ListingPage { entries, more }) = self.access.query_bucket_group(query).await?;
             return Ok((entries.into_iter().filter_map(version_row).collect(), more));
         }
         let query = |bucket| queries::List { bucket, prefix: prefix(), delimiter: None, from: from(), limit };
-        let ListingPage { entries, more } = self.access.query_bucket_group(query).await?.1;
+        let (_, ListingPage { entries, more }) = self.access.query_bucket_group(query).await?;
         Ok((entries.into_iter().filter_map(object_row).collect(), more))
     }
 

@@ -69,7 +69,7 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         [true, false].map(|with_checksums| assemble::request_digest(&requested_parts, &declared, with_checksums));
     let declares_checksums =
         declared.checksum_algorithm().is_some() || requested_parts.iter().any(|part| !part.checksums.is_empty());
-    // S3 returns the default checksum even if the client did not ask for it, but minio-java 8.5 then finds no ETag.
+    // S3 returns the default checksum even if the client did not request it, but minio-java 8.5 then finds no ETag.
     let is_omitted = |checksum: &Checksum| {
         gateway.has_minio_defaults() && !declares_checksums && checksum.algorithm == DEFAULT_ALGORITHM
     };
@@ -86,7 +86,8 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
                 checksum.take_if(|checksum| is_omitted(checksum));
                 return Ok(build_response(
                     &request,
-                    (completed.version, is_null_version),
+                    completed.version,
+                    is_null_version,
                     &completed.etag,
                     checksum.as_ref(),
                 ));
@@ -152,15 +153,15 @@ pub async fn handle(access: BucketAccess, mut request: GatewayRequest) -> Handle
         };
         match access.submit_under_settings(&bucket_state, command).await? {
             Ok(ReplicaWriteOutcome::New(record)) => {
-                let new_version = (record.version, record.null);
-                let mut response = build_response(&request, new_version, &record.etag, reported_checksum);
+                let mut response =
+                    build_response(&request, record.version, record.null, &record.etag, reported_checksum);
                 encryption::insert_encryption_headers(response.headers_mut(), &record.attributes, &request.headers);
                 insert_expiration(response.headers_mut(), &bucket_state, &request.key, &record);
                 return Ok(response);
             }
             Ok(ReplicaWriteOutcome::AlreadyReplicated(version)) => {
-                let new_version = (version.unwrap_or_default(), version.is_none());
-                return Ok(build_response(&request, new_version, &etag, reported_checksum));
+                let is_null = version.is_none();
+                return Ok(build_response(&request, version.unwrap_or_default(), is_null, &etag, reported_checksum));
             }
             Err(Rejection::SettingsChanged) if attempts_left > 0 => {
                 metadata::authorize_write_condition(&access, &condition).await?
@@ -191,7 +192,7 @@ async fn read_parts(
     loop {
         let query =
             |bucket| queries::Parts { bucket, key: access.key().to_owned(), upload, after, limit: PARTS_PAGE_SIZE };
-        let (state, ListingPage { entries: parts, more }) = access.query_bucket_group(query).await?.1;
+        let (_, (state, ListingPage { entries: parts, more })) = access.query_bucket_group(query).await?;
         uploaded_parts.extend(parts);
         let last_read = uploaded_parts.last().map_or(0, |part| part.number);
         if !more || last_read >= last || last_read <= after {
@@ -220,7 +221,8 @@ pub fn object_url(request: &GatewayRequest) -> String {
 
 fn build_response(
     request: &GatewayRequest,
-    new_version: (VersionId, bool),
+    new_version: VersionId,
+    is_null: bool,
     etag: &ETag,
     checksum: Option<&Checksum>,
 ) -> http::Response<axum::body::Body> {
@@ -234,6 +236,6 @@ fn build_response(
         write_checksum(&mut document, checksum, etag.parts, true);
     }
     let mut response = document.into_response();
-    version::insert_new_version_id(response.headers_mut(), new_version);
+    version::insert_new_version_id(response.headers_mut(), new_version, is_null);
     response
 }

@@ -1,4 +1,5 @@
-//! CreateMultipartUpload: opens an upload, and records the metadata, encryption and write condition of the future object.
+//! CreateMultipartUpload: opens an upload, and records the metadata, encryption and write condition of the future
+//! object.
 
 use std::time::Duration;
 

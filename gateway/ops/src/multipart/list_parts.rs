@@ -35,7 +35,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     // Request at least one entry, because a metadata query need not support a limit of zero.
     let query =
         |bucket| queries::Parts { bucket, key: request.key.clone(), upload: id, after, limit: max_parts.max(1) };
-    let (upload, queries::ListingPage { entries: mut parts, more }) = access.query_bucket_group(query).await?.1;
+    let (_, (upload, queries::ListingPage { entries: mut parts, more })) = access.query_bucket_group(query).await?;
     let UploadState::Open(upload) = upload else { return Err(no_such_upload(&id.to_string())) };
     if max_parts == 0 {
         parts.clear();

@@ -47,7 +47,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
         // Request at least one entry, because a metadata query need not support a limit of zero.
         limit: params.max_uploads.max(1),
     };
-    let ListingPage { mut entries, more } = access.query_bucket_group(query).await?.1;
+    let (_, ListingPage { mut entries, more }) = access.query_bucket_group(query).await?;
     if params.max_uploads == 0 {
         entries.clear();
     }

@@ -63,8 +63,8 @@ pub async fn commit_part(
     }
 }
 
-/// Commits the unencrypted bytes `source_bytes` as the part, and writes only those outside the shared chunks. Returns `None`
-/// if the source version is gone.
+/// Commits the unencrypted bytes `source_bytes` as the part, and writes only those outside the shared chunks. Returns
+/// `None` if the source version is gone.
 pub(super) async fn commit_shared_part(
     target: &PartTarget<'_>,
     source_bytes: &LocatedRange,

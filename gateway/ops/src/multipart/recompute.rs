@@ -12,8 +12,8 @@ use cairn_storage_api::meta::record::{Checksum, PartRecord, StoredBody};
 use futures::StreamExt;
 
 /// Returns the full-object checksum of `parts` in the default algorithm. Reads only the parts that have no checksum in
-/// that algorithm, one at a time. `uploaded_parts` must be sorted by part number. `data_key` is the data key of an encrypted
-/// upload.
+/// that algorithm, one at a time. `uploaded_parts` must be sorted by part number. `data_key` is the data key of an
+/// encrypted upload.
 ///
 /// # Errors
 /// Those of a read: `ServiceUnavailable`, `SlowDown`, `InternalError`.

@@ -69,9 +69,12 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let target = PartTarget { access: &access, bucket_entry: &bucket_entry, upload: id, number, data_key };
     let record = if may_share
         && let Some(copy) = sharing::prepare_shared_copy(
-            (&source, &from),
-            (&object.record, &source_bytes),
-            (&access, bucket_entry.group),
+            &source,
+            &from,
+            &object.record,
+            &source_bytes,
+            &access,
+            bucket_entry.group,
             algorithm,
         )
         .await?
@@ -94,12 +97,12 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     }
     let mut response = document.into_response();
     encryption::insert_encryption_headers(response.headers_mut(), &upload.attributes, headers);
-    let source_version = (object.record.version, object.record.null);
     version::insert_version_header(
         response.headers_mut(),
         version::COPY_SOURCE_VERSION_ID,
         &source.loaded_bucket(),
-        source_version,
+        object.record.version,
+        object.record.null,
     );
     Ok(response)
 }

@@ -21,8 +21,7 @@ use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
 use cairn_storage_api::meta::query::{ByteSelection, LocatedBytes, LocatedObject};
 use cairn_storage_api::meta::record::{
-    Checksum, ChecksumKind, DirectoryEntry, ETag, StoredBody as Kept, VersionLabel, VersionRecord, VersionSelector,
-    Versioning,
+    Checksum, ChecksumKind, DirectoryEntry, ETag, StoredBody, VersionLabel, VersionRecord, VersionSelector, Versioning,
 };
 use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_base::types::ManifestId;
@@ -114,7 +113,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
     let _protection = data_path.protect_from_gc(bucket_entry.group, &stored.body);
     // Parts must be in chunks, so move an inline body there.
     let moved_inline_body = match object.bytes {
-        LocatedBytes::Inline { bytes, .. } if matches!(record.body, Kept::Inline(_)) => {
+        LocatedBytes::Inline { bytes, .. } if matches!(record.body, StoredBody::Inline(_)) => {
             let length = bytes.len() as u64;
             let bytes = stream::once(std::future::ready(Ok(bytes)));
             let no_checksum = checksum::RequestedChecksum::default();
@@ -195,9 +194,9 @@ async fn create_by_append(access: BucketAccess, mut request: GatewayRequest) -> 
     })
 }
 
-/// Fetches the object's current version, as [`load_current_version`] does, but requires read permission, because accepting an offset
-/// reveals the object's size, and the new ETag is derived from the object's content. Creating an object at offset 0
-/// reveals neither, and needs no read permission.
+/// Fetches the object's current version, as [`load_current_version`] does, but requires read permission, because
+/// accepting an offset reveals the object's size, and the new ETag is derived from the object's content. Creating an
+/// object at offset 0 reveals neither, and needs no read permission.
 async fn authorize_and_load_current(
     access: &BucketAccess,
     offset: u64,

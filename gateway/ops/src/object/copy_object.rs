@@ -108,7 +108,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             && AnnotationSet::from_attributes(&object.record.attributes).is_none()
             && source_entry.group == access.directory_entry().group
             && has_same_digests(&object.record, options.checksum_algorithm(&object.record));
-        let (result, checksum) = if shares_manifest {
+        let CopyOutcome { result, checksum } = if shares_manifest {
             copy.copy_by_reference(&source_entry, &object, encryption).await?
         } else {
             // Sharing fails if the source is replaced while it is hashed, so a retry rewrites the bytes.
@@ -119,14 +119,14 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
                 let mut response = build_response(&record, checksum.as_ref());
                 let headers = response.headers_mut();
                 let source = &object.record;
-                version::insert_new_version_id(headers, (record.version, record.null));
+                version::insert_new_version_id(headers, record.version, record.null);
                 insert_expiration(headers, &access.loaded_bucket(), &request.key, &record);
-                let source_version = (source.version, source.null);
                 version::insert_version_header(
                     headers,
                     version::COPY_SOURCE_VERSION_ID,
                     &copy.source.loaded_bucket(),
-                    source_version,
+                    source.version,
+                    source.null,
                 );
                 sse::insert_new_object_headers(headers, &record.attributes, &request.headers);
                 return Ok(response);
@@ -190,8 +190,13 @@ impl CopyOptions {
     }
 }
 
-/// The new version (`None` if the bucket's encryption has changed), and the copy's unencrypted checksum.
-type CopyOutcome = (Result<Option<Box<VersionRecord>>, Rejection>, Option<Checksum>);
+/// The result of one attempt to commit a copy.
+struct CopyOutcome {
+    /// The new version, or `None` if the bucket's encryption has changed.
+    result: Result<Option<Box<VersionRecord>>, Rejection>,
+    /// The copy's unencrypted checksum.
+    checksum: Option<Checksum>,
+}
 
 /// The source, target and options of one copy.
 struct CopyOperation<'a> {
@@ -304,14 +309,15 @@ impl CopyOperation<'_> {
             };
             sse::is_encryption_current(self.access, encryption).then_some(command)
         };
-        let result = self.access.submit_with_source(self.source, command).await?.1;
-        Ok((result, source.checksum.clone()))
+        let (_, result) = self.access.submit_with_source(self.source, command).await?;
+        Ok(CopyOutcome { result, checksum: source.checksum.clone() })
     }
 
     /// Returns the copy's size, digests and body. The body is empty if chunks to share are returned instead.
     async fn share_or_store_body(
         &self,
-        (source_entry, object): (&DirectoryEntry, &DecryptedObject),
+        source_entry: &DirectoryEntry,
+        object: &DecryptedObject,
         encryption: Option<&ObjectEncryption>,
         may_share: bool,
     ) -> Result<(UploadedBody, Option<SharedChunks>), S3Error> {
@@ -331,9 +337,12 @@ impl CopyOperation<'_> {
             && !needs_new_key
             && self.can_reuse_data_key(source_entry, object, encryption)
             && let Some(shared) = sharing::prepare_shared_copy(
-                (self.source, source_entry),
-                (record, &source_bytes),
-                (self.access, target),
+                self.source,
+                source_entry,
+                record,
+                &source_bytes,
+                self.access,
+                target,
                 algorithm,
             )
             .await?
@@ -355,8 +364,8 @@ impl CopyOperation<'_> {
         ))
     }
 
-    /// Creates the copy as if the client had uploaded its bytes. `authorized_record` is the source version whose tags were used
-    /// for authorization.
+    /// Creates the copy as if the client had uploaded its bytes. `authorized_record` is the source version whose tags
+    /// were used for authorization.
     async fn copy_with_new_body(
         &self,
         authorized_record: &VersionRecord,
@@ -369,7 +378,7 @@ impl CopyOperation<'_> {
         let has_other_tags =
             record.attributes.label(VersionLabel::Tags) != authorized_record.attributes.label(VersionLabel::Tags);
         if key.is_some() && encryption.is_none() || options.tags.is_none() && has_other_tags {
-            return Ok((Err(Rejection::SourceChanged), None));
+            return Ok(CopyOutcome { result: Err(Rejection::SourceChanged), checksum: None });
         }
         // A self-copy must not undo a concurrent write.
         let is_self_copy = self.source.requested_version() == &RequestedVersion::Current
@@ -383,15 +392,15 @@ impl CopyOperation<'_> {
         if options.copies_annotations(record) {
             annotations::authorize_annotation_copy(self.source, access).await?;
         }
-        let (stored, shared_chunks) = self.share_or_store_body((&source_entry, &object), encryption, may_share).await?;
+        let (stored, shared_chunks) = self.share_or_store_body(&source_entry, &object, encryption, may_share).await?;
         let _protection = access.gateway().data_path().protect_from_gc(access.directory_entry().group, &stored.body);
         let mut annotations = None;
         if options.copies_annotations(record) {
             annotations =
-                Box::pin(annotations::CopiedAnnotations::copy_from_source((self.source, record), (access, encryption)))
+                Box::pin(annotations::CopiedAnnotations::copy_from_source(self.source, record, access, encryption))
                     .await?;
             if annotations.is_none() {
-                return Ok((Err(Rejection::SourceChanged), None));
+                return Ok(CopyOutcome { result: Err(Rejection::SourceChanged), checksum: None });
             }
         }
         let expected_annotations =
@@ -451,7 +460,7 @@ impl CopyOperation<'_> {
                 }
                 result => result,
             };
-        Ok((result, stored.checksum))
+        Ok(CopyOutcome { result, checksum: stored.checksum })
     }
 }
 

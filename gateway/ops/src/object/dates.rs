@@ -1,4 +1,4 @@
-//! Parses HTTP dates, which S3 compares to the second. No I/O; `xml::http_date` formats them.
+//! Parses HTTP dates, which S3 compares to the second. No I/O; `xml::format_http_date` formats them.
 //!
 //! Source: RFC 9110, section 5.6.7.
 

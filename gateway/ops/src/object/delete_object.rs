@@ -64,7 +64,7 @@ pub async fn handle(access: BucketAccess, request: GatewayRequest) -> HandlerRes
     let mut response = no_content();
     let headers = response.headers_mut();
     if let DeleteOutcome::Removed { version, null, .. } | DeleteOutcome::Marked { version, null } = deletion {
-        version::insert_version_header(headers, version::VERSION_ID, &access.loaded_bucket(), (version, null));
+        version::insert_version_header(headers, version::VERSION_ID, &access.loaded_bucket(), version, null);
     }
     if let DeleteOutcome::Removed { marker: true, .. } | DeleteOutcome::Marked { .. } = deletion {
         version::insert_delete_marker(headers);

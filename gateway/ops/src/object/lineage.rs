@@ -60,7 +60,8 @@ pub(super) fn insert_lineage_headers(
 /// Adds a version's lineage and retention to its entry in a listing.
 pub(crate) fn write_lineage_elements(
     document: &mut XmlDocument,
-    (access, site): (&BucketAccess, SiteId),
+    access: &BucketAccess,
+    site: SiteId,
     key: &str,
     record: &VersionRecord,
 ) {

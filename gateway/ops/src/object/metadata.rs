@@ -60,8 +60,8 @@ pub async fn load_version(
     }
 }
 
-/// Fetches the requested version with [`load_version`], and decrypts its metadata. `customer_key` is the request's SSE-C key, if
-/// any.
+/// Fetches the requested version with [`load_version`], and decrypts its metadata. `customer_key` is the request's
+/// SSE-C key, if any.
 ///
 /// # Errors
 /// `InvalidRequest` if the SSE-C key is wrong, missing or unexpected; `InvalidPartNumber`.
@@ -74,7 +74,7 @@ pub async fn load_and_unseal(
     Ok((entry, sse::decrypt_object(access, object, customer_key).await?))
 }
 
-/// Fetches the requested version and decrypts its metadata with [`sse::open_metadata`], for a response without the
+/// Fetches the requested version and decrypts its metadata with [`sse::decrypt_metadata`], for a response without the
 /// object's bytes or checksums.
 pub async fn load_and_unseal_metadata(
     access: &BucketAccess,
@@ -291,11 +291,11 @@ async fn overwritten_usage(access: &BucketAccess, part: Option<(UploadId, u16)>)
 }
 
 /// Sends the command that makes a stored body visible. If the Raft group rejects it with `TouchTooOld`, renews the
-/// chunks' protection from garbage collection and retries. `age_timer` ([`UploadedBody::since`]) measures the time that has
-/// passed since the chunks' age was recorded in `body`.
+/// chunks' protection from garbage collection and retries. `age_timer` ([`UploadedBody::since`]) measures the time that
+/// has passed since the chunks' age was recorded in `body`.
 ///
-/// `bucket_entry` is the bucket for which the body was stored. Chunks belong to a Raft group, so if that bucket was deleted
-/// and its name reused, the new bucket gets the body only if both buckets are in the same group.
+/// `bucket_entry` is the bucket for which the body was stored. Chunks belong to a Raft group, so if that bucket was
+/// deleted and its name reused, the new bucket gets the body only if both buckets are in the same group.
 ///
 /// # Errors
 /// `ServiceUnavailable` if the body cannot be committed; the client must upload it again.
@@ -396,8 +396,8 @@ pub fn no_such_key(key: &str) -> S3Error {
     S3Error::from(Code::NoSuchKey).detail("Key", key)
 }
 
-/// Replaces a label of the version `record`, which was read under the settings `bucket_state`. Returns false if the label or
-/// the settings have changed since, so that the caller starts again.
+/// Replaces a label of the version `record`, which was read under the settings `bucket_state`. Returns false if the
+/// label or the settings have changed since, so that the caller starts again.
 pub async fn replace_label(
     access: &BucketAccess,
     bucket_state: &Bucket,

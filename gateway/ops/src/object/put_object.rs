@@ -51,8 +51,8 @@ pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayReque
     let tags = TagSet::from_headers(&headers)?.encode();
     let class_label = storage_class::parse_enabled_class(&headers, access.gateway().settings())?;
     let condition = conditions::parse_write_condition(&headers)?;
-    // `curl -X PUT` sends no length. That creates a folder marker, but for any other key it is probably a mistake, which
-    // would replace the object with an empty one.
+    // `curl -X PUT` sends no length. That creates a folder marker, but for any other key it is probably a mistake,
+    // which would replace the object with an empty one.
     let new_incoming = if access.key().ends_with('/') {
         IncomingBody::from_headers_or_empty
     } else {
@@ -114,7 +114,7 @@ pub(super) async fn put_whole_object(access: BucketAccess, request: GatewayReque
             pending_pieces.wait_or_queue_repair().await;
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());
-            version::insert_new_version_id(response.headers_mut(), (record.version, record.null));
+            version::insert_new_version_id(response.headers_mut(), record.version, record.null);
             append::insert_object_size(response.headers_mut(), &headers, &record);
             insert_expiration(response.headers_mut(), &access.loaded_bucket(), access.key(), &record);
             sse::insert_new_object_headers(response.headers_mut(), &record.attributes, &headers);

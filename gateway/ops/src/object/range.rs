@@ -40,8 +40,9 @@ pub fn resolve_range(selection: ByteSelection, size: u64) -> Option<ByteSpan> {
     }
 }
 
-/// Returns whether `selection` is a suffix range of an empty object, for which S3 returns an empty 200. Parquet readers,
-/// which read the end of a file first, depend on that response. Any other range of an empty object is unsatisfiable.
+/// Returns whether `selection` is a suffix range of an empty object, for which S3 returns an empty 200. Parquet
+/// readers, which read the end of a file first, depend on that response. Any other range of an empty object is
+/// unsatisfiable.
 pub fn is_suffix_of_empty_object(selection: ByteSelection, size: u64) -> bool {
     size == 0 && matches!(selection, ByteSelection::Suffix(1..))
 }

@@ -34,7 +34,11 @@ const MAX_ATTEMPTS: usize = 5;
 const CONDITION_HEADERS: [&str; 4] = ["if-match", "if-modified-since", "if-unmodified-since", "if-none-match"];
 
 /// Digests of a client's idempotency token and of the request that it was sent with.
-type TokenDigests = ([u8; 32], [u8; 32]);
+#[derive(Clone, Copy)]
+struct TokenDigests {
+    token: [u8; 32],
+    request: [u8; 32],
+}
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_RenameObject.html>
 pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> HandlerResult {
@@ -92,8 +96,7 @@ pub async fn handle(mut access: BucketAccess, request: GatewayRequest) -> Handle
             source_version: record.version,
             key: request.key.clone(),
             replaces,
-            remembered: token_digests
-                .map(|(token, request_digest)| (token_id_in_bucket(bucket, &token), request_digest)),
+            remembered: token_digests.map(|digests| (token_id_in_bucket(bucket, &digests.token), digests.request)),
         };
         match access.submit_with_source(&source_access, command).await?.1 {
             Ok(_) => return Ok(Response::new(Body::empty())),
@@ -162,17 +165,18 @@ fn idempotency_digests(request: &GatewayRequest, source: &CopySource) -> Result<
     for name in CONDITION_HEADERS.into_iter().chain(source_conditions.iter().map(String::as_str)) {
         add(request.headers.get(name).map_or(&b""[..], |value| value.as_bytes()));
     }
-    Ok(Some((token, *hasher.finalize().as_bytes())))
+    Ok(Some(TokenDigests { token, request: *hasher.finalize().as_bytes() }))
 }
 
 /// Returns whether an identical request with this token has already completed.
 ///
 /// # Errors
 /// `IdempotencyParameterMismatch` if the token was used for a different request.
-async fn has_already_completed(access: &BucketAccess, (token, digest): TokenDigests) -> Result<bool, S3Error> {
-    let query = |bucket| queries::Upload { bucket, key: String::new(), upload: token_id_in_bucket(bucket, &token) };
+async fn has_already_completed(access: &BucketAccess, digests: TokenDigests) -> Result<bool, S3Error> {
+    let query =
+        |bucket| queries::Upload { bucket, key: String::new(), upload: token_id_in_bucket(bucket, &digests.token) };
     match access.query_bucket_group(query).await?.1 {
-        UploadState::Completed(completed) if completed.request_digest == digest => Ok(true),
+        UploadState::Completed(completed) if completed.request_digest == digests.request => Ok(true),
         UploadState::Completed(_) => Err(Code::IdempotencyParameterMismatch.into()),
         UploadState::Unknown | UploadState::Open(_) => Ok(false),
     }

@@ -28,7 +28,7 @@ const PARTS_COUNT: HeaderName = HeaderName::from_static("x-amz-mp-parts-count");
 /// The day length (24 hours) used to compute the lifecycle expiration and abort dates that are reported to clients.
 const LIFECYCLE_CALENDAR: LifecycleClock = LifecycleClock { now_ms: 0, day_ms: 24 * 60 * 60 * 1000 };
 
-/// Which bytes a request asks for.
+/// The bytes that a request selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestedBytes {
     Whole,

@@ -4,7 +4,7 @@ use cairn_gateway_core::request::UnreadBody;
 use cairn_gateway_protocol::auth::PayloadEncoding;
 use cairn_gateway_protocol::operation::RequestedVersion;
 use cairn_gateway_testing::plain_bucket;
-use cairn_storage_api::meta::record::{ChecksumAlgorithm, ObjectAttributes, StoredBody as Kept};
+use cairn_storage_api::meta::record::{ChecksumAlgorithm, ObjectAttributes, StoredBody};
 use cairn_storage_base::types::{UserId, VersionId};
 use http::Method;
 
@@ -45,7 +45,7 @@ fn record(size: u64, parts: Option<u16>) -> VersionRecord {
         checksum: Some(Checksum { kind, ..checksum::compute(ChecksumAlgorithm::Crc32, b"object") }),
         owner: UserId::default(),
         attributes: ObjectAttributes::default(),
-        body: Kept::Empty,
+        body: StoredBody::Empty,
         null: true,
     }
 }

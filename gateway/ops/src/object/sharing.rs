@@ -22,20 +22,23 @@ pub(crate) struct SharedCopy {
     pub checksum: Option<Checksum>,
 }
 
-/// Prepares a copy of `source_bytes` to `target` in its metadata `group`, and reads the bytes only if a digest is not stored.
+/// Prepares a copy of `source_bytes` to `target` in `target_group`, and reads the bytes only if a digest is not stored.
 /// Returns `None` if the copy can share nothing. The caller must check that the encryption allows sharing.
 ///
 /// # Errors
 /// Those of a read: `ServiceUnavailable`, `SlowDown`, `InternalError`.
 pub(crate) async fn prepare_shared_copy(
-    (source, source_entry): (&BucketAccess, &DirectoryEntry),
-    (record, source_bytes): (&VersionRecord, &LocatedRange),
-    (target, group): (&BucketAccess, GroupId),
+    source: &BucketAccess,
+    source_entry: &DirectoryEntry,
+    record: &VersionRecord,
+    source_bytes: &LocatedRange,
+    target: &BucketAccess,
+    target_group: GroupId,
     algorithm: ChecksumAlgorithm,
 ) -> Result<Option<SharedCopy>, S3Error> {
     let gateway = source.gateway();
     let BytesLocation::Chunks(plan) = &source_bytes.location else { return Ok(None) };
-    if gateway.cluster_level() < ClusterLevel::V6 || source.is_view() || source_entry.group != group {
+    if gateway.cluster_level() < ClusterLevel::V6 || source.is_view() || source_entry.group != target_group {
         return Ok(None);
     }
     // Data that moves under another storage rule is converted, unless it is encrypted and so exempt from the rules.

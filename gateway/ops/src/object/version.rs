@@ -24,7 +24,8 @@ pub fn insert_version_header(
     headers: &mut HeaderMap,
     header: HeaderName,
     bucket: &Bucket,
-    (version, is_null): (VersionId, bool),
+    version: VersionId,
+    is_null: bool,
 ) {
     if bucket.versioning != Versioning::Unversioned
         && let Ok(value) = HeaderValue::try_from(format_version_id(version, is_null))
@@ -34,7 +35,7 @@ pub fn insert_version_header(
 }
 
 /// Adds the id of a newly created version, unless it is the null version.
-pub fn insert_new_version_id(headers: &mut HeaderMap, (version, is_null): (VersionId, bool)) {
+pub fn insert_new_version_id(headers: &mut HeaderMap, version: VersionId, is_null: bool) {
     if !is_null && let Ok(value) = HeaderValue::try_from(version.to_string()) {
         headers.insert(VERSION_ID, value);
     }
@@ -43,13 +44,13 @@ pub fn insert_new_version_id(headers: &mut HeaderMap, (version, is_null): (Versi
 /// Adds the id that a repeated replica got when it first arrived, if that is known.
 pub(crate) fn insert_replica_version_id(headers: &mut HeaderMap, version: Option<VersionId>) {
     if let Some(version) = version {
-        insert_new_version_id(headers, (version, false));
+        insert_new_version_id(headers, version, false);
     }
 }
 
 /// Adds the id of the version that is being returned.
 pub fn insert_version_id(headers: &mut HeaderMap, bucket: &Bucket, record: &VersionRecord) {
-    insert_version_header(headers, VERSION_ID, bucket, (record.version, record.null));
+    insert_version_header(headers, VERSION_ID, bucket, record.version, record.null);
 }
 
 /// Adds `x-amz-delete-marker: true`.
@@ -63,7 +64,7 @@ pub async fn missing_version_error(access: &BucketAccess, marker: Option<DeleteM
     let mut headers = HeaderMap::new();
     if let Some(marker) = marker {
         insert_delete_marker(&mut headers);
-        insert_version_header(&mut headers, VERSION_ID, &access.loaded_bucket(), (marker.version, marker.null));
+        insert_version_header(&mut headers, VERSION_ID, &access.loaded_bucket(), marker.version, marker.null);
     }
     let mut error = match (access.requested_version(), marker) {
         (RequestedVersion::Current, _) => access.missing_key_error(no_such_key(access.key())).await,

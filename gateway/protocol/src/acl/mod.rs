@@ -142,7 +142,8 @@ impl Acl {
         self.allows_ignoring_user(None, caller, required)
     }
 
-    /// Whether the ACL gives `caller` the permission `required`, not counting the grants that name the user `ignored_user`.
+    /// Whether the ACL gives `caller` the permission `required`, not counting the grants that name the user
+    /// `ignored_user`.
     pub fn allows_ignoring_user(
         &self,
         ignored_user: Option<UserId>,
@@ -198,16 +199,21 @@ impl CannedAcl {
 
     /// Expands the canned ACL for a resource with this owner and bucket owner.
     pub fn to_acl(self, owner: UserId, bucket_owner: UserId) -> Acl {
-        use {AclPermission as P, Grantee as G};
-        let other_grants: &[(G, P)] = match self {
+        let other_grants: &[(Grantee, AclPermission)] = match self {
             Self::Private | Self::AwsExecRead => &[],
-            Self::PublicRead => &[(G::AllUsers, P::Read)],
-            Self::PublicReadWrite => &[(G::AllUsers, P::Read), (G::AllUsers, P::Write)],
-            Self::AuthenticatedRead => &[(G::AuthenticatedUsers, P::Read)],
-            Self::BucketOwnerRead if owner != bucket_owner => &[(G::User(bucket_owner), P::Read)],
-            Self::BucketOwnerFullControl if owner != bucket_owner => &[(G::User(bucket_owner), P::FullControl)],
+            Self::PublicRead => &[(Grantee::AllUsers, AclPermission::Read)],
+            Self::PublicReadWrite => {
+                &[(Grantee::AllUsers, AclPermission::Read), (Grantee::AllUsers, AclPermission::Write)]
+            }
+            Self::AuthenticatedRead => &[(Grantee::AuthenticatedUsers, AclPermission::Read)],
+            Self::BucketOwnerRead if owner != bucket_owner => &[(Grantee::User(bucket_owner), AclPermission::Read)],
+            Self::BucketOwnerFullControl if owner != bucket_owner => {
+                &[(Grantee::User(bucket_owner), AclPermission::FullControl)]
+            }
             Self::BucketOwnerRead | Self::BucketOwnerFullControl => &[],
-            Self::LogDeliveryWrite => &[(G::LogDelivery, P::Write), (G::LogDelivery, P::ReadAcp)],
+            Self::LogDeliveryWrite => {
+                &[(Grantee::LogDelivery, AclPermission::Write), (Grantee::LogDelivery, AclPermission::ReadAcp)]
+            }
         };
         let mut grants = other_grants.to_vec();
         grants.extend(Acl::owner_only(owner).0);

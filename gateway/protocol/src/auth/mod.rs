@@ -2,7 +2,7 @@
 //!
 //! [`parse_authentication`] extracts the claimed access key from a request head, and the caller looks up its secret.
 //! [`SignedRequest::verify`] then checks the signature, and returns how to check the body. An `aws-chunked` body goes
-//! through a [`AwsChunkedDecoder`]. Client-side signing is in [`sign`], which uses the same canonical form.
+//! through an [`AwsChunkedDecoder`]. Client-side signing is in [`sign`], which uses the same canonical form.
 //!
 //! A valid signature is accepted, and is valid for no other request.
 //!
@@ -11,6 +11,8 @@
 
 mod canonical;
 mod chunked;
+mod content_sha256;
+mod credential;
 mod date;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -101,6 +103,6 @@ pub enum PayloadEncoding {
     /// The file of a POST form. No signature covers its content, and `Content-Length` is only an upper bound on its
     /// size.
     UpTo,
-    /// An `aws-chunked` body, which must be read through a [`AwsChunkedDecoder`].
+    /// An `aws-chunked` body, which must be read through an [`AwsChunkedDecoder`].
     Chunked(ChunkedPayload),
 }

@@ -5,10 +5,10 @@
 
 use subtle::ConstantTimeEq;
 
+use super::credential::{check_scope_date, parse_credential};
 use super::date::SigningTime;
 use super::error::{AuthError, SignatureLocation, SignatureMismatch};
 use super::signature::{self, ALGORITHM, CredentialScope};
-use super::verify::{check_scope_date, parse_credential};
 use super::{SignatureRules, version2};
 
 /// The reason why a form's signature cannot be verified.

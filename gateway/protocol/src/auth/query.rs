@@ -14,7 +14,8 @@ pub(super) fn decoded_pairs(raw_query: &str) -> impl Iterator<Item = (Cow<'_, [u
     raw_pairs(raw_query).map(|(name, value)| (decode_component(name), decode_component(value)))
 }
 
-/// The parameters of a raw query, decoded and in order. Unlike in [`decoded_pairs`], a parameter without `=` has no value.
+/// The parameters of a raw query, decoded and in order. Unlike in [`decoded_pairs`], a parameter without `=` has no
+/// value.
 pub(super) fn pairs_with_optional_values(
     raw_query: &str,
 ) -> impl Iterator<Item = (Cow<'_, [u8]>, Option<Cow<'_, [u8]>>)> {

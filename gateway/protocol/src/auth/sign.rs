@@ -21,7 +21,7 @@ pub struct SigningCredentials<'a> {
 impl std::fmt::Debug for SigningCredentials<'_> {
     /// Omits the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials").field("access_key", &self.access_key).finish_non_exhaustive()
+        f.debug_struct("SigningCredentials").field("access_key", &self.access_key).finish_non_exhaustive()
     }
 }
 

@@ -55,7 +55,8 @@ struct CachedSigningKey {
 }
 
 impl SigningKeyCache {
-    /// Returns the signing key for `scope`: the cached one if its scope is the same, else one from [`CredentialScope::derive_key`].
+    /// Returns the signing key for `scope`: the cached one if its scope is the same, else one from
+    /// [`CredentialScope::derive_key`].
     pub(super) fn get_or_derive(&self, scope: &CredentialScope, secret: &str) -> SigningKey {
         let cached = self.0.lock().as_ref().filter(|last| last.scope == *scope).map(|last| *last.key);
         let key = cached.unwrap_or_else(|| {

@@ -9,12 +9,13 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use subtle::ConstantTimeEq;
 
 use super::canonical::{CanonicalRequest, CanonicalVariants};
-use super::chunked::{ChunkedPayload, SignatureChain};
-use super::date::{self, SigningTime};
-use super::error::{AuthError, BAD_CREDENTIAL_PREFIX, SignatureLocation, SignatureMismatch};
-use super::signature::{
-    self, ALGORITHM, CredentialScope, EMPTY_SHA256, HexSignature, SCOPE_TERMINATOR, SigningKeyCache,
-};
+use super::chunked::SignatureChain;
+use super::content_sha256::{ContentSha256, content_sha256_text, parse_content_sha256, parse_unchained_payload};
+use super::credential::{check_scope_date, parse_credential};
+use super::date::SigningTime;
+use super::error::{AuthError, SignatureLocation, SignatureMismatch};
+use super::sign::UNSIGNED_PAYLOAD;
+use super::signature::{self, ALGORITHM, CredentialScope, EMPTY_SHA256, HexSignature, SigningKeyCache};
 use super::signed_headers::{check_signed_headers, with_listed_parameters};
 use super::{PayloadEncoding, RequestHead, SignatureRules, query, version2};
 
@@ -22,13 +23,9 @@ use super::{PayloadEncoding, RequestHead, SignatureRules, query, version2};
 pub(super) const MAX_SKEW_MS: u64 = 15 * 60 * 1000;
 /// Maximum lifetime of a presigned URL: one week.
 pub(super) const MAX_EXPIRES_SECONDS: u64 = 7 * 24 * 60 * 60;
-/// Maximum number of declared trailers. Real clients declare at most one.
-const MAX_TRAILERS: usize = 16;
 
 const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 const DATE: HeaderName = HeaderName::from_static("x-amz-date");
-const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
-const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
 /// A request's claimed authentication, before verification.
 #[derive(Debug)]
@@ -58,26 +55,6 @@ enum SignedData {
     },
     /// The candidate strings to sign. The signature may cover any one of them.
     Version2(Vec<Vec<u8>>),
-}
-
-/// The parsed `x-amz-content-sha256`.
-enum ContentSha256 {
-    Unsigned,
-    Sha256([u8; 32]),
-    Chunked { signed: bool, trailers: Option<Vec<HeaderName>> },
-}
-
-impl ContentSha256 {
-    /// Returns how to check the body. `chain` is seeded with the request's signature.
-    fn to_payload(&self, chain: Option<SignatureChain>) -> PayloadEncoding {
-        match self {
-            Self::Unsigned => PayloadEncoding::Unsigned,
-            Self::Sha256(hash) => PayloadEncoding::Sha256(*hash),
-            Self::Chunked { signed, trailers } => {
-                PayloadEncoding::Chunked(ChunkedPayload::new(chain.filter(|_| *signed), trailers.clone()))
-            }
-        }
-    }
 }
 
 /// The components of a signature, as received.
@@ -287,19 +264,6 @@ fn from_version2(claim: version2::V2Signature, headers: &HeaderMap) -> Result<Si
     })
 }
 
-/// Parses the payload hash of a request without a version 4 signature. Rejects signed chunks, because their signatures
-/// are chained to a version 4 request signature.
-fn parse_unchained_payload(hash: Option<&HeaderValue>, headers: &HeaderMap) -> Result<ContentSha256, AuthError> {
-    let hash = match hash {
-        Some(value) if !value.is_empty() => content_sha256_text(value)?,
-        _ => UNSIGNED_PAYLOAD,
-    };
-    match parse_content_sha256(hash, headers)? {
-        ContentSha256::Chunked { signed: true, .. } => Err(AuthError::BadContentSha256(hash.to_owned())),
-        body => Ok(body),
-    }
-}
-
 fn parse_presigned_params(raw_query: &str) -> Result<PresignedParams<'_>, AuthError> {
     let mut presigned = PresignedParams::default();
     for (name, value) in query::decoded_pairs(raw_query) {
@@ -340,10 +304,6 @@ fn into_text(bytes: Cow<'_, [u8]>) -> Result<Cow<'_, str>, AuthError> {
     text.ok_or_else(|| AuthError::malformed(SignatureLocation::Query, "an authentication parameter is not UTF-8."))
 }
 
-fn content_sha256_text(value: &HeaderValue) -> Result<&str, AuthError> {
-    value.to_str().map_err(|_| AuthError::BadContentSha256(String::from_utf8_lossy(value.as_bytes()).into_owned()))
-}
-
 /// Whether the headers indicate that no body follows (RFC 9112, 6.3).
 fn has_no_body(headers: &HeaderMap) -> bool {
     !headers.contains_key(header::TRANSFER_ENCODING)
@@ -355,70 +315,6 @@ fn has_no_body(headers: &HeaderMap) -> bool {
 pub(super) fn header_timestamp(headers: &HeaderMap) -> Option<SigningTime> {
     let value = headers.get(DATE).or_else(|| headers.get(header::DATE))?;
     SigningTime::from_iso_or_http_date(value.to_str().ok()?.trim())
-}
-
-/// Parses `KEY/20130524/us-east-1/s3/aws4_request`. The access key may itself contain slashes.
-pub(super) fn parse_credential(
-    credential: &str,
-    location: SignatureLocation,
-    rules: &SignatureRules,
-) -> Result<(String, CredentialScope), AuthError> {
-    let malformed = |problem: String| match location {
-        SignatureLocation::Header => AuthError::malformed(location, problem),
-        SignatureLocation::Query => AuthError::malformed(location, format!("{BAD_CREDENTIAL_PREFIX}{problem}")),
-    };
-    let mut parts = credential.rsplitn(5, '/');
-    let (Some(terminator), Some(service), Some(region), Some(date), Some(access_key)) =
-        (parts.next(), parts.next(), parts.next(), parts.next(), parts.next())
-    else {
-        return Err(malformed(
-            "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".".to_owned(),
-        ));
-    };
-    if access_key.is_empty() {
-        return Err(malformed("a non-empty Access Key (AKID) must be provided in the credential.".to_owned()));
-    }
-    if terminator != SCOPE_TERMINATOR {
-        return Err(malformed(format!(
-            "incorrect terminal \"{terminator}\". This endpoint uses \"{SCOPE_TERMINATOR}\"."
-        )));
-    }
-    if service != rules.service {
-        if matches!(service, "s3express" | "s3-object-lambda") {
-            return Err(AuthError::ClosedService);
-        }
-        let expected = &rules.service;
-        return Err(malformed(format!("incorrect service \"{service}\". This endpoint belongs to \"{expected}\".")));
-    }
-    if !date::is_valid_date(date) {
-        return Err(malformed(format!(
-            "incorrect date format \"{date}\". This date in the credential must be in the format \"yyyyMMdd\"."
-        )));
-    }
-    if region != rules.region && !rules.any_region {
-        return Err(AuthError::WrongRegion {
-            place: location,
-            given: region.to_owned(),
-            expected: rules.region.clone(),
-        });
-    }
-    let scope = CredentialScope { date: date.to_owned(), region: region.to_owned(), service: service.to_owned() };
-    Ok((access_key.to_owned(), scope))
-}
-
-pub(super) fn check_scope_date(
-    scope: &CredentialScope,
-    signing_time: SigningTime,
-    location: SignatureLocation,
-) -> Result<(), AuthError> {
-    if signing_time.is_on_date(&scope.date) {
-        return Ok(());
-    }
-    let scope_date = &scope.date;
-    let timestamp = signing_time.to_iso_basic();
-    let problem =
-        format!("Invalid credential date \"{scope_date}\". This date is not the same as X-Amz-Date: \"{timestamp}\".");
-    Err(AuthError::malformed(location, problem))
 }
 
 fn parse_expires(expires: &str) -> Result<u64, AuthError> {
@@ -439,49 +335,6 @@ fn require_signature(signature: &str, location: SignatureLocation) -> Result<Str
         return Err(AuthError::malformed(location, "a non-empty Signature must be provided."));
     }
     Ok(signature.to_owned())
-}
-
-fn parse_content_sha256(body_hash: &str, headers: &HeaderMap) -> Result<ContentSha256, AuthError> {
-    let body = match body_hash {
-        "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => {
-            return Ok(ContentSha256::Chunked { signed: true, trailers: Some(declared_trailers(headers)?) });
-        }
-        "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => {
-            return Ok(ContentSha256::Chunked { signed: false, trailers: Some(declared_trailers(headers)?) });
-        }
-        "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => ContentSha256::Chunked { signed: true, trailers: None },
-        UNSIGNED_PAYLOAD => ContentSha256::Unsigned,
-        other => {
-            let mut hash = [0; 32];
-            hex::decode_to_slice(other, &mut hash).map_err(|_| AuthError::BadContentSha256(other.to_owned()))?;
-            ContentSha256::Sha256(hash)
-        }
-    };
-    if headers.contains_key(TRAILER) {
-        // A checksum that is declared but never sent must not go unnoticed.
-        return Err(AuthError::MalformedTrailer(
-            "x-amz-trailer is set, but x-amz-content-sha256 does not allow trailers",
-        ));
-    }
-    Ok(body)
-}
-
-/// Parses the names in `x-amz-trailer`, in lower case.
-fn declared_trailers(headers: &HeaderMap) -> Result<Vec<HeaderName>, AuthError> {
-    let bad_header = || AuthError::BadHeader("x-amz-trailer".to_owned());
-    let mut names = Vec::new();
-    for value in headers.get_all(TRAILER) {
-        for name in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
-            if name.is_empty() {
-                continue;
-            }
-            names.push(HeaderName::from_bytes(name).map_err(|_| bad_header())?);
-            if names.len() > MAX_TRAILERS {
-                return Err(bad_header());
-            }
-        }
-    }
-    Ok(names)
 }
 
 impl SignedRequest {

@@ -1,7 +1,8 @@
 //! Defines which policy condition keys apply to which IAM action. Does no I/O.
 //!
-//! A condition key has a value only if the action has that key ([`ConditionKeySet::for_action`]) and the operation uses it
-//! (`OperationSpec::keys`). Otherwise a caller could satisfy a condition with a parameter or header that changes nothing.
+//! A condition key has a value only if the action has that key ([`ConditionKeySet::for_action`]) and the operation uses
+//! it (`OperationSpec::keys`). Otherwise a caller could satisfy a condition with a parameter or header that changes
+//! nothing.
 //!
 //! Source: Service Authorization Reference, "Actions, resources, and condition keys for Amazon S3".
 

@@ -8,6 +8,7 @@
 mod keys;
 
 pub use self::keys::{ConditionKeySet, action_has_key};
+pub use crate::deprecated::table::*;
 
 use cairn_gateway_policy as policy;
 use cairn_storage_api::meta::record::MAX_ANNOTATION_LEN;
@@ -63,9 +64,6 @@ pub enum HandlerBinding {
     NotBuilt,
 }
 
-#[deprecated(note = "renamed to `OperationSpec`")]
-pub type Row = OperationSpec;
-
 /// One row of the table: how an operation is recognized and authorized.
 pub struct OperationSpec {
     pub operation: Operation,
@@ -76,15 +74,17 @@ pub struct OperationSpec {
     pub mark: OperationSelector,
     /// A query parameter that the operation requires.
     pub required: Option<&'static str>,
-    /// The IAM actions that must all be allowed: first for a request without a version id, then for one with.
-    actions: (&'static [&'static str], &'static [&'static str]),
+    /// The IAM actions that must all be allowed for a request without a version id.
+    current_actions: &'static [&'static str],
+    /// The IAM actions that must all be allowed for a request with a version id.
+    version_actions: &'static [&'static str],
     /// Whether the operation accepts the `versionId` parameter.
     pub versioned: bool,
     /// Maximum size of the body if it is read into memory as a document, in bytes. Otherwise 0.
     pub document_len: usize,
     pub promises: &'static [HeaderFamily],
-    /// The condition keys whose values the operation uses. All other keys of a [`ConditionKeySet`] are absent when policies are
-    /// evaluated.
+    /// The condition keys whose values the operation uses. All other keys of a [`ConditionKeySet`] are absent when
+    /// policies are evaluated.
     pub keys: ConditionKeySet,
     /// The subset of `keys` whose values come not from the request's head but from elsewhere, such as its body. The
     /// handler must supply these values for authorization.
@@ -106,7 +106,8 @@ const fn spec(
         subresource,
         mark: OperationSelector::Nothing,
         required: None,
-        actions: (&[], &[]),
+        current_actions: &[],
+        version_actions: &[],
         versioned: false,
         document_len: 0,
         promises: &[],
@@ -127,12 +128,12 @@ impl OperationSpec {
 
     /// Sets the required IAM actions, and marks the operation as implemented.
     const fn needs(self, actions: &'static [&'static str]) -> Self {
-        Self { actions: (actions, actions), handler: HandlerBinding::Bound, ..self }
+        Self { current_actions: actions, version_actions: actions, handler: HandlerBinding::Bound, ..self }
     }
 
     /// Sets the IAM actions that are required, instead of the usual ones, when the request names a version.
     const fn of_version(self, actions: &'static [&'static str]) -> Self {
-        Self { actions: (self.actions.0, actions), versioned: true, ..self }
+        Self { version_actions: actions, versioned: true, ..self }
     }
 
     const fn reads(self, document_len: usize) -> Self {
@@ -154,8 +155,8 @@ impl OperationSpec {
     /// Returns the IAM actions that must all be allowed for a request that addresses `version`.
     pub fn actions(&self, version: &RequestedVersion) -> &'static [&'static str] {
         match version {
-            RequestedVersion::Current => self.actions.0,
-            RequestedVersion::Null | RequestedVersion::Id(_) => self.actions.1,
+            RequestedVersion::Current => self.current_actions,
+            RequestedVersion::Null | RequestedVersion::Id(_) => self.version_actions,
         }
     }
 
@@ -184,8 +185,8 @@ const UPDATE_ENCRYPTION: &[&str] = &["s3:UpdateObjectEncryption"];
 const NEW_OBJECT: ConditionKeySet = K::ATTRIBUTES.and(K::CREATION);
 const NEW_BUCKET_TAGS: ConditionKeySet = K::BUCKET_TAGS.and(K::BUCKET_TAG_KEYS);
 
-/// The operation table. Among rows that differ only in their `mark`, the row with `OperationSelector::Nothing` must come last,
-/// because the router takes the first match.
+/// The operation table. Among rows that differ only in their `mark`, the row with `OperationSelector::Nothing` must
+/// come last, because the router takes the first match.
 #[rustfmt::skip]
 pub static OPERATION_TABLE: &[OperationSpec] = &[
     spec(O::ListBuckets, "GET", Service, "").needs(&["s3:ListAllMyBuckets"]),

@@ -22,8 +22,8 @@ const ROOT_ALIASES: [(&str, &str); 4] = [
     ("Retention", "ObjectLockRetention"),
 ];
 
-/// Rejects a document nested more than `max_depth` elements deep, for a limit stricter than [`MAX_DEPTH`]. Malformed input
-/// is left for the document's parser to reject.
+/// Rejects a document nested more than `max_depth` elements deep, for a limit stricter than [`MAX_DEPTH`]. Malformed
+/// input is left for the document's parser to reject.
 ///
 /// # Errors
 /// `MalformedXML`.
@@ -47,8 +47,8 @@ fn too_deep_error(max_depth: usize) -> S3Error {
     S3Error::with(Code::MalformedXML, format!("The XML you provided is nested more than {max_depth} elements deep."))
 }
 
-/// Reads a document element by element. After `child` enters an element, the caller reads the element's children, reads
-/// its text, or skips it.
+/// Reads a document element by element. After `next_child` enters an element, the caller reads the element's children,
+/// reads its text, or skips it.
 pub struct XmlReader<'a> {
     parser: quick_xml::Reader<&'a [u8]>,
     /// Whether the whole document is ASCII.
@@ -68,7 +68,8 @@ impl<'a> XmlReader<'a> {
         Ok(Self { is_setting: true, ..Self::new(document, root)? })
     }
 
-    /// Enters the root element, which must have this name or its alias. Namespaces and prefixes are ignored, as S3 does.
+    /// Enters the root element, which must have this name or its alias. Namespaces and prefixes are ignored, as S3
+    /// does.
     pub fn new(document: &'a [u8], root: &str) -> Result<Self, S3Error> {
         match Self::enter_root(document)? {
             (reader, name) if name == root || ROOT_ALIASES.contains(&(root, &name)) => Ok(reader),

@@ -120,7 +120,7 @@ fn read_rule(rule: &XmlElement, usable_targets: &[&str]) -> Result<ReplicationRu
         }
         id => id.to_owned(),
     };
-    let (filter, prefix, tags) = read_filter(rule)?;
+    let ParsedFilter { syntax: filter, prefix, tags } = read_filter(rule)?;
     let priority = rule.child("Priority").map(|priority| {
         let number =
             trim_xml_whitespace(&priority.text).parse::<i32>().map_err(|_| invalid_element_error("Rule/Priority"))?;
@@ -201,11 +201,15 @@ fn is_child_enabled(parent: &XmlElement, name: &str) -> Option<bool> {
     parent.child(name).map(|child| child.child_text("Status") == "Enabled")
 }
 
-/// A filter's form, prefix and tags.
-type ParsedFilter = (FilterSyntax, String, Vec<(String, String)>);
+/// A filter's syntax, prefix and tags.
+struct ParsedFilter {
+    syntax: FilterSyntax,
+    prefix: String,
+    tags: Vec<(String, String)>,
+}
 
 fn read_filter(rule: &XmlElement) -> Result<ParsedFilter, S3Error> {
-    let (form, parent) = match (rule.child("Filter"), rule.child("Prefix")) {
+    let (syntax, parent) = match (rule.child("Filter"), rule.child("Prefix")) {
         (None, _) => (FilterSyntax::Legacy, rule),
         (Some(_), Some(_)) => return Err(malformed_because("a Rule cannot have both a Prefix and a Filter")),
         (Some(filter), None) => match filter.children.first() {
@@ -221,7 +225,7 @@ fn read_filter(rule: &XmlElement) -> Result<ParsedFilter, S3Error> {
         .collect();
     // A filter that no object's tags could match is a mistake.
     TagSet::new(TaggedResource::Object, tags.clone())?;
-    Ok((form, parent.child_text("Prefix").to_owned(), tags))
+    Ok(ParsedFilter { syntax, prefix: parent.child_text("Prefix").to_owned(), tags })
 }
 
 fn read_destination(

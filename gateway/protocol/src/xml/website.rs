@@ -42,7 +42,8 @@ pub fn read_website(document: &[u8]) -> Result<WebsiteConfiguration, S3Error> {
     })
 }
 
-/// Reads the current element, which must have exactly one child, named `child_name`. Returns the child's non-empty text.
+/// Reads the current element, which must have exactly one child, named `child_name`. Returns the child's non-empty
+/// text.
 fn read_single_child(reader: &mut XmlReader<'_>, child_name: &str) -> Result<String, S3Error> {
     let mut text_value = None;
     while let Some(name) = reader.next_child()? {

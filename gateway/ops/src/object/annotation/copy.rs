@@ -54,14 +54,16 @@ pub struct CopiedAnnotations {
 }
 
 impl CopiedAnnotations {
-    /// Stores the annotations of `object` for a copy encrypted with `encryption`. Call [`authorize_annotation_copy`] first, which authorizes
-    /// this. Returns `None` if the source changed in the meantime.
+    /// Stores the annotations of `object` for a copy encrypted with `encryption`. Call [`authorize_annotation_copy`]
+    /// first, which authorizes this. Returns `None` if the source changed in the meantime.
     ///
     /// # Errors
     /// `AccessDenied`, `InvalidRequest` for an SSE-C copy, or any read or write error.
     pub async fn copy_from_source(
-        (source, object): (&BucketAccess, &VersionRecord),
-        (target, encryption): (&BucketAccess, Option<&ObjectEncryption>),
+        source: &BucketAccess,
+        object: &VersionRecord,
+        target: &BucketAccess,
+        encryption: Option<&ObjectEncryption>,
     ) -> Result<Option<Self>, S3Error> {
         let source_encryption = AnnotationEncryption::for_stored_object(source, object).await?;
         let encryption = AnnotationEncryption::for_new_object(encryption)?.for_new_annotation(target).await?;

@@ -180,5 +180,5 @@ fn is_printable(name: &str) -> bool {
 }
 
 fn insert_object_version_id(headers: &mut HeaderMap, access: &BucketAccess, object: &VersionRecord) {
-    version::insert_version_header(headers, OBJECT_VERSION_ID, &access.loaded_bucket(), (object.version, object.null));
+    version::insert_version_header(headers, OBJECT_VERSION_ID, &access.loaded_bucket(), object.version, object.null);
 }
