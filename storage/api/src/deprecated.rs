@@ -25,9 +25,9 @@ use crate::meta::lifecycle::{DueExpiration, LifecycleClock, LifecycleEvaluator, 
 use crate::meta::lineage::{LabelRevision, Lineage, ReplicaArrival, SiteId};
 use crate::meta::notification::NotificationRule;
 use crate::meta::record::{
-    AnnotationSet, BucketSetting, ChunkEntry, ChunkSpan, DefaultRetention, ETag, EntityDetails, EventAuthor, EventKind,
-    EventQueue, IamEntityKind, NamedEntityDetails, ObjectAttributes, QuotaShare, Retention, RetentionPeriod,
-    UsageAmount, VersionLabel, VersionLock, VersionRecord, Versioning,
+    AnnotationSet, BucketSetting, BucketUsage, ChunkEntry, ChunkSpan, DefaultRetention, ETag, EntityDetails,
+    EventAuthor, EventKind, EventQueue, IamEntityKind, NamedEntityDetails, ObjectAttributes, Quota, QuotaShare,
+    Retention, RetentionPeriod, UsageAmount, VersionLabel, VersionLock, VersionRecord, Versioning,
 };
 use crate::meta::replication::{
     ReplicaProvenance, ReplicationCommand, ReplicationConfig, ReplicationDestination, ReplicationRule,
@@ -440,6 +440,11 @@ impl Query {
 }
 
 impl QuotaShare {
+    #[deprecated(note = "use `allows`, which takes a `UsageAmount`")]
+    pub fn has_room(&self, growth: (u64, u64), now_ms: UnixMillis) -> bool {
+        self.allows(growth.into(), now_ms)
+    }
+
     #[deprecated(note = "renamed to `PROVISIONAL_LIFETIME_MS`")]
     pub const PROVISIONAL_MS: u64 = Self::PROVISIONAL_LIFETIME_MS;
 }
@@ -675,5 +680,19 @@ impl<'r> LifecycleEvaluator<'r> {
     #[deprecated(note = "renamed to `evaluate_next`")]
     pub fn step(&mut self, key: &str, record: &VersionRecord, is_latest: bool, is_last: bool) -> Option<DueExpiration> {
         self.evaluate_next(key, record, is_latest, is_last)
+    }
+}
+
+impl Quota {
+    #[deprecated(note = "use `allows`, which takes a `UsageAmount`")]
+    pub fn has_room(&self, used: (u64, u64), growth: (u64, u64)) -> bool {
+        self.allows(used.into(), growth.into())
+    }
+}
+
+impl BucketUsage {
+    #[deprecated(note = "use `allows`, which takes a `UsageAmount`")]
+    pub fn has_room(&self, added: (u64, u64), removed: (u64, u64)) -> bool {
+        self.allows(added.into(), removed.into())
     }
 }

@@ -21,7 +21,7 @@ fn rule() -> LifecycleRule {
     LifecycleRule { enabled: true, ..LifecycleRule::default() }
 }
 
-/// Shortens a step of the walk to the version that it expires.
+/// Shortens the evaluator's result to the version that it expires.
 trait StepExt {
     fn expired_version(
         &mut self,

@@ -6,9 +6,15 @@ use crate::share::{self, WHOLE_SHARE};
 use crate::spread::SpreadRule;
 use crate::topology::TopologyDisk;
 
-/// Orders disks from the emptiest to the fullest: fullness, a pseudo-random number, and the disk's index. The second
-/// changes with every slot, so that equal disks meet in ever new combinations and a lost disk has many partners.
-pub type FullnessRank = (u64, u64, usize);
+/// Orders disks from the emptiest to the fullest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FullnessRank {
+    fullness: u64,
+    /// A pseudo-random number that changes with every slot, so that equal disks meet in ever new combinations and a
+    /// lost disk has many partners.
+    tie_breaker: u64,
+    disk: usize,
+}
 
 /// The slots of one disk.
 pub struct DiskLoad {
@@ -89,7 +95,11 @@ impl TableLoads {
 
     pub fn fullness_rank(&self, disk: usize) -> FullnessRank {
         let load = &self.disks[disk];
-        (((2 * load.slots + 1) << 44) / load.target_share.max(1), splitmix64(load.seed ^ load.slots), disk)
+        FullnessRank {
+            fullness: ((2 * load.slots + 1) << 44) / load.target_share.max(1),
+            tie_breaker: splitmix64(load.seed ^ load.slots),
+            disk,
+        }
     }
 
     /// Whether no disk has too many or too few slots.
@@ -99,13 +109,13 @@ impl TableLoads {
 
     /// Returns all disks, the emptiest first.
     pub fn emptiest_first(&self) -> impl Iterator<Item = usize> + '_ {
-        self.ranking.iter().map(|rank| rank.2)
+        self.ranking.iter().map(|rank| rank.disk)
     }
 
     /// Returns the disks below their share, or only those with too few slots, the emptiest first.
     pub fn receivers(&self, only_underloaded: bool) -> impl Iterator<Item = usize> + '_ {
         let disks = if only_underloaded { &self.underloaded } else { &self.below_share };
-        disks.iter().map(|rank| rank.2)
+        disks.iter().map(|rank| rank.disk)
     }
 
     /// Returns how far the disk's slots with the duty of `position` exceed their even part, in 1/width slots.

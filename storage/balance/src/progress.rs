@@ -1,5 +1,5 @@
-//! The decisions of the root group's leader around [`crate::plan`]: which disks to poll, how often, and which reports
-//! have become void.
+//! The decisions of the root group's leader around [`crate::plan_placement_step`]: which disks to poll, how often, and
+//! which reports have become void.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -18,7 +18,7 @@ pub struct RedundancyRefusal(pub String);
 ///
 /// # Errors
 /// Fewer disks accept chunks than the scheme has shards, or no placement of them survives the failures that the cluster
-/// promises to survive. The refusal names the schemes that fit.
+/// guarantees to survive. The refusal names the schemes that fit.
 pub fn check_scheme_fits(map: &ClusterMap, scheme: ErasureScheme) -> Result<(), RedundancyRefusal> {
     let topology = Topology::from_map(map);
     let guaranteed = FailureTolerance::guaranteed(map);

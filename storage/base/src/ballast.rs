@@ -20,7 +20,8 @@ use crate::{durable, runtime};
 const BALLAST_FILE: &str = "ballast";
 /// The temporary file that [`can_allocate`] creates and removes.
 const TRIAL_FILE: &str = "ballast.trial";
-/// The bytes by which [`can_allocate`] asks for less, because XFS keeps the last free blocks for the file's metadata.
+/// The bytes by which [`can_allocate`] reduces its request, because XFS keeps the last free blocks for the file's
+/// metadata.
 const TRIAL_MARGIN: u64 = 256 << 10;
 /// The free inodes that a disk needs: enough for the files that opening it creates.
 const MIN_INODES: u64 = 32;

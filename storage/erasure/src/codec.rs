@@ -26,8 +26,16 @@ const DECODE_SLICE_LEN: usize = 8 << 10;
 /// Maximum number of loss patterns whose weights are cached.
 const MAX_CACHED_PATTERNS: usize = 4_096;
 
-/// A scheme, the indexes of the shards that are read, and the index of the data shard to restore.
-type LossPattern = (ErasureScheme, Vec<usize>, usize);
+/// The inputs that determine the weights for restoring a data shard.
+#[derive(PartialEq, Eq, Hash)]
+struct LossPattern {
+    scheme: ErasureScheme,
+    /// The indexes of the shards that are read.
+    sources: Vec<usize>,
+    /// The index of the data shard to restore.
+    lost_index: usize,
+}
+
 /// The logarithm of the weight of each shard that is read; `None` for a weight of zero.
 type DecodeWeights = Vec<Option<u16>>;
 
@@ -64,7 +72,8 @@ pub(crate) fn restore_data_shard(
     lost_index: usize,
     len: usize,
 ) -> Result<Vec<u8>, Error> {
-    let weights = decode_weights((scheme, sources.iter().map(|(index, _)| *index).collect(), lost_index))?;
+    let weights =
+        decode_weights(LossPattern { scheme, sources: sources.iter().map(|(index, _)| *index).collect(), lost_index })?;
     let terms = sources.iter().zip(weights).filter_map(|((_, parts), weight)| Some((PartsCursor::new(parts), weight?)));
     let mut terms: Vec<_> = terms.collect();
     let engine = DefaultEngine::new();
@@ -99,9 +108,7 @@ fn decode_weights(pattern: LossPattern) -> Result<DecodeWeights, Error> {
     if let Some(weights) = WEIGHT_CACHE.lock().get(&pattern) {
         return Ok(weights.clone());
     }
-    let scheme = pattern.0;
-    let sources = &pattern.1;
-    let lost_index = pattern.2;
+    let LossPattern { scheme, ref sources, lost_index } = pattern;
     let mut decoder = ReedSolomonDecoder::new(scheme.data_shards(), scheme.parity_shards(), COLUMN_LEN)?;
     for (element, index) in sources.iter().enumerate() {
         let column: [u8; COLUMN_LEN] = std::array::from_fn(|at| u8::from(at == element));

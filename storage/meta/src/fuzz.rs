@@ -128,7 +128,7 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
     let mut seeds = vec![
         seed(0, &GenerationPointer { schema: SCHEMA_VERSION, generation: 300 }),
         seed(1, &AppliedMarker(Bytes::from_static(b"marker"))),
-        seed(2, &StoredBucket::Kept { record: samples::bucket(), epoch: 300, versioning: Versioning::Enabled }),
+        seed(2, &StoredBucket::Present { record: samples::bucket(), epoch: 300, versioning: Versioning::Enabled }),
         seed(2, &StoredBucket::Purged),
         bucket_v1,
         seed(3, &header(ManifestKind::Chunks)),

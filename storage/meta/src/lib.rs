@@ -22,6 +22,7 @@ mod manifest;
 #[cfg(test)]
 mod model;
 mod needed;
+mod object_ref;
 mod order;
 mod overlay;
 mod queries;

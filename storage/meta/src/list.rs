@@ -65,7 +65,7 @@ pub(crate) fn list_objects(view: &StateView<'_>, params: &ListingParams<'_>) -> 
 }
 
 /// Lists a bucket's multipart uploads for `Query::Uploads`, each trimmed by [`trim_upload_for_listing`] to the listed fields.
-/// `after_upload` is S3's `upload-id-marker`: the upload of the key in `rules.from` after which the listing resumes.
+/// `after_upload` is S3's `upload-id-marker`: the upload of the key in `params.from` after which the listing resumes.
 pub(crate) fn list_uploads(
     view: &StateView<'_>,
     params: &ListingParams<'_>,

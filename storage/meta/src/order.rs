@@ -138,15 +138,16 @@ impl<S: SeekFirst> KeyVersions<'_, S> {
 }
 
 /// Returns a position between two versions, if there is one. It divides their ids as its time divides their times, so
-/// that others find room in whatever order they arrive, and the id of a deleted version is unlikely to recur.
+/// that others find a free id in whatever order they arrive, and the id of a deleted version is unlikely to recur.
 fn find_free_position(
     (low, low_ms): NeighborVersion,
     above: Option<NeighborVersion>,
     arriving: &Lineage,
 ) -> Option<VersionPosition> {
-    let Some((high, high_ms)) = above else { return Some(VersionPosition::Newest) };
+    let Some((high, max_time_ms)) = above else { return Some(VersionPosition::Newest) };
     let gap = high.checked_sub(low).filter(|gap| *gap > 1)?;
-    let [elapsed, time_span] = [arriving.stamp.time_ms, high_ms].map(|time| u128::from(time.saturating_sub(low_ms)));
+    let [elapsed, time_span] =
+        [arriving.stamp.time_ms, max_time_ms].map(|time| u128::from(time.saturating_sub(low_ms)));
     let share = gap.saturating_mul(elapsed + 1) / (time_span + 2);
     let margin = (gap / MARGIN_DIVISOR).max(1);
     // Versions mostly arrive oldest first, so the lower margin is used most often.

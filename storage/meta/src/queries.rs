@@ -12,6 +12,7 @@ use cairn_storage_base::types::{BucketId, ClusterLevel, GroupId, ROOT_GROUP, Upl
 use crate::error::MetaError;
 use crate::list::MAX_RESULT_ENTRIES;
 use crate::list::{self, ListingParams};
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::{
     KeyRange, MetaCf, parse_bucket_id, parse_event_target, parse_referenced_hash, parse_referring_manifest,
@@ -230,10 +231,11 @@ fn evaluate_bucket_query(view: &StateView<'_>, query: &Query) -> Result<QueryRes
             let Some(settings) = view.cached_settings_epoch(*bucket)? else {
                 return Ok(QueryResponse::Object { settings: None, object: None, marker: None });
             };
-            let object = read::read_object(view, (*bucket, key), *selector, *requested, clamp_limit(*limit))?;
+            let object =
+                read::read_object(view, ObjectRef::new(*bucket, key), *selector, *requested, clamp_limit(*limit))?;
             let marker = match &object {
                 Some(_) => None,
-                None => versions::find_delete_marker(view, (*bucket, key), *selector)?,
+                None => versions::find_delete_marker(view, ObjectRef::new(*bucket, key), *selector)?,
             };
             Ok(QueryResponse::Object { settings: Some(settings), object, marker })
         }
@@ -248,12 +250,13 @@ fn evaluate_bucket_query(view: &StateView<'_>, query: &Query) -> Result<QueryRes
             Ok(QueryResponse::Shareable(shareable.map(|(shareable, _)| Box::new(shareable))))
         }
         Query::ObjectParts { bucket, key, which: selector, after, limit } => {
-            read::query_object_parts(view, (*bucket, key), *selector, *after, clamp_limit(*limit))
+            read::query_object_parts(view, ObjectRef::new(*bucket, key), *selector, *after, clamp_limit(*limit))
         }
         Query::Annotations { bucket, key, which: selector, prefix, after, limit, with_bytes } => {
-            let requested =
+            let (requested, limit) =
                 if *with_bytes { (ByteSelection::All, 1) } else { (ByteSelection::Nothing, clamp_limit(*limit)) };
-            read::query_annotations(view, (*bucket, key), *selector, (prefix, after), requested)
+            let listing = read::AnnotationListing { prefix, after, requested, limit };
+            read::query_annotations(view, ObjectRef::new(*bucket, key), *selector, listing)
         }
         Query::List { bucket, prefix, delimiter, from, limit } => {
             let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());

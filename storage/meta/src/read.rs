@@ -4,11 +4,12 @@ use cairn_storage_api::meta::query::{
     ByteSelection, DeleteMarker, LocatedBytes, LocatedObject, ObjectPart, QueryResponse, SelectedPart,
 };
 use cairn_storage_api::meta::record::{AnnotationSet, ChunkSpan, StoredBody, VersionRecord, VersionSelector};
-use cairn_storage_base::types::{BucketId, ManifestId};
+use cairn_storage_base::types::ManifestId;
 
 use crate::error::MetaError;
 use crate::list::{MAX_RESULT_ENTRIES, decode_key_text};
 use crate::manifest::{ManifestEntry, find_page_for_part, with_offsets};
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::{KeyRange, PagePosition, parse_page_position};
 use crate::stored::{self, ChunkPage, InlineBody, ManifestHeader, ManifestKind, PartEntry, PartPage, StoredValue};
@@ -36,7 +37,7 @@ impl InclusiveSpan {
 /// Returns a version of an object and the location of its requested bytes.
 pub(crate) fn read_object(
     view: &StateView<'_>,
-    object: (BucketId, &str),
+    object: ObjectRef<'_>,
     selector: VersionSelector,
     requested: ByteSelection,
     limit: usize,
@@ -55,28 +56,39 @@ pub(crate) fn locate_object(
     Ok(Box::new(LocatedObject { record, bytes }))
 }
 
+/// Selects a page of a version's annotations.
+#[derive(Clone, Copy)]
+pub(crate) struct AnnotationListing<'a> {
+    pub prefix: &'a str,
+    /// The name after which the page starts.
+    pub after: &'a str,
+    /// The bytes to locate in each annotation.
+    pub requested: ByteSelection,
+    pub limit: usize,
+}
+
 /// Evaluates `Query::Annotations`: lists a version's annotations.
 pub(crate) fn query_annotations(
     view: &StateView<'_>,
-    object: (BucketId, &str),
+    object: ObjectRef<'_>,
     selector: VersionSelector,
-    (prefix, after): (&str, &str),
-    (requested, limit): (ByteSelection, usize),
+    listing: AnnotationListing<'_>,
 ) -> Result<QueryResponse, MetaError> {
-    let settings = view.settings_epoch(object.0)?;
+    let settings = view.settings_epoch(object.bucket)?;
     let record = load_version(view, object, selector)?;
     let marker = if record.is_none() { versions::find_delete_marker(view, object, selector)? } else { None };
-    list_annotations(view, settings, (record, marker), (prefix, after), (requested, limit))
+    list_annotations(view, settings, record, marker, listing)
 }
 
 /// Lists the annotations of `record`.
 pub(crate) fn list_annotations(
     view: &StateView<'_>,
     settings: Option<u64>,
-    (record, marker): (Option<VersionRecord>, Option<DeleteMarker>),
-    (prefix, after): (&str, &str),
-    (requested, limit): (ByteSelection, usize),
+    record: Option<VersionRecord>,
+    marker: Option<DeleteMarker>,
+    listing: AnnotationListing<'_>,
 ) -> Result<QueryResponse, MetaError> {
+    let AnnotationListing { prefix, after, requested, limit } = listing;
     let mut entries = Vec::new();
     let mut more = false;
     if let Some(set) = record.as_ref().and_then(|record| AnnotationSet::from_attributes(&record.attributes)) {
@@ -99,7 +111,7 @@ pub(crate) fn list_annotations(
 /// Loads a version. Returns `None` for a delete marker.
 fn load_version(
     view: &StateView<'_>,
-    object: (BucketId, &str),
+    object: ObjectRef<'_>,
     selector: VersionSelector,
 ) -> Result<Option<VersionRecord>, MetaError> {
     let Some(db_key) = versions::find_version_key(view, &view.keys, object, selector)? else { return Ok(None) };
@@ -182,12 +194,12 @@ fn load_parts_index(view: &StateView<'_>, body: &StoredBody) -> Result<Option<Pa
 /// Evaluates `Query::ObjectParts`: lists the parts of a completed multipart object.
 pub(crate) fn query_object_parts(
     view: &StateView<'_>,
-    object: (BucketId, &str),
+    object: ObjectRef<'_>,
     selector: VersionSelector,
     after: u16,
     limit: usize,
 ) -> Result<QueryResponse, MetaError> {
-    let settings = view.settings_epoch(object.0)?;
+    let settings = view.settings_epoch(object.bucket)?;
     let record = match settings {
         Some(_) => load_version(view, object, selector)?,
         None => None,

@@ -4,10 +4,11 @@ use std::borrow::Cow;
 
 use cairn_storage_api::meta::query::{DeleteMarker, ListFrom, QueryResponse, VersionEntry};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
-use cairn_storage_base::types::{BucketId, VersionId};
+use cairn_storage_base::types::VersionId;
 
 use crate::error::MetaError;
 use crate::list::{ListingParams, common_prefix_len, decode_key_text, skip_to};
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::{self, DbKey, KeyBuilder, KeyRange, prefix_successor};
 use crate::stored::{self, TrimmedVersion, VersionHead};
@@ -18,7 +19,7 @@ use crate::view::{CancellableIter, StateView};
 pub(crate) fn find_version_key(
     reader: &impl StateReader,
     keys: &KeyBuilder,
-    (bucket, key): (BucketId, &str),
+    ObjectRef { bucket, key }: ObjectRef<'_>,
     selector: VersionSelector,
 ) -> Result<Option<DbKey>, MetaError> {
     let key = key.as_bytes();
@@ -44,7 +45,7 @@ pub(crate) fn find_version_key(
 /// Returns the delete marker that hides an object or that `selector` selects. Called when no object was found.
 pub(crate) fn find_delete_marker(
     view: &StateView<'_>,
-    (bucket, key): (BucketId, &str),
+    ObjectRef { bucket, key }: ObjectRef<'_>,
     selector: VersionSelector,
 ) -> Result<Option<DeleteMarker>, MetaError> {
     let head = match selector {
@@ -55,7 +56,7 @@ pub(crate) fn find_delete_marker(
             iter.status()?;
             newest
         }
-        _ => match find_version_key(view, &view.keys, (bucket, key), selector)? {
+        _ => match find_version_key(view, &view.keys, ObjectRef::new(bucket, key), selector)? {
             Some(db_key) => view.load(&db_key)?,
             None => None,
         },
@@ -137,7 +138,7 @@ pub(crate) fn list_versions_with(
             let key_after = [&current.bytes[..], &[0][..]].concat();
             match after {
                 Some(selector) => {
-                    let (marker, noncurrent) = find_resume_point(view, (bucket, key), selector)?;
+                    let (marker, noncurrent) = find_resume_point(view, ObjectRef::new(bucket, key), selector)?;
                     // The listed versions may have been deleted since, making an unlisted one current.
                     let head: Option<VersionHead> = view.load(&current)?;
                     let is_current_unlisted =
@@ -198,13 +199,13 @@ fn skip_past(cursor: &mut FamilyCursor<'_>, target: &[u8]) {
 /// selects a null version that is gone, the listing restarts at the key's first version to avoid missing any.
 fn find_resume_point(
     view: &StateView<'_>,
-    (bucket, key): (BucketId, &str),
+    ObjectRef { bucket, key }: ObjectRef<'_>,
     selector: VersionSelector,
 ) -> Result<(Option<VersionId>, Vec<u8>), MetaError> {
     let version = match selector {
         VersionSelector::Id(version) | VersionSelector::Noncurrent(version) => Some(version),
         VersionSelector::Current | VersionSelector::Null => {
-            match find_version_key(view, &view.keys, (bucket, key), selector)? {
+            match find_version_key(view, &view.keys, ObjectRef::new(bucket, key), selector)? {
                 Some(db_key) => view.load::<VersionHead>(&db_key)?.map(|head| head.version),
                 None => None,
             }

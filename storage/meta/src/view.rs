@@ -177,7 +177,7 @@ impl<'a> StateView<'a> {
         Ok(self.load_live_bucket(bucket)?.map(|(_, epoch)| epoch))
     }
 
-    /// Returns a bucket's settings epoch, as `settings` does, using the cache shared with other views.
+    /// Returns a bucket's settings epoch, as `settings_epoch` does, using the cache shared with other views.
     pub(crate) fn cached_settings_epoch(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
         let Some(epochs) = &self.epoch_cache else { return self.settings_epoch(bucket) };
         if let Some(epoch) = epochs.read().get(&bucket) {
@@ -194,7 +194,7 @@ impl<'a> StateView<'a> {
     /// Returns a bucket and its settings epoch, or `None` if the bucket is unknown or deleted.
     pub(crate) fn load_live_bucket(&self, bucket: BucketId) -> Result<Option<(BucketRecord, u64)>, MetaError> {
         Ok(match self.load(&self.keys.bucket(bucket))? {
-            Some(StoredBucket::Kept { record, epoch, .. }) if !record.sealed => Some((record, epoch)),
+            Some(StoredBucket::Present { record, epoch, .. }) if !record.sealed => Some((record, epoch)),
             _ => None,
         })
     }
@@ -202,7 +202,7 @@ impl<'a> StateView<'a> {
     /// Whether a bucket is or was versioned.
     pub(crate) fn is_versioned(&self, bucket: BucketId) -> Result<bool, MetaError> {
         let bucket = self.load(&self.keys.bucket(bucket))?;
-        Ok(matches!(bucket, Some(StoredBucket::Kept { versioning, .. }) if versioning != Versioning::Unversioned))
+        Ok(matches!(bucket, Some(StoredBucket::Present { versioning, .. }) if versioning != Versioning::Unversioned))
     }
 
     /// Loads a value that another record refers to. Its absence is corruption.

@@ -70,7 +70,7 @@ pub async fn finish_creations(node: &dyn MaintenanceNode, older_than_ms: u64) ->
 }
 
 /// Completes interrupted bucket deletions: frees each name that is still active in the root group although the bucket's
-/// own Raft group has already sealed the bucket and no longer knows it.
+/// own Raft group has already deleted the bucket and no longer knows it.
 pub async fn finish_deletions(node: &dyn MaintenanceNode) -> Result<(), ServiceError> {
     let client = node.client();
     let mut after = None;

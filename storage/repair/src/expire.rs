@@ -33,7 +33,7 @@ const CONCURRENT_REQUESTS: usize = 32;
 const PAGE_DELAY: Duration = Duration::from_millis(20);
 
 pub async fn run_lifecycle(node: Arc<dyn MaintenanceNode>, options: RepairOptions) {
-    // For each bucket, the day of its last scan and the `fingerprint` of its settings then.
+    // For each bucket, the day of its last scan and the `settings_fingerprint` of its settings then.
     let mut last_scans: HashMap<BucketId, (u64, u64)> = HashMap::new();
     let interval = (options.lifecycle_day / 24).clamp(Duration::from_millis(250), Duration::from_secs(600));
     // Run sooner after a restart, which may have interrupted a scan.
@@ -135,9 +135,21 @@ async fn apply_group_lifecycles(
     Ok(is_interrupted)
 }
 
-/// An object version that expires only if its tags match: the deletion target, the version id that was listed, and the
-/// rules' tag sets. The version must have all tags of one set.
-type TaggedExpiration = ((DeleteTarget, VersionSelector), VersionId, Vec<Vec<lifecycle::TagPair>>);
+/// An object version that expires only if its tags match.
+struct TaggedExpiration {
+    target: DeleteTarget,
+    selector: VersionSelector,
+    listed_version: VersionId,
+    /// The rules' tag sets. The version must have all tags of one set.
+    tag_sets: Vec<Vec<lifecycle::TagPair>>,
+}
+
+/// An object version from a listing.
+struct ListedVersion {
+    key: String,
+    record: Box<VersionRecord>,
+    is_latest: bool,
+}
 
 /// One lifecycle scan of a bucket.
 struct LifecycleScan<'a> {
@@ -185,7 +197,7 @@ impl LifecycleScan<'_> {
         let mut evaluator = LifecycleEvaluator::new(self.rules, versioning, self.calendar);
         let mut after = None;
         // Hold one version back: only the next one shows whether it is the last of its key.
-        let mut held_back: Option<(String, Box<VersionRecord>, bool)> = None;
+        let mut held_back: Option<ListedVersion> = None;
         loop {
             let bucket = self.bucket;
             let prefix = prefix.to_owned();
@@ -195,31 +207,36 @@ impl LifecycleScan<'_> {
             let mut expired = Vec::new();
             let mut tagged = Vec::new();
             let mut transitions = Vec::new();
-            let mut decide = |(key, record, is_latest): (String, Box<VersionRecord>, bool), is_last| {
+            let mut decide = |ListedVersion { key, record, is_latest }: ListedVersion, is_last| {
                 let classes = evaluator.due_transitions(&key, &record, is_latest);
                 if !classes.is_empty() {
                     transitions.push(self.transition_version(key.clone(), record.clone(), classes));
                 }
                 let expiration = evaluator.evaluate_next(&key, &record, is_latest, is_last);
                 let Some(DueExpiration { which, tags }) = expiration else { return };
-                let target = (delete_target(key, &record, which), which);
+                let target = delete_target(key, &record, which);
                 match tags.is_empty() {
-                    true => expired.push(target),
-                    false => tagged.push((target, record.version, tags)),
+                    true => expired.push((target, which)),
+                    false => tagged.push(TaggedExpiration {
+                        target,
+                        selector: which,
+                        listed_version: record.version,
+                        tag_sets: tags,
+                    }),
                 }
             };
             let mut last_complete_key = None;
             for entry in entries {
                 let VersionEntry::Version { key, record, is_latest } = entry else { continue };
-                if let Some(previous) = held_back.replace((key, record, is_latest)) {
-                    let is_last = held_back.as_ref().is_some_and(|(key, ..)| *key != previous.0);
+                if let Some(previous) = held_back.replace(ListedVersion { key, record, is_latest }) {
+                    let is_last = held_back.as_ref().is_some_and(|next| next.key != previous.key);
                     if is_last {
-                        last_complete_key = Some(previous.0.clone());
+                        last_complete_key = Some(previous.key.clone());
                     }
                     decide(previous, is_last);
                 }
             }
-            let next = held_back.as_ref().filter(|_| more).map(|(key, record, _)| (key.clone(), record.version));
+            let next = held_back.as_ref().filter(|_| more).map(|held| (held.key.clone(), held.record.version));
             if next.is_none()
                 && let Some(last) = held_back.take()
             {
@@ -278,17 +295,19 @@ impl LifecycleScan<'_> {
         let mut targets = Vec::new();
         for batch in candidates.chunks(CONCURRENT_REQUESTS) {
             let mut lookups = Vec::new();
-            for ((target, _), version, _) in batch {
+            for TaggedExpiration { target, listed_version, .. } in batch {
                 let key = target.key.clone();
-                let which = VersionSelector::Id(*version);
+                let which = VersionSelector::Id(*listed_version);
                 let query = queries::Object { bucket, key, which, wanted: ByteSelection::Nothing, limit: 0 };
                 lookups.push(self.node.client().read(self.group, query));
             }
-            for (lookup, ((target, which), _, tags)) in try_join_all(lookups).await?.into_iter().zip(batch) {
+            for (lookup, TaggedExpiration { target, selector, tag_sets, .. }) in
+                try_join_all(lookups).await?.into_iter().zip(batch)
+            {
                 let Some(object) = lookup.object else { continue };
                 let label = object.record.attributes.label(VersionLabel::Tags);
-                if tags.iter().any(|tags| lifecycle::has_all_tags(label, tags)) {
-                    targets.push((target.clone(), *which, label.cloned()));
+                if tag_sets.iter().any(|tags| lifecycle::has_all_tags(label, tags)) {
+                    targets.push((target.clone(), *selector, label.cloned()));
                 }
             }
         }

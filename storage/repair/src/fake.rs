@@ -119,7 +119,7 @@ impl FakeRepairNode {
         fake.change_map(|map| {
             (map.epoch, map.layout.epoch, map.layout.copies) =
                 (Epoch(1), Epoch(1), Some(one_row_table(1, &[1, 2, 3], &[])));
-            // The shortest `walk_every`, and a scheduled scan every 84 seconds.
+            // The shortest `scan_interval`, and a scheduled scan every 84 seconds.
             map.settings.gc_grace_ms = Some(1_000);
         });
         fake

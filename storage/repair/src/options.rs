@@ -12,7 +12,8 @@ pub struct RepairOptions {
     pub copies_at_a_time: usize,
     /// The maximum rate at which a node copies chunks for repair, in bytes per second. `u64::MAX` is no limit.
     pub rate: u64,
-    /// The lowest rate to which [`Pace::adapt_rate`](crate::Pace::adapt_rate) lowers the limit, in bytes per second.
+    /// The lowest rate to which [`RepairLimiter::adapt_rate`](crate::RepairLimiter::adapt_rate) lowers the limit, in
+    /// bytes per second.
     pub least_rate: u64,
     /// The length of a day in lifecycle rules. Shorter days are for testing.
     pub lifecycle_day: Duration,

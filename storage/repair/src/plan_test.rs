@@ -33,7 +33,7 @@ enum GcModelStep {
     Touch,
     /// The disk scan queries the group and reaches a verdict.
     QueryGroup,
-    /// Like `Ask`, but repeats the query after a barrier before a deletion.
+    /// Like `QueryGroup`, but repeats the query after a barrier before a deletion.
     Look,
     /// The disk executes its verdict.
     Act,

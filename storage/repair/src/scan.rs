@@ -2,7 +2,7 @@
 //!
 //! The scan marks chunks that no manifest references, and deletes them once they have been marked for their Raft
 //! group's grace time. After a cluster change it also checks placement: it queues for repair the chunks that their other
-//! assigned disks ("homes") lack. It likewise queues the chunks of a deleted or truncated segment file.
+//! assigned disks lack. It likewise queues the chunks of a deleted or truncated segment file.
 //!
 //! When a chunk moves under rendezvous hashing, the old copy is dropped only after the new ones are verified.
 
@@ -54,7 +54,7 @@ pub async fn run_disk_scans(
     progress: Arc<ScanProgress>,
 ) {
     let mut last_check: Option<PassedPlacementCheck> = None;
-    let mut last_change = (node.generation(), now_ms(), Instant::now());
+    let mut last_change = ObservedChange { count: node.generation(), seen_ms: now_ms(), seen_at: Instant::now() };
     let mut scan = DiskScan {
         node,
         disk,
@@ -73,10 +73,10 @@ pub async fn run_disk_scans(
         metrics::counter!("cairn_full_scans_total").increment(1);
         let started = Instant::now();
         let change_count = scan.node.generation();
-        if last_change.0 != change_count {
-            last_change = (change_count, now_ms(), started);
+        if last_change.count != change_count {
+            last_change = ObservedChange { count: change_count, seen_ms: now_ms(), seen_at: started };
         }
-        scan.map_propagated_ms = last_change.1.saturating_add(MAP_PROPAGATION_DELAY.as_millis() as u64);
+        scan.map_propagated_ms = last_change.seen_ms.saturating_add(MAP_PROPAGATION_DELAY.as_millis() as u64);
         let losses = store.lost_segments().loss_count();
         if store.lost_segments().needs_scan() {
             // As after a cluster change, more scans follow soon: uploads may yet commit chunks of the lost segment.
@@ -87,7 +87,8 @@ pub async fn run_disk_scans(
         let current_check = last_check.as_ref().filter(|last_check| last_check.change_count == change_count);
         let check_placement = current_check.is_none_or(|last_check| last_check.time_until_next_check().is_zero());
         // Writes under the previous map may still arrive, unless this map is the first.
-        let is_early = last_change.2.elapsed() < MAP_PROPAGATION_DELAY && scan.node.client().map().epoch > Epoch(1);
+        let is_early =
+            last_change.seen_at.elapsed() < MAP_PROPAGATION_DELAY && scan.node.client().map().epoch > Epoch(1);
         (scan.marked_bytes, scan.misplaced_count, scan.needs_rescan) = (0, 0, false);
         let node = scan.node.clone();
         scan.lost_segments.clear();
@@ -137,6 +138,13 @@ pub async fn run_disk_scans(
         }
         tokio::time::sleep(MIN_STEP_DELAY).await;
     }
+}
+
+/// The node's count of cluster changes, and when the scan first saw that count, by both clocks.
+struct ObservedChange {
+    count: u64,
+    seen_ms: u64,
+    seen_at: Instant,
 }
 
 /// The result of a scan that found every chunk on all its assigned disks.

@@ -239,7 +239,8 @@ async fn scrub_piece(
     node: &dyn MaintenanceNode,
     disk: DiskId,
     store: &ChunkStore,
-    (id, info): (ChunkId, ChunkStat),
+    id: ChunkId,
+    info: ChunkStat,
     round_started_ms: UnixMillis,
     unreadable_streak: &mut u32,
 ) -> Result<(bool, f64), DiskError> {
@@ -298,7 +299,7 @@ async fn scrub_until_save(
             .map_err(|error| DiskError::Unavailable(error.to_string()))?;
         let (scrub_result, len) = match next? {
             DiskOrderStep::Chunk(id, info) => {
-                (Some(scrub_piece(node, disk, store, (id, info), round_started_ms, unreadable_streak).await?), info.len)
+                (Some(scrub_piece(node, disk, store, id, info, round_started_ms, unreadable_streak).await?), info.len)
             }
             DiskOrderStep::Skipped => (None, 0),
             DiskOrderStep::Finished => {

@@ -15,7 +15,7 @@ pub fn parse_referring_manifest(raw: &[u8]) -> Option<ManifestId> {
     Some(ManifestId(raw.get(KEY_PREFIX_LEN + 32..)?.try_into().ok()?))
 }
 
-/// Extracts the bucket id from a database key of the `SealedBucket` or `Uncounted` table.
+/// Extracts the bucket id from a database key of the `BucketToPurge` or `Uncounted` table.
 pub fn parse_bucket_id(raw: &[u8]) -> Option<BucketId> {
     Some(BucketId(u64::from_be_bytes(raw.get(KEY_PREFIX_LEN + 1..)?.try_into().ok()?)))
 }

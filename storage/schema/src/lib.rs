@@ -55,7 +55,7 @@ pub enum MetaCf {
     Manifests = 3,
     /// Has a key of chunk hash and manifest id for each chunk that a manifest references.
     References = 4,
-    /// Maps an operation id (time of issue, random number) to the command's result, stored to answer retries.
+    /// Maps an operation id (time of issue, random number) to the command's result, stored to serve retries.
     Operations = 5,
     /// All other records. A key is a `MetaTable` tag followed by that table's own key.
     General = 6,
@@ -343,7 +343,7 @@ impl KeyBuilder {
         self.build_key(MetaCf::Operations, &[&id.issued_ms.to_be_bytes(), &id.random.to_be_bytes()])
     }
 
-    /// The key range of the results, stored to answer retries, of operations issued in `from..to`.
+    /// The key range of the results, stored to serve retries, of operations issued in `from..to`.
     pub fn operation_results(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
         let key_at = |time: UnixMillis| self.prefixed_bytes(&[&time.to_be_bytes()]);
         KeyRange { cf: MetaCf::Operations, from: key_at(from), to: key_at(to) }

@@ -150,7 +150,7 @@ pub async fn read_export_frame(
     let ExportSource { replica, disk, attempt } = source;
     let deadline = Instant::now() + FRAME_TIMEOUT;
     while Instant::now() < deadline {
-        match run_export_step(client, group, (id, attempt), ExportStep::Frame { replica, disk, number }).await? {
+        match run_export_step(client, group, id, attempt, ExportStep::Frame { replica, disk, number }).await? {
             ExportResponse::Frame(frame) => return Ok(Some(frame)),
             ExportResponse::End => return Ok(None),
             ExportResponse::Pending => {}
@@ -272,11 +272,11 @@ async fn capture_groups(client: &Client, id: u64) -> Result<BackupSession, Backu
     let mut attempt = 0;
     let mut pause_ms = FIRST_PAUSE_MS;
     loop {
-        let failure = match try_capture(client, &groups, (id, attempt), pause_ms).await {
+        let failure = match try_capture(client, &groups, id, attempt, pause_ms).await {
             Err(failure @ (BackupError::Unsettled | BackupError::Service(_))) => failure,
             result => return result,
         };
-        let resumes = groups.iter().map(|group| run_export_step(client, *group, (id, attempt), ExportStep::Resume));
+        let resumes = groups.iter().map(|group| run_export_step(client, *group, id, attempt, ExportStep::Resume));
         // A pause that is not ended here expires.
         drop(timeout(Duration::from_millis(pause_ms.into()), join_all(resumes)).await);
         if Instant::now() >= deadline {
@@ -291,28 +291,30 @@ async fn capture_groups(client: &Client, id: u64) -> Result<BackupSession, Backu
 async fn try_capture(
     client: &Client,
     groups: &[GroupId],
-    (id, attempt): (u64, u32),
+    id: u64,
+    attempt: u32,
     pause_ms: u32,
 ) -> Result<BackupSession, BackupError> {
     // Find every leader first, so that no group is paused while another holds an election.
     for response in join_all(groups.iter().map(|group| client.read(*group, queries::Level {}))).await {
         response?;
     }
-    let pauses = join_all(groups.iter().map(|group| pause_group(client, *group, (id, attempt), pause_ms)));
+    let pauses = join_all(groups.iter().map(|group| pause_group(client, *group, id, attempt, pause_ms)));
     let paused = timeout(Duration::from_millis(pause_ms.into()), pauses).await.map_err(|_| BackupError::Unsettled)?;
     let paused = paused.into_iter().collect::<Result<Vec<_>, _>>()?;
     let time_ms = now_ms();
-    let opens = groups.iter().zip(paused).map(|(group, paused)| open_export(client, *group, (id, attempt), paused));
+    let opens = groups.iter().zip(paused).map(|(group, paused)| open_export(client, *group, id, attempt, paused));
     Ok(BackupSession { id, time_ms, groups: join_all(opens).await.into_iter().collect::<Result<_, _>>()? })
 }
 
 async fn pause_group(
     client: &Client,
     group: GroupId,
-    attempt: (u64, u32),
+    id: u64,
+    attempt: u32,
     pause_ms: u32,
 ) -> Result<PausePosition, BackupError> {
-    match run_export_step(client, group, attempt, ExportStep::Pause { pause_ms }).await? {
+    match run_export_step(client, group, id, attempt, ExportStep::Pause { pause_ms }).await? {
         ExportResponse::Paused(paused) => Ok(paused),
         _ => Err(unexpected_response(group)),
     }
@@ -321,20 +323,22 @@ async fn pause_group(
 async fn open_export(
     client: &Client,
     group: GroupId,
-    (id, attempt): (u64, u32),
+    id: u64,
+    attempt: u32,
     paused_at: PausePosition,
 ) -> Result<(GroupId, ExportSource), BackupError> {
-    match run_export_step(client, group, (id, attempt), ExportStep::Open(paused_at)).await? {
+    match run_export_step(client, group, id, attempt, ExportStep::Open(paused_at)).await? {
         ExportResponse::Done => Ok((group, ExportSource { replica: paused_at.replica, disk: paused_at.disk, attempt })),
         _ => Err(unexpected_response(group)),
     }
 }
 
-/// Runs a step of an export, and converts the answers that report a failure into errors.
+/// Runs a step of an export, and converts the responses that report a failure into errors.
 async fn run_export_step(
     client: &Client,
     group: GroupId,
-    (id, attempt): (u64, u32),
+    id: u64,
+    attempt: u32,
     step: ExportStep,
 ) -> Result<ExportResponse, BackupError> {
     match client.read(group, ExportRequest { id, attempt, step }).await? {

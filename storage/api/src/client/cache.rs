@@ -30,8 +30,14 @@ type ReadCacheKey = (GroupId, ObjectQuery);
 #[derive(Default)]
 struct ReadCacheEntry {
     misses: u32,
-    /// The result, when it was requested, and the duration of its lease.
-    leased_response: Option<(Arc<QueryResponse>, DualClockInstant, Duration)>,
+    leased_response: Option<LeasedResponse>,
+}
+
+/// A cached response. It is valid for `lease` from the time at which it was requested.
+struct LeasedResponse {
+    response: Arc<QueryResponse>,
+    requested_at: DualClockInstant,
+    lease: Duration,
 }
 
 /// The result of a cache lookup.
@@ -79,7 +85,9 @@ impl ReadCacheGenerations {
         let mut miss_count = 1u32;
         for entry in [&self.current, &self.previous].into_iter().filter_map(|generation| generation.get(key)) {
             match &entry.leased_response {
-                Some((response, requested_at, lease)) if now.duration_since(*requested_at) < *lease => {
+                Some(LeasedResponse { response, requested_at, lease })
+                    if now.duration_since(*requested_at) < *lease =>
+                {
                     return ReadCacheLookup::Hit(response.clone());
                 }
                 Some(_) => miss_count = HOT_MISS_COUNT,
@@ -105,14 +113,18 @@ impl ReadCacheGenerations {
             entry
                 .leased_response
                 .as_ref()
-                .is_some_and(|(_, at, cached_lease)| requested_at.monotonic < at.monotonic + *cached_lease)
+                .is_some_and(|cached| requested_at.monotonic < cached.requested_at.monotonic + cached.lease)
         }) {
             return;
         }
         if let Ok(len) = postcard::serialize_with_flavor(&response, postcard::ser_flavors::Size::default())
             && let Some(entry) = self.reserve_entry(key, ENTRY_OVERHEAD_BYTES + len)
         {
-            entry.leased_response = Some((Arc::new(response), requested_at, lease.min(KEY_LEASE_DURATION)));
+            entry.leased_response = Some(LeasedResponse {
+                response: Arc::new(response),
+                requested_at,
+                lease: lease.min(KEY_LEASE_DURATION),
+            });
         }
     }
 

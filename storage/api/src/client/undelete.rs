@@ -46,7 +46,7 @@ async fn free_former_name(
     Ok(Ok(()))
 }
 
-/// Frees the name of a bucket that its group has sealed, unless an undelete has begun since.
+/// Frees the name of a bucket that its group has deleted, unless an undelete has begun since.
 pub async fn free_bucket_name(client: &Client, entry: &DirectoryEntry) -> Result<Result<(), Rejection>, ServiceError> {
     let command = match entry.state {
         DirectoryState::Undeleting { .. } => return Ok(Ok(())),

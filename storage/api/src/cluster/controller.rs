@@ -80,7 +80,7 @@ pub fn plan_next_map(map: &ClusterMap, observed: &impl ObservedHealth) -> Option
     plan_next_map_with_space(map, observed, &SpaceByDisk::default())
 }
 
-/// Like [`plan`], and keeps voters away from the disks that `spaces` shows to be nearly full.
+/// Like [`plan_next_map`], and keeps voters away from the disks that `spaces` shows to be nearly full.
 pub fn plan_next_map_with_space(
     map: &ClusterMap,
     observed: &impl ObservedHealth,
@@ -221,7 +221,10 @@ impl<'a> VoterSites<'a> {
         let on_device = others.iter().filter(|other| other.device == site.device).count();
         let node_load = self.node_load[site.node] - i32::from(vacated.is_some_and(|from| from.node == site.node));
         let rack_load = self.rack_load[site.rack] - i32::from(vacated.is_some_and(|from| from.rack == site.rack));
-        VoterCost { crowding: (on_node, in_rack, on_device), load: (node_load, rack_load) }
+        VoterCost {
+            crowding: GroupCrowding { on_node, in_rack, on_device },
+            load: VoterLoad { on_node: node_load, in_rack: rack_load },
+        }
     }
 
     fn is_nearly_full(&self, site: DiskSite) -> bool {
@@ -248,13 +251,35 @@ impl<'a> VoterSites<'a> {
     }
 }
 
-/// The cost of a voter's place. Each field counts other voters on the same node, then in the same rack.
+/// The cost of a voter's place. Here and in its parts, the order of the fields is their order of importance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct VoterCost {
-    /// Counts the voters of the same group, and last those on the same device.
-    crowding: (usize, usize, usize),
-    /// Counts the voters of all groups.
-    load: (i32, i32),
+    crowding: GroupCrowding,
+    load: VoterLoad,
+}
+
+/// How many other voters of the same group are near a voter.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+struct GroupCrowding {
+    on_node: usize,
+    in_rack: usize,
+    on_device: usize,
+}
+
+/// How many other voters of all groups are near a voter.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+struct VoterLoad {
+    on_node: i32,
+    in_rack: i32,
+}
+
+/// A voter, and the cost of the site that it has now.
+struct RatedVoter {
+    voter: Voter,
+    site: DiskSite,
+    cost: VoterCost,
+    /// The sites of the group's other voters.
+    others: Vec<DiskSite>,
 }
 
 /// How many nodes a group with these voters can lose.
@@ -393,8 +418,8 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
             let mut staying = healthy.to_vec();
             let mut removed = unhealthy.to_vec();
             while staying.len() > self.disks.target_voters {
-                let Some((costliest, ..)) =
-                    self.voter_costs(&staying).max_by_key(|(voter, _, cost, _)| (*cost, *voter))
+                let Some(RatedVoter { voter: costliest, .. }) =
+                    self.voter_costs(&staying).max_by_key(|rated| (rated.cost, rated.voter))
                 else {
                     break;
                 };
@@ -413,23 +438,21 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
         if healthy.is_empty() { Vec::new() } else { unhealthy.iter().copied().filter(leaves).collect() }
     }
 
-    /// Returns each voter with its site, the cost of that site, and the sites of the other voters.
-    fn voter_costs<'v>(
-        &'v self,
-        voters: &'v [Voter],
-    ) -> impl Iterator<Item = (Voter, DiskSite, VoterCost, Vec<DiskSite>)> + 'v {
+    /// Rates the present site of each voter.
+    fn voter_costs<'v>(&'v self, voters: &'v [Voter]) -> impl Iterator<Item = RatedVoter> + 'v {
         voters.iter().filter_map(move |voter| {
             let site = self.disks.topology.site(voter.1)?;
             let mut others = self.disks.sites(voters);
             others.retain(|other| *other != site);
-            Some((*voter, site, self.disks.cost(site, &others, Some(site)), others))
+            Some(RatedVoter { voter: *voter, site, cost: self.disks.cost(site, &others, Some(site)), others })
         })
     }
 
     /// Finds a voter, and a disk on which it costs less.
     fn find_better_placement(&self, voters: &[Voter]) -> Option<(ReplicaId, DiskId)> {
         let are_all_running = voters.iter().all(|voter| self.is_running(voter));
-        let moves = self.voter_costs(voters).filter_map(|((replaced, _), from, current_cost, others)| {
+        let moves = self.voter_costs(voters).filter_map(|rated| {
+            let RatedVoter { voter: (replaced, _), site: from, cost: current_cost, others } = rated;
             let cost = |site| self.disks.cost(site, &others, Some(from));
             let is_elsewhere = |site: &DiskSite| site.node != from.node && !others.contains(site);
             let spread = || {
@@ -447,11 +470,11 @@ impl<O: ObservedHealth> VoterPlanner<'_, O> {
                 let to = self.disks.cheapest_site(self.disks.sites_with_space_for(from).filter(is_elsewhere), cost)?;
                 (cost(to) < current_cost).then_some(to)
             };
-            let to = (current_cost.crowding > (0, 0, 0))
+            let to = (current_cost.crowding > GroupCrowding::default())
                 .then(spread)
                 .flatten()
                 .or_else(|| (are_all_running && self.disks.is_nearly_full(from)).then(find_space).flatten())
-                .or_else(|| (are_all_running && current_cost.load > (0, 0)).then(even_out).flatten())?;
+                .or_else(|| (are_all_running && current_cost.load > VoterLoad::default()).then(even_out).flatten())?;
             Some((
                 current_cost,
                 Reverse(cost(to)),

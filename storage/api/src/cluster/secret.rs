@@ -139,7 +139,7 @@ pub fn load_or_create_cluster_secret(
     if let Some(configured) = configured {
         return Ok(configured);
     }
-    let (saved, writable_dirs) = read_secret(directories)?;
+    let SavedValue { value: saved, writable_dirs } = read_secret(directories)?;
     let secret = saved.unwrap_or_else(ClusterSecret::random);
     save_in_all_directories(&writable_dirs, SECRET_FILE, &Zeroizing::new(format!("{}\n", &*secret.0)))?;
     // Failures are logged, and the node can run without this file.
@@ -149,13 +149,16 @@ pub fn load_or_create_cluster_secret(
 
 /// Returns the cluster secret saved in the directories, if any has a usable one. Unusable files are logged.
 pub fn load_cluster_secret(directories: &[PathBuf]) -> Option<ClusterSecret> {
-    read_secret(directories).inspect_err(|error| tracing::error!(%error, "failed to read the cluster secret")).ok()?.0
+    read_secret(directories)
+        .inspect_err(|error| tracing::error!(%error, "failed to read the cluster secret"))
+        .ok()?
+        .value
 }
 
 /// Returns the saved cluster secret, and the directories whose file may be overwritten. A BOM or comment in the file is
 /// dropped only if the node is known to have run without it. Otherwise the cluster may be using it as part of the
 /// secret, so it stays.
-fn read_secret(directories: &[PathBuf]) -> Result<(Option<ClusterSecret>, Vec<PathBuf>), StartError> {
+fn read_secret(directories: &[PathBuf]) -> Result<SavedValue<ClusterSecret>, StartError> {
     let verbatim = |file: &TextFile| ClusterSecret::new(str::from_utf8(file.bytes()).ok()?).ok();
     let was_in_use = |secret: &ClusterSecret| {
         directories.iter().any(|directory| {
@@ -187,7 +190,8 @@ pub fn resolve_root_credentials(
     if let Some(configured) = configured {
         return Ok((Some(configured), false));
     }
-    let (saved, writable_dirs) = read_first_usable(directories, ROOT_CREDENTIALS_FILE, RootCredentials::from_file)?;
+    let SavedValue { value: saved, writable_dirs } =
+        read_first_usable(directories, ROOT_CREDENTIALS_FILE, RootCredentials::from_file)?;
     let is_generated = saved.is_none() && may_generate;
     let credentials = saved.or_else(|| is_generated.then(RootCredentials::random));
     if let Some(credentials) = &credentials {
@@ -209,13 +213,20 @@ pub fn save_root_credentials(directories: &[PathBuf], credentials: &RootCredenti
     save_in_all_directories(directories, ROOT_CREDENTIALS_FILE, &credentials.to_text())
 }
 
-/// Parses the file `name` in each directory. Returns the first usable value, and the directories whose file may be
-/// overwritten; an unusable file is never overwritten.
+/// A value of which each data directory holds a copy.
+struct SavedValue<T> {
+    /// The first usable copy.
+    value: Option<T>,
+    /// The directories whose file may be overwritten. An unusable file is never overwritten.
+    writable_dirs: Vec<PathBuf>,
+}
+
+/// Parses the file `name` in each directory.
 fn read_first_usable<T>(
     directories: &[PathBuf],
     name: &str,
     parse: impl Fn(&TextFile) -> Result<Option<T>, String>,
-) -> Result<(Option<T>, Vec<PathBuf>), StartError> {
+) -> Result<SavedValue<T>, StartError> {
     let mut first = None;
     let mut writable_dirs = Vec::new();
     let mut unusable = Vec::new();
@@ -245,7 +256,7 @@ fn read_first_usable<T>(
             "this file is unusable, so another directory's copy is used; delete it to have it rewritten at the next start"
         );
     }
-    Ok((first, writable_dirs))
+    Ok(SavedValue { value: first, writable_dirs })
 }
 
 /// Writes `text` to every directory whose file differs. Succeeds if at least one directory then holds it.

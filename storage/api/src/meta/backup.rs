@@ -16,7 +16,7 @@ pub const MAX_BACKUP_NAME_LEN: usize = 128;
 /// The most destinations that a cluster remembers. It forgets the least recently used.
 pub const MAX_BACKUP_DESTINATIONS: usize = 256;
 
-/// A step of a backup or a restore. Each returns `Outcome::Done`.
+/// A step of a backup or a restore. Each returns `CommandOutcome::Done`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupCommand {
     /// Stops the collection of manifests for `lease_ms`, on behalf of the backup `id`. With `renew`, it is
@@ -56,7 +56,7 @@ pub enum BackupCommand {
 }
 
 impl BackupCommand {
-    /// See `Command::level`.
+    /// See `Command::required_level`.
     pub fn required_level(&self) -> ClusterLevel {
         match self {
             Self::TrackAwaitedChunks | Self::StopAwaiting { .. } | Self::ForgetAwaitedChunks => ClusterLevel::V7,

@@ -94,12 +94,12 @@ impl GarbageRounds {
 /// Logs encode variants by position, so add new ones at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GarbageCommand {
-    /// Asks the leader for [`REMOVAL_DELAY_ROUNDS`] more rounds. Returns the current one.
+    /// Requests [`REMOVAL_DELAY_ROUNDS`] more rounds from the leader. Returns the current one.
     RequestRounds,
     /// Begins the round after `current`, or fails with `Rejection::PreconditionFailed` if that is not the current one.
     /// The sender must know that every voter has stored [`GarbageRounds::log_index`], or that floor.
     NextRound { current: u64 },
-    /// Asks the leader to collect all manifests that were deleted so far; see [`GarbageRounds::requested_ms`].
+    /// Requests that the leader collect all manifests that were deleted so far; see [`GarbageRounds::requested_ms`].
     RequestCollection,
     /// Removes at most `limit` chunk references of the oldest deleted manifests that are dated before both `before_ms`
     /// and [`GarbageRounds::horizon_ms`]. Removes none during a backup.

@@ -116,7 +116,7 @@ pub enum HistoryCommand {
     /// objects get `owner`, keep their modification times, and have no ACL, lock or replication status.
     Copy { source: BucketId, at: HistoryPoint, bucket: BucketId, owner: UserId, keys: Vec<CopyKey> },
     /// Removes up to `limit` past states of a key from all snapshots and from the window, which then show it as absent.
-    /// The current version is not affected. Returns `Outcome::Progress`.
+    /// The current version is not affected. Returns `CommandOutcome::Progress`.
     Purge { bucket: BucketId, key: String, limit: u32 },
     /// Reopens a retained bucket (see the `undelete` module) with this name and owner. Also succeeds if that is already
     /// done. `Rejection::UnknownBucket` if this incarnation is not retained.
@@ -128,7 +128,7 @@ pub enum HistoryCommand {
 }
 
 impl HistoryCommand {
-    /// See `Command::level`.
+    /// See `Command::required_level`.
     pub fn required_level(&self) -> ClusterLevel {
         match self {
             Self::Undelete { .. } | Self::DiscardDeleted { .. } | Self::ResealDeleted { .. } => ClusterLevel::V5,
@@ -391,8 +391,8 @@ pub enum HistoryResponse {
         current: Option<VersionSummary>,
         previous: Option<PastState>,
     },
-    /// `Label::Tags` of the first objects with new tags that were deleted or replaced under the key after the point.
-    /// `labels` is empty if there was no such object.
+    /// `VersionLabel::Tags` of the first objects with new tags that were deleted or replaced under the key after the
+    /// point. `labels` is empty if there was no such object.
     LastTags {
         settings: Option<u64>,
         labels: Vec<Option<bytes::Bytes>>,

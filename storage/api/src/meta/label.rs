@@ -63,7 +63,7 @@ impl ReplicationStatus {
 }
 
 /// Marks a write as a replica. It is the value of `VersionLabel::Replication` in `PutObject` and in a multipart upload; the
-/// state machine turns it into [`ReplicationStatus::Replica`], or returns `Outcome::AlreadyReplicated`.
+/// state machine turns it into [`ReplicationStatus::Replica`], or returns `CommandOutcome::AlreadyReplicated`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaProvenance {
     /// `SOURCE/VERSION`, where `SOURCE` identifies a bucket of another cluster; see [`split_origin`].

@@ -551,7 +551,7 @@ pub enum ListEntry {
 pub enum VersionEntry {
     Version {
         key: String,
-        /// The version's record, reduced as in [`ListEntry::Key`]. A delete marker has `Body::DeleteMarker`.
+        /// The version's record, reduced as in [`ListEntry::Key`]. A delete marker has `StoredBody::DeleteMarker`.
         record: Box<VersionRecord>,
         is_latest: bool,
     },

@@ -14,7 +14,7 @@ pub enum CacheScope<'a> {
 }
 
 impl Command {
-    /// Returns the results that the command may change, in buckets without `Setting::Listened`. `CollectGarbage`
+    /// Returns the results that the command may change, in buckets without `BucketSetting::Listened`. `CollectGarbage`
     /// removes that setting from buckets that the command does not name, so results for such buckets must not be
     /// cached.
     pub fn affected_scopes(&self) -> Vec<CacheScope<'_>> {
@@ -51,7 +51,7 @@ impl Command {
             Self::Nothing
             | Self::Root(_)
             | Self::Iam { .. }
-            // Queries already treat a sealed bucket as deleted.
+            // Queries already treat a bucket that awaits its purge as gone.
             | Self::PurgeBucket { .. }
             | Self::CreateUploadV1 { .. }
             | Self::CreateUpload { .. }

@@ -63,7 +63,7 @@ impl EphemeralKeyPair {
 pub fn seal_to_public_key(receiver_public: &[u8], plaintext: &[u8]) -> Result<(Vec<u8>, Vec<u8>), SealError> {
     let sender = EphemeralKeyPair::new()?;
     let cipher = sender.derive_cipher(receiver_public, [&sender.public, receiver_public])?;
-    // Reserve room for the tag, so that no reallocation leaves plaintext behind.
+    // Reserve capacity for the tag, so that no reallocation leaves plaintext behind.
     let mut body = Vec::with_capacity(plaintext.len() + AES_256_GCM.tag_len());
     body.extend_from_slice(plaintext);
     cipher.seal_in_place_append_tag(zero_nonce(), Aad::empty(), &mut body).map_err(|_| SealError::Cipher)?;

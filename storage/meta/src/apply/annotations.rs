@@ -17,6 +17,7 @@ use super::ledger::{HeldContent, HoldChange};
 use super::objects::NewVersionFields;
 use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::{DbKey, MetaCf};
 use crate::stored::{self, VersionHead};
@@ -25,7 +26,7 @@ impl CommandApplier<'_> {
     /// Applies `Command::SetAnnotation`: sets or deletes one annotation of a version.
     pub(super) fn set_annotation(&mut self, command: &SetAnnotation) -> ApplyResult<CommandOutcome> {
         let SetAnnotation { bucket, key, version, while_current, name, content, bypass } = command;
-        let object = (*bucket, key.as_str());
+        let object = ObjectRef::new(*bucket, key.as_str());
         self.require_live_bucket(*bucket)?;
         let loaded =
             self.load_version(object, *version)?.filter(|(db_key, _)| db_key.cf == MetaCf::Current || !while_current);
@@ -61,7 +62,7 @@ impl CommandApplier<'_> {
             decrease(&mut set.bytes, old.size);
         }
         if let Some(content) = content {
-            self.add_annotation((&mut set, record.owner), name, content)?;
+            self.add_annotation(&mut set, record.owner, name, content)?;
         }
         self.account_for_content(object, HoldChange::Hold, HeldContent::for_annotations(set))?;
         record
@@ -74,7 +75,7 @@ impl CommandApplier<'_> {
     /// Applies `Command::PutAnnotated`: creates an object together with its annotations.
     pub(super) fn put_annotated(&mut self, command: &PutAnnotated) -> ApplyResult<CommandOutcome> {
         let PutAnnotated { bucket, key, condition, owner, object, read, annotations } = command;
-        let target = (*bucket, key.as_str());
+        let target = ObjectRef::new(*bucket, key.as_str());
         require_valid(annotations.len() <= MAX_ANNOTATIONS as usize)?;
         require_valid(annotations.is_sorted_by(|(one, _), (next, _)| one < next))?;
         annotations.iter().try_for_each(|(name, content)| self.check_annotation(name, content))?;
@@ -90,7 +91,7 @@ impl CommandApplier<'_> {
         if read.is_some_and(|read| read != old.as_ref().and_then(|old| old.annotations)) {
             return Err(Rejection::SourceChanged.into());
         }
-        self.check_quota_for_version(target, versioning, old.as_ref(), (bytes, 0))?;
+        self.check_quota_for_version(target, versioning, old.as_ref(), bytes, 0)?;
 
         let NewContent { size, etag, checksum, mut attributes, body } = object.clone();
         attributes.clear_replication();
@@ -99,7 +100,7 @@ impl CommandApplier<'_> {
         if let CommandOutcome::Version(record) = &mut outcome {
             let mut set = self.new_annotation_set();
             for (name, content) in annotations {
-                self.add_annotation((&mut set, *owner), name, content)?;
+                self.add_annotation(&mut set, *owner, name, content)?;
             }
             self.account_for_content(target, HoldChange::Hold, HeldContent::for_annotations(set))?;
             record.attributes.set_label(VersionLabel::Annotations, set.encode());
@@ -143,7 +144,8 @@ impl CommandApplier<'_> {
     /// Writes an annotation that has been validated and whose name is unused.
     fn add_annotation(
         &mut self,
-        (set, owner): (&mut AnnotationSet, UserId),
+        set: &mut AnnotationSet,
+        owner: UserId,
         name: &str,
         content: &NewContent,
     ) -> Result<(), MetaError> {

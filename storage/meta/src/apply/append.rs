@@ -11,11 +11,11 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_base::types::{ManifestId, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
-use super::objects::ObjectRef;
 use super::uploads::MAX_PARTS;
 use super::{ApplyResult, CommandApplier, increase, require_valid};
 use crate::error::MetaError;
 use crate::manifest::ENTRIES_PER_PAGE;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::PagePosition;
 use crate::stored::{ManifestHeader, ManifestKind, PartEntry, PartPage};
@@ -43,7 +43,7 @@ impl CommandApplier<'_> {
         let AppendArgs { version, rechunked_body, size, body, manifest, .. } = append;
         require_valid(are_valid_parts(manifest, [Some(body), rechunked_body]))?;
         self.check_body(body, size)?;
-        let versioning = self.require_live_bucket(object.0)?;
+        let versioning = self.require_live_bucket(object.bucket)?;
         // Appending works in place, and a versioned bucket must preserve the old version.
         require_valid(versioning == Versioning::Unversioned)?;
         let db_key = self.current_version_key(object);
@@ -66,7 +66,7 @@ impl CommandApplier<'_> {
 
         // Save first: the row's reference keeps the manifest from growing in place.
         self.save_history_before_change(object, &db_key)?;
-        self.record_write_activity(object.0)?;
+        self.record_write_activity(object.bucket)?;
         let new_part =
             PartEntry { number: 2, size, body: self.write_body(body, size)?, checksum: append.part_checksum.cloned() };
         let parts = self.load_parts_manifest(&record.body)?;
@@ -74,7 +74,7 @@ impl CommandApplier<'_> {
         let extended_id =
             parts.as_ref().filter(|(_, header)| header.holders == 1 && record.size > 0).map(|(id, _)| *id);
         match extended_id {
-            Some(id) if self.is_in_ledger(object)? => self.extend_ledger(object.0, id, &new_part.body)?,
+            Some(id) if self.is_in_ledger(object)? => self.extend_ledger(object.bucket, id, &new_part.body)?,
             Some(_) => {}
             None => self.account_for_content(object, HoldChange::Release, HeldContent::for_record(&record))?,
         }
@@ -122,7 +122,7 @@ impl CommandApplier<'_> {
 
     fn check_quota_for_append(&self, object: ObjectRef<'_>, record: &VersionRecord, size: u64) -> ApplyResult<()> {
         if !self.is_in_ledger(object)? {
-            return self.check_quota_for_part(object.0, size, 0);
+            return self.check_quota_for_part(object.bucket, size, 0);
         }
         // An inline body is stored again as chunks. Any other becomes the start of the new body.
         let (added, is_kept) = match record.body {
@@ -131,7 +131,7 @@ impl CommandApplier<'_> {
         };
         let freed =
             self.bytes_freed_by(object, HeldContent { annotations: None, ..HeldContent::for_record(record) }, is_kept)?;
-        self.check_quota_for_part(object.0, added, freed)
+        self.check_quota_for_part(object.bucket, added, freed)
     }
 
     /// Returns the manifest of a body that consists of parts.

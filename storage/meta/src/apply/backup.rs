@@ -9,10 +9,10 @@ use cairn_storage_api::meta::command::{Command, CommandOutcome, NewBody, Rejecti
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
 use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ROOT_GROUP, UnixMillis, VersionId};
 
-use super::objects::ObjectRef;
 use super::time::MAX_CLOCK_SKEW_MS;
 use super::{ApplyResult, CommandApplier, require_valid};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::backup::belongs_in_backup;
 use crate::schema::{KEY_PREFIX_LEN, MetaCf, parse_referenced_hash};
@@ -51,7 +51,7 @@ impl CommandApplier<'_> {
             BackupCommand::Load { frame } => self.load_frame(frame)?,
             BackupCommand::FinishLoad => self.finish_load()?,
             BackupCommand::SetModified { bucket, key, version, modified_ms } => {
-                self.set_modified_time((*bucket, key), *version, *modified_ms)?;
+                self.set_modified_time(ObjectRef::new(*bucket, key), *version, *modified_ms)?;
             }
         }
         Ok(CommandOutcome::Done)
@@ -277,7 +277,7 @@ impl CommandApplier<'_> {
         // New records must not be dated before loaded ones. If this cluster's clocks are further behind than skew
         // explains, the next entry sets the time back.
         self.state.time_ms = self.state.time_ms.max(loaded_state.time_ms);
-        self.state.high_ms = self.state.high_ms.max(loaded_state.time_ms);
+        self.state.max_time_ms = self.state.max_time_ms.max(loaded_state.time_ms);
         self.state.steady_ms = self.state.steady_ms.max(loaded_state.steady_ms);
         if self.group == ROOT_GROUP {
             // The root group has no versions, and its user epoch uses the high bits of the index otherwise.
@@ -300,7 +300,7 @@ impl CommandApplier<'_> {
         modified_ms: UnixMillis,
     ) -> ApplyResult<()> {
         require_valid(self.group != ROOT_GROUP && modified_ms <= self.timestamp_ms.saturating_add(MAX_CLOCK_SKEW_MS))?;
-        self.require_live_bucket(object.0)?;
+        self.require_live_bucket(object.bucket)?;
         let db_key = versions::find_version_key(&self.overlay, &self.keys, object, VersionSelector::Id(version))?;
         let db_key = db_key.ok_or(Rejection::NoSuchKey)?;
         let record: VersionRecord = self.overlay.load(&db_key)?.ok_or(Rejection::NoSuchKey)?;
@@ -308,7 +308,7 @@ impl CommandApplier<'_> {
     }
 }
 
-/// Returns the version base of the group that loads an export, if that leaves room for its whole log.
+/// Returns the version base of the group that loads an export, if that leaves enough version ids for its whole log.
 fn next_version_base(end: &ExportEnd) -> Option<u64> {
     end.version_base.checked_add(VERSION_BASE_STEP).filter(|base| base.checked_add(VERSION_BASE_STEP).is_some())
 }

@@ -1,4 +1,4 @@
-//! Bucket commands. A bucket is created after the root group reserves its name, sealed (closed for deletion) when
+//! Bucket commands. A bucket is created after the root group reserves its name, marked as deleted when
 //! empty, retained for its history window if it has one (`history/undelete.rs`), and then purged in bounded steps.
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use cairn_storage_base::types::BucketId;
 
 use super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::parse_setting_kind;
 use crate::stored::{self, PresenceFlag, StoredBucket, StoredSetting};
@@ -25,14 +26,14 @@ impl CommandApplier<'_> {
     pub(super) fn create_bucket(&mut self, bucket: &BucketRecord) -> ApplyResult<CommandOutcome> {
         let db_key = self.keys.bucket(bucket.id);
         match self.overlay.load(&db_key)? {
-            Some(StoredBucket::Kept { record, .. }) if !record.sealed => return Ok(CommandOutcome::Bucket(record)),
+            Some(StoredBucket::Present { record, .. }) if !record.sealed => return Ok(CommandOutcome::Bucket(record)),
             Some(_) => return Err(Rejection::UnknownBucket.into()),
             None => {}
         }
         let record = BucketRecord { created_ms: self.timestamp_ms, sealed: false, ..bucket.clone() };
         self.put_bucket(
             bucket.id,
-            &StoredBucket::Kept { record: record.clone(), epoch: 0, versioning: Versioning::default() },
+            &StoredBucket::Present { record: record.clone(), epoch: 0, versioning: Versioning::default() },
         )?;
         if self.load_owner_quota_share(bucket.id)?.is_some() {
             self.put_usage(bucket.id, Some(&BucketUsage::default()))?;
@@ -64,7 +65,7 @@ impl CommandApplier<'_> {
             for (setting, value) in settings {
                 self.overlay.put(self.keys.setting(bucket.id, *setting), &StoredSetting(value.clone()))?;
             }
-            self.put_bucket(bucket.id, &StoredBucket::Kept { record: record.clone(), epoch: 1, versioning })?;
+            self.put_bucket(bucket.id, &StoredBucket::Present { record: record.clone(), epoch: 1, versioning })?;
         }
         Ok(outcome)
     }
@@ -72,7 +73,7 @@ impl CommandApplier<'_> {
     /// Applies `Command::SealBucket`: closes an empty bucket for deletion.
     pub(super) fn begin_bucket_deletion(&mut self, bucket: BucketId) -> ApplyResult<CommandOutcome> {
         let db_key = self.keys.bucket(bucket);
-        let Some(StoredBucket::Kept { record, epoch, versioning }) = self.overlay.load(&db_key)? else {
+        let Some(StoredBucket::Present { record, epoch, versioning }) = self.overlay.load(&db_key)? else {
             return Err(Rejection::UnknownBucket.into());
         };
         if record.sealed {
@@ -87,7 +88,7 @@ impl CommandApplier<'_> {
 
         let is_retained = self.retain_deleted_bucket(bucket)?;
         let record = BucketRecord { sealed: true, ..record };
-        self.put_bucket(bucket, &StoredBucket::Kept { record: record.clone(), epoch, versioning })?;
+        self.put_bucket(bucket, &StoredBucket::Present { record: record.clone(), epoch, versioning })?;
         if !is_retained {
             self.queue_bucket_purge(bucket)?;
         }
@@ -96,19 +97,19 @@ impl CommandApplier<'_> {
         Ok(CommandOutcome::Bucket(record))
     }
 
-    /// Hands a sealed bucket to garbage collection.
+    /// Hands a deleted bucket to garbage collection.
     pub(super) fn queue_bucket_purge(&mut self, bucket: BucketId) -> Result<(), MetaError> {
         self.overlay.put(self.keys.bucket_to_purge(bucket), &PresenceFlag)?;
         self.put_usage(bucket, None)?;
         self.end_history(bucket)
     }
 
-    /// Applies `Command::PurgeBucket`: removes up to `limit` records of a sealed (deleted) bucket. A sealed bucket has
+    /// Applies `Command::PurgeBucket`: removes up to `limit` records of a deleted bucket. A deleted bucket has
     /// no versions, so only uploads, history, settings and its record remain.
     pub(super) fn purge_bucket(&mut self, bucket: BucketId, limit: u32) -> ApplyResult<CommandOutcome> {
         match self.overlay.load(&self.keys.bucket(bucket))? {
-            Some(StoredBucket::Kept { record, .. }) if record.sealed => {}
-            Some(StoredBucket::Kept { .. }) => return Err(Rejection::Invalid.into()),
+            Some(StoredBucket::Present { record, .. }) if record.sealed => {}
+            Some(StoredBucket::Present { .. }) => return Err(Rejection::Invalid.into()),
             Some(StoredBucket::Purged) | None => return Err(Rejection::UnknownBucket.into()),
         }
         require_valid(!self.overlay.contains(&self.keys.retained_bucket(bucket))?)?;
@@ -125,7 +126,7 @@ impl CommandApplier<'_> {
             if remaining == 0 {
                 break;
             }
-            self.remove_upload_records((bucket, &upload.key), upload.initiated_ms, upload.id)?;
+            self.remove_upload_records(ObjectRef::new(bucket, &upload.key), upload.initiated_ms, upload.id)?;
             remaining -= 1;
         }
         for (key, value) in self.overlay.scan(&self.keys.completed_uploads_in(bucket), remaining as usize)? {

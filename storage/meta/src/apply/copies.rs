@@ -8,6 +8,7 @@ use cairn_storage_base::types::{BucketId, ManifestId};
 use super::uploads::PutPartArgs;
 use super::{ApplyResult, CommandApplier, require_valid};
 use crate::manifest::ManifestEntry;
+use crate::object_ref::ObjectRef;
 use crate::shareable;
 use crate::stored::ManifestHeader;
 
@@ -35,7 +36,7 @@ impl CommandApplier<'_> {
         let body = self.body_from_checked_chunks(*id, chunks)?;
         let part = PutPartArgs { number: *number, id: *id, size: *size, md5: digests.md5, checksum, body: &body };
 
-        let outcome = self.put_part((*bucket, key), *upload, part)?;
+        let outcome = self.put_part(ObjectRef::new(*bucket, key), *upload, part)?;
         for written in [head, tail] {
             self.queue_missing_pieces(written)?;
             self.stop_awaiting_written_chunks(written);
@@ -51,7 +52,7 @@ impl CommandApplier<'_> {
         source: &SharedChunks,
         encrypting_bucket: Option<BucketId>,
     ) -> ApplyResult<Vec<ChunkEntry>> {
-        let source_match = self.load_version((source.bucket, &source.key), source.version)?;
+        let source_match = self.load_version(ObjectRef::new(source.bucket, &source.key), source.version)?;
         let source_match = source_match.filter(|(_, record)| record.body == StoredBody::Manifest(source.manifest));
         let (_, record) = source_match.ok_or(Rejection::SourceChanged)?;
         // Encrypted chunks never leave their bucket.

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 /// The places in the source whose underflow has been logged.
 static LOGGED_UNDERFLOWS: Mutex<Vec<&Location<'static>>> = Mutex::new(Vec::new());
 
-/// Returns `count - by`, or zero. An underflow proves that the counter was wrong, so it is reported.
+/// Returns `count - amount`, or zero. An underflow proves that the counter was wrong, so it is reported.
 #[track_caller]
 pub(super) fn subtract_or_zero<T: Copy + Ord + std::ops::Sub<Output = T>>(count: T, amount: T) -> T {
     if amount > count {

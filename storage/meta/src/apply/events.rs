@@ -18,6 +18,7 @@ use cairn_storage_base::types::{BucketId, ClusterLevel, VersionId};
 
 use super::{ApplyResult, CommandApplier, increase, require_valid};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::stored::{StoredBucket, StoredSetting};
 
@@ -91,7 +92,7 @@ impl CommandApplier<'_> {
             .and_then(|StoredSetting(setting)| notification::decode_notification_rules(&setting))
             .unwrap_or_default();
         let mut feed = self.load_leased_feed(bucket)?;
-        let Some(StoredBucket::Kept { record, .. }) = self.overlay.load(&self.keys.bucket(bucket))? else {
+        let Some(StoredBucket::Present { record, .. }) = self.overlay.load(&self.keys.bucket(bucket))? else {
             return Ok(());
         };
         let at_ms = self.timestamp_ms;
@@ -203,11 +204,11 @@ impl CommandApplier<'_> {
                         _,
                     ) => return Ok(None),
                 };
-                let loaded = self.load_version((*bucket, key), *version)?;
+                let loaded = self.load_version(ObjectRef::new(*bucket, key), *version)?;
                 loaded.map(|(_, record)| (*bucket, vec![ObjectChange::from_record(key, kind, &record)]))
             }
             (Command::SetLock { bucket, key, version, change: LockChange::Retention(_), .. }, _) => {
-                let loaded = self.load_version((*bucket, key), *version)?;
+                let loaded = self.load_version(ObjectRef::new(*bucket, key), *version)?;
                 loaded.map(|(_, record)| {
                     (*bucket, vec![ObjectChange::from_record(key, EventKind::PutRetention, &record)])
                 })
@@ -231,7 +232,7 @@ impl CommandApplier<'_> {
         for (CopyKey { key, .. }, result) in keys.iter().zip(results) {
             changes.extend(match result {
                 Ok(KeyCopyOutcome::Written { version, .. }) => {
-                    let written = self.load_version((bucket, key), *version)?;
+                    let written = self.load_version(ObjectRef::new(bucket, key), *version)?;
                     written.map(|(_, record)| ObjectChange::from_record(key, EventKind::Copy, &record))
                 }
                 Ok(KeyCopyOutcome::Deleted(deletion)) => change_for_delete(key, *deletion, EventOrigin::Request),

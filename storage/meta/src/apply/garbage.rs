@@ -63,7 +63,7 @@ impl CommandApplier<'_> {
         let is_held = self.refresh_backup_holds()?;
         let more_annotations = self.collect_annotations(&mut remaining)?;
         let more_manifests = match self.state.time_ms.checked_sub(grace_ms) {
-            Some(horizon) if !is_held && self.state.brought_ms <= horizon => {
+            Some(horizon) if !is_held && self.state.redated_ms <= horizon => {
                 self.collect_manifests(horizon, &mut remaining)?
             }
             _ => false,
@@ -147,7 +147,7 @@ impl CommandApplier<'_> {
             let (since_ms, id) = parse_time_and_id(&key).ok_or_else(|| MetaError::corrupt("garbage entry", &key))?;
             self.overlay.delete(self.keys.garbage_entry(since_ms, ManifestId(id)));
             self.overlay.put(self.keys.garbage_entry(now, ManifestId(id)), &PresenceFlag)?;
-            self.state.brought_ms = now;
+            self.state.redated_ms = now;
         }
         Ok(!self.overlay.is_range_empty(&future_range)?)
     }

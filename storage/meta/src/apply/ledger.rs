@@ -15,9 +15,9 @@ use cairn_storage_api::meta::record::{AnnotationSet, StoredBody, VersionRecord};
 use cairn_storage_base::types::{BucketId, ManifestId};
 
 use super::counter::subtract_or_zero;
-use super::objects::ObjectRef;
 use super::{CommandApplier, increase};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::{DbKey, PagePosition};
 use crate::stored::{LedgerEntry, ManifestKind, PartPage, VersionHead};
@@ -180,7 +180,7 @@ struct LedgerPlanner<'a, 'db> {
 impl LedgerPlanner<'_, '_> {
     fn apply_change(&mut self, change: HoldChange, content: &HeldContent<'_>) -> Result<(), MetaError> {
         let keys = self.applier.keys;
-        let (bucket, key) = self.object;
+        let ObjectRef { bucket, key } = self.object;
         if let Some(set) = content.annotations.filter(|set| set.bytes > 0)
             && self.adjust_holders(keys.ledger_annotation_set(bucket, set.id), change)?
         {
@@ -231,7 +231,7 @@ impl LedgerPlanner<'_, '_> {
     }
 
     fn part_key(&self, part: ManifestId) -> DbKey {
-        self.applier.keys.ledger_part(self.object.0, part)
+        self.applier.keys.ledger_part(self.object.bucket, part)
     }
 
     /// Adds or removes a holder, and returns whether it was the first or the last.

@@ -3,10 +3,11 @@
 
 use cairn_storage_api::meta::lineage::{LabelRevision, Lineage, ReplicaArrival, StampProvenance, VersionStamp};
 use cairn_storage_api::meta::record::{VersionRecord, Versioning};
-use cairn_storage_base::types::{BucketId, ClusterLevel, UnixMillis};
+use cairn_storage_base::types::{ClusterLevel, UnixMillis};
 
 use super::CommandApplier;
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::order::{KeyVersions, VersionPosition};
 use crate::overlay::WriteOverlay;
 
@@ -23,14 +24,17 @@ impl<'a> CommandApplier<'a> {
         Ok(self.committed_level()? >= ClusterLevel::V5)
     }
 
-    pub(super) fn key_versions<'s>(&'s self, (bucket, key): (BucketId, &'s str)) -> KeyVersions<'s, WriteOverlay<'a>> {
+    pub(super) fn key_versions<'s>(
+        &'s self,
+        ObjectRef { bucket, key }: ObjectRef<'s>,
+    ) -> KeyVersions<'s, WriteOverlay<'a>> {
         KeyVersions { reader: &self.overlay, keys: &self.keys, bucket, key }
     }
 
     /// Returns where an arriving version belongs.
     pub(super) fn find_arrival_position(
         &self,
-        object: (BucketId, &str),
+        object: ObjectRef<'_>,
         versioning: Versioning,
         arrival: &ReplicaArrival,
     ) -> Result<VersionPosition, MetaError> {
@@ -53,7 +57,7 @@ impl<'a> CommandApplier<'a> {
     /// the key's newest version came from a clock that is ahead.
     pub(super) fn ensure_newest_stamp(
         &self,
-        object: (BucketId, &str),
+        object: ObjectRef<'_>,
         versioning: Versioning,
         record: &mut VersionRecord,
     ) -> Result<(), MetaError> {

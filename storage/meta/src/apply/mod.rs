@@ -37,7 +37,9 @@ use cairn_storage_api::meta::record::Versioning;
 use cairn_storage_base::types::{BucketId, GroupId, ROOT_GROUP, UnixMillis, VersionId};
 
 use self::counter::{decrease, increase};
+use self::versions::VersionToDelete;
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::{StateReader, WriteOverlay};
 use crate::schema::KeyBuilder;
 use crate::stored::backup::GroupRestoreState;
@@ -175,7 +177,7 @@ impl<'a> CommandApplier<'a> {
                 let etag = *etag;
                 let owner = *owner;
                 let content = objects::NewVersionFields { size, etag, checksum: checksum.clone(), owner, attributes };
-                self.put_object((*bucket, key), condition, content, body)
+                self.put_object(ObjectRef::new(*bucket, key), condition, content, body)
             }
             Command::PutObject { bucket, key, condition, owner, size, etag, checksum, attributes, body } => {
                 let attributes = attributes.clone();
@@ -183,7 +185,7 @@ impl<'a> CommandApplier<'a> {
                 let etag = *etag;
                 let owner = *owner;
                 let content = objects::NewVersionFields { size, etag, checksum: checksum.clone(), owner, attributes };
-                self.put_object((*bucket, key), condition, content, body)
+                self.put_object(ObjectRef::new(*bucket, key), condition, content, body)
             }
             Command::CopyObjectV1 {
                 source_bucket,
@@ -198,13 +200,13 @@ impl<'a> CommandApplier<'a> {
                 checksum,
             } => {
                 let source = objects::CopyObjectSource {
-                    object: (*source_bucket, source_key),
+                    object: ObjectRef::new(*source_bucket, source_key),
                     version: *source_version,
                     attributes: attributes.clone().map(Into::into),
                     labels: &[],
                     checksum: checksum.as_ref(),
                 };
-                self.copy_object(source, (*bucket, key), condition, *owner, *inline_id)
+                self.copy_object(source, ObjectRef::new(*bucket, key), condition, *owner, *inline_id)
             }
             Command::CopyObject {
                 source_bucket,
@@ -220,53 +222,78 @@ impl<'a> CommandApplier<'a> {
                 checksum,
             } => {
                 let source = objects::CopyObjectSource {
-                    object: (*source_bucket, source_key),
+                    object: ObjectRef::new(*source_bucket, source_key),
                     version: *source_version,
                     attributes: attributes.clone(),
                     labels,
                     checksum: checksum.as_ref(),
                 };
-                self.copy_object(source, (*bucket, key), condition, *owner, *inline_id)
+                self.copy_object(source, ObjectRef::new(*bucket, key), condition, *owner, *inline_id)
             }
             Command::SetLabel { bucket, key, version, label, expected, value } => {
-                self.set_label((*bucket, key), *version, *label, (expected.as_ref(), value.as_ref()))
+                self.set_label(ObjectRef::new(*bucket, key), *version, *label, expected.as_ref(), value.as_ref())
             }
-            Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered } => {
-                self.rename_object((*bucket, source_key), *source_version, (*bucket, key), *replaces, *remembered)
-            }
+            Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered } => self
+                .rename_object(
+                    ObjectRef::new(*bucket, source_key),
+                    *source_version,
+                    ObjectRef::new(*bucket, key),
+                    *replaces,
+                    *remembered,
+                ),
             Command::SetAnnotation(command) => self.set_annotation(command),
             Command::PutAnnotated(command) => self.put_annotated(command),
             Command::CopyChunks(command) => self.copy_chunks(command),
             Command::StorePart(command) => self.store_part(command),
             Command::DeleteObjects { bucket, targets } => self.delete_objects(*bucket, targets),
             Command::DeleteVersions { bucket, owner, targets, bypass } => {
-                let targets = targets.iter().map(|(target, selector)| (target, *selector, None));
-                Ok(CommandOutcome::Deletions(self.delete_versions(*bucket, (*owner, *bypass), targets)?))
+                let targets = targets.iter().map(|(target, selector)| VersionToDelete {
+                    target,
+                    selector: *selector,
+                    expected_tags: None,
+                });
+                Ok(CommandOutcome::Deletions(self.delete_versions(*bucket, *owner, *bypass, targets)?))
             }
             Command::ExpireVersions { bucket, owner, targets } => {
-                let targets = targets.iter().map(|(target, selector, tags)| (target, *selector, Some(tags.as_ref())));
-                Ok(CommandOutcome::Deletions(self.delete_versions(*bucket, (*owner, false), targets)?))
+                let targets = targets.iter().map(|(target, selector, tags)| VersionToDelete {
+                    target,
+                    selector: *selector,
+                    expected_tags: Some(tags.as_ref()),
+                });
+                Ok(CommandOutcome::Deletions(self.delete_versions(*bucket, *owner, false, targets)?))
             }
             Command::SetLock { bucket, key, version, change, bypass } => {
-                self.set_lock((*bucket, key), *version, *change, *bypass)
+                self.set_lock(ObjectRef::new(*bucket, key), *version, *change, *bypass)
             }
-            Command::CreateUploadV1 { bucket, key, upload, owner, attributes, checksum } => {
-                self.create_upload((*bucket, key), *upload, *owner, attributes.clone().into(), *checksum, 0)
-            }
+            Command::CreateUploadV1 { bucket, key, upload, owner, attributes, checksum } => self.create_upload(
+                ObjectRef::new(*bucket, key),
+                *upload,
+                *owner,
+                attributes.clone().into(),
+                *checksum,
+                0,
+            ),
             Command::CreateUpload { bucket, key, upload, owner, attributes, checksum } => {
-                self.create_upload((*bucket, key), *upload, *owner, attributes.clone(), *checksum, 0)
+                self.create_upload(ObjectRef::new(*bucket, key), *upload, *owner, attributes.clone(), *checksum, 0)
             }
             Command::CreateUploadWithin { bucket, key, upload, owner, attributes, checksum, most } => {
-                self.create_upload((*bucket, key), *upload, *owner, attributes.clone(), *checksum, *most)
+                self.create_upload(ObjectRef::new(*bucket, key), *upload, *owner, attributes.clone(), *checksum, *most)
             }
             Command::CreateUploadBy { bucket, key, upload, owner, attributes, checksum, most, user, most_of_user } => {
-                self.create_upload_for_user(*bucket, *upload, (*user, *most_of_user), |applier| {
-                    applier.create_upload((*bucket, key), *upload, *owner, attributes.clone(), *checksum, *most)
+                self.create_upload_for_user(*bucket, *upload, *user, *most_of_user, |applier| {
+                    applier.create_upload(
+                        ObjectRef::new(*bucket, key),
+                        *upload,
+                        *owner,
+                        attributes.clone(),
+                        *checksum,
+                        *most,
+                    )
                 })
             }
             Command::PutPart { bucket, key, upload, number, id, size, md5, checksum, body } => {
                 let part = uploads::PutPartArgs { number: *number, id: *id, size: *size, md5: *md5, checksum, body };
-                self.put_part((*bucket, key), *upload, part)
+                self.put_part(ObjectRef::new(*bucket, key), *upload, part)
             }
             Command::CompleteUpload {
                 bucket,
@@ -289,9 +316,9 @@ impl<'a> CommandApplier<'a> {
                     checksum: checksum.as_ref(),
                     request_digest: *request_digest,
                 };
-                self.complete_upload((*bucket, key), condition, complete)
+                self.complete_upload(ObjectRef::new(*bucket, key), condition, complete)
             }
-            Command::AbortUpload { bucket, key, upload } => self.abort_upload((*bucket, key), *upload),
+            Command::AbortUpload { bucket, key, upload } => self.abort_upload(ObjectRef::new(*bucket, key), *upload),
             Command::CollectGarbage { limit, grace_ms } => self.collect_garbage(*limit, *grace_ms),
             Command::QueueRepair { hashes, known } => self.queue_repairs(hashes, known),
             Command::FinishRepair { done } => self.finish_repairs(done),
@@ -337,15 +364,15 @@ impl<'a> CommandApplier<'a> {
                     etag: *etag,
                     checksum: checksum.as_ref(),
                 };
-                self.append_object((*bucket, key), condition, append)
+                self.append_object(ObjectRef::new(*bucket, key), condition, append)
             }
         }
     }
 
-    /// Checks that the bucket exists and is not sealed (deleted), and returns its versioning state.
+    /// Checks that the bucket exists and is not deleted, and returns its versioning state.
     fn require_live_bucket(&self, bucket: BucketId) -> ApplyResult<Versioning> {
         match self.overlay.load(&self.keys.bucket(bucket))? {
-            Some(StoredBucket::Kept { record, versioning, .. }) if !record.sealed => Ok(versioning),
+            Some(StoredBucket::Present { record, versioning, .. }) if !record.sealed => Ok(versioning),
             _ => Err(Rejection::UnknownBucket.into()),
         }
     }
@@ -356,7 +383,7 @@ impl<'a> CommandApplier<'a> {
         require_valid(settings_epochs.len() <= MAX_AUTHORIZING_BUCKETS)?;
         for (bucket, expected) in settings_epochs {
             match self.overlay.load(&self.keys.bucket(*bucket))? {
-                Some(StoredBucket::Kept { record, epoch, .. }) if !record.sealed && epoch != *expected => {
+                Some(StoredBucket::Present { record, epoch, .. }) if !record.sealed && epoch != *expected => {
                     return Err(Rejection::SettingsChanged.into());
                 }
                 _ => {}

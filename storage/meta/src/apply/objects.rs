@@ -9,19 +9,17 @@ use cairn_storage_api::meta::lineage::ReplicaArrival;
 use cairn_storage_api::meta::record::{
     Checksum, ETag, ObjectAttributes, StoredBody, VersionLabel, VersionLock, VersionRecord, VersionSelector, Versioning,
 };
-use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionId};
+use cairn_storage_base::types::{ManifestId, UploadId, UserId, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
 use super::{ApplyResult, CommandApplier, check_object_key, increase, require_valid};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::order::VersionPosition;
 use crate::overlay::StateReader;
 use crate::schema::DbKey;
 use crate::stored::VersionHead;
 use crate::versions;
-
-/// A bucket and an object key in it.
-pub(super) type ObjectRef<'a> = (BucketId, &'a str);
 
 /// The fields of a new version, except its id, time and body.
 pub(super) struct NewVersionFields {
@@ -51,14 +49,14 @@ impl CommandApplier<'_> {
         content: NewVersionFields,
         body: &NewBody,
     ) -> ApplyResult<CommandOutcome> {
-        check_object_key(object.1)?;
+        check_object_key(object.key)?;
         require_valid(content.attributes.has_valid_labels())?;
         self.check_body(body, content.size)?;
-        let versioning = self.require_live_bucket(object.0)?;
+        let versioning = self.require_live_bucket(object.bucket)?;
         let old = self.load_current_head(object)?;
         condition.check(old.as_ref().map(|old| &old.etag))?;
         self.check_chunks_recently_touched(body)?;
-        self.check_quota_for_version(object, versioning, old.as_ref(), (content.size, 0))?;
+        self.check_quota_for_version(object, versioning, old.as_ref(), content.size, 0)?;
 
         let body = self.write_body(body, content.size)?;
         Ok(CommandOutcome::Version(self.add_version(object, versioning, content, body, old)?))
@@ -73,9 +71,9 @@ impl CommandApplier<'_> {
         owner: UserId,
         inline_id: ManifestId,
     ) -> ApplyResult<CommandOutcome> {
-        check_object_key(object.1)?;
-        self.require_live_bucket(source.object.0)?;
-        let versioning = self.require_live_bucket(object.0)?;
+        check_object_key(object.key)?;
+        self.require_live_bucket(source.object.bucket)?;
+        let versioning = self.require_live_bucket(object.bucket)?;
         let (_, source_record) = self.load_version(source.object, source.version)?.ok_or(Rejection::SourceChanged)?;
         if source.object == object && source_record.attributes.label(VersionLabel::Annotations).is_some() {
             // Annotations were added after the gateway read the source, and would be lost.
@@ -92,7 +90,7 @@ impl CommandApplier<'_> {
             .unwrap_or(ObjectAttributes { labels: source.labels.to_vec(), ..source_record.attributes });
         require_valid(attributes.has_valid_labels())?;
         attributes.clear_replication();
-        self.check_quota_for_copy(object, versioning, old.as_ref(), (&source_record.body, source_record.size))?;
+        self.check_quota_for_copy(object, versioning, old.as_ref(), &source_record.body, source_record.size)?;
         // Add the new reference before releasing the old one, so that a self-copy never leaves the body unreferenced.
         let body = self.share_body(&source_record.body, inline_id)?;
         let content = NewVersionFields {
@@ -114,8 +112,8 @@ impl CommandApplier<'_> {
         replaces: RenameOverwrite,
         idempotency: Option<(UploadId, [u8; 32])>,
     ) -> ApplyResult<CommandOutcome> {
-        check_object_key(object.1)?;
-        let versioning = self.require_live_bucket(object.0)?;
+        check_object_key(object.key)?;
+        let versioning = self.require_live_bucket(object.bucket)?;
         // Versions cannot move from one key to another.
         require_valid(versioning == Versioning::Unversioned && source != object)?;
         let db_key = self.current_version_key(source);
@@ -131,7 +129,7 @@ impl CommandApplier<'_> {
             return Err(Rejection::SourceChanged.into());
         }
         if let Some((id, _)) = idempotency
-            && self.overlay.contains(&self.keys.completed_upload(object.0, b"", id))?
+            && self.overlay.contains(&self.keys.completed_upload(object.bucket, b"", id))?
         {
             return Err(Rejection::Exists.into());
         }
@@ -144,12 +142,12 @@ impl CommandApplier<'_> {
         // A new version id lets readers of the key's previous object detect the change.
         record.version = self.log_position;
         self.overlay.put(self.current_version_key(object), &record)?;
-        self.record_delete_activity(source.0)?;
-        self.record_write_activity(object.0)?;
+        self.record_delete_activity(source.bucket)?;
+        self.record_write_activity(object.bucket)?;
         self.account_for_content(object, HoldChange::Hold, HeldContent::for_record(&record))?;
         self.account_for_content(source, HoldChange::Release, HeldContent::for_record(&record))?;
         if let Some((id, digest)) = idempotency {
-            self.record_completed_rename(object.0, id, digest, &record)?;
+            self.record_completed_rename(object.bucket, id, digest, &record)?;
         }
         Ok(CommandOutcome::Version(Box::new(record)))
     }
@@ -160,9 +158,10 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         version: VersionId,
         label: VersionLabel,
-        (expected, value): (Option<&Bytes>, Option<&Bytes>),
+        expected: Option<&Bytes>,
+        value: Option<&Bytes>,
     ) -> ApplyResult<CommandOutcome> {
-        self.require_live_bucket(object.0)?;
+        self.require_live_bucket(object.bucket)?;
         // These labels have their own commands and rules.
         require_valid(!matches!(label, VersionLabel::Lock | VersionLabel::Annotations))?;
         let Some((db_key, mut record)) = self.load_version(object, version)? else {
@@ -248,7 +247,7 @@ impl CommandApplier<'_> {
         self.ensure_newest_stamp(object, versioning, record)?;
         self.retire_current_version(object, versioning, old)?;
         self.overlay.put(self.current_version_key(object), record)?;
-        self.record_write_activity(object.0)?;
+        self.record_write_activity(object.bucket)?;
         self.count_new_version(object, record)
     }
 
@@ -259,7 +258,7 @@ impl CommandApplier<'_> {
     }
 
     /// Returns the database key of the current version.
-    pub(super) fn current_version_key(&self, (bucket, key): ObjectRef<'_>) -> DbKey {
+    pub(super) fn current_version_key(&self, ObjectRef { bucket, key }: ObjectRef<'_>) -> DbKey {
         self.keys.current_version(bucket, key.as_bytes())
     }
 }

@@ -1,4 +1,4 @@
-//! Exactly-once commands. A command's result is stored, to answer retries, for ten minutes after its operation was
+//! Exactly-once commands. A command's result is stored, to serve retries, for ten minutes after its operation was
 //! issued, and older operations are rejected, so expired results are safe to delete. If the time is set back,
 //! operations whose results may have been deleted are still rejected.
 
@@ -10,7 +10,7 @@ use crate::error::MetaError;
 use crate::overlay::StateReader;
 use crate::stored::StoredResult;
 
-/// How long a command's result is kept to answer retries, in milliseconds after the operation was issued.
+/// How long a command's result is kept to serve retries, in milliseconds after the operation was issued.
 const RESULT_RETENTION_MS: u64 = 10 * 60 * 1000;
 
 /// Stored command results expire a minute at a time, with one range deletion instead of a tombstone each.
@@ -23,7 +23,7 @@ impl CommandApplier<'_> {
         &self,
         operation: OperationId,
     ) -> Result<Option<Result<CommandOutcome, Rejection>>, MetaError> {
-        let oldest = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS).max(self.state.forgotten_ms);
+        let oldest = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS).max(self.state.results_purged_ms);
         if operation.issued_ms < oldest {
             return Ok(Some(Err(Rejection::OperationTooOld)));
         }
@@ -57,7 +57,7 @@ impl CommandApplier<'_> {
         if to > from {
             self.overlay.delete_range(self.keys.operation_results(from, to));
             self.state.operations_from_ms = to;
-            self.state.forgotten_ms = self.state.forgotten_ms.max(to);
+            self.state.results_purged_ms = self.state.results_purged_ms.max(to);
         }
     }
 }

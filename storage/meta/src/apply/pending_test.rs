@@ -77,7 +77,9 @@ proptest! {
     #[test]
     fn exactly_the_failed_and_expired_writes_are_queued(steps in prop::collection::vec((0..5u8, 0..4usize), 1..40)) {
         let mut rig = group_at_level_6();
-        let (mut ids, mut ages, mut queued) = (vec![rig.next_manifest_id()], BTreeMap::<_, u8>::new(), BTreeSet::new());
+        let mut ids = vec![rig.next_manifest_id()];
+let mut ages = BTreeMap::<_, u8>::new();
+let mut queued = BTreeSet::new();
         for (step, back) in steps {
             let id = ids[ids.len().saturating_sub(back + 1)];
             match step {

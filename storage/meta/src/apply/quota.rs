@@ -14,10 +14,10 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_base::types::{BucketId, ClusterLevel, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
-use super::objects::ObjectRef;
 use super::{ApplyResult, CommandApplier, decrease, increase};
 use crate::error::MetaError;
 use crate::list::decode_key_text;
+use crate::object_ref::ObjectRef;
 use crate::overlay::{KeyValuePair, StateReader};
 use crate::schema::history::parse_row_key;
 use crate::schema::{KeyRange, parse_bucket_id, parse_current_key, parse_noncurrent_key, parse_upload_key};
@@ -139,7 +139,7 @@ impl CommandApplier<'_> {
             if *remaining == 0 {
                 break;
             }
-            let UsageAmount { objects, bytes } = self.count_key_usage((bucket, &key), remaining)?;
+            let UsageAmount { objects, bytes } = self.count_key_usage(ObjectRef::new(bucket, &key), remaining)?;
             increase(&mut usage.objects, objects);
             increase(&mut usage.bytes, bytes);
             // The smallest key that sorts after `key`.
@@ -177,8 +177,8 @@ impl CommandApplier<'_> {
     /// Enters an object key in the ledger, and returns the usage that its versions, history and open upload parts add.
     /// Subtracts the rows read from `remaining`.
     fn count_key_usage(&mut self, object: ObjectRef<'_>, remaining: &mut u32) -> Result<UsageAmount, MetaError> {
-        let bucket = object.0;
-        let key = object.1.as_bytes();
+        let bucket = object.bucket;
+        let key = object.key.as_bytes();
         let UsageAmount { mut objects, mut bytes } = UsageAmount::default();
         let has_ledger = self.has_ledger(bucket)?;
         let mut add_holder = |applier: &mut Self, content: HeldContent<'_>| {
@@ -238,14 +238,14 @@ impl CommandApplier<'_> {
     }
 
     /// Returns the bucket's usage, if that is tracked and includes the key.
-    fn usage_covering_key(&self, (bucket, key): ObjectRef<'_>) -> Result<Option<BucketUsage>, MetaError> {
+    fn usage_covering_key(&self, ObjectRef { bucket, key }: ObjectRef<'_>) -> Result<Option<BucketUsage>, MetaError> {
         let usage: Option<BucketUsage> = self.overlay.load(&self.keys.bucket_usage(bucket))?;
         Ok(usage.filter(|usage| usage.counts_from.as_deref().is_none_or(|from| key < from)))
     }
 
     /// Whether the bucket has a ledger that includes the key.
     pub(super) fn is_in_ledger(&self, object: ObjectRef<'_>) -> Result<bool, MetaError> {
-        Ok(self.usage_covering_key(object)?.is_some() && self.has_ledger(object.0)?)
+        Ok(self.usage_covering_key(object)?.is_some() && self.has_ledger(object.bucket)?)
     }
 
     /// Adjusts the bucket's usage for bytes that nothing shares. `change` is [`increase`] or [`decrease`].
@@ -258,7 +258,7 @@ impl CommandApplier<'_> {
         let Some(mut usage) = self.usage_covering_key(object)? else { return Ok(()) };
         change(&mut usage.objects, objects);
         change(&mut usage.bytes, bytes);
-        self.put_usage(object.0, Some(&usage))
+        self.put_usage(object.bucket, Some(&usage))
     }
 
     /// Adjusts the bucket's usage and ledger for a version or a history row that is added or removed.
@@ -269,7 +269,7 @@ impl CommandApplier<'_> {
         content: HeldContent<'_>,
     ) -> Result<(), MetaError> {
         let Some(mut usage) = self.usage_covering_key(object)? else { return Ok(()) };
-        let delta = self.plan_ledger_delta(object, self.has_ledger(object.0)?, &[(change, content)])?;
+        let delta = self.plan_ledger_delta(object, self.has_ledger(object.bucket)?, &[(change, content)])?;
         match change {
             HoldChange::Hold => increase(&mut usage.objects, content.is_object.into()),
             HoldChange::Release => decrease(&mut usage.objects, content.is_object.into()),
@@ -277,7 +277,7 @@ impl CommandApplier<'_> {
         increase(&mut usage.bytes, delta.added_bytes);
         decrease(&mut usage.bytes, delta.freed_bytes);
         self.write_ledger_delta(delta)?;
-        self.put_usage(object.0, Some(&usage))
+        self.put_usage(object.bucket, Some(&usage))
     }
 
     /// Checks that the quotas allow a new version of `size` bytes that replaces `old` and `parts_bytes` bytes of parts.
@@ -286,9 +286,10 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
-        (size, parts_bytes): (u64, u64),
+        size: u64,
+        parts_bytes: u64,
     ) -> ApplyResult<()> {
-        self.check_quota_for_replacement(object, versioning, old, None, (size, parts_bytes))
+        self.check_quota_for_replacement(object, versioning, old, None, size, parts_bytes)
     }
 
     /// Checks that the quotas allow a version that replaces `old` with a copy of a body of `size` bytes.
@@ -297,12 +298,13 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
-        (body, size): (&StoredBody, u64),
+        body: &StoredBody,
+        size: u64,
     ) -> ApplyResult<()> {
         let shared = HeldContent { body, size, annotations: None, is_object: true };
         match body {
-            StoredBody::Manifest(_) => self.check_quota_for_replacement(object, versioning, old, Some(shared), (0, 0)),
-            _ => self.check_quota_for_replacement(object, versioning, old, None, (size, 0)),
+            StoredBody::Manifest(_) => self.check_quota_for_replacement(object, versioning, old, Some(shared), 0, 0),
+            _ => self.check_quota_for_replacement(object, versioning, old, None, size, 0),
         }
     }
 
@@ -312,16 +314,19 @@ impl CommandApplier<'_> {
         versioning: Versioning,
         old: Option<&VersionHead>,
         shared: Option<HeldContent<'_>>,
-        (size, parts_bytes): (u64, u64),
+        size: u64,
+        parts_bytes: u64,
     ) -> ApplyResult<()> {
-        let Some(usage) = self.overlay.load::<BucketUsage>(&self.keys.bucket_usage(object.0))? else { return Ok(()) };
-        // The version that the write removes. Must match `retire_current`.
+        let Some(usage) = self.overlay.load::<BucketUsage>(&self.keys.bucket_usage(object.bucket))? else {
+            return Ok(());
+        };
+        // The version that the write removes. Must match `retire_current_version`.
         let replaced = match (versioning, old) {
             (Versioning::Enabled, _) => None,
             (Versioning::Unversioned, old) => old.cloned(),
             (Versioning::Suspended, Some(old)) if old.null => Some(old.clone()),
             (Versioning::Suspended, _) => {
-                match self.overlay.load::<VersionId>(&self.keys.null_version(object.0, object.1.as_bytes()))? {
+                match self.overlay.load::<VersionId>(&self.keys.null_version(object.bucket, object.key.as_bytes()))? {
                     Some(null) => self.overlay.load(&self.noncurrent_version_key(object, null))?,
                     None => None,
                 }
@@ -337,7 +342,12 @@ impl CommandApplier<'_> {
         let delta = self.plan_ledger_delta(object, self.is_in_ledger(object)?, &changes)?;
         let objects = replaced.is_some_and(|replaced| replaced.is_object).into();
         let removed = UsageAmount { objects, bytes: delta.freed_bytes.saturating_add(parts_bytes) };
-        self.check_quota(object.0, &usage, UsageAmount::one_object(size.saturating_add(delta.added_bytes)), removed)
+        self.check_quota(
+            object.bucket,
+            &usage,
+            UsageAmount::one_object(size.saturating_add(delta.added_bytes)),
+            removed,
+        )
     }
 
     /// Returns the bytes that releasing `content` would free, for a key in the ledger. `is_kept` means that something

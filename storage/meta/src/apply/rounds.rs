@@ -68,7 +68,7 @@ impl CommandApplier<'_> {
     /// leader's clock is behind.
     fn advance_one_millisecond(&mut self) -> UnixMillis {
         self.state.time_ms = self.state.time_ms.saturating_add(1);
-        self.state.high_ms = self.state.high_ms.max(self.state.time_ms);
+        self.state.max_time_ms = self.state.max_time_ms.max(self.state.time_ms);
         self.state.time_ms
     }
 

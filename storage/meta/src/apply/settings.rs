@@ -20,7 +20,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         require_valid(value.is_none_or(|value| value.len() <= MAX_SETTING_LEN))?;
         self.require_live_bucket(bucket)?;
-        let Some(StoredBucket::Kept { record, epoch, mut versioning }) =
+        let Some(StoredBucket::Present { record, epoch, mut versioning }) =
             self.overlay.load(&self.keys.bucket(bucket))?
         else {
             return Err(Rejection::UnknownBucket.into());
@@ -55,7 +55,7 @@ impl CommandApplier<'_> {
             Some(value) => self.overlay.put(db_key, &StoredSetting(value.clone()))?,
             None => self.overlay.delete(db_key),
         }
-        self.put_bucket(bucket, &StoredBucket::Kept { record, epoch, versioning })?;
+        self.put_bucket(bucket, &StoredBucket::Present { record, epoch, versioning })?;
         Ok(CommandOutcome::Settings(epoch))
     }
 }

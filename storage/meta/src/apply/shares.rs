@@ -72,7 +72,7 @@ impl CommandApplier<'_> {
         while let Some(page) = self.scan_next_page(&mut bucket_range, &mut 0)? {
             for (key, value) in page {
                 match stored::decode(&value, &key)? {
-                    StoredBucket::Kept { record, .. }
+                    StoredBucket::Present { record, .. }
                         if record.owner == user
                             && (!record.sealed || self.overlay.contains(&self.keys.retained_bucket(record.id))?) =>
                     {
@@ -87,7 +87,7 @@ impl CommandApplier<'_> {
 
     /// Returns the database key and value of this group's share of the bucket owner's quota, if the owner has a quota.
     pub(super) fn load_owner_quota_share(&self, bucket: BucketId) -> Result<Option<(DbKey, QuotaShare)>, MetaError> {
-        let Some(StoredBucket::Kept { record, .. }) = self.overlay.load(&self.keys.bucket(bucket))? else {
+        let Some(StoredBucket::Present { record, .. }) = self.overlay.load(&self.keys.bucket(bucket))? else {
             return Ok(None);
         };
         let db_key = self.keys.quota_share(record.owner);

@@ -4,7 +4,7 @@
 //! One timestamp advances the time by at most [`MAX_TIME_STEP_MS`], so a clock that is wrong for one command cannot make a day
 //! pass. A group receives a command at least every minute, so the limit matters only after a clock jump or cluster
 //! downtime. The time then catches up command by command, and meanwhile records merely look younger. The time advances
-//! immediately to any value it has reached before ([`GroupState::high_ms`]), plus an hour.
+//! immediately to any value it has reached before ([`GroupState::max_time_ms`]), plus an hour.
 //!
 //! The time goes back if it is ahead of a leader's clock by more than the allowed skew. Some clock must have been fast,
 //! and without going back all commands from correct clocks would be rejected as too old until real time caught up.
@@ -22,7 +22,7 @@
 //! ten minutes have passed without a jump: an entry counts for at most a minute, and a clock that goes back restarts
 //! the count. By then no client retries the operation.
 //!
-//! [`GroupState::high_ms`]: super::super::stored::GroupState::high_ms
+//! [`GroupState::max_time_ms`]: super::super::stored::GroupState::max_time_ms
 //! [`GroupState::expiry_time_ms`]: super::super::stored::GroupState::expiry_time_ms
 
 use cairn_storage_base::types::{EARLIEST_SET_CLOCK_MS, UnixMillis};
@@ -54,16 +54,16 @@ impl CommandApplier<'_> {
         let elapsed_ms = self.record_elapsed_time(stamped_ms);
         let state = &mut self.state;
         let now = state.time_ms;
-        if now < EARLIEST_SET_CLOCK_MS || state.new_for_ms > 0 && stamped_ms > now {
+        if now < EARLIEST_SET_CLOCK_MS || state.new_period_left_ms > 0 && stamped_ms > now {
             state.time_ms = now.max(stamped_ms);
         } else if stamped_ms > now {
-            state.time_ms = stamped_ms.min(now.max(state.high_ms).saturating_add(MAX_TIME_STEP_MS));
+            state.time_ms = stamped_ms.min(now.max(state.max_time_ms).saturating_add(MAX_TIME_STEP_MS));
         } else if stamped_ms >= EARLIEST_SET_CLOCK_MS && now - stamped_ms > MAX_CLOCK_SKEW_MS {
             self.set_time_back(stamped_ms);
         }
         self.handle_forward_jump(now);
         self.advance_steady_time(elapsed_ms);
-        self.state.high_ms = self.state.high_ms.max(self.state.time_ms);
+        self.state.max_time_ms = self.state.max_time_ms.max(self.state.time_ms);
         self.leader_time_ms = stamped_ms;
         // Records created while clocks are behind must not look old once the clocks are corrected.
         self.timestamp_ms = stamped_ms.max(self.state.time_ms).max(self.state.steady_ms);
@@ -77,15 +77,15 @@ impl CommandApplier<'_> {
         let before_ms = self.state.time_ms;
         self.state.time_ms = self.leader_time_ms;
         self.handle_forward_jump(before_ms);
-        self.state.high_ms = self.leader_time_ms;
+        self.state.max_time_ms = self.leader_time_ms;
         self.state.steady_ms = self.leader_time_ms;
         self.timestamp_ms = self.leader_time_ms;
     }
 
     fn advance_steady_time(&mut self, elapsed_ms: u64) {
         let state = &mut self.state;
-        state.new_for_ms = state.new_for_ms.saturating_sub(elapsed_ms);
-        let max_step_ms = if state.new_for_ms > 0 { u64::MAX } else { elapsed_ms * STEADY_CATCH_UP_FACTOR };
+        state.new_period_left_ms = state.new_period_left_ms.saturating_sub(elapsed_ms);
+        let max_step_ms = if state.new_period_left_ms > 0 { u64::MAX } else { elapsed_ms * STEADY_CATCH_UP_FACTOR };
         let steady = state.steady_ms;
         state.steady_ms = state.time_ms.clamp(steady.saturating_sub(max_step_ms), steady.saturating_add(max_step_ms));
     }
@@ -99,10 +99,10 @@ impl CommandApplier<'_> {
             state.stamped_ms = stamped_ms;
         }
         let elapsed_ms = stamped_ms.saturating_sub(state.stamped_ms).min(MAX_EXPIRY_STEP_MS);
-        state.calm_ms += elapsed_ms;
+        state.jump_free_ms += elapsed_ms;
         state.stamped_ms = state.stamped_ms.max(stamped_ms);
-        if state.calm_ms >= MAX_EXPIRY_STEP_MS {
-            state.calm_ms -= MAX_EXPIRY_STEP_MS;
+        if state.jump_free_ms >= MAX_EXPIRY_STEP_MS {
+            state.jump_free_ms -= MAX_EXPIRY_STEP_MS;
             state.issued_ms.rotate_left(1);
             state.issued_ms[9] = state.newest_issued_ms;
         }
@@ -113,9 +113,9 @@ impl CommandApplier<'_> {
     /// the jump does not count toward that period.
     fn handle_forward_jump(&mut self, before_ms: UnixMillis) {
         let state = &mut self.state;
-        let is_within_grace = before_ms < state.brought_ms.saturating_add(state.grace_ms);
+        let is_within_grace = before_ms < state.redated_ms.saturating_add(state.grace_ms);
         if is_within_grace && state.time_ms.saturating_sub(before_ms) > MAX_CLOCK_SKEW_MS {
-            state.brought_ms = state.time_ms;
+            state.redated_ms = state.time_ms;
         }
     }
 
@@ -124,11 +124,11 @@ impl CommandApplier<'_> {
     fn set_time_back(&mut self, target_ms: UnixMillis) {
         let state = &mut self.state;
         // Deleted results of operations issued after `target_ms` came from a clock that was ahead.
-        state.forgotten_ms = state.forgotten_ms.min(target_ms);
-        state.operations_from_ms = state.operations_from_ms.min(state.forgotten_ms);
+        state.results_purged_ms = state.results_purged_ms.min(target_ms);
+        state.operations_from_ms = state.operations_from_ms.min(state.results_purged_ms);
         state.garbage_from_ms = state.garbage_from_ms.min(target_ms);
         state.completed_from_ms = state.completed_from_ms.min(target_ms);
-        state.brought_ms = state.brought_ms.min(target_ms);
+        state.redated_ms = state.redated_ms.min(target_ms);
         state.time_ms = target_ms;
     }
 }

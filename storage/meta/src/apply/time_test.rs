@@ -369,7 +369,7 @@ proptest! {
                 };
                 envelopes.push(envelope);
             }
-            let before = rig.store.in_memory.lock().state.high_ms;
+            let before = rig.store.in_memory.lock().state.max_time_ms;
             let results = rig.apply_stamped(clock, envelopes.clone());
             prop_assert!(group_time(&rig) <= before + MAX_TIME_STEP_MS);
             for (result, envelope) in results.into_iter().zip(envelopes) {

@@ -9,10 +9,11 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_base::types::{BucketId, ManifestId, UnixMillis, UploadId, UserId};
 
 use super::counter::subtract_or_zero;
-use super::objects::{NewVersionFields, ObjectRef};
+use super::objects::NewVersionFields;
 use super::{ApplyResult, CommandApplier, check_object_key, decrease, increase, require_valid};
 use crate::error::MetaError;
 use crate::manifest;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::KEY_PREFIX_LEN;
 use crate::stored::{self, KeySuffix, ManifestHeader, ManifestKind, PartEntry, PartPage, UploadCount, UploadHandle};
@@ -45,7 +46,7 @@ impl CommandApplier<'_> {
     /// Applies `Command::CreateUpload` and its variants. `max_uploads` limits the bucket's open uploads; 0 means no limit.
     pub(super) fn create_upload(
         &mut self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         upload: UploadId,
         owner: UserId,
         attributes: ObjectAttributes,
@@ -83,7 +84,8 @@ impl CommandApplier<'_> {
         &mut self,
         bucket: BucketId,
         upload: UploadId,
-        (user, max_uploads): (UserId, u32),
+        user: UserId,
+        max_uploads: u32,
         create: impl FnOnce(&mut Self) -> ApplyResult<CommandOutcome>,
     ) -> ApplyResult<CommandOutcome> {
         // Check the bucket first: a bucket of this name may have been recreated in another group.
@@ -118,14 +120,14 @@ impl CommandApplier<'_> {
             NewBody::Chunks { id: body, .. } => *body == id,
         })?;
         self.check_body(body, size)?;
-        self.require_live_bucket(object.0)?;
+        self.require_live_bucket(object.bucket)?;
         self.require_open_upload(object, upload)?;
         self.check_chunks_recently_touched(body)?;
 
         let db_key = self.keys.part(upload, number);
         let old: Option<PartRecord> = self.overlay.load(&db_key)?;
         let old_size = old.as_ref().map_or(0, |old| old.size);
-        self.check_quota_for_part(object.0, size, old_size)?;
+        self.check_quota_for_part(object.bucket, size, old_size)?;
         if let Some(old) = old {
             self.release_body(&old.body)?;
         }
@@ -150,7 +152,7 @@ impl CommandApplier<'_> {
         require_valid(!parts.is_empty() && parts.len() <= MAX_PARTS)?;
         require_valid(parts.is_sorted_by(|one, next| one.number < next.number))?;
         require_valid(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
-        let versioning = self.require_live_bucket(object.0)?;
+        let versioning = self.require_live_bucket(object.bucket)?;
         let initiated_ms = self.require_open_upload(object, upload)?;
         let (entries, unlisted) = self.partition_listed_parts(upload, parts)?;
         require_valid(entries.iter().try_fold(0u64, |sum, entry| sum.checked_add(entry.size)) == Some(size))?;
@@ -160,7 +162,7 @@ impl CommandApplier<'_> {
         WriteCondition::from_upload_attributes(&self.load_upload_record(object, initiated_ms, upload)?.attributes)?
             .check(current_etag)?;
         let parts_bytes = unlisted.iter().fold(size, |sum, part| sum.saturating_add(part.size));
-        self.check_quota_for_version(object, versioning, old.as_ref(), (size, parts_bytes))?;
+        self.check_quota_for_version(object, versioning, old.as_ref(), size, parts_bytes)?;
 
         self.adjust_usage(object, decrease, UsageAmount::from_bytes(parts_bytes))?;
         for part in &unlisted {
@@ -173,7 +175,7 @@ impl CommandApplier<'_> {
         let mut record = self.remove_upload_records(object, initiated_ms, upload)?;
         record.attributes.set_label(VersionLabel::Initiator, None);
         record.attributes.set_label(VersionLabel::Condition, None);
-        self.apply_default_retention(object.0, &mut record.attributes)?;
+        self.apply_default_retention(object.bucket, &mut record.attributes)?;
         self.write_parts_manifest(manifest, size, &entries)?;
         let content = NewVersionFields {
             size,
@@ -185,7 +187,7 @@ impl CommandApplier<'_> {
         let new_version = self.add_version(object, versioning, content, StoredBody::Manifest(manifest), old)?;
         let completed = CompletedUpload {
             id: upload,
-            key: object.1.to_owned(),
+            key: object.key.to_owned(),
             completed_ms: self.state.time_ms,
             request_digest: complete.request_digest,
             etag,
@@ -193,13 +195,13 @@ impl CommandApplier<'_> {
             size,
             checksum: checksum.cloned(),
         };
-        self.record_completed_upload(object.0, &completed)?;
+        self.record_completed_upload(object.bucket, &completed)?;
         Ok(CommandOutcome::Version(new_version))
     }
 
     /// Applies `Command::AbortUpload`: removes an upload and releases its parts.
     pub(super) fn abort_upload(&mut self, object: ObjectRef<'_>, upload: UploadId) -> ApplyResult<CommandOutcome> {
-        self.require_live_bucket(object.0)?;
+        self.require_live_bucket(object.bucket)?;
         let initiated_ms = self.require_open_upload(object, upload)?;
         for part in self.load_upload_parts(upload, usize::MAX)? {
             self.adjust_usage(object, decrease, UsageAmount::from_bytes(part.size))?;
@@ -211,7 +213,11 @@ impl CommandApplier<'_> {
     }
 
     /// Returns when an open upload was initiated; `Rejection::NoSuchUpload` if it is not open.
-    fn require_open_upload(&self, (bucket, key): ObjectRef<'_>, upload: UploadId) -> ApplyResult<UnixMillis> {
+    fn require_open_upload(
+        &self,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
+        upload: UploadId,
+    ) -> ApplyResult<UnixMillis> {
         let handle: Option<UploadHandle> =
             self.overlay.load(&self.keys.upload_handle(bucket, key.as_bytes(), upload))?;
         Ok(handle.ok_or(Rejection::NoSuchUpload)?.initiated_ms)
@@ -220,7 +226,7 @@ impl CommandApplier<'_> {
     /// Loads the record of an upload that is known to be open.
     fn load_upload_record(
         &self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         initiated_ms: UnixMillis,
         upload: UploadId,
     ) -> Result<UploadRecord, MetaError> {
@@ -276,11 +282,11 @@ impl CommandApplier<'_> {
     /// Removes an upload's records. Its parts must already be deleted or owned by a manifest.
     pub(super) fn remove_upload_records(
         &mut self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         initiated_ms: UnixMillis,
         upload: UploadId,
     ) -> Result<UploadRecord, MetaError> {
-        let record = self.load_upload_record((bucket, key), initiated_ms, upload)?;
+        let record = self.load_upload_record(ObjectRef::new(bucket, key), initiated_ms, upload)?;
         self.overlay.delete(self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload));
         self.overlay.delete(self.keys.upload_handle(bucket, key.as_bytes(), upload));
         if let Some(UploadCount(count)) = self.overlay.load(&self.keys.upload_count(bucket))? {

@@ -17,9 +17,9 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_base::types::{BucketId, UserId, VersionId};
 
 use super::ledger::{HeldContent, HoldChange};
-use super::objects::ObjectRef;
 use super::{ApplyFailure, ApplyResult, CommandApplier, decrease, require_valid};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::{DbKey, MetaCf};
 use crate::stored::{self, StoredSetting, VersionHead};
@@ -28,15 +28,21 @@ use crate::versions;
 /// The most versions that one command deletes. Source: the S3 API, DeleteObjects.
 const MAX_DELETES_PER_COMMAND: usize = 1000;
 
-/// A version to delete and, for a lifecycle expiration, the tags label that it must still have.
-type VersionToDelete<'t> = (&'t DeleteTarget, VersionSelector, Option<Option<&'t Bytes>>);
+/// One target of a delete command.
+pub(super) struct VersionToDelete<'t> {
+    pub target: &'t DeleteTarget,
+    pub selector: VersionSelector,
+    /// For a lifecycle expiration, the tags label that the version must still have.
+    pub expected_tags: Option<Option<&'t Bytes>>,
+}
 
 impl CommandApplier<'_> {
     /// Applies `Command::DeleteVersions` or `Command::ExpireVersions`, and returns the result for each target.
     pub(super) fn delete_versions<'t>(
         &mut self,
         bucket: BucketId,
-        (owner, bypass): (UserId, bool),
+        owner: UserId,
+        bypass: bool,
         targets: impl ExactSizeIterator<Item = VersionToDelete<'t>>,
     ) -> ApplyResult<Vec<Result<DeleteOutcome, Rejection>>> {
         require_valid(targets.len() <= MAX_DELETES_PER_COMMAND)?;
@@ -44,7 +50,7 @@ impl CommandApplier<'_> {
         let mut deletions = Vec::with_capacity(targets.len());
         let mut newest = None;
         for target in targets {
-            deletions.push(match self.delete_version(bucket, (owner, versioning, bypass), target, &mut newest) {
+            deletions.push(match self.delete_version(bucket, owner, versioning, bypass, target, &mut newest) {
                 Ok(deletion) => Ok(deletion),
                 Err(ApplyFailure::Rejected(rejection)) => Err(rejection),
                 Err(error) => return Err(error),
@@ -55,8 +61,12 @@ impl CommandApplier<'_> {
 
     /// Applies `Command::DeleteObjects`, a legacy command that was never sent for a versioned bucket.
     pub(super) fn delete_objects(&mut self, bucket: BucketId, targets: &[DeleteTarget]) -> ApplyResult<CommandOutcome> {
-        let targets = targets.iter().map(|target| (target, VersionSelector::Current, None));
-        let deletions = self.delete_versions(bucket, (UserId::default(), false), targets)?;
+        let targets = targets.iter().map(|target| VersionToDelete {
+            target,
+            selector: VersionSelector::Current,
+            expected_tags: None,
+        });
+        let deletions = self.delete_versions(bucket, UserId::default(), false, targets)?;
         let to_existed =
             |deletion: Result<DeleteOutcome, _>| deletion.map(|deletion| deletion != DeleteOutcome::Nothing);
         Ok(CommandOutcome::Deleted(deletions.into_iter().map(to_existed).collect()))
@@ -67,11 +77,13 @@ impl CommandApplier<'_> {
     fn delete_version<'t>(
         &mut self,
         bucket: BucketId,
-        (owner, versioning, bypass): (UserId, Versioning, bool),
-        (target, selector, tags): VersionToDelete<'t>,
+        owner: UserId,
+        versioning: Versioning,
+        bypass: bool,
+        VersionToDelete { target, selector, expected_tags }: VersionToDelete<'t>,
         newest: &mut Option<(&'t str, VersionId)>,
     ) -> ApplyResult<DeleteOutcome> {
-        let object = (bucket, target.key.as_str());
+        let object = ObjectRef::new(bucket, target.key.as_str());
         let db_key = versions::find_version_key(&self.overlay, &self.keys, object, selector)?;
         let old: Option<VersionHead> = match &db_key {
             Some(db_key) => self.overlay.load(db_key)?,
@@ -80,13 +92,13 @@ impl CommandApplier<'_> {
         if selector == VersionSelector::Current
             && old.is_none()
             && matches!(target.condition, WriteCondition::Exists | WriteCondition::ETag(_))
-            && !self.overlay.scan(&self.keys.noncurrent_for_key(bucket, object.1.as_bytes()), 1)?.is_empty()
+            && !self.overlay.scan(&self.keys.noncurrent_for_key(bucket, object.key.as_bytes()), 1)?.is_empty()
         {
             // A delete marker hides the object. Source: S3 User Guide, "How to perform conditional deletes".
             return Err(Rejection::PreconditionFailed.into());
         }
         check_delete_preconditions(target, old.as_ref().filter(|old| !old.is_delete_marker()))?;
-        if let (Some(tags), Some(db_key)) = (tags, &db_key) {
+        if let (Some(tags), Some(db_key)) = (expected_tags, &db_key) {
             let record: Option<VersionRecord> = self.overlay.load(db_key)?;
             if record.is_some_and(|record| record.attributes.label(VersionLabel::Tags) != tags) {
                 return Err(Rejection::PreconditionFailed.into());
@@ -107,7 +119,7 @@ impl CommandApplier<'_> {
             }
         }
         if old.null && db_key.cf == MetaCf::Versions {
-            self.overlay.delete(self.keys.null_version(bucket, object.1.as_bytes()));
+            self.overlay.delete(self.keys.null_version(bucket, object.key.as_bytes()));
         }
         let was_current = db_key.cf == MetaCf::Current;
         let is_saved = was_current && self.save_history_before_replace(object, true)?;
@@ -117,7 +129,7 @@ impl CommandApplier<'_> {
         self.overlay.delete(db_key);
         self.release_removed_version(object, &old, is_saved)?;
         if versioning != Versioning::Unversioned {
-            let known_newest = newest.filter(|(key, _)| *key == object.1).map(|(_, version)| version);
+            let known_newest = newest.filter(|(key, _)| *key == object.key).map(|(_, version)| version);
             let new_newest =
                 self.promote_newest_version(object, if was_current { Some(old.version) } else { known_newest })?;
             *newest = new_newest.map(|version| (target.key.as_str(), version));
@@ -133,8 +145,8 @@ impl CommandApplier<'_> {
         change: LockChange,
         bypass: bool,
     ) -> ApplyResult<CommandOutcome> {
-        self.require_live_bucket(object.0)?;
-        require_valid(self.overlay.contains(&self.keys.setting(object.0, BucketSetting::ObjectLock))?)?;
+        self.require_live_bucket(object.bucket)?;
+        require_valid(self.overlay.contains(&self.keys.setting(object.bucket, BucketSetting::ObjectLock))?)?;
         let (db_key, mut record) = self.load_version(object, version)?.ok_or(Rejection::SourceChanged)?;
         let mut lock = VersionLock::decode(record.attributes.label(VersionLabel::Lock));
         match change {
@@ -244,7 +256,7 @@ impl CommandApplier<'_> {
         self.retire_current_version(object, versioning, old)?;
         self.overlay.delete(self.current_version_key(object));
         if old.is_some() {
-            self.record_delete_activity(object.0)?;
+            self.record_delete_activity(object.bucket)?;
         }
         self.overlay.put(self.noncurrent_version_key(object, marker.version), marker)?;
         self.record_null_version(object, marker.version, marker.null)
@@ -261,7 +273,7 @@ impl CommandApplier<'_> {
         if self.overlay.contains(&current_key)? {
             return Ok(None);
         }
-        let mut versions_range = self.keys.noncurrent_for_key(object.0, object.1.as_bytes());
+        let mut versions_range = self.keys.noncurrent_for_key(object.bucket, object.key.as_bytes());
         if let Some(from) = from {
             versions_range = versions_range.starting_at(self.noncurrent_version_key(object, from).bytes);
         }
@@ -269,9 +281,9 @@ impl CommandApplier<'_> {
         let newest: VersionHead = stored::decode(&value, &key)?;
         if !newest.is_delete_marker() {
             self.save_history_before_replace(object, false)?;
-            self.record_write_activity(object.0)?;
+            self.record_write_activity(object.bucket)?;
             if newest.null {
-                self.overlay.delete(self.keys.null_version(object.0, object.1.as_bytes()));
+                self.overlay.delete(self.keys.null_version(object.bucket, object.key.as_bytes()));
             }
             self.overlay.move_value(DbKey { cf: MetaCf::Versions, bytes: key }, current_key)?;
         }
@@ -280,7 +292,7 @@ impl CommandApplier<'_> {
 
     /// Drops an object's noncurrent null version, if any.
     fn remove_null_version(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
-        let pointer = self.keys.null_version(object.0, object.1.as_bytes());
+        let pointer = self.keys.null_version(object.bucket, object.key.as_bytes());
         let Some(version) = self.overlay.load::<VersionId>(&pointer)? else { return Ok(()) };
         let db_key = self.noncurrent_version_key(object, version);
         let old: VersionHead =
@@ -292,7 +304,7 @@ impl CommandApplier<'_> {
 
     fn record_null_version(&mut self, object: ObjectRef<'_>, version: VersionId, null: bool) -> Result<(), MetaError> {
         match null {
-            true => self.overlay.put(self.keys.null_version(object.0, object.1.as_bytes()), &version),
+            true => self.overlay.put(self.keys.null_version(object.bucket, object.key.as_bytes()), &version),
             false => Ok(()),
         }
     }
@@ -313,7 +325,7 @@ impl CommandApplier<'_> {
         if is_saved { Ok(()) } else { self.release_content_reference(&old.body, old.annotations) }
     }
 
-    pub(super) fn noncurrent_version_key(&self, (bucket, key): ObjectRef<'_>, version: VersionId) -> DbKey {
+    pub(super) fn noncurrent_version_key(&self, ObjectRef { bucket, key }: ObjectRef<'_>, version: VersionId) -> DbKey {
         self.keys.noncurrent_version(bucket, key.as_bytes(), version)
     }
 }

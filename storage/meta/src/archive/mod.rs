@@ -1,4 +1,4 @@
-//! The metadata in a backup: exports a group's state as frames, lists their chunks, and answers queries from them.
+//! The metadata in a backup: exports a group's state as frames, lists their chunks, and serves queries from them.
 //!
 //! An export omits the records that describe the cluster itself, and the manifests that only await garbage collection.
 //! So every chunk that its frames list is needed by an object, an upload or a bucket's history: if one cannot be read,
@@ -115,7 +115,7 @@ impl ChunkScanner {
     }
 }
 
-/// A scratch database that answers queries from the groups of a backup. All calls block.
+/// A scratch database that serves queries from the groups of a backup. All calls block.
 pub struct MetadataArchive {
     db: Arc<DB>,
 }

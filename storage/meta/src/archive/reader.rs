@@ -1,4 +1,4 @@
-//! Answers many queries from one group of an [`MetadataArchive`].
+//! Serves many queries from one group of an [`MetadataArchive`].
 
 use cairn_storage_api::meta::query::{Query, QueryResponse};
 use cairn_storage_base::types::GroupId;

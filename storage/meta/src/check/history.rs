@@ -56,7 +56,7 @@ fn check_bucket_history(
     tally: &mut StateTally,
 ) -> usize {
     let keys = view.keys;
-    assert!(matches!(view.load(&keys.bucket(bucket)).unwrap(), Some(StoredBucket::Kept { .. })));
+    assert!(matches!(view.load(&keys.bucket(bucket)).unwrap(), Some(StoredBucket::Present { .. })));
     let (snapshots, _) = view.load_range::<StoredSnapshot>(&keys.bucket_snapshots(bucket), usize::MAX).unwrap();
     let marks: BTreeSet<HistoryMark> = snapshots.iter().map(|stored| stored.mark).collect();
     assert_eq!((history.snapshots as usize, history.newest_snapshot), (snapshots.len(), marks.last().copied()));

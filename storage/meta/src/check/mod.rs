@@ -238,7 +238,7 @@ fn check_general_records(store: &GroupStore, tally: &mut StateTally) {
         let is_table = |table: MetaTable| tag == table as u8;
         if is_table(MetaTable::Bucket) {
             match stored::decode(value, key)? {
-                StoredBucket::Kept { record, epoch, .. } => {
+                StoredBucket::Present { record, epoch, .. } => {
                     if epoch > 0 {
                         changed.insert(bucket_in(key));
                     }

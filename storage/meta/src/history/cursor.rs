@@ -7,6 +7,7 @@ use cairn_storage_base::types::BucketId;
 use super::gaps;
 use crate::error::MetaError;
 use crate::list::skip_to;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::{HistoryMark, parse_row_key};
 use crate::schema::{KeyBuilder, parse_current_key, prefix_successor};
@@ -37,7 +38,8 @@ impl<'v> HistoryCursor<'v> {
     /// Returns a cursor over the keys that start with `prefix` and come after `from`.
     pub(super) fn new(
         view: &'v StateView<'_>,
-        (bucket, prefix): (BucketId, &str),
+        bucket: BucketId,
+        prefix: &str,
         from: &ListFrom,
         mark: Option<HistoryMark>,
     ) -> Result<Self, MetaError> {
@@ -123,7 +125,7 @@ impl<'v> HistoryCursor<'v> {
     pub(super) fn load_state_at(
         view: &StateView<'_>,
         rows: &mut CancellableIter<'_>,
-        (bucket, key): (BucketId, &str),
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: Option<HistoryMark>,
     ) -> Result<Option<VersionRecord>, MetaError> {
         if let Some(mark) = mark {

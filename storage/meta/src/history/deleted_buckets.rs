@@ -47,7 +47,7 @@ fn describe_deleted_bucket(
     retained: &RetainedBucket,
 ) -> Result<DeletedBucket, MetaError> {
     let db_key = view.keys.bucket(bucket);
-    let StoredBucket::Kept { record, epoch, .. } = view.load_required(&db_key)? else {
+    let StoredBucket::Present { record, epoch, .. } = view.load_required(&db_key)? else {
         return Err(MetaError::corrupt("retained bucket", &db_key.bytes));
     };
     let BucketHistory { objects, bytes, .. } = view.load(&view.keys.history(bucket))?.unwrap_or_default();

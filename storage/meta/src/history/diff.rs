@@ -11,6 +11,7 @@ use cairn_storage_base::types::BucketId;
 use super::cursor::{HistoryCursor, advance_to};
 use crate::error::MetaError;
 use crate::list::decode_key_text;
+use crate::object_ref::ObjectRef;
 use crate::schema::history::{HistoryMark, parse_row_index_entry, parse_row_key, parse_row_mark};
 use crate::view::StateView;
 
@@ -46,7 +47,7 @@ pub(super) fn diff_from_empty(
     mark: Option<HistoryMark>,
 ) -> Result<DiffResultPage, MetaError> {
     let from = page.after.map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
-    let mut cursor = HistoryCursor::new(view, (page.bucket, page.prefix), &from, mark)?;
+    let mut cursor = HistoryCursor::new(view, page.bucket, page.prefix, &from, mark)?;
     let mut entries = Vec::new();
     let mut len = 0;
     let mut examined = 0;
@@ -93,8 +94,8 @@ pub(super) fn diff_between_marks(
             let last = entries.last().map(|entry| entry.key.clone());
             return Ok((entries, last));
         }
-        let from = HistoryCursor::load_state_at(view, &mut rows, (page.bucket, &key), from)?;
-        let to = HistoryCursor::load_state_at(view, &mut rows, (page.bucket, &key), to)?;
+        let from = HistoryCursor::load_state_at(view, &mut rows, ObjectRef::new(page.bucket, &key), from)?;
+        let to = HistoryCursor::load_state_at(view, &mut rows, ObjectRef::new(page.bucket, &key), to)?;
         if !is_same_state(from.as_ref(), to.as_ref()) {
             let entry = VersionDifference { key, from: from.map(Box::new), to: to.map(Box::new) };
             len += entry_len(&entry);

@@ -34,7 +34,7 @@ pub(super) fn list_objects_at(
     if params.limit == 0 {
         return Ok(PastListing::Page(entries, false));
     }
-    let mut cursor = HistoryCursor::new(view, (params.bucket, params.prefix), params.from, mark)?;
+    let mut cursor = HistoryCursor::new(view, params.bucket, params.prefix, params.from, mark)?;
     while let Some((mut key, version)) = cursor.next_key()? {
         let Some(TrimmedVersion(record)) = version else {
             skipped += 1 + cursor.skip_absent(&mut key)?;

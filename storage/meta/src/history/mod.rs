@@ -28,6 +28,7 @@ use self::previous::PastStateSearch;
 use self::timeline::{BucketTimeline, HistoryClock};
 use crate::error::MetaError;
 use crate::list::{ListingParams, MAX_RESULT_ENTRIES};
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::read;
 use crate::schema::history::HistoryMark;
@@ -155,7 +156,7 @@ fn read_at(view: &StateView<'_>, point: &HistoryPoint, read: &PastRead) -> Resul
     let clamp_limit = |limit: &u32| (*limit as usize).min(MAX_RESULT_ENTRIES);
     match read {
         PastRead::Object(ObjectQuery { key, which: selector, wanted: requested, limit, .. }) => {
-            let record = load_version_at(view, (bucket, key), mark, *selector)?;
+            let record = load_version_at(view, ObjectRef::new(bucket, key), mark, *selector)?;
             let object =
                 record.map(|record| read::locate_object(view, record, *requested, clamp_limit(limit))).transpose()?;
             Ok(QueryResponse::Object { settings, object, marker: None })
@@ -163,15 +164,16 @@ fn read_at(view: &StateView<'_>, point: &HistoryPoint, read: &PastRead) -> Resul
         PastRead::ObjectParts { key, which: selector, after, limit, .. } => read::list_object_parts(
             view,
             settings,
-            load_version_at(view, (bucket, key), mark, *selector)?,
+            load_version_at(view, ObjectRef::new(bucket, key), mark, *selector)?,
             *after,
             clamp_limit(limit),
         ),
         PastRead::Annotations { key, which: selector, prefix, after, limit, with_bytes, .. } => {
-            let requested =
+            let (requested, limit) =
                 if *with_bytes { (ByteSelection::All, 1) } else { (ByteSelection::Nothing, clamp_limit(limit)) };
-            let record = load_version_at(view, (bucket, key), mark, *selector)?;
-            read::list_annotations(view, settings, (record, None), (prefix, after), requested)
+            let listing = read::AnnotationListing { prefix, after, requested, limit };
+            let record = load_version_at(view, ObjectRef::new(bucket, key), mark, *selector)?;
+            read::list_annotations(view, settings, record, None, listing)
         }
         PastRead::List { prefix, delimiter, from, limit, .. }
         | PastRead::Versions { prefix, delimiter, from, limit, .. } => {
@@ -202,12 +204,12 @@ fn failure_response(settings: u64, error: HistoryError) -> QueryResponse {
 /// Returns the version that a key had at `mark` (now, if `None`), provided that `selector` selects it.
 fn load_version_at(
     view: &StateView<'_>,
-    (bucket, key): (BucketId, &str),
+    ObjectRef { bucket, key }: ObjectRef<'_>,
     mark: Option<HistoryMark>,
     selector: VersionSelector,
 ) -> Result<Option<VersionRecord>, MetaError> {
     let mut rows = view.iter(&view.keys.rows_for_key(bucket, key.as_bytes()))?;
-    let record = HistoryCursor::load_state_at(view, &mut rows, (bucket, key), mark)?;
+    let record = HistoryCursor::load_state_at(view, &mut rows, ObjectRef::new(bucket, key), mark)?;
     let mut record = record.filter(|record| match selector {
         VersionSelector::Current => true,
         VersionSelector::Null => record.null,

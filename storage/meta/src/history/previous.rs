@@ -47,7 +47,7 @@ impl<'a> PastStateSearch<'a> {
         Ok((current.as_ref().map(VersionSummary::from), self.find_previous_state(key, current.as_ref())?))
     }
 
-    /// Evaluates `HistoryQuery::DeletedKeys`. The page begins at `start`, not at `rules.from`.
+    /// Evaluates `HistoryQuery::DeletedKeys`. The page begins at `start`, not at `params.from`.
     pub(super) fn list_deleted_keys(
         mut self,
         params: &ListingParams<'_>,

@@ -141,7 +141,7 @@ impl ReferenceModel {
                 let mut objects = self.objects_at(source, &at)?;
                 let results = keys.into_iter().map(|copy| {
                     let from = objects.remove(&copy.key);
-                    self.copy_key(log_position, (bucket, owner, source != bucket), copy, from)
+                    self.copy_key(log_position, bucket, owner, source != bucket, copy, from)
                 });
                 return Ok(CommandOutcome::History(Box::new(HistoryOutcome::Copied(results.collect()))));
             }
@@ -168,7 +168,9 @@ impl ReferenceModel {
     fn copy_key(
         &mut self,
         log_position: VersionId,
-        (bucket, owner, is_fork): (BucketId, UserId, bool),
+        bucket: BucketId,
+        owner: UserId,
+        is_fork: bool,
         CopyKey { key, source, replaces }: CopyKey,
         from: Option<(VersionRecord, ModelContent)>,
     ) -> Result<KeyCopyOutcome, Rejection> {
@@ -181,9 +183,7 @@ impl ReferenceModel {
             let target =
                 DeleteTarget { key: object.1, condition: WriteCondition::Always, modified_ms: None, size: None };
             return Ok(KeyCopyOutcome::Deleted(match old {
-                Some(_) => {
-                    self.delete_version(log_position, (bucket, owner, false), (target, VersionSelector::Current))?
-                }
+                Some(_) => self.delete_version(log_position, bucket, owner, false, target, VersionSelector::Current)?,
                 None => DeleteOutcome::Nothing,
             }));
         };

@@ -1,6 +1,6 @@
 //! Runs random logs with snapshots, windows, restores and forks, and compares every readable point with the model.
 
-use cairn_storage_api::meta::QueryResponse as Reply;
+use cairn_storage_api::meta::QueryResponse;
 use cairn_storage_api::meta::history::{
     BucketHistoryOverview, CopyKey, HistoryCommand, HistoryPoint, HistoryQuery, HistoryResponse, SnapshotKind,
 };
@@ -85,7 +85,7 @@ impl ModelRun {
 
     fn query_history(&self, query: HistoryQuery) -> HistoryResponse {
         match self.store.query(&Query::History(Box::new(query))).unwrap() {
-            Reply::History(response) => *response,
+            QueryResponse::History(response) => *response,
             other => panic!("{other:?}"),
         }
     }
@@ -145,7 +145,7 @@ impl ModelRun {
                 objects.get(&key).map(|(record, content)| (self.model.normalize_record(record), content.clone()));
             let query =
                 Query::Object { bucket, key, which: VersionSelector::Current, wanted: ByteSelection::All, limit: 1000 };
-            let Reply::Object { object, .. } = query_at_point(query) else { panic!("{point:?}") };
+            let QueryResponse::Object { object, .. } = query_at_point(query) else { panic!("{point:?}") };
             let read =
                 object.map(|object| (self.model.normalize_record(&object.record), content_from_response(object.bytes)));
             assert_eq!(read, expected, "{point:?}");
@@ -167,7 +167,7 @@ impl ModelRun {
             loop {
                 let prefix = prefix.to_owned();
                 let delimiter = delimiter.map(str::to_owned);
-                let Reply::List { entries, more, .. } =
+                let QueryResponse::List { entries, more, .. } =
                     query_at_point(Query::List { bucket, prefix, delimiter, from, limit })
                 else {
                     panic!("{point:?}")

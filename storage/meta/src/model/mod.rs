@@ -140,8 +140,11 @@ impl ReferenceModel {
     fn delete_version(
         &mut self,
         log_position: VersionId,
-        (bucket, owner, bypass): (BucketId, UserId, bool),
-        (target, selector): (DeleteTarget, VersionSelector),
+        bucket: BucketId,
+        owner: UserId,
+        bypass: bool,
+        target: DeleteTarget,
+        selector: VersionSelector,
     ) -> Result<DeleteOutcome, Rejection> {
         let at = (bucket, target.key);
         let existing = self.find_version(&at, selector).map(|(record, _)| record.clone());
@@ -309,9 +312,9 @@ impl ReferenceModel {
             }
             Command::DeleteVersions { bucket, owner, targets, bypass } => {
                 self.require_live_bucket(bucket)?;
-                let deletions = targets
-                    .into_iter()
-                    .map(|target| self.delete_version(log_position, (bucket, owner, bypass), target));
+                let deletions = targets.into_iter().map(|(target, selector)| {
+                    self.delete_version(log_position, bucket, owner, bypass, target, selector)
+                });
                 Ok(CommandOutcome::Deletions(deletions.collect()))
             }
             Command::SetLock { bucket, key, version, change, bypass } => {

@@ -249,7 +249,8 @@ impl ModelRun {
                 let id = self.next_id();
                 let lens = vec![u32::from(number); usize::from(count)];
                 let (body, size) = if lens.is_empty() { (NewBody::Empty, 0) } else { chunked_body(id, &lens) };
-                let (number, md5) = (u16::from(number), [number; 16]);
+                let md5 = [number; 16];
+                let number = u16::from(number);
                 Command::PutPart { bucket, key, upload, number, id, size, md5, checksum: None, body }
             }
             CommandRecipe::Complete { upload, pick, stale, condition } => {

@@ -1,6 +1,6 @@
 //! Runs random logs with snapshots and restores under quotas, and compares each verdict and the usage with the model.
 
-use cairn_storage_api::meta::QueryResponse as Reply;
+use cairn_storage_api::meta::QueryResponse;
 
 use super::steps::any_step;
 use super::*;
@@ -34,7 +34,9 @@ proptest! {
         for step in at_level_5 {
             run.apply_commands(vec![Command::CollectGarbage { limit: 100_000, grace_ms: 0 }]);
             for &bucket in run.model.quotas.keys() {
-                let Reply::Usage(Some(usage)) = run.store.query(&Query::Usage { bucket }).unwrap() else { panic!() };
+                let QueryResponse::Usage(Some(usage)) = run.store.query(&Query::Usage { bucket }).unwrap() else {
+                    panic!()
+                };
                 prop_assert_eq!((usage.objects, usage.bytes), run.model.bucket_usage(bucket));
             }
             run.now += 100;

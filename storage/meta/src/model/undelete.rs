@@ -56,7 +56,7 @@ impl ReferenceModel {
         }
     }
 
-    /// Retains or discards a bucket that is being sealed.
+    /// Retains or discards a bucket that is being deleted.
     pub(super) fn retain_or_discard(&mut self, log_position: VersionId, bucket: BucketId) {
         let (times, _) = self.deletions.runs.remove(&bucket).unwrap_or_default();
         let Some(oldest_s) = self.oldest_s(bucket).filter(|_| self.level >= Some(ClusterLevel::V5)) else {

@@ -202,8 +202,8 @@ impl GroupStore {
         StateView::new(&self.db, KeyBuilder::new(self.group, *generation), epoch_cache.clone())
     }
 
-    /// Writes a batch that changes bucket records; the caller holds `live`. Views from before and after the write never
-    /// share [`SettingsEpochCache`]. A view created during the write may see either state, and shares none.
+    /// Writes a batch that changes bucket records; the caller holds `in_memory`. Views from before and after the write
+    /// never share [`SettingsEpochCache`]. A view created during the write may see either state, and shares none.
     pub(crate) fn write_bucket_changes(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(), MetaError> {
         *self.epoch_cache.write() = None;
         self.db.write_opt(batch, options)?;

@@ -72,7 +72,7 @@ impl GroupStore {
 
 fn object_url(view: &StateView<'_>, bucket: BucketId, key: &str) -> String {
     match view.load(&view.keys.bucket(bucket)) {
-        Ok(Some(StoredBucket::Kept { record, .. })) => format!("s3://{}/{key}", record.name),
+        Ok(Some(StoredBucket::Present { record, .. })) => format!("s3://{}/{key}", record.name),
         _ => format!("s3://<bucket {}>/{key}", bucket.0),
     }
 }

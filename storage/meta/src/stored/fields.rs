@@ -37,7 +37,7 @@ impl<'a> PostcardReader<'a> {
             let [byte] = self.read_array::<1>()?;
             number |= u64::from(byte & 0x7f) << (7 * index);
             if byte < 0x80 {
-                // The tenth byte has room for one bit.
+                // The tenth byte holds only one bit.
                 return (index < 9 || byte <= 1).then_some(number);
             }
         }

@@ -72,7 +72,7 @@ pub(crate) struct StoredSnapshot {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredSchedules(pub Vec<(SnapshotSchedule, Option<UnixMillis>)>);
 
-/// The distinct `Label::Tags` that a key's objects had when they were deleted or replaced, oldest first.
+/// The distinct `VersionLabel::Tags` that a key's objects had when they were deleted or replaced, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastTags(pub Vec<Option<bytes::Bytes>>);
 

@@ -10,14 +10,15 @@ pub(crate) mod backup;
 mod fields;
 pub(crate) mod garbage;
 mod group;
+mod group_state;
 pub(crate) mod history;
 pub(crate) mod pending;
 pub(crate) mod replication;
 pub(crate) mod undelete;
 mod version;
+
 use cairn_storage_api::meta::command::{CommandOutcome, Rejection};
 use cairn_storage_api::meta::lifecycle::LifecycleBookmark;
-use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::record::{
     AccessKey, BucketEvent, BucketRecord, BucketUsage, Checksum, ChecksumAlgorithm, ChecksumKind, ChunkEntry,
     CompletedUpload, DirectoryEntry, EventFeed, EventQueue, IamRole, NamedEntityDetails, NamedPolicy,
@@ -28,6 +29,7 @@ use cairn_storage_base::types::{
     ClusterLevel, ClusterMap, ClusterMapV1, DiskId, ManifestId, SpacePressure, UnixMillis, UploadId, UserId, VersionId,
 };
 
+pub(crate) use self::group_state::GroupState;
 pub(crate) use self::version::{TrimmedVersion, VersionHead};
 use crate::error::MetaError;
 use crate::schema::PagePosition;
@@ -157,177 +159,6 @@ pub(crate) struct GenerationPointer {
     pub generation: u32,
 }
 
-/// A Raft group's singleton state: clocks, garbage collection cursors and statistics.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GroupState {
-    /// The group's time, which decides what has expired; see `apply/time.rs`.
-    pub time_ms: UnixMillis,
-    /// The maximum of `time_ms` since the last clock reset.
-    pub high_ms: UnixMillis,
-    /// The most recently set grace period for collecting chunks. The effective one is [`GroupState::effective_grace_ms`].
-    pub grace_ms: u64,
-    /// The lesser of `grace_ms` and the grace period that was in effect when `grace_ms` was set, at `grace_set_ms`.
-    pub grace_before_ms: u64,
-    pub grace_set_ms: UnixMillis,
-    /// No command results (kept to answer retries) are stored for operations issued before this time.
-    pub operations_from_ms: UnixMillis,
-    /// Results of operations issued before this time may have been deleted, so such operations are rejected.
-    pub forgotten_ms: UnixMillis,
-    /// The greatest leader timestamp since a leader's clock last jumped back by more than the allowed skew.
-    pub stamped_ms: UnixMillis,
-    /// How much of the current minute without a clock jump has passed; see `apply/time.rs`.
-    pub calm_ms: u64,
-    /// The latest issue time of any operation. `issued_ms` has its value before each of the last ten minutes without a
-    /// clock jump, oldest first.
-    pub newest_issued_ms: UnixMillis,
-    pub issued_ms: [UnixMillis; 10],
-    /// No manifest in the garbage queue is dated before this time. Scans of that queue start here, to skip tombstones.
-    pub garbage_from_ms: UnixMillis,
-    /// No completed upload that is remembered to answer retries is older than this.
-    pub completed_from_ms: UnixMillis,
-    /// The id that the next bucket gets. Root group only.
-    pub next_bucket: u64,
-    pub statistics: GroupStatistics,
-    /// When garbage with a future date was last re-dated, or when the time last jumped forward within the grace period
-    /// after that. No manifests are collected until a full grace period later.
-    pub brought_ms: UnixMillis,
-    /// A time that no wrong clock can move far; see `apply/time.rs`.
-    pub steady_ms: UnixMillis,
-    /// For how much longer the group counts as newly created, and so accepts any clock, in milliseconds.
-    pub new_for_ms: u64,
-}
-
-impl GroupState {
-    /// Returns the time used to evaluate retention periods and lifecycle expiration.
-    pub(crate) fn expiry_time_ms(&self) -> UnixMillis {
-        self.steady_ms.min(self.time_ms)
-    }
-
-    /// Returns the effective grace period; a write whose chunks were last touched over half of it ago is rejected. A
-    /// decrease applies immediately. An increase takes effect gradually, because disks may have deleted chunks touched
-    /// earlier under the shorter period.
-    pub(crate) fn effective_grace_ms(&self) -> u64 {
-        self.grace_before_ms.max(self.grace_ms.min(self.time_ms.saturating_sub(self.grace_set_ms)))
-    }
-}
-
-impl Default for GroupState {
-    fn default() -> Self {
-        let grace_ms = 24 * 60 * 60 * 1000;
-        Self {
-            time_ms: 0,
-            high_ms: 0,
-            grace_ms,
-            grace_before_ms: grace_ms,
-            grace_set_ms: 0,
-            operations_from_ms: 0,
-            forgotten_ms: 0,
-            stamped_ms: 0,
-            calm_ms: 0,
-            newest_issued_ms: 0,
-            issued_ms: [0; 10],
-            garbage_from_ms: 0,
-            completed_from_ms: 0,
-            next_bucket: 1,
-            statistics: GroupStatistics::default(),
-            brought_ms: 0,
-            steady_ms: 0,
-            new_for_ms: 60 * 60 * 1000,
-        }
-    }
-}
-
-/// Format version 1 of [`GroupState`].
-#[derive(Debug, Serialize, Deserialize)]
-struct GroupStateV1 {
-    time_ms: UnixMillis,
-    grace_ms: u64,
-    operations_from_ms: UnixMillis,
-    garbage_from_ms: UnixMillis,
-    completed_from_ms: UnixMillis,
-    next_bucket: u64,
-    statistics: GroupStatistics,
-}
-
-impl From<GroupStateV1> for GroupState {
-    fn from(old: GroupStateV1) -> Self {
-        let GroupStateV1 { time_ms, grace_ms, operations_from_ms, .. } = old;
-        Self {
-            time_ms,
-            high_ms: time_ms,
-            grace_ms,
-            grace_before_ms: grace_ms,
-            grace_set_ms: time_ms,
-            operations_from_ms,
-            forgotten_ms: operations_from_ms,
-            stamped_ms: time_ms,
-            calm_ms: 0,
-            newest_issued_ms: operations_from_ms,
-            issued_ms: [0; 10],
-            garbage_from_ms: old.garbage_from_ms,
-            completed_from_ms: old.completed_from_ms,
-            next_bucket: old.next_bucket,
-            statistics: old.statistics,
-            brought_ms: 0,
-            steady_ms: time_ms,
-            new_for_ms: 0,
-        }
-    }
-}
-
-/// Format version 2 of [`GroupState`]: the same fields in order, without the last three.
-type GroupStateV2 = ([UnixMillis; 10], [UnixMillis; 10], [u64; 3], GroupStatistics);
-
-impl From<GroupStateV2> for GroupState {
-    fn from((times, issued_ms, last, statistics): GroupStateV2) -> Self {
-        let [time_ms, high_ms, grace_ms, grace_before_ms, grace_set_ms, ..] = times;
-        let [.., operations_from_ms, forgotten_ms, stamped_ms, calm_ms, newest_issued_ms] = times;
-        let [garbage_from_ms, completed_from_ms, next_bucket] = last;
-        Self {
-            time_ms,
-            high_ms,
-            grace_ms,
-            grace_before_ms,
-            grace_set_ms,
-            operations_from_ms,
-            forgotten_ms,
-            stamped_ms,
-            calm_ms,
-            newest_issued_ms,
-            issued_ms,
-            garbage_from_ms,
-            completed_from_ms,
-            next_bucket,
-            statistics,
-            brought_ms: 0,
-            steady_ms: time_ms,
-            new_for_ms: 0,
-        }
-    }
-}
-
-/// Format version 3 of [`GroupState`], from before the steady time.
-type GroupStateV3 = (GroupStateV2, UnixMillis);
-
-impl StoredValue for GroupState {
-    const TYPE_NAME: &'static str = "group state";
-    const VERSION: u8 = 4;
-
-    fn write(&self, out: Vec<u8>) -> postcard::Result<Vec<u8>> {
-        postcard::to_extend(self, out)
-    }
-
-    fn read(version: u8, bytes: &[u8]) -> Option<Self> {
-        match version {
-            1 => decode_exact::<GroupStateV1>(bytes).map(Self::from),
-            2 => decode_exact::<GroupStateV2>(bytes).map(Self::from),
-            3 => decode_exact::<GroupStateV3>(bytes).map(|(old, brought_ms)| Self { brought_ms, ..old.into() }),
-            4 => decode_exact(bytes),
-            _ => None,
-        }
-    }
-}
-
 /// The marker with which the caller of an apply or install records its log position. Opaque to this crate.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AppliedMarker(pub bytes::Bytes);
@@ -335,11 +166,11 @@ pub(crate) struct AppliedMarker(pub bytes::Bytes);
 /// A bucket or its permanent tombstone. Ids are never reused, and a delayed create must not revive the bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StoredBucket {
-    Kept {
+    Present {
         record: BucketRecord,
         /// The settings epoch: the number of changes to the bucket's settings.
         epoch: u64,
-        /// A parsed copy of `Setting::Versioning`.
+        /// A parsed copy of `BucketSetting::Versioning`.
         versioning: Versioning,
     },
     Purged,
@@ -348,14 +179,14 @@ pub(crate) enum StoredBucket {
 /// Format version 2 of [`StoredBucket`], from before versioning.
 #[derive(Debug, Serialize, Deserialize)]
 enum StoredBucketV2 {
-    Kept { record: BucketRecord, epoch: u64 },
+    Present { record: BucketRecord, epoch: u64 },
     Purged,
 }
 
 /// Format version 1 of [`StoredBucket`], from before settings. Release 0.1.0, among others, wrote it.
 #[derive(Debug, Serialize, Deserialize)]
 enum StoredBucketV1 {
-    Kept(BucketRecord),
+    Present(BucketRecord),
     Purged,
 }
 
@@ -370,12 +201,14 @@ impl StoredValue for StoredBucket {
     fn read(version: u8, bytes: &[u8]) -> Option<Self> {
         match version {
             1 => decode_exact(bytes).map(|old| match old {
-                StoredBucketV1::Kept(record) => Self::Kept { record, epoch: 0, versioning: Versioning::default() },
+                StoredBucketV1::Present(record) => {
+                    Self::Present { record, epoch: 0, versioning: Versioning::default() }
+                }
                 StoredBucketV1::Purged => Self::Purged,
             }),
             2 => decode_exact(bytes).map(|old| match old {
-                StoredBucketV2::Kept { record, epoch } => {
-                    Self::Kept { record, epoch, versioning: Versioning::default() }
+                StoredBucketV2::Present { record, epoch } => {
+                    Self::Present { record, epoch, versioning: Versioning::default() }
                 }
                 StoredBucketV2::Purged => Self::Purged,
             }),

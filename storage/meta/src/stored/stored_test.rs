@@ -1,5 +1,6 @@
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{CommandOutcome, DeleteOutcome, Rejection};
+use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::record::{IamGroup, VersionRecord, VersionRecordV1, VersionRecordV2};
 use cairn_storage_base::types::{ClusterGeneration, ClusterSettings};
 use cairn_storage_testing::samples::{
@@ -32,23 +33,23 @@ fn pinned_encodings() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     };
     let state = GroupState {
         time_ms: 1,
-        high_ms: 8,
+        max_time_ms: 8,
         grace_ms: 2,
         grace_before_ms: 9,
         grace_set_ms: 10,
         operations_from_ms: 3,
-        forgotten_ms: 11,
+        results_purged_ms: 11,
         stamped_ms: 12,
-        calm_ms: 13,
+        jump_free_ms: 13,
         newest_issued_ms: 14,
         issued_ms: [15, 16, 17, 18, 19, 20, 21, 22, 23, 24],
         garbage_from_ms: 4,
         completed_from_ms: 5,
         next_bucket: 6,
         statistics,
-        brought_ms: 25,
+        redated_ms: 25,
         steady_ms: 26,
-        new_for_ms: 27,
+        new_period_left_ms: 27,
     };
     let part_entry = PartEntry { number: 1, size: 5, body: StoredBody::Manifest(MANIFEST), checksum: Some(checksum()) };
     let marker = VersionId { log_index: 300, position: 2 };
@@ -59,7 +60,7 @@ fn pinned_encodings() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         pin_encoding(&state, "3a744271be0f6308"),
         pin_encoding(&AppliedMarker(Bytes::from_static(b"m")), "9eb95a95390c9310"),
         pin_encoding(
-            &StoredBucket::Kept { record: bucket(), epoch: 300, versioning: Versioning::Enabled },
+            &StoredBucket::Present { record: bucket(), epoch: 300, versioning: Versioning::Enabled },
             "e3b9a22243d36ffc",
         ),
         pin_encoding(&StoredBucket::Purged, "07ebe7a47eaab849"),
@@ -159,7 +160,7 @@ fn a_version_record_of_format_2_is_decoded() {
 fn a_bucket_of_version_2_is_read() {
     let bytes = postcard::to_extend(&(bucket(), 300u64), vec![2, 0]).unwrap();
     assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "5918ab71c754f871", "as it was written");
-    let decoded = StoredBucket::Kept { record: bucket(), epoch: 300, versioning: Versioning::Unversioned };
+    let decoded = StoredBucket::Present { record: bucket(), epoch: 300, versioning: Versioning::Unversioned };
     assert_eq!(decode::<StoredBucket>(&bytes, b"").unwrap(), decoded);
     assert_eq!(decode::<StoredBucket>(&[2, 1], b"").unwrap(), StoredBucket::Purged);
 }
@@ -212,8 +213,8 @@ fn a_group_state_of_version_1_is_read() {
     let form = blake3::hash(&bytes).to_hex();
     assert_eq!(&form[..16], "7b895db63392fee4", "as it was written");
     let state: GroupState = decode(&bytes, b"").unwrap();
-    assert_eq!((state.time_ms, state.high_ms, state.grace_ms, state.effective_grace_ms()), (1, 1, 2, 2));
-    assert_eq!((state.operations_from_ms, state.forgotten_ms), (3, 3));
+    assert_eq!((state.time_ms, state.max_time_ms, state.grace_ms, state.effective_grace_ms()), (1, 1, 2, 2));
+    assert_eq!((state.operations_from_ms, state.results_purged_ms), (3, 3));
     assert_eq!((state.next_bucket, state.statistics.queued_repairs), (6, 7));
 }
 
@@ -223,13 +224,13 @@ fn a_group_state_of_versions_2_and_3_is_read() {
     bytes.extend((15..25).chain([4, 5, 6]).chain(1..=7));
     assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "fbc41154747edfe2", "as it was written");
     let state: GroupState = decode(&bytes, b"").unwrap();
-    assert_eq!((state.time_ms, state.high_ms, state.issued_ms[9]), (1, 8, 24));
-    assert_eq!((state.next_bucket, state.statistics.queued_repairs, state.brought_ms), (6, 7, 0));
-    assert_eq!((state.steady_ms, state.new_for_ms), (1, 0));
+    assert_eq!((state.time_ms, state.max_time_ms, state.issued_ms[9]), (1, 8, 24));
+    assert_eq!((state.next_bucket, state.statistics.queued_repairs, state.redated_ms), (6, 7, 0));
+    assert_eq!((state.steady_ms, state.new_period_left_ms), (1, 0));
     bytes[0] = 3;
     bytes.push(25);
     assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "d9fa66809fae9f6b", "version 3 as it was written");
-    assert_eq!(decode::<GroupState>(&bytes, b"").unwrap(), GroupState { brought_ms: 25, ..state });
+    assert_eq!(decode::<GroupState>(&bytes, b"").unwrap(), GroupState { redated_ms: 25, ..state });
     bytes.pop();
     assert!(decode::<GroupState>(&bytes, b"").is_err(), "a truncated value is corrupt");
 }
@@ -240,7 +241,7 @@ fn a_bucket_of_version_1_is_read() {
     assert_eq!(&blake3::hash(&bytes).to_hex()[..16], "6d801f30ecd8cdca", "as it was written");
     assert_eq!(
         decode::<StoredBucket>(&bytes, b"").unwrap(),
-        StoredBucket::Kept { record: bucket(), epoch: 0, versioning: Versioning::Unversioned }
+        StoredBucket::Present { record: bucket(), epoch: 0, versioning: Versioning::Unversioned }
     );
     assert_eq!(decode::<StoredBucket>(&[1, 1], b"").unwrap(), StoredBucket::Purged);
     bytes.pop();

@@ -11,7 +11,7 @@ stored! {
     DeleteRun, "run of deletes";
 }
 
-/// Marks a sealed bucket that is not purged yet. `DeletedBucket` documents the fields that it shares.
+/// Marks a deleted bucket that is not purged yet. `DeletedBucket` documents the fields that it shares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RetainedBucket {
     pub deleted_ms: UnixMillis,

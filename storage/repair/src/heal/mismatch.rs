@@ -10,8 +10,12 @@ use cairn_storage_erasure::stripe;
 /// The most sets of shards that are tried. This covers any three wrong shards of the widest scheme.
 const MAX_TRIALS: usize = 700;
 
-/// A shard that was read, with its disk and index.
-type LoadedShard = (DiskId, usize, Vec<Bytes>);
+/// A shard that was read.
+struct LoadedShard {
+    disk: DiskId,
+    index: usize,
+    bytes: Vec<Bytes>,
+}
 
 /// A chunk, and the right bytes of each of its shards that a disk has wrong.
 pub struct StripeCheck {
@@ -32,7 +36,7 @@ pub async fn check_stripe(
     let mut loaded: Vec<LoadedShard> = Vec::new();
     for (disk, piece) in located.pieces_in_form(StorageForm::Shards(scheme)) {
         match (piece.id.shard(), read_piece(client, *disk, piece).await) {
-            (Some(shard), Ok(bytes)) => loaded.push((*disk, shard.index(), bytes)),
+            (Some(shard), Ok(bytes)) => loaded.push(LoadedShard { disk: *disk, index: shard.index(), bytes }),
             (_, Err(error @ (DiskError::Busy | DiskError::Unavailable(_)))) => return Err(error),
             _ => {}
         }
@@ -44,7 +48,7 @@ fn find_wrong_shards(chunk: ChunkId, scheme: ErasureScheme, loaded: &[LoadedShar
     let data = decode_from_any_subset(chunk, scheme, loaded)?;
     let expected = stripe::encode_shards(chunk, scheme, &data).ok()?;
     let mut corrections = Vec::new();
-    for (disk, index, bytes) in loaded {
+    for LoadedShard { disk, index, bytes } in loaded {
         let expected = expected.get(*index)?;
         if expected.concat() != bytes.concat() {
             corrections.push((*disk, chunk.piece_id(StorageForm::Shards(scheme), *index)?, expected.clone()));
@@ -60,7 +64,7 @@ fn decode_from_any_subset(chunk: ChunkId, scheme: ErasureScheme, loaded: &[Loade
     let omission_masks = |count: u32| (0..1u32 << loaded.len()).filter(move |omitted| omitted.count_ones() == count);
     (0..=spare).flat_map(omission_masks).take(MAX_TRIALS).find_map(|omitted| {
         let subset = loaded.iter().enumerate().filter(|(position, _)| omitted >> position & 1 == 0);
-        let mut shards: Vec<_> = subset.map(|(_, (_, index, bytes))| (*index, bytes.clone())).collect();
+        let mut shards: Vec<_> = subset.map(|(_, shard)| (shard.index, shard.bytes.clone())).collect();
         shards.dedup_by_key(|(index, _)| *index);
         stripe::decode_chunk(chunk, scheme, &shards).ok()
     })

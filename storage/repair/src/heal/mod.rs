@@ -377,7 +377,7 @@ impl QueueRepairer<'_> {
         if work.must_wait { RepairOutcome::Blocked(None) } else { RepairOutcome::Done }
     }
 
-    /// Replaces each full disk in `need.missing` with the next disk in placement order that has space, to keep the
+    /// Replaces each full disk in `work.missing` with the next disk in placement order that has space, to keep the
     /// number of copies. Returns whether any assigned disk was full. The chunk then stays queued, but is not read again
     /// for a disk that is still full.
     async fn substitute_full_disks(&self, chunk: &ChunkId, work: &mut RepairWork) -> bool {
@@ -403,7 +403,7 @@ impl QueueRepairer<'_> {
         !full.is_empty()
     }
 
-    /// Reads a verified copy of the chunk and stores it on the disks in `need.missing`.
+    /// Reads a verified copy of the chunk and stores it on the disks in `work.missing`.
     async fn copy_to_missing_disks(
         &self,
         chunk: &ChunkId,

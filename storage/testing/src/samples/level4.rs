@@ -1,4 +1,4 @@
-//! A sample of each command, result, query and answer that cluster level 4 added. `storage/api/tests/levels_test.rs`
+//! A sample of each command, result, query and response that cluster level 4 added. `storage/api/tests/levels_test.rs`
 //! pins their encodings.
 
 use bytes::Bytes;

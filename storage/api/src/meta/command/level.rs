@@ -1,6 +1,6 @@
 //! The cluster level that each command needs. The matches are exhaustive, so that a new command must choose one.
 //!
-//! A new variant of a type inside an existing command, such as a new `Setting`, raises that command's level too.
+//! A new variant of a type inside an existing command, such as a new `BucketSetting`, raises that command's level too.
 
 use bytes::Bytes;
 use cairn_storage_base::types::ClusterLevel;

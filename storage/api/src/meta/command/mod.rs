@@ -136,7 +136,7 @@ pub enum Command {
     SealBucket {
         bucket: BucketId,
     },
-    /// Removes at most `limit` records of a sealed (deleted) bucket. Returns `CommandOutcome::Progress`.
+    /// Removes at most `limit` records of a deleted bucket. Returns `CommandOutcome::Progress`.
     PurgeBucket {
         bucket: BucketId,
         limit: u32,
@@ -350,8 +350,9 @@ pub enum Command {
         /// recorded.
         remembered: Option<(UploadId, [u8; 32])>,
     },
-    /// Sets or removes a bucket's quota. Once the existing contents are counted (see [`Usage`](super::record::Usage)),
-    /// a write that grows the bucket beyond a limit is `Rejection::QuotaExceeded`.
+    /// Sets or removes a bucket's quota. Once the existing contents are counted (see
+    /// [`BucketUsage`](super::record::BucketUsage)), a write that grows the bucket beyond a limit is
+    /// `Rejection::QuotaExceeded`.
     SetQuota {
         bucket: BucketId,
         quota: Option<Quota>,
@@ -422,7 +423,8 @@ pub enum Command {
         judged: Option<Box<AuthorizedEntity>>,
         command: RootCommand,
     },
-    /// Raises the group's cluster level, up to which it accepts commands; see [`Command::level`]. Valid for any group.
+    /// Raises the group's cluster level, up to which it accepts commands; see [`Command::required_level`]. Valid for
+    /// any group.
     SetLevel {
         level: ClusterLevel,
     },
@@ -527,9 +529,9 @@ impl Command {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommandOutcome {
     Done,
-    /// The bucket that `CreateBucket` created or `SealBucket` sealed.
+    /// The bucket that `CreateBucket` created or `SealBucket` deleted.
     Bucket(BucketRecord),
-    /// `Version` as release 0.1.0 encoded it in the command results that are stored to answer retries.
+    /// `Version` as release 0.1.0 encoded it in the command results that are stored to serve retries.
     VersionV1(Box<VersionRecordV1>),
     /// The result of `DeleteObjects` for each target, in order; `Ok(true)` where there was something to delete.
     Deleted(Vec<Result<bool, Rejection>>),
@@ -542,14 +544,14 @@ pub enum CommandOutcome {
     },
     /// The directory entry that `ReserveBucket` created.
     Directory(DirectoryEntry),
-    /// `Map` as release 0.1.0 encoded it in the command results that are stored to answer retries.
+    /// `Map` as release 0.1.0 encoded it in the command results that are stored to serve retries.
     MapV1(Box<ClusterMapV1>),
     User(Box<UserRecord>),
     /// The cluster map that `FormCluster` or `ReplaceMap` stored.
     Map(Box<ClusterMap>),
     /// `SetBucketSetting`: the bucket's settings epoch (its count of settings changes) after the command.
     Settings(u64),
-    /// `Version` as encoded before versioning was supported, in the command results stored to answer retries.
+    /// `Version` as encoded before versioning was supported, in the command results stored to serve retries.
     VersionV2(Box<VersionRecordV2>),
     /// `PutObject`, `CopyObject`, `CompleteUpload`, `RenameObject`, `AppendObject`: the version that became current.
     Version(Box<VersionRecord>),

@@ -66,7 +66,7 @@ pub enum Rejection {
     NoSuchProvider,
     #[error("the command needs a higher cluster level; run `cairn upgrade finish`")]
     LevelTooLow,
-    /// The command needs a damaged block of the database. Unlike other rejections, it is not stored to answer retries;
+    /// The command needs a damaged block of the database. Unlike other rejections, it is not stored to serve retries;
     /// see `GroupStore::apply_around_damage`.
     #[error("the command needs metadata that is damaged; see `cairn status`")]
     Damaged,

@@ -10,8 +10,8 @@ use super::super::record::{
     RoleChange, UserRecord,
 };
 
-/// A change to the root group's state. As with [`Outcome`], variants are encoded by position, so add new ones at the
-/// end.
+/// A change to the root group's state. As with [`CommandOutcome`], variants are encoded by position, so add new ones at
+/// the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootCommand {
     /// `FormCluster` as release 0.1.0 wrote it to the Raft log.
@@ -26,21 +26,21 @@ pub enum RootCommand {
     /// Removes a user with its rights, keys and memberships. `Rejection::NoSuchUser`; `Rejection::UserHasBuckets` if it
     /// still owns buckets.
     RemoveUser { name: String },
-    /// Reserves a bucket name and returns `Outcome::Directory` with a new id. `Rejection::BucketTaken` with the
+    /// Reserves a bucket name and returns `CommandOutcome::Directory` with a new id. `Rejection::BucketTaken` with the
     /// existing entry if the name is taken; `Rejection::NoSuchUser` if the owner does not exist.
     ReserveBucket { name: String, owner: UserId, region: String, group: GroupId },
     /// Marks a reserved bucket as active, after its metadata group has created the bucket.
     ActivateBucket { name: String, bucket: BucketId },
-    /// Frees the name of a bucket that its metadata group has deleted (sealed) or never created. Also succeeds if the
+    /// Frees the name of a bucket that its metadata group has deleted or never created. Also succeeds if the
     /// name is already free or belongs to another bucket.
     FreeBucket { name: String, bucket: BucketId },
     /// Stores the first cluster map. `Rejection::Exists` if a map already exists.
     FormCluster { map: ClusterMap },
     /// Replaces the cluster map if its epoch is still `expected`. The new map gets the next epoch.
     ReplaceMap { expected: Epoch, map: ClusterMap },
-    // The following commands manage identities. They return `Outcome::Done` unless noted, and setting a value that is
-    // already set is a no-op. Growing the total beyond `MAX_IDENTITIES_LEN` is `Rejection::LimitExceeded`. The limits
-    // are defined in `record`.
+    // The following commands manage identities. They return `CommandOutcome::Done` unless noted, and setting a value
+    // that is already set is a no-op. Growing the total beyond `MAX_IDENTITIES_LEN` is `Rejection::LimitExceeded`. The
+    // limits are defined in `record`.
     /// Creates a policy, or replaces the text of its default version. `Rejection::Invalid` for empty text, or a name
     /// that is empty or longer than `MAX_IDENTITY_NAME_LEN`; `Rejection::LimitExceeded` above `MAX_POLICY_LEN` or
     /// `MAX_POLICIES`.
@@ -48,13 +48,13 @@ pub enum RootCommand {
     /// Removes a policy. `Rejection::NoSuchPolicy`; `Rejection::InUse` while it is attached to anyone.
     RemovePolicy { name: String },
     /// Creates an IAM group. `Rejection::Exists`; `Rejection::Invalid` for a bad name, as in `PutPolicy`;
-    /// `Rejection::LimitExceeded` above `MAX_GROUPS`.
+    /// `Rejection::LimitExceeded` above `MAX_IAM_GROUPS`.
     PutGroup { name: String },
     /// Removes an IAM group. `Rejection::NoSuchGroup`; `Rejection::InUse` while it has members, or attached or inline
     /// policies.
     RemoveGroup { name: String },
     /// Adds a user to an IAM group, or removes the user from it. `Rejection::NoSuchGroup`, `Rejection::NoSuchUser`;
-    /// `Rejection::LimitExceeded` past `MAX_GROUPS_OF_USER`.
+    /// `Rejection::LimitExceeded` past `MAX_GROUPS_PER_USER`.
     SetMember {
         group: String,
         /// The user's name.
@@ -83,7 +83,7 @@ pub enum RootCommand {
     /// Adds an access key, with the current time as its creation time. `Rejection::NoSuchUser`; `Rejection::Exists` if
     /// the access key is taken, even as a user's primary key. `Rejection::Invalid` for an access key or secret key that
     /// is empty or longer than `MAX_IDENTITY_NAME_LEN` or `MAX_SECRET_KEY_LEN` respectively, and for values that
-    /// `ChangeKey` rejects; `Rejection::LimitExceeded` above `MAX_KEYS_OF_USER`.
+    /// `ChangeKey` rejects; `Rejection::LimitExceeded` above `MAX_KEYS_PER_USER`.
     AddKey { key: AccessKey },
     /// Legacy form of `ChangeKey`, found in old logs. It overwrites all fields, and so can lose concurrent changes.
     SetKey {
@@ -105,8 +105,8 @@ pub enum RootCommand {
     /// attached or inline policies.
     RemoveBareUser { name: String },
     /// Replaces secret keys with the same secrets encrypted under another master key, skipping any that have changed.
-    /// Returns `Outcome::Progress` with the number replaced. `Rejection::Invalid` for a secret that is not encrypted or
-    /// is longer than `MAX_SECRET_KEY_LEN`; `Rejection::LimitExceeded` above `MAX_SEALED_LEN`.
+    /// Returns `CommandOutcome::Progress` with the number replaced. `Rejection::Invalid` for a secret that is not
+    /// encrypted or is longer than `MAX_SECRET_KEY_LEN`; `Rejection::LimitExceeded` above `MAX_RESEALED_TABLE_LEN`.
     SealAnew { secret_keys: Vec<ResealedSecret> },
     /// Creates a role, with the current time as its creation time. `Rejection::Exists`; `Rejection::Invalid` for a bad
     /// name (as in `PutPolicy`), an empty trust policy, or a role that already has policies; `Rejection::LimitExceeded`
@@ -122,13 +122,13 @@ pub enum RootCommand {
     /// Disables or enables an IAM group's policies. `Rejection::NoSuchGroup`.
     SetGroupDisabled { group: String, disabled: bool },
     /// Changes an additional access key. `Rejection::NoSuchAccessKey`; `Rejection::Invalid` for a user's primary key or
-    /// a description above `MAX_DESCRIPTION_LEN`; `Rejection::LimitExceeded` for a policy above
+    /// a description above `MAX_KEY_DESCRIPTION_LEN`; `Rejection::LimitExceeded` for a policy above
     /// `MAX_INLINE_POLICIES_LEN`.
     ChangeKey { access_key: String, change: AccessKeyChange },
-    /// `AddUser`, `PutGroup`, `AddRole` or `CreatePolicy`, atomically with a path and tags. Returns `Outcome::Created`.
-    /// Validated like those commands, and like `Tag` and `Rename`.
+    /// `AddUser`, `PutGroup`, `AddRole` or `CreatePolicy`, atomically with a path and tags. Returns
+    /// `CommandOutcome::Created`. Validated like those commands, and like `Tag` and `Rename`.
     Create { new: NewEntity, path: String, tags: Vec<(String, String)> },
-    /// Adds an access key, as `AddKey` does, but returns `Outcome::Created`.
+    /// Adds an access key, as `AddKey` does, but returns `CommandOutcome::Created`.
     CreateKey { key: AccessKey },
     /// Sets and removes the tags of an IAM entity. `Rejection::NoSuchUser` or its equivalent for the entity;
     /// `Rejection::Invalid` above `MAX_TAG_KEY_LEN` or `MAX_TAG_VALUE_LEN`; `Rejection::LimitExceeded` above
@@ -136,11 +136,11 @@ pub enum RootCommand {
     Tag { entity: IamEntityKind, name: String, set: Vec<(String, String)>, remove: Vec<String> },
     /// Changes the name or path of a user or IAM group, and nothing else; `None` keeps the old value.
     /// `Rejection::NoSuchUser`, `Rejection::NoSuchGroup`; `Rejection::Exists` if the name is taken;
-    /// `Rejection::Invalid` for the root user, roles and policies, and for a path above `MAX_PATH_LEN` or without a `/`
-    /// at both ends.
+    /// `Rejection::Invalid` for the root user, roles and policies, and for a path above `MAX_IAM_PATH_LEN` or without a
+    /// `/` at both ends.
     Rename { entity: IamEntityKind, name: String, new_name: Option<String>, new_path: Option<String> },
-    /// Adds a version to a policy. Returns `Outcome::Created`. `Rejection::NoSuchPolicy`; `Rejection::LimitExceeded`
-    /// above `MAX_POLICY_VERSIONS`. The text is validated as in `PutPolicy`.
+    /// Adds a version to a policy. Returns `CommandOutcome::Created`. `Rejection::NoSuchPolicy`;
+    /// `Rejection::LimitExceeded` above `MAX_POLICY_VERSIONS`. The text is validated as in `PutPolicy`.
     AddPolicyVersion { name: String, text: String, as_default: bool },
     /// Makes a version of a policy its default. `Rejection::NoSuchPolicy` if the policy or the version does not exist.
     SetDefaultPolicyVersion { name: String, version: u32 },

@@ -145,7 +145,7 @@ pub enum VersionLabel {
     StorageClass,
     /// The version's [`AnnotationSet`]. Only the state machine sets it; it does not count toward [`MAX_LABELS_LEN`].
     Annotations,
-    /// The version's `replication::Status`. It does not count toward [`MAX_LABELS_LEN`]. Needs cluster level 4.
+    /// The version's `ReplicationStatus`. It does not count toward [`MAX_LABELS_LEN`]. Needs cluster level 4.
     Replication,
     /// The version's `lineage::Lineage`. It does not count toward [`MAX_LABELS_LEN`]. Needs cluster level 5.
     Lineage,

@@ -58,11 +58,6 @@ impl Quota {
         };
         fits(self.objects, used.objects, growth.objects) && fits(self.bytes, used.bytes, growth.bytes)
     }
-
-    #[deprecated(note = "use `allows`, which takes an `Amount`")]
-    pub fn has_room(&self, used: (u64, u64), growth: (u64, u64)) -> bool {
-        self.allows(used.into(), growth.into())
-    }
 }
 
 /// [`UsageAmount::saturating_sub`] for pairs.
@@ -88,11 +83,6 @@ impl BucketUsage {
     pub fn allows(&self, added: UsageAmount, removed: UsageAmount) -> bool {
         let used = UsageAmount { objects: self.objects, bytes: self.bytes };
         self.counts_from.is_some() || self.quota.allows(used, added.saturating_sub(removed))
-    }
-
-    #[deprecated(note = "use `allows`, which takes an `Amount`")]
-    pub fn has_room(&self, added: (u64, u64), removed: (u64, u64)) -> bool {
-        self.allows(added.into(), removed.into())
     }
 }
 
@@ -126,11 +116,6 @@ impl QuotaShare {
         let allotment =
             Quota { objects: self.quota.objects.and(Some(objects)), bytes: self.quota.bytes.and(Some(bytes)) };
         allotment.allows(self.held.into(), growth)
-    }
-
-    #[deprecated(note = "use `allows`, which takes an `Amount`")]
-    pub fn has_room(&self, growth: (u64, u64), now_ms: UnixMillis) -> bool {
-        self.allows(growth.into(), now_ms)
     }
 }
 

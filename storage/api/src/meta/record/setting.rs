@@ -32,7 +32,7 @@ pub enum BucketSetting {
     Inventory,
     Metrics,
     Analytics,
-    /// Has an empty value; present while the bucket has a [`Feed`] of events for listeners.
+    /// Has an empty value; present while the bucket has an [`EventFeed`](super::EventFeed) for listeners.
     Listened,
     /// Has an empty value; present if policies can use the bucket's tags.
     Abac,

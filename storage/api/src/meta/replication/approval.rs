@@ -1,8 +1,9 @@
 //! Root's approvals of a bucket's destinations.
 //!
-//! An approval is an entry in the [`Rule::extras`](super::Rule::extras) of one rule for its destination, so it needs
-//! cluster level 5. Every release takes the names of those entries from a fixed list, never from a request, so no client
-//! can store one. Release 0.3.0 ignores approvals, and drops them when it replaces the rules.
+//! An approval is an entry in the [`ReplicationRule::extras`](super::ReplicationRule::extras) of one rule for its
+//! destination, so it needs cluster level 5. Every release takes the names of those entries from a fixed list, never
+//! from a request, so no client can store one. Release 0.3.0 ignores approvals, and drops them when it replaces the
+//! rules.
 
 use cairn_storage_base::types::{BucketId, UserId};
 

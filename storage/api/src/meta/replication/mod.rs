@@ -105,7 +105,7 @@ pub enum DestinationSyntax {
     Arn,
 }
 
-/// The value of `Setting::Replication`.
+/// The value of `BucketSetting::Replication`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationConfig {
     /// The `Role` element, which is only stored.
@@ -248,10 +248,10 @@ pub enum ReplicationCommand {
     /// `Rejection::InUse` if another process holds the lease.
     Serve { bucket: BucketId, server: u64, reports: Vec<SendReport> },
     /// Examines up to `limit` more versions that predate the rules and queues those that need it, or removes queue
-    /// entries whose destination no rule names any more. Returns `Outcome::Progress`.
+    /// entries whose destination no rule names any more. Returns `CommandOutcome::Progress`.
     Scan { bucket: BucketId, limit: u32 },
-    /// Adds the replica of a delete marker. Returns `Outcome::Deletions` with one result, as `Command::DeleteVersions`
-    /// does, or `Outcome::AlreadyReplicated`.
+    /// Adds the replica of a delete marker. Returns `CommandOutcome::Deletions` with one result, as
+    /// `Command::DeleteVersions` does, or `CommandOutcome::AlreadyReplicated`.
     Mark { bucket: BucketId, key: String, owner: UserId, replica: ReplicaProvenance },
     /// Like `Mark`, for a delete marker that is imported or has a lineage. This and all later commands need level 5.
     ReceiveMarker {
@@ -267,7 +267,7 @@ pub enum ReplicationCommand {
     /// Gives a version of a bucket that is being restored its original time and lineage.
     RestoreLineage { bucket: BucketId, key: String, version: VersionId, modified_ms: UnixMillis, lineage: Lineage },
     /// Queues up to [`MAX_QUEUE_ENTRIES`] versions again, whole unless `ReplicationChange::Metadata` is given. Ignores those that are
-    /// gone, have a customer key or are under no enabled rule. `Outcome::Progress` counts the others.
+    /// gone, have a customer key or are under no enabled rule. `CommandOutcome::Progress` counts the others.
     Resend {
         bucket: BucketId,
         destination: ReplicationDestination,
@@ -317,7 +317,7 @@ pub struct ReplicationConflict {
 }
 
 impl ReplicationCommand {
-    /// See `Command::level`.
+    /// See `Command::required_level`.
     pub fn required_level(&self) -> ClusterLevel {
         match self {
             Self::Serve { reports, .. }
@@ -379,7 +379,7 @@ pub enum ReplicationQuery {
         after: Option<VersionSelector>,
         limit: u32,
     },
-    /// `Answer::Versions` with this bucket's copy of a version, if it has one.
+    /// `QueryResponse::Versions` with this bucket's copy of a version, if it has one.
     FindCopy { bucket: BucketId, key: String, lineage: Lineage },
 }
 

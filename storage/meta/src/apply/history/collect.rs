@@ -6,9 +6,9 @@
 use cairn_storage_base::types::BucketId;
 
 use crate::apply::CommandApplier;
-use crate::apply::objects::ObjectRef;
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::{HistoryMark, parse_row_index_entry};
 use crate::schema::parse_bucket_id;
@@ -46,8 +46,7 @@ impl CommandApplier<'_> {
                 break;
             }
             let history = stored::decode(&value, &raw)?;
-            is_behind |=
-                self.collect_bucket_history((bucket, &history), default_window, &mut rows_left, &mut visits)?;
+            is_behind |= self.collect_bucket_history(bucket, &history, default_window, &mut rows_left, &mut visits)?;
         }
         *remaining -= row_limit - rows_left;
         match next {
@@ -61,7 +60,8 @@ impl CommandApplier<'_> {
     /// Does what is due in one bucket, and returns whether more rows are ready to be swept.
     fn collect_bucket_history(
         &mut self,
-        (bucket, old_history): (BucketId, &BucketHistory),
+        bucket: BucketId,
+        old_history: &BucketHistory,
         default_window: DefaultWindow,
         remaining: &mut u32,
         visits: &mut usize,
@@ -134,7 +134,7 @@ impl CommandApplier<'_> {
                     history.sweep = Some((mark.next(), String::new()));
                     break;
                 }
-                self.sweep_history_row(history, (bucket, key), mark, snapshot)?;
+                self.sweep_history_row(history, ObjectRef::new(bucket, key), mark, snapshot)?;
             }
         }
         Ok(false)
@@ -149,7 +149,7 @@ impl CommandApplier<'_> {
         mark: HistoryMark,
         snapshot: Option<HistoryMark>,
     ) -> Result<(), MetaError> {
-        let db_key = self.keys.history_row(object.0, object.1.as_bytes(), mark);
+        let db_key = self.keys.history_row(object.bucket, object.key.as_bytes(), mark);
         let row: EncodedRow =
             self.overlay.load(&db_key)?.ok_or_else(|| MetaError::corrupt("row index", &db_key.bytes))?;
         self.delete_history_row(object, mark);
@@ -158,7 +158,11 @@ impl CommandApplier<'_> {
         self.move_gap(object, mark, snapshot)?;
         match snapshot {
             Some(snapshot)
-                if !self.overlay.contains(&self.keys.history_row(object.0, object.1.as_bytes(), snapshot))? =>
+                if !self.overlay.contains(&self.keys.history_row(
+                    object.bucket,
+                    object.key.as_bytes(),
+                    snapshot,
+                ))? =>
             {
                 self.put_history_row(object, snapshot, &row)
             }

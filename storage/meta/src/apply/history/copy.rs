@@ -12,10 +12,10 @@ use cairn_storage_api::meta::history::{CopyKey, HistoryOutcome, HistoryPoint, Ke
 use cairn_storage_api::meta::record::{AnnotationSet, BucketSetting, VersionLabel, VersionRecord, Versioning};
 use cairn_storage_base::types::{BucketId, ClusterLevel, UserId};
 
-use crate::apply::objects::ObjectRef;
 use crate::apply::{ApplyFailure, ApplyResult, CommandApplier, check_object_key, require_valid};
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::HistoryMark;
 use crate::stored::history::EncodedRow;
@@ -34,7 +34,8 @@ impl CommandApplier<'_> {
     /// Applies `HistoryCommand::Copy`.
     pub(super) fn copy_keys_from_history(
         &mut self,
-        (source, at): (BucketId, &HistoryPoint),
+        source: BucketId,
+        at: &HistoryPoint,
         bucket: BucketId,
         owner: UserId,
         keys: &[CopyKey],
@@ -69,7 +70,7 @@ impl CommandApplier<'_> {
         key: &str,
         mark: Option<HistoryMark>,
     ) -> Result<Option<VersionRecord>, MetaError> {
-        let object = (timeline.bucket, key);
+        let object = ObjectRef::new(timeline.bucket, key);
         let row = mark.map(|mark| self.first_history_row(&timeline.history, object, mark)).transpose()?;
         match row.flatten() {
             Some(EncodedRow(bytes)) if bytes.is_empty() => Ok(None),
@@ -84,7 +85,7 @@ impl CommandApplier<'_> {
         copy: &CopyKey,
         source_version: Option<VersionRecord>,
     ) -> ApplyResult<KeyCopyOutcome> {
-        let object = (target.bucket, copy.key.as_str());
+        let object = ObjectRef::new(target.bucket, copy.key.as_str());
         let old = self.load_current_head(object)?;
         if source_version.as_ref().map(|source_version| source_version.version) != copy.source
             || old.as_ref().map(|old| old.version) != copy.replaces
@@ -98,7 +99,7 @@ impl CommandApplier<'_> {
         let bytes = record.size.saturating_add(annotations.map_or(0, |set| set.bytes));
         // A restore stores no new data, so no quota may block it.
         if target.is_fork || self.committed_level()? < ClusterLevel::V5 {
-            self.check_quota_for_version(object, target.versioning, old.as_ref(), (bytes, 0))?;
+            self.check_quota_for_version(object, target.versioning, old.as_ref(), bytes, 0)?;
         }
 
         record.attributes.labels.retain(|(label, _)| match label {
@@ -138,7 +139,7 @@ impl CommandApplier<'_> {
         }
         self.retire_current_version(object, target.versioning, Some(&old))?;
         self.overlay.delete(self.current_version_key(object));
-        self.record_delete_activity(object.0)?;
+        self.record_delete_activity(object.bucket)?;
         Ok(DeleteOutcome::Removed { version: old.version, null: old.null, marker: false })
     }
 }

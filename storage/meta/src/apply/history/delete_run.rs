@@ -30,24 +30,35 @@ const DELETES_PER_WRITE: u64 = 10;
 /// A bucket with its new run, or with `None` if its run ends.
 type DeleteRunChange = (BucketId, Option<DeleteRun>);
 
-/// Returns the bucket in which a client's command changes objects, and its numbers of deletes and of writes.
-fn count_deletes_and_writes(command: &Command) -> Option<(BucketId, usize, usize)> {
+/// How many objects of a bucket a command deletes and writes.
+struct ChangeCounts {
+    bucket: BucketId,
+    deletes: usize,
+    writes: usize,
+}
+
+/// Counts the changes that a client's command makes to objects.
+fn count_deletes_and_writes(command: &Command) -> Option<ChangeCounts> {
     Some(match command {
-        Command::DeleteObjects { bucket, targets } => (*bucket, targets.len(), 0),
-        Command::DeleteVersions { bucket, targets, .. } => (*bucket, targets.len(), 0),
+        Command::DeleteObjects { bucket, targets } => {
+            ChangeCounts { bucket: *bucket, deletes: targets.len(), writes: 0 }
+        }
+        Command::DeleteVersions { bucket, targets, .. } => {
+            ChangeCounts { bucket: *bucket, deletes: targets.len(), writes: 0 }
+        }
         Command::PutObject { bucket, .. }
         | Command::CopyObject { bucket, .. }
         | Command::CompleteUpload { bucket, .. }
         | Command::AppendObject { bucket, .. }
         | Command::SetLabel { bucket, label: VersionLabel::Tags | VersionLabel::Acl, .. }
-        | Command::RenameObject { bucket, .. } => (*bucket, 0, 1),
-        Command::PutAnnotated(put) => (put.bucket, 0, 1),
-        Command::CopyChunks(copy) => (copy.put.bucket, 0, 1),
-        Command::SetAnnotation(set) => (set.bucket, 0, 1),
+        | Command::RenameObject { bucket, .. } => ChangeCounts { bucket: *bucket, deletes: 0, writes: 1 },
+        Command::PutAnnotated(put) => ChangeCounts { bucket: put.bucket, deletes: 0, writes: 1 },
+        Command::CopyChunks(copy) => ChangeCounts { bucket: copy.put.bucket, deletes: 0, writes: 1 },
+        Command::SetAnnotation(set) => ChangeCounts { bucket: set.bucket, deletes: 0, writes: 1 },
         Command::History(command) => {
             let HistoryCommand::Copy { bucket, keys, .. } = &**command else { return None };
             let writes = keys.iter().filter(|key| key.source.is_some()).count();
-            (*bucket, keys.len() - writes, writes)
+            ChangeCounts { bucket: *bucket, deletes: keys.len() - writes, writes }
         }
         _ => return None,
     })
@@ -56,7 +67,7 @@ fn count_deletes_and_writes(command: &Command) -> Option<(BucketId, usize, usize
 impl CommandApplier<'_> {
     /// Returns how `command`, which has not been applied yet, changes its bucket's run if it succeeds.
     pub(in crate::apply) fn plan_delete_run(&self, command: &Command) -> Result<Option<DeleteRunChange>, MetaError> {
-        let Some((bucket, deletes, writes)) = count_deletes_and_writes(command) else { return Ok(None) };
+        let Some(ChangeCounts { bucket, deletes, writes }) = count_deletes_and_writes(command) else { return Ok(None) };
         if self.committed_level()? < ClusterLevel::V5 {
             return Ok(None);
         }

@@ -4,10 +4,10 @@
 use cairn_storage_base::types::ClusterLevel;
 
 use crate::apply::CommandApplier;
-use crate::apply::objects::ObjectRef;
 use crate::error::MetaError;
 use crate::history::gaps::is_anchor;
 use crate::list::decode_key_text;
+use crate::object_ref::ObjectRef;
 use crate::schema::history::{HistoryMark, parse_row_key, parse_row_mark};
 use crate::schema::{KeyRange, parse_current_key};
 use crate::stored;
@@ -26,14 +26,14 @@ impl CommandApplier<'_> {
     ///
     /// Both scans go backward. Keys are mostly created in ascending order, and a forward scan would cross the same
     /// tombstones for every anchor.
-    pub(super) fn record_gap(&mut self, (bucket, anchor): ObjectRef<'_>) -> Result<(), MetaError> {
+    pub(super) fn record_gap(&mut self, ObjectRef { bucket, key: anchor }: ObjectRef<'_>) -> Result<(), MetaError> {
         if !is_anchor(anchor.as_bytes()) || self.committed_level()? < ClusterLevel::V5 {
             return Ok(());
         }
-        let (mut new_keys, mut after) = self.find_new_keys_until((bucket, anchor))?;
+        let (mut new_keys, mut after) = self.find_new_keys_until(ObjectRef::new(bucket, anchor))?;
         let Some(&(_, mark)) = new_keys.first() else { return Ok(()) };
-        let from = self.current_version_key((bucket, &after));
-        let to = self.current_version_key((bucket, anchor));
+        let from = self.current_version_key(ObjectRef::new(bucket, &after));
+        let to = self.current_version_key(ObjectRef::new(bucket, anchor));
         self.overlay.scan_back(&KeyRange { cf: from.cf, from: from.bytes, to: to.bytes }, |raw, _| {
             let key = parse_current_key(raw).ok_or_else(|| MetaError::corrupt("key", raw))?;
             let is_new = new_keys.binary_search_by(|(new, _)| key[..].cmp(new.as_bytes())).is_ok();
@@ -49,7 +49,10 @@ impl CommandApplier<'_> {
 
     /// Returns the consecutive keys up to `anchor` whose first row is one of absence, and the key before them, which
     /// is empty at the start of the bucket. Stops at the previous anchor.
-    fn find_new_keys_until(&self, (bucket, anchor): ObjectRef<'_>) -> Result<(NewKeys, String), MetaError> {
+    fn find_new_keys_until(
+        &self,
+        ObjectRef { bucket, key: anchor }: ObjectRef<'_>,
+    ) -> Result<(NewKeys, String), MetaError> {
         let range = KeyRange {
             to: self.keys.rows_for_key(bucket, anchor.as_bytes()).to,
             ..self.keys.rows_with_prefix(bucket, b"")
@@ -82,8 +85,8 @@ impl CommandApplier<'_> {
         to: Option<HistoryMark>,
     ) -> Result<(), MetaError> {
         let keys = self.keys;
-        let key = object.1.as_bytes();
-        let gap_key = |mark| keys.history_gap(object.0, key, mark);
+        let key = object.key.as_bytes();
+        let gap_key = |mark| keys.history_gap(object.bucket, key, mark);
         if is_anchor(key) && self.overlay.contains(&gap_key(mark))? {
             match to {
                 Some(to) => self.overlay.move_value(gap_key(mark), gap_key(to))?,

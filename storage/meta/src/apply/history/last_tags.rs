@@ -10,9 +10,9 @@ use cairn_storage_api::meta::record::{VersionLabel, VersionRecord};
 use cairn_storage_base::types::ClusterLevel;
 
 use crate::apply::CommandApplier;
-use crate::apply::objects::ObjectRef;
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::{HistoryMark, parse_row_mark};
 use crate::stored;
@@ -24,8 +24,8 @@ const MAX_TAG_SETS: usize = 8;
 impl CommandApplier<'_> {
     /// Records the tags of a current version that is about to be removed or replaced. Its row must have been saved.
     pub(in crate::apply) fn save_last_tags(&mut self, object: ObjectRef<'_>) -> Result<(), MetaError> {
-        let bucket = object.0;
-        let key = object.1.as_bytes();
+        let bucket = object.bucket;
+        let key = object.key.as_bytes();
         let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
         timeline.advance_clock();
         let Some(live_mark) = timeline.newest_live_mark() else { return Ok(()) };
@@ -46,7 +46,7 @@ impl CommandApplier<'_> {
 
     fn add_last_tags(
         &mut self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: HistoryMark,
         new_sets: Vec<Option<Bytes>>,
     ) -> Result<(), MetaError> {
@@ -63,7 +63,11 @@ impl CommandApplier<'_> {
     }
 
     /// Whether a version's tags were changed in place, or it has tags that the key's oldest saved version lacks.
-    fn has_new_tags(&self, (bucket, key): ObjectRef<'_>, record: &VersionRecord) -> Result<bool, MetaError> {
+    fn has_new_tags(
+        &self,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
+        record: &VersionRecord,
+    ) -> Result<bool, MetaError> {
         // The removal of all tags counts too, because a Deny may match the absence of a tag.
         if Lineage::from_record(record).tags.is_change() {
             return Ok(true);
@@ -82,13 +86,13 @@ impl CommandApplier<'_> {
     /// Removes the record of the row at `mark`. The preceding `snapshot`, if any, gets its tags.
     pub(super) fn release_last_tags(
         &mut self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: HistoryMark,
         snapshot: Option<HistoryMark>,
     ) -> Result<(), MetaError> {
         let db_key = self.keys.last_tags(bucket, key.as_bytes(), mark);
         let Some(tags) = self.overlay.load::<LastTags>(&db_key)? else { return Ok(()) };
         self.overlay.delete(db_key);
-        snapshot.map_or(Ok(()), |snapshot| self.add_last_tags((bucket, key), snapshot, tags.0))
+        snapshot.map_or(Ok(()), |snapshot| self.add_last_tags(ObjectRef::new(bucket, key), snapshot, tags.0))
     }
 }

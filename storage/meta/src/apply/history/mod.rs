@@ -19,6 +19,7 @@ use cairn_storage_base::types::BucketId;
 use super::{ApplyResult, CommandApplier, require_valid};
 use crate::error::MetaError;
 use crate::history::timeline::{BucketTimeline, HistoryClock};
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::stored::StoredBucket;
 use crate::stored::history::{BucketHistory, DefaultWindow};
@@ -27,7 +28,7 @@ impl CommandApplier<'_> {
     pub(super) fn apply_history_command(&mut self, command: &HistoryCommand) -> ApplyResult<CommandOutcome> {
         match command {
             HistoryCommand::CreateSnapshot { bucket, name, at, kind, lifetime_ms } => {
-                self.create_snapshot(*bucket, name, at, (kind, *lifetime_ms))
+                self.create_snapshot(*bucket, name, at, kind, *lifetime_ms)
             }
             HistoryCommand::DeleteSnapshot { bucket, name } => self.delete_snapshot(*bucket, name),
             HistoryCommand::SetWindow { bucket, window_ms } => self.set_history_window(*bucket, *window_ms),
@@ -35,11 +36,13 @@ impl CommandApplier<'_> {
             HistoryCommand::PutSchedule { bucket, schedule } => self.put_schedule(*bucket, schedule),
             HistoryCommand::DeleteSchedule { bucket, name } => self.delete_schedule(*bucket, name),
             HistoryCommand::Copy { source, at, bucket, owner, keys } => {
-                self.copy_keys_from_history((*source, at), *bucket, *owner, keys)
+                self.copy_keys_from_history(*source, at, *bucket, *owner, keys)
             }
-            HistoryCommand::Purge { bucket, key, limit } => self.purge_key_history((*bucket, key), *limit),
+            HistoryCommand::Purge { bucket, key, limit } => {
+                self.purge_key_history(ObjectRef::new(*bucket, key), *limit)
+            }
             HistoryCommand::Undelete { bucket, incarnation, name, owner } => {
-                self.undelete_bucket((*bucket, *incarnation), name, *owner)
+                self.undelete_bucket(*bucket, *incarnation, name, *owner)
             }
             HistoryCommand::DiscardDeleted { bucket, incarnation } => {
                 self.discard_deleted_bucket(*bucket, *incarnation)
@@ -75,7 +78,7 @@ impl CommandApplier<'_> {
         }
     }
 
-    /// Ends the schedules and the window of a bucket that is being sealed.
+    /// Ends the schedules and the window of a bucket that is being deleted.
     pub(super) fn end_history(&mut self, bucket: BucketId) -> Result<(), MetaError> {
         let Some(history) = self.overlay.load::<BucketHistory>(&self.keys.history(bucket))? else { return Ok(()) };
         self.overlay.delete(self.keys.schedules(bucket));
@@ -83,7 +86,7 @@ impl CommandApplier<'_> {
         self.overlay.put(self.keys.history(bucket), &history)
     }
 
-    /// Removes up to `remaining` rows of a sealed bucket, and its history record after the last.
+    /// Removes up to `remaining` rows of a deleted bucket, and its history record after the last.
     pub(super) fn purge_history(&mut self, bucket: BucketId, remaining: &mut u32) -> Result<(), MetaError> {
         let db_key = self.keys.history(bucket);
         let Some(history) = self.overlay.load(&db_key)? else { return Ok(()) };
@@ -110,7 +113,7 @@ impl CommandApplier<'_> {
     /// Checks that the bucket exists, and returns its timeline with the clock advanced.
     fn load_timeline(&self, bucket: BucketId) -> ApplyResult<BucketTimeline> {
         let created_ms = match self.overlay.load(&self.keys.bucket(bucket))? {
-            Some(StoredBucket::Kept { record, .. }) if !record.sealed => record.created_ms,
+            Some(StoredBucket::Present { record, .. }) if !record.sealed => record.created_ms,
             _ => return Err(Rejection::UnknownBucket.into()),
         };
         let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;

@@ -7,11 +7,11 @@ use cairn_storage_api::meta::command::CommandOutcome;
 use cairn_storage_api::meta::record::UsageAmount;
 
 use crate::apply::ledger::{HeldContent, HoldChange};
-use crate::apply::objects::ObjectRef;
 use crate::apply::quota::usage_of_version;
 use crate::apply::{ApplyResult, CommandApplier, check_object_key, decrease, increase};
 use crate::error::MetaError;
 use crate::history::timeline::BucketTimeline;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::history::{HistoryMark, parse_row_mark};
 use crate::schema::{DbKey, MetaCf};
@@ -62,12 +62,12 @@ impl CommandApplier<'_> {
     /// Returns the newest live mark, if a key has not changed since then.
     fn find_unsaved_mark(
         &self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
     ) -> Result<Option<(BucketTimeline, HistoryMark)>, MetaError> {
         let mut timeline = BucketTimeline::load(&self.overlay, &self.keys, bucket, self.history_time())?;
         timeline.advance_clock();
         Ok(match timeline.newest_live_mark() {
-            Some(mark) if self.first_history_row(&timeline.history, (bucket, key), mark)?.is_none() => {
+            Some(mark) if self.first_history_row(&timeline.history, ObjectRef::new(bucket, key), mark)?.is_none() => {
                 Some((timeline, mark))
             }
             _ => None,
@@ -78,7 +78,7 @@ impl CommandApplier<'_> {
     pub(super) fn first_history_row(
         &self,
         history: &BucketHistory,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: HistoryMark,
     ) -> Result<Option<EncodedRow>, MetaError> {
         if history.top < mark {
@@ -122,7 +122,7 @@ impl CommandApplier<'_> {
 
     pub(super) fn put_history_row(
         &mut self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         mark: HistoryMark,
         row: &EncodedRow,
     ) -> Result<(), MetaError> {
@@ -130,7 +130,7 @@ impl CommandApplier<'_> {
         self.overlay.put(self.keys.row_index_entry(bucket, mark, key.as_bytes()), &PresenceFlag)
     }
 
-    pub(super) fn delete_history_row(&mut self, (bucket, key): ObjectRef<'_>, mark: HistoryMark) {
+    pub(super) fn delete_history_row(&mut self, ObjectRef { bucket, key }: ObjectRef<'_>, mark: HistoryMark) {
         self.overlay.delete(self.keys.history_row(bucket, key.as_bytes(), mark));
         self.overlay.delete(self.keys.row_index_entry(bucket, mark, key.as_bytes()));
     }
@@ -164,11 +164,12 @@ impl CommandApplier<'_> {
     /// Applies `HistoryCommand::Purge`. Rows go oldest first, and the last one that a command reaches stays as a row of
     /// absence if there is a later version, so that no earlier mark falls through to that.
     pub(super) fn purge_key_history(&mut self, object: ObjectRef<'_>, limit: u32) -> ApplyResult<CommandOutcome> {
-        check_object_key(object.1)?;
-        let mut timeline = self.load_timeline(object.0)?;
+        check_object_key(object.key)?;
+        let mut timeline = self.load_timeline(object.bucket)?;
         let limit = limit.clamp(1, MAX_PURGED_ROWS);
         // The first row may be the one that the previous command left.
-        let rows = self.overlay.scan(&self.keys.rows_for_key(object.0, object.1.as_bytes()), limit as usize + 2)?;
+        let rows =
+            self.overlay.scan(&self.keys.rows_for_key(object.bucket, object.key.as_bytes()), limit as usize + 2)?;
         let mut taken = 0;
         let mut last_mark = None;
         let mut more = false;

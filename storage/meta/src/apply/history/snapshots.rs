@@ -25,7 +25,8 @@ impl CommandApplier<'_> {
         bucket: BucketId,
         name: &str,
         at: &HistoryPoint,
-        (kind, lifetime_ms): (&SnapshotKind, Option<u64>),
+        kind: &SnapshotKind,
+        lifetime_ms: Option<u64>,
     ) -> ApplyResult<CommandOutcome> {
         require_valid(is_valid_snapshot_name(name) && !matches!(kind, SnapshotKind::Scheduled(_)))?;
         let mut timeline = self.load_timeline(bucket)?;

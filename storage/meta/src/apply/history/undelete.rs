@@ -1,7 +1,7 @@
 //! Retains a deleted bucket for the length of its history window, and undeletes or discards it.
 //!
-//! A retained bucket is sealed, so no other command or query reaches it. Its window ages as usual, while a snapshot
-//! holds the objects that it had before it was emptied. It still counts toward its owner's quota.
+//! A retained bucket is marked as deleted, so no other command or query reaches it. Its window ages as usual, while a
+//! snapshot holds the objects that it had before it was emptied. It still counts toward its owner's quota.
 //!
 //! A new owner of the bucket's name inherits nothing, because the retained bucket keeps its id.
 
@@ -25,7 +25,7 @@ use crate::stored::{PresenceFlag, StoredBucket, StoredSetting};
 const MIN_SNAPSHOT_LIFETIME_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl CommandApplier<'_> {
-    /// Retains a bucket that is about to be sealed, if it has a window. Returns whether it did.
+    /// Retains a bucket that is about to be deleted, if it has a window. Returns whether it did.
     pub(in crate::apply) fn retain_deleted_bucket(&mut self, bucket: BucketId) -> ApplyResult<bool> {
         if self.committed_level()? < ClusterLevel::V5 {
             return Ok(false);
@@ -50,7 +50,7 @@ impl CommandApplier<'_> {
         self.replace_schedules(timeline, &StoredSchedules::default())?;
         // Queued deletes must not reach the other site after an undelete.
         self.purge_replication(bucket, &mut 1)?;
-        // The expiry of a feed cannot change the settings of a sealed bucket.
+        // The expiry of a feed cannot change the settings of a deleted bucket.
         self.overlay.delete(self.keys.setting(bucket, BucketSetting::Listened));
         self.overlay.put(self.keys.retained_order(retained.expires_ms, bucket), &PresenceFlag)?;
         self.overlay.put(self.keys.retained_bucket(bucket), &retained)?;
@@ -77,11 +77,12 @@ impl CommandApplier<'_> {
     /// Applies `HistoryCommand::Undelete`.
     pub(super) fn undelete_bucket(
         &mut self,
-        (bucket, incarnation): (BucketId, u32),
+        bucket: BucketId,
+        incarnation: u32,
         name: &str,
         owner: UserId,
     ) -> ApplyResult<CommandOutcome> {
-        let Some(StoredBucket::Kept { record: old, epoch, versioning }) =
+        let Some(StoredBucket::Present { record: old, epoch, versioning }) =
             self.overlay.load(&self.keys.bucket(bucket))?
         else {
             return Err(Rejection::UnknownBucket.into());
@@ -100,7 +101,7 @@ impl CommandApplier<'_> {
         let record = BucketRecord { name: name.to_owned(), owner, sealed: false, ..old.clone() };
         self.put_bucket(
             bucket,
-            &StoredBucket::Kept { record, epoch: undelete::first_settings_epoch(next_incarnation), versioning },
+            &StoredBucket::Present { record, epoch: undelete::first_settings_epoch(next_incarnation), versioning },
         )?;
         self.adjust_quota_share(bucket, None, usage.as_ref())?;
         if old.owner != owner {
@@ -178,7 +179,7 @@ impl CommandApplier<'_> {
 
     fn load_retained_bucket(&self, bucket: BucketId, incarnation: u32) -> ApplyResult<RetainedBucket> {
         match (self.overlay.load(&self.keys.bucket(bucket))?, self.overlay.load(&self.keys.retained_bucket(bucket))?) {
-            (Some(StoredBucket::Kept { epoch, .. }), Some(retained))
+            (Some(StoredBucket::Present { epoch, .. }), Some(retained))
                 if undelete::bucket_incarnation(epoch) == incarnation =>
             {
                 Ok(retained)

@@ -35,9 +35,12 @@ impl CommandApplier<'_> {
             }
         }
         match command {
-            RootCommand::Create { new, .. } => self.check_name_unused_ignoring_case(new.kind_and_name())?,
+            RootCommand::Create { new, .. } => {
+                let (entity, name) = new.kind_and_name();
+                self.check_name_unused_ignoring_case(entity, name)?;
+            }
             RootCommand::Rename { entity, name, new_name: Some(new), .. } if !new.eq_ignore_ascii_case(name) => {
-                self.check_name_unused_ignoring_case((*entity, new))?;
+                self.check_name_unused_ignoring_case(*entity, new)?;
             }
             _ => {}
         }
@@ -46,7 +49,7 @@ impl CommandApplier<'_> {
 
     /// Checks that the name is unused, ignoring case. Scans the names of all entities of this kind, which costs less
     /// than the user table that each gateway rereads after the change.
-    fn check_name_unused_ignoring_case(&self, (entity, name): (IamEntityKind, &str)) -> ApplyResult<()> {
+    fn check_name_unused_ignoring_case(&self, entity: IamEntityKind, name: &str) -> ApplyResult<()> {
         let names = match entity {
             IamEntityKind::User => self.keys.users_by_name(),
             IamEntityKind::Group => self.keys.iam_groups(),

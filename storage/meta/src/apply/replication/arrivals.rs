@@ -7,15 +7,15 @@ use cairn_storage_api::meta::replication::{ReplicaProvenance, ReplicatedMetadata
 use cairn_storage_base::types::{UnixMillis, UserId, VersionId};
 
 use super::super::lineage::ReplicatedField;
-use super::super::objects::ObjectRef;
 use super::super::{ApplyResult, CommandApplier, check_object_key, require_valid};
 use super::replicas::delete_marker_command;
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::order::VersionPosition;
 
 /// Returns the command that gives a version this value.
 pub(super) fn set_metadata_command(
-    (bucket, key): ObjectRef<'_>,
+    ObjectRef { bucket, key }: ObjectRef<'_>,
     version: VersionId,
     value: &ReplicatedMetadata,
 ) -> Command {
@@ -36,7 +36,8 @@ impl CommandApplier<'_> {
         &mut self,
         command: &Command,
         object: ObjectRef<'_>,
-        (replica, arrival): (Option<&ReplicaProvenance>, &ReplicaArrival),
+        replica: Option<&ReplicaProvenance>,
+        arrival: &ReplicaArrival,
     ) -> ApplyResult<CommandOutcome> {
         self.check_level(command.required_level())?;
         if let (_, VersionPosition::Present(record)) = self.validate_arrival(object, replica, arrival)? {
@@ -56,7 +57,8 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         owner: UserId,
         condition: &WriteCondition,
-        (replica, arrival): (Option<&ReplicaProvenance>, &ReplicaArrival),
+        replica: Option<&ReplicaProvenance>,
+        arrival: &ReplicaArrival,
     ) -> ApplyResult<CommandOutcome> {
         let (versioning, position) = self.validate_arrival(object, replica, arrival)?;
         let old = self.load_current_head(object)?;
@@ -93,8 +95,8 @@ impl CommandApplier<'_> {
         replica: Option<&ReplicaProvenance>,
         arrival: &ReplicaArrival,
     ) -> ApplyResult<(Versioning, VersionPosition)> {
-        check_object_key(object.1)?;
-        let versioning = self.require_live_bucket(object.0)?;
+        check_object_key(object.key)?;
+        let versioning = self.require_live_bucket(object.bucket)?;
         require_valid(
             replica.is_none_or(|replica| versioning == Versioning::Enabled && split_origin(&replica.origin).is_some()),
         )?;
@@ -143,7 +145,7 @@ impl CommandApplier<'_> {
         revision: LabelRevision,
         value: &ReplicatedMetadata,
     ) -> ApplyResult<CommandOutcome> {
-        self.require_live_bucket(object.0)?;
+        self.require_live_bucket(object.bucket)?;
         let lineage = Lineage::from_record(&self.load_version(object, version)?.ok_or(Rejection::SourceChanged)?.1);
         let (field, stored_revision) = match value {
             ReplicatedMetadata::Tags { .. } => (ReplicatedField::Tags, lineage.tags),
@@ -154,7 +156,8 @@ impl CommandApplier<'_> {
         }
         self.change_and_replicate_metadata(
             &set_metadata_command(object, version, value),
-            (object, version),
+            object,
+            version,
             field,
             Some(revision.time_ms()),
         )

@@ -77,9 +77,11 @@ impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Verified`.
     pub(super) fn record_verification(
         &mut self,
-        (bucket, destination): (BucketId, &ReplicationDestination),
+        bucket: BucketId,
+        destination: &ReplicationDestination,
         site: Option<SiteId>,
-        (differences, skips): (u64, u64),
+        differences: u64,
+        skips: u64,
     ) -> ApplyResult<CommandOutcome> {
         let queue = self.find_queue_id(bucket, destination)?;
         let mut audit = self.load_queue_audit(queue)?;

@@ -10,10 +10,10 @@ use cairn_storage_api::meta::replication::{
 use cairn_storage_base::types::{BucketId, UnixMillis, VersionId};
 
 use super::super::lineage::ReplicatedField;
-use super::super::objects::ObjectRef;
 use super::super::{ApplyResult, CommandApplier};
 use super::rules::{find_sending_rule, is_in_rule_scope, is_replica};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::stored::replication::{DestinationQueue, OmissionReason};
 
 /// What a command did to one of its keys.
@@ -44,7 +44,7 @@ impl CommandApplier<'_> {
     ) -> ApplyResult<CommandOutcome> {
         let replica = ReplicaProvenance::from_attributes(attributes);
         if let Some(arrival) = ReplicaArrival::from_attributes(attributes) {
-            return self.receive_arriving_object(command, object, (replica.as_ref(), &arrival));
+            return self.receive_arriving_object(command, object, replica.as_ref(), &arrival);
         }
         if let Some(replica) = replica {
             return self.receive_replica_version(command, object, &replica);
@@ -56,10 +56,10 @@ impl CommandApplier<'_> {
         if is_changed {
             record.attributes.set_label(VersionLabel::Replication, None);
         }
-        if let Some(mut replication) = self.load_replication_state(object.0)? {
-            let rules = self.replication_rules(object.0)?;
-            if self.queue_new_version(&mut replication.queues, &rules, (object.1, record))? {
-                self.put_replication_state(object.0, &replication)?;
+        if let Some(mut replication) = self.load_replication_state(object.bucket)? {
+            let rules = self.replication_rules(object.bucket)?;
+            if self.queue_new_version(&mut replication.queues, &rules, object.key, record)? {
+                self.put_replication_state(object.bucket, &replication)?;
                 record.attributes.set_label(VersionLabel::Replication, Some(ReplicationStatus::Pending.encode()));
                 is_changed = true;
             }
@@ -75,15 +75,16 @@ impl CommandApplier<'_> {
         &mut self,
         queues: &mut [DestinationQueue],
         rules: &ReplicationConfig,
-        version: (&str, &VersionRecord),
+        key: &str,
+        record: &VersionRecord,
     ) -> Result<bool, MetaError> {
         let mut is_queued = false;
         for queue in queues {
-            if let Some((rule, change)) = find_sending_rule(rules, &queue.destination, version) {
-                self.enqueue(queue, version, change, rule.storage_class.as_ref())?;
+            if let Some((rule, change)) = find_sending_rule(rules, &queue.destination, key, record) {
+                self.enqueue(queue, key, record, change, rule.storage_class.as_ref())?;
                 is_queued = true;
-            } else if is_in_rule_scope(rules, &queue.destination, version) {
-                self.record_omission(queue.id, version.0, version.1.version, OmissionReason::Skipped)?;
+            } else if is_in_rule_scope(rules, &queue.destination, key, record) {
+                self.record_omission(queue.id, key, record.version, OmissionReason::Skipped)?;
             }
         }
         Ok(is_queued)
@@ -94,7 +95,8 @@ impl CommandApplier<'_> {
     pub(super) fn change_and_replicate_metadata(
         &mut self,
         command: &Command,
-        (object, version): (ObjectRef<'_>, VersionId),
+        object: ObjectRef<'_>,
+        version: VersionId,
         field: ReplicatedField,
         changed_ms: Option<UnixMillis>,
     ) -> ApplyResult<CommandOutcome> {
@@ -110,7 +112,7 @@ impl CommandApplier<'_> {
             // A source below level 5 sends its changes undated. They must not count as later than its own values.
             let may_be_forwarded =
                 changed_ms.is_none() && is_replica(&record) && record.attributes.label(VersionLabel::Lineage).is_none();
-            if !may_be_forwarded || before != record && self.load_replication_state(object.0)?.is_some() {
+            if !may_be_forwarded || before != record && self.load_replication_state(object.bucket)?.is_some() {
                 self.record_revision(&mut record, field, changed_ms);
                 self.overlay.put(db_key, &record)?;
             }
@@ -123,36 +125,36 @@ impl CommandApplier<'_> {
     /// tags may also bring the version under a rule. It is then sent whole only if it is current, because it may become
     /// the newest version at the destination.
     pub(super) fn queue_metadata_change(&mut self, object: ObjectRef<'_>, version: VersionId) -> Result<(), MetaError> {
-        let Some(mut replication) = self.load_replication_state(object.0)? else { return Ok(()) };
+        let Some(mut replication) = self.load_replication_state(object.bucket)? else { return Ok(()) };
         let Some((db_key, record)) = self.load_version_or_marker_by_id(object, version)? else { return Ok(()) };
-        let rules = self.replication_rules(object.0)?;
-        let key = object.1;
+        let rules = self.replication_rules(object.bucket)?;
+        let key = object.key;
         let is_current = db_key == self.current_version_key(object);
         let mut is_queued = false;
         for queue in &mut replication.queues {
             let is_enabled = rules.enabled_rules(&queue.destination).any(|rule| key.starts_with(&rule.prefix));
             let was_sent = self.was_sent(queue, key, version)?;
-            let rule = find_sending_rule(&rules, &queue.destination, (key, &record)).map(|(rule, _)| rule);
+            let rule = find_sending_rule(&rules, &queue.destination, key, &record).map(|(rule, _)| rule);
             // The `ReplicaModifications` element is accepted only as disabled.
             if is_replica(&record) && rule.is_some_and(|rule| rule.form.replica_modifications) {
                 continue;
             }
             if was_sent && is_enabled || self.overlay.contains(&queue.entry_key(&self.keys, key, version))? {
-                self.enqueue(queue, (key, &record), ReplicationChange::Metadata, None)?;
+                self.enqueue(queue, key, &record, ReplicationChange::Metadata, None)?;
                 is_queued = true;
             } else if is_current && !was_sent && !is_replica(&record) {
-                is_queued |= self.queue_new_version(std::slice::from_mut(queue), &rules, (key, &record))?;
+                is_queued |= self.queue_new_version(std::slice::from_mut(queue), &rules, key, &record)?;
             } else if rule.is_some() && self.is_lineage_enabled()? {
                 // The destination may have the version from an earlier queue, from an import, or as its original.
-                self.enqueue(queue, (key, &record), ReplicationChange::Metadata, None)?;
+                self.enqueue(queue, key, &record, ReplicationChange::Metadata, None)?;
                 is_queued = true;
-            } else if is_in_rule_scope(&rules, &queue.destination, (key, &record)) {
+            } else if is_in_rule_scope(&rules, &queue.destination, key, &record) {
                 self.record_omission(queue.id, key, version, OmissionReason::Skipped)?;
             }
         }
         if is_queued {
             self.update_replication_status(&replication.queues, object, version)?;
-            self.put_replication_state(object.0, &replication)?;
+            self.put_replication_state(object.bucket, &replication)?;
         }
         Ok(())
     }
@@ -188,7 +190,7 @@ impl CommandApplier<'_> {
     /// Queues the newest version or delete marker of a key.
     pub(super) fn queue_added_version(
         &mut self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         version: VersionId,
     ) -> Result<(), MetaError> {
         self.queue_version_deltas(bucket, [(key, VersionDelta::Added(version))].into_iter())
@@ -205,10 +207,11 @@ impl CommandApplier<'_> {
         for (key, change) in changes {
             match change {
                 VersionDelta::Added(version) => {
-                    if let Some((_, record)) = self.load_version_or_marker_by_id((bucket, key), version)?
-                        && self.queue_new_version(&mut replication.queues, &rules, (key, &record))?
+                    if let Some((_, record)) =
+                        self.load_version_or_marker_by_id(ObjectRef::new(bucket, key), version)?
+                        && self.queue_new_version(&mut replication.queues, &rules, key, &record)?
                     {
-                        self.update_replication_status(&replication.queues, (bucket, key), version)?;
+                        self.update_replication_status(&replication.queues, ObjectRef::new(bucket, key), version)?;
                         is_queued = true;
                     }
                 }
@@ -240,7 +243,7 @@ impl CommandApplier<'_> {
             return self.apply_expiration(command, bucket, &targets);
         };
         let is_queued = |(target, selector): &(&DeleteTarget, VersionSelector)| {
-            self.is_awaiting_replication(&replication.queues, (bucket, &target.key), *selector)
+            self.is_awaiting_replication(&replication.queues, ObjectRef::new(bucket, &target.key), *selector)
         };
         let spared = targets.iter().map(is_queued).collect::<Result<Vec<bool>, _>>()?;
         let mut remaining_command = command.clone();
@@ -271,8 +274,8 @@ impl CommandApplier<'_> {
     ) -> Result<bool, MetaError> {
         let Some((_, record)) = self.load_version_or_marker(object, selector)? else { return Ok(false) };
         for queue in queues {
-            let awaits_scan = queue.scan.as_ref().is_some_and(|cursor| cursor.key.as_str() <= object.1);
-            if awaits_scan || self.overlay.contains(&queue.entry_key(&self.keys, object.1, record.version))? {
+            let awaits_scan = queue.scan.as_ref().is_some_and(|cursor| cursor.key.as_str() <= object.key);
+            if awaits_scan || self.overlay.contains(&queue.entry_key(&self.keys, object.key, record.version))? {
                 return Ok(true);
             }
         }

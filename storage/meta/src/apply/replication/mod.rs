@@ -22,9 +22,9 @@ use cairn_storage_api::meta::replication::ReplicationCommand;
 use cairn_storage_base::types::{BucketId, VersionId};
 
 use super::lineage::ReplicatedField;
-use super::objects::ObjectRef;
 use super::{ApplyResult, CommandApplier};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::DbKey;
 use crate::stored::replication::BucketReplication;
@@ -46,35 +46,42 @@ impl CommandApplier<'_> {
                 Err(Rejection::Invalid.into())
             }
             Command::PutObject { bucket, key, attributes, .. } => {
-                self.write_and_replicate_version(command, (*bucket, key), attributes)
+                self.write_and_replicate_version(command, ObjectRef::new(*bucket, key), attributes)
             }
             Command::CompleteUpload { bucket, key, upload, .. } => {
-                let attributes = self.load_upload_attributes((*bucket, key), *upload)?;
-                self.write_and_replicate_version(command, (*bucket, key), &attributes)
+                let attributes = self.load_upload_attributes(ObjectRef::new(*bucket, key), *upload)?;
+                self.write_and_replicate_version(command, ObjectRef::new(*bucket, key), &attributes)
             }
             Command::PutObjectV1 { bucket, key, .. }
             | Command::CopyObjectV1 { bucket, key, .. }
             | Command::CopyObject { bucket, key, .. } => {
-                self.write_and_replicate_version(command, (*bucket, key), &ObjectAttributes::default())
+                self.write_and_replicate_version(command, ObjectRef::new(*bucket, key), &ObjectAttributes::default())
             }
-            Command::PutAnnotated(put) => {
-                self.write_and_replicate_version(command, (put.bucket, &put.key), &ObjectAttributes::default())
-            }
-            Command::CopyChunks(copy) => self.write_and_replicate_version(
+            Command::PutAnnotated(put) => self.write_and_replicate_version(
                 command,
-                (copy.put.bucket, &copy.put.key),
+                ObjectRef::new(put.bucket, &put.key),
                 &ObjectAttributes::default(),
             ),
-            Command::SetLabel { bucket, key, version, label: VersionLabel::Tags, .. } => {
-                self.change_and_replicate_metadata(command, ((*bucket, key), *version), ReplicatedField::Tags, None)
-            }
+            Command::CopyChunks(copy) => self.write_and_replicate_version(
+                command,
+                ObjectRef::new(copy.put.bucket, &copy.put.key),
+                &ObjectAttributes::default(),
+            ),
+            Command::SetLabel { bucket, key, version, label: VersionLabel::Tags, .. } => self
+                .change_and_replicate_metadata(
+                    command,
+                    ObjectRef::new(*bucket, key),
+                    *version,
+                    ReplicatedField::Tags,
+                    None,
+                ),
             Command::SetLock { bucket, key, version, change, .. } => {
                 let field = if matches!(change, LockChange::LegalHold(_)) {
                     ReplicatedField::LegalHold
                 } else {
                     ReplicatedField::Retention
                 };
-                self.change_and_replicate_metadata(command, ((*bucket, key), *version), field, None)
+                self.change_and_replicate_metadata(command, ObjectRef::new(*bucket, key), *version, field, None)
             }
             Command::DeleteVersions { bucket, .. }
                 if author.is_some_and(|author| author.way == EventOrigin::Lifecycle) =>
@@ -101,25 +108,25 @@ impl CommandApplier<'_> {
             }
             ReplicationCommand::Scan { bucket, limit } => self.scan_for_replication(*bucket, *limit),
             ReplicationCommand::Mark { bucket, key, owner, replica } => {
-                self.receive_replica_marker((*bucket, key), *owner, replica)
+                self.receive_replica_marker(ObjectRef::new(*bucket, key), *owner, replica)
             }
             ReplicationCommand::ReceiveMarker { bucket, key, owner, condition, replica, arrival } => {
-                self.receive_dated_marker((*bucket, key), *owner, condition, (replica.as_ref(), arrival))
+                self.receive_dated_marker(ObjectRef::new(*bucket, key), *owner, condition, replica.as_ref(), arrival)
             }
             ReplicationCommand::Merge { bucket, key, version, revision, value } => {
-                self.merge_metadata((*bucket, key), *version, *revision, value)
+                self.merge_metadata(ObjectRef::new(*bucket, key), *version, *revision, value)
             }
             ReplicationCommand::RestoreLineage { bucket, key, version, modified_ms, lineage } => {
-                self.restore_lineage((*bucket, key), *version, *modified_ms, lineage)
+                self.restore_lineage(ObjectRef::new(*bucket, key), *version, *modified_ms, lineage)
             }
             ReplicationCommand::Resend { bucket, destination, versions } => {
-                self.resend_versions((*bucket, destination), versions)
+                self.resend_versions(*bucket, destination, versions)
             }
             ReplicationCommand::Supersede { bucket, destination, owner, conflicts } => {
-                self.supersede_conflicts((*bucket, destination), *owner, conflicts)
+                self.supersede_conflicts(*bucket, destination, *owner, conflicts)
             }
             ReplicationCommand::Verified { bucket, destination, site, differences, skips } => {
-                self.record_verification((*bucket, destination), *site, (*differences, *skips))
+                self.record_verification(*bucket, destination, *site, *differences, *skips)
             }
             ReplicationCommand::Observe { bucket, destination, site } => {
                 self.record_destination_site(*bucket, destination, *site)
@@ -138,10 +145,10 @@ impl CommandApplier<'_> {
         let equivalent = match &**command {
             ReplicationCommand::Mark { bucket, key, owner, .. }
             | ReplicationCommand::ReceiveMarker { bucket, key, owner, .. } => {
-                replicas::delete_marker_command((*bucket, key), *owner)
+                replicas::delete_marker_command(ObjectRef::new(*bucket, key), *owner)
             }
             ReplicationCommand::Merge { bucket, key, version, value, .. } if *outcome == CommandOutcome::Done => {
-                arrivals::set_metadata_command((*bucket, key), *version, value)
+                arrivals::set_metadata_command(ObjectRef::new(*bucket, key), *version, value)
             }
             _ => return Ok(()),
         };

@@ -8,10 +8,10 @@ use cairn_storage_api::meta::record::{VersionLabel, VersionRecord};
 use cairn_storage_api::meta::replication::{MAX_QUEUE_ENTRIES, ReplicationChange, ReplicationStatus};
 use cairn_storage_base::types::VersionId;
 
-use super::super::objects::ObjectRef;
 use super::super::{CommandApplier, decrease, increase};
 use super::rules::is_replica;
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::replication::{parse_queue_age, parse_queue_entry_key};
 use crate::schema::{DbKey, MetaCf};
@@ -30,7 +30,8 @@ impl CommandApplier<'_> {
     pub(super) fn enqueue(
         &mut self,
         queue: &mut DestinationQueue,
-        (key, record): (&str, &VersionRecord),
+        key: &str,
+        record: &VersionRecord,
         change: ReplicationChange,
         storage_class: Option<&String>,
     ) -> Result<(), MetaError> {
@@ -60,11 +61,12 @@ impl CommandApplier<'_> {
     pub(super) fn enqueue_whole_version(
         &mut self,
         queue: &mut DestinationQueue,
-        (key, record): (&str, &VersionRecord),
+        key: &str,
+        record: &VersionRecord,
         change: ReplicationChange,
         storage_class: Option<&String>,
     ) -> Result<(), MetaError> {
-        self.enqueue(queue, (key, record), change, storage_class)?;
+        self.enqueue(queue, key, record, change, storage_class)?;
         let db_key = queue.entry_key(&self.keys, key, record.version);
         let Some(entry) = self.overlay.load::<QueuedEntry>(&db_key)? else { return Ok(()) };
         increase(&mut queue.bytes, record.size.saturating_sub(entry.size));
@@ -72,12 +74,7 @@ impl CommandApplier<'_> {
     }
 
     /// Removes an entry. The caller must call [`Self::update_queue_bounds`] after the last removal.
-    pub(super) fn dequeue(
-        &mut self,
-        queue: &mut DestinationQueue,
-        (key, version): (&str, VersionId),
-        entry: &QueuedEntry,
-    ) {
+    pub(super) fn dequeue(&mut self, queue: &mut DestinationQueue, key: &str, version: VersionId, entry: &QueuedEntry) {
         self.overlay.delete(queue.entry_key(&self.keys, key, version));
         self.overlay.delete(self.keys.queue_age(queue.id, entry.age));
         decrease(&mut queue.entries, 1);
@@ -153,17 +150,17 @@ impl CommandApplier<'_> {
         };
         let mut status = None;
         for queue in queues {
-            match self.overlay.load::<QueuedEntry>(&queue.entry_key(&self.keys, object.1, version))? {
+            match self.overlay.load::<QueuedEntry>(&queue.entry_key(&self.keys, object.key, version))? {
                 Some(entry) if entry.failed => {
                     status = Some(ReplicationStatus::Failed);
                     break;
                 }
-                None if self.load_omission(queue.id, object.1, version)? == Some(OmissionReason::Refused) => {
+                None if self.load_omission(queue.id, object.key, version)? == Some(OmissionReason::Refused) => {
                     status = Some(ReplicationStatus::Failed);
                     break;
                 }
                 Some(_) => status = Some(ReplicationStatus::Pending),
-                None if status.is_none() && self.was_sent(queue, object.1, version)? => {
+                None if status.is_none() && self.was_sent(queue, object.key, version)? => {
                     status = Some(ReplicationStatus::Completed)
                 }
                 None => {}

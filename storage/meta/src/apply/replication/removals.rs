@@ -15,11 +15,11 @@ use cairn_storage_api::meta::replication::{ReplicationChange, ReplicationStatus}
 use cairn_storage_base::types::{BucketId, VersionId};
 
 use super::super::lineage::restamp_after;
-use super::super::objects::ObjectRef;
 use super::super::{ApplyResult, CommandApplier};
 use super::audit::DELETED_VERSION_SENTINEL;
 use super::rules::is_in_rule_scope;
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::stored::replication::{DestinationQueue, OmissionReason, QueuedEntry};
 
@@ -37,7 +37,8 @@ impl CommandApplier<'_> {
                 targets.iter().enumerate().filter(|(_, indexed)| indexed.1 != VersionSelector::Current)
             {
                 named_versions.extend(
-                    self.load_version_or_marker((bucket, &target.key), *selector)?.map(|loaded| (index, loaded.1)),
+                    self.load_version_or_marker(ObjectRef::new(bucket, &target.key), *selector)?
+                        .map(|loaded| (index, loaded.1)),
                 );
             }
         }
@@ -50,7 +51,7 @@ impl CommandApplier<'_> {
                 }
             }
             for (key, records) in removed {
-                self.record_removals((bucket, key), &records)?;
+                self.record_removals(ObjectRef::new(bucket, key), &records)?;
             }
         }
         self.queue_key_changes(command, &outcome)?;
@@ -60,13 +61,15 @@ impl CommandApplier<'_> {
     /// Counts the removal of versions as skipped where a destination may still show one of them. An uncovered version
     /// gets a stamp after theirs, so that it can be sent again, and so that they cannot cover it by coming back.
     fn record_removals(&mut self, object: ObjectRef<'_>, removed: &[VersionRecord]) -> Result<(), MetaError> {
-        let (Some(mut replication), key) = (self.load_replication_state(object.0)?, object.1) else { return Ok(()) };
-        let rules = self.replication_rules(object.0)?;
+        let (Some(mut replication), key) = (self.load_replication_state(object.bucket)?, object.key) else {
+            return Ok(());
+        };
+        let rules = self.replication_rules(object.bucket)?;
         let mut affected = Vec::new();
         for queue in &replication.queues {
             let mut is_affected = self.load_omission(queue.id, key, DELETED_VERSION_SENTINEL)?.is_some();
             for record in removed {
-                is_affected |= is_in_rule_scope(&rules, &queue.destination, (key, record))
+                is_affected |= is_in_rule_scope(&rules, &queue.destination, key, record)
                     && self.may_destination_have(queue, key, record)?;
             }
             affected.extend(is_affected.then(|| queue.clone()));
@@ -86,13 +89,13 @@ impl CommandApplier<'_> {
                         } else {
                             ReplicationChange::Version
                         };
-                        self.enqueue_whole_version(queue, (key, &uncovered), change, None)?;
-                    } else if is_in_rule_scope(&rules, &queue.destination, (key, &uncovered)) {
+                        self.enqueue_whole_version(queue, key, &uncovered, change, None)?;
+                    } else if is_in_rule_scope(&rules, &queue.destination, key, &uncovered) {
                         self.record_omission(queue.id, key, uncovered.version, OmissionReason::Skipped)?;
                     }
                 }
                 self.update_replication_status(&replication.queues, object, uncovered.version)?;
-                self.put_replication_state(object.0, &replication)?;
+                self.put_replication_state(object.bucket, &replication)?;
             }
             Some((_, newest)) => {
                 for queue in affected {
@@ -147,14 +150,16 @@ impl CommandApplier<'_> {
         let mut hidden_stamps: Vec<(&str, VersionStamp)> = Vec::new();
         if self.is_lineage_enabled()? {
             for (target, selector) in targets.iter().filter(|(_, selector)| *selector == VersionSelector::Current) {
-                let current = self.load_version_or_marker((bucket, &target.key), *selector)?;
+                let current = self.load_version_or_marker(ObjectRef::new(bucket, &target.key), *selector)?;
                 hidden_stamps
                     .extend(current.map(|(_, record)| (target.key.as_str(), Lineage::from_record(&record).stamp)));
             }
         }
         let outcome = self.apply_command(command)?;
         for (key, stamp) in hidden_stamps {
-            if let Some((db_key, mut marker)) = self.load_version_or_marker_by_id((bucket, key), self.log_position)? {
+            if let Some((db_key, mut marker)) =
+                self.load_version_or_marker_by_id(ObjectRef::new(bucket, key), self.log_position)?
+            {
                 restamp_after(&mut marker, stamp, StampProvenance::Expiration);
                 self.overlay.put(db_key, &marker)?;
             }

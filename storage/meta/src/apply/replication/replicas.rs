@@ -12,9 +12,9 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_api::meta::replication::{MAX_QUEUE_ENTRIES, ReplicaProvenance, ReplicationStatus, split_origin};
 use cairn_storage_base::types::{UploadId, UserId, VersionId};
 
-use super::super::objects::ObjectRef;
 use super::super::{ApplyResult, CommandApplier, check_object_key, require_valid};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::stored::{self, UploadHandle};
 
@@ -23,7 +23,7 @@ use crate::stored::{self, UploadHandle};
 const MAX_LOOKBACK_VERSIONS: usize = 16;
 
 /// Returns the command that adds a delete marker.
-pub(super) fn delete_marker_command((bucket, key): ObjectRef<'_>, owner: UserId) -> Command {
+pub(super) fn delete_marker_command(ObjectRef { bucket, key }: ObjectRef<'_>, owner: UserId) -> Command {
     let target = DeleteTarget { key: key.to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
     Command::DeleteVersions { bucket, owner, targets: vec![(target, VersionSelector::Current)], bypass: false }
 }
@@ -40,7 +40,7 @@ impl CommandApplier<'_> {
     /// Returns the attributes of an upload, which are empty unless it is open.
     pub(super) fn load_upload_attributes(
         &self,
-        (bucket, key): ObjectRef<'_>,
+        ObjectRef { bucket, key }: ObjectRef<'_>,
         upload: UploadId,
     ) -> Result<ObjectAttributes, MetaError> {
         let handle = self.overlay.load(&self.keys.upload_handle(bucket, key.as_bytes(), upload))?;
@@ -99,9 +99,9 @@ impl CommandApplier<'_> {
         object: ObjectRef<'_>,
         replica: &ReplicaProvenance,
     ) -> ApplyResult<Option<CommandOutcome>> {
-        check_object_key(object.1)?;
+        check_object_key(object.key)?;
         // Otherwise the replica could replace a null version for good.
-        require_valid(self.require_live_bucket(object.0)? == Versioning::Enabled)?;
+        require_valid(self.require_live_bucket(object.bucket)? == Versioning::Enabled)?;
         let (source, arriving) = split_origin(&replica.origin).ok_or(Rejection::Invalid)?;
         let version_ids = |record: &VersionRecord| Some((source_version_id(source, record)?, record.version));
         let existing = match self.find_in_newest_versions(object, MAX_LOOKBACK_VERSIONS, version_ids)? {
@@ -132,7 +132,9 @@ impl CommandApplier<'_> {
         {
             return Ok(Some(result));
         }
-        for (raw, value) in self.overlay.scan(&self.keys.noncurrent_for_key(object.0, object.1.as_bytes()), limit)? {
+        for (raw, value) in
+            self.overlay.scan(&self.keys.noncurrent_for_key(object.bucket, object.key.as_bytes()), limit)?
+        {
             if let Some(result) = find(&stored::decode(&value, &raw)?) {
                 return Ok(Some(result));
             }

@@ -12,6 +12,7 @@ use super::super::lineage::{ReplicatedField, restamp_after};
 use super::super::{ApplyResult, CommandApplier, check_object_key, require_valid};
 use super::rules::find_sending_rule;
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::stored::replication::{BucketReplication, OmissionReason};
 
 /// A bucket's queues and rules, and the index of the queue that is being mended.
@@ -27,16 +28,19 @@ impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Resend`.
     pub(super) fn resend_versions(
         &mut self,
-        (bucket, destination): (BucketId, &ReplicationDestination),
+        bucket: BucketId,
+        destination: &ReplicationDestination,
         versions: &[(String, VersionId, ReplicationChange)],
     ) -> ApplyResult<CommandOutcome> {
         let mut resync = self.begin_resync(bucket, destination, versions.len())?;
         for (key, version, change) in versions {
-            if let Some((_, record)) = self.load_version_or_marker_by_id((bucket, key), *version)? {
+            if let Some((_, record)) = self.load_version_or_marker_by_id(ObjectRef::new(bucket, key), *version)? {
                 // At a destination that orders by arrival, an older version would cover the newest.
-                let is_older =
-                    self.key_versions((bucket, key)).load_newest()?.is_some_and(|newest| newest.1.version != *version);
-                self.requeue_version(&mut resync, (key, &record), is_older || *change == ReplicationChange::Metadata)?;
+                let is_older = self
+                    .key_versions(ObjectRef::new(bucket, key))
+                    .load_newest()?
+                    .is_some_and(|newest| newest.1.version != *version);
+                self.requeue_version(&mut resync, key, &record, is_older || *change == ReplicationChange::Metadata)?;
             }
         }
         self.finish_resync(&resync)
@@ -45,14 +49,15 @@ impl CommandApplier<'_> {
     /// Applies `ReplicationCommand::Supersede`.
     pub(super) fn supersede_conflicts(
         &mut self,
-        (bucket, destination): (BucketId, &ReplicationDestination),
+        bucket: BucketId,
+        destination: &ReplicationDestination,
         owner: UserId,
         conflicts: &[ReplicationConflict],
     ) -> ApplyResult<CommandOutcome> {
         conflicts.iter().try_for_each(|conflict| check_object_key(&conflict.key))?;
         let mut resync = self.begin_resync(bucket, destination, conflicts.len())?;
         for ReplicationConflict { key, version, theirs: remote } in conflicts {
-            let object = (bucket, key.as_str());
+            let object = ObjectRef::new(bucket, key.as_str());
             let newest = self.key_versions(object).load_newest()?.map(|(_, record)| record.version);
             let version = match (*version, newest) {
                 (Some(version), _) => version,
@@ -68,7 +73,7 @@ impl CommandApplier<'_> {
             let local = Lineage::from_record(&record);
             let copy = remote.filter(|remote| remote.is_same_version(&local));
             let is_covered = copy.is_none() && newest.is_some_and(|newest| newest != version);
-            if is_covered || find_sending_rule(&resync.rules, destination, (key, &record)).is_none() {
+            if is_covered || find_sending_rule(&resync.rules, destination, key, &record).is_none() {
                 continue;
             }
             if let Some(copy) = copy {
@@ -92,11 +97,11 @@ impl CommandApplier<'_> {
             self.overlay.put(db_key, &record)?;
             // The other destinations now have an outdated lineage.
             for other in resync.replication.queues.iter().filter(|other| other.destination != *destination) {
-                if find_sending_rule(&resync.rules, &other.destination, (key, &record)).is_some() {
+                if find_sending_rule(&resync.rules, &other.destination, key, &record).is_some() {
                     self.record_omission(other.id, key, version, OmissionReason::Skipped)?;
                 }
             }
-            self.requeue_version(&mut resync, (key, &record), copy.is_some())?;
+            self.requeue_version(&mut resync, key, &record, copy.is_some())?;
         }
         self.finish_resync(&resync)
     }
@@ -118,20 +123,21 @@ impl CommandApplier<'_> {
     fn requeue_version(
         &mut self,
         resync: &mut ResyncBatch,
-        (key, record): (&str, &VersionRecord),
+        key: &str,
+        record: &VersionRecord,
         only_metadata: bool,
     ) -> Result<(), MetaError> {
         let queue = &mut resync.replication.queues[resync.queue_index];
-        let Some((rule, change)) = find_sending_rule(&resync.rules, &queue.destination, (key, record)) else {
+        let Some((rule, change)) = find_sending_rule(&resync.rules, &queue.destination, key, record) else {
             return Ok(());
         };
         if only_metadata {
-            self.enqueue(queue, (key, record), ReplicationChange::Metadata, rule.storage_class.as_ref())?;
+            self.enqueue(queue, key, record, ReplicationChange::Metadata, rule.storage_class.as_ref())?;
         } else {
-            self.enqueue_whole_version(queue, (key, record), change, rule.storage_class.as_ref())?;
+            self.enqueue_whole_version(queue, key, record, change, rule.storage_class.as_ref())?;
         }
         resync.queued_count += 1;
-        self.update_replication_status(&resync.replication.queues, (resync.bucket, key), record.version)
+        self.update_replication_status(&resync.replication.queues, ObjectRef::new(resync.bucket, key), record.version)
     }
 
     fn finish_resync(&mut self, resync: &ResyncBatch) -> ApplyResult<CommandOutcome> {

@@ -25,7 +25,8 @@ pub(super) fn is_replica(record: &VersionRecord) -> bool {
 pub(super) fn is_in_rule_scope(
     rules: &ReplicationConfig,
     destination: &ReplicationDestination,
-    (key, record): (&str, &VersionRecord),
+    key: &str,
+    record: &VersionRecord,
 ) -> bool {
     let tags = record.attributes.label(VersionLabel::Tags);
     let matches = |rule: &&ReplicationRule| rule.destination == *destination && rule.matches(key, tags);
@@ -39,7 +40,8 @@ pub(super) fn is_in_rule_scope(
 pub(super) fn find_sending_rule<'a>(
     rules: &'a ReplicationConfig,
     destination: &ReplicationDestination,
-    (key, record): (&str, &VersionRecord),
+    key: &str,
+    record: &VersionRecord,
 ) -> Option<(&'a ReplicationRule, ReplicationChange)> {
     let attributes = &record.attributes;
     if has_customer_key(attributes) {

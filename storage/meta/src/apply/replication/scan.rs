@@ -14,6 +14,7 @@ use cairn_storage_base::types::BucketId;
 use super::super::{ApplyResult, CommandApplier};
 use super::rules::{find_sending_rule, is_replica};
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::schema::{parse_current_key, parse_noncurrent_key};
 use crate::stored;
@@ -47,8 +48,8 @@ impl CommandApplier<'_> {
     ) -> Result<usize, MetaError> {
         let entries = self.first_queue_entries(&queue, limit)?;
         for (key, version, entry) in &entries {
-            self.dequeue(&mut queue, (key, *version), entry);
-            self.update_replication_status(&replication.queues, (queue.id.bucket, key), *version)?;
+            self.dequeue(&mut queue, key, *version, entry);
+            self.update_replication_status(&replication.queues, ObjectRef::new(queue.id.bucket, key), *version)?;
         }
         if queue.entries == 0 || entries.is_empty() {
             self.overlay.delete_range(self.keys.queue_records(queue.id));
@@ -85,7 +86,7 @@ impl CommandApplier<'_> {
             }
             is_beneath = was_sent || is_beneath && *key == cursor.key;
             if (!was_sent || self.load_omission(queue.id, key, record.version)?.is_some())
-                && self.queue_existing_if_covered(queue, &rules, (key, record), is_beneath)?
+                && self.queue_existing_if_covered(queue, &rules, key, record, is_beneath)?
             {
                 queued.push((key, record.version));
             }
@@ -97,7 +98,7 @@ impl CommandApplier<'_> {
         }
         queue.scan = more.then_some(cursor);
         for (key, version) in queued {
-            self.update_replication_status(queues, (bucket, key), version)?;
+            self.update_replication_status(queues, ObjectRef::new(bucket, key), version)?;
         }
         Ok(versions.len())
     }
@@ -120,7 +121,8 @@ impl CommandApplier<'_> {
         &mut self,
         queue: &mut DestinationQueue,
         rules: &ReplicationConfig,
-        (key, record): (&str, &VersionRecord),
+        key: &str,
+        record: &VersionRecord,
         is_beneath: bool,
     ) -> Result<bool, MetaError> {
         let db_key = queue.entry_key(&self.keys, key, record.version);
@@ -136,7 +138,7 @@ impl CommandApplier<'_> {
         if !rule.is_some_and(|rule| rule.existing_objects) || is_replica(record) && !self.is_lineage_enabled()? {
             return Ok(false);
         }
-        let Some((rule, change)) = find_sending_rule(rules, &queue.destination, (key, record)) else {
+        let Some((rule, change)) = find_sending_rule(rules, &queue.destination, key, record) else {
             if !record.is_delete_marker() {
                 self.record_omission(queue.id, key, record.version, OmissionReason::Skipped)?;
             }
@@ -144,7 +146,7 @@ impl CommandApplier<'_> {
         };
         // The destination may be the replica's source, which has lost it.
         let change = if is_beneath || is_replica(record) { ReplicationChange::Metadata } else { change };
-        self.enqueue(queue, (key, record), change, rule.storage_class.as_ref())?;
+        self.enqueue(queue, key, record, change, rule.storage_class.as_ref())?;
         Ok(true)
     }
 

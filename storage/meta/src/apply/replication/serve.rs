@@ -11,6 +11,7 @@ use cairn_storage_base::types::{BucketId, VersionId};
 use super::super::{ApplyResult, CommandApplier, decrease, increase, require_valid};
 use super::audit::DELETED_VERSION_SENTINEL;
 use crate::error::MetaError;
+use crate::object_ref::ObjectRef;
 use crate::overlay::StateReader;
 use crate::stored::replication::{DestinationQueue, OmissionReason, QueuedEntry, SentVersion};
 
@@ -45,7 +46,7 @@ impl CommandApplier<'_> {
             }
         }
         for id in changed {
-            self.update_replication_status(&replication.queues, (bucket, &id.key), id.version)?;
+            self.update_replication_status(&replication.queues, ObjectRef::new(bucket, &id.key), id.version)?;
         }
         self.put_replication_state(bucket, &replication)?;
         Ok(CommandOutcome::Done)
@@ -59,7 +60,7 @@ impl CommandApplier<'_> {
         let entry: Option<QueuedEntry> = self.overlay.load(&db_key)?;
         let matches_report = |entry: &QueuedEntry| (entry.first_revision..=entry.revision).contains(&report.revision);
         let Some(mut entry) = entry.filter(matches_report) else { return Ok(false) };
-        let exists = self.load_version_or_marker_by_id((queue.id.bucket, key), version)?.is_some();
+        let exists = self.load_version_or_marker_by_id(ObjectRef::new(queue.id.bucket, key), version)?.is_some();
         let is_metadata = entry.change == ReplicationChange::Metadata;
         // An existing version is never given up. Its metadata is, if the replica has been deleted.
         if report.sent == SendOutcome::Failed || report.sent == SendOutcome::Gone && exists && !is_metadata {
@@ -82,11 +83,11 @@ impl CommandApplier<'_> {
             }
             // The version changed during the attempt, so the destination may accept it now.
             SendOutcome::Refused { has_content: false, .. } if exists => return Ok(false),
-            SendOutcome::Done { .. } => self.record_delivery(queue, (key, version), entry.change)?,
+            SendOutcome::Done { .. } => self.record_delivery(queue, key, version, entry.change)?,
             _ => {}
         }
         if report.revision == entry.revision || !exists || entry.change == ReplicationChange::DeleteMarker {
-            self.dequeue(queue, (key, version), &entry);
+            self.dequeue(queue, key, version, &entry);
             return Ok(true);
         }
         // The tags or the lock changed during the attempt.
@@ -107,11 +108,13 @@ impl CommandApplier<'_> {
     fn record_delivery(
         &mut self,
         queue: &DestinationQueue,
-        (key, version): (&str, VersionId),
+        key: &str,
+        version: VersionId,
         change: ReplicationChange,
     ) -> Result<(), MetaError> {
         self.update_queue_audit(queue.id, |audit| audit.has_sent |= change == ReplicationChange::Version)?;
-        let newest = self.key_versions((queue.id.bucket, key)).load_newest()?.map(|(_, record)| record.version);
+        let newest =
+            self.key_versions(ObjectRef::new(queue.id.bucket, key)).load_newest()?.map(|(_, record)| record.version);
         match newest.cmp(&Some(version)) {
             // It was deleted here while it was being sent.
             Ordering::Less => self.record_omission(queue.id, key, DELETED_VERSION_SENTINEL, OmissionReason::Skipped),

@@ -62,7 +62,7 @@ impl SavedScanState {
         Ok(store.load_note(SCAN_STATE_NOTE)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
     }
 
-    /// Returns the scan to run now, if any. `is_urgent` asks for a new one at full speed.
+    /// Returns the scan to run now, if any. `is_urgent` requests a new one at full speed.
     fn next_due_scan(
         &self,
         layout: Epoch,

@@ -112,6 +112,13 @@ enum FillError {
     SourcesBusy,
 }
 
+/// A row whose chunks must be checked against the references, because its holders' listings may have missed some.
+struct RowToAudit<'a> {
+    slot: OwnSlot<'a>,
+    /// Whether absent disks may return to the row.
+    may_return: bool,
+}
+
 /// One of the disk's slots in a current table.
 #[derive(Clone, Copy)]
 struct OwnSlot<'a> {
@@ -227,7 +234,7 @@ impl<'a> RowFiller<'a> {
         let spare = |slot: &OwnSlot| count_spare_pieces(slot.version.form, slot.row, is_up);
         for equally_weak in pending.chunk_by(|left, right| spare(left) == spare(right)) {
             let mut by_source: BTreeMap<(DiskId, StorageForm), Vec<(OwnSlot, FillSource)>> = BTreeMap::new();
-            let mut unproven: BTreeMap<StorageForm, Vec<(OwnSlot, bool)>> = BTreeMap::new();
+            let mut unproven: BTreeMap<StorageForm, Vec<RowToAudit>> = BTreeMap::new();
             let mut has_advanced = false;
             for slot in equally_weak {
                 match self.advance_row(map, slot, |_| ()) {
@@ -236,7 +243,7 @@ impl<'a> RowFiller<'a> {
                         by_source.entry((source.disk, slot.version.form)).or_default().push((*slot, source));
                     }
                     RowFillStep::Audit { may_return } => {
-                        unproven.entry(slot.version.form).or_default().push((*slot, may_return))
+                        unproven.entry(slot.version.form).or_default().push(RowToAudit { slot: *slot, may_return })
                     }
                     RowFillStep::Wait => {}
                 }
@@ -310,23 +317,25 @@ impl<'a> RowFiller<'a> {
         &self,
         map: &ClusterMap,
         form: StorageForm,
-        rows: &[(OwnSlot<'_>, bool)],
+        rows: &[RowToAudit<'_>],
     ) -> Result<bool, FillError> {
         let Some(table) = map.layout.table(form) else { return Ok(false) };
         let mut stranded = HashSet::new();
         for group in map.metadata_groups() {
-            let spans =
-                rows.iter().enumerate().filter(|(index, _)| !stranded.contains(index)).map(|(index, (slot, _))| {
+            let spans = rows.iter().enumerate().filter(|(index, _)| !stranded.contains(index)).map(
+                |(index, RowToAudit { slot, .. })| {
                     let span = table.id_span(slot.version.number as usize, ChunkId { group, hash: [0; 32] });
                     (index, span.start().hash..=span.end().hash)
-                });
+                },
+            );
             let mut audit = ReferenceAudit::new(self.node.client(), map, group, spans.collect());
-            while let Some(unreadable) = audit.next_unreadable_chunks(|index| rows[index].1).await? {
-                let (waiting, lost): (Vec<_>, Vec<_>) = unreadable.into_iter().partition(|(index, _)| rows[*index].1);
+            while let Some(unreadable) = audit.next_unreadable_chunks(|index| rows[index].may_return).await? {
+                let (waiting, lost): (Vec<_>, Vec<_>) =
+                    unreadable.into_iter().partition(|(index, _)| rows[*index].may_return);
                 for (index, _) in waiting {
                     audit.skip_span(index);
                     stranded.insert(index);
-                    self.progress.stranded_rows.lock().insert(rows[index].0.version);
+                    self.progress.stranded_rows.lock().insert(rows[index].slot.version);
                 }
                 let lost = BTreeMap::from([(group, lost.into_iter().map(|(_, hash)| hash).collect())]);
                 self.puller(map).queue_repairs(lost).await?;
@@ -335,7 +344,7 @@ impl<'a> RowFiller<'a> {
                 }
             }
         }
-        for (_, (slot, _)) in rows.iter().enumerate().filter(|(index, _)| !stranded.contains(index)) {
+        for (_, RowToAudit { slot, .. }) in rows.iter().enumerate().filter(|(index, _)| !stranded.contains(index)) {
             self.mark_row_filled(slot);
         }
         Ok(stranded.len() < rows.len())

@@ -53,7 +53,7 @@ pub enum RowFillStep {
 #[derive(Debug, Default)]
 pub struct ListedSources {
     sources: Vec<(DiskId, usize)>,
-    /// How many listed holders had complete slots and credible listings; see `record`.
+    /// How many listed holders had complete slots and credible listings; see `record_listing`.
     credible_count: usize,
     failures: usize,
 }

@@ -48,7 +48,7 @@ pub enum RelocationOutcome {
     Blocked,
 }
 
-/// How the pieces of one `Source` are relocated.
+/// How the pieces of one `RelocationSource` are relocated.
 #[derive(Debug, Clone, Copy)]
 pub struct RelocationOptions {
     /// Whether the pieces' scheme is about to be removed from the cluster map, so that unreferenced chunks are
@@ -321,7 +321,7 @@ impl RelocationBatch<'_> {
         trials.buffer_unordered(max_in_flight).collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 
-    /// Asks the disks to delete the jobs' old pieces, and returns those that were deleted.
+    /// Has the disks delete the jobs' old pieces, and returns those that were deleted.
     async fn release_old_pieces(&self, jobs: &[RelocationJob]) -> HashSet<PieceLocation> {
         let mut requests = Vec::new();
         for (disk, PieceStat { id, touched_ms, .. }) in jobs.iter().flat_map(|job| job.plan.to_release.iter().copied())

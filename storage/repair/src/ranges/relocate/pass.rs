@@ -274,7 +274,7 @@ impl<'a> RelocationWorker<'a> {
 /// When a source whose last pass left pieces is tried again, and whether it still defers to other disks. Pure.
 #[derive(Default)]
 pub struct PassSchedule {
-    /// The `World::generation` under which the last pass started.
+    /// The `MaintenanceNode::generation` under which the last pass started.
     change_count: u64,
     retry_at: Option<Instant>,
     /// The earliest time of a pass for new pieces, which has to step over the unfinished ones.

@@ -107,7 +107,7 @@ impl<'a> TwoSiteModel<'a> {
             10..13 => {
                 self.sites[site_index].bucket.delete(key, VersionSelector::Current, EventOrigin::Request).unwrap();
             }
-            13..20 => self.change_metadata(site_index, key, (number, choice)),
+            13..20 => self.change_metadata(site_index, key, number, choice),
             20 if self.seed.is_multiple_of(2) => {
                 if let Some(record) = self.sites[site_index].versions(key).get(choice % 3 / 2)
                     && self.sites[site_index]
@@ -154,7 +154,7 @@ impl<'a> TwoSiteModel<'a> {
         self.check_order(key);
     }
 
-    fn change_metadata(&mut self, site_index: usize, key: &str, (number, choice): (u8, usize)) {
+    fn change_metadata(&mut self, site_index: usize, key: &str, number: u8, choice: usize) {
         let objects = object_versions(&self.sites[site_index], key);
         let Some(record) = objects.get(self.random_below(3)).or(objects.first()) else { return };
         let site = &mut self.sites[site_index];
