@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_request_of_the_longest_keys_fits_however_they_are_escaped() {
+    fn in_full_a_request_of_the_longest_keys_fits_however_they_are_escaped() {
         for byte in ["&amp;", "&quot;", "&#x26;", "&#127;"] {
             let key = byte.repeat(MAX_KEY_LEN);
             let version = "v".repeat(1_024);
