@@ -73,14 +73,24 @@ const REGROUPED_TARGETS: &[(&str, &str)] = &[
     ("cairn_storage::node", "cairn_storage_node::node"),
 ];
 
+/// Modules that log and were renamed after release 0.4.0, and their targets now. It applies to the results of
+/// [`REGROUPED_TARGETS`] too.
+const RENAMED_TARGETS: &[(&str, &str)] = &[
+    ("cairn_gateway_data::read::findings", "cairn_gateway_data::read::diagnosis"),
+    ("cairn_gateway_iam::sts::code", "cairn_gateway_iam::sts::oidc_login"),
+    ("cairn_storage_node::node::inner", "cairn_storage_node::node::state"),
+    ("cairn_storage_repair::walk", "cairn_storage_repair::scan"),
+];
+
 /// Rewrites `RUST_LOG` directives so that they select the same messages as in earlier releases.
 fn with_current_targets(directives: &str) -> String {
-    with_regrouped_targets(&with_moved_targets(directives))
+    let regrouped = with_targets_from(REGROUPED_TARGETS, &with_moved_targets(directives));
+    with_targets_from(RENAMED_TARGETS, &regrouped)
 }
 
-/// Repeats each directive for the regrouped modules that it selected. A target selects by prefix, so it may name such a
-/// module, a module within it, or a parent that the module has left.
-fn with_regrouped_targets(directives: &str) -> String {
+/// Repeats each directive for the modules of `table` that it selected. A target selects by prefix, so it may name
+/// such a module, a module within it, or a parent that the module has left.
+fn with_targets_from(table: &[(&str, &str)], directives: &str) -> String {
     let mut directives_by_target: Vec<(&str, &str)> = directives
         .split(',')
         .map(str::trim)
@@ -89,7 +99,7 @@ fn with_regrouped_targets(directives: &str) -> String {
     // Of two directives for one target the later applies, so the more specific one must come last.
     directives_by_target.sort_by_key(|(target, _)| target.len());
     let translated = directives_by_target.into_iter().flat_map(|(target, condition)| {
-        REGROUPED_TARGETS.iter().filter_map(move |(old, new)| match target.strip_prefix(old) {
+        table.iter().filter_map(move |(old, new)| match target.strip_prefix(old) {
             Some(child) => Some(format!("{new}{child}{condition},")),
             None => (old.starts_with(target) && !new.starts_with(target)).then(|| format!("{new}{condition},")),
         })
@@ -200,6 +210,25 @@ mod tests {
         let whole_crate = with_current_targets("cairn_gateway_admin=debug");
         for target in ["iam::sts", "history", "minio", "maintenance::rotate"] {
             assert!(whole_crate.contains(&format!("cairn_gateway_{target}=debug,")), "{whole_crate}");
+        }
+    }
+
+    #[test]
+    fn a_filter_for_a_renamed_module_applies_under_each_of_its_earlier_paths() {
+        for (old, new) in [
+            ("cairn_gateway::data::read::findings", "cairn_gateway_data::read::diagnosis"),
+            ("cairn_gateway_data::read::findings", "cairn_gateway_data::read::diagnosis"),
+            ("cairn_gateway::sts::code", "cairn_gateway_iam::sts::oidc_login"),
+            ("cairn_gateway_admin::sts::code", "cairn_gateway_iam::sts::oidc_login"),
+            ("cairn_gateway_iam::sts::code", "cairn_gateway_iam::sts::oidc_login"),
+            ("cairn_storage::node::inner", "cairn_storage_node::node::state"),
+            ("cairn_storage::node::inner::maps", "cairn_storage_node::node::state::maps"),
+            ("cairn_storage_node::node::inner", "cairn_storage_node::node::state"),
+            ("cairn_storage::repair::walk", "cairn_storage_repair::scan"),
+            ("cairn_storage_repair::walk", "cairn_storage_repair::scan"),
+        ] {
+            let directives = with_current_targets(&format!("warn,{old}=debug"));
+            assert!(directives.starts_with(&format!("{new}=debug,")), "{directives}");
         }
     }
 }
